@@ -16,7 +16,7 @@ OF_PROCESSES = ["kill-leader", "kill-controller", "kill-all", "pause-leader", "r
 
 
 def fault(needs=None, by_name_only=False):
-    """`by_name_only`: the cluster does not come through it by itself yet (docs/results/cluster.md)."""
+    """`by_name_only`: the cluster does not come through it by itself yet (docs/architecture/storage.md)."""
 
     def named(befall):
         befall.needs, befall.by_name_only = needs, by_name_only

@@ -1,6 +1,6 @@
 //! THE list of what is served, and the way from a frame to its handler.
 //!
-//! ApiVersions and the table in the README read [`APIS`]. A key that is not in it is in [`NOT_SERVED`] with the reason.
+//! ApiVersions and `docs/reference/apis.md` read [`APIS`]. A key that is not in it is in [`NOT_SERVED`] with the reason.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -159,7 +159,7 @@ fn kafkas_server_properties_makes_a_node_and_says_what_has_no_effect() {
 
 #[test]
 fn the_documented_configuration_makes_three_nodes_of_one_cluster() {
-    let page = include_str!("../../docs/cluster.md");
+    let page = include_str!("../../docs/guides/cluster.md");
     let text = page.split("```").find_map(|part| part.strip_prefix("properties\n")).expect("a file");
     let mut clusters = Vec::new();
     for id in 1..=3 {

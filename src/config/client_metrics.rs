@@ -2,7 +2,7 @@
 
 use super::property::{ConfigError, Property, Value, one_line, properties};
 
-const TELEMETRY: &str = "client telemetry is not there yet";
+const TELEMETRY: &str = "client telemetry is not implemented";
 
 properties! {
     /// Every key of the resource type CLIENT_METRICS, ordered by name.

@@ -1,5 +1,6 @@
-//! `docs/configuration.md`, made of the tables.
+//! `docs/reference/configuration.md`, generated from the settings tables.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::broker::{self, AREAS};
@@ -8,77 +9,112 @@ use super::group::GROUP_PROPERTIES;
 use super::property::{Property, Unset};
 use super::topic::{TOPIC_PROPERTIES, broker_synonyms};
 
+const INTRODUCTION: &str = "\
+# Configuration
+
+<!-- Generated from the tables in src/config by `cargo dev regen`. Do not edit. -->
+
+ottla reads Kafka's `server.properties`. Names, defaults, bounds and precedence are those of Apache Kafka 4.4. The first of these sources
+that has a value wins:
+
+1. the topic's or group's own setting,
+2. the broker's dynamic setting,
+3. the dynamic default for all brokers,
+4. `--override` on the command line,
+5. the file,
+6. the default.
+
+An invalid value stops the start with a message that says what is allowed. An unknown key, or one that has
+[no effect](#settings-without-effect), is logged as a warning. `ottla start` without a file has [other defaults](commands.md#ottla-start).
+
+Kafka does not have `acks.all.durability` ([durability](durability.md)), `broker.lease.ms` ([leases](../architecture/leases.md)) or
+`conformance.listener.principals`.
+
+*Update* is Kafka's dynamic update mode: `read-only` needs a restart, and `per-broker` and `cluster-wide` settings can be changed with
+`kafka-configs.sh`.
+";
+
 /// The whole page.
 pub fn page() -> String {
-    let ignored: Vec<&Property> =
-        broker::properties().iter().copied().filter(|p| p.ignored.is_some()).collect();
-    let mut out = String::from(
-        "# Configuration\n\n\
-         <!-- Made from the tables in src/config; `UPDATE_EXPECT=1 cargo test configuration_page` writes it. -->\n\n\
-         ottla takes Kafka's `server.properties`: names, defaults, bounds and precedence are those of Apache Kafka 4.4. A \
-         value comes from the strongest of: the topic's (or group's) own setting, the broker's dynamic setting, the \
-         dynamic setting for all brokers, the command line, the file, the default. A key that nobody knows is warned of \
-         and otherwise ignored, as is a known one that has no effect.\n\n\
-         Keys that Kafka does not have: `acks.all.durability` (broker and topic), `broker.lease.ms` and \
-         `conformance.listener.principals`.\n\n",
-    );
-    let all = broker::properties().len();
-    let _ = writeln!(out, "Of {all} broker keys, {} have no effect yet or by design:\n", ignored.len());
-    out.push_str("## Broker keys without effect\n\n| Key | Why |\n|---|---|\n");
-    for p in &ignored {
-        let _ = writeln!(out, "| `{}` | {} |", p.name, p.ignored.unwrap_or_default());
-    }
-    for (key, why) in broker::PLUGIN_KEYS {
-        let _ = writeln!(out, "| `{key}` | {why} |");
-    }
-    out.push_str("\nKeys of older versions that are warned of:\n\n| Key | Why |\n|---|---|\n");
-    for (key, why) in broker::REMOVED {
-        let _ = writeln!(out, "| `{key}` | {why} |");
-    }
+    let mut out = String::from(INTRODUCTION);
     for (title, table) in AREAS {
-        section(&mut out, &format!("Broker: {title}"), table.iter(), "Update", |p| {
-            p.update.name().to_owned()
-        });
+        section(&mut out, &format!("Broker: {title}"), table, "Update", |p| p.update.name().to_owned());
     }
-    let code = |names: &[&str]| names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ");
-    section(&mut out, "Topics", TOPIC_PROPERTIES.iter(), "Broker's keys behind it", |p| {
-        code(broker_synonyms(p.name))
+    section(&mut out, "Topics", TOPIC_PROPERTIES, "Broker default", |p| code(broker_synonyms(p.name)));
+    section(&mut out, "Groups", GROUP_PROPERTIES, "Broker default", |p| {
+        code(super::group::broker_synonym(p.name).as_slice())
     });
-    section(&mut out, "Groups", GROUP_PROPERTIES.iter(), "Broker's key behind it", |p| {
-        super::group::broker_synonym(p.name).map(|name| format!("`{name}`")).unwrap_or_default()
-    });
-    section(&mut out, "Client metrics", CLIENT_METRICS_PROPERTIES.iter(), "", |_| String::new());
+    section(&mut out, "Client metrics", CLIENT_METRICS_PROPERTIES, "", |_| String::new());
+
+    out.push_str(
+        "\n## Settings without effect\n\nThese are accepted, so that existing configurations load.\n",
+    );
+    let broker_keys =
+        ignored(broker::properties().iter().copied()).chain(broker::PLUGIN_KEYS.iter().copied());
+    by_reason(&mut out, "Broker settings", broker_keys);
+    by_reason(&mut out, "Topic settings", ignored(TOPIC_PROPERTIES));
+    by_reason(&mut out, "Group settings", ignored(GROUP_PROPERTIES));
+    by_reason(&mut out, "Client metrics settings", ignored(CLIENT_METRICS_PROPERTIES));
+    by_reason(&mut out, "Settings that Kafka 4 removed", broker::REMOVED.iter().copied());
     out
 }
 
-fn section<'a>(
+fn code(names: &[&str]) -> String {
+    names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
+}
+
+/// Writes a table of the public settings that have an effect, if there are any.
+fn section(
     out: &mut String,
     title: &str,
-    table: impl Iterator<Item = &'a Property>,
-    last: &str,
+    table: &[Property],
+    heading: &str,
     column: impl Fn(&Property) -> String,
 ) {
+    let mut effective = table.iter().filter(|p| !p.internal && p.ignored.is_none()).peekable();
+    if effective.peek().is_none() {
+        return;
+    }
     let _ = writeln!(
         out,
-        "\n## {title}\n\n| Key | Type | Default | Allowed | {last} | What it does |\n|---|---|---|---|---|---|"
+        "\n## {title}\n\n| Key | Type | Default | Allowed | {heading} | Description |\n|---|---|---|---|---|---|"
     );
-    for p in table.filter(|p| !p.internal) {
+    for p in effective {
         let default = match p.default {
             Unset::Required => "required".to_owned(),
             Unset::Null => "null".to_owned(),
             Unset::Is("") => "empty".to_owned(),
             Unset::Is(text) => format!("`{text}`"),
         };
-        let effect = p.ignored.map(|why| format!(" *No effect: {why}.*")).unwrap_or_default();
+        let kind = p.kind.name().to_lowercase();
         let _ = writeln!(
             out,
-            "| `{}` | {} | {default} | {} | {} | {}{effect} |",
+            "| `{}` | {kind} | {default} | {} | {} | {} |",
             p.name,
-            p.kind.name().to_lowercase(),
             p.allowed(),
             column(p),
             p.doc()
         );
+    }
+}
+
+/// The settings that have no effect, each with the reason.
+fn ignored<'a>(table: impl IntoIterator<Item = &'a Property>) -> impl Iterator<Item = (&'a str, &'a str)> {
+    table.into_iter().filter_map(|p| Some((p.name, p.ignored?)))
+}
+
+/// Writes a table with one row per reason, if there are any keys.
+fn by_reason<'a>(out: &mut String, title: &str, keys: impl Iterator<Item = (&'a str, &'a str)>) {
+    let mut reasons: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (key, reason) in keys {
+        reasons.entry(reason).or_default().push(key);
+    }
+    if reasons.is_empty() {
+        return;
+    }
+    let _ = writeln!(out, "\n### {title}\n\n| Reason | Keys |\n|---|---|");
+    for (reason, keys) in reasons {
+        let _ = writeln!(out, "| {reason} | {} |", code(&keys));
     }
 }
 

@@ -82,13 +82,22 @@ fn defaults_and_texts_are_sound() {
 }
 
 #[test]
+fn the_page_names_every_public_setting() {
+    let page = page();
+    let tables = [TOPIC_PROPERTIES, GROUP_PROPERTIES, CLIENT_METRICS_PROPERTIES];
+    for p in broker::properties().iter().copied().chain(tables.into_iter().flatten()) {
+        assert!(p.internal || page.contains(&format!("`{}`", p.name)), "{} is missing", p.name);
+    }
+}
+
+#[test]
 fn the_configuration_page_is_fresh() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/configuration.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/configuration.md");
     let disk = Env::os().disk;
     let page = page();
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         replace_file(&*disk, &path, page.as_bytes()).expect("written");
     }
     let found = read_file(&*disk, &path, 1 << 20).unwrap_or_default();
-    assert!(found == page.as_bytes(), "docs/configuration.md is stale: run this test with UPDATE_EXPECT=1");
+    assert!(found == page.as_bytes(), "docs/reference/configuration.md is stale: run `cargo dev regen`");
 }

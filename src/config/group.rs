@@ -4,51 +4,51 @@
 
 use super::property::{Property, properties};
 
-const NO_WARMUPS: &str = "tasks move without warming up, as with Apache Kafka 4.4";
-const IN_PLACE: &str = "assignments are calculated where the group is kept";
+const NO_WARMUPS: &str = "tasks move without warm-up, as in Kafka 4.4";
+const IN_PLACE: &str = "assignments are computed in the coordinator";
 
 properties! {
     /// Every key of the resource type GROUP, ordered by name.
     pub GROUP_PROPERTIES;
 
-    /// Shortest time between two assignments of the group.
+    /// Minimum time between two assignments of the group.
     "consumer.assignment.interval.ms", Int, Is("1000"), AtLeast(0), ClusterWide;
     /// Whether assignments are calculated apart from the coordinator's loop.
     "consumer.assignor.offload.enable", Boolean, Is("true"), Any, ClusterWide, internal,
         ignored: IN_PLACE;
     /// How often members send heartbeats.
     "consumer.heartbeat.interval.ms", Int, Is("5000"), AtLeast(1), ClusterWide;
-    /// How long a member may be silent before it is removed.
+    /// Time without a heartbeat after which a member is removed.
     "consumer.session.timeout.ms", Int, Is("45000"), AtLeast(1), ClusterWide;
-    /// Whether a dead-letter record carries the whole record or only where it is.
+    /// Whether a dead letter contains the original record or only its position.
     "errors.deadletterqueue.copy.record.enable", Boolean, Is("false"), Any, ClusterWide;
-    /// Topic that takes the records a share group gives up; empty for none.
+    /// Dead-letter topic of the share group; empty for none.
     "errors.deadletterqueue.topic.name", String, Is(""), Any, ClusterWide;
-    /// Shortest time between two assignments of the group.
+    /// Minimum time between two assignments of the group.
     "share.assignment.interval.ms", Int, Is("1000"), AtLeast(0), ClusterWide;
     /// Whether assignments are calculated apart from the coordinator's loop.
     "share.assignor.offload.enable", Boolean, Is("true"), Any, ClusterWide, internal,
         ignored: IN_PLACE;
-    /// Where the group begins on a partition it has no state for.
+    /// Where the group starts in a partition that it has no state for.
     "share.auto.offset.reset", String, Is("latest"), ShareOffsetReset, ClusterWide;
-    /// How often a record is delivered before it is given up.
+    /// Maximum delivery attempts for a record.
     "share.delivery.count.limit", Int, Is("5"), AtLeast(2), ClusterWide;
     /// How often members send heartbeats.
     "share.heartbeat.interval.ms", Int, Is("5000"), AtLeast(1), ClusterWide;
     /// Whether records of transactions are delivered before they are committed.
     "share.isolation.level", String, Is("read_uncommitted"), OneOf(&["read_committed", "read_uncommitted"]),
         ClusterWide;
-    /// Most records in flight for the group in one partition.
+    /// Maximum in-flight records per group and partition.
     "share.partition.max.record.locks", Int, Is("2000"), AtLeast(100), ClusterWide;
     /// How long a consumer holds an acquired record.
     "share.record.lock.duration.ms", Int, Is("30000"), AtLeast(1000), ClusterWide;
     /// Whether consumers may renew the lock of a record.
     "share.renew.acknowledge.enable", Boolean, Is("true"), Any, ClusterWide;
-    /// How long a member may be silent before it is removed.
+    /// Time without a heartbeat after which a member is removed.
     "share.session.timeout.ms", Int, Is("45000"), AtLeast(1), ClusterWide;
     /// How far behind a task may be and still count as caught up.
     "streams.acceptable.recovery.lag", Long, Is("10000"), AtLeast(0), ClusterWide, internal;
-    /// Shortest time between two assignments of the group.
+    /// Minimum time between two assignments of the group.
     "streams.assignment.interval.ms", Int, Is("1000"), AtLeast(0), ClusterWide;
     /// The task assignor of the group; the broker's first if it names none.
     "streams.assignor.name", String, Null, OneOf(&["sticky"]), ClusterWide;
@@ -59,14 +59,14 @@ properties! {
     "streams.heartbeat.interval.ms", Int, Is("5000"), AtLeast(1), ClusterWide;
     /// How long the empty group waits for more members before its first assignment.
     "streams.initial.rebalance.delay.ms", Int, Is("3000"), AtLeast(0), ClusterWide;
-    /// Standby copies of every stateful task.
+    /// Standby replicas of every stateful task.
     "streams.num.standby.replicas", Int, Is("0"), AtLeast(0), ClusterWide;
     /// Tasks that may warm up elsewhere at the same time.
     "streams.num.warmup.replicas", Int, Is("2"), AtLeast(0), ClusterWide, internal,
         ignored: NO_WARMUPS;
-    /// Client tags over which standby copies are spread.
+    /// Client tags over which standby replicas are spread.
     "streams.rack.aware.assignment.tags", List, Is(""), Any, ClusterWide;
-    /// How long a member may be silent before it is removed.
+    /// Time without a heartbeat after which a member is removed.
     "streams.session.timeout.ms", Int, Is("45000"), AtLeast(1), ClusterWide;
     /// How often members report the offsets of their tasks.
     "streams.task.offset.interval.ms", Int, Is("60000"), AtLeast(1), ClusterWide, internal;

@@ -1,7 +1,7 @@
 //! What a configuration key is: its type, default, bounds, who may change it when, and whether it has an effect here.
 //!
 //! Every resource type has tables of [`Property`], one line per key, made with [`properties!`]. DescribeConfigs,
-//! validation, the typed views and `docs/configuration.md` read them. Parsing follows Kafka's `ConfigDef`: values are
+//! validation, the typed views and `docs/reference/configuration.md` read them. Parsing follows Kafka's `ConfigDef`: values are
 //! trimmed, booleans ignore case, lists split at commas, bounds are inclusive.
 
 use std::collections::BTreeSet;

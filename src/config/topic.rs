@@ -9,28 +9,28 @@ use super::property::{ConfigError, Property, properties};
 use super::values::Values;
 use crate::types::Ms;
 
-const TIERED: &str = "tiered storage is not there yet";
+const TIERED: &str = "tiered storage is not implemented";
 
 properties! {
     /// Every key of the resource type TOPIC, ordered by name.
     pub TOPIC_PROPERTIES;
 
-    /// When an acks=all write is answered: `fsync` once it is on stable storage on every in-sync replica, `replicated`
-    /// once it is in their page caches, which is Kafka's meaning.
+    /// When an acks=all write is acknowledged: `fsync` once every ISR member has synced it to disk, `replicated` once
+    /// it is in their page caches, as in Kafka.
     "acks.all.durability", String, Is("fsync"), OneOf(&["fsync", "replicated"]), ClusterWide;
-    /// How old data leaves the log: `delete` by age and size, `compact` by key, both, or neither.
+    /// How old records are removed: `delete` by age and size, `compact` by key, both, or neither.
     "cleanup.policy", List, Is("delete"), Members(&["compact", "delete"]), ClusterWide;
-    /// Level of gzip when the broker compresses.
+    /// Compression level for gzip when the broker recompresses.
     "compression.gzip.level", Int, Is("-1"), OrBetween(-1, 1, 9), ClusterWide;
-    /// Level of LZ4 when the broker compresses.
+    /// Compression level for LZ4 when the broker recompresses.
     "compression.lz4.level", Int, Is("9"), Between(1, 17), ClusterWide,
-        ignored: "lz4 has one level here, the fastest";
-    /// Codec the log is kept in; `producer` keeps what the producer chose.
+        ignored: "lz4 always uses its fastest level";
+    /// Codec of stored batches; `producer` keeps the producer's codec.
     "compression.type", String, Is("producer"),
         OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), ClusterWide;
-    /// Level of Zstandard when the broker compresses.
+    /// Compression level for Zstandard when the broker recompresses.
     "compression.zstd.level", Int, Is("3"), Between(-131_072, 22), ClusterWide;
-    /// How long compaction keeps a tombstone, so that a reader from the start still sees the deletion.
+    /// How long compaction keeps a tombstone, so that a consumer reading from the start still sees the deletion.
     "delete.retention.ms", Long, Is("86400000"), AtLeast(0), ClusterWide;
     /// Whether share groups may use this topic as their dead-letter queue.
     "errors.deadletterqueue.group.enable", Boolean, Is("false"), Any, ClusterWide;
@@ -38,39 +38,39 @@ properties! {
     "file.delete.delay.ms", Long, Is("60000"), AtLeast(0), ClusterWide;
     /// Syncs the log after this many records, whatever the acks.
     "flush.messages", Long, Is("9223372036854775807"), AtLeast(1), ClusterWide;
-    /// Syncs the log when its oldest record not yet on stable storage is this old.
+    /// Syncs a log when its oldest unsynced record reaches this age.
     "flush.ms", Long, Is("9223372036854775807"), AtLeast(0), ClusterWide;
-    /// Replicas whose fetching is held to the follower's replication quota.
+    /// Replicas that are throttled on the follower side.
     "follower.replication.throttled.replicas", List, Is(""), ThrottledReplicas, ClusterWide;
     /// Bytes of log between two entries of the offset index.
     "index.interval.bytes", Int, Is("4096"), AtLeast(0), ClusterWide;
     /// Segment size without the usual lower bound, for tests.
     "internal.segment.bytes", Int, Null, Any, ClusterWide, internal;
-    /// Replicas whose serving of followers is held to the leader's replication quota.
+    /// Replicas that are throttled on the leader side.
     "leader.replication.throttled.replicas", List, Is(""), ThrottledReplicas, ClusterWide;
     /// Bytes of a tiered partition kept on local disk; -2 means `retention.bytes`.
     "local.retention.bytes", Long, Is("-2"), AtLeast(-2), ClusterWide, ignored: TIERED;
     /// How long data of a tiered partition is kept on local disk; -2 means `retention.ms`.
     "local.retention.ms", Long, Is("-2"), AtLeast(-2), ClusterWide, ignored: TIERED;
-    /// Longest time that a record escapes compaction.
+    /// Maximum time that a record stays ineligible for compaction.
     "max.compaction.lag.ms", Long, Is("9223372036854775807"), AtLeast(1), ClusterWide;
-    /// Most bytes that a compressed batch may have once it is decompressed.
+    /// Maximum size of a record batch after decompression.
     "max.decompressed.message.bytes", Int, Is("2147483639"), Between(1, 2_147_483_639), ClusterWide;
-    /// Most bytes of a record batch, compressed if it is.
+    /// Maximum size of a record batch, after compression.
     "max.message.bytes", Int, Is("1048588"), AtLeast(0), ClusterWide;
-    /// How far in the future a record's timestamp may lie.
+    /// How far in the future a record's timestamp may be.
     "message.timestamp.after.max.ms", Long, Is("3600000"), AtLeast(0), ClusterWide;
-    /// How far in the past a record's timestamp may lie.
+    /// How far in the past a record's timestamp may be.
     "message.timestamp.before.max.ms", Long, Is("9223372036854775807"), AtLeast(0), ClusterWide;
     /// Whether a record keeps its producer's timestamp or gets the time of the append.
     "message.timestamp.type", String, Is("CreateTime"), OneOf(&["CreateTime", "LogAppendTime"]), ClusterWide;
-    /// Share of the log that must be uncompacted before compaction takes it up.
+    /// Fraction of a log that must be uncompacted before it is compacted.
     "min.cleanable.dirty.ratio", Double, Is("0.5"), Fraction(0.0, 1.0), ClusterWide;
-    /// Shortest time that a record stays uncompacted.
+    /// Minimum time that a record stays uncompacted.
     "min.compaction.lag.ms", Long, Is("0"), AtLeast(0), ClusterWide;
-    /// Fewest in-sync replicas with which acks=all is accepted.
+    /// Minimum ISR size for acks=all writes.
     "min.insync.replicas", Int, Is("1"), AtLeast(1), ClusterWide;
-    /// Whether a new segment's file gets its full size at once.
+    /// Whether segment files are preallocated.
     "preallocate", Boolean, Is("false"), Any, ClusterWide;
     /// Bytes of rolled segments that may wait before they are copied to remote storage.
     "remote.copy.lag.bytes", Long, Is("-1"), AtLeast(-1), ClusterWide, ignored: TIERED;
@@ -82,19 +82,19 @@ properties! {
     "remote.log.delete.on.disable", Boolean, Is("false"), Any, ClusterWide, ignored: TIERED;
     /// Whether rolled segments go to remote storage.
     "remote.storage.enable", Boolean, Is("false"), Any, ClusterWide, ignored: TIERED;
-    /// Bytes a partition may have before its oldest segments go; -1 for no bound.
+    /// Partition size above which the oldest segments are deleted; -1 for no limit.
     "retention.bytes", Long, Is("-1"), Any, ClusterWide;
-    /// How long a record is kept before its segment may go; -1 for ever.
+    /// How long records are retained, in milliseconds; -1 for no limit.
     "retention.ms", Long, Is("604800000"), AtLeast(-1), ClusterWide;
-    /// Bytes of a segment before a new one begins.
+    /// Size at which a segment is rolled.
     "segment.bytes", Int, Is("1073741824"), AtLeast(1_048_576), ClusterWide;
-    /// Bytes of a segment's index at most; a full index begins a new segment.
+    /// Maximum size of a segment's index. A full index rolls the segment.
     "segment.index.bytes", Int, Is("10485760"), AtLeast(4), ClusterWide;
-    /// Most by which `segment.ms` is shortened at random, so that partitions do not roll together.
+    /// Maximum random jitter subtracted from the roll time, so that partitions do not roll together.
     "segment.jitter.ms", Long, Is("0"), AtLeast(0), ClusterWide;
-    /// Age of a segment at which a new one begins even if it is not full.
+    /// Age at which a segment is rolled even if it is not full, in milliseconds.
     "segment.ms", Long, Is("604800000"), AtLeast(1), ClusterWide;
-    /// Whether a replica outside the in-sync set may lead when no other can, at the cost of records.
+    /// Whether a replica outside the ISR may be elected as a last resort, which can lose records.
     "unclean.leader.election.enable", Boolean, Is("false"), Any, ClusterWide;
 }
 

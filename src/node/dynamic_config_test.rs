@@ -218,7 +218,7 @@ fn a_listeners_own_value_without_effect_is_warned_of_too() {
     let before = Layers::new(one_node(&[]));
     let key = "listener.name.plaintext.max.connection.creation.rate";
     let warnings = without_effect(&before, &before.with_cluster(props(&[(key, "9")])));
-    assert_eq!(warnings, [format!("Configuration {key} has no effect: quotas are not there yet.")]);
+    assert_eq!(warnings, [format!("Configuration {key} has no effect: quotas are not implemented.")]);
 }
 
 #[test]

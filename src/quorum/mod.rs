@@ -11,7 +11,7 @@
 //!
 //! A broker that is no controller is an observer: it fetches what is committed from the leader (`observer`,
 //! `serve_fetch`) and applies it by the same code. Controllers vote and keep the log as openraft has it; see
-//! `docs/cluster.md`. The batches are the leader's on all of them, to the byte.
+//! `docs/architecture/quorum.md`. The batches are the leader's on all of them, to the byte.
 //!
 //! Invariants: a vote is on disk before it counts; an entry is on disk before it counts towards a commit; the image is
 //! published in the log's order; after a fault of the disk nothing is promised any more ([`Quorum::failed`]).

@@ -433,7 +433,7 @@ impl ClusterOptions {
         }
         self.log_dirs = 2 + rng.below(LOG_DIRS.len() as u64 - 1) as usize;
         // A replica that leaves a node and comes back while its directory is out of use is made anew in another one, and a node does
-        // not start with both until the metadata say which one counts (docs/cluster.md).
+        // not start with both until the metadata say which one counts (docs/runbooks/duplicate-log.md).
         self.base.moves = false;
         let first = self.node(rng);
         let second = self.other(first, rng);

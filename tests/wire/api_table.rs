@@ -1,4 +1,4 @@
-//! The README's table of APIs is what the registry serves. `UPDATE_EXPECT=1` rewrites it.
+//! The table in `docs/reference/apis.md` is what the registry serves. `UPDATE_EXPECT=1` rewrites it.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -28,16 +28,16 @@ fn table() -> String {
 }
 
 #[test]
-fn the_readme_lists_what_is_served() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
-    let readme = std::fs::read_to_string(&path).expect("README.md is there");
-    let (before, rest) = readme.split_once(BEGIN).expect("README.md has the table's first marker");
-    let (found, after) = rest.split_once(END).expect("README.md has the table's last marker");
+fn the_api_page_lists_what_is_served() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/apis.md");
+    let page = std::fs::read_to_string(&path).expect("the page is there");
+    let (before, rest) = page.split_once(BEGIN).expect("the page has the table's first marker");
+    let (found, after) = rest.split_once(END).expect("the page has the table's last marker");
     let table = table();
     if std::env::var_os("UPDATE_EXPECT").is_some() {
-        std::fs::write(&path, format!("{before}{BEGIN}{table}{END}{after}")).expect("README.md is written");
+        std::fs::write(&path, format!("{before}{BEGIN}{table}{END}{after}")).expect("the page is written");
     } else {
-        assert!(found == table, "README.md's table of APIs is stale: `cargo dev regen readme` rewrites it");
+        assert!(found == table, "docs/reference/apis.md is stale: `cargo dev regen api_page` rewrites it");
     }
 }
 

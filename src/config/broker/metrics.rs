@@ -2,9 +2,9 @@
 
 use crate::config::property::properties;
 
-const QUOTAS: &str = "quotas are not there yet";
-const BUCKETS: &str = "rates of replication are kept by buckets, which have no windows";
-const METRICS: &str = "there are no metrics yet";
+const QUOTAS: &str = "quotas are not implemented";
+const BUCKETS: &str = "replication throttles are token buckets, which have no windows";
+const METRICS: &str = "metrics are not implemented";
 
 properties! {
     /// Metrics, telemetry, quota windows.
@@ -42,7 +42,7 @@ properties! {
     "replication.quota.window.num", Int, Is("11"), AtLeast(1), ReadOnly, ignored: BUCKETS;
     /// Length of such a window.
     "replication.quota.window.size.seconds", Int, Is("1"), AtLeast(1), ReadOnly, ignored: BUCKETS;
-    /// Most bytes of one push of a client's metrics.
+    /// Maximum bytes of one push of a client's metrics.
     "telemetry.max.bytes", Int, Is("1048576"), AtLeast(1), ReadOnly,
-        ignored: "client telemetry is not there yet";
+        ignored: "client telemetry is not implemented";
 }

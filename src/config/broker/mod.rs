@@ -114,16 +114,16 @@ pub const NOT_DYNAMIC_YET: &[&str] = &["listener.security.protocol.map", "listen
 
 /// Keys of Kafka versions before 4.0 that are still found in files, with what to say about them.
 pub const REMOVED: &[(&str, &str)] = &[
-    ("control.plane.listener.name", "there is no ZooKeeper mode any more"),
-    ("inter.broker.protocol.version", "the cluster's feature levels decide what is spoken"),
-    ("inter.broker.protocol.version.auto", "the cluster's feature levels decide what is spoken"),
+    ("control.plane.listener.name", "ZooKeeper mode is not supported"),
+    ("inter.broker.protocol.version", "feature levels replace it"),
+    ("inter.broker.protocol.version.auto", "feature levels replace it"),
     ("log.message.downconversion.enable", "Kafka 4 converts no record formats"),
-    ("log.message.format.version", "Kafka 4 knows one record format"),
+    ("log.message.format.version", "Kafka 4 has only one record format"),
     ("log.message.timestamp.difference.max.ms", "use log.message.timestamp.before.max.ms and .after.max.ms"),
     ("offsets.commit.required.acks", "offset commits are always acks=all"),
-    ("zookeeper.connect", "there is no ZooKeeper any more"),
-    ("zookeeper.connection.timeout.ms", "there is no ZooKeeper any more"),
-    ("zookeeper.session.timeout.ms", "there is no ZooKeeper any more"),
+    ("zookeeper.connect", "ZooKeeper mode is not supported"),
+    ("zookeeper.connection.timeout.ms", "ZooKeeper mode is not supported"),
+    ("zookeeper.session.timeout.ms", "ZooKeeper mode is not supported"),
 ];
 
 /// Keys that Kafka's definition lacks but that plug-ins of Kafka's own read; known, without effect yet.

@@ -2,10 +2,10 @@
 
 use crate::config::property::properties;
 
-const CONTROLLERS: &str = "controllers speak Raft among themselves, which needs no such setting";
-const SLOW_EVENTS: &str = "the controller's slow events are not logged yet";
-const KAFKAS_TESTS: &str = "it serves Kafka's own tests";
-const SNAPSHOTS: &str = "what a snapshot covers is deleted as soon as nobody needs it";
+const CONTROLLERS: &str = "controllers use ottla's own Raft RPCs instead of KRaft's";
+const SLOW_EVENTS: &str = "slow controller events are not logged";
+const KAFKAS_TESTS: &str = "it exists only for Kafka's own tests";
+const SNAPSHOTS: &str = "metadata that a snapshot covers is deleted as soon as it is not needed";
 
 properties! {
     /// The metadata quorum and its log.
@@ -21,34 +21,34 @@ properties! {
         ignored: SLOW_EVENTS;
     /// How long metadata records wait for company before they are written.
     "controller.quorum.append.linger.ms", Int, Is("25"), AtLeast(0), ReadOnly,
-        ignored: "metadata is written at once; what arrives during a write shares the next one";
-    /// Whether a controller joins the voters by itself.
+        ignored: "writes do not linger: records that arrive during a write share the next one";
+    /// Whether a controller joins the voters automatically.
     "controller.quorum.auto.join.enable", Boolean, Is("false"), Any, ReadOnly;
     /// Addresses where the controllers can be found.
     "controller.quorum.bootstrap.servers", List, Is(""), Any, ReadOnly;
-    /// Longest rest between elections.
+    /// Maximum rest between elections.
     "controller.quorum.election.backoff.max.ms", Int, Is("1000"), AtLeast(0), ReadOnly,
         ignored: CONTROLLERS;
     /// How long a controller waits for votes.
     "controller.quorum.election.timeout.ms", Int, Is("1000"), AtLeast(0), ReadOnly,
-        ignored: "how long votes are waited for follows from controller.quorum.fetch.timeout.ms";
-    /// Most bytes of metadata in one message between controllers.
+        ignored: "the election timeout is derived from controller.quorum.fetch.timeout.ms";
+    /// Maximum bytes of metadata in one message between controllers.
     "controller.quorum.fetch.max.bytes", Int, Is("1048576"), AtLeast(1), ReadOnly, ignored: CONTROLLERS;
-    /// Most bytes of a snapshot in one message between controllers.
+    /// Maximum bytes of a snapshot in one message between controllers.
     "controller.quorum.fetch.snapshot.max.bytes", Int, Is("1048576"), AtLeast(1), ReadOnly,
         ignored: CONTROLLERS;
-    /// How long a controller may hear nothing from the leader before it calls an election.
+    /// Maximum time without contact from the quorum leader before a controller starts an election.
     "controller.quorum.fetch.timeout.ms", Int, Is("2000"), AtLeast(0), ReadOnly;
-    /// How long a controller waits for another's answer.
+    /// How long a controller waits for another's response.
     "controller.quorum.request.timeout.ms", Int, Is("2000"), AtLeast(0), ReadOnly,
         ignored: CONTROLLERS;
-    /// How long a controller rests after a failed request.
+    /// How long a controller backs off after a failed request.
     "controller.quorum.retry.backoff.ms", Int, Is("20"), AtLeast(0), ReadOnly, ignored: CONTROLLERS;
-    /// The controllers that vote, as `id@host:port` separated by commas.
+    /// The static voters, as comma-separated `id@host:port`.
     "controller.quorum.voters", List, Is(""), Any, ReadOnly;
-    /// How long a broker waits for a controller's answer.
+    /// How long a broker waits for a controller's response.
     "controller.socket.timeout.ms", Int, Is("30000"), Any, ReadOnly,
-        ignored: "each kind of call between nodes has a time of its own";
+        ignored: "each RPC between nodes has its own timeout";
     /// How long deleted metadata files stay on disk.
     "internal.metadata.delete.delay.millis", Long, Is("60000"), Any, ReadOnly, internal,
         ignored: KAFKAS_TESTS;
@@ -57,18 +57,18 @@ properties! {
     /// Largest batch of the metadata log.
     "internal.metadata.max.batch.size.in.bytes", Int, Is("8388608"), Any, ReadOnly, internal,
         ignored: KAFKAS_TESTS;
-    /// Bytes of metadata records after which a snapshot is made.
+    /// Bytes of metadata records after which a snapshot is written.
     "metadata.log.max.record.bytes.between.snapshots", Long, Is("20971520"), AtLeast(1), ReadOnly;
     /// How old the last snapshot may get while there are new records.
     "metadata.log.max.snapshot.interval.ms", Long, Is("3600000"), AtLeast(0), ReadOnly;
-    /// Bytes of a segment of the metadata log.
+    /// Segment size of the metadata log.
     "metadata.log.segment.bytes", Int, Is("1073741824"), AtLeast(8_388_608), ReadOnly;
     /// Age of a metadata segment at which a new one begins.
     "metadata.log.segment.ms", Long, Is("604800000"), Any, ReadOnly,
         ignored: "the metadata log rolls by size";
     /// How often an idle controller writes a record that says nothing.
     "metadata.max.idle.interval.ms", Int, Is("500"), AtLeast(0), ReadOnly,
-        ignored: "the metadata log is written when there is something to write";
+        ignored: "an idle controller writes no records";
     /// Bytes of metadata log and snapshots that are kept.
     "metadata.max.retention.bytes", Long, Is("104857600"), Any, ReadOnly, ignored: SNAPSHOTS;
     /// How long metadata log and snapshots are kept.

@@ -2,13 +2,13 @@
 
 use crate::config::property::properties;
 
-pub(super) const AUTHORIZATION: &str = "nothing is authorized yet: every client may do everything";
-const SASL: &str = "SASL is not there yet";
-const TOKENS: &str = "delegation tokens are not there yet";
+pub(super) const AUTHORIZATION: &str = "authorization is not implemented: every client has full access";
+const SASL: &str = "SASL is not implemented";
+const TOKENS: &str = "delegation tokens are not implemented";
 const KERBEROS: &str = "Kerberos is not supported";
-const OAUTH: &str = "OAUTHBEARER is not there yet";
-const TLS: &str = "TLS is not there yet";
-const JAVA_TLS: &str = "there is no Java here to take it";
+const OAUTH: &str = "OAUTHBEARER is not implemented";
+const TLS: &str = "TLS is not implemented";
+const JAVA_TLS: &str = "it configures the JVM's security providers";
 const JAVA: &str = "Java classes cannot be loaded";
 
 properties! {
@@ -22,12 +22,12 @@ properties! {
     "conformance.listener.principals", List, Is(""), Any, ReadOnly;
     /// How long a SASL session may last before the client must authenticate again; 0 for ever.
     "connections.max.reauth.ms", Long, Is("0"), Any, ReadOnly, ignored: SASL;
-    /// How often expired delegation tokens are looked for.
+    /// How often expired delegation tokens are checked for.
     "delegation.token.expiry.check.interval.ms", Long, Is("3600000"), AtLeast(1), ReadOnly,
         ignored: TOKENS;
     /// Life of a delegation token between renewals.
     "delegation.token.expiry.time.ms", Long, Is("86400000"), AtLeast(1), ReadOnly, ignored: TOKENS;
-    /// Longest life of a delegation token.
+    /// Maximum life of a delegation token.
     "delegation.token.max.lifetime.ms", Long, Is("604800000"), AtLeast(1), ReadOnly, ignored: TOKENS;
     /// Secret with which delegation tokens are signed; the same on every node.
     "delegation.token.secret.key", Password, Null, Any, ReadOnly, ignored: TOKENS;
@@ -35,7 +35,7 @@ properties! {
     "principal.builder.class", Class,
         Is("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"), Any,
         PerBroker, ignored: JAVA;
-    /// Class that answers a SASL client's questions.
+    /// Class that responses a SASL client's questions.
     "sasl.client.callback.handler.class", Class, Null, Any, ReadOnly, ignored: JAVA;
     /// SASL mechanisms that are offered.
     "sasl.enabled.mechanisms", List, Is("GSSAPI"), Any, PerBroker, ignored: SASL;
@@ -43,7 +43,7 @@ properties! {
     "sasl.jaas.config", Password, Null, Any, PerBroker, ignored: SASL;
     /// Path of `kinit`.
     "sasl.kerberos.kinit.cmd", String, Is("/usr/bin/kinit"), Any, PerBroker, ignored: KERBEROS;
-    /// Shortest time between two ticket refreshes.
+    /// Minimum time between two ticket refreshes.
     "sasl.kerberos.min.time.before.relogin", Long, Is("60000"), Any, PerBroker, ignored: KERBEROS;
     /// Rules that make a user name of a Kerberos principal.
     "sasl.kerberos.principal.to.local.rules", List, Is("DEFAULT"), Any, PerBroker, ignored: KERBEROS;
@@ -53,13 +53,13 @@ properties! {
     "sasl.kerberos.ticket.renew.jitter", Double, Is("0.05"), Any, PerBroker, ignored: KERBEROS;
     /// Share of a ticket's life after which it is renewed.
     "sasl.kerberos.ticket.renew.window.factor", Double, Is("0.8"), Any, PerBroker, ignored: KERBEROS;
-    /// Class that answers a login's questions.
+    /// Class that responses a login's questions.
     "sasl.login.callback.handler.class", Class, Null, Any, ReadOnly, ignored: JAVA;
     /// Class that logs in.
     "sasl.login.class", Class, Null, Any, ReadOnly, ignored: JAVA;
     /// How long connecting to the token provider may take.
     "sasl.login.connect.timeout.ms", Int, Null, Any, ReadOnly, ignored: SASL;
-    /// How long the token provider's answer may take.
+    /// How long the token provider's response may take.
     "sasl.login.read.timeout.ms", Int, Null, Any, ReadOnly, ignored: SASL;
     /// Seconds before a token's end at which it must have been refreshed.
     "sasl.login.refresh.buffer.seconds", Short, Is("300"), Any, PerBroker, ignored: SASL;
@@ -69,9 +69,9 @@ properties! {
     "sasl.login.refresh.window.factor", Double, Is("0.8"), Any, PerBroker, ignored: SASL;
     /// Random share of a token's life that is added to that.
     "sasl.login.refresh.window.jitter", Double, Is("0.05"), Any, PerBroker, ignored: SASL;
-    /// How long a login rests after many failures.
+    /// How long a login backs off after many failures.
     "sasl.login.retry.backoff.max.ms", Long, Is("10000"), Any, ReadOnly, ignored: SASL;
-    /// How long a login rests after the first failure.
+    /// How long a login backs off after the first failure.
     "sasl.login.retry.backoff.ms", Long, Is("100"), Any, ReadOnly, ignored: SASL;
     /// SASL mechanism towards controllers.
     "sasl.mechanism.controller.protocol", String, Is("GSSAPI"), Any, ReadOnly, ignored: SASL;
@@ -122,10 +122,10 @@ properties! {
     "sasl.oauthbearer.expected.issuer", String, Null, Any, ReadOnly, ignored: OAUTH;
     /// How often the provider's keys are fetched.
     "sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, Is("3600000"), Any, ReadOnly, ignored: OAUTH;
-    /// How long fetching keys rests after many failures.
+    /// How long fetching keys backs off after many failures.
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", Long, Is("10000"), Any, ReadOnly,
         ignored: OAUTH;
-    /// How long fetching keys rests after the first failure.
+    /// How long fetching keys backs off after the first failure.
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", Long, Is("100"), Any, ReadOnly, ignored: OAUTH;
     /// Where the provider's keys are.
     "sasl.oauthbearer.jwks.endpoint.url", String, Null, Any, ReadOnly, ignored: OAUTH;
@@ -145,7 +145,7 @@ properties! {
     "sasl.oauthbearer.sub.claim.name", String, Is("sub"), Any, ReadOnly, ignored: OAUTH;
     /// Where tokens are given out.
     "sasl.oauthbearer.token.endpoint.url", String, Null, Any, ReadOnly, ignored: OAUTH;
-    /// Class that answers a SASL server's questions.
+    /// Class that responses a SASL server's questions.
     "sasl.server.callback.handler.class", Class, Null, Any, ReadOnly, ignored: JAVA;
     /// Largest SASL message that is accepted before authentication.
     "sasl.server.max.receive.size", Int, Is("524288"), Any, ReadOnly, ignored: SASL;

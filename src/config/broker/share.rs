@@ -2,31 +2,31 @@
 
 use crate::config::property::properties;
 
-const OFFLOAD: &str = "assignments of share groups cost little and are computed in place";
+const OFFLOAD: &str = "assignments are computed in the coordinator";
 const ASSIGNORS: &str = "there is one assignor for share groups, `simple`";
-const LINGER: &str =
-    "share states are written when they come; others wait for them no longer than for the disk";
-const BUFFER: &str = "buffers are as large as what is in them";
-const THREADS: &str = "each partition of the share coordinator has a task of its own";
-const PURGATORY: &str = "what waits leaves nothing behind that would need purging";
+const LINGER: &str = "writes do not linger: records that arrive during a write share the next one";
+const BUFFER: &str = "buffers are sized to their contents";
+const THREADS: &str =
+    "all requests and coordinators share one thread pool, sized to the number of CPUs plus two";
+const PURGATORY: &str = "completed requests leave nothing to purge";
 const JAVA: &str = "Java classes cannot be loaded";
 
 properties! {
     /// Share groups.
     pub(super) SHARE;
 
-    /// Whether a missing dead-letter topic is made.
+    /// Whether a missing dead-letter topic is created.
     "errors.deadletterqueue.auto.create.topics.enable", Boolean, Is("false"), Any, ClusterWide;
-    /// What names of dead-letter topics must begin with.
+    /// Required prefix of dead-letter topic names.
     "errors.deadletterqueue.topic.name.prefix", String, Is("dlq."), Any, ClusterWide;
-    /// Shortest time between two assignments of a group.
+    /// Minimum time between two assignments of a group.
     "group.share.assignment.interval.ms", Int, Is("1000"), AtLeast(0), ClusterWide;
     /// Whether assignments are calculated apart from the coordinator's loop.
     "group.share.assignor.offload.enable", Boolean, Is("true"), Any, ClusterWide, internal,
         ignored: OFFLOAD;
     /// Assignors on the broker; the first is used.
     "group.share.assignors", List, Is("simple"), Any, ReadOnly, ignored: ASSIGNORS;
-    /// How often a record is delivered before it is given up.
+    /// Maximum delivery attempts for a record.
     "group.share.delivery.count.limit", Int, Is("5"), Between(2, 10), ReadOnly;
     /// Class that writes to dead-letter queues.
     "group.share.dlq.manager.class.name", String,
@@ -34,44 +34,44 @@ properties! {
         ignored: JAVA;
     /// How often members send heartbeats.
     "group.share.heartbeat.interval.ms", Int, Is("5000"), AtLeast(1), ReadOnly;
-    /// How long the coordinator rests before it initialises a partition's state again.
+    /// How long the coordinator backs off before it initialises a partition's state again.
     "group.share.initialize.retry.interval.ms", Int, Is("30000"), AtLeast(1), ReadOnly, internal;
-    /// Longest assignment interval that a group may be given.
+    /// Maximum assignment interval that a group may configure.
     "group.share.max.assignment.interval.ms", Int, Is("15000"), AtLeast(0), ReadOnly;
-    /// Largest delivery limit that a group may be given.
+    /// Maximum delivery limit that a group may configure.
     "group.share.max.delivery.count.limit", Int, Is("10"), Between(5, 25), ReadOnly;
-    /// Longest heartbeat interval that a group may be given.
+    /// Maximum heartbeat interval that a group may configure.
     "group.share.max.heartbeat.interval.ms", Int, Is("15000"), AtLeast(1), ReadOnly;
-    /// Largest number of records in flight that a group may be given.
+    /// Upper bound for a group's `share.partition.max.record.locks`.
     "group.share.max.partition.max.record.locks", Int, Is("4000"), Between(2000, 10_000), ReadOnly;
-    /// Longest lock duration that a group may be given.
+    /// Maximum lock duration that a group may configure.
     "group.share.max.record.lock.duration.ms", Int, Is("60000"), Between(30_000, 3_600_000), ReadOnly;
-    /// Longest session timeout that a group may be given.
+    /// Maximum session timeout that a group may configure.
     "group.share.max.session.timeout.ms", Int, Is("60000"), AtLeast(1), ReadOnly;
-    /// Most share sessions of the broker.
+    /// Maximum share sessions of the broker.
     "group.share.max.share.sessions", Int, Is("2000"), AtLeast(1), ReadOnly;
-    /// Most members of a share group.
+    /// Maximum members of a share group.
     "group.share.max.size", Int, Is("200"), Between(1, 1000), ReadOnly;
-    /// Shortest assignment interval that a group may be given.
+    /// Minimum assignment interval that a group may configure.
     "group.share.min.assignment.interval.ms", Int, Is("0"), AtLeast(0), ReadOnly;
-    /// Smallest delivery limit that a group may be given.
+    /// Minimum delivery limit that a group may configure.
     "group.share.min.delivery.count.limit", Int, Is("2"), Between(2, 5), ReadOnly;
-    /// Shortest heartbeat interval that a group may be given.
+    /// Minimum heartbeat interval that a group may configure.
     "group.share.min.heartbeat.interval.ms", Int, Is("5000"), AtLeast(1), ReadOnly;
-    /// Smallest number of records in flight that a group may be given.
+    /// Lower bound for a group's `share.partition.max.record.locks`.
     "group.share.min.partition.max.record.locks", Int, Is("100"), Between(100, 2000), ReadOnly;
-    /// Shortest lock duration that a group may be given.
+    /// Minimum lock duration that a group may configure.
     "group.share.min.record.lock.duration.ms", Int, Is("15000"), Between(1000, 30_000), ReadOnly;
-    /// Shortest session timeout that a group may be given.
+    /// Minimum session timeout that a group may configure.
     "group.share.min.session.timeout.ms", Int, Is("45000"), AtLeast(1), ReadOnly;
-    /// Most records in flight for a group in one partition.
+    /// Maximum in-flight records per group and partition.
     "group.share.partition.max.record.locks", Int, Is("2000"), Between(100, 10_000), ReadOnly;
     /// Who keeps the state of share groups: share coordinators, or nobody if this is empty or names `NoOpStatePersister`.
     "group.share.persister.class.name", String,
         Is("org.apache.kafka.server.share.persister.DefaultStatePersister"), Any, ReadOnly, internal;
     /// How long a consumer holds an acquired record.
     "group.share.record.lock.duration.ms", Int, Is("30000"), Between(1000, 3_600_000), ReadOnly;
-    /// How long a member may be silent before it is removed.
+    /// Time without a heartbeat after which a member is removed.
     "group.share.session.timeout.ms", Int, Is("45000"), AtLeast(1), ReadOnly;
     /// How long coordinator records wait for company; -1 lets the load decide.
     "share.coordinator.append.linger.ms", Int, Is("-1"), AtLeast(-1), ReadOnly,
@@ -82,7 +82,7 @@ properties! {
     /// How often a snapshot is written for share state that does not change.
     "share.coordinator.cold.partition.snapshot.interval.ms", Int, Is("300000"), AtLeast(1), ReadOnly,
         internal;
-    /// Bytes read at a time when share state is loaded.
+    /// Read buffer size when share state is loaded.
     "share.coordinator.load.buffer.size", Int, Is("5242880"), AtLeast(1), ReadOnly;
     /// Update records between two snapshots of share state.
     "share.coordinator.snapshot.update.records.per.snapshot", Int, Is("500"), Between(0, 500), ReadOnly;
@@ -90,12 +90,12 @@ properties! {
     "share.coordinator.state.topic.compression.codec", Int, Is("0"), Any, ReadOnly;
     /// `min.insync.replicas` of the share state topic.
     "share.coordinator.state.topic.min.isr", Short, Is("2"), AtLeast(1), ReadOnly;
-    /// Partitions of the share state topic when it is made.
+    /// Partitions of the share state topic when it is created.
     "share.coordinator.state.topic.num.partitions", Int, Is("50"), AtLeast(1), ReadOnly;
     /// How often old records of the share state topic are deleted.
     "share.coordinator.state.topic.prune.interval.ms", Int, Is("300000"), AtLeast(1), ReadOnly,
         internal;
-    /// Replicas of the share state topic when it is made.
+    /// Replication factor of the share state topic when it is created.
     "share.coordinator.state.topic.replication.factor", Short, Is("3"), AtLeast(1), ReadOnly;
     /// Segment size of the share state topic.
     "share.coordinator.state.topic.segment.bytes", Int, Is("104857600"), AtLeast(1), ReadOnly;

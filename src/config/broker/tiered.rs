@@ -2,7 +2,7 @@
 
 use crate::config::property::properties;
 
-const TIERED: &str = "tiered storage is not there yet";
+const TIERED: &str = "tiered storage is not implemented";
 const JAVA: &str = "Java classes cannot be loaded";
 
 properties! {
@@ -34,7 +34,7 @@ properties! {
     /// Segments that are copied at the same time.
     "remote.log.manager.copier.thread.pool.size", Int, Is("10"), AtLeast(1), ClusterWide,
         ignored: TIERED;
-    /// Most bytes that are copied in a second.
+    /// Maximum bytes that are copied in a second.
     "remote.log.manager.copy.max.bytes.per.second", Long, Is("9223372036854775807"), AtLeast(1),
         ClusterWide, ignored: TIERED;
     /// Windows over which the copying rate is measured.
@@ -45,7 +45,7 @@ properties! {
     /// Partitions whose remote segments are expired at the same time.
     "remote.log.manager.expiration.thread.pool.size", Int, Is("10"), AtLeast(1), ClusterWide,
         ignored: TIERED;
-    /// Most bytes that are read from remote storage in a second.
+    /// Maximum bytes that are read from remote storage in a second.
     "remote.log.manager.fetch.max.bytes.per.second", Long, Is("9223372036854775807"), AtLeast(1),
         ClusterWide, ignored: TIERED;
     /// Windows over which the reading rate is measured.
@@ -57,20 +57,20 @@ properties! {
     /// Followers whose remote state is followed at the same time.
     "remote.log.manager.follower.thread.pool.size", Int, Is("2"), AtLeast(1), ClusterWide,
         ignored: TIERED;
-    /// How often segments to copy or expire are looked for.
+    /// How often segments to copy or expire are checked for.
     "remote.log.manager.task.interval.ms", Long, Is("30000"), AtLeast(1), ReadOnly, ignored: TIERED;
-    /// How long a remote task rests after many failures.
+    /// How long a remote task backs off after many failures.
     "remote.log.manager.task.retry.backoff.max.ms", Long, Is("30000"), AtLeast(1), ReadOnly, internal,
         ignored: TIERED;
-    /// How long a remote task rests after the first failure.
+    /// How long a remote task backs off after the first failure.
     "remote.log.manager.task.retry.backoff.ms", Long, Is("500"), AtLeast(1), ReadOnly, internal,
         ignored: TIERED;
-    /// Random share that is added to these rests.
+    /// Random share that is added to these backs off.
     "remote.log.manager.task.retry.jitter", Double, Is("0.2"), Fraction(0.0, 0.5), ReadOnly, internal,
         ignored: TIERED;
     /// Threads for remote work that has no pool of its own.
     "remote.log.manager.thread.pool.size", Int, Is("2"), AtLeast(1), ReadOnly, ignored: TIERED;
-    /// Most bytes of a remote store's own data about a segment.
+    /// Maximum bytes of a remote store's own data about a segment.
     "remote.log.metadata.custom.metadata.max.bytes", Int, Is("128"), AtLeast(0), ReadOnly,
         ignored: TIERED;
     /// Which store keeps the list of remote segments.

@@ -2,31 +2,31 @@
 
 use crate::config::property::properties;
 
-const TWO_PHASES: &str = "transactions with two phases are not stable in Kafka either";
+const TWO_PHASES: &str = "two-phase commit is not implemented";
 
 properties! {
     /// Transactions.
     pub(super) TRANSACTION_KEYS;
 
-    /// How long the broker asks the coordinator again on a producer's behalf before the producer must.
+    /// How long the broker retries adding a partition to a transaction before it returns the error to the producer.
     "add.partitions.to.txn.retry.backoff.max.ms", Int, Is("100"), AtLeast(0), ReadOnly;
-    /// How long the broker rests before it asks the coordinator again on a producer's behalf.
+    /// Backoff between the broker's attempts to add a partition to a transaction.
     "add.partitions.to.txn.retry.backoff.ms", Int, Is("20"), AtLeast(1), ReadOnly;
-    /// How often transactions past their timeout are looked for.
+    /// How often timed-out transactions are aborted.
     "transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Is("10000"), AtLeast(1), ReadOnly;
-    /// Longest timeout that a transaction may ask for.
+    /// Maximum timeout that a transaction may request.
     "transaction.max.timeout.ms", Int, Is("900000"), AtLeast(1), ReadOnly;
     /// Whether a partition checks with the coordinator that a transaction is open.
     "transaction.partition.verification.enable", Boolean, Is("true"), Any, ClusterWide;
-    /// How often transactional ids that expired are looked for.
+    /// How often expired transactional ids are removed.
     "transaction.remove.expired.transaction.cleanup.interval.ms", Int, Is("3600000"), AtLeast(1), ReadOnly;
-    /// Bytes read at a time when transactions are loaded.
+    /// Read buffer size when transactions are loaded.
     "transaction.state.log.load.buffer.size", Int, Is("5242880"), AtLeast(1), ReadOnly;
     /// `min.insync.replicas` of the transactions topic.
     "transaction.state.log.min.isr", Int, Is("2"), AtLeast(1), ReadOnly;
-    /// Partitions of the transactions topic when it is made.
+    /// Partitions of the transactions topic when it is created.
     "transaction.state.log.num.partitions", Int, Is("50"), AtLeast(1), ReadOnly;
-    /// Replicas of the transactions topic when it is made.
+    /// Replication factor of the transactions topic when it is created.
     "transaction.state.log.replication.factor", Short, Is("3"), AtLeast(1), ReadOnly;
     /// Segment size of the transactions topic.
     "transaction.state.log.segment.bytes", Int, Is("104857600"), AtLeast(1), ReadOnly;
