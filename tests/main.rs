@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)] // Tests are outside of `Env`.
 
 mod coordinator;
+mod process;
 #[cfg(feature = "sim")]
 mod sim;
 mod wire;

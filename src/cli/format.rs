@@ -212,9 +212,7 @@ pub fn format(
             directory_id: Some(id),
         };
         meta.write(disk, &dir, &java_date(now))?;
-        if let Some(parent) = dir.parent() {
-            disk.sync_dir(parent).map_err(io)?;
-        }
+        disk.sync_parent(&dir).map_err(io)?;
         ensemble.formatted.insert(dir, meta);
     }
     Ok(())

@@ -26,7 +26,7 @@ use crate::config::broker::{self, split_listener_prefix};
 use crate::config::file::{self, FileError, Outside};
 use crate::config::property::one_line;
 use crate::config::{BrokerConfig, ConfigError, Layers, Props};
-use crate::env::Env;
+use crate::env::{Env, IoBackend};
 use crate::types::uuid_to_base64;
 
 /// The process's environment. Variables that are not UTF-8 are left out.
@@ -100,7 +100,13 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
             return ExitCode::from(error.exit_code() as u8);
         }
     };
-    let env = Env::os();
+    let env = match IoBackend::from_environment() {
+        Ok(backend) => Env::os_with(backend),
+        Err(error) => {
+            eprintln!("ottla: {error}");
+            return ExitCode::FAILURE;
+        }
+    };
     let done = match cli.command {
         Command::Start(args) => start::run(&env, &args, &environment),
         Command::DevCluster(args) => dev_cluster::run(&env, &args),

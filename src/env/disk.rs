@@ -57,6 +57,10 @@ pub trait Disk: Send + Sync {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Makes the names in a directory durable: what was made, renamed and removed there.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
+    /// Makes the entry of the directory `dir` in its parent durable, even if this process may not list the parent.
+    fn sync_parent(&self, dir: &Path) -> io::Result<()> {
+        dir.parent().map_or(Ok(()), |parent| self.sync_dir(parent))
+    }
     /// What a directory holds, ordered by name. Names that are not UTF-8 are left out.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
     /// What is known of a path; `NotFound` if there is nothing.

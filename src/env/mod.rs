@@ -3,6 +3,7 @@
 //! [`Env`] is made once, in `node.rs` or by the simulator, and handed to constructors; a component keeps only the
 //! part that it uses. Waiting is `tokio::time` everywhere, which the simulator runs on virtual time.
 
+mod backend;
 pub mod clock;
 pub mod disk;
 mod names;
@@ -17,6 +18,7 @@ pub mod tasks;
 
 use std::sync::Arc;
 
+pub(crate) use backend::IoBackend;
 pub use clock::Clock;
 pub use disk::{Disk, File};
 pub use net::{Conn, Listener, Net};
@@ -46,12 +48,21 @@ impl Env {
         Env { tasks: self.tasks.vital(), ..self.clone() }
     }
 
-    /// The real world.
+    /// The real world, through the backend that `OTTLA_IO_BACKEND` names, or else the default one.
     pub fn os() -> Env {
+        Env::os_with(IoBackend::from_environment().unwrap_or_default())
+    }
+
+    /// The real world, through the given backend.
+    pub(crate) fn os_with(backend: IoBackend) -> Env {
         Env {
             clock: Arc::new(clock::OsClock),
-            disk: Arc::new(os_disk::OsDisk),
-            net: Arc::new(os_net::OsNet::default()),
+            disk: match backend {
+                #[cfg(target_os = "linux")]
+                IoBackend::Linux => Arc::new(os_disk::OsDisk::<os_disk::Linux>::new()),
+                IoBackend::Portable => Arc::new(os_disk::OsDisk::<os_disk::Portable>::new()),
+            },
+            net: Arc::new(os_net::OsNet::new(backend)),
             seeds: Seeds::os(),
             tasks: Tasks::os(),
         }

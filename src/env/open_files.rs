@@ -8,12 +8,19 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 const SPARE_SHARE: u64 = 8;
 /// And no more than this.
 const SPARE_MAX: u64 = 1000;
+/// The soft limit that macOS always grants.
+const MACOS_OPEN_MAX: u64 = 10_240;
 
 /// Allows as many as the system grants at all, as Java does for Kafka: what a shell gives at first is soon used up.
 pub fn allow_all() {
     let limit = getrlimit(Resource::Nofile);
-    let all = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    if let Err(e) = setrlimit(Resource::Nofile, all) {
+    let allow = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum: limit.maximum });
+    let allowed = allow(limit.maximum).or_else(|e| match limit.current {
+        // macOS reports no hard limit, but may reject a soft limit above `OPEN_MAX`. Its default is 256.
+        Some(current) if current < MACOS_OPEN_MAX => allow(Some(MACOS_OPEN_MAX)),
+        _ => Err(e),
+    });
+    if let Err(e) = allowed {
         tracing::warn!(allowed = ?limit.current, "the process may not have more files open: {e}");
     }
 }

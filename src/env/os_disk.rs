@@ -1,18 +1,26 @@
 //! The machine's file system.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods)] // This is the place the bans point to.
 
+#[cfg(target_os = "linux")]
+mod linux;
+mod portable;
+
 use std::io::{self, IoSlice};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::marker::PhantomData;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::fs::{FallocateFlags, FlockOperation, OFlags};
+use rustix::fs::{Access, FlockOperation};
 use smallvec::SmallVec;
 
+#[cfg(target_os = "linux")]
+pub(super) use self::linux::Linux;
+pub(super) use self::portable::Portable;
 use super::disk::{DirEntry, Disk, File, LockGuard, Metadata, OpenMode};
 
-/// How many slices one `pwritev` takes at most (`IOV_MAX` on Linux).
+/// How many slices one `pwritev` takes at most (`IOV_MAX` on Linux and macOS).
 const SLICES_PER_WRITE_MAX: usize = 1024;
 
 /// How long a lock is waited for. A process that was killed keeps its locks until the kernel has taken it down, which
@@ -21,87 +29,45 @@ const LOCK_PATIENCE: Duration = Duration::from_secs(3);
 /// How often to look.
 const LOCK_RETRY: Duration = Duration::from_millis(10);
 
-/// Takes all that is written to it, and does nothing with it.
-static NOWHERE: LazyLock<io::Result<std::fs::File>> =
-    LazyLock::new(|| std::fs::OpenOptions::new().write(true).open("/dev/null"));
+/// The calls that differ between [backends](super::backend::IoBackend). Methods without a comment implement the method of the same
+/// name in [`File`].
+pub(super) trait Platform: std::fmt::Debug + Send + Sync + 'static {
+    /// Sets options on a file that was just opened.
+    fn tune(file: &std::fs::File);
+    /// Implements [`File::sync`].
+    fn sync_data(file: &std::fs::File) -> io::Result<()>;
+    /// Makes the entries of an open directory durable.
+    fn sync_directory(dir: &std::fs::File) -> io::Result<()>;
+    /// Makes the whole file system of `path` durable. Returns false if that is impossible or errors would go unreported.
+    fn sync_file_system(path: &Path) -> io::Result<bool>;
+    /// Excludes Kafka from a file that the caller has locked with `flock`. Java takes record locks, which on Linux do not conflict
+    /// with `flock`, so Kafka and ottla could otherwise write to the same logs.
+    fn lock_for_java(file: &std::fs::File) -> io::Result<()>;
+    /// Implements [`File::mark_intact`] and [`File::unmark`].
+    fn set_intact(file: &std::fs::File, is_intact: bool);
+    fn is_intact(file: &std::fs::File) -> bool;
+    fn allocate(file: &std::fs::File, offset: u64, len: u64) -> io::Result<()>;
+    fn is_resident(file: &std::fs::File, offset: u64, len: u64) -> bool;
+    fn read_resident(file: &std::fs::File, offset: u64, buf: &mut [u8]) -> bool;
+    fn prefetch(file: &std::fs::File, offset: u64, len: u64) -> io::Result<()>;
+}
 
-pub(super) struct OsDisk;
+pub(super) struct OsDisk<P>(PhantomData<P>);
+
+impl<P> OsDisk<P> {
+    pub(super) const fn new() -> OsDisk<P> {
+        OsDisk(PhantomData)
+    }
+}
 
 #[derive(Debug)]
-struct OsFile(std::fs::File);
-
-impl OsFile {
-    /// Reads what is in memory of the bytes from `offset` on; `None` if the first of them would have to be waited for.
-    fn read_now(&self, offset: u64, buf: &mut [u8]) -> Option<usize> {
-        let iov = libc::iovec { iov_base: buf.as_mut_ptr().cast(), iov_len: buf.len() };
-        // SAFETY: `iov` points to the whole of `buf`, which is writable and outlives the call.
-        let n =
-            unsafe { libc::preadv2(self.0.as_raw_fd(), &iov, 1, offset as libc::off_t, libc::RWF_NOWAIT) };
-        if let Ok(read) = usize::try_from(n) {
-            return Some(read);
-        }
-        // tmpfs has nothing to wait for, and refuses to be asked.
-        let is_refused = io::Error::last_os_error().raw_os_error() == Some(libc::EOPNOTSUPP);
-        let is_memory = || rustix::fs::fstatfs(&self.0).is_ok_and(|found| found.f_type as u32 == TMPFS);
-        if is_refused && is_memory() { self.read_at(offset, buf).ok() } else { None }
-    }
-
-    fn write_life(&self) -> Option<u64> {
-        let mut life = 0u64;
-        // SAFETY: the call writes eight bytes to `life`, which outlives it.
-        let done = unsafe { libc::fcntl(self.0.as_raw_fd(), GET_WRITE_LIFE, &mut life) };
-        (done == 0).then_some(life)
-    }
-
-    /// Who may not, or has an older system, does without.
-    fn set_write_life(&self, life: WriteLife) {
-        let life = life as u64;
-        // SAFETY: the call reads eight bytes of `life`, which outlives it.
-        let _ = unsafe { libc::fcntl(self.0.as_raw_fd(), SET_WRITE_LIFE, &life) };
-    }
-}
-
-/// How long data are said to live (`RWH_WRITE_LIFE_*`). Linux keeps this with the file in its memory, never on the disk, until it forgets
-/// the file, and it forgets none of which something is still to be written: hence [`File::mark_intact`].
-#[derive(Clone, Copy)]
-enum WriteLife {
-    NotSet = 0,
-    Long = 4,
-}
-
-/// `F_GET_RW_HINT` and `F_SET_RW_HINT` of Linux.
-const GET_WRITE_LIFE: libc::c_int = 1024 + 11;
-const SET_WRITE_LIFE: libc::c_int = 1024 + 12;
-
-/// What `statfs` says of a file system that is in memory.
-const TMPFS: u32 = 0x0102_1994;
-/// ext4, XFS, Btrfs, F2FS, tmpfs. Of others the memory may be another machine's.
-const LOCAL_FILE_SYSTEMS: [u32; 5] = [0xEF53, 0x5846_5342, 0x9123_683E, 0xF2F5_2010, TMPFS];
+struct OsFile<P>(std::fs::File, PhantomData<P>);
 
 struct OsLock(#[allow(dead_code)] std::fs::File);
 
 impl LockGuard for OsLock {}
 
-/// Takes the kind of lock that Java takes, which does not see those of `flock`, nor is seen by them: Kafka and ottla would write to the same
-/// logs. It belongs to the open file. One of the process itself, like Java's, would end as soon as the file is closed anywhere.
-fn lock_for_java(file: &std::fs::File) -> io::Result<()> {
-    let whole = libc::flock {
-        l_type: libc::F_WRLCK as libc::c_short,
-        l_whence: libc::SEEK_SET as libc::c_short,
-        l_start: 0,
-        l_len: 0,
-        l_pid: 0,
-    };
-    // SAFETY: the call reads `whole`, which outlives it.
-    let done = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_SETLK, &whole) };
-    match io::Error::last_os_error() {
-        held if done != 0 && held.kind() == io::ErrorKind::WouldBlock => Err(held),
-        // Where there are no such locks Kafka has none either.
-        _ => Ok(()),
-    }
-}
-
-impl Disk for OsDisk {
+impl<P: Platform> Disk for OsDisk<P> {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let mut options = std::fs::OpenOptions::new();
         options.read(true);
@@ -112,10 +78,8 @@ impl Disk for OsDisk {
             OpenMode::CreateNew => options.write(true).create_new(true),
         };
         let file = options.open(path)?;
-        // Else the first read after each write would write too, when the file was read last, and might wait for the journal for that. Only
-        // its owner may do without.
-        let _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
-        Ok(Arc::new(OsFile(file)))
+        P::tune(&file);
+        Ok(Arc::new(OsFile::<P>(file, PhantomData)))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -147,7 +111,22 @@ impl Disk for OsDisk {
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         // The parent of a relative path of one name is the empty path, which nobody can open.
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-        std::fs::File::open(path)?.sync_all()
+        P::sync_directory(&std::fs::File::open(path)?)
+    }
+
+    fn sync_parent(&self, dir: &Path) -> io::Result<()> {
+        let Some(parent) = dir.parent() else { return Ok(()) };
+        match self.sync_dir(parent) {
+            // A directory can be synced only through a descriptor, which takes read permission: mode 0711 denies it.
+            Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {}
+            synced => return synced,
+        }
+        // With write permission this process may have created the entry, and the whole file system has to be synced for it.
+        if rustix::fs::access(dir.join(".."), Access::WRITE_OK).is_ok() && !P::sync_file_system(dir)? {
+            rustix::fs::sync();
+        }
+        // On journaling file systems this also commits the creation of `dir` by another user.
+        self.sync_dir(dir)
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
@@ -177,7 +156,7 @@ impl Disk for OsDisk {
         loop {
             // The one keeps out another ottla, also an older one, the other Kafka.
             let locked = rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive);
-            match locked.map_err(io::Error::from).and_then(|()| lock_for_java(&file)) {
+            match locked.map_err(io::Error::from).and_then(|()| P::lock_for_java(&file)) {
                 Ok(()) => return Ok(Box::new(OsLock(file))),
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock && std::time::Instant::now() < deadline => {
                     std::thread::sleep(LOCK_RETRY);
@@ -188,12 +167,13 @@ impl Disk for OsDisk {
     }
 
     fn sync_all(&self, path: &Path) -> io::Result<bool> {
-        let sync = |path: &Path| -> io::Result<()> { Ok(rustix::fs::syncfs(std::fs::File::open(path)?)?) };
-        sync(path)?;
+        if !P::sync_file_system(path)? {
+            return Ok(false);
+        }
         for entry in std::fs::read_dir(path)? {
             let entry = entry?;
             if entry.file_type()?.is_symlink() && entry.path().is_dir() {
-                sync(&entry.path())?;
+                P::sync_file_system(&entry.path())?;
             }
         }
         Ok(true)
@@ -210,7 +190,7 @@ impl Disk for OsDisk {
     }
 }
 
-impl File for OsFile {
+impl<P: Platform> File for OsFile<P> {
     fn write_at(&self, mut offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
         // The slices are advanced after a short write, so they are copied first; on the stack where they are few.
         let mut copied: SmallVec<[IoSlice<'_>; 16]> = SmallVec::from_slice(parts);
@@ -249,60 +229,35 @@ impl File for OsFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.0.sync_data().inspect_err(|_| self.unmark())
+        P::sync_data(&self.0).inspect_err(|_| self.unmark())
     }
 
     fn mark_intact(&self) {
-        let is_local = |found: rustix::fs::StatFs| LOCAL_FILE_SYSTEMS.contains(&(found.f_type as u32));
-        if rustix::fs::fstatfs(&self.0).is_ok_and(is_local) {
-            self.set_write_life(WriteLife::Long);
-        }
+        P::set_intact(&self.0, true);
     }
 
     fn is_intact(&self) -> bool {
-        self.write_life() == Some(WriteLife::Long as u64)
+        P::is_intact(&self.0)
     }
 
     fn unmark(&self) {
-        self.set_write_life(WriteLife::NotSet);
+        P::set_intact(&self.0, false);
     }
 
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
-        Ok(rustix::fs::fallocate(&self.0, FallocateFlags::KEEP_SIZE, offset, len)?)
+        P::allocate(&self.0, offset, len)
     }
 
     fn is_resident(&self, offset: u64, len: u64) -> bool {
-        // One byte at each end and one in the middle: what is sent is read in order, so residency comes in long runs.
-        let probe = |at: u64| self.read_now(at, &mut [0]).is_some();
-        len == 0
-            || (probe(offset) && probe(offset + len - 1) && (len < 128 * 1024 || probe(offset + len / 2)))
+        P::is_resident(&self.0, offset, len)
     }
 
     fn read_resident(&self, offset: u64, buf: &mut [u8]) -> bool {
-        self.read_now(offset, buf) == Some(buf.len())
+        P::read_resident(&self.0, offset, buf)
     }
 
-    // What is sent nowhere is read and not copied. The system reads ahead of it, in large pages; for `posix_fadvise` it takes small ones, which
-    // cost several times the processor time, and somebody has to wait for each of them.
     fn prefetch(&self, offset: u64, len: u64) -> io::Result<()> {
-        let (mut at, end) = (offset, offset.saturating_add(len));
-        while at < end {
-            let left = (end - at) as usize;
-            let read = match &*NOWHERE {
-                Ok(nowhere) => rustix::fs::sendfile(nowhere, &self.0, Some(&mut at), left)?,
-                Err(_) => {
-                    let mut piece = [0; 16 << 10];
-                    let len = left.min(piece.len());
-                    let read = self.read_at(at, &mut piece[..len])?;
-                    at += read as u64;
-                    read
-                }
-            };
-            if read == 0 {
-                break;
-            }
-        }
-        Ok(())
+        P::prefetch(&self.0, offset, len)
     }
 
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {
@@ -310,17 +265,19 @@ impl File for OsFile {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use rustix::fs::Advice;
+    use rustix::fs::{Advice, OFlags};
 
     use super::super::disk::{read_exact_at, read_file, replace_file};
     use super::*;
 
+    const DISK: OsDisk<Linux> = OsDisk::new();
+
     #[test]
     fn many_slices_are_written_in_order() {
         let dir = tempfile::tempdir().unwrap();
-        let file = OsDisk.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
+        let file = DISK.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
         let bytes: Vec<u8> = (0..5000u32).map(|i| i as u8).collect();
         let parts: Vec<IoSlice<'_>> = bytes.chunks(2).map(IoSlice::new).collect();
         file.write_at(3, &parts).unwrap();
@@ -339,7 +296,7 @@ mod tests {
     fn what_is_brought_into_memory_is_there() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
-        let file = OsDisk.open(&path, OpenMode::CreateNew).unwrap();
+        let file = DISK.open(&path, OpenMode::CreateNew).unwrap();
         file.write_at(0, &[IoSlice::new(&[7; 300_000])]).unwrap();
         file.sync().unwrap();
         rustix::fs::fadvise(std::fs::File::open(&path).unwrap(), 0, None, Advice::DontNeed).unwrap();
@@ -358,17 +315,22 @@ mod tests {
         let lock_as_java =
             |file: &std::fs::File| rustix::fs::fcntl_lock(file, FlockOperation::NonBlockingLockExclusive);
         let (ours, javas) = (dir.path().join("ours"), dir.path().join("javas"));
-        let _held = OsDisk.lock(&ours).unwrap();
+        let _held = DISK.lock(&ours).unwrap();
         assert_eq!(lock_as_java(&open(&ours)), Err(rustix::io::Errno::WOULDBLOCK));
         let (java, other) = (open(&javas), open(&javas));
         lock_as_java(&java).unwrap();
-        assert_eq!(lock_for_java(&other).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        assert_eq!(Linux::lock_for_java(&other).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        // Record locks of one process do not conflict, so a lock of the open file stands in for Kafka's here.
+        let portables = dir.path().join("portables");
+        let _held = OsDisk::<Portable>::new().lock(&portables).unwrap();
+        assert_eq!(Linux::lock_for_java(&open(&portables)).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        assert_eq!(Portable::lock_for_java(&open(&ours)).unwrap_err().kind(), io::ErrorKind::WouldBlock);
     }
 
     #[test]
     fn what_lies_on_tmpfs_is_in_memory() {
         let dir = tempfile::tempdir_in("/dev/shm").unwrap();
-        let file = OsDisk.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
+        let file = DISK.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
         file.write_at(0, &[IoSlice::new(b"0123456789")]).unwrap();
         assert!(file.is_resident(0, 10));
         let mut back = [0; 4];
@@ -381,11 +343,11 @@ mod tests {
         // What holds other temporary files may be any file system.
         let dir = tempfile::tempdir_in("/dev/shm").unwrap();
         let path = dir.path().join("f");
-        let file = OsDisk.open(&path, OpenMode::CreateNew).unwrap();
+        let file = DISK.open(&path, OpenMode::CreateNew).unwrap();
         assert!(!file.is_intact());
         file.mark_intact();
         drop(file);
-        let file = OsDisk.open(&path, OpenMode::Read).unwrap();
+        let file = DISK.open(&path, OpenMode::Read).unwrap();
         assert!(file.is_intact());
         file.unmark();
         assert!(!file.is_intact());
@@ -394,7 +356,7 @@ mod tests {
     #[test]
     fn to_read_a_file_writes_nothing() {
         let dir = tempfile::tempdir().unwrap();
-        let file = OsDisk.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
+        let file = DISK.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
         let flags = rustix::fs::fcntl_getfl(file.as_fd().unwrap()).unwrap();
         assert!(flags.contains(OFlags::NOATIME));
     }
@@ -403,23 +365,23 @@ mod tests {
     fn a_replaced_file_is_whole_and_leaves_nothing_beside_it() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("checkpoint");
-        replace_file(&OsDisk, &path, b"a longer first content").unwrap();
-        replace_file(&OsDisk, &path, b"second").unwrap();
-        assert_eq!(read_file(&OsDisk, &path, 100).unwrap(), b"second");
-        assert_eq!(read_file(&OsDisk, &path, 3).unwrap_err().kind(), io::ErrorKind::InvalidData);
-        assert_eq!(OsDisk.list(dir.path()).unwrap().len(), 1);
+        replace_file(&DISK, &path, b"a longer first content").unwrap();
+        replace_file(&DISK, &path, b"second").unwrap();
+        assert_eq!(read_file(&DISK, &path, 100).unwrap(), b"second");
+        assert_eq!(read_file(&DISK, &path, 3).unwrap_err().kind(), io::ErrorKind::InvalidData);
+        assert_eq!(DISK.list(dir.path()).unwrap().len(), 1);
     }
 
     #[test]
     fn a_link_to_a_directory_passes_for_one_and_goes_with_the_files_there() {
         let (dir, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        OsDisk.open(&elsewhere.path().join("records"), OpenMode::Create).unwrap();
+        DISK.open(&elsewhere.path().join("records"), OpenMode::Create).unwrap();
         let link = dir.path().join("t-0");
         std::os::unix::fs::symlink(elsewhere.path(), &link).unwrap();
-        assert_eq!(OsDisk.list(dir.path()).unwrap(), [DirEntry { name: "t-0".to_owned(), is_dir: true }]);
-        OsDisk.remove_dir_all(&link).unwrap();
-        assert!(OsDisk.list(dir.path()).unwrap().is_empty());
-        assert!(OsDisk.list(elsewhere.path()).unwrap().is_empty(), "they would take room for ever");
+        assert_eq!(DISK.list(dir.path()).unwrap(), [DirEntry { name: "t-0".to_owned(), is_dir: true }]);
+        DISK.remove_dir_all(&link).unwrap();
+        assert!(DISK.list(dir.path()).unwrap().is_empty());
+        assert!(DISK.list(elsewhere.path()).unwrap().is_empty(), "they would take room for ever");
     }
 
     #[test]
@@ -427,16 +389,16 @@ mod tests {
         // Tests run in the package's directory.
         let parent = Path::new("Cargo.toml").parent().unwrap();
         assert_eq!(parent, Path::new(""));
-        OsDisk.sync_dir(parent).unwrap();
+        DISK.sync_dir(parent).unwrap();
     }
 
     #[test]
     fn a_lock_has_one_holder() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(".lock");
-        let held = OsDisk.lock(&path).unwrap();
-        assert_eq!(OsDisk.lock(&path).err().unwrap().kind(), io::ErrorKind::WouldBlock);
+        let held = DISK.lock(&path).unwrap();
+        assert_eq!(DISK.lock(&path).err().unwrap().kind(), io::ErrorKind::WouldBlock);
         drop(held);
-        OsDisk.lock(&path).unwrap();
+        DISK.lock(&path).unwrap();
     }
 }

@@ -1,6 +1,9 @@
 //! The machine's TCP.
 #![allow(clippy::disallowed_types)] // This is the place the bans point to.
 
+#[cfg(target_os = "linux")]
+mod linux;
+
 use std::ffi::CStr;
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr};
@@ -8,15 +11,16 @@ use std::os::fd::{AsRawFd as _, BorrowedFd, RawFd};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use rustix::net::RecvFlags;
 use rustix::net::sockopt::{
-    set_ipv6_v6only, set_socket_keepalive, set_socket_send_buffer_size, set_tcp_congestion, set_tcp_cork,
-    set_tcp_keepcnt, set_tcp_keepidle, set_tcp_keepintvl, tcp_congestion,
+    set_ipv6_v6only, set_socket_keepalive, set_socket_send_buffer_size, set_tcp_keepcnt, set_tcp_keepidle,
+    set_tcp_keepintvl,
 };
-use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags};
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
+use super::backend::IoBackend;
 use super::names::Names;
 use super::net::{BoxFuture, Conn, Listener, Net};
 use super::open_files::first_spare;
@@ -37,24 +41,31 @@ const SILENT_MAX: Duration = Duration::from_secs(10);
 const ASK_AGAIN: Duration = Duration::from_secs(5);
 /// The connection ends when so many did not come.
 const ASK_TIMES: u32 = 3;
-/// The congestion control within the machine.
-const UNPACED: &str = "reno";
 
 #[derive(Default)]
 pub(super) struct OsNet {
     names: Names,
+    backend: IoBackend,
+}
+
+impl OsNet {
+    pub(super) fn new(backend: IoBackend) -> OsNet {
+        OsNet { names: Names::default(), backend }
+    }
 }
 
 struct OsListener {
     listener: TcpListener,
     /// The congestion control that connections from elsewhere get; `None` if it is theirs already.
+    #[cfg(target_os = "linux")]
     usual: Option<String>,
+    backend: IoBackend,
     /// Where the file descriptors begin that are not for connections.
     first_spare: RawFd,
 }
 
 /// With the other end's address, which the system does not tell any more once the connection is over.
-struct OsConn(TcpStream, SocketAddr);
+struct OsConn(TcpStream, SocketAddr, IoBackend);
 
 impl Net for OsNet {
     fn listen<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
@@ -74,7 +85,7 @@ impl Net for OsNet {
             };
             let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
             for address in addresses {
-                match bind_patiently(address).await {
+                match bind_patiently(address, self.backend).await {
                     Ok(listener) => return Ok(Box::new(listener) as Box<dyn Listener>),
                     Err(e) if e.kind() == io::ErrorKind::AddrInUse => return Err(e),
                     Err(e) => failure = e,
@@ -89,7 +100,7 @@ impl Net for OsNet {
             let mut addresses = self.names.find(host).await?;
             addresses.iter_mut().for_each(|address| address.set_port(port));
             let stream = first_to_answer(addresses, TcpStream::connect).await?;
-            Ok(Box::new(to_node(stream)?) as Box<dyn Conn>)
+            Ok(Box::new(to_node(stream, self.backend)?) as Box<dyn Conn>)
         })
     }
 
@@ -155,22 +166,22 @@ where
 }
 
 /// A connection that this node has made.
-fn to_node(stream: TcpStream) -> io::Result<OsConn> {
+fn to_node(stream: TcpStream, backend: IoBackend) -> io::Result<OsConn> {
     stream.set_nodelay(true)?;
     set_socket_keepalive(&stream, true)?;
     set_tcp_keepidle(&stream, SILENT_MAX)?;
     set_tcp_keepintvl(&stream, ASK_AGAIN)?;
     set_tcp_keepcnt(&stream, ASK_TIMES)?;
     let peer = stream.peer_addr()?;
-    Ok(OsConn(stream, peer))
+    Ok(OsConn(stream, peer, backend))
 }
 
 /// Binds `address`, and waits a while for whoever has it.
-async fn bind_patiently(address: SocketAddr) -> io::Result<OsListener> {
+async fn bind_patiently(address: SocketAddr, backend: IoBackend) -> io::Result<OsListener> {
     let deadline = tokio::time::Instant::now() + PORT_PATIENCE;
     let mut has_said = false;
     loop {
-        match bind(address) {
+        match bind(address, backend) {
             Err(e) if e.kind() == io::ErrorKind::AddrInUse && tokio::time::Instant::now() < deadline => {
                 if !has_said {
                     tracing::warn!(%address, "the port is in use; waiting for it for {} s", PORT_PATIENCE.as_secs());
@@ -183,32 +194,25 @@ async fn bind_patiently(address: SocketAddr) -> io::Result<OsListener> {
     }
 }
 
-fn bind(address: SocketAddr) -> io::Result<OsListener> {
+fn bind(address: SocketAddr, backend: IoBackend) -> io::Result<OsListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    bind_with(socket, address)
+    bind_with(socket, address, backend)
 }
 
-fn bind_with(socket: TcpSocket, address: SocketAddr) -> io::Result<OsListener> {
+fn bind_with(socket: TcpSocket, address: SocketAddr, backend: IoBackend) -> io::Result<OsListener> {
     if address.is_ipv6() {
         // Else `net.ipv6.bindv6only` decides whether it takes IPv4 as well.
         set_ipv6_v6only(&socket, false)?;
     }
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
-    let usual = begin_unpaced(&socket).ok();
-    Ok(OsListener { listener: socket.listen(BACKLOG)?, usual, first_spare: first_spare() })
-}
-
-/// Lets the connections that will be accepted begin without pacing, and gives back what the system paces connections with.
-///
-/// Within the machine there is no network to be careful with, and BBR, the default of some systems, measures and paces
-/// there as well: hot fetches waited for its timers, had two thirds of the rate that they have without, and took half as
-/// much processor time again. A connection that began with it is paced for ever, so that it is too late to choose when it
-/// is accepted. Reno is always there and allowed; a refusal changes nothing but the speed.
-fn begin_unpaced(socket: &TcpSocket) -> io::Result<String> {
-    let usual = tcp_congestion(socket)?;
-    set_tcp_congestion(socket, UNPACED)?;
-    Ok(usual)
+    Ok(OsListener {
+        #[cfg(target_os = "linux")]
+        usual: (backend == IoBackend::Linux).then(|| linux::begin_unpaced(&socket).ok()).flatten(),
+        listener: socket.listen(BACKLOG)?,
+        backend,
+        first_spare: first_spare(),
+    })
 }
 
 /// A client's address as it knows it itself: a socket that takes both kinds has those of IPv4 in the form of IPv6's.
@@ -226,15 +230,15 @@ impl Listener for OsListener {
             if stream.as_raw_fd() >= self.first_spare {
                 return Err(rustix::io::Errno::MFILE.into());
             }
-            stream.set_nodelay(true)?;
-            if let Some(usual) = &self.usual
-                && !peer.ip().to_canonical().is_loopback()
-                && let Err(e) = set_tcp_congestion(&stream, usual)
-            {
-                tracing::debug!(%peer, "the congestion control stays {UNPACED}: {e}");
+            // macOS rejects options on a connection that the peer has already reset. The first read reports that; it is not
+            // a failure of the listener.
+            let _ = stream.set_nodelay(true);
+            let _ = set_socket_keepalive(&stream, true);
+            #[cfg(target_os = "linux")]
+            if let Some(usual) = &self.usual {
+                linux::restore_pacing(&stream, peer, usual);
             }
-            set_socket_keepalive(&stream, true)?;
-            Ok(Box::new(OsConn(stream, as_known(peer))) as Box<dyn Conn>)
+            Ok(Box::new(OsConn(stream, as_known(peer), self.backend)) as Box<dyn Conn>)
         })
     }
 
@@ -270,26 +274,30 @@ impl Conn for OsConn {
         self.0.poll_write_ready(cx)
     }
 
+    #[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
     fn try_write(&self, parts: &[IoSlice<'_>], more_follows: bool) -> io::Result<usize> {
-        let mut flags = SendFlags::NOSIGNAL;
-        flags.set(SendFlags::MORE, more_follows);
-        self.0.try_io(Interest::WRITABLE, || {
-            // Most answers are in one piece, and the kernel has less to read of those.
-            if let [only] = parts {
-                return Ok(rustix::net::send(&self.0, only, flags)?);
-            }
-            let mut ancillary = SendAncillaryBuffer::default();
-            Ok(rustix::net::sendmsg(&self.0, parts, &mut ancillary, flags)?)
-        })
+        match self.2 {
+            #[cfg(target_os = "linux")]
+            IoBackend::Linux => linux::try_write(&self.0, parts, more_follows),
+            // Rust programs ignore SIGPIPE, so a closed peer is an error here too.
+            IoBackend::Portable => self.0.try_write_vectored(parts),
+        }
     }
 
-    fn try_send_file(&self, file: BorrowedFd<'_>, mut offset: u64, len: usize) -> io::Result<usize> {
-        self.0.try_io(Interest::WRITABLE, || Ok(rustix::fs::sendfile(&self.0, file, Some(&mut offset), len)?))
+    #[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
+    fn try_send_file(&self, file: BorrowedFd<'_>, offset: u64, len: usize) -> io::Result<usize> {
+        match self.2 {
+            #[cfg(target_os = "linux")]
+            IoBackend::Linux => linux::try_send_file(&self.0, file, offset, len),
+            IoBackend::Portable => Err(io::ErrorKind::Unsupported.into()),
+        }
     }
 
+    #[cfg(target_os = "linux")]
     fn hold_packets(&self, holds: bool) {
-        // Where that fails there are more packets, and nothing else is wrong.
-        let _ = set_tcp_cork(&self.0, holds);
+        if self.2 == IoBackend::Linux {
+            linux::cork(&self.0, holds);
+        }
     }
 
     fn set_send_buffer(&self, bytes: usize) -> io::Result<()> {
@@ -307,7 +315,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_resets_a_connection_before_it_is_accepted_does_not_look_like_a_failing_listener() {
-        let listener = bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let listener = bind("127.0.0.1:0".parse().unwrap(), IoBackend::default()).unwrap();
         // Load balancers look in this way whether a port is open.
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let address = client.local_addr().unwrap();
@@ -338,15 +346,16 @@ mod tests {
         // Not every machine has IPv6.
         let Ok(socket) = TcpSocket::new_v6() else { return };
         set_ipv6_v6only(&socket, true).unwrap();
-        let listener = bind_with(socket, "[::]:0".parse().unwrap()).unwrap();
+        let listener = bind_with(socket, "[::]:0".parse().unwrap(), IoBackend::default()).unwrap();
         TcpStream::connect(("127.0.0.1", listener.local_addr().unwrap().port())).await.unwrap();
     }
 
+    #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn packets_are_held_until_they_are_let_go() {
-        let listener = bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let listener = bind("127.0.0.1:0".parse().unwrap(), IoBackend::default()).unwrap();
         let address = listener.local_addr().unwrap();
-        let conn = OsConn(TcpStream::connect(address).await.unwrap(), address);
+        let conn = OsConn(TcpStream::connect(address).await.unwrap(), address, IoBackend::Linux);
         for holds in [true, false] {
             conn.hold_packets(holds);
             assert_eq!(rustix::net::sockopt::tcp_cork(&conn.0).unwrap(), holds);
@@ -386,20 +395,21 @@ mod tests {
 
     #[tokio::test]
     async fn nodes_that_vanish_without_a_word_are_noticed_before_they_are_called() {
-        let listener = bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let listener = bind("127.0.0.1:0".parse().unwrap(), IoBackend::default()).unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let conn = to_node(stream).unwrap();
+        let conn = to_node(stream, IoBackend::default()).unwrap();
         assert!(rustix::net::sockopt::socket_keepalive(&conn.0).unwrap());
         assert_eq!(rustix::net::sockopt::tcp_keepidle(&conn.0).unwrap(), SILENT_MAX);
     }
 
+    #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn connections_within_the_machine_are_not_paced() {
-        let listener = bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let listener = bind("127.0.0.1:0".parse().unwrap(), IoBackend::default()).unwrap();
         let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (accepted, _) = listener.listener.accept().await.unwrap();
         if listener.usual.is_some() {
-            assert_eq!(tcp_congestion(&accepted).unwrap(), UNPACED);
+            assert_eq!(rustix::net::sockopt::tcp_congestion(&accepted).unwrap(), linux::UNPACED);
         }
     }
 }

@@ -58,9 +58,7 @@ impl LogDir {
     pub fn lock(disk: Arc<dyn Disk>, path: PathBuf, news: Arc<DirNews>) -> Result<LogDir, StorageError> {
         disk.create_dir_all(&path).at(&path)?;
         // Also if it was there: whoever made it may have died before its name was durable.
-        if let Some(parent) = path.parent() {
-            disk.sync_dir(parent).at(parent)?;
-        }
+        disk.sync_parent(&path).at(&path)?;
         let lock_path = path.join(LOCK_FILE);
         let lock = match disk.lock(&lock_path) {
             Ok(lock) => lock,

@@ -1,0 +1,202 @@
+//! File system calls that only Linux has.
+
+use std::ffi::CStr;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::sync::LazyLock;
+
+use rustix::fs::{FallocateFlags, OFlags};
+
+use super::{Platform, Portable};
+
+/// `F_GET_RW_HINT` and `F_SET_RW_HINT`.
+const GET_WRITE_LIFE: libc::c_int = 1024 + 11;
+const SET_WRITE_LIFE: libc::c_int = 1024 + 12;
+/// `RWH_WRITE_LIFE_NOT_SET` and `RWH_WRITE_LIFE_LONG`. The kernel keeps this hint in the in-memory inode, never on disk,
+/// and does not evict an inode with dirty pages. A hint that is still set therefore proves that no write was lost.
+const WRITE_LIFE_NOT_SET: u64 = 0;
+const WRITE_LIFE_LONG: u64 = 4;
+
+/// The `statfs` type of tmpfs.
+const TMPFS: u32 = 0x0102_1994;
+/// ext4, XFS, Btrfs, F2FS and tmpfs. The cache of any other file system may be on another machine.
+const LOCAL_FILE_SYSTEMS: [u32; 5] = [0xEF53, 0x5846_5342, 0x9123_683E, 0xF2F5_2010, TMPFS];
+
+/// The first kernel whose `syncfs` reports writeback errors.
+const SYNCFS_REPORTS_ERRORS_SINCE: (u32, u32) = (5, 8);
+
+static DEV_NULL: LazyLock<io::Result<File>> =
+    LazyLock::new(|| std::fs::OpenOptions::new().write(true).open("/dev/null"));
+
+/// The Linux backend.
+#[derive(Debug)]
+pub(in crate::env) struct Linux;
+
+impl Platform for Linux {
+    fn tune(file: &File) {
+        // Otherwise the first read after each write updates the access time and may wait for the journal. The call
+        // fails unless this process owns the file.
+        let _ = rustix::fs::fcntl_setfl(file, OFlags::NOATIME);
+    }
+
+    fn sync_data(file: &File) -> io::Result<()> {
+        file.sync_data()
+    }
+
+    fn sync_directory(dir: &File) -> io::Result<()> {
+        dir.sync_all()
+    }
+
+    fn sync_file_system(path: &Path) -> io::Result<bool> {
+        // An older kernel returns success after a failed write, and the logs would be marked as cleanly shut down.
+        if !syncfs_reports_errors(&kernel_release()) {
+            return Ok(false);
+        }
+        rustix::fs::syncfs(File::open(path)?)?;
+        Ok(true)
+    }
+
+    // The lock belongs to the open file. A per-process lock, like Java's, would be released as soon as any descriptor of
+    // the file is closed.
+    fn lock_for_java(file: &File) -> io::Result<()> {
+        let whole = libc::flock {
+            l_type: libc::F_WRLCK as libc::c_short,
+            l_whence: libc::SEEK_SET as libc::c_short,
+            l_start: 0,
+            l_len: 0,
+            l_pid: 0,
+        };
+        // SAFETY: the call reads `whole`, which outlives it.
+        let done = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_SETLK, &whole) };
+        match io::Error::last_os_error() {
+            held if done != 0 && held.kind() == io::ErrorKind::WouldBlock => Err(held),
+            // Kafka cannot lock a file system without record locks either.
+            _ => Ok(()),
+        }
+    }
+
+    fn set_intact(file: &File, is_intact: bool) {
+        if is_intact && !file_system_type(file).is_some_and(|kind| LOCAL_FILE_SYSTEMS.contains(&kind)) {
+            return;
+        }
+        let life = if is_intact { WRITE_LIFE_LONG } else { WRITE_LIFE_NOT_SET };
+        // SAFETY: the call reads eight bytes of `life`, which outlives it. If it fails, the file stays unmarked.
+        let _ = unsafe { libc::fcntl(file.as_raw_fd(), SET_WRITE_LIFE, &life) };
+    }
+
+    fn is_intact(file: &File) -> bool {
+        let mut life = WRITE_LIFE_NOT_SET;
+        // SAFETY: the call writes eight bytes to `life`, which outlives it.
+        let done = unsafe { libc::fcntl(file.as_raw_fd(), GET_WRITE_LIFE, &mut life) };
+        done == 0 && life == WRITE_LIFE_LONG
+    }
+
+    fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
+        Ok(rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, offset, len)?)
+    }
+
+    fn is_resident(file: &File, offset: u64, len: u64) -> bool {
+        // Logs are read in order, so cached pages come in long runs: both ends and the middle are enough to probe.
+        let probe = |at: u64| read_cached(file, at, &mut [0]).is_some();
+        len == 0
+            || (probe(offset) && probe(offset + len - 1) && (len < 128 * 1024 || probe(offset + len / 2)))
+    }
+
+    fn read_resident(file: &File, offset: u64, buf: &mut [u8]) -> bool {
+        read_cached(file, offset, buf) == Some(buf.len())
+    }
+
+    // `sendfile` to /dev/null reads without copying, and the kernel reads ahead in large pages. `posix_fadvise` uses small
+    // pages, which cost several times the CPU time.
+    fn prefetch(file: &File, offset: u64, len: u64) -> io::Result<()> {
+        let Ok(null) = &*DEV_NULL else { return Portable::prefetch(file, offset, len) };
+        let (mut at, end) = (offset, offset.saturating_add(len));
+        while at < end {
+            let left = (end - at) as usize;
+            if rustix::fs::sendfile(null, file, Some(&mut at), left)? == 0 {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads the cached bytes from `offset` on. Returns `None` if the first of them is not in the page cache.
+fn read_cached(file: &File, offset: u64, buf: &mut [u8]) -> Option<usize> {
+    let iov = libc::iovec { iov_base: buf.as_mut_ptr().cast(), iov_len: buf.len() };
+    // SAFETY: `iov` points to the whole of `buf`, which is writable and outlives the call.
+    let n = unsafe { libc::preadv2(file.as_raw_fd(), &iov, 1, offset as libc::off_t, libc::RWF_NOWAIT) };
+    if let Ok(read) = usize::try_from(n) {
+        return Some(read);
+    }
+    // tmpfs never waits for a disk, but it rejects `RWF_NOWAIT`.
+    let is_unsupported = io::Error::last_os_error().raw_os_error() == Some(libc::EOPNOTSUPP);
+    if is_unsupported && file_system_type(file) == Some(TMPFS) {
+        file.read_at(buf, offset).ok()
+    } else {
+        None
+    }
+}
+
+fn file_system_type(file: &File) -> Option<u32> {
+    rustix::fs::fstatfs(file).ok().map(|found| found.f_type as u32)
+}
+
+/// Returns the output of `uname -r`, or an empty string.
+fn kernel_release() -> String {
+    // SAFETY: `utsname` consists of byte arrays, for which all zeros are valid.
+    let mut names: libc::utsname = unsafe { std::mem::zeroed() };
+    // SAFETY: the call writes to `names`, which outlives it. `release` is NUL-terminated whether or not it succeeds.
+    unsafe {
+        libc::uname(&mut names);
+        CStr::from_ptr(names.release.as_ptr()).to_string_lossy().into_owned()
+    }
+}
+
+/// Returns false for a release that cannot be parsed.
+fn syncfs_reports_errors(release: &str) -> bool {
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|number| number.parse::<u32>().ok());
+    let version = numbers.next().flatten().zip(numbers.next().flatten());
+    version.is_some_and(|version| version >= SYNCFS_REPORTS_ERRORS_SINCE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::OsDisk;
+    use super::*;
+    use crate::env::Disk as _;
+
+    #[test]
+    fn kernel_versions_are_compared_as_numbers() {
+        for new in ["5.8", "5.8.0-63-generic", "5.10.0", "6.1.0-18-amd64", "10.0-rc1"] {
+            assert!(syncfs_reports_errors(new), "{new}");
+        }
+        for old in ["5.7.19", "4.18.0-553.el8_10.x86_64", "3.10.0", "6", "", "unknown"] {
+            assert!(!syncfs_reports_errors(old), "{old}");
+        }
+    }
+
+    #[test]
+    fn syncfs_is_not_trusted_on_an_old_kernel() {
+        /// The personality under which `uname` reports Linux 2.6 to the calling thread.
+        const UNAME26: libc::c_ulong = 0x002_0000;
+        let dir = tempfile::tempdir().unwrap();
+        let on_old_kernel = std::thread::spawn(move || {
+            // SAFETY: the call takes no pointer and affects only this thread.
+            unsafe { libc::personality(UNAME26) };
+            assert!(!syncfs_reports_errors(&kernel_release()), "{}", kernel_release());
+            OsDisk::<Linux>::new().sync_all(dir.path()).unwrap()
+        });
+        assert!(!on_old_kernel.join().unwrap(), "the caller must sync each file");
+    }
+
+    #[test]
+    fn syncfs_is_used_where_it_reports_errors() {
+        let dir = tempfile::tempdir_in("/dev/shm").unwrap();
+        let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+        assert_eq!(OsDisk::<Linux>::new().sync_all(dir.path()).unwrap(), syncfs_reports_errors(&release));
+    }
+}

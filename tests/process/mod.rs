@@ -1,0 +1,72 @@
+//! Tests that run the `ottla` binary as an operator does.
+
+use std::io::{BufRead as _, BufReader};
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use ottla::node::READY_LINE;
+use rustix::process::{Pid, Signal, geteuid, kill_process};
+
+const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
+/// An unprivileged user and group id.
+const NOBODY: u32 = 65534;
+
+/// Starts a node on `data_dir`, waits until it is ready, and asserts that it shuts down gracefully.
+fn start_and_stop(mut command: Command, data_dir: &Path) {
+    let (output, input) = std::io::pipe().unwrap();
+    command.args(["start", "--port", "0", "--data-dir"]).arg(data_dir);
+    let mut node =
+        command.stdin(Stdio::null()).stdout(input.try_clone().unwrap()).stderr(input).spawn().unwrap();
+    // The command holds the pipe's write end open.
+    drop(command);
+    let mut log = String::new();
+    for line in BufReader::new(output).lines().map(Result::unwrap) {
+        if line.contains(READY_LINE) {
+            kill_process(Pid::from_child(&node), Signal::TERM).unwrap();
+        }
+        log += &(line + "\n");
+    }
+    assert!(node.wait().unwrap().success() && log.contains(READY_LINE), "{log}");
+}
+
+fn set_mode(path: &Path, mode: u32) {
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
+}
+
+#[test]
+fn a_node_starts_in_a_log_directory_whose_parent_it_cannot_list() {
+    let root = tempfile::tempdir().unwrap();
+    set_mode(root.path(), 0o755);
+    // Root can list any directory, so the node runs as another user, who may have no access to the build directory.
+    let (is_root, binary) = (geteuid().is_root(), root.path().join("ottla"));
+    if is_root {
+        assert!(Command::new("cp").arg(OTTLA).arg(&binary).status().unwrap().success());
+        set_mode(&binary, 0o755);
+    }
+    for backend in ["", "portable"] {
+        let parent = root.path().join(format!("parent-{backend}"));
+        let data_dir = parent.join("data");
+        std::fs::create_dir_all(&data_dir).unwrap();
+        set_mode(&data_dir, 0o777);
+        set_mode(&parent, if is_root { 0o711 } else { 0o111 });
+        // The first start formats the directory and the second one opens it.
+        for _ in 0..2 {
+            let mut command = Command::new(if is_root { &binary } else { Path::new(OTTLA) });
+            if is_root {
+                command.uid(NOBODY).gid(NOBODY);
+            }
+            command.env("OTTLA_IO_BACKEND", backend).current_dir(root.path());
+            start_and_stop(command, &data_dir);
+        }
+        set_mode(&parent, 0o755);
+    }
+}
+
+#[test]
+fn an_unknown_backend_is_rejected() {
+    let done = Command::new(OTTLA).arg("version").env("OTTLA_IO_BACKEND", "uring").output().unwrap();
+    let error = String::from_utf8_lossy(&done.stderr);
+    assert!(!done.status.success() && error.contains(r#""uring" for OTTLA_IO_BACKEND"#), "{error}");
+}
