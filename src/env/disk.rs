@@ -107,6 +107,11 @@ pub trait File: Send + Sync + fmt::Debug {
     /// True if the system has had the file in its memory ever since [`File::mark_intact`], in this process or an earlier one: all that
     /// was written meanwhile is there. False after a loss of power, and whenever that is not known.
     fn is_intact(&self) -> bool;
+    /// True if an intact file was being synced when its process died. That sync may have failed, and Linux reports a write-back error
+    /// only once, so the unsynced part must be rewritten before another sync can be trusted. [`File::mark_intact`] resets it.
+    fn was_sync_interrupted(&self) -> bool {
+        false
+    }
     /// Takes the mark away. A sync that fails does so by itself, but only for the file that it was of.
     fn unmark(&self);
     /// Reserves room on the disk without changing the length. [`File::set_len`] gives back what lies behind the length that it sets, also if

@@ -46,6 +46,10 @@ pub(super) trait Platform: std::fmt::Debug + Send + Sync + 'static {
     /// Implements [`File::mark_intact`] and [`File::unmark`].
     fn set_intact(file: &std::fs::File, is_intact: bool);
     fn is_intact(file: &std::fs::File) -> bool;
+    /// Implements [`File::was_sync_interrupted`]. A platform without intact files has nothing to report.
+    fn was_sync_interrupted(_: &std::fs::File) -> bool {
+        false
+    }
     fn allocate(file: &std::fs::File, offset: u64, len: u64) -> io::Result<()>;
     fn is_resident(file: &std::fs::File, offset: u64, len: u64) -> bool;
     fn read_resident(file: &std::fs::File, offset: u64, buf: &mut [u8]) -> bool;
@@ -240,6 +244,10 @@ impl<P: Platform> File for OsFile<P> {
         P::is_intact(&self.0)
     }
 
+    fn was_sync_interrupted(&self) -> bool {
+        P::was_sync_interrupted(&self.0)
+    }
+
     fn unmark(&self) {
         P::set_intact(&self.0, false);
     }
@@ -349,6 +357,8 @@ mod tests {
         drop(file);
         let file = DISK.open(&path, OpenMode::Read).unwrap();
         assert!(file.is_intact());
+        file.sync().unwrap();
+        assert!(file.is_intact() && !file.was_sync_interrupted());
         file.unmark();
         assert!(!file.is_intact());
     }

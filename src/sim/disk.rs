@@ -9,7 +9,11 @@
 //! Every call has a number ([`SimDisk::calls`]). [`SimDisk::lose_power_at`] makes the call of that number,
 //! and all after it, fail until the crash, so that a test can end a workload at each of its calls in turn.
 //! Other faults: a limited capacity (`ENOSPC` after a part of the write), I/O errors by path and kind of
-//! call, a failed sync (after which the pages are clean and lost, as Linux has it), and bit rot.
+//! call, a failed sync, and bit rot.
+//!
+//! A failed sync behaves as on Linux. The sectors that it should have written are marked clean: reads return them from the page cache,
+//! also after [`SimDisk::kill`], and later syncs succeed without writing them. Only a new write makes a sector dirty again. The file keeps
+//! its length, so after [`SimDisk::crash`] or [`SimDisk::evict_clean_pages`] those sectors read as zeros, or as their older content.
 //!
 //! A file takes room up to the last byte that was written or reserved. It gives that back where it is cut, and all of it once it has no
 //! name any more and nobody has it open. What it was lengthened by takes none.
@@ -17,6 +21,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::path::{Component, Path};
 use std::sync::Arc;
@@ -88,6 +93,10 @@ struct FileNode {
     modified: Ms,
     /// [`File::is_intact`].
     intact: bool,
+    /// [`File::was_sync_interrupted`].
+    sync_interrupted: bool,
+    /// Sectors that a failed sync marked clean without writing them.
+    lost: BTreeSet<usize>,
 }
 
 impl FileNode {
@@ -95,12 +104,48 @@ impl FileNode {
     fn is_there(&self) -> bool {
         self.names > 0 || self.handles > 0
     }
+
+    /// Writes the dirty sectors to the device.
+    fn write_back(&mut self) {
+        for op in std::mem::take(&mut self.pending) {
+            op.apply(&mut self.durable);
+        }
+        self.durable_room = self.room;
+    }
+
+    /// Marks the dirty sectors clean without writing them. The length is metadata, which the next journal commit still writes.
+    fn fail_write_back(&mut self) {
+        self.lost.extend(self.pending.iter().flat_map(sectors).map(|(at, _)| at / SECTOR_BYTES));
+        self.pending.retain(|op| matches!(op, FileOp::SetLen(_)));
+        self.pending.push(FileOp::SetLen(self.content.len()));
+    }
+
+    /// Marks a range dirty. A sector is written as a whole, including bytes that a failed sync left in the page cache.
+    fn dirty(&mut self, range: Range<usize>) {
+        let (mut from, mut to) = (range.start, range.end);
+        for sector in range.start / SECTOR_BYTES..range.end.div_ceil(SECTOR_BYTES) {
+            if !range.is_empty() && self.lost.remove(&sector) {
+                from = from.min(sector * SECTOR_BYTES);
+                to = to.max(((sector + 1) * SECTOR_BYTES).min(self.content.len()));
+            }
+        }
+        self.pending.push(FileOp::Write { at: from, bytes: self.content[from..to].to_vec() });
+    }
 }
 
 #[derive(Clone)]
 enum FileOp {
     Write { at: usize, bytes: Vec<u8> },
     SetLen(usize),
+}
+
+impl FileOp {
+    fn apply(&self, content: &mut Vec<u8>) {
+        match self {
+            FileOp::Write { at, bytes } => put(content, *at, bytes),
+            FileOp::SetLen(len) => content.resize(*len, 0),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -329,6 +374,15 @@ impl SimDisk {
         }
     }
 
+    /// The kernel drops its clean pages, as under memory pressure: what a failed sync did not write can no longer be read.
+    pub fn evict_clean_pages(&self) {
+        for file in self.state.lock().files().filter(|file| !file.lost.is_empty()) {
+            file.lost.clear();
+            file.content = file.durable.clone();
+            file.pending.iter().for_each(|op| op.apply(&mut file.content));
+        }
+    }
+
     /// The process that had files open and locked is gone, and nothing else has happened.
     pub fn release(&self) {
         self.state.lock().end_life();
@@ -357,7 +411,8 @@ fn survives(mode: u64, rng: &mut Rng) -> bool {
 
 impl FileNode {
     fn survive(&mut self, rng: &mut Rng) {
-        self.intact = false;
+        (self.intact, self.sync_interrupted) = (false, false);
+        self.lost.clear();
         let mode = rng.below(5);
         let pending = std::mem::take(&mut self.pending);
         let mut len = self.durable.len();
@@ -491,6 +546,7 @@ impl State {
     fn settle(&mut self) {
         for node in self.nodes.values_mut() {
             match node {
+                Node::File(file) if !file.lost.is_empty() => file.write_back(),
                 Node::File(file) => {
                     (file.durable, file.durable_room) = (file.content.clone(), file.room);
                     file.pending.clear();
@@ -501,6 +557,23 @@ impl State {
                 }
             }
         }
+    }
+
+    /// Loses the dirty sectors of every file below `path`. They count as not intact, because Linux reports the error once more to the next
+    /// sync of each file.
+    fn fail_write_back_below(&mut self, path: &Path) -> io::Result<()> {
+        let mut todo = vec![self.find(path)?];
+        while let Some(at) = todo.pop() {
+            match self.nodes.get_mut(&at) {
+                Some(Node::File(file)) if !file.pending.is_empty() => {
+                    file.fail_write_back();
+                    file.intact = false;
+                }
+                Some(Node::Dir(dir)) => todo.extend(dir.names.values()),
+                Some(Node::File(_)) | None => {}
+            }
+        }
+        Ok(())
     }
 
     fn new_life(&mut self) {
@@ -803,8 +876,15 @@ impl Disk for SimDisk {
         if !state.syncs_all {
             return Ok(false);
         }
-        if let Go::DoAndFail = state.begin(Call::Sync, &path.to_string_lossy())? {
-            return Err(no_power());
+        match state.begin(Call::Sync, &path.to_string_lossy()) {
+            Ok(Go::Do) => {}
+            Ok(Go::DoAndFail) => return Err(no_power()),
+            Err(e) => {
+                if e.raw_os_error() == Some(5) {
+                    state.fail_write_back_below(path)?;
+                }
+                return Err(e);
+            }
         }
         state.settle();
         Ok(true)
@@ -921,14 +1001,17 @@ impl SimFile {
         };
         let free = if call == Call::Write { state.free() } else { None };
         let (now, block) = (state.now, state.block_bytes);
+        let dies = state.power_until == Some(state.calls);
         let Some(Node::File(file)) = state.nodes.get_mut(&self.ino) else {
             return Err(io::ErrorKind::NotFound.into());
         };
+        file.sync_interrupted |= call == Call::Sync && dies;
         match failed_sync {
             // The kernel marks the pages clean though they never reached the disk.
             Err(e) => {
-                file.pending.clear();
-                file.intact = false;
+                file.fail_write_back();
+                // A process that dies during the call cannot remove the mark.
+                file.intact &= dies;
                 Err(e)
             }
             Ok(go) => {
@@ -948,7 +1031,7 @@ impl SimFile {
         let mut state = self.disk.state.lock();
         let is_alive = state.life == self.life && state.power_until.is_none_or(|until| state.calls < until);
         if is_alive && let Some(Node::File(file)) = state.nodes.get_mut(&self.ino) {
-            file.intact = intact;
+            (file.intact, file.sync_interrupted) = (intact, false);
         }
     }
 }
@@ -965,7 +1048,7 @@ impl File for SimFile {
             }
             put(&mut file.content, at, &bytes);
             file.room = file.room.max(at + bytes.len());
-            file.pending.push(FileOp::Write { at, bytes });
+            file.dirty(at..at + bytes.len());
             if full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
         })
     }
@@ -997,13 +1080,7 @@ impl File for SimFile {
         self.with(Call::Sync, |file, go, _| {
             if let Go::Do = go {
                 // Only what is pending is written: what a failed sync left behind never reaches the disk.
-                for op in std::mem::take(&mut file.pending) {
-                    match op {
-                        FileOp::Write { at, bytes } => put(&mut file.durable, at, &bytes),
-                        FileOp::SetLen(len) => file.durable.resize(len, 0),
-                    }
-                }
-                file.durable_room = file.room;
+                file.write_back();
             }
             Ok(())
         })
@@ -1015,6 +1092,10 @@ impl File for SimFile {
 
     fn is_intact(&self) -> bool {
         matches!(self.disk.state.lock().nodes.get(&self.ino), Some(Node::File(file)) if file.intact)
+    }
+
+    fn was_sync_interrupted(&self) -> bool {
+        matches!(self.disk.state.lock().nodes.get(&self.ino), Some(Node::File(file)) if file.sync_interrupted)
     }
 
     fn unmark(&self) {

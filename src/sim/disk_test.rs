@@ -147,7 +147,30 @@ fn after_a_failed_sync_the_next_one_lies() {
     assert!(file.sync().is_err());
     assert!(file.sync().is_ok());
     disk.crash(&mut rng);
-    assert_eq!(read_file(&disk, path("/f"), 10).unwrap(), b"");
+    assert_eq!(read_file(&disk, path("/f"), 10).unwrap(), b"\0");
+}
+
+#[test]
+fn sectors_of_a_failed_sync_are_readable_after_a_restart_and_durable_only_if_rewritten() {
+    for evicts in [false, true] {
+        let disk = SimDisk::new();
+        let file = disk.open(path("/f"), OpenMode::CreateNew).unwrap();
+        disk.sync_dir(path("/")).unwrap();
+        disk.inject(Fault { path_contains: "/f".into(), call: Call::Sync, after: 0, times: 1 });
+        file.write_at(0, &[IoSlice::new(&[1; 1024])]).unwrap();
+        assert!(file.sync().is_err());
+        disk.kill();
+        assert_eq!(read_file(&disk, path("/f"), 1024).unwrap(), [1; 1024]);
+        let file = disk.open(path("/f"), OpenMode::Write).unwrap();
+        file.write_at(600, &[IoSlice::new(&[1])]).unwrap();
+        file.sync().unwrap();
+        disk.settle();
+        match evicts {
+            true => disk.evict_clean_pages(),
+            false => disk.crash(&mut Rng::new(1)),
+        }
+        assert_eq!(read_file(&disk, path("/f"), 1024).unwrap(), [[0; 512], [1; 512]].concat());
+    }
 }
 
 #[test]

@@ -174,3 +174,32 @@ fn the_same_seed_does_the_same() {
     assert_eq!(trace(5), trace(5));
     assert_ne!(trace(5), trace(6));
 }
+
+#[test]
+fn logs_are_whole_after_a_failed_fsync_a_restart_and_a_later_power_loss() {
+    use crate::sim::disk::{Call, Fault};
+
+    for seed in 0..300 {
+        let mut world = World::new(Options::from_seed(seed));
+        let mut rng = Rng::new(seed);
+        for life in 0..6 {
+            let fails = life % 2 == 0;
+            let live = |world: &mut World, after: u64| -> Result<(), Stop> {
+                world.open()?;
+                world.check()?;
+                if fails {
+                    let path_contains = String::new();
+                    world.disk().inject(Fault { path_contains, call: Call::Sync, after, times: 1 });
+                }
+                (0..50).try_for_each(|_| world.step())
+            };
+            match live(&mut world, rng.below(30)) {
+                Ok(()) => {}
+                Err(Stop::Disk) if fails => {}
+                Err(stop) => panic!("seed {seed}, life {life}: {stop:?}"),
+            }
+            world.disk().heal();
+            if fails { world.kill() } else { world.crash(&mut rng) }
+        }
+    }
+}

@@ -19,6 +19,8 @@ const SET_WRITE_LIFE: libc::c_int = 1024 + 12;
 /// and does not evict an inode with dirty pages. A hint that is still set therefore proves that no write was lost.
 const WRITE_LIFE_NOT_SET: u64 = 0;
 const WRITE_LIFE_LONG: u64 = 4;
+/// `RWH_WRITE_LIFE_MEDIUM` replaces `WRITE_LIFE_LONG` during an fsync, so that the next process knows if its result was never seen.
+const WRITE_LIFE_MEDIUM: u64 = 3;
 
 /// The `statfs` type of tmpfs.
 const TMPFS: u32 = 0x0102_1994;
@@ -43,7 +45,16 @@ impl Platform for Linux {
     }
 
     fn sync_data(file: &File) -> io::Result<()> {
-        file.sync_data()
+        let is_marked = write_life(file) == WRITE_LIFE_LONG;
+        if is_marked {
+            set_write_life(file, WRITE_LIFE_MEDIUM);
+        }
+        file.sync_data()?;
+        // A concurrent fsync that failed has removed the mark, which must stay removed.
+        if is_marked && write_life(file) == WRITE_LIFE_MEDIUM {
+            set_write_life(file, WRITE_LIFE_LONG);
+        }
+        Ok(())
     }
 
     fn sync_directory(dir: &File) -> io::Result<()> {
@@ -82,16 +93,15 @@ impl Platform for Linux {
         if is_intact && !file_system_type(file).is_some_and(|kind| LOCAL_FILE_SYSTEMS.contains(&kind)) {
             return;
         }
-        let life = if is_intact { WRITE_LIFE_LONG } else { WRITE_LIFE_NOT_SET };
-        // SAFETY: the call reads eight bytes of `life`, which outlives it. If it fails, the file stays unmarked.
-        let _ = unsafe { libc::fcntl(file.as_raw_fd(), SET_WRITE_LIFE, &life) };
+        set_write_life(file, if is_intact { WRITE_LIFE_LONG } else { WRITE_LIFE_NOT_SET });
     }
 
     fn is_intact(file: &File) -> bool {
-        let mut life = WRITE_LIFE_NOT_SET;
-        // SAFETY: the call writes eight bytes to `life`, which outlives it.
-        let done = unsafe { libc::fcntl(file.as_raw_fd(), GET_WRITE_LIFE, &mut life) };
-        done == 0 && life == WRITE_LIFE_LONG
+        matches!(write_life(file), WRITE_LIFE_LONG | WRITE_LIFE_MEDIUM)
+    }
+
+    fn was_sync_interrupted(file: &File) -> bool {
+        write_life(file) == WRITE_LIFE_MEDIUM
     }
 
     fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
@@ -122,6 +132,18 @@ impl Platform for Linux {
         }
         Ok(())
     }
+}
+
+fn write_life(file: &File) -> u64 {
+    let mut life = WRITE_LIFE_NOT_SET;
+    // SAFETY: the call writes eight bytes to `life`, which outlives it. If it fails, the file counts as unmarked.
+    let _ = unsafe { libc::fcntl(file.as_raw_fd(), GET_WRITE_LIFE, &mut life) };
+    life
+}
+
+fn set_write_life(file: &File, life: u64) {
+    // SAFETY: the call reads eight bytes of `life`, which outlives it. If it fails, the file stays unmarked.
+    let _ = unsafe { libc::fcntl(file.as_raw_fd(), SET_WRITE_LIFE, &life) };
 }
 
 /// Reads the cached bytes from `offset` on. Returns `None` if the first of them is not in the page cache.

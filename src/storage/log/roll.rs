@@ -8,6 +8,7 @@ use crate::storage::checkpoint::{PARTITION_METADATA, partition_metadata_content}
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{Files, LOG, SNAPSHOT};
 use crate::storage::recovery::producers::write_snapshot;
+use crate::storage::recovery::rewrite::rewrite_file;
 use crate::storage::segment::Segment;
 use crate::types::{Ms, Offset, TopicPartition};
 
@@ -103,7 +104,12 @@ impl Log {
         self.is_new = self.synced == 0;
         let path = self.path.join(PARTITION_METADATA);
         match self.dir.disk().open(&path, OpenMode::Write) {
-            Ok(file) => self.also_sync.push(file),
+            Ok(file) => {
+                if self.is_new {
+                    rewrite_file(files!(self), &*file)?;
+                }
+                self.also_sync.push(file);
+            }
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
             Err(e) => return Err(StorageError::io(&path, e)),
         }

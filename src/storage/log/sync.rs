@@ -293,6 +293,8 @@ impl Log {
             let given_back = active.give_back_room(files!(self), &self.config);
             let finished = given_back.and_then(|()| active.finish(files!(self)));
             let files = active.index_files();
+            // The job must hold the segment too: if it fails, only the segment's mark tells recovery to rewrite the indexes.
+            active.unsynced |= !untouched;
             self.after(finished)?;
             if !untouched {
                 self.also_sync.extend(files);

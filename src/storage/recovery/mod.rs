@@ -6,7 +6,8 @@
 //!
 //! What recovery finds above the recovery point may be in the system's memory only. The log is used all the same and counts as
 //! durable up to the recovery point until it is synced, as if the process had gone on; only where something was cut off it is
-//! synced first, so that nothing comes back behind what is appended next.
+//! synced first, so that nothing comes back behind what is appended next. Where an fsync may have failed, it is rewritten so that the
+//! next fsync covers it ([`rewrite`]).
 //!
 //! Below the recovery point nothing may be missing: a log that ends before it is corrupt, not short. The
 //! recovery point on disk lags behind the last sync by a second; damage that looks like lost sectors in between cannot be
@@ -23,6 +24,7 @@
 pub(super) mod chunks;
 mod left_overs;
 pub(super) mod producers;
+pub(super) mod rewrite;
 pub(super) mod tail;
 
 use super::checkpoint::{malformed, read_text};
@@ -32,6 +34,7 @@ use super::leader_epochs::LeaderEpochs;
 use super::log::{LEADER_EPOCHS, Log, files};
 use super::segments::Segments;
 use crate::env::disk::OpenMode;
+use rewrite::rewrite_file;
 use tail::Walked;
 
 /// Opens the log. `clean` says that the last stop was orderly, so that the log must end where its marks say.
@@ -79,14 +82,25 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
         let files = files!(log);
         // Segments below the log start offset are among them: they are looked at until they are removed.
         let first = log.segments.floor(recovery_point);
+        let active = log.segments.active().map(|active| active.base);
         for segment in log.segments.iter_mut().skip(first) {
             segment.unsynced = true;
             segment.aborted.distrust();
-            segment.file(files)?.mark_intact();
+            let file = segment.file(files)?;
+            // Indexes are synced when a segment or the log is closed, and that sync may have failed.
+            if !file.is_intact() || file.was_sync_interrupted() || Some(segment.base) != active {
+                segment.index_files().iter().try_for_each(|index| rewrite_file(files, &**index))?;
+            }
+            file.mark_intact();
             log.also_sync.extend(segment.index_files());
         }
         for at in files.list(SNAPSHOT)?.into_iter().filter(|&at| at >= recovery_point) {
-            log.also_sync.push(files.open(at, SNAPSHOT, OpenMode::Write)?);
+            let snapshot = files.open(at, SNAPSHOT, OpenMode::Write)?;
+            // Once retention has deleted the segments before it, this is the only record of their producers.
+            if log.segments.get(log.segments.floor(at)).is_some_and(|segment| segment.base == at) {
+                rewrite_file(files, &*snapshot)?;
+            }
+            log.also_sync.push(snapshot);
         }
         log.distrust_names()?;
         // Whoever cuts something off must see to it that it does not come back behind what is appended next. Where nothing was

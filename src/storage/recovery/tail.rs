@@ -19,7 +19,9 @@
 //! entry of its index on.
 //!
 //! After a kill the system still has what was written ([`File::is_intact`]). Then the walk begins where the indexes were written out
-//! last ([`Log::settle_down`]), or near the end, so that the time it takes does not grow with what the log holds.
+//! last ([`Log::settle_down`]), or near the end, so that the time it takes does not grow with what the log holds. That does not hold
+//! if an fsync failed, or the process died before it saw the result of one: then every batch above the recovery point is verified and
+//! rewritten ([`super::rewrite`]).
 
 use std::collections::VecDeque;
 use std::io;
@@ -28,6 +30,7 @@ use std::sync::Arc;
 
 use super::chunks::{Chunks, Headers};
 use super::producers::newest_snapshot;
+use super::rewrite::{TailRewriter, rewrite_file};
 use crate::env::File;
 use crate::env::disk::read_exact_at;
 use crate::storage::fault::{At, StorageError, unless_full};
@@ -92,6 +95,7 @@ pub(super) fn recover(
                     // Its records were durable before it was closed. That says nothing of what was written of its indexes then.
                     let interval = log.config.index_interval_bytes;
                     segment.complete_indexes(files!(log), interval, next_base, &log.epochs)?;
+                    segment.index_files().iter().try_for_each(|index| rewrite_file(files!(log), &**index))?;
                     log.also_sync.extend(segment.index_files());
                 }
                 end = next_base;
@@ -221,8 +225,10 @@ fn recover_segment(
     let size = segment.size;
     let file = segment.file(files)?;
     let is_intact = file.is_intact();
+    let is_trusted = is_intact && !file.was_sync_interrupted();
+    let mut rewriter = (!is_trusted).then(|| TailRewriter::new(file.clone()));
     // Up to here the headers are enough.
-    let mut below = if is_intact { size.saturating_sub(log.config.checked_bytes) } else { 0 };
+    let mut below = if is_trusted { size.saturating_sub(log.config.checked_bytes) } else { 0 };
     let upto = match below {
         0 => 0,
         _ => newest_snapshot(files, Offset::MAX)?.map_or(0, |found| found.end_offset()),
@@ -254,8 +260,14 @@ fn recover_segment(
             found
         } else {
             let bytes = reader.at(position).at(&files.path(base, LOG))?;
-            valid_batch(bytes, checked.max(base), recovery_point)
-                .and_then(|batch| plausible(batch.bytes(), base, position, size))
+            let found = valid_batch(bytes, checked.max(base), recovery_point)
+                .and_then(|batch| plausible(batch.bytes(), base, position, size));
+            if let (Some(rewriter), Some(batch)) = (&mut rewriter, found)
+                && (recovery_point..limit).contains(&batch.last_offset)
+            {
+                rewriter.push(position, &bytes[..batch.bytes as usize]).at(&files.path(base, LOG))?;
+            }
+            found
         };
         if end == limit || valid.is_some_and(|batch| batch.base_offset >= limit) {
             if end < recovery_point {
@@ -303,6 +315,7 @@ fn recover_segment(
             }
         }
     };
+    rewriter.as_mut().map_or(Ok(()), TailRewriter::flush).at(&files.path(base, LOG))?;
     // Memory has them, as it has those of any log that is written to. Where it forgets those of a closed segment, its records are
     // looked through instead.
     unless_full(segment.write_out_indexes(files))?;
