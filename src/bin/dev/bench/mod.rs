@@ -5,8 +5,10 @@
 //! docs/benchmarks.md says what each scenario does and what the columns mean.
 
 mod broker;
+mod chart;
 mod client;
 mod frames;
+mod headline;
 mod load;
 mod measure;
 mod parts;
@@ -37,7 +39,7 @@ const PORT: u16 = 28_092;
 /// Options of `cargo dev bench`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Scenarios, `all` of them, or `parts` for instruction counts; none prints a list
+    /// Scenarios, `all`, `parts` (instruction counts), `headline` (the README's figures) or `chart`; none prints a list
     scenarios: Vec<String>,
     /// Runs Apache Kafka on the same work, in turns, and prints ratios
     #[arg(long, value_parser = ["kafka"])]
@@ -83,20 +85,51 @@ pub(crate) struct Args {
     work: Option<u64>,
 }
 
+impl Args {
+    fn warmup(&self) -> Duration {
+        let usual = if self.quick { QUICK_WARMUP_S } else { WARMUP_S };
+        Duration::from_secs_f64(self.warmup.unwrap_or(usual))
+    }
+
+    /// Prepares to run brokers: installs Kafka if it is needed, and raises the open file limit that they inherit.
+    fn site(&self, with_kafka: bool) -> io::Result<Site> {
+        let class_path = match with_kafka {
+            true => install::kafka_class_path().map_err(io::Error::other)?,
+            false => String::new(),
+        };
+        ottla::env::open_files::allow_all();
+        Ok(Site {
+            dir: self.dir.clone().unwrap_or_else(|| target().join("bench")),
+            port: self.port,
+            set: self.set.iter().map(|text| property(text)).collect::<io::Result<_>>()?,
+            class_path,
+        })
+    }
+
+    fn cx<'a>(&self, kind: Kind, site: &'a Site) -> Cx<'a> {
+        let window = self.seconds.map(Duration::from_secs_f64);
+        Cx { kind, site, warmup: self.warmup(), window, gigabytes: self.gigabytes, quick: self.quick }
+    }
+}
+
 /// Runs what was asked for. -> whether all of it ran and every check of what was acknowledged and read held
 pub(crate) fn run(args: &Args) -> bool {
     if args.scenarios.is_empty() {
         list();
         return true;
     }
-    if cfg!(debug_assertions) && !args.here {
+    if cfg!(debug_assertions) && !args.here && args.scenarios != ["chart"] {
         return again_for_release();
     }
     if let Some(times) = args.work {
         return args.scenarios.get(1).is_some_and(|part| parts::work(part, times));
     }
-    let done =
-        if args.scenarios == ["parts"] { parts::run(args.check, args.update) } else { scenarios(args) };
+    let done = match args.scenarios.as_slice() {
+        [only] if only == "parts" => parts::run(args.check, args.update),
+        [only] if only == "headline" => headline::measure(args),
+        [only] if only == "chart" => headline::redraw(),
+        _ => scenarios(args),
+    };
     done.unwrap_or_else(|error| {
         println!("{error}");
         false
@@ -121,6 +154,11 @@ fn list() {
         println!("{:16} {}", scenario.name, scenario.about);
     }
     println!("{:16} instructions that hot parts take, under callgrind", "parts");
+    println!(
+        "{:16} measures Kafka and both durability modes, and updates the README and the chart",
+        "headline"
+    );
+    println!("{:16} regenerates those tables and the chart from benches/headline.json", "chart");
 }
 
 /// A load generator must not be the bottleneck: builds this program and the broker for release, and hands
@@ -178,36 +216,15 @@ fn about(args: &Args, warmup: Duration, kinds: &[Kind]) -> Value {
 fn scenarios(args: &Args) -> io::Result<bool> {
     let chosen = chosen(&args.scenarios)?;
     let kinds = if args.against.is_some() { vec![Kind::Kafka, Kind::Ottla] } else { vec![Kind::Ottla] };
-    let class_path = match kinds.contains(&Kind::Kafka) {
-        true => install::kafka_class_path().map_err(io::Error::other)?,
-        false => String::new(),
-    };
-    let site = Site {
-        dir: args.dir.clone().unwrap_or_else(|| target().join("bench")),
-        port: args.port,
-        set: args.set.iter().map(|text| property(text)).collect::<io::Result<_>>()?,
-        class_path,
-    };
-    // For the brokers that this process starts as well.
-    ottla::env::open_files::allow_all();
-    let usual = if args.quick { QUICK_WARMUP_S } else { WARMUP_S };
-    let warmup = Duration::from_secs_f64(args.warmup.unwrap_or(usual));
-    let about = about(args, warmup, &kinds);
+    let site = args.site(kinds.contains(&Kind::Kafka))?;
+    let about = about(args, args.warmup(), &kinds);
     println!("{about}");
     let (mut good, mut results) = (true, Map::new());
     for scenario in chosen {
         let mut all: Vec<Runs> = kinds.iter().map(|kind| Runs { kind: *kind, runs: Vec::new() }).collect();
         for turn in 1..=args.runs {
             for of in &mut all {
-                let cx = Cx {
-                    kind: of.kind,
-                    site: &site,
-                    warmup,
-                    window: args.seconds.map(Duration::from_secs_f64),
-                    gigabytes: args.gigabytes,
-                    quick: args.quick,
-                };
-                let line = match once(scenario, &cx) {
+                let line = match once(scenario, &args.cx(of.kind, &site)) {
                     Ok(metrics) => {
                         let line = report::run_line(scenario, &metrics);
                         of.runs.push(metrics);

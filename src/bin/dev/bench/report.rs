@@ -40,7 +40,7 @@ impl Runs {
 }
 
 /// A number with three digits that count, and thousands apart.
-fn number(value: f64) -> String {
+pub(super) fn number(value: f64) -> String {
     if !value.is_finite() {
         return "-".to_owned();
     }

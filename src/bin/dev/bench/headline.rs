@@ -1,0 +1,270 @@
+//! The headline figures: Apache Kafka against ottla in both durability modes.
+//!
+//! `cargo dev bench headline` measures them and stores the ratios in [`RESULTS`]. The tables in the README and on the performance
+//! page, and the chart, are generated from that file, so they cannot disagree.
+
+use std::fmt::Write as _;
+use std::io;
+use std::process::Command;
+
+use serde_json::{Map, Value, json};
+
+use super::broker::{Kind, Site};
+use super::chart::{self, Bar, Group};
+use super::report::{self, number};
+use super::scenario::Metrics;
+use super::{Args, chosen, once};
+use crate::process::{quietly, root};
+
+const RESULTS: &str = "benches/headline.json";
+const CHART: &str = "docs/performance.svg";
+const BEGIN: &str = "<!-- headline -->\n";
+const END: &str = "<!-- /headline -->";
+/// The values of `acks.all.durability`, the default first.
+const MODES: [&str; 2] = ["fsync", "replicated"];
+
+/// One row of the table. `metric` is a name that the scenario reports.
+struct Measure {
+    metric: &'static str,
+    name: &'static str,
+    higher_is_better: bool,
+}
+
+const MEASURES: &[(&str, &[Measure])] = &[
+    (
+        "produce-small",
+        &[
+            Measure { metric: "req_s", name: "Small produces: requests/s", higher_is_better: true },
+            Measure {
+                metric: "broker_cpu_us_per_req",
+                name: "Small produces: CPU µs/request",
+                higher_is_better: false,
+            },
+            Measure { metric: "ack_p99_ms", name: "Small produces: p99 ms", higher_is_better: false },
+        ],
+    ),
+    (
+        "produce-max",
+        &[
+            Measure { metric: "mb_s", name: "Large batches: MB/s", higher_is_better: true },
+            Measure {
+                metric: "broker_cpu_s_per_gb",
+                name: "Large batches: CPU s/GB",
+                higher_is_better: false,
+            },
+        ],
+    ),
+];
+
+/// Measures the figures, and publishes them unless the run is `--quick`.
+pub(super) fn measure(args: &Args) -> io::Result<bool> {
+    let is_custom = !args.set.is_empty() || std::env::var_os("OTTLA_BIN").is_some() || args.here;
+    if is_custom && !args.quick {
+        return Err(io::Error::other(
+            "headline publishes this checkout's release build with default settings: remove --set and OTTLA_BIN, or add --quick",
+        ));
+    }
+    let site = args.site(true)?;
+    let about = about(args, &site)?;
+    let mut results = Map::from_iter([("about".to_owned(), json!(about))]);
+    for (name, measures) in MEASURES {
+        let scenario = chosen(&[(*name).to_owned()])?[0];
+        let mut rounds = Vec::new();
+        for round in 1..=args.runs {
+            let run = |label: &str, kind: Kind, site: &Site| {
+                let metrics = once(scenario, &args.cx(kind, site))?;
+                println!("{name} {label} {round}: {}", report::run_line(scenario, &metrics));
+                io::Result::Ok(metrics)
+            };
+            let in_mode = |mode: &str| {
+                let mut site = site.clone();
+                site.set.push((None, "acks.all.durability".to_owned(), mode.to_owned()));
+                run(mode, Kind::Ottla, &site)
+            };
+            rounds.push([run("kafka", Kind::Kafka, &site)?, in_mode(MODES[0])?, in_mode(MODES[1])?]);
+        }
+        results.insert((*name).to_owned(), ratios(measures, &rounds));
+    }
+    let results = Value::Object(results);
+    println!("\n{}", table(&rows(&results)?));
+    if args.quick {
+        println!("quick: nothing was published");
+        return Ok(true);
+    }
+    std::fs::write(root().join(RESULTS), format!("{results:#}\n"))?;
+    redraw()
+}
+
+/// Regenerates the tables and the chart from the stored results.
+pub(super) fn redraw() -> io::Result<bool> {
+    for (path, content) in generated()? {
+        std::fs::write(root().join(path), content)?;
+        println!("wrote {path}");
+    }
+    Ok(true)
+}
+
+/// Names the build, the hardware and the method.
+fn about(args: &Args, site: &Site) -> io::Result<String> {
+    let mut git = Command::new("git");
+    git.args(["describe", "--always", "--dirty"]).current_dir(root());
+    let build = quietly(git).map_err(io::Error::other)?;
+    let kafka =
+        site.class_path.split(':').find_map(|jar| jar.rsplit_once("/kafka-clients-")?.1.strip_suffix(".jar"));
+    let cpus = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
+    Ok(format!(
+        "Build {} against Kafka {} on {} cores ({}). Runs of each: {}, alternating, after {} s of warm-up.",
+        build.trim(),
+        kafka.unwrap_or("of unknown version"),
+        std::thread::available_parallelism().map_or(1, usize::from),
+        model.map_or("unknown CPU", |(_, model)| model),
+        args.runs,
+        args.warmup().as_secs_f64(),
+    ))
+}
+
+/// For each measure: Kafka's value in each round, and each mode's ratio to it. A round is Kafka's run, then one per mode.
+fn ratios(measures: &[Measure], rounds: &[[Metrics; 3]]) -> Value {
+    let of = |metric: &str| {
+        let kafka: Vec<_> = rounds.iter().map(|round| round[0].get(metric)).collect();
+        let ratios = |at: usize| -> Vec<_> {
+            rounds.iter().map(|round| Some(round[at].get(metric)? / round[0].get(metric)?)).collect()
+        };
+        json!({ "kafka": kafka, MODES[0]: ratios(1), MODES[1]: ratios(2) })
+    };
+    Value::Object(measures.iter().map(|measure| (measure.metric.to_owned(), of(measure.metric))).collect())
+}
+
+/// The lowest and highest of a non-empty list of positive numbers.
+fn range(values: &Value) -> Option<(f64, f64)> {
+    let values = values.as_array()?.iter().map(|value| value.as_f64().filter(|value| *value > 0.0));
+    let mut values: Vec<f64> = values.collect::<Option<_>>()?;
+    values.sort_by(f64::total_cmp);
+    Some((*values.first()?, *values.last()?))
+}
+
+fn show_range((low, high): (f64, f64), show: impl Fn(f64) -> String) -> String {
+    let (low, high) = (show(low), show(high));
+    if low == high { low } else { format!("{low}–{high}") }
+}
+
+fn show_ratio(ratio: f64) -> String {
+    // One decimal would hide the difference from Kafka near 1.
+    if ratio < 1.1 { format!("{ratio:.2}") } else { format!("{ratio:.1}") }
+}
+
+/// A measure's ratios, and Kafka's absolute values if they were recorded.
+struct Row {
+    ratios: Group,
+    kafka: Option<(f64, f64)>,
+}
+
+fn rows(results: &Value) -> io::Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    for (scenario, measures) in MEASURES {
+        for Measure { metric, name, higher_is_better } in *measures {
+            let stored = &results[*scenario][*metric];
+            let bar = |mode: &str| {
+                let missing =
+                    || io::Error::other(format!("{scenario} has no positive {metric} ratios for {mode}"));
+                let (low, high) = range(&stored[mode]).ok_or_else(missing)?;
+                io::Result::Ok(Bar { low, high, label: show_range((low, high), show_ratio) + "×" })
+            };
+            let bars = [bar(MODES[0])?, bar(MODES[1])?];
+            let ratios = Group { name: (*name).to_owned(), higher_is_better: *higher_is_better, bars };
+            rows.push(Row { ratios, kafka: range(&stored["kafka"]) });
+        }
+    }
+    Ok(rows)
+}
+
+fn table(rows: &[Row]) -> String {
+    let (heading, alignment) =
+        if rows.iter().any(|row| row.kafka.is_some()) { (" Kafka |", "---:|") } else { ("", "") };
+    let mut out = format!(
+        "| Measure | Better |{heading} ottla, `fsync` (default) | ottla, `replicated` |\n|---|---|{alignment}---:|---:|\n"
+    );
+    for Row { ratios: Group { name, higher_is_better, bars: [fsync, replicated] }, kafka } in rows {
+        let better = if *higher_is_better { "higher" } else { "lower" };
+        let kafka = kafka.map(|range| show_range(range, number)).unwrap_or_default();
+        let kafka = if heading.is_empty() { kafka } else { format!(" {kafka} |") };
+        let _ = writeln!(out, "| {name} | {better} |{kafka} {} | {} |", fsync.label, replicated.label);
+    }
+    out
+}
+
+/// A page with the text between its markers replaced.
+fn filled(path: &str, content: &str) -> io::Result<String> {
+    let page = std::fs::read_to_string(root().join(path))?;
+    let parts = page.split_once(BEGIN).and_then(|(before, rest)| Some((before, rest.split_once(END)?.1)));
+    let (before, after) = parts.ok_or_else(|| io::Error::other(format!("{path} has no headline markers")))?;
+    Ok(format!("{before}{BEGIN}{content}{END}{after}"))
+}
+
+/// The files that depend on the stored results, with the content that they should have.
+fn generated() -> io::Result<[(&'static str, String); 3]> {
+    let results: Value = serde_json::from_str(&std::fs::read_to_string(root().join(RESULTS))?)?;
+    let about =
+        results["about"].as_str().ok_or_else(|| io::Error::other(format!("{RESULTS} has no \"about\"")))?;
+    let rows = rows(&results)?;
+    let table = table(&rows);
+    let groups: Vec<Group> = rows.into_iter().map(|row| row.ratios).collect();
+    Ok([
+        ("README.md", filled("README.md", &table)?),
+        ("docs/performance.md", filled("docs/performance.md", &format!("{table}\n{about}\n"))?),
+        (CHART, chart::svg(["ottla, fsync (default)", "ottla, replicated"], &groups)),
+    ])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_published_figures_match_the_stored_results() {
+        if std::env::var_os("UPDATE_EXPECT").is_some() {
+            redraw().unwrap();
+        }
+        for (path, content) in generated().unwrap() {
+            let found = std::fs::read_to_string(root().join(path)).unwrap_or_default();
+            assert!(found == content, "{path} is stale: run `cargo dev bench chart`");
+        }
+    }
+
+    #[test]
+    fn each_measure_has_its_scenarios_direction() {
+        for (name, measures) in MEASURES {
+            let scenario = chosen(&[(*name).to_owned()]).unwrap()[0];
+            for measure in *measures {
+                let metrics = if measure.higher_is_better { scenario.more } else { scenario.less };
+                assert!(metrics.contains(&measure.metric), "{name}: {}", measure.metric);
+            }
+        }
+    }
+
+    /// Results in which every measure has the same values in each round.
+    fn results(rounds: &[[f64; 3]]) -> Value {
+        let of = |measures: &[Measure]| {
+            let run = |value| Metrics(measures.iter().map(|measure| (measure.metric, value)).collect());
+            ratios(measures, &rounds.iter().map(|round| round.map(run)).collect::<Vec<_>>())
+        };
+        Value::Object(MEASURES.iter().map(|(name, measures)| ((*name).to_owned(), of(measures))).collect())
+    }
+
+    #[test]
+    fn ratios_compare_runs_of_the_same_round() {
+        let table = table(&rows(&results(&[[100.0, 50.0, 200.0], [400.0, 300.0, 800.0]])).unwrap());
+        assert!(
+            table.contains("| Large batches: MB/s | higher | 100–400 | 0.50–0.75× | 2.0× |\n"),
+            "{table}"
+        );
+    }
+
+    #[test]
+    fn missing_and_zero_results_are_not_published() {
+        for rounds in [&[][..], &[[0.0, 1.0, 1.0]], &[[1.0, 1.0, 1.0], [1.0, 0.0, 1.0]]] {
+            assert!(rows(&results(rounds)).is_err(), "{rounds:?}");
+        }
+    }
+}
