@@ -1,0 +1,164 @@
+"""Runs the code blocks of the README and the getting-started guide, in order, as a reader would.
+
+An HTML comment on the line before a block changes how it is treated:
+
+- `<!-- output -->`: each line of the block must appear in the output of the block before it.
+- `<!-- not run: REASON -->`: the block cannot run here. Any other block must be shell or Python, and must succeed.
+
+The examples run with two substitutions: free ports replace 9092 to 9094, and the binary under test replaces `cargo run --release --`.
+A block that starts a server first stops the previous one, as the pages tell the reader to do.
+"""
+
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+from dataclasses import dataclass, field
+
+import pytest
+from rig import places
+from rig.broker import READY, free_port, kafka_command
+from rig.java import MAINS
+from rig.process import DIES_WITH_US
+from rig.wait import until
+
+BLOCK = re.compile(r"^(?:<!-- ([^\n]*) -->\n)?```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+SERVER = re.compile(r"ottla (start|dev-cluster)\b")
+READY_LINES = {"start": READY, "dev-cluster": "The cluster serves"}
+
+
+@dataclass
+class Example:
+    language: str
+    code: str
+    expected: list[str] = field(default_factory=list)
+
+
+def examples(page):
+    """Returns the runnable blocks of a page, each with its expected output."""
+    found = []
+    for marker, language, code in BLOCK.findall(page):
+        if marker == "output":
+            found[-1].expected += code.splitlines()
+        elif not re.fullmatch(r"not run: \S.*", marker):
+            assert language in ("sh", "python"), f"Mark this block as output or as not run:\n{code}"
+            found.append(Example(language, code))
+    hidden = re.search(r"^(    |\t| +```).*", BLOCK.sub("", page), re.MULTILINE)
+    assert not hidden, f"An indented code block would not be run: {hidden[0]}"
+    return found
+
+
+class Reader:
+    """A user's terminals: an empty home directory, the tools on the PATH, and at most one server."""
+
+    def __init__(self, home):
+        self.home, self.log, self.server = home, home / "server.log", None
+        self.port = free_port(6)  # Three brokers and three controllers.
+        tools = home / "bin"
+        tools.mkdir()
+        (tools / "ottla").symlink_to(places.OTTLA.resolve())
+        (tools / "python").write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} "$@"\n')
+        (tools / "python").chmod(0o755)
+        if not places.missing("java"):
+            for name, main in MAINS.items():
+                script = tools / f"{name}.sh"
+                script.write_text(f'#!/bin/sh\nexec {shlex.join(kafka_command("-Xmx256M", main))} "$@"\n')
+                script.chmod(0o755)
+        self.env = {"HOME": str(home), "PATH": f"{tools}{os.pathsep}{os.environ['PATH']}"}
+
+    def follow(self, example):
+        code = re.sub(r"\b909([234])\b", lambda port: str(self.port + int(port[1]) - 2), example.code)
+        code = code.replace("cargo run --release --", "ottla")
+        if server := SERVER.match(code):
+            output = self.start(shlex.split(code, comments=True), READY_LINES[server[1]])
+        else:
+            output = self.run(example.language, code)
+        for line in example.expected:
+            assert line in output, f"{code}\ndid not print {line!r}:\n{output}"
+        return output
+
+    def run(self, language, code):
+        interpreter = ["python"] if language == "python" else ["bash", "-e", "-o", "pipefail"]
+        # `timeout` signals the whole pipeline, so a client that hangs is not left behind.
+        command = ["timeout", "180", *interpreter, "-c", code]
+        done = subprocess.run(
+            command, cwd=self.home, env=self.env, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
+        )
+        assert done.returncode == 0, f"{code}\nexited with {done.returncode}:\n{done.stdout}{done.stderr}"
+        return done.stdout
+
+    def start(self, command, ready):
+        self.stop()
+        with self.log.open("w") as log:
+            self.server = subprocess.Popen(
+                [*DIES_WITH_US, *command, "--port", str(self.port)],
+                cwd=self.home,
+                env=self.env,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+        until(f"{command} is ready", lambda: ready in self.log.read_text() or self.server.poll() is not None, 120)
+        assert self.server.poll() is None, self.log.read_text()
+        return self.log.read_text()
+
+    def stop(self):
+        """Presses Ctrl-C, which must shut the server down cleanly."""
+        if self.server:
+            os.killpg(self.server.pid, signal.SIGINT)
+            assert self.server.wait(120) == 0, self.log.read_text()
+            self.server = None
+
+    def close(self):
+        if self.server and self.server.poll() is None:
+            os.killpg(self.server.pid, signal.SIGKILL)
+            self.server.wait()
+
+
+@pytest.fixture
+def reader(tmp_path):
+    reader = Reader(tmp_path)
+    yield reader
+    reader.close()
+
+
+def follow(reader, page):
+    """Runs a page's examples, and returns all that they printed."""
+    output = "".join(reader.follow(example) for example in examples((places.PACKAGE / page).read_text()))
+    reader.stop()
+    return output
+
+
+@pytest.mark.kcat
+@pytest.mark.ottla_only("the examples start ottla")
+def test_the_readme_works(reader):
+    output = follow(reader, "README.md")
+    assert READY in output
+    assert output.endswith("\nhello\n")
+
+
+@pytest.mark.kcat
+@pytest.mark.java
+@pytest.mark.ottla_only("the examples start ottla")
+def test_the_getting_started_guide_works(reader):
+    assert READY_LINES["dev-cluster"] in follow(reader, "docs/guides/getting-started.md")
+
+
+@pytest.mark.parametrize(
+    ("page", "error"),
+    [
+        ("```sh\nfalse | cat\necho done\n```", "exited with 1"),
+        ("```python\nraise SystemExit(3)\n```", "exited with 3"),
+        ("```sh\necho one\n```\n\n<!-- output -->\n```text\ntwo\n```", "did not print 'two'"),
+        ("```go\nmain()\n```", "Mark this block"),
+        ("Run:\n\n    ottla start\n", "indented code block"),
+    ],
+    ids=["shell", "python", "output", "language", "indented"],
+)
+def test_a_broken_example_fails(reader, page, error):
+    with pytest.raises(AssertionError, match=error):
+        for example in examples(page):
+            reader.follow(example)
