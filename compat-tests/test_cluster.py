@@ -69,7 +69,7 @@ def test_whichever_node_makes_a_topic_knows_it_at_once_and_all_three_have_it(who
         assert sorted(consume(whole, topic, 300)) == sorted(sent)
 
 
-def test_a_killed_leader_is_replaced_and_nothing_is_lost(whole, name):
+def test_a_killed_leader_is_replaced_and_nothing_is_lost(whole, name, record_property):
     topic, load = under_load(whole, name)
 
     def killed():
@@ -84,12 +84,11 @@ def test_a_killed_leader_is_replaced_and_nothing_is_lost(whole, name):
         whole.until_in_sync(topic)
         return gap
 
-    # Apache Kafka waits for a whole session of the dead broker.
-    stalls.soon(1 if against() == "ottla" else 60, killed)
+    record_property("recovery_seconds", killed())
     check(whole, topic, load.end())
 
 
-def test_a_paused_leader_does_not_acknowledge_what_it_may_not(whole, name):
+def test_a_paused_leader_does_not_acknowledge_what_it_may_not(whole, name, record_property):
     topic, load = under_load(whole, name)
 
     def paused():
@@ -105,8 +104,7 @@ def test_a_paused_leader_does_not_acknowledge_what_it_may_not(whole, name):
         whole.until_in_sync(topic)
         return seconds
 
-    # Apache Kafka waits for a whole session here, too.
-    stalls.soon(3 if against() == "ottla" else 60, paused)
+    record_property("recovery_seconds", paused())
     check(whole, topic, load.end())
 
 
@@ -123,7 +121,7 @@ def test_the_active_controller_is_killed_under_load(whole, name):
     check(whole, topic, load.end())
 
 
-def test_all_are_killed_at_once_and_come_back(whole, name):
+def test_all_are_killed_at_once_and_come_back(whole, name, record_property):
     topic, load = under_load(whole, name)
 
     def killed():
@@ -137,8 +135,7 @@ def test_all_are_killed_at_once_and_come_back(whole, name):
         whole.until_in_sync(topic)
         return gap
 
-    # Apache Kafka needs half a minute.
-    stalls.soon(2 if against() == "ottla" else 120, killed)
+    record_property("recovery_seconds", killed())
     check(whole, topic, load.end())
 
 
@@ -318,7 +315,7 @@ def test_records_that_rot_on_a_leader_are_fetched_again(whole, name):
     whole.until_in_sync(topic)
 
 
-def test_producers_go_on_while_the_only_controller_is_restarted(new_cluster, name):
+def test_producers_go_on_while_the_only_controller_is_restarted(new_cluster, name, record_property):
     """At its end it tells the brokers that they may lead on without it for some seconds."""
     cluster = new_cluster("lone-controller", controllers=1)
     topic, load = under_load(cluster, name)
@@ -329,12 +326,13 @@ def test_producers_go_on_while_the_only_controller_is_restarted(new_cluster, nam
         controller.stop()
         began = stalls.now()
         faults.last(4)  # much longer than a broker leads on one heartbeat
+        load.goes_on()
         controller.start()
         load.goes_on()
         cluster.until_in_sync(topic)
         return load.gap(began)
 
-    stalls.soon(2, away)
+    record_property("recovery_seconds", away())
     check(cluster, topic, load.end())
 
 

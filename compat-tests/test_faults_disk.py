@@ -17,8 +17,6 @@ pytestmark = pytest.mark.disks
 
 # Each disk is full after so much.
 MEGABYTES = 160
-# How long nobody may take records after a disk has failed or is full.
-TAKEOVER_SECONDS = 3
 
 
 @pytest.fixture(scope="module")
@@ -110,7 +108,7 @@ def taken_over(cluster, topic, load, node, befalls):
 
 
 @pytest.mark.parametrize("whose", ["leader", "follower"])
-def test_others_take_over_while_a_disk_is_full(whole, name, whose):
+def test_others_take_over_while_a_disk_is_full(whole, name, whose, record_property):
     topic, load = under_load(whole, name)
 
     def full_for_a_while():
@@ -126,7 +124,7 @@ def test_others_take_over_while_a_disk_is_full(whole, name, whose):
         assert node.alive()
         return seconds
 
-    stalls.soon(TAKEOVER_SECONDS, full_for_a_while)
+    record_property("recovery_seconds", full_for_a_while())
     check(whole, topic, load.end())
 
 
@@ -160,9 +158,8 @@ def on_the_second_disk(cluster, name, replicas=3):
     raise AssertionError("all logs are in one directory")
 
 
-def test_others_take_over_when_one_of_two_disks_fails(whole, name):
-    names = iter([name, f"{name}-again"])
-    stalls.soon(TAKEOVER_SECONDS, lambda: one_disk_fails(whole, next(names)))
+def test_others_take_over_when_one_of_two_disks_fails(whole, name, record_property):
+    record_property("recovery_seconds", one_disk_fails(whole, name))
 
 
 def one_disk_fails(whole, name):

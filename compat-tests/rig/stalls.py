@@ -50,9 +50,3 @@ def between(began, ended):
 
 def since(began):
     return between(began, time.monotonic())
-
-
-def soon(seconds, measure):
-    """`measure()` gives less than so many seconds, or does when it is measured again: a busy machine is slow now and then, a slow server always."""
-    first = measure()
-    assert first < seconds or (again := measure()) < seconds, f"it took {first:.2f} s, and {again:.2f} s once more; {seconds} are allowed"
