@@ -342,9 +342,9 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs IPv6; `cargo dev test` runs this test where the machine has it"]
     async fn who_listens_on_every_address_takes_ipv4_whatever_the_system_has_for_a_default() {
-        // Not every machine has IPv6.
-        let Ok(socket) = TcpSocket::new_v6() else { return };
+        let socket = TcpSocket::new_v6().unwrap();
         set_ipv6_v6only(&socket, true).unwrap();
         let listener = bind_with(socket, "[::]:0".parse().unwrap(), IoBackend::default()).unwrap();
         TcpStream::connect(("127.0.0.1", listener.local_addr().unwrap().port())).await.unwrap();
@@ -408,8 +408,7 @@ mod tests {
         let listener = bind("127.0.0.1:0".parse().unwrap(), IoBackend::default()).unwrap();
         let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (accepted, _) = listener.listener.accept().await.unwrap();
-        if listener.usual.is_some() {
-            assert_eq!(rustix::net::sockopt::tcp_congestion(&accepted).unwrap(), linux::UNPACED);
-        }
+        assert!(listener.usual.is_some());
+        assert_eq!(rustix::net::sockopt::tcp_congestion(&accepted).unwrap(), linux::UNPACED);
     }
 }

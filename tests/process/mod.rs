@@ -14,9 +14,9 @@ const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 const NOBODY: u32 = 65534;
 
 /// Starts a node on `data_dir`, waits until it is ready, and asserts that it shuts down gracefully.
-fn start_and_stop(mut command: Command, data_dir: &Path) {
+fn start_and_stop(mut command: Command, options: &[&str], data_dir: &Path) {
     let (output, input) = std::io::pipe().unwrap();
-    command.args(["start", "--port", "0", "--data-dir"]).arg(data_dir);
+    command.arg("start").args(options).arg("--data-dir").arg(data_dir);
     let mut node =
         command.stdin(Stdio::null()).stdout(input.try_clone().unwrap()).stderr(input).spawn().unwrap();
     // The command holds the pipe's write end open.
@@ -58,7 +58,7 @@ fn a_node_starts_in_a_log_directory_whose_parent_it_cannot_list() {
                 command.uid(NOBODY).gid(NOBODY);
             }
             command.env("OTTLA_IO_BACKEND", backend).current_dir(root.path());
-            start_and_stop(command, &data_dir);
+            start_and_stop(command, &["--port", "0"], &data_dir);
         }
         set_mode(&parent, 0o755);
     }
@@ -69,4 +69,14 @@ fn an_unknown_backend_is_rejected() {
     let done = Command::new(OTTLA).arg("version").env("OTTLA_IO_BACKEND", "uring").output().unwrap();
     let error = String::from_utf8_lossy(&done.stderr);
     assert!(!done.status.success() && error.contains(r#""uring" for OTTLA_IO_BACKEND"#), "{error}");
+}
+
+#[test]
+fn the_packaged_configuration_starts_a_node_without_formatting_by_hand() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = dir.path().join("server.properties");
+    let on_free_ports =
+        include_str!("../../packaging/server.properties").replace(":9092", ":0").replace(":9093", ":0");
+    std::fs::write(&config, on_free_ports).unwrap();
+    start_and_stop(Command::new(OTTLA), &["--config", config.to_str().unwrap()], &dir.path().join("data"));
 }

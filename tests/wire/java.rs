@@ -1,7 +1,7 @@
 //! Generated messages against the classes of Kafka's own client, byte for byte.
 //!
 //! The Java side is `compat-tests/java-messages`; its README says how to build it and what to put into
-//! `OTTLA_JAVA_MESSAGES_CP`. Without that this test prints that it is skipped.
+//! `OTTLA_JAVA_MESSAGES_CP`. The tests are ignored by default, so a run without Java reports them as skipped.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -26,12 +26,10 @@ fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// What Java answers to lines of `kind key version hex [version to write in]`; `None` without Java's classes.
-fn java(input: String) -> Option<Vec<String>> {
-    let Ok(classpath) = std::env::var("OTTLA_JAVA_MESSAGES_CP") else {
-        println!("skipped: OTTLA_JAVA_MESSAGES_CP is not set, see compat-tests/java-messages/README.md");
-        return None;
-    };
+/// What Java answers to lines of `kind key version hex [version to write in]`.
+fn java(input: String) -> Vec<String> {
+    let classpath = std::env::var("OTTLA_JAVA_MESSAGES_CP")
+        .expect("OTTLA_JAVA_MESSAGES_CP is set; see compat-tests/java-messages/README.md");
     let mut java = Command::new("java")
         .args(["-cp", &classpath, "Messages"])
         .stdin(Stdio::piped())
@@ -44,7 +42,7 @@ fn java(input: String) -> Option<Vec<String>> {
         java.wait_with_output().expect("java ends")
     });
     assert!(output.status.success(), "java failed");
-    Some(String::from_utf8(output.stdout).expect("text").lines().map(str::to_owned).collect())
+    String::from_utf8(output.stdout).expect("text").lines().map(str::to_owned).collect()
 }
 
 fn compare(what: &[String], expected: &[String], answers: &[String]) {
@@ -66,6 +64,7 @@ fn kind(side: Side) -> &'static str {
 }
 
 #[test]
+#[ignore = "needs OTTLA_JAVA_MESSAGES_CP; `cargo dev test` sets it and runs this test"]
 fn javas_classes_write_the_same_bytes() {
     let (mut input, mut what, mut expected) = (String::new(), Vec::new(), Vec::new());
     for (key, side, version, layout) in every_layout() {
@@ -90,14 +89,13 @@ fn javas_classes_write_the_same_bytes() {
             }
         }
     }
-    if let Some(answers) = java(input) {
-        compare(&what, &expected, &answers);
-    }
+    compare(&what, &expected, &java(input));
 }
 
 /// What an older version lacks is at its default when it is written in the newest, so defaults must be
 /// Kafka's.
 #[test]
+#[ignore = "needs OTTLA_JAVA_MESSAGES_CP; `cargo dev test` sets it and runs this test"]
 fn fields_that_a_version_lacks_have_javas_defaults() {
     let (mut input, mut what, mut expected) = (String::new(), Vec::new(), Vec::new());
     let mut ask =
@@ -132,17 +130,16 @@ fn fields_that_a_version_lacks_have_javas_defaults() {
             }
         }
     }
-    if let Some(answers) = java(input) {
-        // Java refuses to write what the newest version has no place for; we leave it out.
-        for (ours, java) in expected.iter_mut().zip(&answers) {
-            if java.starts_with("error") {
-                ours.clone_from(java);
-            }
+    let answers = java(input);
+    // Java refuses to write what the newest version has no place for; we leave it out.
+    for (ours, java) in expected.iter_mut().zip(&answers) {
+        if java.starts_with("error") {
+            ours.clone_from(java);
         }
-        let refused = answers.iter().filter(|answer| answer.starts_with("error")).count();
-        assert!(refused * 4 < answers.len(), "{refused} of {} refused", answers.len());
-        compare(&what, &expected, &answers);
     }
+    let refused = answers.iter().filter(|answer| answer.starts_with("error")).count();
+    assert!(refused * 4 < answers.len(), "{refused} of {} refused", answers.len());
+    compare(&what, &expected, &answers);
 }
 
 /// The types of `__consumer_offsets`, by the names of their keys and values.
@@ -177,6 +174,7 @@ fn record(name: &str) -> &'static Record {
 /// What stands around a record in the log: frames, types and versions, as Kafka's coordinators and
 /// controllers read and write them.
 #[test]
+#[ignore = "needs OTTLA_JAVA_MESSAGES_CP; `cargo dev test` sets it and runs this test"]
 fn javas_serdes_read_what_stands_in_the_logs() {
     let (mut input, mut what, mut expected) = (String::new(), Vec::new(), Vec::new());
     for (&api_key, record) in MetadataRecord::TYPES.iter().zip(RECORDS) {
@@ -217,7 +215,5 @@ fn javas_serdes_read_what_stands_in_the_logs() {
             }
         }
     }
-    if let Some(answers) = java(input) {
-        compare(&what, &expected, &answers);
-    }
+    compare(&what, &expected, &java(input));
 }

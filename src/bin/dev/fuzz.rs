@@ -12,6 +12,7 @@ use ottla::wire::batch::batches;
 use ottla::wire::records::Records;
 
 use crate::process::{cargo, giving_way, passes, root, target};
+use crate::tally::{Outcome, Tally};
 
 /// How long each target runs with the tests.
 pub(crate) const BRIEF_SECONDS: u32 = 30;
@@ -48,7 +49,7 @@ struct Ended {
 /// -> whether no target found anything
 pub(crate) fn run(args: &Args) -> bool {
     match fuzz(args) {
-        Ok((_, failed)) => failed == 0,
+        Ok(tally) => tally.failed == 0,
         Err(why) => {
             println!("{why}");
             false
@@ -56,12 +57,12 @@ pub(crate) fn run(args: &Args) -> bool {
     }
 }
 
-/// Every target for half a minute: together some minutes on each push. -> how many targets were clean, and how many found something
-pub(crate) fn briefly() -> Result<(u64, u64), String> {
+/// Every target for half a minute: together some minutes on each push.
+pub(crate) fn briefly() -> Result<Tally, String> {
     fuzz(&Args { targets: Vec::new(), seconds: BRIEF_SECONDS, jobs: None })
 }
 
-fn fuzz(args: &Args) -> Result<(u64, u64), String> {
+fn fuzz(args: &Args) -> Result<Tally, String> {
     let all = targets()?;
     let wanted = if args.targets.is_empty() { all.clone() } else { args.targets.clone() };
     if let Some(unknown) = wanted.iter().find(|name| !all.contains(name)) {
@@ -99,7 +100,12 @@ fn fuzz(args: &Args) -> Result<(u64, u64), String> {
     }
     let failed = ended.iter().filter(|ended| !ended.good).count() as u64;
     println!("{} targets in {:.0} s, {failed} found something", ended.len(), begun.elapsed().as_secs_f64());
-    Ok((ended.len() as u64 - failed, failed))
+    let mut tally = Tally::default();
+    for Ended { name, good, log, .. } in ended {
+        let outcome = if good { Outcome::Passed } else { Outcome::Failed(format!("see {}", log.display())) };
+        tally.record(&format!("fuzz target {name}"), outcome);
+    }
+    Ok(tally)
 }
 
 fn line(ended: &Ended) -> String {

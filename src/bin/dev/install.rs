@@ -81,7 +81,7 @@ fn once(
     std::fs::write(&stamp, made_from).map_err(|e| format!("{}: {e}", stamp.display()))
 }
 
-fn command(program: impl AsRef<std::ffi::OsStr>, args: &[&str]) -> Command {
+pub(crate) fn command(program: impl AsRef<std::ffi::OsStr>, args: &[&str]) -> Command {
     let mut command = Command::new(program);
     command.args(args);
     command
@@ -102,29 +102,28 @@ fn system_packages(packages: &[&str]) -> Result<(), String> {
     apt(&[&["install", "-y", "-qq", "--no-install-recommends"], packages].concat()).map(|_| ())
 }
 
-fn need(programs: &[&str], packages: &[&str]) -> Result<(), String> {
+/// Installs the system `packages` unless all `programs` are there.
+pub(crate) fn need(programs: &[&str], packages: &[&str]) -> Result<(), String> {
     if programs.iter().all(|p| found(p)) { Ok(()) } else { system_packages(packages) }
 }
 
 fn venv() -> Result<(), String> {
+    python_environment("venv", "compat-tests/requirements.txt")
+}
+
+/// Creates the virtual environment `name` with the packages of a requirements file, unless it is up to date.
+pub(crate) fn python_environment(name: &str, requirements: &str) -> Result<(), String> {
     need(&["python3"], &["python3", "python3-venv"])?;
-    once("venv", &["compat-tests/requirements.txt".into()], &python(), || {
-        let dir = compat().join("venv");
+    let dir = compat().join(name);
+    let python = dir.join("bin/python");
+    once(name, &[requirements.into()], &python, || {
         let make = || quietly(command("python3", &["-m", "venv", "--clear", &dir.to_string_lossy()]));
         if make().is_err() {
             system_packages(&["python3-venv"])?; // Debian keeps a part of the standard library apart.
             make()?;
         }
-        let pip = [
-            "-m",
-            "pip",
-            "install",
-            "-q",
-            "--disable-pip-version-check",
-            "-r",
-            "compat-tests/requirements.txt",
-        ];
-        quietly(command(python(), &pip)).map(|_| ())
+        let pip = ["-m", "pip", "install", "-q", "--disable-pip-version-check", "-r", requirements];
+        quietly(command(&python, &pip)).map(|_| ())
     })
 }
 

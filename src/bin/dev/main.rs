@@ -4,15 +4,22 @@
 //! one in `main`. Nothing here is part of the product: it starts processes, prints, and knows the tree.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)] // Those bans keep the product replayable.
 
+#[cfg(target_os = "linux")]
 mod bench;
+mod bench_recovery;
+mod check_install;
+#[cfg(target_os = "linux")]
+mod dist;
 mod fix;
 mod fuzz;
 mod install;
+mod lint;
 mod process;
 mod regen;
 #[cfg(feature = "sim")]
 mod sim;
 mod soak;
+mod tally;
 mod test;
 mod verify;
 
@@ -36,7 +43,14 @@ enum Command {
     Fix(fix::Args),
     /// Rewrites expected outputs and generated tables (UPDATE_EXPECT=1)
     Regen(regen::Args),
-    /// Installs real clients, builds the release binary, runs every test there is
+    /// Runs rustfmt, clippy, ruff and mypy on the files that are not exempt, and installs them if needed
+    Lint(lint::Args),
+    /// Installs ottla from Git and from its package, outside the checkout, and checks that it serves kcat
+    CheckInstall(check_install::Args),
+    /// Builds a static Linux tarball and a Debian package in target/dist
+    #[cfg(target_os = "linux")]
+    Dist(dist::Args),
+    /// Everything that CI checks: tests with real clients, the simulator, fuzzers, linters and both installs
     Test(test::Args),
     /// A real node on simulated clock, disk and network: power loss, kills, full disks, from one seed
     #[cfg(feature = "sim")]
@@ -46,7 +60,10 @@ enum Command {
     /// Decoders of foreign bytes, under LLVM's fuzzer for a bounded time
     Fuzz(fuzz::Args),
     /// Throughput, latency and cost of the broker, beside Apache Kafka's
+    #[cfg(target_os = "linux")]
     Bench(bench::Args),
+    /// Measures the time to recover from node, network and disk faults, and compares it with its bounds
+    BenchRecovery(bench_recovery::Args),
 }
 
 fn main() -> ExitCode {
@@ -54,12 +71,18 @@ fn main() -> ExitCode {
         Command::Verify(args) => verify::run(&args),
         Command::Fix(args) => fix::run(&args),
         Command::Regen(args) => regen::run(&args),
+        Command::Lint(args) => lint::run(&args),
+        Command::CheckInstall(args) => check_install::run(&args),
+        #[cfg(target_os = "linux")]
+        Command::Dist(args) => dist::run(&args),
         Command::Test(args) => test::run(&args),
         #[cfg(feature = "sim")]
         Command::Sim(args) => sim::run(&args),
         Command::Soak(args) => soak::run(&args),
         Command::Fuzz(args) => fuzz::run(&args),
+        #[cfg(target_os = "linux")]
         Command::Bench(args) => bench::run(&args),
+        Command::BenchRecovery(args) => bench_recovery::run(&args),
     };
     if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

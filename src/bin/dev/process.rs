@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// The package's directory.
@@ -20,7 +20,35 @@ pub(crate) fn target() -> PathBuf {
 pub(crate) fn cargo(args: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo")));
     command.args(args);
+    // Either variable replaces the flags in .cargo/config.toml, which the simulator needs.
+    for (variable, separator) in [("RUSTFLAGS", " "), ("CARGO_ENCODED_RUSTFLAGS", "\x1f")] {
+        if let Some(mut flags) = std::env::var_os(variable) {
+            flags.push(if flags.is_empty() { "" } else { separator });
+            flags.push("--cfg=tokio_unstable");
+            command.env(variable, flags);
+        }
+    }
     command
+}
+
+/// Lists the files and symbolic links below `dir`, relative to it, without Git's files and build outputs.
+pub(crate) fn source_files(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let (mut files, mut open) = (Vec::new(), vec![PathBuf::new()]);
+    while let Some(relative) = open.pop() {
+        for entry in std::fs::read_dir(dir.join(&relative))? {
+            let entry = entry?;
+            let is_named =
+                [".git", "target", "node_modules", "__pycache__"].iter().any(|n| entry.file_name() == *n);
+            // Caches and virtual environments may have any name.
+            if is_named || ["CACHEDIR.TAG", "pyvenv.cfg"].iter().any(|mark| entry.path().join(mark).exists())
+            {
+                continue;
+            }
+            let list = if entry.file_type()?.is_dir() { &mut open } else { &mut files };
+            list.push(relative.join(entry.file_name()));
+        }
+    }
+    Ok(files)
 }
 
 fn shown(command: &Command) -> String {
@@ -92,6 +120,16 @@ pub(crate) fn passes_aside(command: Command, read: &mut dyn FnMut(&str)) -> bool
 /// -> whether it ended well
 pub(crate) fn build_release() -> bool {
     passes(cargo(&["build", "--release", "--features", "dev", "--bins"]))
+}
+
+/// Like [`build_release`], with the profile that compatibility tests and instruction counts use.
+pub(crate) fn build_for_tests() -> bool {
+    passes(cargo(&["build", "--profile", "test-release", "--features", "dev", "--bins"]))
+}
+
+/// Returns the path of a program that [`build_for_tests`] builds.
+pub(crate) fn built_for_tests(program: &str) -> PathBuf {
+    target().join("test-release").join(program)
 }
 
 /// Runs quietly; what it said comes back when it fails.

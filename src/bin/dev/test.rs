@@ -1,21 +1,19 @@
-//! `cargo dev test`: the README's second command. Builds, installs what real clients need, runs every test,
-//! and every fuzz target for half a minute.
+//! `cargo dev test`: everything that CI checks. Builds, installs what real clients need, and runs every test, every fuzz
+//! target for half a minute, the linters and both ways to install.
 //!
-//! Clients and brokers wait for each other most of the time. What knows no deadline runs beside them: simulated clusters and
-//! the fuzzers.
+//! Clients and brokers wait for each other most of the time, so whatever has no deadline runs beside them at a low priority.
 //!
-//! The last line is the sum, alone: `N passed, N failed, N skipped`. In CI (`CI=true`) a compatibility test that was
-//! skipped fails the run: there, everything can be installed.
+//! The run ends with the names of the failed tests and then the sum, alone on the last line: `N passed, N failed, N skipped`.
+//! In CI (`CI=true`) a skipped check or compatibility test fails the run: there, everything can be installed.
 
-use std::ops::AddAssign;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Instant;
 
-use crate::bench;
-use crate::fuzz;
 use crate::install::{self, Missing};
-use crate::process::{build_release, cargo, passes, passes_aside, passes_reading, target};
+use crate::process::{build_for_tests, built_for_tests, cargo, found, passes, passes_aside, passes_reading};
+use crate::tally::{Outcome, Tally};
+use crate::{check_install, fuzz, lint};
 
 /// In the names of the tests on simulated time, and in no others.
 const SIMULATED: &str = "sim::";
@@ -37,59 +35,12 @@ pub(crate) struct Args {
     pytest: Vec<String>,
 }
 
-/// How many tests went how.
-#[derive(Default, Debug, PartialEq, Eq)]
-struct Count {
-    passed: u64,
-    failed: u64,
-    skipped: u64,
-}
-
-impl AddAssign for Count {
-    fn add_assign(&mut self, other: Count) {
-        self.passed += other.passed;
-        self.failed += other.failed;
-        self.skipped += other.skipped;
-    }
-}
-
-impl Count {
-    /// Adds one `test result: ok. 5 passed; 1 failed; 2 ignored; …` of Rust's test harness.
-    fn read_rust(&mut self, line: &str) {
-        if let Some(result) = line.trim().strip_prefix("test result: ") {
-            self.add(result.split_once(". ").map_or(result, |(_, counts)| counts), ';');
-        }
-    }
-
-    /// Adds pytest's last line: `1 failed, 5 passed, 2 skipped in 3.21s`, perhaps between `=` signs.
-    fn read_pytest(&mut self, line: &str) {
-        let line = line.trim_matches(|c| c == '=' || c == ' ');
-        let Some((counts, time)) = line.rsplit_once(" in ") else { return };
-        if time.starts_with(|c: char| c.is_ascii_digit()) {
-            self.add(counts, ',');
-        }
-    }
-
-    fn add(&mut self, counts: &str, separator: char) {
-        for part in counts.split(separator) {
-            let Some((number, what)) = part.trim().split_once(' ') else { continue };
-            let Ok(number) = number.parse::<u64>() else { continue };
-            match what {
-                "passed" | "xpassed" => self.passed += number,
-                "failed" | "error" | "errors" => self.failed += number,
-                "skipped" | "ignored" | "xfailed" => self.skipped += number,
-                _ => {}
-            }
-        }
-    }
-}
-
 /// Everything. -> whether all is well
 pub(crate) fn run(args: &Args) -> bool {
     let began = Instant::now();
     let ci = std::env::var("CI").is_ok_and(|v| v == "true" || v == "1");
     let everything = !args.rust_only && !args.compat_only;
-    let (mut rust, mut fuzzed, mut compat) = (Count::default(), Count::default(), Count::default());
+    let [mut rust, mut fuzzed, mut compat, mut checks] = <[Tally; 4]>::default();
     let missing = if args.rust_only {
         Vec::new()
     } else if ci && everything {
@@ -97,89 +48,125 @@ pub(crate) fn run(args: &Args) -> bool {
     } else {
         install::all()
     };
-    let mut good = true;
-    if !args.rust_only && args.against == "ottla" && !build_release() {
-        compat.failed += 1;
-        good = false;
+    let is_built = args.rust_only || args.against != "ottla" || build_for_tests();
+    if !is_built {
+        compat.record("optimised build", Outcome::Failed("it does not compile".to_owned()));
     }
     if !args.compat_only {
-        rust += rust_tests(passes_reading, &["--skip", SIMULATED]);
+        rust.merge(real_time_tests());
     }
     if args.rust_only {
-        rust += rust_tests(passes_reading, &[SIMULATED]);
+        rust.merge(rust_tests(passes_reading, &[SIMULATED]));
     }
     let can_fuzz = !missing.iter().any(|Missing { what, .. }| *what == install::FUZZER);
     let beside = everything.then(|| {
         let fuzzers = can_fuzz.then(|| fuzz::build(fuzz::BRIEF_SECONDS));
-        std::thread::spawn(|| without_deadlines(fuzzers))
+        (std::thread::spawn(|| simulate_and_fuzz(fuzzers)), std::thread::spawn(run_checks))
     });
-    if !args.rust_only && good {
-        if install::python().exists() {
-            let mut pytest = Command::new(install::python());
-            pytest.args(["-m", "pytest", "compat-tests", "--against", &args.against]).args(&args.pytest);
-            pytest.env("OTTLA_BIN", target().join("release/ottla")).env("PYTHONUNBUFFERED", "1");
-            let ended_well = passes_reading(pytest, &mut |line| compat.read_pytest(line));
-            if !ended_well && compat.failed == 0 {
-                compat.failed += 1;
-            }
-        } else {
-            compat.skipped += 1;
-        }
+    if !args.rust_only && is_built {
+        compat.merge(compatibility_tests(args));
     }
-    if let Some(beside) = beside {
-        let (simulated, fuzzers) = beside.join().expect("it does not panic");
-        rust += simulated;
+    if let Some((tests, other_checks)) = beside {
+        let (simulated, fuzzers) = tests.join().expect("it does not panic");
+        rust.merge(simulated);
         fuzzed = fuzzers;
+        checks = other_checks.join().expect("it does not panic");
     }
     println!("\n--- all of it, in {} s", began.elapsed().as_secs());
-    for (what, count) in [("Rust tests", &rust), ("fuzz targets", &fuzzed), ("compatibility tests", &compat)]
-    {
-        println!("{what}: {} passed, {} failed, {} skipped", count.passed, count.failed, count.skipped);
+    let is_incomplete = compat.skipped + checks.skipped > 0 || !missing.is_empty();
+    let mut all = Tally::default();
+    let groups =
+        [("Rust tests", rust), ("fuzz targets", fuzzed), ("compatibility tests", compat), ("checks", checks)];
+    for (what, tally) in groups {
+        println!("{what}: {}", tally.counts());
+        all.merge(tally);
     }
     for Missing { what, why } in &missing {
         println!("not installed, and what needs it skipped: {what}: {why}");
     }
-    if ci && args.against == "ottla" && (compat.skipped > 0 || !missing.is_empty()) {
-        println!("in CI nothing may be skipped: {} compatibility test(s) were", compat.skipped);
-        good = false;
+    if ci && args.against == "ottla" && is_incomplete {
+        all.record("CI", Outcome::Failed("no check or compatibility test may be skipped".to_owned()));
     }
-    let sum = |of: fn(&Count) -> u64| of(&rust) + of(&fuzzed) + of(&compat);
-    let failed = sum(|count| count.failed);
-    println!("{} passed, {failed} failed, {} skipped", sum(|count| count.passed), sum(|count| count.skipped));
-    good && failed == 0
+    println!("{}", all.summary());
+    all.failed == 0
+}
+
+fn compatibility_tests(args: &Args) -> Tally {
+    let mut tally = Tally::default();
+    if !install::python().exists() {
+        tally.record("compatibility tests", Outcome::Skipped("the Python clients are missing".to_owned()));
+        return tally;
+    }
+    let mut pytest = Command::new(install::python());
+    pytest.args(["-m", "pytest", "compat-tests", "--against", &args.against]).args(&args.pytest);
+    pytest.env("OTTLA_BIN", built_for_tests("ottla")).env("PYTHONUNBUFFERED", "1");
+    if !passes_reading(pytest, &mut |line| tally.read_pytest(line)) && tally.failed == 0 {
+        tally.record("pytest", Outcome::Failed("it exited with an error; see its output".to_owned()));
+    }
+    tally
+}
+
+/// The Rust tests that are not simulated.
+///
+/// A Rust test cannot report a skip once it runs, so a test that needs something of the machine is marked `#[ignore]`. It is
+/// run here where the machine has what it needs, and counted as skipped elsewhere.
+fn real_time_tests() -> Tally {
+    let conditional = [
+        ("wire::java::", install::java_messages().is_some()),
+        ("who_listens_on_every_address_takes_ipv4", std::net::TcpListener::bind("[::1]:0").is_ok()),
+        ("the_debian_package_", found("dpkg-deb")),
+        ("lint::tests::with_linters::", lint::set_up().is_ok()),
+    ];
+    let runnable = conditional.iter().filter(|(_, can_run)| *can_run).map(|(filter, _)| *filter);
+    let skips = runnable.clone().chain([SIMULATED]).flat_map(|filter| ["--skip", filter]);
+    let mut tally = rust_tests(passes_reading, &skips.collect::<Vec<_>>());
+    let chosen: Vec<&str> = ["--include-ignored"].into_iter().chain(runnable).collect();
+    if chosen.len() > 1 {
+        tally.merge(rust_tests(passes_reading, &chosen));
+    }
+    tally
 }
 
 /// Those of the Rust tests that the words for the test harness choose.
-fn rust_tests(run: fn(Command, &mut dyn FnMut(&str)) -> bool, chosen: &[&str]) -> Count {
-    let mut count = Count::default();
+fn rust_tests(run: fn(Command, &mut dyn FnMut(&str)) -> bool, chosen: &[&str]) -> Tally {
+    let mut tally = Tally::default();
     let mut tests = cargo(&["test", "--all-features", "--no-fail-fast", "--"]);
     tests.args(chosen);
     if let Some(classpath) = install::java_messages() {
         tests.env("OTTLA_JAVA_MESSAGES_CP", classpath);
     }
-    let ended_well = run(tests, &mut |line| count.read_rust(line));
-    if !ended_well && count.failed == 0 {
-        count.failed += 1; // It did not build, or a test brought its process down.
+    if !run(tests, &mut |line| tally.read_rust(line)) && tally.failed == 0 {
+        let why = "the tests do not compile, or one of them aborted its process".to_owned();
+        tally.record(&format!("cargo test -- {}", chosen.join(" ")), Outcome::Failed(why));
     }
-    count
+    tally
 }
 
-/// Simulated clusters, the instruction counts of hot parts, and the fuzz targets unless nothing here can build them.
-/// -> Rust tests and fuzz targets
-fn without_deadlines(fuzzers: Option<Result<PathBuf, String>>) -> (Count, Count) {
-    let mut rust = rust_tests(passes_aside, &[SIMULATED]);
-    // One test more. Where there is no valgrind it is not counted as skipped: nobody needs it to judge a clone.
-    match bench::check_parts() {
-        Some(true) => rust.passed += 1,
-        Some(false) => rust.failed += 1,
-        None => {}
+/// Runs the simulated clusters, and the fuzz targets unless nothing here can build them. Returns a tally for each.
+fn simulate_and_fuzz(fuzzers: Option<Result<PathBuf, String>>) -> (Tally, Tally) {
+    let simulated = rust_tests(passes_aside, &[SIMULATED]);
+    let mut fuzzed = Tally::default();
+    match fuzzers.map(|built| built.and_then(|_| fuzz::briefly())) {
+        Some(Ok(tally)) => fuzzed = tally,
+        Some(Err(why)) => fuzzed.record("fuzz targets", Outcome::Failed(why)),
+        None => fuzzed.record("fuzz targets", Outcome::Skipped("no C++ compiler".to_owned())),
     }
-    let Some(fuzzers) = fuzzers else { return (rust, Count { skipped: 1, ..Count::default() }) };
-    let (passed, failed) = fuzzers.and_then(|_| fuzz::briefly()).unwrap_or_else(|why| {
-        println!("{why}");
-        (0, 1)
-    });
-    (rust, Count { passed, failed, skipped: 0 })
+    (simulated, fuzzed)
+}
+
+/// Runs the instruction counts, the linters and both installs.
+fn run_checks() -> Tally {
+    #[cfg(target_os = "linux")]
+    let counts = crate::bench::check_parts();
+    #[cfg(not(target_os = "linux"))]
+    let counts = Outcome::Skipped("the baseline is for Linux".to_owned());
+    let mut tally = Tally::default();
+    let all = [("instruction counts", counts)].into_iter().chain(lint::check()).chain(check_install::check());
+    for (name, outcome) in all {
+        outcome.report(name);
+        tally.record(name, outcome);
+    }
+    tally
 }
 
 /// Installs what real clients need, and meanwhile builds all that the steps after it build anyway. Most of a build is this one
@@ -187,32 +174,11 @@ fn without_deadlines(fuzzers: Option<Result<PathBuf, String>>) -> (Count, Count)
 /// every machine has. What fails is said where it is built again. -> what could not be installed
 fn prepare_side_by_side() -> Vec<Missing> {
     std::thread::scope(|scope| {
-        scope.spawn(build_release);
+        scope.spawn(build_for_tests);
         scope.spawn(|| {
             passes(cargo(&["test", "--all-features", "--no-run"]));
             fuzz::build(fuzz::BRIEF_SECONDS)
         });
         install::all()
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn summaries_are_read() {
-        let mut count = Count::default();
-        count.read_rust("test result: FAILED. 5 passed; 1 failed; 2 ignored; 0 measured; 7 filtered out; finished in 0.1s");
-        count.read_rust("running 5 tests");
-        assert_eq!(count, Count { passed: 5, failed: 1, skipped: 2 });
-        let mut count = Count::default();
-        count.read_pytest(
-            "===== 2 failed, 47 passed, 7 skipped, 68 deselected, 1 error in 101.14s (0:01:41) =====",
-        );
-        count.read_pytest("5 passed words in a log line");
-        assert_eq!(count, Count { passed: 47, failed: 3, skipped: 7 });
-        count.read_pytest("1 passed in 0.01s");
-        assert_eq!(count.passed, 48);
-    }
 }

@@ -1,5 +1,6 @@
 //! `cargo dev verify`: what must hold before a push. It writes nothing but build outputs.
 
+use crate::lint;
 use crate::process::{cargo, passes};
 
 /// Options of `cargo dev verify`.
@@ -8,11 +9,7 @@ pub(crate) struct Args {}
 
 /// Every step, until one fails.
 pub(crate) fn run(_: &Args) -> bool {
-    let steps: [&[&str]; 4] = [
-        &["fmt", "--check"],
-        &["test", "--quiet", "--test", "tidy"],
-        &["clippy", "--quiet", "--all-targets", "--all-features", "--", "-D", "warnings"],
-        &["test", "--quiet", "--all-features"],
-    ];
-    steps.iter().all(|step| passes(cargo(step)))
+    passes(cargo(&["test", "--quiet", "--test", "tidy"]))
+        && lint::run_all()
+        && passes(cargo(&["test", "--quiet", "--all-features"]))
 }

@@ -4,6 +4,7 @@
 //! for release. Numbers of a machine mean little alone: what counts is the ratio out of one run of both.
 //! docs/benchmarks.md says what each scenario does and what the columns mean.
 
+mod baseline;
 mod broker;
 mod chart;
 mod client;
@@ -24,7 +25,10 @@ use rustix::fs::{FlockOperation, flock};
 use serde_json::{Map, Value, json};
 
 use crate::install;
-use crate::process::{build_release, passes, quietly, target};
+use crate::process::{
+    build_for_tests, build_release, built_for_tests, passes, passes_aside, quietly, target,
+};
+use crate::tally::Outcome;
 use broker::{Kind, Site};
 use report::Runs;
 use scenario::{ALL, Cx, Metrics, Scenario};
@@ -118,6 +122,11 @@ pub(crate) fn run(args: &Args) -> bool {
         list();
         return true;
     }
+    if args.scenarios == ["parts"] && !args.here {
+        let mut again = Command::new(built_for_tests("dev"));
+        again.args(std::env::args_os().skip(1)).arg("--here");
+        return build_for_tests() && passes(again);
+    }
     if cfg!(debug_assertions) && !args.here && args.scenarios != ["chart"] {
         return again_for_release();
     }
@@ -136,16 +145,24 @@ pub(crate) fn run(args: &Args) -> bool {
     })
 }
 
-/// Compares the instruction counts of hot parts with the committed ones, built for release. -> whether none grew;
-/// `None`, and a line that says why, where they cannot be counted
-pub(crate) fn check_parts() -> Option<bool> {
+/// Compares the instruction counts of hot parts with the baseline, if this machine and its build settings are the baseline's.
+pub(crate) fn check_parts() -> Outcome {
     if let Some(why) = parts::cannot_compare() {
-        println!("\n--- instruction counts: not compared: {why}");
-        return None;
+        return Outcome::Skipped(why);
     }
-    let mut check = Command::new(target().join("release/dev"));
-    check.args(["bench", "parts", "--check"]);
-    Some(build_release() && passes(check))
+    let mut check = Command::new(built_for_tests("dev"));
+    check.args(["bench", "parts", "--check", "--here"]);
+    let mut grown = Vec::new();
+    let mut read = |line: &str| {
+        grown.extend(line.split(' ').next().filter(|_| line.ends_with(parts::GROWN)).map(str::to_owned));
+    };
+    if build_for_tests() && passes_aside(check, &mut read) {
+        Outcome::Passed
+    } else if grown.is_empty() {
+        Outcome::Failed("the instructions could not be counted".to_owned())
+    } else {
+        Outcome::Failed(format!("above benches/instructions.tsv: {}", grown.join(", ")))
+    }
 }
 
 fn list() {

@@ -27,6 +27,7 @@ use ottla::wire::guard::{self, Limits};
 use ottla::wire::header::RequestHeader;
 use ottla::wire::records::BatchBuilder;
 
+use super::baseline::{self, PLATFORM};
 use super::client::frame;
 use crate::process::{found, quietly, root, target};
 
@@ -34,10 +35,8 @@ use crate::process::{found, quietly, root, target};
 /// the instruction; but the compiler cuts and inlines differently when something else changes, which moved small parts
 /// by up to 7%.
 const TOLERANCE: f64 = 0.1;
-/// The same where another compiler made the committed counts: then only a blunder is told from its doings.
-const TOLERANCE_OTHER_COMPILER: f64 = 0.25;
-/// The line of the committed file that names its compiler.
-const COMPILER: &str = "# compiler: ";
+/// Ends the line of a part whose count is above its tolerance.
+pub(super) const GROWN: &str = "  TOO MANY";
 /// What a partition of the coordinators takes.
 const MAX_BATCH_BYTES: usize = 1 << 20;
 const NOW: Ms = 1_700_000_000_000;
@@ -314,33 +313,14 @@ fn count(part: &Part, times: u64) -> io::Result<u64> {
     collected.ok_or_else(|| bad(format!("valgrind gave no count: {said}")))
 }
 
-/// Where the committed counts are. A build without link-time optimisation, as CI makes, has its own: up to twice as many.
+/// Where the committed counts are. They are those of the `test-release` profile.
 fn file() -> PathBuf {
-    let lto = std::env::var("CARGO_PROFILE_RELEASE_LTO")
-        .map_or_else(|_| String::new(), |lto| format!("-lto-{lto}"));
-    root().join(format!("benches/instructions{lto}.tsv"))
-}
-
-/// The compiler's name and version, without its date and commit.
-fn compiler() -> io::Result<String> {
-    let mut rustc = Command::new("rustc");
-    rustc.arg("--version");
-    let version = quietly(rustc).map_err(bad)?;
-    Ok(version.split_whitespace().take(2).collect::<Vec<_>>().join(" "))
-}
-
-/// The compiler that made the committed counts.
-fn committed_compiler(path: &Path) -> String {
-    let text = std::fs::read_to_string(path).unwrap_or_default();
-    text.lines().find_map(|line| line.strip_prefix(COMPILER)).unwrap_or_default().to_owned()
+    root().join("benches/instructions.tsv")
 }
 
 /// Why counts cannot be compared here; `None` if they can.
-pub(crate) fn cannot_compare() -> Option<&'static str> {
-    if !found("valgrind") {
-        return Some("valgrind, which does the counting, is not installed");
-    }
-    (!cfg!(target_arch = "x86_64")).then_some("the committed counts are those of x86-64")
+pub(crate) fn cannot_compare() -> Option<String> {
+    baseline::why_incomparable(&std::fs::read_to_string(file()).unwrap_or_default())
 }
 
 /// `name<TAB>instructions`; lines with `#` are comments.
@@ -353,10 +333,10 @@ fn read(path: &Path) -> io::Result<BTreeMap<String, u64>> {
     Ok(counts)
 }
 
-fn written(counts: &BTreeMap<String, u64>, compiler: &str) -> String {
+fn written(counts: &BTreeMap<String, u64>, platform: &str) -> String {
     let mut out = format!(
-        "# Instructions of hot parts, counted by `cargo dev bench parts --update` (callgrind, x86-64).\n\
-         {COMPILER}{compiler}\n"
+        "# Instructions of hot parts, counted by `cargo dev bench parts --update` (callgrind, profile test-release).\n\
+         {PLATFORM}{platform}\n"
     );
     for (name, count) in counts {
         out += &format!("{name}\t{count}\n");
@@ -373,11 +353,11 @@ pub(crate) fn run(compare: bool, update: bool) -> io::Result<bool> {
     version.arg("--version");
     println!("{}", quietly(version).map_err(bad)?.trim());
     let committed = read(&file()).unwrap_or_default();
-    let (ours, theirs) = (compiler()?, committed_compiler(&file()));
-    let tolerance = if ours == theirs { TOLERANCE } else { TOLERANCE_OTHER_COMPILER };
-    if ours != theirs {
-        println!("{ours} counts here and {theirs} made the committed counts: only great differences matter");
+    let incomparable = cannot_compare();
+    if let Some(why) = &incomparable {
+        println!("The comparison with the committed counts is skipped: {why}");
     }
+    let compare = compare && incomparable.is_none();
     let (mut counts, mut good) = (BTreeMap::new(), true);
     println!("{:16}{:>14}{:>14}{:>9}", "", "instructions", "committed", "ratio");
     for part in PARTS {
@@ -386,7 +366,7 @@ pub(crate) fn run(compare: bool, update: bool) -> io::Result<bool> {
         counts.insert(part.name.to_owned(), each);
         let before = committed.get(part.name).copied();
         let ratio = before.map(|before| each as f64 / before as f64);
-        let grew = ratio.is_none_or(|ratio| ratio > 1.0 + tolerance);
+        let grew = ratio.is_none_or(|ratio| ratio > 1.0 + TOLERANCE);
         good &= !(compare && grew);
         println!(
             "{:16}{each:>14}{:>14}{:>9}  {}{}",
@@ -394,11 +374,11 @@ pub(crate) fn run(compare: bool, update: bool) -> io::Result<bool> {
             before.map_or("-".to_owned(), |before| before.to_string()),
             ratio.map_or("-".to_owned(), |ratio| format!("{ratio:.3}")),
             part.about,
-            if compare && grew { "  TOO MANY" } else { "" }
+            if compare && grew { GROWN } else { "" }
         );
     }
     if update {
-        std::fs::write(file(), written(&counts, &ours))?;
+        std::fs::write(file(), written(&counts, &baseline::platform()))?;
         println!("written: {}", file().display());
     }
     Ok(good)
@@ -422,8 +402,9 @@ mod tests {
         let mut names: Vec<&str> = PARTS.iter().map(|part| part.name).collect();
         names.sort_unstable();
         assert_eq!(committed.keys().map(String::as_str).collect::<Vec<_>>(), names);
-        let compiler = committed_compiler(&file());
-        assert!(compiler.starts_with("rustc "), "{compiler}");
-        assert_eq!(std::fs::read_to_string(file()).unwrap(), written(&committed, &compiler));
+        let text = std::fs::read_to_string(file()).unwrap();
+        let platform = baseline::platform_of(&text);
+        assert!(platform.starts_with("rustc "), "{platform}");
+        assert_eq!(text, written(&committed, platform));
     }
 }

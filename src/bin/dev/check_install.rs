@@ -1,0 +1,248 @@
+//! `cargo dev check-install`: installs ottla as a user does, outside the checkout and without its cargo configuration.
+//!
+//! One install is from a Git repository and one from the output of `cargo package`. Each binary must serve kcat and stay under the
+//! idle memory limit. Both come from the working tree, so uncommitted changes count and the tree need not be a Git clone.
+
+use std::error::Error;
+use std::fs;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use ottla::node::READY_LINE;
+
+use crate::install::command;
+use crate::process::{cargo, found, giving_way, quietly, root, source_files, target};
+use crate::tally::Outcome;
+
+type Fallible<T> = Result<T, Box<dyn Error>>;
+
+/// The resident memory of an idle release build must stay below this.
+const RELEASE_RSS_KIB: u64 = 30 << 10;
+/// The code of an unoptimised build is several times larger, so only its anonymous memory is limited. The rest of the release limit
+/// is what the code of a release build takes.
+const DEBUG_ANONYMOUS_KIB: u64 = 20 << 10;
+/// Only a node that hangs takes this long to start.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Options of `cargo dev check-install`.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Only the installs from these sources
+    sources: Vec<Source>,
+    /// Builds with the release profile, as a user does; by default nothing is optimised
+    #[arg(long)]
+    release: bool,
+    /// Installs nothing, and checks this release binary instead
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["sources", "release"])]
+    binary: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Source {
+    Package,
+    Git,
+}
+
+impl Source {
+    const ALL: [Source; 2] = [Source::Package, Source::Git];
+
+    fn check(self, is_release: bool) -> (&'static str, Outcome) {
+        let name = match self {
+            Source::Package => "cargo install from the package",
+            Source::Git => "cargo install --git",
+        };
+        let installed =
+            |scratch: &Path| self.install(&root(), scratch, &target().join("check-install"), is_release);
+        (name, check_binary(installed, is_release))
+    }
+
+    /// Installs the package in `tree` below `scratch` and returns the binary.
+    fn install(self, tree: &Path, scratch: &Path, target_dir: &Path, is_release: bool) -> Fallible<PathBuf> {
+        let copy = scratch.join("source");
+        for file in source_files(tree)? {
+            let (from, to) = (tree.join(&file), copy.join(&file));
+            fs::create_dir_all(to.parent().unwrap_or(&copy))?;
+            match fs::read_link(&from) {
+                Ok(link) => std::os::unix::fs::symlink(link, to)?,
+                Err(_) => fs::copy(from, to).map(drop)?,
+            }
+        }
+        let mut install = cargo(&["install", "--quiet", "--locked", "--root"]);
+        install.arg(scratch).arg("--target-dir").arg(target_dir);
+        match self {
+            Source::Package => install.arg("--path").arg(unpacked_package(&copy, scratch)?),
+            Source::Git => install.args(["--git", &committed(&copy)?, "ottla"]),
+        };
+        if !is_release {
+            install.args(["--debug", "--config", "profile.dev.package.'*'.opt-level=0"]);
+            install.env("CARGO_PROFILE_DEV_DEBUG", "0").env("CARGO_INCREMENTAL", "0");
+        }
+        // This variable overrides every other source of compiler flags, the checkout's configuration included.
+        quietly(giving_way(install.env("CARGO_ENCODED_RUSTFLAGS", "")))?;
+        Ok(scratch.join("bin/ottla"))
+    }
+}
+
+/// Returns true if every chosen install works.
+pub(crate) fn run(args: &Args) -> bool {
+    if let Some(binary) = &args.binary {
+        return check_binary(|_| Ok(binary.clone()), true).report(&binary.to_string_lossy());
+    }
+    let sources = if args.sources.is_empty() { &Source::ALL[..] } else { &args.sources };
+    let checked = sources.iter().map(|source| source.check(args.release));
+    checked.filter(|(name, outcome)| !outcome.report(name)).count() == 0
+}
+
+/// Checks both installs, unoptimised, for `cargo dev test`.
+pub(crate) fn check() -> [(&'static str, Outcome); 2] {
+    Source::ALL.map(|source| source.check(false))
+}
+
+fn unpacked_package(source: &Path, scratch: &Path) -> Fallible<PathBuf> {
+    let mut package = cargo(&["package", "--quiet", "--no-verify", "--allow-dirty", "--manifest-path"]);
+    package.arg(source.join("Cargo.toml")).arg("--target-dir").arg(scratch);
+    quietly(package)?;
+    let name = concat!("ottla-", env!("CARGO_PKG_VERSION"));
+    let mut unpack = command("tar", &["-xzf"]);
+    unpack.arg(scratch.join(format!("package/{name}.crate"))).arg("-C").arg(scratch);
+    quietly(unpack)?;
+    Ok(scratch.join(name))
+}
+
+/// Turns `source` into a Git repository with one commit and returns its URL.
+fn committed(source: &Path) -> Fallible<String> {
+    let commit =
+        ["-c", "user.name=ottla", "-c", "user.email=ottla@localhost", "commit", "--quiet", "--message=Check"];
+    for step in [&["init", "--quiet"][..], &["add", "--all"], &commit] {
+        let mut git = Command::new("git");
+        // The user's hooks and signing settings do not apply, nor does the `GIT_DIR` of a hook that runs this command.
+        git.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        git.arg("-C").arg(source).args(step);
+        quietly(git)?;
+    }
+    Ok(format!("file://{}", source.display()))
+}
+
+/// Gets a binary from `install`, which may use an empty directory outside the checkout, and checks it.
+fn check_binary(install: impl FnOnce(&Path) -> Fallible<PathBuf>, is_release: bool) -> Outcome {
+    if let Some(missing) = ["git", "kcat"].iter().find(|program| !found(program)) {
+        return Outcome::Skipped(format!("{missing} is not installed"));
+    }
+    let scratch = std::env::temp_dir().join(format!("ottla-check-install-{}", std::process::id()));
+    if let Err(e) = fs::create_dir(&scratch) {
+        return Outcome::Failed(format!("{}: {e}", scratch.display()));
+    }
+    let checked = install(&scratch).and_then(|binary| serve_kcat(&binary, &scratch, is_release));
+    let _ = fs::remove_dir_all(&scratch);
+    checked.map_err(|e| e.to_string()).into()
+}
+
+/// A node that is killed when it is dropped.
+struct Node(Child);
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Starts a node and returns it with its address.
+fn start(binary: &Path, scratch: &Path) -> Fallible<(Node, String)> {
+    // Below the ephemeral ports, so that no client takes one before the node does. The controller needs the next port.
+    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let port = (27_092..28_000).find(|port| is_free(*port) && is_free(port + 1)).ok_or("no free port")?;
+    let address = format!("127.0.0.1:{port}");
+    let log_path = scratch.join("node.log");
+    let log = fs::File::create(&log_path)?;
+    let mut start = command(binary, &["start", "--port", &port.to_string(), "--data-dir"]);
+    start
+        .arg(scratch.join("data"))
+        .args(["--override", &format!("advertised.listeners=PLAINTEXT://{address}")]);
+    start.args(["--log", "info"]).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+    let mut node = Node(start.spawn()?);
+    let deadline = Instant::now() + START_TIMEOUT;
+    loop {
+        let has_failed = node.0.try_wait()?.is_some() || Instant::now() > deadline;
+        match fs::read_to_string(&log_path)? {
+            log if has_failed => return Err(format!("the node did not become ready\n{log}").into()),
+            log if log.contains(READY_LINE) => return Ok((node, address)),
+            _ => std::thread::sleep(Duration::from_millis(20)),
+        }
+    }
+}
+
+fn serve_kcat(binary: &Path, scratch: &Path, is_release: bool) -> Fallible<()> {
+    let (node, address) = start(binary, scratch)?;
+    let (records, input) = ("first\nsecond\n", scratch.join("records"));
+    fs::write(&input, records)?;
+    let kcat = |args: &[&str]| {
+        quietly(command("kcat", &[&["-b", &address, "-m", "60", "-t", "installed"], args].concat()))
+    };
+    kcat(&["-P", "-l", &input.to_string_lossy()])?;
+    let consumed = kcat(&["-C", "-e", "-q"])?;
+    if consumed != records {
+        return Err(format!("kcat produced {records:?} and consumed {consumed:?}").into());
+    }
+    if !cfg!(target_os = "linux") {
+        println!("{}: idle memory is measured only on Linux", binary.display());
+        return Ok(());
+    }
+    let (field, limit) =
+        if is_release { ("VmRSS", RELEASE_RSS_KIB) } else { ("RssAnon", DEBUG_ANONYMOUS_KIB) };
+    let status = fs::read_to_string(format!("/proc/{}/status", node.0.id()))?;
+    let value = status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().nth(1));
+    let used: u64 = value.ok_or_else(|| format!("no {field} in the node's status"))?.parse()?;
+    let measured = format!("the idle node has {field} {used} KiB; the limit is {limit} KiB");
+    if used >= limit {
+        return Err(measured.into());
+    }
+    println!("{measured}");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Installs, from each source, a crate whose checkout configuration sets `--cfg checkout`. Returns what the binary prints.
+    fn install_both_ways(main: &str) -> [Result<String, String>; 2] {
+        let tree = tempfile::tempdir().unwrap();
+        let package = concat!("name = \"ottla\"\nversion = \"", env!("CARGO_PKG_VERSION"), "\"\n");
+        for (name, content) in [
+            (
+                "Cargo.toml",
+                &*format!("[package]\n{package}edition = \"2024\"\ninclude = [\"/src/main.rs\"]\n"),
+            ),
+            ("Cargo.lock", &format!("version = 4\n\n[[package]]\n{package}")),
+            (".cargo/config.toml", "[build]\nrustflags = [\"--cfg\", \"checkout\"]\n"),
+            ("src/main.rs", main),
+            ("src/unpackaged.txt", "text"),
+        ] {
+            let path = tree.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, content).unwrap();
+        }
+        std::os::unix::fs::symlink("/no/such/file", tree.path().join("dangling")).unwrap();
+        Source::ALL.map(|source| {
+            let scratch = tempfile::tempdir().unwrap();
+            let binary = source.install(tree.path(), scratch.path(), &scratch.path().join("target"), false);
+            quietly(Command::new(binary.map_err(|e| e.to_string())?))
+        })
+    }
+
+    #[test]
+    fn installs_do_not_see_the_flags_of_the_checkout() {
+        let printed = install_both_ways("fn main() { print!(\"{}\", cfg!(any(checkout, tokio_unstable))) }");
+        assert_eq!(printed, [Ok("false".to_owned()), Ok("false".to_owned())]);
+    }
+
+    #[test]
+    fn a_file_that_the_package_lacks_fails_that_install() {
+        let [package, git] = install_both_ways("fn main() { print!(include_str!(\"unpackaged.txt\")) }");
+        assert!(package.unwrap_err().contains("failed to compile"));
+        assert_eq!(git.unwrap(), "text");
+    }
+}
