@@ -110,3 +110,15 @@ async fn portable_connections_leave_files_to_the_caller() {
         assert_eq!(error.kind(), io::ErrorKind::Unsupported);
     }
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_file_that_the_portable_backend_has_opened_is_no_longer_intact() {
+    let dir = tempfile::tempdir_in("/dev/shm").unwrap();
+    let open =
+        |backend| Env::os_with(backend).disk.open(&dir.path().join("segment"), OpenMode::Create).unwrap();
+    open(IoBackend::Linux).mark_intact();
+    assert!(open(IoBackend::Linux).is_intact());
+    open(IoBackend::Portable);
+    assert!(!open(IoBackend::Linux).is_intact());
+}

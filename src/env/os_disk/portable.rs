@@ -18,7 +18,12 @@ const PREFETCH_BYTES: usize = 16 << 10;
 pub(in crate::env) struct Portable;
 
 impl Platform for Portable {
-    fn tune(_: &File) {}
+    #[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
+    fn tune(file: &File) {
+        // This backend does not record failed syncs in the mark, so a later run on the Linux backend must not find one.
+        #[cfg(target_os = "linux")]
+        super::Linux::set_intact(file, false);
+    }
 
     fn sync_data(file: &File) -> io::Result<()> {
         flush(file, File::sync_data)
