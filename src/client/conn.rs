@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -69,6 +69,8 @@ pub struct Connection {
 struct Shared {
     settings: ConnectionSettings,
     next_id: AtomicI32,
+    /// How often bytes have arrived.
+    reads: AtomicU64,
     closed: Signal,
     why: Mutex<Option<String>>,
 }
@@ -108,6 +110,7 @@ impl Connection {
         let shared = Arc::new(Shared {
             settings,
             next_id: AtomicI32::new(0),
+            reads: AtomicU64::new(0),
             closed: Signal::default(),
             why: Mutex::new(None),
         });
@@ -126,6 +129,17 @@ impl Connection {
     /// True once it is of no use any more.
     pub fn is_closed(&self) -> bool {
         self.shared.closed.is_given() || self.requests.is_closed()
+    }
+
+    /// A counter that changes whenever bytes arrive.
+    pub(super) fn reads(&self) -> u64 {
+        self.shared.reads.load(Ordering::Relaxed)
+    }
+
+    /// Closes the connection, and returns the error with which its calls end.
+    pub(super) fn close(&self, why: &str) -> CallError {
+        self.shared.close(|| why.to_owned());
+        self.shared.lost()
     }
 
     /// Sends `request` in `version` and waits for the answer, until `deadline`.
@@ -276,7 +290,7 @@ impl Carrier {
     fn read(&mut self) -> Result<(), String> {
         match self.inbox.read(&*self.conn) {
             Ok(0) => return Err("the other side has closed it".to_owned()),
-            Ok(_) => {}
+            Ok(_) => _ = self.shared.reads.fetch_add(1, Ordering::Relaxed),
             Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
                 return Ok(());
             }

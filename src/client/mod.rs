@@ -7,8 +7,10 @@
 
 mod backoff;
 mod conn;
+mod path;
 mod pool;
 mod probe;
+mod response_times;
 #[cfg(test)]
 pub(crate) mod test_server;
 mod to_brokers;

@@ -1,6 +1,8 @@
 //! Connections by the place that they lead to.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,14 +13,14 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::CallError;
 use super::backoff::Backoff;
 use super::conn::{Connection, ConnectionSettings};
+use super::path::{self, CONNECT_MAX};
 use super::probe::is_refused;
-use crate::env::{Env, Net, Tasks};
+use crate::env::net::BoxFuture;
+use crate::env::{Conn, Env, Net, Tasks};
 use crate::types::Rng;
 
 /// The first wait before connecting again; the longest is in the settings.
 const RECONNECT_FIRST: Duration = Duration::from_millis(20);
-/// How long one attempt to connect may take.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// Places that are remembered; beyond, those without a connection are forgotten.
 const PEERS_MAX: usize = 1024;
 
@@ -55,6 +57,9 @@ struct Slot {
 
 struct Link {
     connection: Option<Connection>,
+    /// An unfinished attempt to connect, and when it began. The next caller resumes it, so callers whose deadlines are shorter than a
+    /// round trip still get a connection eventually.
+    connecting: Option<(BoxFuture<'static, io::Result<Box<dyn Conn>>>, Instant)>,
     backoff: Backoff,
     /// Not to be tried before.
     next_attempt: Instant,
@@ -104,11 +109,37 @@ impl Pool {
         connected_by: Instant,
         deadline: Instant,
     ) -> Result<R::Response, CallError> {
-        let connection = match timeout_at(connected_by, self.connection(peer, connected_by)).await {
-            Ok(connection) => connection?,
-            Err(_) => return Err(CallError::Unreachable("it takes too long".to_owned())),
-        };
-        connection.call(version, request, deadline).await
+        let connection = self.connection_by(peer, connected_by).await?;
+        self.call_on(&connection, peer, version, request, deadline).await
+    }
+
+    /// The connection to `peer`, which is opened first if there is none.
+    pub(super) async fn connection_by(
+        &self,
+        peer: &Peer,
+        deadline: Instant,
+    ) -> Result<Connection, CallError> {
+        let connected = timeout_at(deadline, self.connection(peer, deadline)).await;
+        connected.unwrap_or_else(|_| Err(CallError::Unreachable("no connection in time".to_owned())))
+    }
+
+    /// Makes a call on a connection to `peer`. The call fails early if a network partition has left the connection in TCP backoff.
+    pub(super) async fn call_on<R: Request>(
+        &self,
+        connection: &Connection,
+        peer: &Peer,
+        version: i16,
+        request: &R,
+        deadline: Instant,
+    ) -> Result<R::Response, CallError> {
+        let mut call = pin!(connection.call(version, request, deadline));
+        tokio::select! {
+            biased;
+            response = &mut call => response,
+            () = path::until_stale(&*self.shared.net, &peer.host, peer.port, connection) => {
+                Err(connection.close("it stayed silent after a network partition healed"))
+            }
+        }
     }
 
     /// True if the system there says that nobody listens any more: see [`is_refused`]. Knocks each time.
@@ -128,6 +159,7 @@ impl Pool {
         let slot = slots.entry(peer.clone()).or_insert_with(|| {
             let link = Link {
                 connection: None,
+                connecting: None,
                 backoff: Backoff::new(RECONNECT_FIRST, self.shared.settings.reconnect_max),
                 next_attempt: Instant::now(),
                 last_failure: String::new(),
@@ -147,22 +179,29 @@ impl Pool {
             // It was good once; if it is lost over and over, the waits below hold that up.
             link.connection = None;
         }
-        if link.next_attempt > deadline {
-            return Err(CallError::Unreachable(link.last_failure.clone()));
+        link.connecting.take_if(|(_, began)| began.elapsed() >= CONNECT_MAX);
+        if link.connecting.is_none() {
+            if link.next_attempt > deadline {
+                return Err(CallError::Unreachable(link.last_failure.clone()));
+            }
+            sleep_until(link.next_attempt).await;
+            // What follows an attempt that is given up is another one, but not at once.
+            link.next_attempt = Instant::now() + link.backoff.next(&mut self.shared.rng.lock());
         }
-        sleep_until(link.next_attempt).await;
-        // What follows an attempt that is given up is another one, but not at once.
-        link.next_attempt = Instant::now() + link.backoff.next(&mut self.shared.rng.lock());
-        let attempt_ends = deadline.min(Instant::now() + CONNECT_MAX);
-        let why = match timeout_at(attempt_ends, self.shared.net.connect(&peer.host, peer.port)).await {
-            Ok(Ok(conn)) => {
+        let (attempt, _) = link.connecting.get_or_insert_with(|| {
+            let (net, host, port) = (Arc::clone(&self.shared.net), Arc::clone(&peer.host), peer.port);
+            (Box::pin(async move { Ok(path::connect(&*net, &host, port).await?.0) }), Instant::now())
+        });
+        let outcome = attempt.await;
+        link.connecting = None;
+        let why = match outcome {
+            Ok(conn) => {
                 let connection = Connection::new(conn, &self.shared.tasks, self.shared.settings.clone());
                 link.connection = Some(connection.clone());
                 link.backoff.reset();
                 return Ok(connection);
             }
-            Ok(Err(e)) => e.to_string(),
-            Err(_) => "no connection in time".to_owned(),
+            Err(e) => e.to_string(),
         };
         link.last_failure = format!("{}:{}: {why}", peer.host, peer.port);
         Err(CallError::Unreachable(link.last_failure.clone()))

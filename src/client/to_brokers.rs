@@ -78,6 +78,12 @@ impl ToBrokers {
         *is_gone.get_or_init(|| self.pool.is_refused(&peer)).await
     }
 
+    /// True if the listener of `broker` refuses a connection now: its process is gone.
+    pub(crate) async fn refuses_connections(&self, broker: NodeId) -> bool {
+        let Ok(peer) = self.peer(broker, "probe") else { return false };
+        self.pool.is_refused(&peer).await
+    }
+
     fn peer(&self, broker: NodeId, lane: &'static str) -> Result<Peer, CallError> {
         let image = self.image.load();
         let found = image

@@ -13,6 +13,7 @@ use kafka_protocol::protocol::Request;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use super::response_times::ResponseTimes;
 use super::{Backoff, CallError, Peer, Pool};
 use crate::env::Env;
 use crate::types::Rng;
@@ -30,6 +31,9 @@ const ROUND_MAX: Duration = Duration::from_millis(250);
 /// How long one attempt to connect may take before another place is tried.
 const CONNECT_MAX: Duration = Duration::from_millis(500);
 
+/// Connections whose response times are remembered. Controllers that move leave entries behind.
+const PEERS_MAX: usize = 256;
+
 /// How a call is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Terms {
@@ -37,7 +41,8 @@ pub struct Terms {
     pub lane: &'static str,
     /// True if carrying it out twice does no harm: then it is asked again after an answer got lost.
     pub is_idempotent: bool,
-    /// How long one answer may take, where the call may be asked again.
+    /// How long one response may take, if the call can be retried. The limit grows for a controller that responds slowly or times out
+    /// repeatedly.
     pub answer_max: Duration,
 }
 
@@ -55,6 +60,7 @@ struct Shared {
     answered: Mutex<Option<Place>>,
     /// What went wrong with each place since the active controller has answered last.
     setbacks: Mutex<BTreeMap<Place, String>>,
+    response_times: Mutex<BTreeMap<Peer, ResponseTimes>>,
     /// How often a lane was asked for. This node's own: nodes that share a process share nothing.
     turns: AtomicUsize,
     rng: Mutex<Rng>,
@@ -64,8 +70,10 @@ impl ToController {
     /// `places` are those of the configuration: the voters' or the bootstrap servers'.
     pub fn new(env: &Env, pool: Pool, named: Named, places: Vec<Place>) -> ToController {
         let (answered, setbacks, rng) = (Mutex::default(), Mutex::default(), Mutex::new(env.seeds.rng()));
-        let turns = AtomicUsize::new(0);
-        ToController { shared: Arc::new(Shared { pool, named, places, answered, setbacks, turns, rng }) }
+        let (turns, response_times) = (AtomicUsize::new(0), Mutex::default());
+        ToController {
+            shared: Arc::new(Shared { pool, named, places, answered, setbacks, response_times, turns, rng }),
+        }
     }
 
     /// Why the active controller is not found, place by place, to be put behind words that say that it is not. Empty while it
@@ -118,10 +126,7 @@ impl ToController {
             }
             tried.push(place.clone());
             let peer = Peer { host: Arc::clone(&place.0), port: place.1, lane: terms.lane };
-            let connected_by = deadline.min(now + CONNECT_MAX);
-            let answered_by =
-                if terms.is_idempotent { deadline.min(now + terms.answer_max) } else { deadline };
-            match shared.pool.call_by(&peer, version, request, connected_by, answered_by).await {
+            match shared.attempt(&peer, version, request, terms, deadline).await {
                 Ok(response) if !is_elsewhere(&response) => {
                     *shared.answered.lock() = Some(place);
                     shared.setbacks.lock().clear();
@@ -150,6 +155,34 @@ impl ToController {
 }
 
 impl Shared {
+    /// Sends the request to one controller. The time for the response starts when the connection is open.
+    async fn attempt<R: Request>(
+        &self,
+        peer: &Peer,
+        version: i16,
+        request: &R,
+        terms: Terms,
+        deadline: Instant,
+    ) -> Result<R::Response, CallError> {
+        let connection = self.pool.connection_by(peer, deadline.min(Instant::now() + CONNECT_MAX)).await?;
+        let mut times = self.response_times.lock().get(peer).copied().unwrap_or_default();
+        let sent = Instant::now();
+        let limit =
+            if terms.is_idempotent { deadline.min(sent + times.timeout(terms.answer_max)) } else { deadline };
+        let outcome = self.pool.call_on(&connection, peer, version, request, limit).await;
+        match &outcome {
+            Ok(_) => times.responded(sent.elapsed()),
+            Err(CallError::TimedOut) => times.timed_out(),
+            Err(_) => {}
+        }
+        let mut all = self.response_times.lock();
+        if all.len() >= PEERS_MAX {
+            all.clear();
+        }
+        all.insert(peer.clone(), times);
+        outcome
+    }
+
     /// Whom to ask next who was not asked in this round.
     fn next_place(&self, tried: &[Place]) -> Option<Place> {
         let fresh = |place: &Place| !tried.contains(place);

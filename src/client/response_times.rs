@@ -1,0 +1,33 @@
+//! How long to wait for one controller's response before asking another.
+
+use std::time::Duration;
+
+/// The timeout doubles after this many timeouts in a row. The first few stay short, because the usual cause is a controller that
+/// hangs while another one is being elected.
+const TIMEOUTS_PER_DOUBLING: u32 = 3;
+/// The timeout never exceeds this multiple of the configured one.
+const GROWTH_MAX: u32 = 16;
+
+/// What has been observed of one controller on one lane.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ResponseTimes {
+    /// The slowest recent response. It decays with each faster one.
+    peak: Duration,
+    timeouts: u32,
+}
+
+impl ResponseTimes {
+    /// The timeout for the next request, at least `base`.
+    pub(super) fn timeout(&self, base: Duration) -> Duration {
+        let doublings = (self.timeouts / TIMEOUTS_PER_DOUBLING).min(GROWTH_MAX.ilog2());
+        base.max(self.peak * 3).saturating_mul(1 << doublings).min(base.saturating_mul(GROWTH_MAX))
+    }
+
+    pub(super) fn responded(&mut self, took: Duration) {
+        *self = ResponseTimes { peak: took.max(self.peak * 7 / 8), timeouts: 0 };
+    }
+
+    pub(super) fn timed_out(&mut self) {
+        self.timeouts = self.timeouts.saturating_add(1);
+    }
+}
