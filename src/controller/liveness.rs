@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use super::command::{Command, Reply};
 use crate::metadata::MetadataImage;
-use crate::types::{BrokerEpoch, Bug, Ms, NodeId, Offset};
+use crate::types::{Allowance, BrokerEpoch, Bug, Ms, NodeId, Offset};
 
 /// For how long a broker may lead on without its controller where that is the only voter and stops in order. Where a controller is the
 /// only voter it gives up nobody for being silent before so long after its start, and nobody else gets a vote, since its last process may
@@ -26,11 +26,13 @@ const TAKINGS_MAX: usize = 2 * TAKINGS_PER_LEASE as usize;
 #[derive(Clone, Debug, Default)]
 pub struct Liveness {
     sessions: BTreeMap<NodeId, Session>,
+    /// How regularly each broker sends heartbeats. This outlasts its session, so that a slow broker is not fenced again and again.
+    paces: BTreeMap<NodeId, Pace>,
     /// Brokers that shut down, with the offset of the metadata log at which they have given everything away.
     leaving: BTreeMap<NodeId, Offset>,
     /// Brokers that are fenced and heard, with the offset of the metadata log that each has to know before it may lead again.
     news: BTreeMap<NodeId, Offset>,
-    /// How long a broker that is not heard is believed in, which is as long as a lease lasts.
+    /// How long a lease lasts, and the shortest session. Late heartbeats lengthen a broker's session up to `patience`.
     timeout: Ms,
     /// How long a broker that is heard is waited for once its lease has ended.
     patience: Ms,
@@ -49,6 +51,14 @@ struct Session {
     taken: Vec<Taking>,
     /// The broker and this controller are one process: they cannot lose sight of each other.
     is_local: bool,
+}
+
+/// The heartbeats of one process of a broker.
+#[derive(Clone, Copy, Debug)]
+struct Pace {
+    epoch: BrokerEpoch,
+    heard_at: Ms,
+    session: Allowance,
 }
 
 /// Leaderships that others have now.
@@ -92,7 +102,7 @@ impl Liveness {
     /// what was taken from it, until its lease has been over for `patience`.
     pub fn new(timeout: Ms, patience: Ms) -> Liveness {
         let (sessions, leaving, news) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Liveness { sessions, leaving, news, timeout, patience, rests: false }
+        Liveness { sessions, paces: BTreeMap::new(), leaving, news, timeout, patience, rests: false }
     }
 
     /// The controller is about to be away, and nobody decides anything until it is back. From now on no session ends, and who knows
@@ -133,14 +143,50 @@ impl Liveness {
                 }
             }
             (Command::BrokerHeartbeat(beat), _may_shut_down) => self.forget(beat.id),
-            (Command::UnregisterBroker(id), _) => self.forget(*id),
+            (Command::UnregisterBroker(id), _) => {
+                self.forget(*id);
+                self.paces.remove(id);
+            }
             _of_nobody => {}
         }
     }
 
     /// A broker was heard.
     pub fn heard(&mut self, broker: NodeId, epoch: BrokerEpoch, now: Ms, is_local: bool) {
-        self.expect(broker, epoch, now + self.timeout, is_local);
+        let first = Pace { epoch, heard_at: now, session: Allowance::new(self.timeout, self.patience) };
+        let mut pace = self.paces.get(&broker).copied().filter(|pace| pace.epoch == epoch).unwrap_or(first);
+        pace.session.observe(now - pace.heard_at, now);
+        pace.heard_at = now;
+        self.paces.insert(broker, pace);
+        self.expect(broker, epoch, now + pace.session.get(now), is_local);
+    }
+
+    /// Lengthens all sessions by a stall of this controller, in which it could not receive heartbeats.
+    pub(super) fn excuse_stall(&mut self, stall: Ms, now: Ms) {
+        for session in self.sessions.values_mut() {
+            session.ends = session.ends.max((session.ends + stall).min(now + self.patience));
+        }
+        if stall >= self.timeout {
+            self.allow_reconnecting(stall, now);
+        }
+    }
+
+    /// Lengthens all sessions if no request at all has arrived for `silence`. Several brokers rarely fail together, so this controller is
+    /// probably cut off. If they have all failed, fencing them helps no client, because no broker is left to take over.
+    pub(super) fn excuse_silence(&mut self, silence: Ms, now: Ms) {
+        if silence >= self.timeout / 2
+            && self.sessions.len() > 1
+            && self.sessions.values().all(|s| !s.is_local)
+        {
+            self.allow_reconnecting(silence, now);
+        }
+    }
+
+    /// Gives brokers as long to find this controller again as it was unreachable.
+    fn allow_reconnecting(&mut self, outage: Ms, now: Ms) {
+        for session in self.sessions.values_mut() {
+            session.ends = session.ends.max(now + outage.min(self.patience));
+        }
     }
 
     /// A broker that is believed in until `until`, whether it is heard or not.

@@ -9,12 +9,14 @@ pub mod command;
 pub mod decide;
 pub mod gone;
 pub mod liveness;
+mod outage;
 pub mod placement;
 #[cfg(test)]
 #[path = "registration_test.rs"]
 pub mod registration;
 pub mod remote;
 pub mod service;
+mod stalls;
 mod taken;
 mod waits;
 

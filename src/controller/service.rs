@@ -20,12 +20,14 @@ use crate::env::clock::at_or_never;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::quorum::{Leadership, PROPOSAL_BYTES_MAX, ProposeError, Quorum};
 use crate::schema::metadata::MetadataRecord;
-use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId, Rng};
+use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, Ms, NodeId, Rng};
 
 use super::command::{ApiError, Command, Reply};
 use super::decide::{self, BYTES_PER_COMMAND_MAX, Facts, Rules, elr};
 use super::gone;
 use super::liveness::{LEASE_ALONE_MS, Liveness};
+use super::outage::Outage;
+use super::stalls::Stalls;
 use super::taken::Taken;
 use super::waits;
 
@@ -42,6 +44,10 @@ const _: () = assert!(BYTES_PER_ENTRY_MAX + 2 * BYTES_PER_COMMAND_MAX < PROPOSAL
 /// A broker that is heard as usual is heard within this part of a session: so long a new controller waits for its first word at
 /// least.
 const FIRST_SESSION: u32 = 3;
+/// Round trips that a broker needs to find a new controller, connect, and deliver a heartbeat.
+const FIRST_ROUND_TRIPS: u32 = 4;
+/// How often per session the active controller checks whether it has been stalled.
+const TICKS_PER_SESSION: u32 = 8;
 /// Brokers that a new controller asks at once whether they are there; the sessions of others end by themselves.
 const PROBES_MAX: usize = 256;
 /// After a barrier that failed for reasons that pass.
@@ -164,6 +170,7 @@ pub fn start(env: &Env, quorum: Quorum, config: ControllerConfig) -> ControllerH
     let (tells_end, old_leases_end) = watch::channel(None);
     let controller = Controller {
         env: env.clone(),
+        outage: Outage::at_start(2 * millis(config.session_timeout_ms)),
         queue: queue.downgrade(),
         started: Instant::now(),
         rng: env.seeds.rng(),
@@ -187,6 +194,7 @@ struct Controller {
     started: Instant,
     rng: Rng,
     taken: Taken,
+    outage: Outage,
     quorum: Quorum,
     leadership: watch::Receiver<Leadership>,
     config: ControllerConfig,
@@ -203,6 +211,11 @@ struct Active {
     image: MetadataImage,
     live: Liveness,
     rounds: [Round; 2],
+    stalls: Stalls,
+    /// When the last command arrived.
+    asked_at: Ms,
+    /// When this controller last knew for certain that it was the active one.
+    certain_at: Instant,
 }
 
 /// Something that the controller does by itself from time to time.
@@ -230,7 +243,11 @@ impl Controller {
             };
             let ended = match leads {
                 Some(epoch) => match self.activate(epoch).await {
-                    Ok(active) => self.lead(active).await,
+                    Ok(mut active) => {
+                        let ended = self.lead(&mut active).await;
+                        self.note_outage(active.certain_at);
+                        ended
+                    }
                     Err(ProposeError::Stopped(why)) => Err(why),
                     Err(other) => {
                         // One that is cut off tries again for as long as it is.
@@ -238,6 +255,7 @@ impl Controller {
                             tracing::info!(epoch, "the controller does not become active: {other}");
                         }
                         tokio::time::sleep(RETRY_AFTER).await;
+                        self.note_outage(Instant::now());
                         Ok(())
                     }
                 },
@@ -250,14 +268,30 @@ impl Controller {
         }
     }
 
+    /// Records that this controller is not active, which is an outage unless another one has been elected.
+    fn note_outage(&mut self, since: Instant) {
+        let leader = self.leadership.borrow().leader;
+        match leader {
+            Some(leader) if leader != self.config.rules.node_id => self.outage.end(),
+            _ => self.outage.note(since),
+        }
+    }
+
     /// Answers every command with NOT_CONTROLLER until leadership changes.
     async fn refuse_until_leading(&mut self) -> Result<(), String> {
         let leader = self.leadership.borrow().leader;
         tokio::select! {
             biased;
-            changed = self.leadership.changed() => changed.map_err(|_| "the quorum stopped".to_owned()),
+            changed = self.leadership.changed() => {
+                self.note_outage(Instant::now());
+                changed.map_err(|_| "the quorum stopped".to_owned())
+            }
             command = self.commands.recv() => match command {
                 Some(waiting) => {
+                    if matches!(waiting.command, Command::BrokerHeartbeat(_)) {
+                        // Brokers only come here when they cannot find the active controller.
+                        self.outage.note(Instant::now());
+                    }
                     answer(waiting.answer, Err(ControllerError::NotController(leader)));
                     Ok(())
                 }
@@ -269,7 +303,9 @@ impl Controller {
     /// Makes sure that this node leads and has applied all that was committed, and writes the first records of a new
     /// cluster.
     async fn activate(&mut self, epoch: LeaderEpoch) -> Result<Active, ProposeError> {
+        let (began, outage) = (Instant::now(), self.outage.length());
         self.quorum.barrier().await?;
+        let round_trip = began.elapsed();
         let mut image = MetadataImage::clone(&self.quorum.image());
         let is_new = image.features().iter().next().is_none() && image.brokers().is_empty();
         if is_new && !self.config.bootstrap.is_empty() {
@@ -283,7 +319,7 @@ impl Controller {
         let alone_until = if self.quorum.is_only_voter() { LEASE_ALONE_MS } else { 0 };
         let patience = self.config.patience_ms.max(alone_until);
         let mut live = Liveness::new(self.config.session_timeout_ms, patience);
-        let until = self.first_sessions_end(epoch).max(alone_until);
+        let until = self.first_sessions_end(epoch, outage, round_trip).max(alone_until);
         for broker in image.brokers().unfenced() {
             live.expect(broker.id, broker.epoch, until, broker.id == self.own_broker());
         }
@@ -297,7 +333,11 @@ impl Controller {
         }
         self.look_after_brokers(&image);
         tracing::info!(epoch, offset = image.offset(), "the controller is active");
-        Ok(Active { epoch, image, live, rounds: self.rounds() })
+        self.outage.end();
+        let tick = (self.session_timeout() / TICKS_PER_SESSION).max(Duration::from_millis(1));
+        let stalls = Stalls::new(Arc::clone(&self.env.clock), tick);
+        let (asked_at, certain_at) = (self.monotonic_ms(), Instant::now());
+        Ok(Active { epoch, image, live, rounds: self.rounds(), stalls, asked_at, certain_at })
     }
 
     /// The broker that runs beside this controller; -1 if none does. One of the same id that was here before has to be given up as
@@ -311,11 +351,14 @@ impl Controller {
     }
 
     /// Until when a broker is believed in that this controller has not heard yet: until no lease can be left that an earlier
-    /// one has given, and for long enough to be heard.
-    fn first_sessions_end(&self, epoch: LeaderEpoch) -> Ms {
-        let session = self.session_timeout();
-        let leases_end = self.quorum.last_word_before(epoch) + session;
-        let until = leases_end.max(Instant::now() + session / FIRST_SESSION);
+    /// one has given, and for long enough to be heard, which takes longer after a long `outage` and on slow links.
+    fn first_sessions_end(&self, epoch: LeaderEpoch, outage: Duration, round_trip: Duration) -> Ms {
+        let (session, last_word) = (self.session_timeout(), self.quorum.last_word_before(epoch));
+        let shortest = session / FIRST_SESSION;
+        let to_reconnect = outage.max(last_word.elapsed()).saturating_sub(shortest).max(shortest);
+        let to_be_heard = to_reconnect.saturating_add(round_trip * FIRST_ROUND_TRIPS);
+        let until =
+            (last_word + session).max(Instant::now() + to_be_heard.min(millis(self.config.patience_ms)));
         until.saturating_duration_since(self.started).as_millis() as Ms + 1
     }
 
@@ -357,12 +400,15 @@ impl Controller {
     }
 
     /// Serves commands until this node does not lead in this epoch any more, or a proposal fails.
-    async fn lead(&mut self, mut active: Active) -> Result<(), String> {
+    async fn lead(&mut self, active: &mut Active) -> Result<(), String> {
         loop {
             let next_deadline = active.live.next_deadline();
-            let next_deadline =
-                next_deadline.map(|at| self.started + Duration::from_millis(at.max(0).unsigned_abs()));
-            let session_ends = at_or_never(next_deadline);
+            let next_check = next_deadline.map(|at| match self.started + millis(at) {
+                // The session has outlived its deadline because the quorum is not responding.
+                at if at <= Instant::now() => Instant::now() + RETRY_AFTER,
+                at => at.min(active.stalls.next_tick()),
+            });
+            let session_ends = at_or_never(next_check);
             let next_round = at_or_never(active.rounds.iter().filter_map(|round| round.next).min());
             let mut batch: Vec<Waiting> = Vec::new();
             // Everything that had come by this time is in the batch, or was served before.
@@ -390,20 +436,52 @@ impl Controller {
             if self.rests.load(Ordering::Acquire) {
                 active.live.rest();
             }
+            if !self.excuse_brokers(active, !batch.is_empty()) {
+                batch
+                    .into_iter()
+                    .for_each(|waiting| answer(waiting.answer, Err(ControllerError::NotController(None))));
+                return Ok(());
+            }
             // Where somebody always waits the timers would never have their turn, so it is looked each time what is due.
-            let done = (batch.is_empty() || self.serve(&mut active, batch).await)
-                && self.end_sessions(&mut active, heard_by).await
-                && self.hold_rounds(&mut active).await;
+            let done = (batch.is_empty() || self.serve(active, batch).await)
+                && self.end_sessions(active, heard_by).await
+                && self.hold_rounds(active).await;
             if !done {
                 return Ok(());
             }
         }
     }
 
+    /// Keeps the time in which this controller was stalled or cut off from counting against brokers. False after a suspend of the machine,
+    /// when the quorum has to confirm this controller again.
+    fn excuse_brokers(&self, active: &mut Active, has_commands: bool) -> bool {
+        let (stall, now) = (active.stalls.check(), self.monotonic_ms());
+        if !stall.length.is_zero() {
+            active.live.excuse_stall(stall.length.as_millis() as Ms, now);
+        }
+        active.live.excuse_silence(now - active.asked_at, now);
+        if has_commands {
+            active.asked_at = now;
+        }
+        !stall.was_suspended
+    }
+
+    /// The brokers whose sessions had expired at `at`. A controller that has lost its quorum finds none, because the partition that silenced
+    /// them may be its own, and records that it appends now could be committed when the partition heals.
+    fn expired(&self, active: &Active, at: Ms) -> Vec<(NodeId, BrokerEpoch)> {
+        if active.live.next_deadline().is_none_or(|deadline| at < deadline) {
+            return Vec::new();
+        }
+        let horizon = self.session_timeout() + millis(self.config.patience_ms);
+        let unconfirmed = horizon.saturating_sub(self.quorum.word_holds(horizon));
+        let confirmed_at = self.monotonic_ms() - unconfirmed.as_millis() as Ms;
+        active.live.expired(at.min(confirmed_at + self.config.session_timeout_ms / 2))
+    }
+
     /// Fences brokers that were silent for a session, or did not learn for too long what was taken from them, at a time by
     /// which everything that had come was served. False as [`Controller::serve`].
     async fn end_sessions(&mut self, active: &mut Active, heard_by: Option<Ms>) -> bool {
-        let expired = heard_by.map(|at| active.live.expired(at)).unwrap_or_default();
+        let expired = heard_by.map(|at| self.expired(active, at)).unwrap_or_default();
         let mut batch = Vec::with_capacity(expired.len());
         for (broker, epoch) in expired {
             tracing::info!(broker, epoch, "fencing a broker that was not heard, or whose metadata are old");
@@ -557,7 +635,10 @@ impl Controller {
             answer(waiting, result);
         }
         match failed {
-            None => true,
+            None => {
+                active.certain_at = Instant::now();
+                true
+            }
             Some(why) => {
                 tracing::info!(epoch = active.epoch, "the controller is not active any more: {why}");
                 false
@@ -583,6 +664,10 @@ impl Controller {
         }
         active.image = MetadataImage::clone(&published);
     }
+}
+
+fn millis(ms: Ms) -> Duration {
+    Duration::from_millis(ms.max(0).unsigned_abs())
 }
 
 /// Answers, if anybody still waits.

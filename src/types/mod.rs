@@ -2,12 +2,14 @@
 //!
 //! Everything may import this module; it imports nothing of ours.
 
+mod allowance;
 mod error_code;
 mod ids;
 mod planted;
 mod rng;
 mod transaction_version;
 
+pub(crate) use allowance::Allowance;
 pub use error_code::ErrorCode;
 pub use ids::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicName,
