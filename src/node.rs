@@ -10,6 +10,7 @@ mod broker_life;
 mod coordinators;
 mod dynamic_config;
 mod isr_changes;
+mod leadership;
 mod listeners;
 mod log_dirs;
 mod maintenance;
@@ -227,6 +228,7 @@ impl Node {
             }
             replicas.settle_doubles(&publisher.image())?;
             recover_logs(env, &logs, publisher.image(), &layers).await;
+            leadership::start(env, &broker, begun.epoch);
             come_to_life(&publisher, &broker, begun.epoch, env.seeds.rng());
             maintenance::start(env, &config, &layers, &replicas);
             let states = share_upkeep::keep_share_states_short(Arc::clone(&broker));
@@ -308,7 +310,7 @@ impl Node {
                 () = until_last(self.quorum.publisher(), self.broker.config.node_id) => {}
             }
             // From here on its listeners refuse, by which others know that it is gone.
-            self.broker.replicas.lease().end();
+            self.broker.replicas.lease().retire();
         }
         // Clients may wait for their last answers for longer than a controller believes in brokers that it cannot hear any more. So
         // another takes over now, or where there is none the brokers go on without.

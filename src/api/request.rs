@@ -232,7 +232,7 @@ impl RequestContext {
     /// the connection was told so before. A client that is connected here and asks again and again would never hear
     /// of the next leader; once its connection ends, it asks another broker. Who asks once gets what is known here.
     pub(super) fn may_be_old_again(&self) -> bool {
-        let may_be_old = self.broker.replicas.lease().check().is_err();
+        let may_be_old = self.broker.replicas.may_be_cut_off();
         may_be_old && self.connection.told_old.swap(true, Ordering::Relaxed)
     }
 

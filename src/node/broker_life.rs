@@ -29,6 +29,8 @@ use crate::types::{BrokerEpoch, ErrorCode, NodeId};
 const ASK_AGAIN: Duration = Duration::from_millis(10);
 /// The longest such wait.
 const ASK_AGAIN_MAX: Duration = Duration::from_millis(200);
+/// How often the time limit of a heartbeat doubles after failures.
+const DOUBLINGS_MAX: u32 = 3;
 /// How long one attempt to register may take.
 const REGISTRATION_ATTEMPT: Duration = Duration::from_secs(5);
 /// How long a broker tries to register without a word.
@@ -113,6 +115,8 @@ impl BrokerLife {
             epoch,
             lease: Duration::from_millis(config.broker_lease_ms.unsigned_abs()),
             interval: interval(config),
+            session_timeout: Duration::from_millis(config.broker_session_timeout_ms.unsigned_abs()),
+            round_trip: Duration::ZERO,
             is_alone: config.is_alone(),
             around,
             wishes,
@@ -274,6 +278,10 @@ struct Heart {
     epoch: BrokerEpoch,
     lease: Duration,
     interval: Duration,
+    /// `broker.session.timeout.ms`.
+    session_timeout: Duration,
+    /// How long the slowest recent heartbeat took. It decays with each faster one.
+    round_trip: Duration,
     /// This node is the whole quorum: nobody else could let another lead, so there is nothing to tell but that a disk is full.
     is_alone: bool,
     around: Circumstances,
@@ -287,6 +295,7 @@ impl Heart {
     async fn beat(mut self) {
         let mut pause = ASK_AGAIN;
         let mut answered = true;
+        let mut failures = 0;
         loop {
             let wish = *self.wishes.borrow_and_update();
             let sent = Instant::now();
@@ -296,12 +305,25 @@ impl Heart {
             }
             self.around.leadership.mark_unchanged();
             let mut leadership = self.around.leadership.clone();
+            // The limit grows with latency and with failures, so that a slow controller's response is awaited eventually.
+            let limit = self.lease.max(self.round_trip * 3) * (1 << failures);
+            let deadline = sent + limit.min(self.session_timeout.max(self.lease));
+            self.around.replicas.lease().heartbeat_sent((self.lease / 8).max(self.round_trip * 2));
             let told = tokio::select! {
                 biased;
-                told = self.tell(wish, dirs.clone(), sent) => told,
+                told = self.tell(wish, dirs.clone(), deadline) => told,
                 // Another leads: it is told at once, and nobody waits for the one before.
                 Ok(()) = leadership.changed() => continue,
             };
+            if matches!(told, Ok(_) | Err(ControllerError::Refused(_))) {
+                self.around.replicas.lease().controller_responded();
+                // A heartbeat that first had to search for the controller says little about latency.
+                self.round_trip =
+                    sent.elapsed().min(self.round_trip * 2 + self.interval).max(self.round_trip * 3 / 4);
+                failures = 0;
+            } else {
+                failures = (failures + 1).min(DOUBLINGS_MAX);
+            }
             let granted = match told {
                 Ok(granted) => {
                     self.dirs.told(&dirs);
@@ -339,7 +361,9 @@ impl Heart {
     }
 
     /// Sends one heartbeat. True if the wish is granted.
-    async fn tell(&self, wish: Wish, dirs: LogDirsState, sent: Instant) -> Result<bool, ControllerError> {
+    async fn tell(&self, wish: Wish, dirs: LogDirsState, deadline: Instant) -> Result<bool, ControllerError> {
+        let lease = self.around.replicas.lease();
+        let sent = lease.now();
         let known = self.around.publisher.image().offset();
         let beat = BrokerHeartbeat {
             id: self.id,
@@ -349,16 +373,15 @@ impl Heart {
             want_shut_down: wish == Wish::Away,
             dirs,
         };
-        let reply = self.around.controller.submit(Command::BrokerHeartbeat(beat), sent + self.lease).await?;
+        let reply = self.around.controller.submit(Command::BrokerHeartbeat(beat), deadline).await?;
         let Reply::BrokerHeartbeat { is_fenced, should_shut_down, lease_ms } = reply else {
             unreachable!("a heartbeat is answered by the broker's state, not {reply:?}");
         };
         if !self.is_alone {
-            let lease = self.around.replicas.lease();
             let said = u64::try_from(lease_ms).map_or(self.lease, Duration::from_millis);
             // More than its own is for the time without a controller.
             let longest = self.lease.max(Duration::from_millis(LEASE_ALONE_MS.unsigned_abs()));
-            if is_fenced { lease.end() } else { lease.extend_knowing(sent + longest.min(said), known) }
+            if is_fenced { lease.end() } else { lease.renew(sent + longest.min(said), known) }
         }
         let word = Word { is_fenced, may_stop: should_shut_down };
         self.says.send_replace(word);

@@ -282,10 +282,12 @@ fn without_a_lease_clients_are_told_nothing_but_what_all_replicas_have() {
         let answer = client.receive::<ProduceRequest>(9, id).await.expect("an answer");
         assert_eq!((error(&answer), partition.high_watermark()), (0, 1));
         for acks in [1, -1] {
-            let answer = client.call(9, &produce("t", acks)).await.expect("an answer");
+            let answer = client.call(9, &produce("followed", acks)).await.expect("an answer");
             assert_eq!(error(&answer), no_leader);
+            let answer = client.call(9, &produce("t", acks)).await.expect("an answer");
+            assert_eq!(error(&answer), 0, "a partition with one replica needs no lease");
         }
-        let name = || TopicName(StrBytes::from_static_str("t"));
+        let name = || TopicName(StrBytes::from_static_str("followed"));
         let wanted = ListOffsetsPartition { timestamp: -1, ..ListOffsetsPartition::default() };
         let topic = ListOffsetsTopic { name: name(), partitions: vec![wanted] };
         let list = ListOffsetsRequest { replica_id: (-1).into(), topics: vec![topic], ..Default::default() };
@@ -314,8 +316,10 @@ fn who_asks_a_broker_without_a_lease_again_who_leads_has_to_ask_another() {
     on_a_node(|machine, mut client| async move {
         let node = machine.node().expect("the node runs");
         let (me, lease) = (node.broker.config.node_id, node.broker.replicas.lease());
+        let follower = Follower::registered(node, &machine.net);
+        follower.create_topic(node, "followed", 55);
         let topic =
-            MetadataRequestTopic::default().with_name(Some(TopicName(StrBytes::from_static_str("t"))));
+            MetadataRequestTopic::default().with_name(Some(TopicName(StrBytes::from_static_str("followed"))));
         let ask = MetadataRequest::default().with_topics(Some(vec![topic]));
         let leader = |told: MetadataResponse| {
             let partition = &told.topics[0].partitions[0];
@@ -331,6 +335,8 @@ fn who_asks_a_broker_without_a_lease_again_who_leads_has_to_ask_another() {
         lease.extend(Instant::now() + Duration::from_secs(60));
         let mut client = Client::connect(&machine.net, PORT).await.expect("a connection");
         assert_eq!(leader(client.call(12, &ask).await.expect("an answer")), (0, me));
+        follower.tasks.kill();
+        follower.tasks.ended().await;
     });
 }
 

@@ -418,10 +418,10 @@ fn markers_are_written_after_a_moment_without_a_lease() {
         assert_eq!(ask(Command::AddPartitions(add)).await, Ok(Reply::Added(Ok(()))));
 
         // Whoever writes the markers is refused together with the client.
-        node.broker.replicas.lease().extend(Instant::now());
+        node.broker.replicas.lease().retire();
         let end = txn::EndTxn { id: id.clone(), producer, commit: true, version };
         assert_eq!(ask(Command::End(end)).await, Err(Refused::NotCoordinator));
-        node.broker.replicas.lease().extend(Instant::now() + Duration::from_secs(3600));
+        node.broker.replicas.lease().reinstate();
         for _ in 0..1000 {
             let described = ask(Command::Describe(id.clone())).await;
             let Ok(Reply::Described(Some(transaction))) = described else { panic!("{described:?}") };

@@ -23,6 +23,10 @@ struct Queue {
     /// Partitions own their lanes, so these do not own them.
     partitions: VecDeque<Weak<Partition>>,
     lanes: usize,
+    /// How many jobs have been started, which is also the number of the next one.
+    started: u64,
+    /// The numbers of the running jobs, the oldest first.
+    running: Vec<u64>,
 }
 
 impl Lanes {
@@ -52,14 +56,27 @@ impl Lanes {
         }
     }
 
+    /// The number of the oldest job that is running or queued. It stays the same for as long as that job hangs.
+    pub(super) fn oldest(&self) -> Option<u64> {
+        let queue = self.queue.lock();
+        queue.running.first().copied().or_else(|| (!queue.partitions.is_empty()).then_some(queue.started))
+    }
+
     /// Takes one partition after another until none is left.
     fn run_lane(self: Arc<Self>) {
+        let mut job = None;
         loop {
             let next = {
                 let mut queue = self.queue.lock();
+                queue.running.retain(|running| Some(*running) != job);
                 let next = queue.partitions.pop_front();
                 if next.is_none() {
                     queue.lanes -= 1;
+                } else {
+                    let number = queue.started;
+                    queue.started += 1;
+                    queue.running.push(number);
+                    job = Some(number);
                 }
                 next
             };

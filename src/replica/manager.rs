@@ -105,7 +105,7 @@ impl ReplicaManager {
         settings_of: SettingsOf,
     ) -> Arc<ReplicaManager> {
         let moves = Arc::new(Moves::new(logs.dirs().len()));
-        let shared = Shared::new(node_id, &env.tasks, logs.dirs());
+        let shared = Shared::new(node_id, env, logs.dirs());
         Arc::new(ReplicaManager {
             node_id,
             env: env.clone(),

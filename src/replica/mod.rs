@@ -35,8 +35,10 @@ pub use following::remote_leader::{FollowerIdentity, ask_to_give_way, remote_end
 pub use following::{follower, leader_messages};
 pub use leading::alter_partition::{AlterPartition, IsrChange};
 pub use leading::follower_waits::FollowerWaits;
+pub(crate) use leading::hung_disk::DiskWatchdog;
 pub use leading::lease::Lease;
 pub use leading::predecessors::AskToGiveWay;
+pub(crate) use leading::probes::{METADATA_WAIT, ProbeTiming, Prober};
 pub use leading::quiet::SessionNews;
 pub use leading::session_shards::ShardedSessions;
 pub use leading::{fetch_session, leader};

@@ -8,7 +8,8 @@
 //! A produce whose records are appended, but not on every replica, is neither a success nor a failure when another broker takes over: the next
 //! leader may have them or not. Kafka answers `NOT_LEADER_OR_FOLLOWER`, and the client sends them again; they are there twice then, if the
 //! client does not number them, or has to begin to number anew. Here the wait goes on while this broker follows the next leader, whose log soon shows what
-//! became of the records: the high watermark passes them, or they are cut off.
+//! became of the records: the high watermark passes them, or they are cut off. A leader that can reach neither the controller nor
+//! its ISR cannot find that out, and fails the produce with `REQUEST_TIMED_OUT` (see `leading::cut_off`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -329,6 +330,11 @@ impl WaitingProduces {
     pub(super) fn add(&mut self, until: Offset, index: usize, wait: &Arc<ProduceWait>) {
         wait.expect(index);
         self.waits.push(WaitingProduce { until, index, wait: Arc::clone(wait) });
+    }
+
+    /// How many produces wait.
+    pub(super) fn len(&self) -> usize {
+        self.waits.len()
     }
 
     /// Ends the waits up to `reached`, with `error` if set.

@@ -1,7 +1,7 @@
 //! What all partitions of a broker share.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -15,7 +15,7 @@ use super::leading::predecessors::Predecessors;
 use super::partition::Partition;
 use super::throttle::Throttles;
 use super::upkeep::assignments::Assignments;
-use crate::env::Tasks;
+use crate::env::Env;
 use crate::metadata::Brokers;
 use crate::storage::dir::LogDir;
 use crate::types::{BrokerEpoch, Ms, NodeId};
@@ -53,7 +53,8 @@ pub(super) struct Shared {
 
 impl Shared {
     /// For the partitions of a broker with these log directories.
-    pub(super) fn new(node_id: NodeId, tasks: &Tasks, dirs: &[Arc<LogDir>]) -> Arc<Shared> {
+    pub(super) fn new(node_id: NodeId, env: &Env, dirs: &[Arc<LogDir>]) -> Arc<Shared> {
+        let tasks = &env.tasks;
         let syncer = || Lanes::new(tasks.clone(), "sync lane", SYNC_LANES, Partition::sync);
         Arc::new(Shared {
             node_id,
@@ -63,7 +64,7 @@ impl Shared {
             isr_changes: Arc::default(),
             assignments: Arc::default(),
             brokers: ArcSwap::from_pointee(Brokers::default()),
-            lease: Lease::unlimited(),
+            lease: Lease::unlimited_on(Arc::clone(&env.clock)),
             predecessors: Predecessors::default(),
             throttles: Throttles::default(),
             lag_ms_max: AtomicI64::new(LAG_MS_MAX),
@@ -76,6 +77,11 @@ impl Shared {
     pub(super) fn request_sync(&self, partition: Arc<Partition>) {
         let syncer = self.syncers.get(partition.log_dir.load().path());
         syncer.expect("logs are in the broker's log directories").request(partition);
+    }
+
+    /// The number of the oldest unfinished sync in a log directory; see [`Lanes::oldest`].
+    pub(super) fn oldest_sync(&self, dir: &Path) -> Option<u64> {
+        self.syncers.get(dir)?.oldest()
     }
 
     /// A clock that does not jump.

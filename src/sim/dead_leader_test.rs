@@ -95,10 +95,11 @@ fn who_asks_as_soon_as_a_leader_has_died_is_told_the_next_one() {
             let others = controllers.iter().enumerate().filter(|(other, _)| *other != at);
             others.for_each(|(_, to)| from.net.slow_down(&to.net, Some(60)));
         }
-        let dies = machines[LEADER as usize - 1].kill();
+        machines[LEADER as usize - 1].kill().await;
+        // The simulated network may deliver in no time, and a request must not overtake the reset of the followers' connections.
+        sleep(Duration::from_millis(1)).await;
         let topic = [TOPIC];
-        let ((), by_first, by_second) =
-            tokio::join!(dies, told(&mut first, &topic), told(&mut second, &topic));
+        let (by_first, by_second) = tokio::join!(told(&mut first, &topic), told(&mut second, &topic));
         // Clients drop a broker that is missing, and may drop with it what it has led.
         let expected = (vec![1], vec![1, 2, 3, LEADER]);
         assert_eq!((&by_first, &by_second), (&expected, &expected));

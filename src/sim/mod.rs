@@ -34,6 +34,10 @@ pub mod storage;
 pub mod workload;
 
 #[cfg(test)]
+#[path = "controller_outage_test.rs"]
+mod controller_outage;
+
+#[cfg(test)]
 #[path = "dead_leader_test.rs"]
 mod dead_leader;
 
@@ -48,6 +52,14 @@ mod log_dirs;
 #[cfg(test)]
 #[path = "old_metadata_test.rs"]
 mod old_metadata;
+
+#[cfg(test)]
+#[path = "scenario_test.rs"]
+mod scenario;
+
+#[cfg(test)]
+#[path = "slow_cluster_test.rs"]
+mod slow_cluster;
 
 #[cfg(test)]
 #[path = "voters_test.rs"]

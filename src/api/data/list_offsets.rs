@@ -118,7 +118,7 @@ async fn look_up(
         timestamp => OffsetQuery::AtOrAfter(timestamp, isolation),
     };
     if asker == OffsetAsker::Consumer {
-        cx.broker.replicas.lease().check()?;
+        partition.check_not_replaced()?;
     }
     let epoch = wanted.current_leader_epoch;
     // A replica is told of what is there, readable or not.

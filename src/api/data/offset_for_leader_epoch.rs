@@ -19,7 +19,6 @@ impl Api for OffsetForLeaderEpoch {
         request: OffsetForLeaderEpochRequest,
     ) -> OffsetForLeaderEpochResponse {
         let is_replica = request.replica_id.0 >= 0;
-        let leads = if is_replica { Ok(()) } else { cx.broker.replicas.lease().check() };
         let mut response = OffsetForLeaderEpochResponse::default();
         for topic in request.topics {
             let found = cx.broker.replicas.topic(&topic.topic);
@@ -27,7 +26,9 @@ impl Api for OffsetForLeaderEpoch {
                 let end = match &found {
                     None => Err(ErrorCode::UnknownTopicOrPartition),
                     Some(topic) => topic.partition(wanted.partition).and_then(|partition| {
-                        leads?;
+                        if !is_replica {
+                            partition.check_not_replaced()?;
+                        }
                         partition.end_of_epoch(wanted.leader_epoch, wanted.current_leader_epoch)
                     }),
                 };

@@ -156,11 +156,20 @@ fn withhold_without_lease(cx: &RequestContext, acks: i16, response: &mut Produce
     if Acks::from_code(acks) == Some(Acks::All) {
         return;
     }
-    let Err(no_lease) = cx.broker.replicas.lease().check() else { return };
-    for answer in response.responses.iter_mut().flat_map(|topic| &mut topic.partition_responses) {
-        if answer.error_code == 0 {
-            answer.error_code = no_lease.code();
-            answer.base_offset = -1;
+    let replicas = &cx.broker.replicas;
+    if replicas.lease().check().is_ok() {
+        return;
+    }
+    for topic in &mut response.responses {
+        for answer in topic.partition_responses.iter_mut().filter(|answer| answer.error_code == 0) {
+            let checked = match cx.version >= TOPIC_ID_FROM {
+                true => replicas.check_lease_by_id(TopicId(topic.topic_id), answer.index),
+                false => replicas.check_lease(&topic.name, answer.index),
+            };
+            if let Err(no_lease) = checked {
+                answer.error_code = no_lease.code();
+                answer.base_offset = -1;
+            }
         }
     }
 }

@@ -1,17 +1,12 @@
 //! ReplicaSynced: a follower's disk has caught up, or a new leader has this broker give way. A private call between brokers.
 
-use std::time::Duration;
-
 use tokio::time::timeout;
 
 use crate::api::{Api, On, RequestContext};
 use crate::replica::leader_messages::synced_told;
+use crate::replica::{METADATA_WAIT, ProbeTiming};
 use crate::schema::messages::replica_synced::{ReplicaSyncedRequest, ReplicaSyncedResponse};
 use crate::types::{ErrorCode, Offset};
-
-/// How long a broker may take to hear of what others lead in its stead. As a rule it hears when they do, unless it is cut off from the
-/// controllers.
-const NEWS_MAX: Duration = Duration::from_millis(500);
 
 /// Key 10010.
 pub struct ReplicaSynced;
@@ -34,12 +29,18 @@ impl Api for ReplicaSynced {
             None => ErrorCode::BrokerIdNotRegistered,
             // A later life may be known there before it is here.
             Some(broker) if broker.epoch > request.broker_epoch => ErrorCode::StaleBrokerEpoch,
+            Some(_) if request.promise_ms > 0 => {
+                if *request.cluster_id == *cx.broker.cluster_id {
+                    return cx.broker.replicas.on_probe(&request, ProbeTiming::from(&*cx.broker.config));
+                }
+                ErrorCode::InconsistentClusterId
+            }
             Some(_) => {
                 cx.broker.replicas.on_synced(&synced_told(&request));
                 ErrorCode::None
             }
         };
-        ReplicaSyncedResponse { error_code: error.code() }
+        ReplicaSyncedResponse { error_code: error.code(), ..ReplicaSyncedResponse::default() }
     }
 }
 
@@ -47,7 +48,7 @@ impl Api for ReplicaSynced {
 /// or leads nothing at all until it does.
 async fn give_way(cx: &RequestContext, offset: Offset) {
     let known = cx.broker.quorum.publisher().wait_for(offset);
-    if timeout(NEWS_MAX, known).await.is_err() {
+    if timeout(METADATA_WAIT, known).await.is_err() {
         tracing::warn!(
             "others lead some of what this broker leads, and it does not hear what: it leads nothing"
         );

@@ -87,7 +87,8 @@ fn find(cx: &RequestContext, key_type: i8, key: &str) -> Result<(NodeId, Endpoin
     let image = cx.broker.image();
     let partition = partition_of(&image, topic, &key).ok_or(ErrorCode::CoordinatorNotAvailable)?;
     let leader = image.topics().partition(topic, partition).map(|partition| partition.leader);
-    let may_lead = |id| id != cx.broker.config.node_id || cx.broker.replicas.lease().check().is_ok();
+    let may_lead =
+        |id| id != cx.broker.config.node_id || cx.broker.replicas.check_lease(topic, partition).is_ok();
     let leader = leader.filter(|&id| image.is_active(id) && may_lead(id));
     let leader = leader.and_then(|id| image.brokers().get(id));
     let endpoint = leader.and_then(|broker| {

@@ -182,7 +182,8 @@ fn describe(
     if let Err(full) = cx.check_room() {
         return answer.with_error_code(full.code());
     }
-    let partitions = topic.iter().map(|(index, partition)| describe_partition(cx, image, index, partition));
+    let partitions =
+        topic.iter().map(|(index, partition)| describe_partition(cx, image, topic, index, partition));
     let mut answer = answer.with_partitions(partitions.collect());
     if with_operations {
         answer.topic_authorized_operations = authorized::TOPIC;
@@ -193,6 +194,7 @@ fn describe(
 fn describe_partition(
     cx: &RequestContext,
     image: &MetadataImage,
+    topic: &Topic,
     index: PartitionIndex,
     partition: &Partition,
 ) -> MetadataResponsePartition {
@@ -200,7 +202,8 @@ fn describe_partition(
     let listener = &*cx.connection.listener.name;
     let is_offline = |id: &NodeId| is_offline(image, listener, partition, *id);
     let offline: Vec<NodeId> = partition.replicas.iter().copied().filter(is_offline).collect();
-    let may_lead = partition.leader != cx.broker.config.node_id || cx.broker.replicas.lease().check().is_ok();
+    let may_lead = partition.leader != cx.broker.config.node_id
+        || cx.broker.replicas.check_lease_by_id(topic.id, index).is_ok();
     let leader = match may_lead {
         true => leader_for(image, listener, partition, cx.version),
         false => Err(ErrorCode::LeaderNotAvailable),

@@ -173,9 +173,11 @@ impl Writing {
                 Err(_too_late) => ErrorCode::RequestTimedOut,
             };
         }
-        if let Err(no_lease) = broker.replicas.lease().check() {
+        for written in self.all.iter_mut().filter(|written| written.error == ErrorCode::None) {
             // It may have been stopped for so long that another leads by now and has nothing of it.
-            self.all.iter_mut().filter(|w| w.error == ErrorCode::None).for_each(|w| w.error = no_lease);
+            if let Err(no_lease) = broker.replicas.check_lease(&written.topic, written.partition) {
+                written.error = no_lease;
+            }
         }
         response(&self.all)
     }

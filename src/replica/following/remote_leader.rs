@@ -84,7 +84,7 @@ pub struct FollowerIdentity {
 }
 
 impl FollowerIdentity {
-    fn epoch(&self) -> BrokerEpoch {
+    pub(in crate::replica) fn epoch(&self) -> BrokerEpoch {
         self.broker_epoch.load(Ordering::Acquire)
     }
 }
@@ -130,7 +130,8 @@ pub fn ask_to_give_way(brokers: ToBrokers, me: FollowerIdentity) -> AskToGiveWay
             if let Err(why) = &answered {
                 tracing::debug!("broker {broker} does not say whether it leads on: {why}");
             }
-            answered.is_ok()
+            // A process that is gone leads nothing.
+            answered.is_ok() || brokers.refuses_connections(broker).await
         })
     })
 }

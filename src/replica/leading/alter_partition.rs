@@ -18,7 +18,7 @@ use crate::types::{ErrorCode, PartitionIndex, TopicId};
 /// After a request that failed for reasons that may pass.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// Partitions in one request at most.
-const CHANGES_MAX: usize = 10_000;
+pub(super) const CHANGES_MAX: usize = 10_000;
 
 /// The change of one partition.
 #[derive(Clone, Debug)]

@@ -303,6 +303,16 @@ impl Leader {
         self.isr.maximal_len() <= 1
     }
 
+    /// True if the controller could elect `node` without an unclean election: it is or may be in the ISR, or it may be an eligible leader
+    /// replica (KIP-966). Those exist only while the ISR is too small, and this broker's metadata may not list them yet.
+    pub(in crate::replica) fn may_succeed(&self, node: NodeId, rules: &Rules) -> bool {
+        let smallest_isr = match &self.isr {
+            Isr::PendingShrink { staying, .. } => staying,
+            Isr::Committed(isr) | Isr::PendingExpand { committed: isr, .. } => isr,
+        };
+        self.isr.may_contain(node) || smallest_isr.len() < self.effective_min_isr(rules)
+    }
+
     fn effective_min_isr(&self, rules: &Rules) -> usize {
         rules.min_insync_replicas.min(self.replicas)
     }

@@ -1,45 +1,92 @@
 //! For how long this broker may act as a leader without hearing from the active controller.
 //!
-//! A broker that was stopped for a while, or cut off, cannot know whether others lead meanwhile what it led. So it answers
-//! for its partitions only while its lease holds. Each heartbeat that the controller has answered extends it, counted from
-//! the moment the heartbeat was *sent*; the controller gives a broker up only after a longer time, counted from the moment
-//! it *arrived*. So the lease always ends first, whatever happens to the answer. Time is the process's monotonic clock.
+//! A broker that was stopped for a while, or cut off, cannot know whether others lead meanwhile what it led. Each heartbeat response
+//! extends its lease, counted from the moment the heartbeat was *sent*; the controller fences a broker only after a longer time,
+//! counted from the moment it *arrived*. So the lease always ends first, whatever happens to the response. Its clock keeps running
+//! while the machine is suspended.
+//!
+//! When the lease has expired, the confirmations of other brokers take its place, partition by partition: see `confirmations`.
 //!
 //! What is appended with acks=all is safe without a lease, unless nobody else is in sync: an unclean election may have somebody lead
 //! then who lacks it. What the lease protects besides are appends with acks=1, which another leader would know nothing of, and reads,
 //! which would tell what is old.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
-use crate::types::{Bug, ErrorCode, Offset};
+use super::confirmations::{Confirmation, Confirmations};
+use crate::env::Clock;
+use crate::metadata::Brokers;
+use crate::types::{Bug, ErrorCode, NodeId, Offset};
 
 /// The end of a lease that has none.
 const UNLIMITED: u64 = u64::MAX;
 
 /// A broker's lease.
-#[derive(Debug)]
 pub struct Lease {
+    clock: Option<Arc<dyn Clock>>,
+    /// Time counts from here if there is no clock that includes suspend.
     began: Instant,
-    /// Nanoseconds after `began`.
+    /// Nanoseconds on the clock of [`Lease::now`].
     ends: AtomicU64,
     /// How far this broker has to know the metadata log before it gets more, and until when that is asked of it.
     needed: Mutex<(Offset, Instant)>,
+    /// How far this broker has applied the metadata log.
+    applied: AtomicI64,
+    /// When the oldest heartbeat without a response becomes overdue, on the same clock as `ends`.
+    overdue_at: AtomicU64,
+    confirmations: RwLock<Confirmations>,
+    /// The broker is shutting down, and confirmations no longer count.
+    is_retired: AtomicBool,
+}
+
+impl std::fmt::Debug for Lease {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Lease")
+            .field("ends", &self.ends)
+            .field("needed", &self.needed)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Lease {
     /// A lease that holds for ever, for a node that is alone. The first [`Lease::extend`] limits it.
     pub fn unlimited() -> Lease {
         let began = Instant::now();
-        Lease { began, ends: AtomicU64::new(UNLIMITED), needed: Mutex::new((-1, began)) }
+        Lease {
+            clock: None,
+            began,
+            ends: AtomicU64::new(UNLIMITED),
+            needed: Mutex::new((-1, began)),
+            applied: AtomicI64::new(-1),
+            overdue_at: AtomicU64::new(UNLIMITED),
+            confirmations: RwLock::default(),
+            is_retired: AtomicBool::new(false),
+        }
+    }
+
+    /// The same, measured by [`Clock::since_boot`].
+    pub(crate) fn unlimited_on(clock: Arc<dyn Clock>) -> Lease {
+        Lease { clock: Some(clock), ..Lease::unlimited() }
+    }
+
+    /// The time on the lease's clock. A lease must be counted from a reading that was taken before its request was sent.
+    pub(crate) fn now(&self) -> Duration {
+        self.clock.as_ref().and_then(|clock| clock.since_boot()).unwrap_or_else(|| self.began.elapsed())
     }
 
     /// From now on it holds until `until`, or for as long as it holds already if that is longer. A broker of a cluster calls
     /// this once with the present before it leads anything, and then with every heartbeat that is answered.
     pub fn extend(&self, until: Instant) {
-        let until = self.since_began(until);
+        self.extend_to(self.time_of(until));
+    }
+
+    fn extend_to(&self, until: Duration) {
+        let until = nanos(until);
         let longer = |ends: u64| match ends {
             UNLIMITED => Some(until),
             ends if until > ends => Some(until),
@@ -51,10 +98,15 @@ impl Lease {
 
     /// The same on a heartbeat that went out when this broker knew the metadata log up to `known`.
     pub fn extend_knowing(&self, until: Instant, known: Offset) {
+        self.renew(self.time_of(until), known);
+    }
+
+    /// [`Lease::extend_knowing`] with a time on the clock of [`Lease::now`].
+    pub(crate) fn renew(&self, until: Duration, known: Offset) {
         let needed = self.needed.lock();
         let (offset, asked_until) = *needed;
         if known >= offset || Instant::now() >= asked_until {
-            self.extend(until);
+            self.extend_to(until);
         }
     }
 
@@ -82,22 +134,91 @@ impl Lease {
     pub fn check(&self) -> Result<(), ErrorCode> {
         match self.ends.load(Ordering::Acquire) {
             UNLIMITED => Ok(()),
-            ends if self.since_began(Instant::now()) < ends => Ok(()),
+            ends if nanos(self.now()) < ends => Ok(()),
             _over => Err(ErrorCode::NotLeaderOrFollower),
         }
     }
 
-    fn since_began(&self, at: Instant) -> u64 {
-        let nanos = at.saturating_duration_since(self.began).as_nanos();
-        // Five hundred years are enough.
-        u64::try_from(nanos).unwrap_or(UNLIMITED).min(UNLIMITED - 1)
+    /// Ends the lease, and ignores confirmations from now on. Other brokers take over as soon as this one closes its listeners.
+    pub(crate) fn retire(&self) {
+        self.is_retired.store(true, Ordering::Release);
+        self.end();
     }
+
+    /// Undoes [`Lease::retire`] for the partitions that need no lease.
+    #[cfg(test)]
+    pub(crate) fn reinstate(&self) {
+        self.is_retired.store(false, Ordering::Release);
+    }
+
+    /// Records that a heartbeat is being sent, whose response is expected within `expected`.
+    pub(crate) fn heartbeat_sent(&self, expected: Duration) {
+        self.overdue_at.fetch_min(nanos(self.now() + expected), Ordering::AcqRel);
+    }
+
+    /// Records a response of the active controller.
+    pub(crate) fn controller_responded(&self) {
+        self.overdue_at.store(UNLIMITED, Ordering::Release);
+    }
+
+    /// True if no active controller responds to this broker's heartbeats.
+    pub(super) fn is_heartbeat_overdue(&self) -> bool {
+        nanos(self.now()) >= self.overdue_at.load(Ordering::Acquire)
+    }
+
+    /// See [`Confirmations::confirm`].
+    pub(super) fn confirm(&self, peer: NodeId, confirmation: Confirmation, me: NodeId, brokers: &Brokers) {
+        self.confirmations.write().confirm(peer, confirmation, me, brokers);
+    }
+
+    /// See [`Confirmations::dispute`].
+    pub(super) fn dispute(&self, peer: NodeId, offset: Offset) {
+        self.confirmations.write().dispute(peer, offset);
+    }
+
+    /// Records that the partitions of this broker follow the metadata log up to `offset`.
+    pub(super) fn applied(&self, offset: Offset) {
+        self.applied.fetch_max(offset, Ordering::AcqRel);
+        self.confirmations.write().applied(offset);
+    }
+
+    /// See [`Confirmations::is_controller_outage`].
+    pub(crate) fn is_controller_outage(&self) -> bool {
+        self.confirmations.read().is_controller_outage(self.now())
+    }
+
+    /// Whether a partition may be served although [`Lease::check`] fails. `followers` are its other replicas, each with true if it could be
+    /// elected.
+    pub(in crate::replica) fn check_confirmed(
+        &self,
+        followers: impl Iterator<Item = (NodeId, bool)>,
+    ) -> Result<(), ErrorCode> {
+        let (needed, asked_until) = *self.needed.lock();
+        let has_yielded = self.applied.load(Ordering::Acquire) < needed && Instant::now() < asked_until;
+        let (confirmations, now) = (self.confirmations.read(), self.now());
+        let is_outage = confirmations.is_controller_outage(now);
+        let mut may_have_taken_over = followers.filter(|&(peer, is_successor)| {
+            let is_unconfirmed = is_successor && !is_outage && !confirmations.is_confirmed_by(peer, now);
+            has_yielded || is_unconfirmed || confirmations.is_disputed_by(peer)
+        });
+        if self.is_retired.load(Ordering::Acquire) || may_have_taken_over.next().is_some() {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        Ok(())
+    }
+
+    fn time_of(&self, at: Instant) -> Duration {
+        self.now() + at.saturating_duration_since(Instant::now())
+    }
+}
+
+fn nanos(time: Duration) -> u64 {
+    // Five hundred years are enough.
+    u64::try_from(time.as_nanos()).unwrap_or(UNLIMITED).min(UNLIMITED - 1)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[tokio::test(start_paused = true)]

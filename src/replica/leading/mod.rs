@@ -5,12 +5,18 @@
 //! - `fetch_session` (pure), in `session_shards`: what those who fetch were told last. `quiet` keeps partitions without news out of a
 //!   follower's rounds, and `follower_waits` lets a follower end a wait of its own.
 //! - `lease`: how long it may lead without hearing from the controller. `predecessors`: who led before, and has to give way first.
+//! - `probes` collects `confirmations` from other brokers, which stand in for an expired lease. `cut_off` handles having neither.
+//! - `hung_disk`: hands partitions over when their log directory hangs.
 
 pub(super) mod alter_partition;
+mod confirmations;
+mod cut_off;
 pub mod fetch_session;
 pub(super) mod follower_waits;
+pub(super) mod hung_disk;
 pub mod leader;
 pub(super) mod lease;
 pub(super) mod predecessors;
+pub(super) mod probes;
 pub(super) mod quiet;
 pub(super) mod session_shards;

@@ -7,6 +7,9 @@
 //! take leaderships away by one change and give them by the next instead, but it hears what brokers know with their heartbeats only, and
 //! nobody would lead meanwhile.
 //!
+//! A fenced leader has no controller lease, but may still serve on a promise of this broker (see `probes`). It is then asked as well, and
+//! waited for until the promise expires.
+//!
 //! Followers are served at once, and so are coordinators that write: what every in-sync replica must have is safe whoever believes to lead.
 
 use std::collections::BTreeMap;
@@ -23,7 +26,7 @@ use super::lease::Lease;
 use crate::env::net::BoxFuture;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::replica::ReplicaManager;
-use crate::types::{ErrorCode, NodeId, Offset};
+use crate::types::{BrokerEpoch, ErrorCode, NodeId, Offset};
 
 /// How often it is looked whether somebody who does not answer can lead at all any more.
 const LOOK: Duration = Duration::from_millis(50);
@@ -40,6 +43,39 @@ struct Replaced {
     at: Offset,
     /// Since when no lease is given to it any more unless it does.
     since: Instant,
+    /// False once it is fenced, which happens only after its controller lease has expired.
+    may_have_lease: bool,
+    /// Until then it may serve on a promise of this broker.
+    promised_until: Option<Instant>,
+}
+
+impl Replaced {
+    fn may_lead(&self, since: Instant, lease_max: Duration) -> bool {
+        (self.may_have_lease && since.elapsed() < lease_max)
+            || self.promised_until.is_some_and(|until| Instant::now() < until)
+    }
+}
+
+/// What this broker has promised to the others.
+#[derive(Debug, Default)]
+struct Promises {
+    /// The end of the promise to each broker, with the broker epoch that it was made to.
+    made: BTreeMap<NodeId, (BrokerEpoch, Instant)>,
+    /// The end of the promises that the previous process of this broker may have made.
+    inherited: Option<Instant>,
+    /// The offset of the last change that took a leadership from each broker. It gets no promise until it has applied that.
+    replaced_at: BTreeMap<NodeId, Offset>,
+}
+
+impl Promises {
+    /// The end of the promise to the process of broker `id` that `image` lists.
+    fn end(&self, id: NodeId, image: &MetadataImage) -> Option<Instant> {
+        let registered = image.brokers().get(id);
+        let made =
+            self.made.get(&id).filter(|(epoch, _)| registered.is_none_or(|broker| broker.epoch <= *epoch));
+        let has_shut_down = registered.is_some_and(|broker| broker.fenced && broker.in_controlled_shutdown);
+        made.map(|(_, until)| *until).max(self.inherited.filter(|_| !has_shut_down))
+    }
 }
 
 /// What a broker knows of those who have led before. Offsets are of the metadata log, -1 for none.
@@ -47,6 +83,8 @@ struct Replaced {
 pub(in crate::replica) struct Predecessors {
     /// Those that may lead on.
     replaced: Mutex<BTreeMap<NodeId, Replaced>>,
+    /// Locked before `replaced`.
+    promises: Mutex<Promises>,
     /// The longest that one may who cannot be asked. Without it nobody is asked, and nobody waited for.
     lease_max: OnceLock<Duration>,
     /// The newest change that took a leadership from one of them.
@@ -65,6 +103,7 @@ impl Default for Predecessors {
     fn default() -> Self {
         Predecessors {
             replaced: Mutex::default(),
+            promises: Mutex::default(),
             lease_max: OnceLock::new(),
             newest: AtomicI64::new(-1),
             wanted: AtomicI64::new(-1),
@@ -80,19 +119,32 @@ impl Predecessors {
     /// Takes in whom a change replaces, before `me` takes up what the same change gives it.
     pub(in crate::replica) fn note(&self, me: NodeId, image: &MetadataImage, delta: &MetadataDelta) {
         let Some(lease_max) = self.lease_max.get() else { return };
-        let now = Instant::now();
-        let replaced_now = |id: NodeId| (id, Replaced { at: image.offset(), since: now });
+        let mut promises = self.promises.lock();
         let mut replaced = self.replaced.lock();
-        match delta.is_snapshot {
-            // This broker has just started. What it is given later others have led since.
-            true if delta.before.offset() < 0 => {}
+        let is_first = delta.is_snapshot && delta.before.offset() < 0;
+        let ids: Vec<NodeId> = match delta.is_snapshot {
             // It does not tell what happened on the way.
-            true => replaced.extend(image.brokers().iter().map(|broker| replaced_now(broker.id))),
-            false => replaced.extend(delta.leaders_replaced.iter().copied().map(replaced_now)),
+            true => image.brokers().iter().map(|broker| broker.id).collect(),
+            false => delta.leaders_replaced.iter().copied().collect(),
+        };
+        let is_unfenced = |id: NodeId| image.brokers().get(id).is_some_and(|broker| !broker.fenced);
+        for id in ids {
+            promises.replaced_at.insert(id, image.offset());
+            // This broker has just started. What it is given later others have led since, unless it has no leader because that was fenced.
+            if is_first && is_unfenced(id) {
+                continue;
+            }
+            let (at, since, promised_until) = (image.offset(), Instant::now(), promises.end(id, image));
+            replaced.insert(id, Replaced { at, since, may_have_lease: true, promised_until });
         }
-        // Nobody is fenced before its lease has ended.
-        let may_lead = |id: NodeId| image.brokers().get(id).is_some_and(|broker| !broker.fenced);
-        replaced.retain(|id, it| *id != me && may_lead(*id) && now.duration_since(it.since) < *lease_max);
+        for id in delta.brokers.iter().filter(|id| image.brokers().get(**id).is_none()) {
+            promises.made.remove(id);
+            promises.replaced_at.remove(id);
+        }
+        replaced.retain(|id, it| {
+            it.may_have_lease &= is_unfenced(*id);
+            *id != me && it.may_lead(it.since, *lease_max)
+        });
         let newest = replaced.values().map(|it| it.at).max();
         self.newest.store(newest.unwrap_or(-1), Ordering::Release);
     }
@@ -159,7 +211,7 @@ impl Predecessors {
     /// Asks one, until it has given way or cannot lead any more what was taken from it by then. More may be taken all the time, as while an
     /// operator moves everything away from a broker that is unwell.
     async fn replace(&self, id: NodeId, it: Replaced, ask: &AskToGiveWay, lease: &Lease) {
-        let Replaced { at, mut since } = it;
+        let Replaced { at, mut since, .. } = it;
         let mut asking = ask(id, at);
         while self.may_lead(id, &mut since, lease) {
             match timeout(LOOK, &mut asking).await {
@@ -171,11 +223,43 @@ impl Predecessors {
                 Err(_no_answer_yet) => {}
             }
         }
-        // Others may have been taken from it meanwhile.
+        self.has_given_way(id, at);
+    }
+
+    /// Records that broker `id` no longer serves what was taken from it up to offset `at`. More may have been taken from it since.
+    pub(super) fn has_given_way(&self, id: NodeId, at: Offset) {
         self.replaced.lock().retain(|other, it| *other != id || it.at > at);
     }
 
-    /// False once `id` is fenced, or no lease can be left to it by which it leads what was taken at `since`.
+    /// True if partitions of this broker wait for broker `id` to give way.
+    pub(super) fn waits_for(&self, id: NodeId) -> bool {
+        self.check(self.wanted.load(Ordering::Acquire)).is_err() && self.replaced.lock().contains_key(&id)
+    }
+
+    /// Promises broker `id`, which has applied the metadata log up to `known`, not to serve its partitions before `until` unless it gives
+    /// way. Fails with the offset of a later change that has already taken a partition from it.
+    pub(super) fn promise(
+        &self,
+        id: NodeId,
+        epoch: BrokerEpoch,
+        known: Offset,
+        until: Instant,
+    ) -> Result<(), Offset> {
+        let mut promises = self.promises.lock();
+        if let Some(&at) = promises.replaced_at.get(&id).filter(|at| **at > known) {
+            return Err(at);
+        }
+        let made = promises.made.entry(id).or_insert((epoch, until));
+        *made = (*made).max((epoch, until));
+        Ok(())
+    }
+
+    /// Acts as if every broker had been given a promise that lasts until `until`.
+    pub(super) fn promise_to_all(&self, until: Instant) {
+        self.promises.lock().inherited = Some(until);
+    }
+
+    /// False once neither a promise nor a lease can be left to `id` by which it leads what was taken at `since`.
     fn may_lead(&self, id: NodeId, since: &mut Instant, own_lease: &Lease) -> bool {
         let mut replaced = self.replaced.lock();
         let Some(it) = replaced.get_mut(&id) else { return false };
@@ -184,7 +268,7 @@ impl Predecessors {
             *since = Instant::now();
             it.since = *since;
         }
-        self.lease_max.get().is_some_and(|lease_max| since.elapsed() < *lease_max)
+        self.lease_max.get().is_some_and(|lease_max| it.may_lead(*since, *lease_max))
     }
 }
 

@@ -73,7 +73,7 @@ impl Partition {
         let mut acknowledged = leader.check_after_append(rules);
         // An unclean election waits for nothing but the end of the lease, and gives the partition to a replica that may lack this.
         if leader.is_alone() && !leader.followers().is_empty() {
-            acknowledged = acknowledged.and_then(|()| self.shared.lease.check());
+            acknowledged = acknowledged.and_then(|()| self.check_not_replaced_in(state));
         }
         let failed = acknowledged.err();
         if let Some(to) = to {

@@ -64,10 +64,43 @@ impl Partition {
         self.unlock(state, sync);
     }
 
-    /// That no other broker leads what this one leads: its lease holds, and who led before has given way.
+    /// That no other broker leads what this one leads: it has not been replaced, and who led before has given way.
     pub(super) fn check_lease(&self, state: &State) -> Result<(), ErrorCode> {
-        self.shared.lease.check()?;
+        self.check_not_replaced_in(state)?;
         self.shared.predecessors.check(state.led_since)
+    }
+
+    /// `NOT_LEADER_OR_FOLLOWER` unless the controller lease holds, or this broker leads and the other replicas confirm that.
+    pub(crate) fn check_not_replaced(&self) -> Result<(), ErrorCode> {
+        self.shared.lease.check().or_else(|_| self.check_not_replaced_in(&self.lock()))
+    }
+
+    pub(super) fn check_not_replaced_in(&self, state: &State) -> Result<(), ErrorCode> {
+        let Err(expired) = self.shared.lease.check() else { return Ok(()) };
+        let Role::Leader(leader) = &state.role else { return Err(expired) };
+        let settings = self.settings.load();
+        let rules = self.rules(&settings);
+        let is_eligible = |node| state.registration.as_ref().is_some_and(|known| known.elr.contains(&node));
+        let may_succeed =
+            |node| settings.unclean_elections || leader.may_succeed(node, &rules) || is_eligible(node);
+        self.shared.lease.check_confirmed(leader.followers().iter().map(|f| (f.node, may_succeed(f.node))))
+    }
+
+    /// True if this broker leads as far as it knows, and may have been replaced. Does not wait for a partition that is in use.
+    pub(in crate::replica) fn is_cut_off(&self) -> bool {
+        let Some(state) = self.state.try_lock() else { return false };
+        matches!(state.role, Role::Leader(_)) && self.check_not_replaced_in(&state).is_err()
+    }
+
+    /// Fails the produces that wait for the ISR, and returns their number.
+    ///
+    /// The next leader may have their records. `REQUEST_TIMED_OUT` says so, and idempotent producers retry with the same sequence numbers.
+    /// After `NOT_LEADER_OR_FOLLOWER` librdkafka takes the records as not written, and may resend them under a new producer epoch.
+    pub(in crate::replica) fn time_out_produces(&self) -> usize {
+        let mut state = self.lock();
+        let waiting = state.produces.len();
+        state.produces.fail(ErrorCode::RequestTimedOut);
+        waiting
     }
 
     /// Waits until those who led before have given way.
@@ -107,6 +140,10 @@ impl Partition {
     fn follower_moved(self: &Arc<Self>, state: &mut State, node: NodeId) {
         let rules = self.rules(&self.settings.load());
         self.advance(state, &rules);
+        // The previous leader does not ask a new ISR member for confirmation, so none may join while that leader may still serve.
+        if self.shared.predecessors.check(state.led_since).is_err() {
+            return;
+        }
         let high_watermark = state.high_watermark;
         let Role::Leader(leader) = &mut state.role else { return };
         let (brokers, own) = (self.shared.brokers.load(), self.shared.own_epoch());

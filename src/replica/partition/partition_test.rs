@@ -219,13 +219,21 @@ async fn a_new_leader_serves_followers_at_once_and_clients_once_the_one_before_h
     cluster.stop().await;
 }
 
-/// An unclean election may have given the partition to a replica that lacks what waits for the disk here.
+/// An unclean election may have given the partition to a replica that lacks what waits for the disk here. Without unclean elections
+/// the leader has no possible successor.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_is_alone_in_sync_acknowledges_nothing_without_a_lease() {
+async fn a_leader_that_is_alone_in_sync_needs_a_lease_only_with_unclean_elections() {
     let cluster = Cluster::with_partition(Durability::Fsync, 1);
     cluster.state.lock().cut_off.extend([2, 3]);
     cluster.elect(1, &[1]);
-    for (ends, expected) in [(false, vec![]), (true, vec![(0, ErrorCode::NotLeaderOrFollower)])] {
+    let rejected = vec![(0, ErrorCode::NotLeaderOrFollower)];
+    for (unclean_elections, ends, expected) in
+        [(true, false, vec![]), (false, true, vec![]), (true, true, rejected)]
+    {
+        let partition = cluster.partition(1);
+        let settings = (*partition.settings()).clone();
+        partition.set_settings(crate::replica::PartitionSettings { unclean_elections, ..settings });
+        cluster.manager(1).lease().extend(Instant::now() + Duration::from_secs(60));
         let mut wait = ProduceWaitSlot::default();
         cluster.append(1, "a", &mut wait).unwrap();
         if ends {

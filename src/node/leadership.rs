@@ -1,0 +1,42 @@
+//! Starts the tasks that keep a broker's leaderships valid without the controller, and that give them up when its disk hangs.
+
+use std::sync::Arc;
+
+use super::isr_changes::IsrChanges;
+use crate::api::Broker;
+use crate::client::{ConnectionSettings, Pool, ToBrokers};
+use crate::env::Env;
+use crate::replica::{DiskWatchdog, FollowerIdentity, ProbeTiming, Prober};
+use crate::types::BrokerEpoch;
+
+/// To be called before any metadata is applied to the partitions. `epoch` is that of the broker's registration.
+pub(super) fn start(env: &Env, broker: &Broker, epoch: BrokerEpoch) {
+    let (config, replicas, publisher) = (&broker.config, &broker.replicas, broker.quorum.publisher());
+    let (vital, timing) = (env.vital(), ProbeTiming::from(&**config));
+    replicas.inherit_promises(timing);
+    let watchdog = DiskWatchdog {
+        replicas: Arc::clone(replicas),
+        publisher: publisher.clone(),
+        controller: Arc::new(IsrChanges::new(config.node_id, epoch, broker.controller.clone())),
+        tasks: vital.tasks.clone(),
+    };
+    vital.tasks.spawn("disk watchdog", watchdog.run());
+    if config.is_alone() {
+        // The only controller is in this process, so the lease never expires.
+        return;
+    }
+    let pool = Pool::new(&vital, ConnectionSettings::for_controllers(format!("node-{}", config.node_id)));
+    let prober = Prober {
+        replicas: Arc::clone(replicas),
+        publisher: publisher.clone(),
+        brokers: ToBrokers::new(pool, publisher.shared(), config.inter_broker_listener_name.as_str().into()),
+        me: FollowerIdentity {
+            node_id: config.node_id,
+            broker_epoch: Arc::new(epoch.into()),
+            cluster_id: Arc::clone(&broker.cluster_id),
+        },
+        timing,
+    };
+    vital.tasks.spawn("leadership probes", prober.run(vital.tasks.clone()));
+    env.tasks.spawn("cut-off produces", Arc::clone(replicas).fail_produces_when_cut_off());
+}

@@ -1,0 +1,120 @@
+//! What other brokers have confirmed about this broker's leaderships. Pure: times are arguments, on the lease's clock.
+//!
+//! A leader whose possible successors have all promised not to take over cannot have been replaced, so it needs no controller lease.
+//! If a successor is silent, the leader cannot know. It then serves, as Kafka does, if a majority of the brokers has no controller
+//! either, and stops otherwise, because it is probably the one that is cut off.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::metadata::Brokers;
+use crate::types::{NodeId, Offset};
+
+/// The latest result of probing one broker.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::replica) struct Confirmation {
+    /// Until then the broker serves no partition that it takes over from this one.
+    pub(in crate::replica) until: Duration,
+    /// The broker gets no heartbeat responses from a controller, or its process is gone.
+    pub(in crate::replica) lacks_controller: bool,
+}
+
+/// The confirmations of all other brokers.
+#[derive(Debug, Default)]
+pub(super) struct Confirmations {
+    confirmed: BTreeMap<NodeId, Confirmation>,
+    /// Brokers that reported a leader change which this broker has not applied, with its metadata offset.
+    disputed: BTreeMap<NodeId, Offset>,
+    /// Until then a majority of the brokers is known to have no controller.
+    outage_until: Duration,
+}
+
+impl Confirmations {
+    /// Records a confirmation by `peer`. `me` is this broker.
+    pub(super) fn confirm(
+        &mut self,
+        peer: NodeId,
+        confirmation: Confirmation,
+        me: NodeId,
+        brokers: &Brokers,
+    ) {
+        self.confirmed.insert(peer, confirmation);
+        self.confirmed.retain(|id, _| brokers.get(*id).is_some());
+        let is_unfenced = |id: NodeId| brokers.get(id).is_some_and(|broker| !broker.fenced);
+        let others = brokers.unfenced().filter(|broker| broker.id != me).count();
+        // A broker that is the only unfenced one still needs a witness, because a fenced one may have returned out of its sight.
+        let witnesses = self
+            .confirmed
+            .iter()
+            .filter(|(id, it)| it.lacks_controller && (others == 0 || is_unfenced(**id)));
+        let mut ends: Vec<Duration> = witnesses.map(|(_, it)| it.until).collect();
+        ends.sort_unstable_by(|a, b| b.cmp(a));
+        let needed = others.div_ceil(2).max(1);
+        self.outage_until = ends.get(needed - 1).copied().unwrap_or_default();
+    }
+
+    /// Records that `peer` knows of a leader change at `offset` that took a partition from this broker.
+    pub(super) fn dispute(&mut self, peer: NodeId, offset: Offset) {
+        self.disputed.insert(peer, offset);
+    }
+
+    /// Records that this broker has applied the metadata log up to `known`.
+    pub(super) fn applied(&mut self, known: Offset) {
+        self.disputed.retain(|_, offset| *offset > known);
+    }
+
+    /// True if `peer` knows of a leader change that this broker has not applied.
+    pub(super) fn is_disputed_by(&self, peer: NodeId) -> bool {
+        self.disputed.contains_key(&peer)
+    }
+
+    /// True if `peer` cannot be serving a partition that this broker leads.
+    pub(super) fn is_confirmed_by(&self, peer: NodeId, now: Duration) -> bool {
+        self.confirmed.get(&peer).is_some_and(|it| now < it.until)
+    }
+
+    /// True while a majority of the brokers, this one included, has no controller.
+    pub(super) fn is_controller_outage(&self, now: Duration) -> bool {
+        now < self.outage_until
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::test_image::image_of;
+    use crate::schema::metadata::{MetadataRecord, RegisterBrokerRecord};
+
+    #[test]
+    fn an_outage_takes_a_majority_of_the_unfenced_brokers() {
+        let second = Duration::from_secs(1);
+        // Unfenced brokers, of which this is the first, and the witnesses that it needs.
+        for (unfenced, needed) in [(1, 1), (2, 1), (3, 1), (4, 2), (5, 2), (6, 3)] {
+            let broker = |broker_id| {
+                let fenced = broker_id > unfenced;
+                MetadataRecord::from(RegisterBrokerRecord { broker_id, fenced, ..Default::default() })
+            };
+            let image = image_of(&(1..=7).map(broker).collect::<Vec<_>>());
+            let mut confirmations = Confirmations::default();
+            let witness = Confirmation { until: second, lacks_controller: true };
+            if unfenced > 1 {
+                confirmations.confirm(7, witness, 1, image.brokers());
+            }
+            for peer in 2..2 + needed {
+                confirmations.confirm(
+                    peer,
+                    Confirmation { lacks_controller: false, ..witness },
+                    1,
+                    image.brokers(),
+                );
+                assert!(
+                    !confirmations.is_controller_outage(Duration::ZERO),
+                    "{unfenced} brokers, peer {peer}"
+                );
+                confirmations.confirm(peer, witness, 1, image.brokers());
+            }
+            assert!(confirmations.is_controller_outage(Duration::ZERO), "{unfenced} brokers");
+            assert!(!confirmations.is_controller_outage(second), "the evidence expires");
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! Hands partitions over to other ISR members when their log directory hangs.
+//!
+//! A disk that hangs returns no error, so it shows in two other ways: an fsync does not finish, or a partition's lock stays held by a
+//! read or write. Either may block all threads that serve requests. The watchdog therefore runs on the vital threads, never waits for a
+//! partition's lock, and builds its AlterPartition requests from the metadata image.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+
+use super::alter_partition::{AlterPartition, CHANGES_MAX, IsrChange};
+use super::leader::Proposal;
+use crate::config::topic::Durability;
+use crate::env::Tasks;
+use crate::metadata::MetadataImage;
+use crate::quorum::Publisher;
+use crate::replica::{Partition, ReplicaManager};
+use crate::storage::dir::LogDir;
+use crate::types::{Allowance, ErrorCode, LeaderEpoch, Ms, PartitionIndex, TopicId};
+
+/// The time between two checks. Waits are counted in checks, so a pause of the whole process is not blamed on the disk.
+const CHECK_EVERY_MS: Ms = 500;
+/// A disk hangs if one operation takes this long.
+const HUNG_AFTER_MS_MIN: Ms = 2500;
+/// The limit grows up to this value on a disk whose operations are slow but finish, so that leadership does not flap.
+const HUNG_AFTER_MS_MAX: Ms = 15_000;
+
+/// Watches the log directories of one broker.
+pub(crate) struct DiskWatchdog {
+    pub(crate) replicas: Arc<ReplicaManager>,
+    pub(crate) publisher: Publisher,
+    pub(crate) controller: Arc<dyn AlterPartition>,
+    pub(crate) tasks: Tasks,
+}
+
+/// What is known about one log directory.
+struct DirWatch {
+    dir: Arc<LogDir>,
+    hung_after: Allowance,
+    /// The number of the oldest unfinished fsync, and for how long it has been the oldest.
+    sync: Option<(u64, Ms)>,
+    /// A task that ends once the locks that were held at an earlier check have been released, and for how long it has run.
+    locks: Option<(JoinHandle<()>, Ms)>,
+    /// The ISRs that this broker has left during the present hang. An idle replica rejoins at once, and must not leave again and again.
+    left: BTreeSet<(TopicId, PartitionIndex, LeaderEpoch)>,
+}
+
+/// What of a log directory hangs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Hang {
+    Fsync,
+    ReadOrWrite,
+}
+
+impl DiskWatchdog {
+    pub(crate) async fn run(self) {
+        let mut watches: Vec<DirWatch> = self.replicas.logs().dirs().iter().map(DirWatch::new).collect();
+        loop {
+            let image = self.publisher.image();
+            if image.brokers().len() < 2 {
+                self.publisher.wait_for(image.offset() + 1).await;
+                continue;
+            }
+            tokio::time::sleep(Duration::from_millis(CHECK_EVERY_MS.unsigned_abs())).await;
+            let locked = self.partitions(|partition| partition.state.is_locked());
+            for watch in &mut watches {
+                match self.check(watch, &locked) {
+                    Some(hang) => self.leave_isrs(watch, hang).await,
+                    None => watch.left.clear(),
+                }
+            }
+        }
+    }
+
+    fn partitions(&self, wanted: impl Fn(&Partition) -> bool) -> Vec<Arc<Partition>> {
+        let topics = self.replicas.topics();
+        topics.iter().flat_map(|topic| topic.iter()).filter(|partition| wanted(partition)).cloned().collect()
+    }
+
+    fn check(&self, watch: &mut DirWatch, locked: &[Arc<Partition>]) -> Option<Hang> {
+        let now = self.replicas.now();
+        let oldest = self.replicas.shared.oldest_sync(watch.dir.path());
+        watch.sync = match watch.sync {
+            Some((number, waited)) if oldest == Some(number) => Some((number, waited + CHECK_EVERY_MS)),
+            finished => {
+                watch.hung_after.observe(finished.map_or(0, |(_, waited)| waited), now);
+                oldest.map(|number| (number, 0))
+            }
+        };
+        watch.locks = match watch.locks.take() {
+            Some((task, waited)) if !task.is_finished() => Some((task, waited + CHECK_EVERY_MS)),
+            finished => {
+                watch.hung_after.observe(finished.map_or(0, |(_, waited)| waited), now);
+                let here = locked.iter().filter(|partition| watch.contains(partition));
+                self.await_locks(here.cloned().collect()).map(|task| (task, 0))
+            }
+        };
+        let limit = watch.hung_after.get(now);
+        if watch.locks.as_ref().is_some_and(|(_, waited)| *waited >= limit) {
+            return Some(Hang::ReadOrWrite);
+        }
+        watch.sync.is_some_and(|(_, waited)| waited >= limit).then_some(Hang::Fsync)
+    }
+
+    /// A busy partition can be locked at every check, so only waiting for its lock tells whether it is ever released.
+    fn await_locks(&self, locked: Vec<Arc<Partition>>) -> Option<JoinHandle<()>> {
+        let tasks = self.tasks.clone();
+        (!locked.is_empty()).then(|| {
+            self.tasks.spawn("partition lock check", async move {
+                tasks.run_blocking(move || locked.iter().for_each(|partition| drop(partition.lock()))).await;
+            })
+        })
+    }
+
+    async fn leave_isrs(&self, watch: &mut DirWatch, hang: Hang) {
+        let image = self.publisher.image();
+        let key = |change: &IsrChange| (change.topic_id, change.partition, change.proposal.leader_epoch);
+        let partitions = self.partitions(|partition| watch.contains(partition));
+        let changes = partitions.iter().filter_map(|partition| self.leave_isr(partition, &image, hang));
+        let changes: Vec<IsrChange> = changes.filter(|change| !watch.left.contains(&key(change))).collect();
+        let left_before = watch.left.len();
+        for changes in changes.chunks(CHANGES_MAX) {
+            // Changes that fail are built again from newer metadata at the next check.
+            let results = self.controller.alter(changes).await.unwrap_or_default();
+            for (change, result) in changes.iter().zip(results) {
+                if matches!(result, Ok(_) | Err(ErrorCode::NewLeaderElected | ErrorCode::FencedLeaderEpoch)) {
+                    watch.left.insert(key(change));
+                }
+            }
+        }
+        if watch.left.len() > left_before {
+            tracing::error!(
+                "Log directory {} hangs: {} has not finished in {} ms. Left the ISR of {} partitions, which other \
+                 replicas now lead. Check the disk",
+                watch.dir.path().display(),
+                if hang == Hang::Fsync { "an fsync" } else { "a read or write" },
+                watch.hung_after.get(self.replicas.now()),
+                watch.left.len() - left_before,
+            );
+        }
+    }
+
+    /// The change that removes this broker from the ISR of `partition`, if the hang blocks the partition and the others can continue.
+    fn leave_isr(&self, partition: &Partition, image: &MetadataImage, hang: Hang) -> Option<IsrChange> {
+        let (me, settings) = (self.replicas.node_id, partition.settings());
+        let registration = image.topics().get_by_id(partition.topic_id())?.partition(partition.index())?;
+        let isr: Vec<_> = registration.isr.iter().filter(|id| **id != me).map(|id| (*id, -1)).collect();
+        // With `replicated` durability no produce waits for an fsync, and a healthy disk may take long over a whole segment.
+        let is_affected = hang == Hang::ReadOrWrite || settings.durability == Durability::Fsync;
+        let leaves = if registration.leader == me {
+            !isr.is_empty()
+        } else {
+            // A follower is only in the way of acks=all, so it does not leave at the cost of the last redundant copy.
+            let is_behind = || partition.state.try_lock().is_none_or(|state| state.is_dirty());
+            isr.len() >= settings.min_insync_replicas.max(2) && (hang == Hang::ReadOrWrite || is_behind())
+        };
+        let (leader_epoch, partition_epoch) = (registration.leader_epoch, registration.partition_epoch);
+        (is_affected && leaves && registration.isr.contains(&me)).then(|| IsrChange {
+            topic_id: partition.topic_id(),
+            partition: partition.index(),
+            proposal: Proposal { leader_epoch, partition_epoch, isr },
+        })
+    }
+}
+
+impl DirWatch {
+    fn new(dir: &Arc<LogDir>) -> DirWatch {
+        let hung_after = Allowance::new(HUNG_AFTER_MS_MIN, HUNG_AFTER_MS_MAX);
+        DirWatch { dir: Arc::clone(dir), hung_after, sync: None, locks: None, left: BTreeSet::new() }
+    }
+
+    fn contains(&self, partition: &Partition) -> bool {
+        partition.log_dir.load().path() == self.dir.path()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::net::BoxFuture;
+    use crate::replica::leader::Altered;
+    use crate::replica::test_cluster::Cluster;
+
+    struct NoController;
+
+    impl AlterPartition for NoController {
+        fn alter<'a>(
+            &'a self,
+            _: &'a [IsrChange],
+        ) -> BoxFuture<'a, Result<Vec<Result<Altered, ErrorCode>>, ErrorCode>> {
+            Box::pin(std::future::ready(Err(ErrorCode::NotController)))
+        }
+    }
+
+    #[tokio::test]
+    async fn a_lock_that_a_write_never_releases_is_a_hang() {
+        let cluster = Cluster::with_partition(Durability::Replicated, 2);
+        let (replicas, partition) = (cluster.manager(1), cluster.partition(1));
+        let mut watch = DirWatch::new(&replicas.logs().dirs()[0]);
+        let image = cluster.state.lock().image.clone();
+        let (publisher, controller) = (Publisher::new(), Arc::new(NoController));
+        let watchdog = DiskWatchdog { replicas, publisher, controller, tasks: Tasks::os() };
+        {
+            let _write = partition.lock();
+            let locked = watchdog.partitions(|partition| partition.state.is_locked());
+            for _ in 0..HUNG_AFTER_MS_MIN / CHECK_EVERY_MS {
+                assert_eq!(watchdog.check(&mut watch, &locked), None);
+            }
+            assert_eq!(watchdog.check(&mut watch, &locked), Some(Hang::ReadOrWrite));
+            let change = watchdog.leave_isr(&partition, &image, Hang::ReadOrWrite).unwrap();
+            assert_eq!(change.proposal.isr, [(2, -1), (3, -1)]);
+            assert!(
+                watchdog.leave_isr(&partition, &image, Hang::Fsync).is_none(),
+                "no produce waits for one"
+            );
+        }
+        (&mut watch.locks.as_mut().unwrap().0).await.unwrap();
+        assert_eq!(watchdog.check(&mut watch, &[]), None);
+        cluster.stop().await;
+    }
+}

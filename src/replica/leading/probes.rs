@@ -1,0 +1,189 @@
+//! Leadership probes: each broker regularly asks every other broker to confirm that it has not been replaced as a leader.
+//!
+//! The probed broker promises not to serve a partition that it takes over from the prober for a given time, unless the prober yields
+//! or its process is gone (see `predecessors`). The prober counts that time from when it sent the probe and the probed broker from when
+//! it received it, so the confirmation always expires before the promise. A probe covers all partitions, so idle ones cost nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::confirmations::Confirmation;
+use crate::client::{CallError, ToBrokers};
+use crate::config::BrokerConfig;
+use crate::env::Tasks;
+use crate::quorum::Publisher;
+use crate::replica::{FollowerIdentity, ReplicaManager};
+use crate::schema::messages::replica_synced::{ReplicaSyncedRequest, ReplicaSyncedResponse};
+use crate::types::{Allowance, Ms, NodeId, Offset};
+
+/// Probes have a connection of their own, so that they wait behind nothing.
+const LANE: &str = "leadership-probe";
+/// The version of ReplicaSynced that carries probes.
+const VERSION: i16 = 0;
+/// How long a replaced leader waits for the metadata that says so before it yields all its partitions.
+pub(crate) const METADATA_WAIT: Duration = Duration::from_millis(500);
+
+/// How often brokers probe, and for how long they promise.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ProbeTiming {
+    interval: Duration,
+    /// Expires before the controller can fence a broker that has gone silent, so it does not delay a failover.
+    promise_ms_min: Ms,
+    promise_ms_max: Ms,
+}
+
+impl From<&BrokerConfig> for ProbeTiming {
+    fn from(config: &BrokerConfig) -> ProbeTiming {
+        let lease_ms = config.broker_lease_ms.min(config.broker_session_timeout_ms).max(4);
+        ProbeTiming {
+            interval: millis(lease_ms / 4),
+            promise_ms_min: lease_ms / 4 * 3,
+            promise_ms_max: config.broker_session_timeout_ms.max(lease_ms),
+        }
+    }
+}
+
+fn millis(ms: Ms) -> Duration {
+    Duration::from_millis(ms.max(0).unsigned_abs())
+}
+
+/// Sends this broker's probes.
+pub(crate) struct Prober {
+    pub(crate) replicas: Arc<ReplicaManager>,
+    pub(crate) publisher: Publisher,
+    pub(crate) brokers: ToBrokers,
+    pub(crate) me: FollowerIdentity,
+    pub(crate) timing: ProbeTiming,
+}
+
+impl Prober {
+    /// Keeps one task probing each other registered broker.
+    pub(crate) async fn run(self, tasks: Tasks) {
+        let prober = Arc::new(self);
+        let mut running: BTreeMap<NodeId, JoinHandle<()>> = BTreeMap::new();
+        let mut image = prober.publisher.image();
+        loop {
+            prober.replicas.lease().applied(image.offset());
+            running.retain(|peer, task| {
+                let is_registered = image.brokers().get(*peer).is_some();
+                if !is_registered {
+                    task.abort();
+                }
+                is_registered
+            });
+            for peer in image.brokers().iter().map(|broker| broker.id).filter(|id| *id != prober.me.node_id) {
+                let probe = || tasks.spawn("leadership probes", Arc::clone(&prober).probe(peer));
+                running.entry(peer).or_insert_with(probe);
+            }
+            image = prober.publisher.wait_for(image.offset() + 1).await;
+        }
+    }
+
+    async fn probe(self: Arc<Self>, peer: NodeId) {
+        let (lease, timing) = (self.replicas.lease(), self.timing);
+        let mut promise = Allowance::new(timing.promise_ms_min, timing.promise_ms_max);
+        // When the previous probe was sent, if it was confirmed.
+        let mut previous: Option<Instant> = None;
+        let mut yielded_to = -1;
+        loop {
+            let (sent, sent_at) = (Instant::now(), lease.now());
+            let request =
+                self.request(promise.get(self.replicas.now()), std::mem::replace(&mut yielded_to, -1));
+            let deadline = sent + millis(timing.promise_ms_max);
+            let confirmed_before = previous.take();
+            match self.brokers.call(peer, LANE, VERSION, &request, deadline).await {
+                Ok(response) if response.replaced_at >= 0 => {
+                    lease.dispute(peer, response.replaced_at);
+                    lease.applied(self.publisher.image().offset());
+                    let is_awaited = response.is_waiting && request.yielded_to < response.replaced_at;
+                    if is_awaited && !self.learns_of(response.replaced_at).await {
+                        self.replicas.give_way(response.replaced_at);
+                        yielded_to = response.replaced_at;
+                        continue;
+                    }
+                }
+                Ok(response) if response.promised_ms > 0 => {
+                    let until = sent_at + millis(response.promised_ms.min(request.promise_ms));
+                    self.confirm(peer, Confirmation { until, lacks_controller: response.lacks_controller });
+                    // A promise has to last from one probe until the response to the next.
+                    if let Some(before) = confirmed_before {
+                        promise.observe(before.elapsed().as_millis() as Ms, self.replicas.now());
+                    }
+                    previous = Some(sent);
+                }
+                // A broker of an older release responds without promising anything.
+                Ok(_) => {}
+                Err(CallError::Lost(_)) => self.confirm_if_gone(peer).await,
+                // A refused connection fails quickly. After a long silence another check would only delay the next probe.
+                Err(CallError::Unreachable(_)) if sent.elapsed() < millis(timing.promise_ms_min) => {
+                    self.confirm_if_gone(peer).await;
+                }
+                Err(why) => tracing::debug!("Leadership probe to broker {peer} failed: {why}"),
+            }
+            sleep_until(sent + timing.interval).await;
+        }
+    }
+
+    fn request(&self, promise_ms: Ms, yielded_to: Offset) -> ReplicaSyncedRequest {
+        ReplicaSyncedRequest {
+            broker_id: self.me.node_id,
+            broker_epoch: self.me.epoch(),
+            cluster_id: self.me.cluster_id.as_ref().to_owned(),
+            promise_ms,
+            metadata_offset: self.publisher.image().offset(),
+            yielded_to,
+            ..ReplicaSyncedRequest::default()
+        }
+    }
+
+    async fn learns_of(&self, offset: Offset) -> bool {
+        timeout(METADATA_WAIT, self.publisher.wait_for(offset)).await.is_ok()
+    }
+
+    /// A broker whose port refuses connections serves nothing, and its next process starts with a promise to all other brokers.
+    async fn confirm_if_gone(&self, peer: NodeId) {
+        let until = self.replicas.lease().now() + millis(self.timing.promise_ms_min);
+        if self.brokers.refuses_connections(peer).await {
+            self.confirm(peer, Confirmation { until, lacks_controller: true });
+        }
+    }
+
+    fn confirm(&self, peer: NodeId, confirmation: Confirmation) {
+        let image = self.publisher.image();
+        self.replicas.lease().confirm(peer, confirmation, self.me.node_id, image.brokers());
+    }
+}
+
+impl ReplicaManager {
+    /// Honours the promises that the previous process of this broker may have made. To be called before any metadata is applied.
+    pub(crate) fn inherit_promises(&self, timing: ProbeTiming) {
+        self.shared.predecessors.promise_to_all(Instant::now() + millis(timing.promise_ms_min));
+    }
+
+    /// Responds to the probe of a registered broker of this cluster.
+    pub(crate) fn on_probe(
+        &self,
+        request: &ReplicaSyncedRequest,
+        timing: ProbeTiming,
+    ) -> ReplicaSyncedResponse {
+        let promised_ms = request.promise_ms.min(timing.promise_ms_max);
+        let (predecessors, id) = (&self.shared.predecessors, request.broker_id);
+        predecessors.has_given_way(id, request.metadata_offset.max(request.yielded_to));
+        let until = Instant::now() + millis(promised_ms);
+        let rest = ReplicaSyncedResponse::default();
+        match predecessors.promise(id, request.broker_epoch, request.metadata_offset, until) {
+            Ok(()) => ReplicaSyncedResponse {
+                promised_ms,
+                lacks_controller: self.lease().is_heartbeat_overdue(),
+                ..rest
+            },
+            Err(replaced_at) => {
+                ReplicaSyncedResponse { replaced_at, is_waiting: predecessors.waits_for(id), ..rest }
+            }
+        }
+    }
+}

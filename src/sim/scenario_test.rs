@@ -1,0 +1,292 @@
+//! A small cluster with default settings for scripted failure scenarios, on a network that has TCP's exponential backoff.
+
+use std::collections::BTreeMap;
+use std::io::{self, IoSlice};
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::BorrowedFd;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kafka_protocol::protocol::StrBytes;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::client::Client;
+use super::clock::SimClock;
+use super::disk::SimDisk;
+use super::net::SimNet;
+use super::node::{CONTROLLER_PORT, PORT, host_name};
+use super::runner::runtime;
+use crate::cli::Environment;
+use crate::cli::start::{StartArgs, prepare};
+use crate::env::net::BoxFuture;
+use crate::env::{Conn, Env, Listener, Net, Seeds, Tasks};
+use crate::metadata::MetadataImage;
+use crate::node::Node;
+use crate::schema::api::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use crate::schema::api::produce_request::{PartitionProduceData, TopicProduceData};
+use crate::schema::api::{BrokerId, CreateTopicsRequest, ProduceRequest, TopicName};
+use crate::schema::messages::ListOffsetsRequest;
+use crate::schema::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use crate::types::{ErrorCode, NodeId, Offset, Rng};
+use crate::wire::records::BatchBuilder;
+
+/// The brokers of every scenario. Nodes with higher ids are controllers only.
+pub(super) const BROKERS: [NodeId; 3] = [1, 2, 3];
+
+pub(super) fn ms(ms: u64) -> Duration {
+    Duration::from_millis(ms)
+}
+
+pub(super) fn name(topic: &'static str) -> TopicName {
+    TopicName(StrBytes::from_static_str(topic))
+}
+
+/// When the last network partition healed.
+type Healed = Arc<Mutex<Option<Instant>>>;
+
+/// Whatever a node sent before a partition healed is not retransmitted for the rest of the scenario.
+struct BackoffNet(SimNet, Healed);
+
+struct BackoffConn {
+    conn: Box<dyn Conn>,
+    healed: Healed,
+    unanswered_since: Mutex<Option<Instant>>,
+}
+
+impl Net for BackoffNet {
+    fn listen<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        self.0.listen(host, port)
+    }
+
+    fn resolve<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>> {
+        self.0.resolve(host)
+    }
+
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Conn>>> {
+        Box::pin(async move {
+            let began = Instant::now();
+            let conn = self.0.connect(host, port).await?;
+            if self.1.lock().is_some_and(|healed| began < healed) {
+                std::future::pending::<()>().await;
+            }
+            let conn = BackoffConn { conn, healed: Arc::clone(&self.1), unanswered_since: Mutex::default() };
+            Ok(Box::new(conn) as Box<dyn Conn>)
+        })
+    }
+}
+
+impl Conn for BackoffConn {
+    fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let (since, healed) = (*self.unanswered_since.lock(), *self.healed.lock());
+        match since.zip(healed) {
+            Some((since, healed)) if since < healed => Poll::Pending,
+            _ => self.conn.poll_read_ready(cx),
+        }
+    }
+
+    fn try_read(&self, buf: &mut [u8]) -> io::Result<usize> {
+        self.conn.try_read(buf).inspect(|_| *self.unanswered_since.lock() = None)
+    }
+
+    fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.conn.poll_write_ready(cx)
+    }
+
+    fn try_write(&self, parts: &[IoSlice<'_>], more_follows: bool) -> io::Result<usize> {
+        self.unanswered_since.lock().get_or_insert_with(Instant::now);
+        self.conn.try_write(parts, more_follows)
+    }
+
+    fn try_send_file(&self, file: BorrowedFd<'_>, offset: u64, len: usize) -> io::Result<usize> {
+        self.conn.try_send_file(file, offset, len)
+    }
+
+    fn peer_addr(&self) -> io::Result<SocketAddr> {
+        self.conn.peer_addr()
+    }
+}
+
+/// One node's machine.
+pub(super) struct Host {
+    pub(super) net: SimNet,
+    pub(super) clock: Arc<SimClock>,
+    disk: SimDisk,
+    running: Mutex<Option<(Tasks, Node)>>,
+}
+
+/// Three brokers and their controllers.
+pub(super) struct Scenario {
+    pub(super) hosts: BTreeMap<NodeId, Host>,
+    controllers: Vec<NodeId>,
+    clients: SimNet,
+    healed: Healed,
+    rng: Mutex<Rng>,
+}
+
+/// Runs `script` on a cluster that has the topic `t` on brokers 1, 2 and 3, and `solo` on broker 1, which leads both.
+pub(super) fn with_controllers(controllers: &[NodeId], script: impl AsyncFnOnce(&Scenario)) {
+    runtime(1).block_on(Box::pin(async {
+        let net = SimNet::new(Rng::new(3), 2);
+        let mut hosts = BTreeMap::new();
+        for &id in BROKERS.iter().chain(controllers) {
+            hosts.entry(id).or_insert_with(|| Host {
+                net: net.host(&host_name(id)),
+                clock: Arc::new(SimClock::new()),
+                disk: SimDisk::new(),
+                running: Mutex::default(),
+            });
+        }
+        let (controllers, clients, rng) = (controllers.to_vec(), net.host("client"), Mutex::new(Rng::new(5)));
+        let scenario = Scenario { hosts, controllers, clients, healed: Healed::default(), rng };
+        join_all(scenario.hosts.keys().map(|id| scenario.start(*id))).await;
+        scenario.create_topic("t", &BROKERS).await;
+        scenario.create_topic("solo", &[1]).await;
+        // A new controller gives brokers longer sessions at first.
+        sleep(ms(10_000)).await;
+        Box::pin(script(&scenario)).await;
+        join_all(scenario.hosts.keys().map(|id| scenario.kill(*id))).await;
+    }));
+}
+
+impl Scenario {
+    pub(super) async fn start(&self, id: NodeId) {
+        let (host, name) = (&self.hosts[&id], host_name(id));
+        let mut rng = self.rng.lock().split();
+        let env = Env {
+            clock: host.clock.clone(),
+            disk: Arc::new(host.disk.clone()),
+            net: Arc::new(BackoffNet(host.net.clone(), Arc::clone(&self.healed))),
+            seeds: Seeds::from_seed(rng.next_u64()),
+            tasks: Tasks::simulated_late(rng, 1),
+        };
+        let broker = format!("PLAINTEXT://{name}:{PORT}");
+        let controller = format!("CONTROLLER://{name}:{CONTROLLER_PORT}");
+        let (roles, listeners, advertised) = match (BROKERS.contains(&id), self.controllers.contains(&id)) {
+            (true, true) => ("broker,controller", format!("{broker},{controller}"), broker),
+            (true, false) => ("broker", broker.clone(), broker),
+            (false, _) => ("controller", controller.clone(), controller),
+        };
+        let voters = self.controllers.iter().map(|id| format!("{id}@{}:{CONTROLLER_PORT}", host_name(*id)));
+        let mut overrides = vec![
+            format!("process.roles={roles}"),
+            format!("node.id={id}"),
+            format!("listeners={listeners}"),
+            format!("advertised.listeners={advertised}"),
+            format!("controller.quorum.voters={}", voters.collect::<Vec<_>>().join(",")),
+        ];
+        // Records have the timestamp 0, so retention would delete them.
+        let common =
+            ["log.dirs=/data", "min.insync.replicas=2", "acks.all.durability=fsync", "log.retention.ms=-1"];
+        overrides.extend(common.map(str::to_owned));
+        let cluster_id = Some("4L6g3nShT-eMCtK--X86sw".to_owned());
+        let arguments = StartArgs { overrides, cluster_id, ..StartArgs::default() };
+        let setup = prepare(&env, &arguments, &Environment::new()).unwrap();
+        let node = Box::pin(Node::start(&env, &setup)).await.unwrap();
+        *host.running.lock() = Some((env.tasks, node));
+    }
+
+    pub(super) async fn kill(&self, id: NodeId) {
+        let host = &self.hosts[&id];
+        host.net.reset();
+        host.disk.kill();
+        let running = host.running.lock().take();
+        if let Some((tasks, _node)) = running {
+            tasks.kill();
+            tasks.ended().await;
+        }
+    }
+
+    pub(super) fn tasks(&self, id: NodeId) -> Tasks {
+        self.hosts[&id].running.lock().as_ref().unwrap().0.clone()
+    }
+
+    pub(super) fn image(&self, id: NodeId) -> Arc<MetadataImage> {
+        self.hosts[&id].running.lock().as_ref().unwrap().1.image()
+    }
+
+    /// The leader, leader epoch and partition epoch of `topic` as node `id` knows them. Any fencing changes them for `t`.
+    pub(super) fn state(&self, id: NodeId, topic: &str) -> (NodeId, i32, i32) {
+        let image = self.image(id);
+        let partition = image.topics().partition(topic, 0).unwrap();
+        (partition.leader, partition.leader_epoch, partition.partition_epoch)
+    }
+
+    /// Drops all traffic between node `id` and `others`. Clients still reach every node.
+    pub(super) fn cut(&self, id: NodeId, others: &[NodeId]) {
+        for other in others {
+            let (one, other) = (&self.hosts[&id].net, &self.hosts[other].net);
+            one.cut(other);
+            other.cut(one);
+        }
+    }
+
+    pub(super) fn heal(&self) {
+        *self.healed.lock() = Some(Instant::now());
+        self.clients.mend_all();
+    }
+
+    pub(super) async fn client(&self, id: NodeId) -> Client {
+        Client::connect_to(&self.clients, &host_name(id), PORT).await.unwrap()
+    }
+
+    pub(super) async fn create_topic(&self, topic: &'static str, replicas: &[NodeId]) {
+        let replicas = replicas.iter().copied().map(BrokerId).collect();
+        let topic = CreatableTopic::default()
+            .with_name(name(topic))
+            .with_num_partitions(-1)
+            .with_replication_factor(-1)
+            .with_assignments(vec![CreatableReplicaAssignment::default().with_broker_ids(replicas)]);
+        let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000);
+        let created = self.client(1).await.call(7, &request).await.unwrap();
+        assert_eq!(created.topics[0].error_code, 0, "{created:?}");
+    }
+
+    /// How long it takes until one of `brokers` acknowledges a record for `t` with acks=all.
+    pub(super) async fn until_writable(&self, brokers: &[NodeId]) -> Duration {
+        let began = Instant::now();
+        for &id in brokers.iter().cycle() {
+            let written =
+                timeout(ms(300), async { produce(&mut self.client(id).await, "t", -1).await }).await;
+            if matches!(written, Ok(Ok(_))) {
+                break;
+            }
+            assert!(began.elapsed() < ms(60_000), "no broker accepts records");
+            sleep(ms(10)).await;
+        }
+        began.elapsed()
+    }
+}
+
+pub(super) fn outcome<T>(error_code: i16, value: T) -> Result<T, ErrorCode> {
+    if error_code == 0 { Ok(value) } else { Err(ErrorCode::from_code(error_code).unwrap()) }
+}
+
+/// Produces one record, and returns its offset.
+pub(super) async fn produce(
+    client: &mut Client,
+    topic: &'static str,
+    acks: i16,
+) -> Result<Offset, ErrorCode> {
+    let mut batch = BatchBuilder::new(0);
+    batch.append(0, None, Some(b"value"));
+    let data = PartitionProduceData::default().with_records(Some(batch.finish().into()));
+    let topic = TopicProduceData::default().with_name(name(topic)).with_partition_data(vec![data]);
+    let request =
+        ProduceRequest::default().with_acks(acks).with_timeout_ms(25_000).with_topic_data(vec![topic]);
+    let response = client.call(9, &request).await.unwrap();
+    let partition = &response.responses[0].partition_responses[0];
+    outcome(partition.error_code, partition.base_offset)
+}
+
+/// The latest offset of a topic, as a consumer sees it.
+pub(super) async fn end_offset(client: &mut Client, topic: &'static str) -> Result<Offset, ErrorCode> {
+    let wanted = ListOffsetsPartition { timestamp: -1, ..ListOffsetsPartition::default() };
+    let topic = ListOffsetsTopic { name: name(topic), partitions: vec![wanted] };
+    let request = ListOffsetsRequest { replica_id: (-1).into(), topics: vec![topic], ..Default::default() };
+    let response = client.call(5, &request).await.unwrap();
+    let found = &response.topics[0].partitions[0];
+    outcome(found.error_code, found.offset)
+}

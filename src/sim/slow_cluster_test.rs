@@ -1,0 +1,123 @@
+//! Slow links, starved processes, healing partitions and hung disks.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::scenario::{BROKERS, Scenario, end_offset, ms, produce, with_controllers};
+use crate::types::NodeId;
+
+/// The task that runs the fsyncs of partition logs.
+const SYNC_TASK: &str = "sync lane";
+
+/// Produces to broker 1 with acks=all until `fault` ends. Returns the longest time without an acknowledgement, and how many produces failed.
+async fn gap_during(cluster: &Scenario, fault: impl Future<Output = ()>) -> (Duration, usize) {
+    let mut client = cluster.client(1).await;
+    let (mut acknowledged, mut gap, mut failures) = (Instant::now(), Duration::ZERO, 0);
+    let load = async {
+        loop {
+            match produce(&mut client, "t", -1).await {
+                Ok(_) => gap = gap.max(std::mem::replace(&mut acknowledged, Instant::now()).elapsed()),
+                Err(_) => failures += 1,
+            }
+            sleep(ms(20)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = fault => {}
+        () = load => {}
+    }
+    (gap.max(acknowledged.elapsed()), failures)
+}
+
+#[test]
+fn starved_nodes_get_slow_and_keep_their_leaders() {
+    with_controllers(&[4], async |cluster| {
+        let before = cluster.state(4, "t");
+        // Each node runs for a tenth of the time, in ever longer periods that differ from node to node.
+        let starve = async |id: NodeId| {
+            for stall in [200, 400, 700, 1200, 2000] {
+                let stall = stall + stall * u64::from(id.unsigned_abs()) / 23;
+                for _ in 0..8 {
+                    cluster.tasks(id).pause();
+                    sleep(ms(stall)).await;
+                    cluster.tasks(id).resume();
+                    sleep(ms(stall / 9)).await;
+                }
+            }
+        };
+        let (gap, _) = gap_during(cluster, async { drop(join_all([1, 2, 3, 4].map(&starve)).await) }).await;
+        assert_eq!(cluster.state(4, "t"), before, "a broker was fenced");
+        assert!(gap < ms(10_000), "{gap:?}");
+    });
+}
+
+#[test]
+fn writes_resume_soon_after_a_total_partition_heals() {
+    for controllers in [&[4][..], &BROKERS] {
+        for length in [2300, 16_000, 16_250, 41_100] {
+            with_controllers(controllers, async |cluster| {
+                let nodes: Vec<NodeId> = cluster.hosts.keys().copied().collect();
+                let partition = async {
+                    sleep(ms(1000)).await;
+                    (0..nodes.len()).for_each(|at| cluster.cut(nodes[at], &nodes[at + 1..]));
+                    sleep(ms(length)).await;
+                };
+                gap_during(cluster, partition).await;
+                cluster.heal();
+                let took = cluster.until_writable(&BROKERS).await;
+                assert!(took < ms(2000), "{controllers:?}, {length} ms: writes resumed after {took:?}");
+            });
+        }
+    }
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_hands_over_if_it_can() {
+    with_controllers(&[4], async |cluster| {
+        cluster.create_topic("pair", &[1, 2]).await;
+        cluster.create_topic("followed", &[2, 1, 3]).await;
+        sleep(ms(1000)).await;
+        let mut client = cluster.client(1).await;
+        cluster.tasks(1).pause_task(SYNC_TASK);
+        produce(&mut client, "t", 1).await.unwrap();
+        let took = cluster.until_writable(&[2, 3]).await;
+        assert!(took < ms(5000), "{took:?}");
+        assert_eq!(cluster.state(4, "pair").0, 2, "one other ISR member is enough");
+
+        let began = Instant::now();
+        produce(&mut cluster.client(2).await, "followed", -1).await.unwrap();
+        assert!(
+            began.elapsed() < ms(2000),
+            "it blocked a partition that it follows for {:?}",
+            began.elapsed()
+        );
+        let settled = ["t", "pair", "followed"].map(|topic| cluster.state(4, topic));
+        sleep(ms(30_000)).await;
+        assert_eq!(["t", "pair", "followed"].map(|topic| cluster.state(4, topic)), settled);
+        assert_eq!(end_offset(&mut client, "solo").await, Ok(0), "it still leads what has no other replica");
+
+        cluster.tasks(1).resume();
+        sleep(ms(3000)).await;
+        assert_eq!(cluster.image(4).topics().partition("t", 0).unwrap().isr.len(), 3);
+    });
+}
+
+#[test]
+fn a_disk_that_is_only_slow_keeps_its_partitions() {
+    with_controllers(&[4], async |cluster| {
+        let before = cluster.state(4, "t");
+        let slow = async {
+            for fsync in [2000, 4000, 2000, 6000, 6000] {
+                cluster.tasks(1).pause_task(SYNC_TASK);
+                sleep(ms(fsync)).await;
+                cluster.tasks(1).resume();
+                sleep(ms(10)).await;
+            }
+        };
+        assert_eq!(gap_during(cluster, slow).await.1, 0);
+        assert_eq!(cluster.state(4, "t"), before);
+    });
+}
