@@ -26,7 +26,8 @@ properties! {
     "broker.lease.ms", Int, Is("1500"), AtLeast(100), ReadOnly;
     /// Rack or zone of the broker, reported to clients and used for replica placement.
     "broker.rack", String, Null, Any, ReadOnly;
-    /// Maximum time without a heartbeat before the controller fences a broker. `broker.lease.ms` can shorten it.
+    /// Maximum time without a heartbeat before the controller fences a broker. Sessions start at `broker.lease.ms`,
+    /// and late heartbeats widen them up to this value.
     "broker.session.timeout.ms", Int, Is("9000"), Any, ReadOnly;
     /// Providers that resolve `${name:path:key}` in values. `config.providers.<name>.class` must name Kafka's
     /// environment, file or directory provider.
