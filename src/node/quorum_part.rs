@@ -38,7 +38,9 @@ pub(super) async fn take_part(
     let config = quorum_config(setup, features);
     let of = env.clone();
     let started = if setup.config.is_controller {
-        let start = async move { Quorum::start(&of, config, publisher).await };
+        let mut others = if setup.config.begins_alone() { Vec::new() } else { bootstrap_servers(setup)? };
+        others.retain(|server| *server != setup.config.advertised_controller());
+        let start = async move { Quorum::start_among(&of, config, &others, publisher).await };
         env.tasks.run("metadata-quorum-start", start).await
     } else {
         let bootstrap = bootstrap_servers(setup)?;

@@ -3,7 +3,7 @@
 //! Nothing of a request is taken before it is known to come from this cluster and to be meant for this node with the
 //! directory that it has. A voter whose disk was lost comes back with another directory under the same id: a node that knows
 //! the old one gives such a candidate no vote, since it may have forgotten what it promised. The candidate learns that by the answer,
-//! and gives no vote either.
+//! and gives no vote either. Where no voter knows the old directory, `recovery` keeps it from voting.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use super::messages::{self, BadMessage, SnapshotOf, log_id_to_wire, vote_to_wire
 use super::network::PIECE_BYTES;
 use super::snapshot::{self, Content};
 use super::state_machine::{Snapshot, SnapshotHandle, SnapshotMeta};
-use super::types::{EntryPayload, RaftId, Vote, term_of};
+use super::types::{EntryPayload, RaftId, TransferError, Vote, term_of};
 use super::{Quorum, VoterPart};
 
 /// Largest snapshot that is taken in.
@@ -70,11 +70,13 @@ impl Quorum {
                     Some(part) if !leads => part.silence.lasts().as_millis() as i64,
                     _ => 0,
                 };
-                if answer.vote_granted
-                    && !request.pre_vote
-                    && let Some(part) = self.voter()
-                {
-                    part.silence.voted();
+                if let Some(part) = self.voter().filter(|_| answer.vote_granted) {
+                    if !request.pre_vote {
+                        part.silence.voted();
+                        part.links.rounds.note_vote_granted();
+                    } else if request.vote.term > 0 && request.head.sender_id < part.links.me {
+                        part.links.rounds.note_rival();
+                    }
                 }
                 response.granted = answer.vote_granted;
                 response.vote = vote_to_wire(&answer.vote);
@@ -105,7 +107,12 @@ impl Quorum {
         }
         let asked = messages::vote_request(request).map_err(|_| ErrorCode::InvalidRequest)?;
         let is_late_too = part.links.is_late() && is_before_leaders(asked.last_log_id);
-        if is_late_too || part.links.has_lost_its_disk() {
+        let may_lack_commits =
+            part.lacks_registration(&request.head) || !part.links.recovery.admits(asked.last_log_id);
+        if is_late_too || part.links.has_lost_its_disk() || may_lack_commits {
+            if request.vote.term > 0 {
+                part.explain_abstention(request.head.sender_id);
+            }
             let last = part.log.with_log(|log| log.last_log_id());
             return Ok(super::types::VoteResponse::new(own_or_theirs(part), last, false));
         }
@@ -130,8 +137,10 @@ impl Quorum {
         request: RaftAppendEntriesRequest,
     ) -> Result<super::types::AppendResponse, ErrorCode> {
         let part = self.meant(&request.head)?;
-        let sender = request.head.sender_id;
+        let (sender, head) = (request.head.sender_id, request.head.clone());
         let asked = messages::append_request(request).map_err(|why| part.refuse(sender, &why))?;
+        part.check_leader(&head, &asked.vote)?;
+        part.check_entries(&asked)?;
         if let (Some(first), Some(previous)) = (asked.entries.first(), asked.prev_log_id) {
             // The same entry at another offset: the logs have two histories.
             let here = part.log.with_log(|log| log.has(previous).then(|| log.end_of_entry(previous.index())));
@@ -142,8 +151,11 @@ impl Quorum {
                 return Err(ErrorCode::InvalidRequest);
             }
         }
-        part.silence.ends();
+        part.silence.ends_with_request(asked.vote.leader_id.term, part.leader_lease);
         part.log.set_committed(asked.leader_commit);
+        if part.is_current(&asked.vote) {
+            part.links.recovery.before_append(&asked).await.map_err(|e| part.cannot_store(&e))?;
+        }
         let answer = part.raft.append_entries(asked).await.map_err(|_| ErrorCode::UnknownServerError)?;
         if !matches!(answer, super::types::AppendResponse::HigherVote(_)) {
             part.heard.send_if_modified(|heard| !std::mem::replace(heard, true));
@@ -165,6 +177,7 @@ impl Quorum {
         let part = self.meant(&request.head)?;
         let sender = request.head.sender_id;
         let of = messages::snapshot_request(&request).map_err(|why| part.refuse(sender, &why))?;
+        part.check_leader(&request.head, &of.vote)?;
         if let Some(own) = part.log.vote()
             && own.leader_id.term > of.vote.leader_id.term
         {
@@ -173,6 +186,7 @@ impl Quorum {
         part.silence.ends();
         let Some(received) = part.reception.take_piece(of, request)? else { return Ok(own_or_theirs(part)) };
         let Received { of, bytes, .. } = received;
+        part.links.recovery.store().await.map_err(|e| part.cannot_store(&e))?;
         let epoch = term_of(&of.last) as LeaderEpoch;
         let parsed = part.links.tasks.run_blocking(move || snapshot::parse(&bytes.into())).await;
         let mut content: Content = match parsed {
@@ -211,6 +225,11 @@ impl Quorum {
         let part = self.meant(&request.head)?;
         let asked = messages::transfer_request(request, self.config.node_id)
             .map_err(|_| ErrorCode::InvalidRequest)?;
+        if !part.may_be_elected() {
+            let (expected, actual) =
+                (asked.last_log_id().copied(), part.log.with_log(|log| log.last_log_id()));
+            return Ok(Err(TransferError::LogNotFlushed { expected, actual }));
+        }
         part.raft.handle_transfer_leader(asked).await.map_err(|_| ErrorCode::UnknownServerError)
     }
 }
@@ -234,8 +253,26 @@ impl VoterPart {
         ErrorCode::InvalidRequest
     }
 
+    fn explain_abstention(&self, candidate: NodeId) {
+        let awaited = self.links.recovery.awaited_voters();
+        if !awaited.is_empty() && self.repeats.is_due("abstaining") {
+            tracing::warn!(
+                "Not voting for controller {candidate}: the metadata log in {} is empty or truncated, so this controller cannot tell \
+                 whether the candidate has every committed record. It votes once controllers {awaited:?} respond or a leader is \
+                 elected without it. If they are lost for good, run `ottla mend --sole-controller` on controller {candidate}",
+                self.dir.display()
+            );
+        }
+    }
+
+    /// Stops the node: a controller that cannot record that its log is partial must not append to it.
+    fn cannot_store(&self, error: &std::io::Error) -> ErrorCode {
+        self.fails.send_replace(Some(format!("cannot write to {}: {error}", self.dir.display())));
+        ErrorCode::KafkaStorageError
+    }
+
     /// True if the voters name `id` with another directory than `directory`.
-    fn knows_otherwise(&self, id: NodeId, directory: Uuid) -> bool {
+    pub(super) fn knows_otherwise(&self, id: NodeId, directory: Uuid) -> bool {
         let voter = self.member(id);
         voter.is_some_and(|voter| !voter.directory.is_nil() && voter.directory != directory)
     }

@@ -30,6 +30,9 @@ use crate::types::{ErrorCode, Offset, Rng};
 use crate::wire::header::{RequestHeader, encode_response};
 use crate::wire::{frame, guard};
 
+#[path = "safety_test.rs"]
+mod safety;
+
 const DIR: &str = "/data";
 const PORTS: u16 = 9000;
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -42,6 +45,7 @@ struct HostNet {
     net: SimNet,
     me: NodeId,
     cut: Cut,
+    round_trip: Arc<Mutex<Duration>>,
 }
 
 /// A connection that ends for good once something was lost on it.
@@ -67,6 +71,7 @@ impl Net for HostNet {
         Box::pin(async move {
             let ends = (self.me, NodeId::from(port - PORTS));
             let (cut, lost) = (Arc::clone(&self.cut), AtomicBool::new(false));
+            travel(&self.round_trip, 1).await;
             let conn = CutConn { conn: self.net.connect(host, port).await?, ends, cut, lost };
             if conn.is_cut() {
                 std::future::pending::<()>().await;
@@ -112,6 +117,14 @@ impl Conn for CutConn {
     }
     fn peer_addr(&self) -> io::Result<SocketAddr> {
         self.conn.peer_addr()
+    }
+}
+
+/// Waits for a round trip divided by `parts`.
+async fn travel(round_trip: &Mutex<Duration>, parts: u32) {
+    let delay = *round_trip.lock() / parts;
+    if !delay.is_zero() {
+        sleep(delay).await;
     }
 }
 
@@ -196,6 +209,9 @@ struct Cluster {
     net: SimNet,
     clock: Arc<SimClock>,
     cut: Cut,
+    /// What every connection attempt and every request takes.
+    round_trip: Arc<Mutex<Duration>>,
+    bootstrap: Vec<(String, u16)>,
     rng: Rng,
     voters: BTreeMap<NodeId, Voter>,
     machines: BTreeMap<NodeId, Machine>,
@@ -215,6 +231,8 @@ impl Cluster {
             net: SimNet::new(rng.split(), 5),
             clock: Arc::new(SimClock::new()),
             cut: Cut::default(),
+            round_trip: Arc::default(),
+            bootstrap: Vec::new(),
             rng,
             voters,
             machines: (1..=size).map(|id| (id, machine(id))).collect(),
@@ -236,7 +254,12 @@ impl Cluster {
         Env {
             clock: self.clock.clone(),
             disk: Arc::new(self.machines[&id].disk.clone()),
-            net: Arc::new(HostNet { net: self.net.clone(), me: id, cut: Arc::clone(&self.cut) }),
+            net: Arc::new(HostNet {
+                net: self.net.clone(),
+                me: id,
+                cut: Arc::clone(&self.cut),
+                round_trip: Arc::clone(&self.round_trip),
+            }),
             seeds: Seeds::from_seed(self.rng.next_u64()),
             tasks: Tasks::simulated_late(self.rng.split(), 5),
         }
@@ -266,9 +289,17 @@ impl Cluster {
     async fn start_with(&mut self, id: NodeId, config: QuorumConfig) {
         let env = self.env(id);
         let listener = env.net.listen("", PORTS + id as u16).await.unwrap();
-        let quorum = Quorum::start(&env, config, Publisher::new()).await.unwrap();
-        let asked = quorum.clone();
-        let answer = move |request| answer(asked.clone(), request);
+        let quorum = Quorum::start_among(&env, config, &self.bootstrap, Publisher::new()).await.unwrap();
+        let (asked, round_trip) = (quorum.clone(), Arc::clone(&self.round_trip));
+        let answer = move |request| {
+            let (asked, round_trip) = (asked.clone(), Arc::clone(&round_trip));
+            async move {
+                travel(&round_trip, 2).await;
+                let response = answer(asked, request).await;
+                travel(&round_trip, 2).await;
+                response
+            }
+        };
         env.tasks.spawn("listener", serve(listener, env.tasks.clone(), answer));
         self.machines.get_mut(&id).unwrap().running = Some((env, quorum));
     }
@@ -699,6 +730,7 @@ fn half_a_snapshot_is_let_go_when_no_more_of_it_comes() {
                 cluster_id: "cluster".into(),
                 sender_id: leader,
                 target_id: follower,
+                target_directory_id: cluster.machines[&follower].directory,
                 ..Default::default()
             },
             vote: messages::vote_to_wire(&types::Vote::new_committed(epoch as u64, RaftId(leader))),

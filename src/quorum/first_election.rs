@@ -34,10 +34,10 @@ impl Quorum {
                         _leads = leadership.wait_for(|l| l.is_me) => {}
                     }
                 };
-                if timeout(wait, is_led).await.is_ok() || part.raft.trigger().elect(true).await.is_err() {
+                if timeout(wait, is_led).await.is_ok() || part.campaign().await.is_err() {
                     return;
                 }
-                wait = TURN * (before + 1 + after);
+                wait = TURN * (before + 1 + after) + part.links.latency.latest().min(part.leader_lease);
             }
         });
     }

@@ -26,6 +26,7 @@ use crate::types::{NodeId, Offset};
 use super::log::{Contents, Kept, MemoryLog, MetadataLog, MetadataLogError, is_full};
 use super::quorum_state;
 use super::types::{Entry, LogId, Payload, TypeConfig, Vote, Voter, batches_of, term_of};
+use super::voter_state::VoterState;
 
 /// Changes that may wait for the files. With so many openraft waits too.
 const JOBS_MAX: usize = 1024;
@@ -182,6 +183,18 @@ impl LogStore {
     /// Does `write`, which cannot wait and has found no room, with what is reserved for the log. Blocks.
     pub(super) fn lend_room(&self, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
         self.shared.files.lock().lend_room(write)
+    }
+
+    /// Replaces `ottla-voter-state`. Durable on return.
+    pub(super) async fn store_voter_state(&self, state: VoterState) -> io::Result<()> {
+        self.call(move |shared| {
+            let write = || state.write(&*shared.disk, &shared.dir);
+            match write() {
+                Err(e) if is_full(&e) => shared.files.lock().lend_room(write),
+                written => written,
+            }
+        })
+        .await
     }
 
     /// True if nothing was ever voted or written here.

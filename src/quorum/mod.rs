@@ -20,7 +20,11 @@ mod answer;
 mod applier;
 mod batches;
 mod describe;
+mod election;
 mod first_election;
+mod heartbeats;
+mod latency;
+mod lineage;
 mod log;
 mod log_store;
 mod messages;
@@ -29,6 +33,7 @@ mod observer;
 mod propose;
 mod publish;
 mod quorum_state;
+mod recovery;
 mod serve_fetch;
 mod silence;
 mod snapshot;
@@ -37,6 +42,7 @@ mod state_machine;
 mod stopped;
 mod suspicion;
 mod types;
+mod voter_state;
 mod voters;
 
 use std::collections::BTreeMap;
@@ -133,6 +139,8 @@ struct VoterPart {
     changing: tokio::sync::Mutex<()>,
     /// This node is about to stop, and has asked another to lead in its place.
     has_handed_over: AtomicBool,
+    /// Stops the node with a reason.
+    fails: watch::Sender<Option<String>>,
     /// What the log has said lately.
     repeats: Repeats,
     disk: Arc<dyn Disk>,

@@ -17,7 +17,7 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::SnapshotResponse;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -30,14 +30,17 @@ use crate::schema::messages::raft::{
 use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId};
 
 use super::Heard;
+use super::election::Rounds;
+use super::latency::Latency;
 use super::log_store::LogStore;
 use super::messages::{self, BadMessage, log_id_to_wire, vote_from_wire, vote_to_wire};
+use super::recovery::Recovery;
 use super::silence::Ballot;
 use super::snapshot;
 use super::state_machine::SnapshotHandle;
 use super::types::{
-    AppendRequest, AppendResponse, RaftId, TransferRequest, TransferResponse, TypeConfig, Vote, VoteRequest,
-    VoteResponse, Voter, batches_of, term_of,
+    AppendRequest, AppendResponse, LogId, RaftId, TransferRequest, TransferResponse, TypeConfig, Vote,
+    VoteRequest, VoteResponse, Voter, batches_of, term_of,
 };
 
 /// The version of all messages.
@@ -69,6 +72,11 @@ pub(super) struct Links {
     heard: Mutex<BTreeMap<NodeId, Heard>>,
     /// What voters said that have given this node their votes.
     pub(super) ballot: Ballot,
+    pub(super) rounds: Rounds,
+    pub(super) latency: Latency,
+    pub(super) recovery: Recovery,
+    /// The last entry that each follower has acknowledged, and in which epoch.
+    acknowledged: Mutex<BTreeMap<(NodeId, Uuid), (u64, Option<LogId>)>>,
 }
 
 impl Links {
@@ -80,6 +88,7 @@ impl Links {
         directory: Uuid,
         configured: BTreeMap<NodeId, (Arc<str>, u16)>,
         log: LogStore,
+        recovery: Recovery,
         clock: Arc<dyn Clock>,
         tasks: Tasks,
     ) -> Links {
@@ -98,7 +107,26 @@ impl Links {
             others_with_log: Mutex::default(),
             heard: Mutex::default(),
             ballot: Ballot::default(),
+            rounds: Rounds::default(),
+            latency: Latency::default(),
+            recovery,
+            acknowledged: Mutex::default(),
         }
+    }
+
+    /// Returns the epoch and the last entry of another voter. The request is a pre-vote for epoch 0, which changes nothing there.
+    pub(super) async fn log_end_of(
+        self: &Arc<Self>,
+        id: RaftId,
+        voter: &Voter,
+    ) -> Option<(u64, Option<LogId>)> {
+        let peer = Network(Arc::clone(self)).peer(id, voter, "raft-heartbeat");
+        let vote = vote_to_wire(&Vote::new(0, RaftId(self.me)));
+        let request = RaftVoteRequest { head: peer.head(), pre_vote: true, vote, ..Default::default() };
+        let response =
+            peer.call(request, DISK_MAX, RPCTypes::Vote).await.ok().filter(|r| r.error_code == 0)?;
+        let epoch = vote_from_wire(&response.vote).ok()?.leader_id.term;
+        Some((epoch, messages::log_id_from_wire(&response.last_entry).ok()?))
     }
 
     /// When a controller last took what it was sent.
@@ -231,20 +259,35 @@ impl Peer {
         Some(client::Peer { host, port, lane: self.lane })
     }
 
-    /// Sends a request. The answer may take `least` in any case.
-    async fn call<R: Request>(
+    /// Sends a request. The timeout adapts to the controller's latency, and is at least `least`.
+    async fn call<R>(
         &self,
-        request: &R,
-        option: &RPCOption,
+        request: R,
         least: Duration,
         action: RPCTypes,
-    ) -> Result<R::Response, RPCError<TypeConfig>> {
+    ) -> Result<R::Response, RPCError<TypeConfig>>
+    where
+        R: Request + Send + Sync + 'static,
+        R::Response: Send,
+    {
         let place = self.place().ok_or_else(|| unreachable("the voter has no endpoint"))?;
-        let (now, patience) = (Instant::now(), option.soft_ttl().max(least));
-        // No disk keeps a connection waiting, and one that was begun while the way was cut does not come about once it is
-        // open again.
-        let connected_by = now + option.soft_ttl();
-        let answer = self.links.pool.call_by(&place, VERSION, request, connected_by, now + patience).await;
+        let (links, target) = (Arc::clone(&self.links), self.target.0);
+        let patience = links.latency.timeout(target, least);
+        let (respond, response) = oneshot::channel();
+        // openraft drops a heartbeat or vote that is late. In a task of its own the request keeps its connection and still measures the latency.
+        self.links.tasks.spawn("raft-request", async move {
+            let sent = Instant::now();
+            let answer = links.pool.call(&place, VERSION, &request, sent + patience).await;
+            match &answer {
+                Ok(_) if least.is_zero() || action == RPCTypes::Vote => {
+                    links.latency.record(target, sent.elapsed())
+                }
+                Err(CallError::TimedOut) => links.latency.record_timeout(target, patience),
+                _ => {}
+            }
+            drop(respond.send(answer));
+        });
+        let answer = response.await.map_err(|_| unreachable("the node is shutting down"))?;
         answer.map_err(|error| match error {
             CallError::Unreachable(why) => unreachable(why),
             CallError::TimedOut => RPCError::Timeout(Timeout {
@@ -260,7 +303,10 @@ impl Peer {
     }
 
     /// Whether the one who answered is the voter and took the request.
-    fn accepted(&self, error_code: i16, directory: Uuid) -> Result<(), RPCError<TypeConfig>> {
+    ///
+    /// An unknown directory id is learned only from a controller that `follows`: one that rejects this node may belong to another quorum, and
+    /// recognises that by the missing id (see `lineage`).
+    fn accepted(&self, error_code: i16, directory: Uuid, follows: bool) -> Result<(), RPCError<TypeConfig>> {
         let before = self.links.refusals.lock().insert(self.target.0, error_code);
         if error_code != 0 {
             let name = ErrorCode::from_code(error_code).map_or("an unknown error", ErrorCode::name);
@@ -270,11 +316,24 @@ impl Peer {
             return Err(unreachable(format!("controller {} answers {name}", self.target)));
         }
         match self.directory() {
-            None => self.links.learn(self.target.0, directory),
+            None if follows => self.links.learn(self.target.0, directory),
+            None => {}
             Some(known) if known == directory => {}
             Some(_) => return Err(unreachable(format!("controller {} has another directory", self.target))),
         }
         Ok(())
+    }
+
+    /// Logs once that the follower no longer has entries that it has acknowledged. openraft replicates them again.
+    fn report_lost_entries(&self, follower: (NodeId, Uuid)) {
+        let Some((_, Some(last))) = self.links.acknowledged.lock().remove(&follower) else { return };
+        let offset = self.links.log.with_log(|log| log.end_of_entry(last.index()));
+        let up_to = offset.map(|offset| format!(" up to offset {offset}")).unwrap_or_default();
+        tracing::warn!(
+            "The metadata log of controller {} no longer has records that it acknowledged{up_to}: it was truncated or restored from an \
+             older copy. Replicating them again",
+            self.target
+        );
     }
 
     /// Says why this node, which is new, begins no cluster: the voter has the metadata of the one with this id.
@@ -290,7 +349,6 @@ impl Peer {
     async fn ask_for_vote(
         &self,
         rpc: VoteRequest,
-        option: &RPCOption,
         pre_vote: bool,
     ) -> Result<VoteResponse, RPCError<TypeConfig>> {
         let request = RaftVoteRequest {
@@ -300,7 +358,9 @@ impl Peer {
             vote: vote_to_wire(&rpc.vote),
             last_entry: log_id_to_wire(rpc.last_log_id.as_ref()),
         };
-        let response = self.call(&request, option, DISK_MAX, RPCTypes::Vote).await?;
+        let sent = Instant::now();
+        self.links.rounds.note_vote_requested();
+        let response = self.call(request, DISK_MAX, RPCTypes::Vote).await?;
         let is_known_otherwise = response.error_code == ErrorCode::VoterNotFound.code();
         let has_log = is_known_otherwise || response.last_entry.term > 0;
         let is_news = self.links.note_log(self.target.0, has_log);
@@ -308,10 +368,13 @@ impl Peer {
         if is_news && is_elsewhere && self.links.log.is_new() {
             self.tell_of_cluster(&response.cluster_id);
         }
-        self.accepted(response.error_code, response.directory_id)?;
+        self.accepted(response.error_code, response.directory_id, response.granted)?;
         let vote = vote_from_wire(&response.vote).map_err(no_sense)?;
         let last = messages::log_id_from_wire(&response.last_entry).map_err(no_sense)?;
-        let granted = response.granted && !self.links.is_late();
+        let granted = response.granted
+            && !self.links.is_late()
+            && self.links.recovery.admits(rpc.last_log_id)
+            && !(pre_vote && self.links.rounds.yields(sent));
         if granted && !pre_vote {
             let silent = Duration::from_millis(response.silent_ms.clamp(0, SILENT_MS_MAX) as u64);
             self.links.ballot.note(vote.leader_id.term, silent);
@@ -352,8 +415,8 @@ impl Peer {
             request.position = sent as i64;
             request.data = bytes.slice(sent..bytes.len().min(sent + PIECE_BYTES));
             sent += request.data.len();
-            let response = self.call(&request, option, Duration::ZERO, RPCTypes::InstallSnapshot).await?;
-            self.accepted(response.error_code, response.directory_id)?;
+            let response = self.call(request.clone(), option.soft_ttl(), RPCTypes::InstallSnapshot).await?;
+            self.accepted(response.error_code, response.directory_id, true)?;
             let theirs = vote_from_wire(&response.vote).map_err(no_sense)?;
             if sent == bytes.len() || theirs.leader_id.term > vote.leader_id.term {
                 return Ok(SnapshotResponse::new(theirs));
@@ -368,7 +431,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn append_entries(
         &mut self,
         rpc: AppendRequest,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendResponse, RPCError<TypeConfig>> {
         // They were read from the log, and there each has one.
         let records = batches_of(&rpc.entries).ok_or_else(|| unreachable("an entry without its batch"))?;
@@ -383,11 +446,19 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let last_of_log = self.links.log.with_log(|log| log.last_log_id());
         let last_sent = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
         let least = if rpc.entries.is_empty() { Duration::ZERO } else { DISK_MAX };
-        let response = self.call(&request, &option, least, RPCTypes::AppendEntries).await?;
-        self.accepted(response.error_code, response.directory_id)?;
+        let (follower, epoch) = ((self.target.0, request.head.target_directory_id), rpc.vote.leader_id.term);
+        let acknowledged = self.links.acknowledged.lock().get(&follower).copied();
+        let response = self.call(request, least, RPCTypes::AppendEntries).await?;
+        self.accepted(response.error_code, response.directory_id, true)?;
         let response = messages::append_response(&response).map_err(no_sense)?;
         match response {
+            AppendResponse::Conflict if acknowledged >= Some((epoch, rpc.prev_log_id)) => {
+                self.report_lost_entries(follower);
+            }
             AppendResponse::Success => {
+                let mut all = self.links.acknowledged.lock();
+                let known = all.entry(follower).or_default();
+                *known = (*known).max((epoch, last_sent));
                 self.links.note_heard(self.target.0, sent, last_sent.is_some() && last_sent == last_of_log);
             }
             AppendResponse::PartialSuccess(_) => self.links.note_heard(self.target.0, sent, false),
@@ -399,17 +470,17 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn vote(
         &mut self,
         rpc: VoteRequest,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse, RPCError<TypeConfig>> {
-        self.ask_for_vote(rpc, &option, false).await
+        self.ask_for_vote(rpc, false).await
     }
 
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse, RPCError<TypeConfig>> {
-        self.ask_for_vote(rpc, &option, true).await
+        self.ask_for_vote(rpc, true).await
     }
 
     async fn full_snapshot(
@@ -442,8 +513,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             vote: vote_to_wire(rpc.from_leader()),
             last_entry: log_id_to_wire(rpc.last_log_id()),
         };
-        let response = self.call(&request, &option, Duration::ZERO, RPCTypes::TransferLeader).await?;
-        self.accepted(response.error_code, response.directory_id)?;
+        let response = self.call(request, option.soft_ttl(), RPCTypes::TransferLeader).await?;
+        self.accepted(response.error_code, response.directory_id, false)?;
         use super::types::TransferError;
         Ok(match messages::transfer_response(&response).map_err(no_sense)? {
             0 => Ok(()),

@@ -2,9 +2,10 @@
 
 use bytes::BytesMut;
 use openraft::ReadPolicy;
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use openraft::impls::ProgressResponder;
 use thiserror::Error;
+use tokio::time::{Instant, sleep};
 
 use super::Quorum;
 use super::types::Records;
@@ -69,10 +70,22 @@ impl Quorum {
             return Err(self.not_leader());
         };
         let records = encode(records, self.image().features().metadata_version())?;
-        let (responder, answered) = ProgressResponder::complete_only();
-        let sent = part.raft.write(records).responder(responder).with_leader(term).await;
-        sent.map_err(|e| ProposeError::Stopped(e.to_string()))?;
-        match answered.await {
+        // With slow followers the leader lease can lapse between two of their responses, although no election follows.
+        let renewed_by = Instant::now() + 3 * part.links.latency.slowest().min(part.leader_lease);
+        let outcome = loop {
+            let (responder, answered) = ProgressResponder::complete_only();
+            let sent = part.raft.write(records.clone()).responder(responder).with_leader(term).await;
+            sent.map_err(|e| ProposeError::Stopped(e.to_string()))?;
+            match answered.await {
+                Ok(Err(ClientWriteError::ForwardToLeader(to)))
+                    if to.reason == ForwardReason::LeaseExpired && Instant::now() < renewed_by =>
+                {
+                    sleep(part.leader_lease / 50).await;
+                }
+                outcome => break outcome,
+            }
+        };
+        match outcome {
             Ok(Ok(written)) => Ok(written.data.offset),
             Ok(Err(ClientWriteError::ForwardToLeader(to) | ClientWriteError::LogEntryDiscarded(to))) => {
                 Err(ProposeError::NotLeader(to.leader_id.map(|id| id.0)))

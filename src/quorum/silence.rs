@@ -7,6 +7,9 @@
 //! controller need not wait for longer than what is left of the leases that were given out on such a word.
 //!
 //! A voter that has just started may have taken something before it ended: its silence counts from its start.
+//!
+//! A follower that has recently seen long gaps between the requests of a live leader, as on slow links or starved CPUs, waits three times the
+//! longest gap instead of one lease, and at most three leases.
 
 use std::time::Duration;
 
@@ -16,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use super::Quorum;
+use super::latency::RecentMax;
 use crate::env::Env;
 use crate::types::LeaderEpoch;
 
@@ -27,19 +31,25 @@ const MARGIN: Duration = Duration::from_millis(20);
 const CANDIDATE: Duration = Duration::from_millis(300);
 /// After so many attempts the pause between them grows no further.
 const ATTEMPTS_MAX: u32 = 10;
+/// The election timeout is this many times the longest recent gap, and at most this many leases.
+const TIMEOUT_FACTOR: u32 = 3;
+/// A timer that fires this late shows that this process was stalled, and the leader's requests may still be queued.
+const STALL: Duration = Duration::from_millis(100);
 
 /// When a leader was last heard.
 pub(super) struct Silence {
     began: Mutex<Instant>,
     /// Somebody has this node's vote and is to be left alone until then.
     candidate_until: Mutex<Instant>,
+    /// The epoch of the last leader request, and the longest recent gap between two requests of one leader.
+    gaps: Mutex<(u64, RecentMax)>,
 }
 
 impl Silence {
     /// Counts from now on.
     pub(super) fn new() -> Silence {
         let now = Instant::now();
-        Silence { began: Mutex::new(now), candidate_until: Mutex::new(now) }
+        Silence { began: Mutex::new(now), candidate_until: Mutex::new(now), gaps: Mutex::default() }
     }
 
     /// This node has given its vote to another.
@@ -50,6 +60,20 @@ impl Silence {
     /// A leader speaks, or this node has been one until now. To be called before what it says is taken.
     pub(super) fn ends(&self) {
         *self.began.lock() = Instant::now();
+    }
+
+    /// Ends the silence with a request from the leader of `epoch`. A gap beyond the longest election timeout is an outage, not latency.
+    pub(super) fn ends_with_request(&self, epoch: u64, lease: Duration) {
+        let gap = self.lasts();
+        self.ends();
+        let (last_epoch, gaps) = &mut *self.gaps.lock();
+        if std::mem::replace(last_epoch, epoch) == epoch && gap < TIMEOUT_FACTOR * lease {
+            gaps.record(gap);
+        }
+    }
+
+    fn election_timeout(&self, lease: Duration) -> Duration {
+        (TIMEOUT_FACTOR * self.gaps.lock().1.get()).clamp(lease, TIMEOUT_FACTOR * lease)
     }
 
     /// When it began.
@@ -127,6 +151,7 @@ impl Quorum {
             let Some(part) = quorum.voter() else { return };
             let mut leadership = quorum.leadership.clone();
             let (mut led, mut attempts) = (false, 0);
+            let mut excuses_stall = true;
             loop {
                 let leads = leadership.borrow_and_update().is_me;
                 if led && !leads {
@@ -136,17 +161,20 @@ impl Quorum {
                 led = leads;
                 let leader = leadership.borrow().leader;
                 let (before, after) = part.turns(|id| Some(id) != leader);
-                let lease_ends = part.silence.began() + part.leader_lease + MARGIN + TURN * before;
+                let timeout = part.silence.election_timeout(part.leader_lease);
+                let lease_ends = part.silence.began() + timeout + MARGIN + TURN * before;
                 let due = lease_ends.max(*part.silence.candidate_until.lock());
                 let now = Instant::now();
                 let next = if now < due {
-                    attempts = 0;
+                    (attempts, excuses_stall) = (0, true);
                     due
+                } else if std::mem::take(&mut excuses_stall) && now > due + STALL {
+                    now + part.leader_lease / 2
                 } else {
                     if !leads {
                         tracing::debug!("no leader is heard: asking for an election");
                         // Where this fails the node is going down.
-                        if part.raft.trigger().elect(true).await.is_err() {
+                        if part.campaign().await.is_err() {
                             return;
                         }
                     }

@@ -21,9 +21,11 @@ use super::log_store::LogStore;
 use super::network::{Links, Network};
 use super::observer::Observer;
 use super::publish::Publisher;
+use super::recovery::Recovery;
 use super::silence::Silence;
 use super::state_machine::{SnapshotPressure, StateMachine};
 use super::types::{self, RaftId, TypeConfig, Voter};
+use super::voter_state::VoterState;
 use super::{Leadership, METADATA_LOG_DIR, OBSERVER_TASK, Part, Quorum, VoterPart};
 use crate::client::{ConnectionSettings, Pool};
 use crate::env::Env;
@@ -87,7 +89,18 @@ impl Quorum {
     ///
     /// Subscribers that shall see all of the log subscribe to `publisher` before.
     pub async fn start(env: &Env, config: QuorumConfig, publisher: Publisher) -> Result<Quorum, QuorumError> {
-        let (log, machine, pristine, has_voters) = {
+        Quorum::start_among(env, config, &[], publisher).await
+    }
+
+    /// Starts as [`Quorum::start`] does. If the log names this node as the only voter, it first checks that none of the other `bootstrap`
+    /// servers has seen a later epoch: the log could be an old copy, or freshly formatted beside a running quorum.
+    pub(crate) async fn start_among(
+        env: &Env,
+        config: QuorumConfig,
+        bootstrap: &[(String, u16)],
+        publisher: Publisher,
+    ) -> Result<Quorum, QuorumError> {
+        let (log, machine, voter_state, pristine, has_voters) = {
             let (env, config, publisher) = (env.clone(), config.clone(), publisher.clone());
             let tasks = env.tasks.clone();
             let opened = tasks.run_blocking(move || open(&env, &config, publisher)).await;
@@ -99,7 +112,7 @@ impl Quorum {
         let raft_config = raft_config(&config).validate().map_err(|e| stopped(&e))?;
         let raft_nodes: BTreeMap<RaftId, Voter> =
             config.voters.iter().map(|(id, voter)| (RaftId(*id), voter.clone())).collect();
-        let links = Arc::new(links(env, &config, &log));
+        let links = Arc::new(links(env, &config, &log, voter_state));
         let network = Network(Arc::clone(&links));
         let me = RaftId(config.node_id);
         let seed = env.seeds.rng().next_u64();
@@ -121,11 +134,13 @@ impl Quorum {
             .map_err(|e| stopped(&e))?;
         let alone = voters.keys().eq([&config.node_id]);
         log.set_voters(voters);
-        if alone && (has_voters || !pristine) {
+        let leads_alone = alone && (pristine && !has_voters || may_lead_alone(&links, bootstrap).await);
+        if leads_alone && (has_voters || !pristine) {
             // Nobody else can lead, so there is nothing to wait for.
             raft.trigger().elect(false).await.map_err(|e| stopped(&e))?;
         }
-        let (leadership, failure) = watch_raft(env, &raft, config.node_id);
+        let (fails, failure) = watch::channel(None);
+        let leadership = watch_raft(env, &raft, config.node_id, fails.clone());
         let part = VoterPart {
             raft,
             log,
@@ -137,6 +152,7 @@ impl Quorum {
             leader_lease,
             changing: tokio::sync::Mutex::default(),
             has_handed_over: AtomicBool::new(false),
+            fails,
             repeats: Repeats::default(),
             disk: Arc::clone(&env.disk),
             net: Arc::clone(&env.net),
@@ -149,7 +165,7 @@ impl Quorum {
             failure,
             config: Arc::new(config),
         };
-        if alone {
+        if leads_alone {
             let mut leadership = quorum.leadership.clone();
             let mut failure = quorum.failure.clone();
             tokio::select! {
@@ -163,8 +179,11 @@ impl Quorum {
         } else {
             quorum.spawn_naming(env);
             quorum.spawn_first_election(env);
-            quorum.spawn_silence(env);
         }
+        quorum.spawn_silence(env);
+        quorum.spawn_heartbeats(env);
+        quorum.spawn_recovery(env);
+        quorum.spawn_joint_completion(env);
         quorum.spawn_snapshots(env, pressure);
         Ok(quorum)
     }
@@ -224,6 +243,28 @@ impl Quorum {
     }
 }
 
+/// True if the only voter of the log may elect itself. Otherwise it waits for the leader of the current voters.
+async fn may_lead_alone(links: &Links, bootstrap: &[(String, u16)]) -> bool {
+    if let Some(((host, port), epoch)) = links.find_later_epoch(bootstrap).await {
+        tracing::warn!(
+            "The metadata log names this controller as the only voter, but the controller at {host}:{port} is already at epoch {epoch}: \
+             waiting for the active controller to replicate the log. If that controller no longer belongs to the cluster, stop it and \
+             restart this one"
+        );
+        links.recovery.distrust_log();
+        return false;
+    }
+    links.recovery.accept_truncation();
+    let is_complete = links.recovery.admits(links.log.with_log(|log| log.last_log_id()));
+    if !is_complete {
+        tracing::warn!(
+            "The metadata log is only partly replicated: waiting for the active controller to replicate the rest. If the other \
+             controllers are lost for good, run `ottla mend --sole-controller`"
+        );
+    }
+    is_complete
+}
+
 /// Half of `controller.quorum.fetch.timeout.ms`, which is the longest that a voter waits for a leader: so there is time
 /// for the election.
 fn leader_lease(config: &QuorumConfig) -> Duration {
@@ -234,11 +275,15 @@ fn raft_config(config: &QuorumConfig) -> Config {
     let lease_ms = leader_lease(config).as_millis() as u64;
     Config {
         cluster_name: CLUSTER_METADATA.to_owned(),
-        // openraft's lease is the longest of these, and behind its end it waits for one of them again: no longer than
-        // the fetch timeout in all. As a rule `silence` asks for the election before.
-        election_timeout_min: lease_ms / 2,
+        // `election` and `heartbeats` replace openraft's timers. What is left of these three settings is the leader lease, the timeout of a
+        // vote and the timeout of a heartbeat, each of which must be shorter than the one before.
         election_timeout_max: lease_ms,
-        heartbeat_interval: (lease_ms / 4).max(1),
+        election_timeout_min: lease_ms - 1,
+        heartbeat_interval: lease_ms - 2,
+        enable_elect: false,
+        enable_heartbeat: false,
+        // A follower whose log got shorter is replicated to again. `recovery` keeps it from voting on what it has lost.
+        allow_log_reversion: Some(true),
         install_snapshot_timeout: SNAPSHOT_PIECE_MS,
         // One entry may be large; the log's reader bounds the bytes that are sent at once.
         max_payload_entries: 1024,
@@ -253,7 +298,7 @@ fn raft_config(config: &QuorumConfig) -> Config {
     }
 }
 
-fn links(env: &Env, config: &QuorumConfig, log: &LogStore) -> Links {
+fn links(env: &Env, config: &QuorumConfig, log: &LogStore, voter_state: VoterState) -> Links {
     let configured = config.voters.iter().filter_map(|(id, voter)| Some((*id, voter.place()?)));
     let settings = ConnectionSettings::for_controllers(format!("controller-{}", config.node_id));
     Links::new(
@@ -263,6 +308,7 @@ fn links(env: &Env, config: &QuorumConfig, log: &LogStore) -> Links {
         config.directory_id,
         configured.collect(),
         log.clone(),
+        Recovery::new(log.clone(), voter_state),
         Arc::clone(&env.clock),
         env.tasks.clone(),
     )
@@ -273,7 +319,7 @@ fn open(
     env: &Env,
     config: &QuorumConfig,
     publisher: Publisher,
-) -> Result<(LogStore, StateMachine, bool, bool), QuorumError> {
+) -> Result<(LogStore, StateMachine, VoterState, bool, bool), QuorumError> {
     let dir = config.log_dir.join(METADATA_LOG_DIR);
     let log = LogStore::open(
         env.disk.clone(),
@@ -286,6 +332,7 @@ fn open(
     )?;
     log.set_voters(config.voters.clone());
     write_partition_metadata(env, &dir)?;
+    let voter_state = VoterState::read(&*env.disk, &dir)?;
     let pristine = log.is_pristine();
     // A log that was begun with voters from the configuration goes on with them.
     let configured =
@@ -300,7 +347,7 @@ fn open(
         configured,
     )?;
     let has_voters = machine.has_voters();
-    Ok((log, machine, pristine, has_voters))
+    Ok((log, machine, voter_state, pristine, has_voters))
 }
 
 /// Kafka's tools look for the topic id beside the log. Nothing here reads it, so the start does not wait for it to be on
@@ -334,10 +381,10 @@ fn watch_raft(
     env: &Env,
     raft: &Raft<TypeConfig, StateMachine>,
     me: NodeId,
-) -> (watch::Receiver<Leadership>, watch::Receiver<Option<String>>) {
+    fails: watch::Sender<Option<String>>,
+) -> watch::Receiver<Leadership> {
     let mut metrics = raft.metrics();
     let (leads, leadership) = watch::channel(Leadership::default());
-    let (fails, failure) = watch::channel(None);
     env.tasks.spawn("metadata-quorum-watch", async move {
         loop {
             let now = {
@@ -372,5 +419,5 @@ fn watch_raft(
             }
         }
     });
-    (leadership, failure)
+    leadership
 }

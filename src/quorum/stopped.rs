@@ -20,6 +20,7 @@ use super::log_store::is_before_leaders;
 use super::observer::apply_stored;
 use super::publish::Publisher;
 use super::types::{self, Payload, RaftId, Vote, Voter, term_of};
+use super::voter_state::{self, VoterState};
 use super::{METADATA_LOG_DIR, QuorumError, batches, propose, quorum_state};
 use crate::env::Disk;
 use crate::metadata::snapshot::partition_record;
@@ -104,7 +105,12 @@ impl StoppedController {
         }
         // Alone it does no harm: nobody else was ever asked for a vote in that epoch.
         quorum_state::write(&*disk, &dir, &Vote::new_committed(term, RaftId(me)), directory)?;
-        Ok(log.end_with(&bytes)?)
+        log.end_with(&bytes)?;
+        // The operator has declared this log the one that counts, whatever it lacks.
+        if disk.exists(&dir.join(voter_state::FILE_NAME)) {
+            VoterState::default().write(&*disk, &dir)?;
+        }
+        Ok(())
     }
 }
 

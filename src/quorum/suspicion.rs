@@ -46,7 +46,7 @@ impl Quorum {
             return;
         }
         let vote = part.raft.metrics().borrow_watched().vote;
-        if vote.leader_id.voted_for != RaftId(node) {
+        if vote.leader_id.voted_for != RaftId(node) || !part.may_be_elected() {
             return;
         }
         let request = TransferLeaderRequest::new(vote, RaftId(self.config.node_id), None);
@@ -56,7 +56,7 @@ impl Quorum {
         // Another one may have asked in the same epoch, and in vain: it lacked something.
         tokio::time::sleep(TURN).await;
         if self.leadership.borrow().leader.is_none_or(|leader| leader == node)
-            && let Err(e) = part.raft.trigger().elect(true).await
+            && let Err(e) = part.campaign().await
         {
             tracing::debug!("no election: {e}");
         }

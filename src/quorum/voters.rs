@@ -2,20 +2,23 @@
 //!
 //! One change at a time, by the leader. A controller that is added gets the log before it gets a vote, so that a new voter
 //! that is not there never holds up a commit; it is forgotten again if it does not catch up in time.
+//!
+//! A voter is added or removed by a single log entry, as in Kafka, so a request that times out leaves either the old voters or the new ones.
+//! A leader that finds a joint configuration in the log, which older releases write, completes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::{ChangeMembers, Precondition, RaftMetrics};
 use thiserror::Error;
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
-use super::types::{RaftId, StoredMembership, Voter};
+use super::types::{Membership, Payload, RaftId, StoredMembership, TypeConfig, Voter};
 use super::{Quorum, VoterPart};
 use crate::env::Env;
 use crate::types::NodeId;
@@ -49,6 +52,15 @@ pub enum VoterChangeError {
     Invalid(String),
 }
 
+/// What a controller is after a change of the voters.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum VoterRole {
+    Voter,
+    /// It still receives the log.
+    Learner,
+    Removed,
+}
+
 impl Quorum {
     /// Adds a controller to the voters.
     ///
@@ -61,7 +73,7 @@ impl Quorum {
         voter: Voter,
         deadline: Instant,
     ) -> Result<(), VoterChangeError> {
-        let (part, _one) = self.begin_change()?;
+        let (part, _one) = self.begin_change(deadline).await?;
         if part.is_voter(id) {
             return Err(VoterChangeError::Duplicate(id, part.voters_in_words()));
         }
@@ -81,7 +93,7 @@ impl Quorum {
             }
             return Err(error);
         }
-        part.change(ChangeMembers::AddVoterIds(ids), deadline).await
+        part.set_vote(RaftId(id), VoterRole::Voter, deadline).await
     }
 
     /// Takes a controller out of the voters. Where it is the leader, another is elected then.
@@ -95,12 +107,12 @@ impl Quorum {
         directory: Uuid,
         deadline: Instant,
     ) -> Result<(), VoterChangeError> {
-        let (part, _one) = self.begin_change()?;
+        let (part, _one) = self.begin_change(deadline).await?;
         part.must_be_voter(id, directory)?;
         // The broker beside it lives on the log that the controller is sent, and so goes on to.
         let is_broker_too = self.image().brokers().get(id).is_some();
-        let change = ChangeMembers::RemoveVoters(BTreeSet::from([RaftId(id)]));
-        part.change_retaining(change, is_broker_too, deadline).await
+        let role = if is_broker_too { VoterRole::Learner } else { VoterRole::Removed };
+        part.set_vote(RaftId(id), role, deadline).await
     }
 
     /// Writes down where a voter listens now.
@@ -114,7 +126,7 @@ impl Quorum {
         voter: Voter,
         deadline: Instant,
     ) -> Result<(), VoterChangeError> {
-        let (part, _one) = self.begin_change()?;
+        let (part, _one) = self.begin_change(deadline).await?;
         part.must_be_voter(id, voter.directory)?;
         if part.member(id).as_ref() == Some(&voter) {
             return Ok(());
@@ -136,10 +148,50 @@ impl Quorum {
     }
 
     /// The leader's part, and what keeps other changes of the voters away for as long as this one takes.
-    fn begin_change(&self) -> Result<(&VoterPart, MutexGuard<'_, ()>), VoterChangeError> {
+    ///
+    /// A single-step change is safe only once the previous voter set and an entry of this leader's epoch are committed, so it waits for both.
+    async fn begin_change(
+        &self,
+        deadline: Instant,
+    ) -> Result<(&VoterPart, MutexGuard<'_, ()>), VoterChangeError> {
         let part = self.leads().map_err(|_| VoterChangeError::NotLeader)?;
         let one = part.changing.try_lock().map_err(|_| VoterChangeError::Busy)?;
-        Ok((part, one))
+        let committed = async {
+            self.barrier().await.ok()?;
+            let is_committed =
+                |seen: &RaftMetrics<TypeConfig>| seen.last_applied >= *seen.membership_config.log_id();
+            part.raft.wait(None).metrics(is_committed, "the previous voter set is committed").await.ok()
+        };
+        let committed = timeout_at(deadline, committed).await.map_err(|_| VoterChangeError::Busy)?;
+        committed.map(|_| (part, one)).ok_or(VoterChangeError::NotLeader)
+    }
+
+    /// Completes a joint configuration whenever this node leads with one. It needs a majority of both voter sets, so it tolerates fewer
+    /// failures than DescribeQuorum suggests.
+    pub(super) fn spawn_joint_completion(&self, env: &Env) {
+        let quorum = self.clone();
+        env.tasks.spawn("metadata-quorum-joint-completion", async move {
+            let Some(part) = quorum.voter() else { return };
+            let mut leadership = quorum.leadership.clone();
+            leadership.mark_changed();
+            while leadership.changed().await.is_ok() {
+                while leadership.borrow().is_me && part.membership().membership().get_joint_config().len() > 1
+                {
+                    let unchanged = ChangeMembers::AddVoterIds(BTreeSet::new());
+                    // A removed voter stays a learner, because a broker in the same process may depend on the log.
+                    if quorum.barrier().await.is_ok()
+                        && part.raft.change_membership(unchanged, true).await.is_ok()
+                    {
+                        tracing::info!(
+                            "Completed an interrupted voter change: the voters are {}",
+                            part.voters_in_words()
+                        );
+                        break;
+                    }
+                    tokio::time::sleep(NAMING_PAUSE).await;
+                }
+            }
+        });
     }
 
     /// Writes the directories of voters down in the set of voters as they become known. From then on a node that comes
@@ -218,17 +270,35 @@ impl VoterPart {
         change: ChangeMembers<RaftId, Voter>,
         deadline: Instant,
     ) -> Result<(), VoterChangeError> {
-        self.change_retaining(change, false, deadline).await
+        VoterPart::until_committed(self.raft.change_membership(change, false), deadline).await
     }
 
-    /// The same; with `retain` who loses its vote is still sent the log.
-    async fn change_retaining(
-        &self,
-        change: ChangeMembers<RaftId, Voter>,
-        retain: bool,
+    /// Grants or revokes one controller's vote with a single log entry.
+    async fn set_vote(&self, id: RaftId, role: VoterRole, deadline: Instant) -> Result<(), VoterChangeError> {
+        let current = self.raft.with_raft_state(|state| Arc::clone(state.membership_state.effective())).await;
+        let current = current.map_err(|_| VoterChangeError::NotLeader)?;
+        if current.membership().get_joint_config().len() > 1 {
+            return Err(VoterChangeError::Busy);
+        }
+        let others = current.voter_ids().filter(|voter| *voter != id);
+        let voters: BTreeSet<RaftId> = others.chain((role == VoterRole::Voter).then_some(id)).collect();
+        if voters.is_empty() {
+            return Err(VoterChangeError::Invalid("The last voter cannot be removed.".to_owned()));
+        }
+        let kept = current.nodes().filter(|(node, _)| **node != id || role != VoterRole::Removed);
+        let nodes: BTreeMap<RaftId, Voter> = kept.map(|(node, voter)| (*node, voter.clone())).collect();
+        let next =
+            Membership::new(vec![voters], nodes).map_err(|e| VoterChangeError::Invalid(e.to_string()))?;
+        let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *current.log_id() };
+        let change = self.raft.append_membership(next, Payload::Blank.into(), [unchanged]);
+        VoterPart::until_committed(change, deadline).await
+    }
+
+    async fn until_committed<T>(
+        change: impl Future<Output = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,
         deadline: Instant,
     ) -> Result<(), VoterChangeError> {
-        let Ok(changed) = timeout_at(deadline, self.raft.change_membership(change, retain)).await else {
+        let Ok(changed) = timeout_at(deadline, change).await else {
             return Err(VoterChangeError::TimedOut);
         };
         let error = match changed {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::tail::SYNC_WINDOW_BYTES;
 use super::{MetadataLog, MetadataLogError, Place, Segment, at_path, is_full, segment_name};
 use crate::env::File;
 use crate::env::disk::{OpenMode, replace_file};
@@ -107,6 +108,10 @@ impl MetadataLog {
         if self.segments.last_key_value().is_none_or(|(_, segment)| full(segment)) {
             self.roll(base)?;
         }
+        let enters_window = |s: &Segment| s.len / SYNC_WINDOW_BYTES != s.last_batch / SYNC_WINDOW_BYTES;
+        if self.segments.last_key_value().is_some_and(|(_, segment)| enters_window(segment)) {
+            self.sync_last()?;
+        }
         self.reserve();
         let Some((&name, segment)) = self.segments.iter_mut().next_back() else {
             return Err(MetadataLogError::Failed);
@@ -117,6 +122,7 @@ impl MetadataLog {
             return Err(at_path(&self.dir.join(segment_name(name)))(e));
         }
         segment.len += bytes.len() as u64;
+        segment.last_batch = position;
         Ok(Place { segment: name, position })
     }
 

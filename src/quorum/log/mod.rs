@@ -12,7 +12,7 @@
 //!   only give way to others by a change of the metadata.
 //! * On opening, a torn end is cut: bytes after the last whole batch with no whole batch behind them, or with sectors before
 //!   that one which were never written. Anything else that is not whole is damage, which is refused and never cut, and so is
-//!   whatever lies before the end of a snapshot.
+//!   whatever lies before the end of a snapshot. `tail` records when the truncated end was corrupt rather than torn, and makes the rest durable.
 //!
 //! # Rooms
 //!
@@ -29,6 +29,7 @@ mod open;
 mod read;
 mod start_file;
 mod stored_batch;
+mod tail;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -105,11 +106,13 @@ struct Segment {
     len: u64,
     /// Up to here the file has its room on the disk, as far as this process knows.
     reserved: u64,
+    /// Where the last batch starts.
+    last_batch: u64,
 }
 
 impl Segment {
     fn new(file: Arc<dyn File>, len: u64) -> Segment {
-        Segment { file, len, reserved: 0 }
+        Segment { file, len, reserved: 0, last_batch: 0 }
     }
 }
 

@@ -6,14 +6,15 @@ use std::sync::Arc;
 
 use super::contents::{Contents, Start};
 use super::stored_batch::{ReadError, is_torn_end, read_batch};
+use super::tail::TailFault;
 use super::{MetadataLog, MetadataLogError, Place, SEGMENT_BYTES_MAX, Segment, at_path, segment_name};
 use crate::env::Disk;
 use crate::env::disk::OpenMode;
 use crate::quorum::batches::{self, BatchContentError};
-use crate::quorum::snapshot;
 use crate::quorum::types::{log_id, term_of};
+use crate::quorum::{quorum_state, snapshot};
 use crate::types::Offset;
-use crate::wire::batch::Batch;
+use crate::wire::batch::{Batch, BatchHeader};
 
 impl MetadataLog {
     /// Opens the log in `dir`, which is made if it is not there. `segment_bytes` is `metadata.log.segment.bytes`.
@@ -83,9 +84,21 @@ impl MetadataLog {
             log.contents.start.purged = Some(log_id(term, 0));
             log.write_start(false)?;
         }
+        log.make_tail_durable()?;
         log.recount_epochs();
         log.mend_epochs()?;
         Ok(log)
+    }
+
+    /// Checks the fields of a batch that its checksum does not cover. A voter stores its vote before any entry of that epoch, so a jump beyond
+    /// the vote is corruption, and would win elections.
+    fn can_follow(&self, header: &BatchHeader<'_>, offset: Offset) -> bool {
+        let previous = self.contents.last_log_id().map_or(0, |last| term_of(&last));
+        let vote = quorum_state::read(&*self.disk, &self.dir, 0).ok().flatten();
+        let voted = vote.map(|vote| vote.leader_id.term).filter(|voted| *voted >= previous);
+        let epochs = previous..=voted.unwrap_or(u64::MAX);
+        header.base_offset() == offset
+            && u64::try_from(header.partition_leader_epoch()).is_ok_and(|epoch| epochs.contains(&epoch))
     }
 
     /// Reads one segment and takes its batches in. Those before offset `synced` were on the disk, so they cannot be torn.
@@ -102,6 +115,7 @@ impl MetadataLog {
         let mut next = base;
         let mut position = 0u64;
         let mut good = 0u64;
+        let mut last_batch = 0u64;
         while position < len {
             let whole = match read_batch(&*file, position, len) {
                 Ok(whole) => whole,
@@ -110,16 +124,19 @@ impl MetadataLog {
                     if next < synced || !is_torn_end(&*file, position, len, next).map_err(at_path(&path))? {
                         return Err(damaged(position, what));
                     }
-                    tracing::warn!(
-                        file = %path.display(), position, len, "cutting the torn end of the metadata log: {what}"
-                    );
-                    file.set_len(position).map_err(at_path(&path))?;
-                    file.sync().map_err(at_path(&path))?;
+                    let fault = TailFault::of(&*file, position, len).map_err(at_path(&path))?;
+                    self.truncate_tail((&*file, &path), position, fault, &what)?;
                     break;
                 }
             };
             let batch = Batch::first_of(&whole).map_err(|e| damaged(position, e.to_string()))?;
             let header = batch.header();
+            let is_tail = next >= synced && position + whole.len() as u64 == len;
+            if is_tail && position > 0 && !self.can_follow(&header, next) {
+                let what = "the last batch has an impossible offset or epoch";
+                self.truncate_tail((&*file, &path), position, TailFault::Corrupt, what)?;
+                break;
+            }
             if header.base_offset() != next {
                 return Err(damaged(position, format!("offset {} where {next} comes", header.base_offset())));
             }
@@ -139,11 +156,12 @@ impl MetadataLog {
                 self.contents.end = header.base_offset();
                 self.contents.push(term, whole.len(), payload.offsets(), Place { segment: base, position });
             }
+            last_batch = position;
             position += whole.len() as u64;
             good = position;
         }
         self.contents.end = self.contents.end.max(next);
-        self.segments.insert(base, Segment::new(file, good));
+        self.segments.insert(base, Segment { last_batch, ..Segment::new(file, good) });
         if good < len {
             // What was reserved behind the torn end went with it.
             self.keep_room();

@@ -10,7 +10,7 @@ use crate::types::Offset;
 use crate::wire::batch::{Batch, BatchHeader, HEADER_BYTES, MAGIC};
 
 /// What a disk writes whole or not at all.
-const SECTOR_BYTES: usize = 512;
+pub(super) const SECTOR_BYTES: usize = 512;
 /// Largest batch that is read: twice what one proposal may hold.
 const BATCH_BYTES_MAX: usize = 64 << 20;
 

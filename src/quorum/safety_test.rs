@@ -1,0 +1,486 @@
+//! The quorum with empty, restored and corrupt disks, interrupted voter changes, slow links and stalled processes.
+
+use openraft::ChangeMembers;
+
+use super::*;
+use crate::env::disk::replace_file;
+use crate::sim::disk::{Call, Fault};
+
+/// Long enough for any election that could happen.
+const QUIET: Duration = Duration::from_secs(20);
+
+fn log_dir() -> std::path::PathBuf {
+    Path::new(DIR).join(METADATA_LOG_DIR)
+}
+
+fn segment() -> std::path::PathBuf {
+    log_dir().join("00000000000000000000.log")
+}
+
+async fn until(what: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !holds() {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        sleep(Duration::from_millis(1)).await;
+    }
+}
+
+impl Cluster {
+    fn followers(&self, leader: NodeId) -> Vec<NodeId> {
+        self.running().into_iter().filter(|id| *id != leader).collect()
+    }
+
+    fn epoch(&self, id: NodeId) -> LeaderEpoch {
+        self.quorum(id).leadership().borrow().epoch
+    }
+
+    /// Watches for [`QUIET`] that none of `ids` leads, even briefly.
+    async fn assert_never_leads(&self, ids: &[NodeId]) {
+        let leads = ids.iter().map(|id| {
+            let mut leadership = self.quorum(*id).leadership();
+            async move { tokio::time::timeout(QUIET, leadership.wait_for(|l| l.is_me)).await.is_ok() }
+        });
+        let leads = futures_util::future::join_all(leads).await;
+        assert!(!leads.contains(&true), "one of {ids:?} became the leader: {leads:?}");
+    }
+
+    /// A copy of a controller's directory, as a backup takes it.
+    fn backup(&self, id: NodeId) -> Machine {
+        let (from, copy) = (&self.machines[&id], Machine::new(self.machines[&id].directory));
+        copy.disk.create_dir_all(&log_dir()).unwrap();
+        for entry in from.disk.list(&log_dir()).unwrap() {
+            let path = log_dir().join(entry.name);
+            replace_file(&copy.disk, &path, &read_file(&from.disk, &path, 1 << 30).unwrap()).unwrap();
+        }
+        copy.disk.settle();
+        copy
+    }
+
+    /// A cluster whose only voter is controller 3.
+    async fn standalone(rng: Rng) -> Cluster {
+        let mut cluster = Cluster::new(3, rng);
+        let voters = BTreeMap::from([(3, as_voter(&cluster, 3))]);
+        let config = QuorumConfig { voters, ..cluster.config(3) };
+        cluster.start_with(3, config).await;
+        cluster
+    }
+
+    async fn start_dynamic(&mut self, id: NodeId) {
+        let config = to_be_added(self, id);
+        self.start_with(id, config).await;
+    }
+
+    async fn join(&mut self, leader: NodeId, id: NodeId) {
+        self.start_dynamic(id).await;
+        self.quorum(leader).add_voter(id, as_voter(self, id), Instant::now() + PATIENCE).await.unwrap();
+    }
+}
+
+#[test]
+fn an_emptied_controller_does_not_elect_itself_under_a_historical_voter_set() {
+    for keeps_directory_id in [false, true] {
+        simulate(200..201, async |rng| {
+            let mut cluster = Cluster::standalone(rng).await;
+            cluster.propose(3, 5).await;
+            cluster.quorum(3).snapshot().await.unwrap();
+            until("the log is purged", || cluster.log_start(3) > 0).await;
+            // Several requests' worth of entries separate the snapshot from the next voter set.
+            for _ in 0..6 {
+                let records: Vec<MetadataRecord> = (0..20).map(|_| cluster.topic(30_000)).collect();
+                cluster.quorum(3).propose_now(&records).await.unwrap();
+            }
+            for id in [1, 2] {
+                cluster.join(3, id).await;
+            }
+            cluster.stop(3).await;
+            let leader = cluster.leader().await;
+            let old = cluster.machines[&3].directory;
+            let directory = if keeps_directory_id { old } else { Uuid::from_u128(9999) };
+            cluster.machines.insert(3, Machine::new(directory));
+            cluster.quorum(leader).remove_voter(3, old, Instant::now() + PATIENCE).await.unwrap();
+
+            cluster.start_dynamic(3).await;
+            let adding = cluster.quorum(leader).add_voter(3, as_voter(&cluster, 3), Instant::now() + QUIET);
+            let stalls = async {
+                until("the old snapshot is installed", || voter_ids(&cluster, 3) == [3]).await;
+                cluster.cut.lock().insert(3);
+                cluster.assert_never_leads(&[3]).await;
+            };
+            let (added, ()) = tokio::join!(adding, stalls);
+            assert_eq!(added, Err(VoterChangeError::Lagging(3)));
+            cluster.crash(3).await;
+            cluster.start_dynamic(3).await;
+            assert_eq!(voter_ids(&cluster, 3), [3]);
+            cluster.assert_never_leads(&[3]).await;
+
+            cluster.cut.lock().clear();
+            cluster
+                .quorum(leader)
+                .add_voter(3, as_voter(&cluster, 3), Instant::now() + PATIENCE)
+                .await
+                .unwrap();
+            cluster.assert_same().await;
+            cluster.crash(leader).await;
+            let next = cluster.leader().await;
+            cluster.assert_has_topics(next, cluster.topics);
+        });
+    }
+}
+
+#[test]
+fn a_copy_from_when_a_controller_was_the_only_voter_waits_for_the_leader() {
+    simulate(203..206, async |rng| {
+        let mut cluster = Cluster::standalone(rng).await;
+        cluster.propose(3, 5).await;
+        cluster.settle(&[3]).await;
+        let copy = cluster.backup(3);
+        for id in [1, 2] {
+            cluster.join(3, id).await;
+        }
+        cluster.stop(3).await;
+        let leader = cluster.leader().await;
+        cluster.propose(leader, 5).await;
+        let epoch = cluster.epoch(leader);
+
+        cluster.machines.insert(3, copy);
+        cluster.bootstrap = [1, 2].map(|id| (format!("host{id}"), PORTS + id)).to_vec();
+        cluster.start_dynamic(3).await;
+        assert!(!cluster.quorum(3).leadership().borrow().is_me);
+        cluster.assert_same().await;
+        assert_eq!((cluster.leader().await, cluster.epoch(3)), (leader, epoch));
+    });
+}
+
+#[test]
+fn a_controller_stops_rather_than_truncate_records_that_it_has_applied() {
+    simulate(206..208, async |rng| {
+        let mut cluster = Cluster::standalone(rng).await;
+        cluster.settle(&[3]).await;
+        let copy = cluster.backup(3);
+        for id in [1, 2] {
+            cluster.join(3, id).await;
+        }
+        cluster.stop(3).await;
+        let leader = cluster.leader().await;
+        cluster.stop(leader).await;
+        cluster.start_dynamic(leader).await;
+        cluster.leader().await;
+
+        // It knows no bootstrap servers, so it leads alone until the real leader reaches it.
+        cluster.machines.insert(3, copy);
+        cluster.cut.lock().insert(3);
+        cluster.start_dynamic(3).await;
+        cluster.propose(3, 30).await;
+        let leader = cluster.leader_of(&[1, 2]).await;
+        assert!(cluster.epoch(leader) > cluster.epoch(3));
+        cluster.cut.lock().clear();
+        let why = tokio::time::timeout(PATIENCE, cluster.quorum(3).failed()).await.unwrap();
+        assert!(why.contains("two quorums share this cluster id"), "{why}");
+    });
+}
+
+#[test]
+fn a_voter_change_that_times_out_leaves_a_quorum_that_survives_one_failure() {
+    simulate(210..213, async |rng| {
+        let mut cluster = Cluster::standalone(rng).await;
+        cluster.join(3, 2).await;
+        let (leader, voter) = (cluster.quorum(3).clone(), as_voter(&cluster, 1));
+        let adding = leader.add_voter(1, voter, Instant::now() + Duration::from_secs(3));
+        let interrupts = async {
+            until("the learner is added", || !cluster.quorum(2).describe().observers.is_empty()).await;
+            cluster.propose(3, 1).await;
+            cluster.cut.lock().insert(2);
+            cluster.start_dynamic(1).await;
+        };
+        // The request may time out or succeed; the voters must be usable either way.
+        let (_outcome, ()) = tokio::join!(adding, interrupts);
+        cluster.cut.lock().clear();
+        let leader = cluster.leader().await;
+        let last = cluster.propose(leader, 1).await;
+        cluster.wait_for(&[1, 2, 3], last).await;
+        assert_eq!(voter_ids(&cluster, leader), [1, 2, 3]);
+        cluster.crash(3).await;
+        let next = cluster.leader().await;
+        cluster.propose(next, 1).await;
+    });
+}
+
+#[test]
+fn a_leader_completes_a_joint_configuration_that_it_finds_in_the_log() {
+    simulate(213..216, async |rng| {
+        let mut cluster = Cluster::standalone(rng).await;
+        cluster.join(3, 2).await;
+        cluster.start_dynamic(1).await;
+        let raft = cluster.quorum(3).voter().unwrap().raft.clone();
+        raft.add_learner(RaftId(1), as_voter(&cluster, 1), true).await.unwrap();
+        // The two-step change of older releases, abandoned after its first step.
+        cluster.cut.lock().insert(2);
+        let change = raft.change_membership(ChangeMembers::AddVoterIds([RaftId(1)].into()), false);
+        assert!(tokio::time::timeout(Duration::from_millis(300), change).await.is_err());
+        cluster.cut.lock().clear();
+        cluster.propose(3, 1).await;
+        let configs = |cluster: &Cluster| {
+            cluster.quorum(1).voter().unwrap().membership().membership().get_joint_config().len()
+        };
+        assert_eq!(configs(&cluster), 2);
+
+        cluster.stop(3).await;
+        cluster.start_dynamic(3).await;
+        until("the change is completed", || configs(&cluster) == 1).await;
+        cluster.assert_same().await;
+        cluster.crash(2).await;
+        let next = cluster.leader().await;
+        cluster.propose(next, 1).await;
+    });
+}
+
+#[test]
+fn a_follower_whose_log_got_shorter_catches_up_and_the_leader_logs_it() {
+    for is_restored in [true, false] {
+        simulate(220..223, async |rng| {
+            let lines = Lines::take();
+            let mut cluster = Cluster::started(3, rng).await;
+            let leader = cluster.leader().await;
+            cluster.wait_until_named().await;
+            let follower = cluster.followers(leader)[0];
+            cluster.assert_same().await;
+            let copy = cluster.backup(follower);
+            cluster.propose(leader, 10).await;
+            cluster.assert_same().await;
+            sleep(Duration::from_secs(1)).await;
+            cluster.stop(follower).await;
+            if is_restored {
+                cluster.machines.insert(follower, copy);
+            } else {
+                let end = cluster.log_bytes(follower).len() as u64;
+                assert!(cluster.machines[&follower].disk.rot(&segment(), end - 10, 2));
+            }
+            cluster.start(follower).await;
+            // No new record prompts the leader.
+            cluster.assert_same().await;
+            assert_eq!(lines.with("no longer has records that it acknowledged").len(), 1);
+            cluster.crash(leader).await;
+            let next = cluster.leader().await;
+            cluster.assert_has_topics(next, cluster.topics);
+        });
+    }
+}
+
+#[test]
+fn a_voter_with_a_corrupt_tail_elects_no_candidate_that_lacks_the_lost_record() {
+    // A byte of the record, the length, the magic byte, the base offset and the epoch of the last batch.
+    for at in [70, 10, 16, 6, 14] {
+        simulate(224..225, async |rng| {
+            let mut cluster = Cluster::started(3, rng).await;
+            let leader = cluster.leader().await;
+            cluster.wait_until_named().await;
+            cluster.assert_same().await;
+            let [corrupt, behind] = cluster.followers(leader)[..] else { unreachable!() };
+            let last_batch = cluster.log_bytes(corrupt).len() as u64;
+            cluster.stop(behind).await;
+            cluster.propose(leader, 1).await;
+            cluster.settle(&[leader, corrupt]).await;
+            cluster.crash(leader).await;
+            cluster.crash(corrupt).await;
+            assert!(cluster.machines[&corrupt].disk.rot(&segment(), last_batch + at, 4));
+            cluster.start(corrupt).await;
+            cluster.crash(corrupt).await;
+            cluster.start(corrupt).await;
+            cluster.start(behind).await;
+            cluster.assert_never_leads(&[corrupt, behind]).await;
+
+            cluster.start(leader).await;
+            cluster.assert_same().await;
+            cluster.assert_has_topics(corrupt, cluster.topics);
+        });
+    }
+}
+
+#[test]
+fn voters_that_all_lost_their_tails_elect_the_longest_log_once_all_are_up() {
+    simulate(226..229, async |rng| {
+        let mut cluster = Cluster::started(3, rng).await;
+        let leader = cluster.leader().await;
+        cluster.wait_until_named().await;
+        cluster.propose(leader, 3).await;
+        cluster.assert_same().await;
+        let end = cluster.log_bytes(leader).len() as u64;
+        for id in 1..=3 {
+            cluster.crash(id).await;
+        }
+        for id in [1, 2] {
+            assert!(cluster.machines[&id].disk.rot(&segment(), end - 10, 2));
+        }
+        for id in 1..=3 {
+            cluster.start(id).await;
+        }
+        assert_eq!(cluster.leader().await, 3);
+        cluster.assert_same().await;
+        cluster.assert_has_topics(1, cluster.topics);
+    });
+}
+
+#[test]
+fn an_empty_voter_and_one_that_was_away_do_not_outvote_the_one_with_the_data() {
+    simulate(230..233, async |rng| {
+        let lines = Lines::take();
+        let mut cluster = Cluster::new(3, rng);
+        for id in [1, 2] {
+            cluster.start(id).await;
+        }
+        let leader = cluster.leader().await;
+        cluster.wait_until_named().await;
+        let away = 3 - leader;
+        // The follower never learns the directory id of controller 3.
+        cluster.crash(away).await;
+        cluster.start(3).await;
+        assert_eq!(cluster.leader().await, leader);
+        cluster.propose(leader, 5).await;
+        cluster.settle(&[leader]).await;
+        cluster.crash(leader).await;
+        cluster.crash(3).await;
+        cluster.machines.insert(3, Machine::new(Uuid::from_u128(9999)));
+        cluster.start(3).await;
+        cluster.start(away).await;
+        cluster.assert_never_leads(&[away, 3]).await;
+        assert_eq!(lines.with(&format!("It votes once controllers [{leader}] respond")).len(), 1);
+
+        cluster.start(leader).await;
+        assert_eq!(cluster.leader_of(&[leader, away]).await, leader);
+        cluster.assert_has_topics(leader, cluster.topics);
+    });
+}
+
+#[test]
+fn a_quorum_formed_from_empty_directories_does_not_overwrite_the_original_log() {
+    simulate(233..236, async |rng| {
+        let mut cluster = Cluster::new(3, rng);
+        for id in [1, 3] {
+            cluster.start(id).await;
+        }
+        let leader = cluster.leader().await;
+        cluster.wait_until_named().await;
+        cluster.propose(leader, 5).await;
+        cluster.assert_same().await;
+        sleep(Duration::from_secs(1)).await;
+        let (original, epoch) = (cluster.log_bytes(1), cluster.epoch(1));
+        cluster.crash(1).await;
+        cluster.crash(3).await;
+
+        // Controllers 2 and 3 cannot tell this from the first start of a cluster.
+        cluster.machines.insert(3, Machine::new(Uuid::from_u128(9999)));
+        for id in [2, 3] {
+            cluster.start(id).await;
+        }
+        loop {
+            let leader = cluster.leader().await;
+            if cluster.epoch(leader) > epoch {
+                break;
+            }
+            cluster.stop(leader).await;
+            cluster.start(leader).await;
+        }
+        cluster.start(1).await;
+        let why = tokio::time::timeout(PATIENCE, cluster.quorum(1).failed()).await.unwrap();
+        assert!(why.contains("two quorums share this cluster id"), "{why}");
+        assert_eq!(cluster.log_bytes(1), original);
+    });
+}
+
+#[test]
+fn entries_that_were_never_synced_are_durable_before_they_count_after_a_restart() {
+    for sync_fails in [false, true] {
+        for seed in 0..8 {
+            let disk = Machine::new(Uuid::nil()).disk;
+            let open = || log::MetadataLog::open(Arc::new(disk.clone()), &log_dir(), 1 << 30).unwrap();
+            let mut log = open();
+            // They fill more than one sync window.
+            let records = types::Records([Bytes::from(vec![7; 300_000])].into());
+            let entry = |index| types::Entry {
+                log_id: types::log_id(1, index),
+                payload: types::Payload::Normal(records.clone()).into(),
+            };
+            log.append((0..6).map(entry), 0, 1, &BTreeMap::new()).unwrap();
+            if sync_fails {
+                disk.inject(Fault { path_contains: ".log".to_owned(), call: Call::Sync, after: 0, times: 1 });
+                assert!(log.file_to_sync().unwrap().sync().is_err());
+            }
+            drop(log);
+            disk.kill();
+            assert_eq!(open().contents.next_index(), 6);
+            disk.crash(&mut Rng::new(seed));
+            assert_eq!(open().contents.next_index(), 6, "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn slow_links_cause_no_election_and_a_failed_leader_is_still_replaced() {
+    for round_trip_ms in [100, 300, 700] {
+        simulate(240..243, async |rng| {
+            let mut cluster = Cluster::started(3, rng).await;
+            let leader = cluster.leader().await;
+            cluster.wait_until_named().await;
+            let (epoch, round_trip) = (cluster.epoch(leader), Duration::from_millis(round_trip_ms));
+            *cluster.round_trip.lock() = round_trip;
+            for _ in 0..30 {
+                sleep(Duration::from_millis(700)).await;
+                let began = Instant::now();
+                cluster.propose(leader, 1).await;
+                assert!(
+                    round_trip_ms > 300 || began.elapsed() < Duration::from_secs(1),
+                    "{:?}",
+                    began.elapsed()
+                );
+            }
+            assert_eq!([1, 2, 3].map(|id| cluster.epoch(id)), [epoch; 3]);
+
+            cluster.cut.lock().insert(leader);
+            let began = Instant::now();
+            let next = cluster.leader_of(&cluster.followers(leader)).await;
+            cluster.propose(next, 1).await;
+            let limit = Duration::from_secs(2) + 12 * round_trip;
+            assert!(
+                round_trip_ms > 300 || began.elapsed() < limit,
+                "{:?} at {round_trip:?}",
+                began.elapsed()
+            );
+        });
+    }
+}
+
+#[test]
+fn a_quorum_starts_over_slow_links() {
+    for size in [3, 5] {
+        simulate(244..248, async |rng| {
+            let mut cluster = Cluster::new(size, rng);
+            *cluster.round_trip.lock() = Duration::from_millis(300);
+            let began = Instant::now();
+            for id in 1..=size {
+                cluster.start(id).await;
+            }
+            let leader = cluster.leader().await;
+            cluster.propose(leader, 1).await;
+            assert!(began.elapsed() < Duration::from_secs(6), "{:?}", began.elapsed());
+        });
+    }
+}
+
+#[test]
+fn a_leader_that_is_often_starved_of_cpu_is_not_replaced() {
+    simulate(250..253, async |rng| {
+        let mut cluster = Cluster::started(3, rng).await;
+        let leader = cluster.leader().await;
+        cluster.wait_until_named().await;
+        let epoch = cluster.epoch(leader);
+        let tasks = cluster.machines[&leader].running.as_ref().unwrap().0.tasks.clone();
+        for stall_ms in [400, 600, 1200, 900, 2000, 1500, 2400] {
+            tasks.pause();
+            sleep(Duration::from_millis(stall_ms)).await;
+            tasks.resume();
+            sleep(Duration::from_millis(300)).await;
+            cluster.propose(leader, 1).await;
+        }
+        assert_eq!([1, 2, 3].map(|id| cluster.epoch(id)), [epoch; 3]);
+    });
+}
