@@ -62,6 +62,7 @@ fn bootstrap_servers(setup: &Setup) -> Result<Vec<(String, u16)>, NodeError> {
 
 fn quorum_config(setup: &Setup, features: &[FeatureRange]) -> QuorumConfig {
     let config = &setup.config;
+    let retains_log = setup.layers.number("metadata.max.retention.bytes") != 0;
     QuorumConfig {
         cluster_id: setup.cluster_id.clone(),
         node_id: config.node_id,
@@ -71,7 +72,7 @@ fn quorum_config(setup: &Setup, features: &[FeatureRange]) -> QuorumConfig {
         segment_bytes: config.metadata_log_segment_bytes.max(0) as u64,
         snapshot_bytes: config.metadata_log_max_record_bytes_between_snapshots.max(0) as u64,
         snapshot_interval_ms: config.metadata_log_max_snapshot_interval_ms,
-        kept_entries: if config.is_alone() { 0 } else { METADATA_ENTRIES_KEPT },
+        kept_entries: if config.is_alone() || !retains_log { 0 } else { METADATA_ENTRIES_KEPT },
         fetch_timeout_ms: config.controller_quorum_fetch_timeout_ms.max(0) as u64,
         features: features.to_vec(),
     }

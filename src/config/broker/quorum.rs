@@ -69,8 +69,8 @@ properties! {
     /// How often an idle controller writes a record that says nothing.
     "metadata.max.idle.interval.ms", Int, Is("500"), AtLeast(0), ReadOnly,
         ignored: "an idle controller writes no records";
-    /// Bytes of metadata log and snapshots that are kept.
-    "metadata.max.retention.bytes", Long, Is("104857600"), Any, ReadOnly, ignored: SNAPSHOTS;
+    /// With 0, a controller keeps no metadata log behind its newest snapshot. With any other value it keeps 10,000 entries.
+    "metadata.max.retention.bytes", Long, Is("104857600"), Any, ReadOnly;
     /// How long metadata log and snapshots are kept.
     "metadata.max.retention.ms", Long, Is("604800000"), Any, ReadOnly, ignored: SNAPSHOTS;
 }
