@@ -1,6 +1,17 @@
 //! A whole cluster: machines, each with its script of faults, a network with one of its own, and clients at work. Then
 //! all is healed: everybody must get on, every replica come into sync, everything be there, twice, and the logs on the
 //! disks be the same.
+//!
+//! Seeds that have a [`FaultPlan`] also run its episodes, one module for each kind.
+
+mod controller_outage;
+mod episodes;
+mod failed_sync;
+mod files;
+mod internal_corruption;
+mod latency;
+mod metadata_disk;
+mod voter_change;
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -19,16 +30,19 @@ use super::cluster_options::{
     ClusterOptions, Down, Fault, LATE_MS, LinkFault, LinkStep, SLOW_NODES_MS, Step,
 };
 use super::disk::{self, Call};
+use super::fault_plan::{FaultPlan, restarts_after_failed_sync};
 use super::images::Images;
 use super::leaders::{self, Wanted};
 use super::logs;
 use super::model::{Event, Model, topic_name};
+use super::monitor::Monitor;
 use super::net::SimNet;
 use super::node::{BLOCK_BYTES, LOG_DIRS, Machine, PORT, host_name, is_for_want_of_room, power_is_lost};
 use super::old_release::{asked_anew, asked_by_log};
 use super::route::Place;
 use super::runner::{Clients, FAULT_PATIENCE, Outcome, PROGRESS, by_itself, check_all, play, progress};
 use super::workload::{Context, ends, in_sync, room};
+use crate::env::Tasks;
 use crate::metadata::supported;
 use crate::types::{NodeId, Rng, uuid_to_base64};
 
@@ -58,6 +72,8 @@ pub fn run(options: &ClusterOptions) -> Outcome {
         for member in &mut cluster.members {
             member.machine.kill().await;
         }
+        cluster.tasks.kill();
+        cluster.tasks.ended().await;
     };
     play(&options.base, Some(options), &history, Box::pin(run))
 }
@@ -74,13 +90,22 @@ struct Member {
     is_mixed: bool,
     model: Model,
     images: Images,
+    monitor: Monitor,
+    /// The monitor sees every image that the node applies.
+    is_monitored: bool,
 }
 
 struct Cluster {
     options: ClusterOptions,
+    plan: Option<FaultPlan>,
+    monitor: Monitor,
+    /// The tasks that watch and operate the quorum.
+    tasks: Tasks,
     model: Model,
     /// The network as clients see it.
     clients: SimNet,
+    /// The network as probes and operators see it.
+    admin: SimNet,
     images: Images,
     members: Vec<Member>,
 }
@@ -122,20 +147,27 @@ impl Cluster {
         let net = SimNet::new(rng.split(), options.base.net_delay_ms_max);
         let cluster_id = uuid_to_base64(rng.kafka_uuid());
         let images = Images::default();
+        let (plan, monitor) = (FaultPlan::from_seed(options.base.seed), Monitor::new(model));
         let member = |id: NodeId| {
-            let machine = Machine::in_cluster(options, id, &cluster_id, &net, rng.split());
+            let mut machine = Machine::in_cluster(options, id, &cluster_id, &net, rng.split());
+            plan.iter().for_each(|plan| episodes::configure(&mut machine, options, plan));
             machine.disk.set_block_bytes(BLOCK_BYTES);
             machine.clock.jump(options.skews[id as usize - 1]);
             let (model, images) = (model.clone(), images.clone());
             let (log_dirs, is_mixed) = (options.log_dirs, options.has_old_nodes());
-            Member { id, machine, may_fail: false, log_dirs, is_mixed, model, images }
+            let (monitor, is_monitored) = (monitor.clone(), plan.is_some());
+            Member { id, machine, may_fail: false, log_dirs, is_mixed, model, images, monitor, is_monitored }
         };
         let members = (1..=options.nodes).map(member).collect();
-        let clients = net.host("client");
-        Cluster { options: options.clone(), model: model.clone(), clients, images, members }
+        let (clients, admin) = (net.host("client"), net.host("admin"));
+        let (options, model, tasks) = (options.clone(), model.clone(), Tasks::simulated());
+        Cluster { options, plan, monitor, tasks, model, clients, admin, images, members }
     }
 
     async fn simulate(&mut self) -> Result<(), String> {
+        if let Some(plan) = self.plan.clone() {
+            Box::pin(self.bootstrap(&plan)).await?;
+        }
         self.start_all().await?;
         let brokers = self.members.iter().filter(|member| self.options.is_broker(member.id));
         let places: Vec<Place> = brokers.map(|member| (host_name(member.id), PORT)).collect();
@@ -147,7 +179,10 @@ impl Cluster {
 
     async fn with_clients(&mut self, clients: &mut Clients) -> Result<(), String> {
         let cx = clients.cx.clone();
-        self.suffer(&cx).await?;
+        match self.plan.clone() {
+            Some(plan) => self.suffer_with_episodes(&plan, &cx).await?,
+            None => self.suffer(&cx).await?,
+        }
         self.violation()?;
         self.heal();
         self.start_all().await?;
@@ -187,9 +222,7 @@ impl Cluster {
     /// Everything that the options have for the cluster. `cx` is what its clients have.
     async fn suffer(&mut self, cx: &Context) -> Result<(), String> {
         let began = Instant::now();
-        let hosts: Vec<SimNet> = self.members.iter().map(|member| member.machine.net.clone()).collect();
-        let (clients, images) = (self.clients.clone(), self.images.clone());
-        let world = World { hosts, clients, images, model: self.model.clone() };
+        let world = self.world();
         let mut works: Vec<Work<'_>> = Vec::new();
         for (member, script) in self.members.iter_mut().zip(&self.options.scripts) {
             works.push(Box::pin(member.live(script, began, cx)));
@@ -198,6 +231,12 @@ impl Cluster {
             works.push(Box::pin(world.disturb(*step, began)));
         }
         all(works).await
+    }
+
+    fn world(&self) -> World {
+        let hosts: Vec<SimNet> = self.members.iter().map(|member| member.machine.net.clone()).collect();
+        let (clients, images) = (self.clients.clone(), self.images.clone());
+        World { hosts, clients, images, model: self.model.clone(), monitor: self.monitor.clone() }
     }
 
     fn heal(&mut self) {
@@ -314,6 +353,7 @@ impl Member {
             self.serves();
         }
         self.may_fail = false;
+        self.monitor.set_serving(self.id, true);
         Ok(())
     }
 
@@ -322,6 +362,11 @@ impl Member {
         self.note("serves");
         self.model.started();
         let (Some(node), model) = (self.machine.node(), self.model.clone()) else { return };
+        self.monitor.set_serving(self.id, true);
+        if self.is_monitored {
+            let (monitor, id) = (self.monitor.clone(), self.id);
+            node.subscribe(Box::new(move |_, image| monitor.see_image(id, image)));
+        }
         let (images, is_mixed) = (self.images.clone(), self.is_mixed);
         let mut epochs = BTreeMap::new();
         node.subscribe(Box::new(move |delta, image| {
@@ -349,7 +394,12 @@ impl Member {
     async fn live(&mut self, script: &[Step], began: Instant, cx: &Context) -> Result<(), String> {
         for step in script {
             self.go_on_until(began + Duration::from_millis(step.at)).await?;
+            let _impaired = self.monitor.impair(&[self.id]);
             self.suffer(step.fault, cx).await?;
+            if self.may_fail {
+                // Its log directory may be offline until it restarts.
+                self.monitor.set_serving(self.id, false);
+            }
         }
         Ok(())
     }
@@ -457,18 +507,21 @@ impl Member {
     }
 
     async fn kill(&mut self) {
+        self.monitor.set_serving(self.id, false);
         self.machine.kill().await;
         self.note("is killed");
         self.model.see(Event::Killed);
     }
 
     async fn lose_power(&mut self) {
+        self.monitor.set_serving(self.id, false);
         self.machine.lose_power().await;
         self.note("is without power");
         self.model.see(Event::PowerLost);
     }
 
     async fn stop(&mut self) -> Result<(), String> {
+        self.monitor.set_serving(self.id, false);
         self.machine.stop().await.map_err(|why| format!("node {} does not stop in order: {why}", self.id))?;
         self.note("has stopped in order");
         Ok(())
@@ -476,6 +529,7 @@ impl Member {
 
     /// Stops in order, if the disk lets it.
     async fn try_to_stop(&mut self) -> Result<(), String> {
+        self.monitor.set_serving(self.id, false);
         match self.machine.stop().await {
             Ok(()) => self.note("has stopped in order"),
             // Nothing ends in order on a disk that was full or has failed.
@@ -536,7 +590,11 @@ impl Member {
                 let fault = disk::Fault { path_contains: String::new(), call: Call::Sync, after, times: 1 };
                 self.machine.disk.inject(fault);
                 let _ = timeout(FAULT_PATIENCE, self.machine.failed()).await;
-                self.lose_power().await;
+                if restarts_after_failed_sync(cx.options.seed) {
+                    self.kill().await;
+                } else {
+                    self.lose_power().await;
+                }
                 self.machine.disk.heal();
                 down_ms
             }
@@ -617,8 +675,7 @@ impl Member {
             Fault::FailedDir { dir, ms, again_ms, is_lost, down_ms } => {
                 let log_dir = LOG_DIRS[dir];
                 self.goes_on_without(log_dir, ms, again_ms).await?;
-                // What a failed sync has lost is in memory still, and no later one would say so. `replicated` needs no disk to have it.
-                if cx.options.fsync {
+                if cx.options.fsync && !restarts_after_failed_sync(cx.options.seed) {
                     self.lose_power().await;
                 } else {
                     self.kill().await;
@@ -683,6 +740,7 @@ struct World {
     clients: SimNet,
     images: Images,
     model: Model,
+    monitor: Monitor,
 }
 
 impl World {
@@ -704,6 +762,7 @@ impl World {
             LinkFault::CutOffNext { delay_ms_max } => {
                 if let Some((leader, next)) = self.images.next_leader((0, 0)) {
                     self.model.note(format!("node {leader} leads, and node {next} would"));
+                    let _impaired = self.monitor.impair(&[leader, next]);
                     host(leader).slow_down(host(next), Some(delay_ms_max));
                     self.cut_off(next, false, ends).await;
                     sleep(Duration::from_millis(LATE_MS)).await;
@@ -711,11 +770,13 @@ impl World {
                 }
             }
             LinkFault::OneWay { from, to } => {
+                let _impaired = self.monitor.impair(&[from, to]);
                 host(from).cut(host(to));
                 sleep_until(ends).await;
                 host(from).mend(host(to));
             }
             LinkFault::Slow { from, to, delay_ms_max } => {
+                let _impaired = self.monitor.impair(&[from, to]);
                 host(from).slow_down(host(to), Some(delay_ms_max));
                 sleep_until(ends).await;
                 host(from).slow_down(host(to), None);
@@ -740,6 +801,7 @@ impl World {
     }
 
     async fn cut_off(&self, node: NodeId, clients_too: bool, ends: Instant) {
+        let _impaired = self.monitor.impair(&[node]);
         let own = &self.hosts[node as usize - 1];
         let others = (1..).zip(&self.hosts).filter(|(id, _)| *id != node).map(|(_, other)| other);
         let others: Vec<&SimNet> = others.chain(clients_too.then_some(&self.clients)).collect();

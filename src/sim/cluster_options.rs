@@ -1,5 +1,6 @@
 //! What a run of a whole cluster does, drawn from one seed.
 
+use super::fault_plan::FaultPlan;
 use super::model::Step as TxnStep;
 use super::node::LOG_DIRS;
 use super::options::{FullDisk, Options, Upgrade, draw_step};
@@ -27,6 +28,10 @@ pub(super) const LATE_MS: u64 = 3000;
 /// How long a message takes at most where all nodes are slow to hear each other, in milliseconds: less than half of what a heartbeat
 /// of the metadata quorum may take with its answer, so that nobody is given up for it.
 pub(super) const SLOW_NODES_MS: u64 = 80;
+/// The default of `broker.lease.ms`.
+const DEFAULT_LEASE_MS: u64 = 1500;
+/// The lowest `replica.lag.time.max.ms` of a cluster with link latency.
+const LAG_MS_MIN_WITH_LATENCY: u64 = 2500;
 /// How long after the one before it a node of a rolling restart stops at least, in milliseconds.
 const ROLLING_MS: u64 = 1500;
 
@@ -84,7 +89,7 @@ pub enum Fault {
         /// How long it is down, in milliseconds.
         down_ms: u64,
     },
-    /// A sync fails, and the machine goes down with the lost pages.
+    /// A sync fails. Then the process restarts, or in seeds below 300000 the machine loses power.
     FailedSync {
         /// Syncs that still succeed.
         after: u64,
@@ -249,11 +254,16 @@ impl ClusterOptions {
             1 => (5, 5),
             _ => (3, 3),
         };
+        let plan = FaultPlan::from_seed(seed);
+        plan.iter().for_each(|plan| plan.adapt(&mut base));
+        let topology = plan.as_ref().and_then(|plan| plan.topology);
+        let (nodes, controllers, isolated) =
+            topology.map_or((nodes, controllers, false), |of| (of.nodes, of.controllers, of.dedicated));
         let mut options = ClusterOptions {
             base,
             nodes,
             controllers,
-            isolated: false,
+            isolated,
             log_dirs: 1,
             lease_ms: 600 + rng.below(LEASE_MS_MAX - 600),
             lag_ms_max: 500 + rng.below(3000),
@@ -271,13 +281,26 @@ impl ClusterOptions {
         options.draw_newer(&mut Rng::new(seed ^ 0x6661_756c_7473_3032), span);
         options.draw_newest(&mut Rng::new(seed ^ 0x6661_756c_7473_3033), span);
         options.draw_removals(&mut Rng::new(seed ^ 0x7472_696d_7336_3836));
-        options.draw_lone_controller(&mut Rng::new(seed ^ 0x6c6f_6e65_5f5f_3030));
+        if topology.is_none() {
+            options.draw_lone_controller(&mut Rng::new(seed ^ 0x6c6f_6e65_5f5f_3030));
+        }
         options.draw_log_dirs(&mut Rng::new(seed ^ 0x6469_7273_3031_3038), span);
-        options.draw_isolated_controllers(&mut Rng::new(seed ^ 0x6170_6172_7430_3534), span);
-        options.draw_upgrade(&mut Rng::new(seed ^ 0x6e65_7765_7234_3937), span);
+        if topology.is_none() {
+            options.draw_isolated_controllers(&mut Rng::new(seed ^ 0x6170_6172_7430_3534), span);
+        }
+        if plan.as_ref().is_none_or(FaultPlan::allows_upgrade) {
+            options.draw_upgrade(&mut Rng::new(seed ^ 0x6e65_7765_7234_3937), span);
+        }
         options.draw_full_disks(&mut Rng::new(seed ^ 0x6469_736b_7330_3033), span);
         options.draw_rot(&mut Rng::new(seed ^ 0x726f_7474_656e_3031), span);
         options.draw_balance(&mut Rng::new(seed ^ 0x6261_6c61_6e63_6531));
+        if plan.as_ref().is_some_and(FaultPlan::has_latency) {
+            // Latency must be harmless with default settings. The drawn ones may be shorter than a few round trips, and a preferred
+            // election would look like a leader change that the latency has caused.
+            options.lease_ms = DEFAULT_LEASE_MS;
+            options.lag_ms_max = options.lag_ms_max.max(LAG_MS_MIN_WITH_LATENCY);
+            options.base.balances = false;
+        }
         options.scripts.iter_mut().for_each(|script| script.sort_by_key(|step| step.at));
         options.links.sort_by_key(|step| step.at);
         options
@@ -355,7 +378,7 @@ impl ClusterOptions {
 
     /// The same once more.
     fn draw_newest(&mut self, rng: &mut Rng, span: u64) {
-        if self.nodes > self.controllers && rng.chance(2) {
+        if self.nodes > self.controllers && !self.isolated && rng.chance(2) {
             // Who is in sync holds up what it does not know of, for longer than it can lead, even if the controller pauses.
             self.lag_ms_max = self.lag_ms_max.max(self.lease_ms + 1500);
             let (at, ms) = (CALM_MS + rng.below(span), 5000 + rng.below(5000));

@@ -9,19 +9,18 @@
 //! The same seed gives the same run, to the byte of its trace: one thread, virtual time, tokio's scheduler
 //! seeded, every generator split from the seed.
 
-#[cfg(not(tokio_unstable))]
-compile_error!("the simulator seeds tokio's scheduler: build with --cfg tokio_unstable");
-
 pub mod checkers;
 pub mod client;
 pub mod clock;
 pub mod cluster;
 pub mod cluster_options;
 pub mod disk;
+pub mod fault_plan;
 pub mod images;
 pub mod leaders;
 pub mod logs;
 pub mod model;
+mod monitor;
 pub mod net;
 pub mod node;
 pub mod old_release;

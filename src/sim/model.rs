@@ -641,7 +641,10 @@ impl Model {
 
     /// Writes a remark down.
     pub fn note(&self, text: impl Into<String>) {
-        self.see(Event::Note(text.into()));
+        let text = text.into();
+        // With `--log`, this places the nodes' log lines among the faults.
+        tracing::info!("{} ms: {text}", self.clock.elapsed());
+        self.see(Event::Note(text));
     }
 
     /// Says that something is wrong which no checker sees.

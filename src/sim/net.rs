@@ -9,6 +9,7 @@
 //! connection fails, with what was under way lost. [`SimNet::vanish`] is what they see of a machine without
 //! power: silence, until it is there again and knows nothing of its connections. [`SimNet::cut`] holds up all
 //! bytes in one direction between two hosts, as a broken switch does; they arrive once it is mended.
+//! [`SimNet::set_round_trip`] adds a fixed latency to a link, and [`SimNet::set_port_blocked`] is a firewall.
 //!
 //! On a network of one host every name means it.
 
@@ -63,6 +64,10 @@ struct State {
     vanished: BTreeSet<HostId>,
     /// Longest delays of directions that are slower than others, in milliseconds.
     slow: BTreeMap<(HostId, HostId), u64>,
+    /// The fixed latency of directions that have one.
+    latencies: BTreeMap<(HostId, HostId), Duration>,
+    /// Ports whose connections between different hosts carry nothing.
+    blocked_ports: BTreeSet<u16>,
 }
 
 impl State {
@@ -161,6 +166,8 @@ impl SimNet {
             cuts: BTreeSet::new(),
             vanished: BTreeSet::new(),
             slow: BTreeMap::new(),
+            latencies: BTreeMap::new(),
+            blocked_ports: BTreeSet::new(),
         };
         SimNet { state: Arc::new(Mutex::new(state)), own: 0 }
     }
@@ -227,6 +234,32 @@ impl SimNet {
         };
     }
 
+    /// Delays everything between this host and `other` by half of `ms` in each direction, and connecting by all of it. The latency is
+    /// a property of the link, so [`SimNet::mend_all`] keeps it.
+    pub(crate) fn set_round_trip(&self, other: &SimNet, ms: u64) {
+        let (latencies, one_way) = (&mut self.state.lock().latencies, Duration::from_millis(ms / 2));
+        latencies.extend([((self.own, other.own), one_way), ((other.own, self.own), one_way)]);
+    }
+
+    /// Holds up, or releases, all traffic between different hosts on connections to `port`.
+    pub(crate) fn set_port_blocked(&self, port: u16, is_blocked: bool) {
+        let mut state = self.state.lock();
+        if is_blocked {
+            state.blocked_ports.insert(port);
+        } else {
+            state.blocked_ports.remove(&port);
+            state.wake_all();
+        }
+    }
+
+    fn latency(&self, to: HostId) -> Duration {
+        self.state.lock().latencies.get(&(self.own, to)).copied().unwrap_or_default()
+    }
+
+    fn is_blocked(&self, peer: HostId, port: u16) -> bool {
+        peer != self.own && self.state.lock().blocked_ports.contains(&port)
+    }
+
     /// Nothing is cut or slow any more.
     pub fn mend_all(&self) {
         let mut state = self.state.lock();
@@ -289,8 +322,8 @@ impl Net for SimNet {
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Conn>>> {
         Box::pin(async move {
             let to = self.state.lock().find(host, self.own).ok_or(io::ErrorKind::NotFound)?;
-            sleep(self.delay(to)).await;
-            while self.is_cut(self.own, to) || self.is_cut(to, self.own) {
+            sleep(self.delay(to) + 2 * self.latency(to)).await;
+            while self.is_cut(self.own, to) || self.is_cut(to, self.own) || self.is_blocked(to, port) {
                 sleep(CONNECT_AGAIN).await;
             }
             let mut state = self.state.lock();
@@ -352,7 +385,8 @@ impl SimConn {
 
     /// True if nothing of the peer arrives: no byte, no end, and no word that it knows nothing of a connection.
     fn is_deaf(&self) -> bool {
-        self.net.is_cut(self.peer().0, self.net.own)
+        let (peer, (_, listening_port)) = (self.peer().0, self.link.places[1]);
+        self.net.is_cut(peer, self.net.own) || self.net.is_blocked(peer, listening_port)
     }
 }
 
@@ -428,7 +462,7 @@ impl Conn for SimConn {
     }
 
     fn try_write(&self, parts: &[IoSlice<'_>], _more_follows: bool) -> io::Result<usize> {
-        let delay = self.net.delay(self.peer().0);
+        let delay = self.net.delay(self.peer().0) + self.net.latency(self.peer().0);
         let is_deaf = self.is_deaf();
         let mut pipe = self.link.pipes[self.end].lock();
         if (pipe.reset || pipe.closed) && is_deaf {
@@ -446,10 +480,13 @@ impl Conn for SimConn {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         let taken = self.net.portion(offered.min(room));
-        let bytes: Bytes = parts.iter().flat_map(|part| part.iter().copied()).take(taken).collect();
+        let mut bytes = Vec::with_capacity(taken);
+        for part in parts {
+            bytes.extend_from_slice(&part[..part.len().min(taken - bytes.len())]);
+        }
         let behind = pipe.under_way.back().map_or_else(Instant::now, |(at, _)| *at);
         if taken > 0 {
-            pipe.under_way.push_back((behind.max(Instant::now() + delay), bytes));
+            pipe.under_way.push_back((behind.max(Instant::now() + delay), bytes.into()));
         }
         pipe.bytes += taken;
         if let Some(reader) = pipe.reader.take() {

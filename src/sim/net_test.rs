@@ -110,3 +110,32 @@ async fn a_slow_direction_is_slow() {
     read(&*at, 1).await.unwrap();
     assert!(began.elapsed() <= Duration::from_millis(5));
 }
+
+#[tokio::test(start_paused = true)]
+async fn latency_delays_each_direction_by_half_a_round_trip_and_connecting_by_a_whole_one() {
+    let (a, b, from, at, _listener) = connected().await;
+    a.set_round_trip(&b, 300);
+    for (sender, receiver) in [(&from, &at), (&at, &from)] {
+        let began = Instant::now();
+        send(&**sender, b"1").await;
+        read(&**receiver, 1).await.unwrap();
+        assert!((150..=155).contains(&began.elapsed().as_millis()));
+    }
+    let began = Instant::now();
+    a.connect("b", 1).await.unwrap();
+    assert!((300..=305).contains(&began.elapsed().as_millis()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocked_port_holds_up_only_its_own_connections_between_hosts() {
+    let (a, b, from, at, _listener) = connected().await;
+    let _other = b.listen("", 2).await.unwrap();
+    a.set_port_blocked(1, true);
+    send(&*at, b"1").await;
+    assert!(timeout(PATIENCE, read(&*from, 1)).await.is_err());
+    assert!(timeout(PATIENCE, a.connect("b", 1)).await.is_err());
+    assert!(timeout(PATIENCE, a.connect("b", 2)).await.is_ok());
+    assert!(timeout(PATIENCE, b.connect("localhost", 1)).await.is_ok());
+    a.set_port_blocked(1, false);
+    assert_eq!(read(&*from, 1).await.unwrap(), b"1");
+}

@@ -16,7 +16,7 @@ use super::old_release::features_of;
 use super::options::Options;
 use super::sabotage::{BrokenDisk, Sabotage};
 use super::workload::{CREW_SESSION_MS, DELIVERIES_MAX, SHARE_LOCK_MS, rack_name};
-use crate::cli::format::{FormatOptions, format};
+use crate::cli::format::{FormatOptions, Voters, format};
 use crate::cli::start::{StartArgs, prepare};
 use crate::cli::{CliError, Environment};
 use crate::config::directories::{DirectoryError, META_PROPERTIES, MetaProperties};
@@ -52,6 +52,8 @@ pub struct Machine {
     features: Vec<FeatureRange>,
     /// The `metadata.version` that the disk has yet to be formatted for, where it is not the newest.
     begins_with: Option<i16>,
+    /// The disk has yet to be formatted as that of the only voter of a new dynamic quorum.
+    begins_standalone: bool,
     disk_delay_ms_max: u64,
     sabotage: Option<Sabotage>,
     /// Others are there that hear nothing any more of a machine without power.
@@ -104,6 +106,7 @@ impl Machine {
             arguments,
             features: older.map_or_else(supported::features, |upgrade| features_of(upgrade.from)),
             begins_with: upgrade.map(|upgrade| upgrade.from),
+            begins_standalone: false,
             disk_delay_ms_max: options.disk_delay_ms_max,
             sabotage: options.sabotage,
             has_peers,
@@ -115,6 +118,11 @@ impl Machine {
     /// Gives the node properties, each `key=value`, from its next start on.
     pub fn set(&mut self, properties: &[&str]) {
         self.arguments.overrides.extend(properties.iter().map(|&property| property.to_owned()));
+    }
+
+    /// Has the first start format the disk as `format --standalone` does.
+    pub(super) fn format_standalone(&mut self) {
+        self.begins_standalone = true;
     }
 
     /// What the node can do.
@@ -150,10 +158,15 @@ impl Machine {
             tasks: Tasks::simulated_late(self.rng.split(), self.disk_delay_ms_max),
         };
         let (begins_with, features) = (self.begins_with.take(), self.features.clone());
+        let begins_standalone = std::mem::take(&mut self.begins_standalone);
         // On the heap: what a start needs would stand in the callers of this once more, and theirs, and threads of tests have small stacks.
         let started = Box::pin(async {
             if let Some(level) = begins_with {
                 format_for(&env, &self.arguments, level).map_err(|e| e.to_string())?;
+            }
+            if begins_standalone {
+                let standalone = |options| FormatOptions { voters: Voters::Standalone, ..options };
+                format_with(&env, &self.arguments, standalone).map_err(|e| e.to_string())?;
             }
             let setup = prepare(&env, &self.arguments, &Environment::new()).map_err(|e| e.to_string())?;
             Node::start_with(&env, &setup, features).await.map_err(|e| e.to_string())
@@ -303,12 +316,20 @@ impl Machine {
 
 /// Formats the disk of a node that has never started, for a cluster that begins with the feature levels of an older release.
 pub(super) fn format_for(env: &Env, arguments: &StartArgs, metadata_version: i16) -> Result<(), CliError> {
+    let features = vec![(METADATA_VERSION.to_owned(), metadata_version)];
+    format_with(env, arguments, |options| FormatOptions { features, ..options })
+}
+
+/// Formats the disk of a node that has never started, with the default options as `adapt` changes them.
+fn format_with(
+    env: &Env,
+    arguments: &StartArgs,
+    adapt: impl FnOnce(FormatOptions) -> FormatOptions,
+) -> Result<(), CliError> {
     // What a node needs is known only from `prepare`, which formats an empty disk for the newest levels.
     let elsewhere = Env { disk: Arc::new(SimDisk::new()), ..env.clone() };
     let setup = prepare(&elsewhere, arguments, &Environment::new())?;
-    let features = vec![(METADATA_VERSION.to_owned(), metadata_version)];
-    let options = FormatOptions { features, ..FormatOptions::new(&setup.cluster_id) };
-    format(env, &setup.config, &options, &mut |_| {})
+    format(env, &setup.config, &adapt(FormatOptions::new(&setup.cluster_id)), &mut |_| {})
 }
 
 /// True if a node has said that it could not do something for want of room on its disk.

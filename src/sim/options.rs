@@ -22,8 +22,8 @@ pub enum Ending {
     Kill,
     /// An orderly stop.
     Stop,
-    /// A sync of a file fails, so many syncs later; the machine goes down with the node, and the lost pages
-    /// with it.
+    /// A sync of a file fails, so many syncs later; then the process restarts, or in seeds below 300000 the machine
+    /// loses power.
     FailedSync(u64),
     /// The disk is full for so many milliseconds once so many bytes more are written; then there is room
     /// again. The node lives on.

@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::cluster_options::ClusterOptions;
 use super::disk::{Call, Fault};
+use super::fault_plan::restarts_after_failed_sync;
 use super::model::{Counts, Event, KEPT, Model, OUTPUTS, Slot};
 use super::net::SimNet;
 use super::node::{BLOCK_BYTES, Machine, PORT, is_for_want_of_room, power_is_lost};
@@ -232,7 +233,7 @@ async fn with_clients(
     clients: &mut Clients,
 ) -> Result<(), String> {
     for life in &options.lives {
-        live(machine, model, life).await?;
+        live(machine, model, life, restarts_after_failed_sync(options.seed)).await?;
         if let Some(violation) = model.violation() {
             return Err(violation);
         }
@@ -250,8 +251,8 @@ async fn with_clients(
     check_all(model, &clients.cx).await
 }
 
-/// One life of the node to its end, and the start of the next.
-async fn live(machine: &mut Machine, model: &Model, life: &Life) -> Result<(), String> {
+/// One life of the node to its end, and the start of the next. With `restarts`, the machine keeps its power after a failed fsync.
+async fn live(machine: &mut Machine, model: &Model, life: &Life, restarts: bool) -> Result<(), String> {
     tokio::select! {
         biased;
         why = machine.failed() => return Err(by_itself(&why)),
@@ -292,7 +293,11 @@ async fn live(machine: &mut Machine, model: &Model, life: &Life) -> Result<(), S
             let fault = Fault { path_contains: String::new(), call: Call::Sync, after, times: 1 };
             machine.disk.inject(fault);
             let _ = timeout(FAULT_PATIENCE, machine.failed()).await;
-            lose_power(machine, model).await;
+            if restarts {
+                kill(machine, model).await;
+            } else {
+                lose_power(machine, model).await;
+            }
             machine.disk.heal();
         }
         Ending::FullDisk { after, ms } => {

@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ottla::sim::cluster_options::ClusterOptions;
+use ottla::sim::fault_plan::FaultPlan;
 use ottla::sim::options::Options;
 use ottla::sim::runner::Outcome;
 use ottla::sim::sabotage::Sabotage;
@@ -113,7 +114,11 @@ pub(crate) fn run(args: &Args) -> bool {
             cluster.base.bug = args.bug;
             cluster
         });
-        let shown = of_cluster.as_ref().map_or_else(|| format!("{options:#?}"), |all| format!("{all:#?}"));
+        let mut shown =
+            of_cluster.as_ref().map_or_else(|| format!("{options:#?}"), |all| format!("{all:#?}"));
+        if let Some(plan) = FaultPlan::from_seed(seed).filter(|_| args.cluster) {
+            shown = format!("{shown}\n{plan:#?}");
+        }
         if runs == 1 {
             println!("{shown}");
         }

@@ -18,7 +18,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 1)]
     nodes: u32,
     /// Which faults befall several nodes: by default those of processes; all of network, disks and power too (as root); or
-    /// their names
+    /// their names. With `all`, every kind comes at least once
     #[arg(long)]
     faults: Option<String>,
     /// Repeats the order of faults, and what of them is left to chance

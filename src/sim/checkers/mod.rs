@@ -1,4 +1,6 @@
 //! One property per file. A checker sees every event and says at which one its property broke.
+//!
+//! The checkers that need more than clients can see are not in [`all`]. The cluster's monitor and its episodes call them.
 
 mod acked_not_lost;
 mod committed_not_behind;
@@ -6,12 +8,16 @@ mod ends_not_old;
 mod group_single_owner;
 mod high_watermark_monotonic;
 mod latest_kept;
+pub(super) mod leaders_stable;
 mod levels_known;
+pub(super) mod live_isr_progress;
 mod log_start_monotonic;
+pub(super) mod metadata_kept;
 mod no_duplicates;
 mod no_gaps;
 mod no_zombies;
 mod offsets_unique;
+pub(super) mod one_controller_per_epoch;
 mod one_holder;
 mod one_leader_per_epoch;
 mod order_per_producer;

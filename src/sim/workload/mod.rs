@@ -12,6 +12,7 @@ pub mod join;
 pub mod lag;
 mod membership;
 pub mod outputs;
+pub(super) mod probe;
 pub mod produce;
 pub mod reassign;
 pub mod room;
