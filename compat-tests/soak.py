@@ -12,7 +12,8 @@ acknowledged to it. Proven at the end, record by record:
 
 With --nodes 3 the same clients work on a cluster, and --faults names what befalls it in turn (rig/faults.py); with `all` each node
 is on wires of its own that can be cut, and on two disks of its own that can be full, fail and lose power. That takes root, and so
-do those faults by their names.
+do those faults by their names. With `all`, every kind of fault comes at least once, also if --kills is lower. The summary has what the
+faults measure, such as the time to replace a killed leader.
 
     python soak.py --minutes 10 --kills 20 [--against ottla|kafka] [--seed N] [--nodes 3] [--faults kill-leader,kill-all]
 """
@@ -24,6 +25,7 @@ import pathlib
 import random
 import shutil
 import signal
+import statistics
 import subprocess
 import sys
 import time
@@ -342,6 +344,8 @@ def soak(minutes, kills, seed, nodes, faults, work, network=None, disks=0):
     names = faults or possible(broker)
     befalls = [(name, FAULTS[name]) for name in names] if nodes > 1 else [("kill", kill)]
     random_.shuffle(befalls) if network else None
+    kills = kills if faults else max(kills, len(befalls))
+    measured = collections.defaultdict(list)
     longest = collections.Counter()
     times = collections.Counter()
     print(f"soak: {against()}, {nodes} nodes, {minutes:g} min, {kills} times {', '.join(n for n, _ in befalls)}, seed {seed}", flush=True)
@@ -393,7 +397,8 @@ def soak(minutes, kills, seed, nodes, faults, work, network=None, disks=0):
                 time.sleep(min(0.2, max(0.0, due - time.monotonic())))
             name, befall = befalls[count % len(befalls)]
             began_fault = time.monotonic()
-            befall(broker, TOPIC, random_)
+            for what, value in (befall(broker, TOPIC, random_) or {}).items():
+                measured[what].append(value)
             went_on = time.monotonic()
             seconds = went_on - began_fault
             behind(f"after {name} {count}")
@@ -409,6 +414,8 @@ def soak(minutes, kills, seed, nodes, faults, work, network=None, disks=0):
 
         for name in times:
             print(f"  {name}: {times[name]} times, all went on at most {longest[name]:.2f} s after", flush=True)
+        for what, values in measured.items():
+            print(f"  {what}: median {statistics.median(values):.2f}, maximum {max(values):.2f}, {len(values)} times", flush=True)
         stop_producers.touch()
         for producer in producers:
             if isinstance(producer, JavaProducer):

@@ -2,12 +2,15 @@
 import concurrent.futures
 import os
 import pathlib
+import random
+import struct
 import subprocess
 import sys
 
 import pytest
 
 import soak
+from rig import faults, switch, wire
 from rig.broker import free_port
 from rig.process import DIES_WITH_US
 
@@ -34,6 +37,7 @@ def soaks():
 def test_some_faults(nodes, soaks):
     done = soaks[nodes].result()
     assert done.returncode == 0, done.stdout
+    assert nodes == 1 or "seconds to replace a killed leader" in done.stdout, done.stdout
     print(done.stdout)
 
 
@@ -53,3 +57,22 @@ def test_the_checker_finds_what_is_wrong():
     assert any("twice" in w for w in soak.check_log([a], [good[0] + [("a", 3)], good[1]]))
     assert any("stands after" in w for w in soak.check_log([a], [good[0] + [("a", 1)], []]))
     assert "gave up" in soak.check_log([Journalled("a", {}, [(5, "timed out")])], good)[0]
+
+
+def test_a_flipped_bit_is_covered_by_the_checksum_of_its_batch(tmp_path):
+    batch = wire.values_batch([b"value"] * 3)
+    original = b"".join(struct.pack(">q", 3 * n) + batch[8:] for n in range(6))
+    for seed in range(20):
+        (tmp_path / "0.log").write_bytes(original)
+        segment, offset, corrupted = faults.flip_bit(tmp_path, random.Random(seed))
+        [at] = [at for at, (old, new) in enumerate(zip(original, segment.read_bytes(), strict=True)) if old != new]
+        assert (at // len(batch) * 3, at % len(batch) >= faults.CHECKSUMMED_FROM) == (offset, True)
+        assert corrupted in segment.read_bytes() and corrupted not in original
+
+
+def test_the_switch_finds_the_ports_of_tcp_packets_only():
+    def frame(protocol):
+        return bytes(12) + b"\x08\0" + b"\x45" + bytes(8) + bytes([protocol]) + bytes(10) + struct.pack(">HH", 40000, 9093)
+
+    assert switch.tcp_ports(frame(6)) == (40000, 9093)
+    assert switch.tcp_ports(frame(17)) == ()

@@ -1,16 +1,25 @@
 """What may befall a cluster. Each fault leaves it whole again: every node runs and all replicas are in sync.
 
 A fault takes the cluster, a topic whose first partition it aims at, and a generator for what is left to chance. It needs a
-cluster on a `network`, or one whose nodes have `disks`, where it says so.
+cluster on a `network`, or one whose nodes have `disks`, where it says so. It may return measurements, as a dictionary from a
+description to a number.
 """
+import pathlib
+import random
 import shutil
+import struct
 import time
 
-from . import places
+from . import places, wire
+from .broker import Broker
+from .cluster import Cluster
 from .wait import until
 
 NETWORK, DISK, TWO_DISKS, OTHER_RELEASE = "network", "disk", "two disks", "another release"
 FAULTS = {}
+METADATA_LOG = "__cluster_metadata-0"
+# The position in a record batch of the first byte that its checksum covers.
+CHECKSUMMED_FROM = 21
 # What a cluster goes through in turn where nothing else is said: nothing but processes.
 OF_PROCESSES = ["kill-leader", "kill-controller", "kill-all", "pause-leader", "roll"]
 
@@ -37,15 +46,40 @@ def last(seconds):
     time.sleep(seconds)  # the fault itself
 
 
+def log_end(node: Broker, topic: str) -> int | None:
+    """Returns the end offset of a topic's first partition if `node` serves it as the leader."""
+    response = wire.ask_any([node], wire.list_offsets(1, topic), 1)
+    error, offset = wire.list_offsets_answer(response) if response else (None, None)
+    return offset if error == wire.NO_ERROR else None
+
+
+def longest_stall(cluster: Cluster, topic: str, seconds: float) -> float:
+    """Watches a topic's first partition for so many seconds, and returns the longest time in which its high watermark stood still."""
+    advanced = began = time.monotonic()
+    end, longest = -1, 0.0
+    while (now := time.monotonic()) < began + seconds:
+        longest = max(longest, now - advanced)
+        seen = max(log_end(node, topic) or -1 for node in cluster.nodes)
+        if seen > end:
+            end, advanced = seen, time.monotonic()
+        time.sleep(0.05)
+    return longest
+
+
 # --- processes
 
 
 @fault()
 def kill_leader(cluster, topic, _random):
-    """kill -9 of the node that leads a partition."""
+    """kill -9 of the node that leads a partition. It starts again once another node serves the partition."""
     node = cluster.until_led(topic)
+    began = time.monotonic()
     node.kill()
+    until("another node leads", lambda: any(log_end(other, topic) is not None for other in cluster.others(node)), every=0.002)
+    seconds = time.monotonic() - began
     node.start()
+    cluster.until_in_sync(topic)
+    return {"seconds to replace a killed leader": seconds}
 
 
 @fault()
@@ -54,6 +88,16 @@ def kill_controller(cluster, _topic, _random):
     node = cluster.active_controller()
     node.kill()
     node.start()
+
+
+@fault()
+def kill_majority(cluster: Cluster, _topic: str, random_: random.Random) -> None:
+    """kill -9 of a majority of the controllers, which stay down for some seconds."""
+    voters = [cluster.node(voter["replica_id"]) for voter in cluster.quorum()["current_voters"]]
+    for node in random_.sample(voters, len(voters) // 2 + 1):
+        node.kill()
+    last(random_.uniform(4, 10))
+    cluster.start()
 
 
 @fault()
@@ -143,6 +187,28 @@ def worse_wires_to_clients(cluster, _topic, random_):
     _parted(cluster, random_, lambda: cluster.network.worsen(loss=0.05, delay=0.02, clients=True), longest=12)
 
 
+@fault(NETWORK)
+def controller_outage(cluster: Cluster, topic: str, random_: random.Random) -> dict[str, float]:
+    """No controller listener is reachable for up to 30 s, so there is no quorum. The brokers and their clients are unaffected."""
+    cluster.network.cut_ports([node.controller_port for node in cluster.nodes])
+    try:
+        return {"seconds without a write during a controller outage": longest_stall(cluster, topic, random_.uniform(10, 30))}
+    finally:
+        cluster.network.heal()
+
+
+@fault(NETWORK)
+def latency(cluster: Cluster, topic: str, random_: random.Random) -> dict[str, float]:
+    """A round trip between nodes takes 300 ms, and no packet is lost."""
+    epoch = cluster.quorum()["leader_epoch"]
+    cluster.network.worsen(delay=0.15)
+    try:
+        stall = longest_stall(cluster, topic, random_.uniform(10, 15))
+    finally:
+        cluster.network.heal()
+    return {"seconds without a write under latency": stall, "quorum epochs begun under latency": cluster.quorum()["leader_epoch"] - epoch}
+
+
 def _parted(cluster, random_, part, longest=8):
     part()
     try:
@@ -190,6 +256,84 @@ def wipe_directories(node):
     for directory in [disk.path for disk in node.disks] or [node.data]:
         shutil.rmtree(directory)
         directory.mkdir()
+
+
+@fault()
+def restore_metadata(cluster: Cluster, topic: str, random_: random.Random) -> None:
+    """A controller restarts with an older copy of its metadata log."""
+    node = cluster.node(random_.choice(cluster.quorum()["current_voters"])["replica_id"])
+    log, backup = node.data / METADATA_LOG, node.dir / "metadata-backup"
+    while_killed(node, lambda: shutil.copytree(log, backup))
+    cluster.until_in_sync(topic)
+    node.kill()
+
+    def others_are_current() -> bool:
+        quorum = cluster.quorum()
+        others = [voter for voter in quorum["current_voters"] if voter["replica_id"] != cluster.number(node)]
+        return all(voter["log_end_offset"] >= quorum["high_watermark"] for voter in others)
+
+    # No Raft survives a voter that forgets entries under the same identity, unless all other voters have them.
+    until("the other voters have all committed metadata", others_are_current)
+    shutil.rmtree(log)
+    shutil.move(backup, log)
+    node.start()
+    cluster.until_in_sync(topic)
+
+
+@fault()
+def corrupt_replica(cluster: Cluster, topic: str, random_: random.Random) -> None:
+    """A bit flips in a stopped follower, which is then made the leader. It must not serve the corrupted batch, and must repair it."""
+    _corrupt_and_elect(cluster, topic, 0, random_)
+
+
+@fault()
+def corrupt_offsets(cluster: Cluster, _topic: str, random_: random.Random) -> None:
+    """The same in `__consumer_offsets`, where the new leader has to load the groups from the corrupted replica."""
+    topic = "__consumer_offsets"
+    largest = max(logs_of(cluster.nodes[0], topic), key=lambda log: sum(segment.stat().st_size for segment in log.glob("*.log")))
+    _corrupt_and_elect(cluster, topic, int(largest.name.rpartition("-")[2]), random_)
+
+
+def _corrupt_and_elect(cluster: Cluster, topic: str, partition: int, random_: random.Random) -> None:
+    cluster.until_in_sync(topic)
+    leader = cluster.until_led(topic, partition)
+    replicas = [cluster.node(number) for number in cluster.metadata(topic).topics[topic].partitions[partition].replicas]
+    successor = next(node for node in replicas if node is not leader)
+    successor.stop()
+    [log] = [log for log in logs_of(successor, topic) if log.name == f"{topic}-{partition}"]
+    segment, offset, batch = flip_bit(log, random_)
+    successor.start()
+    cluster.until_in_sync(topic)
+    leader.stop()
+    leader.start()
+
+    def is_repaired() -> bool:
+        if partition == 0:
+            response = wire.ask_any([successor], wire.fetch(1, topic, offset, max_bytes=1 << 20))
+            assert batch not in (response or b""), f"{successor.name} served the corrupted batch at offset {offset} of {log.name}"
+        try:
+            return batch not in segment.read_bytes()
+        except FileNotFoundError:
+            return True
+
+    until(f"{successor.name} has repaired {log.name}", is_repaired, 120, every=0.2)
+    cluster.until_in_sync(topic)
+
+
+def flip_bit(log: pathlib.Path, random_: random.Random) -> tuple[pathlib.Path, int, bytes]:
+    """Flips a checksummed bit in the older half of a log's largest segment. Returns the segment, the batch's offset and its new bytes."""
+    segment = max(log.glob("*.log"), key=lambda file: file.stat().st_size)
+    content, batches, position = segment.read_bytes(), [], 0
+    while position < len(content) // 2:
+        offset, length = struct.unpack_from(">qi", content, position)
+        batches.append((position, offset, bytearray(content[position:position + 12 + length])))
+        position += 12 + length
+    position, offset, batch = random_.choice(batches)
+    batch[random_.randrange(CHECKSUMMED_FROM, len(batch))] ^= 1 << random_.randrange(8)
+    with open(segment, "r+b") as file:
+        file.seek(position)
+        file.write(batch)
+    return segment, offset, bytes(batch)
 
 
 @fault()

@@ -77,6 +77,10 @@ class Network:
         hosts = self.hosts if clients else self.hosts[:-1]
         self.between(hosts, hosts, {"loss": loss, "delay": delay}, back=False)
 
+    def cut_ports(self, ports: list[int]) -> None:
+        """Drops the traffic between nodes on connections to these ports, as a firewall does."""
+        self.between(self.hosts[:-1], self.hosts[:-1], {"cut_ports": ports}, back=False)
+
     def heal(self):
         """Everything passes again."""
         self.between(self.hosts, self.hosts, None, back=False)

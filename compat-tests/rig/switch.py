@@ -6,7 +6,8 @@ nothing is left behind: namespaces and devices are gone when the switch and the 
 
 It first says, in a line of JSON, where the hosts are: {"host": "/proc/…/fd/…"}, to enter by. Then each line that it reads is
 a list of rules, [from, to, rule]; a rule is null (all passes), or {"cut": true}, or {"loss": 0.2, "delay": 0.1} of each packet, in
-seconds. It answers with what it has carried and dropped so far, and ends with its standard input.
+seconds, or {"cut_ports": [9093]}, which drops only TCP packets from or to those ports.
+It answers with what it has carried and dropped so far, and ends with its standard input.
 
 Host number i (from 1 on) is 10.77.0.i with the hardware address 02:00:00:00:00:i, and everybody knows: no host asks for
 another, so a cut shows itself in nothing but silence.
@@ -60,6 +61,13 @@ def host(number, count):
     return tap, os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
 
 
+def tcp_ports(frame: bytes) -> tuple[int, ...]:
+    """Returns the source and destination port of an Ethernet frame that carries TCP over IPv4, and nothing for other frames."""
+    if frame[12:14] != b"\x08\0" or frame[23] != 6:
+        return ()
+    return struct.unpack_from(">HH", frame, 14 + 4 * (frame[14] & 15))
+
+
 class Switch:
     def __init__(self, taps, seed):
         self.taps = taps  # by number - 1
@@ -83,6 +91,8 @@ class Switch:
             if rule is None:
                 self.carry(target, frame)
             elif rule.get("cut") or self.random.random() < rule.get("loss", 0) or len(self.under_way) >= UNDER_WAY_MAX:
+                self.counts["dropped"] += 1
+            elif "cut_ports" in rule and any(port in rule["cut_ports"] for port in tcp_ports(frame)):
                 self.counts["dropped"] += 1
             elif rule.get("delay"):
                 heapq.heappush(self.under_way, (time.monotonic() + rule["delay"], self.sent, target, frame))
