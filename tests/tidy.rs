@@ -111,7 +111,12 @@ const BANS: &[Ban] = &[
     ban("UnboundedSender", "a bounded channel", &[]),
     ban("mpsc::channel()", "a bounded channel", &["src/bin", "src/dev"]),
     ban("futures::select!", "tokio::select! with biased;", &[]),
-    ban("thread_rng", "the seeded generator, types::Rng", OUTSIDE),
+    // openraft's runtime trait requires a method of this name; the seeded runtime around it never calls it.
+    ban(
+        "thread_rng",
+        "the seeded generator, types::Rng",
+        &["src/env", "src/bin", "src/dev", "src/quorum/types/runtime.rs"],
+    ),
     ban("RandomState", "a fixed seed: types::FastMap", &[]),
     ban("static mut", "a value handed to the constructor", &[]),
     ban("println!", "a tracing event, or print in cli/ and node", SPEAKING),

@@ -95,7 +95,6 @@ pub(super) fn run_node(env: &Env, setup: &Setup) -> Result<ExitCode, CliError> {
     // Quorum and heartbeats: where requests keep every other thread busy, these do not wait for their turn.
     let vital = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(VITAL_THREADS)
-        .disable_lifo_slot()
         .enable_all()
         .thread_name("ottla-vital")
         .build()

@@ -14,6 +14,7 @@ mod os_net;
 mod read_buffer;
 pub mod rng;
 pub mod signal;
+mod stealable;
 pub mod tasks;
 
 use std::sync::Arc;
@@ -25,6 +26,9 @@ pub use net::{Conn, Listener, Net};
 pub use read_buffer::ReadBuffer;
 pub use rng::Seeds;
 pub use signal::Signal;
+#[cfg(test)]
+pub(crate) use stealable::assert_stealable;
+pub(crate) use stealable::spawn_stealable;
 pub use tasks::{Tasks, Threads};
 
 /// Everything a node needs of the world. Cheap to clone.

@@ -15,6 +15,7 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 use tokio_util::task::TaskTracker;
 
 use super::signal::{Signal, SignalWatch};
+use super::stealable::spawn_stealable;
 use crate::types::Rng;
 
 /// Spawns the tasks of one node. Clones share the node.
@@ -151,6 +152,7 @@ impl Tasks {
         let Some(paused) = &self.node.paused else {
             let work = until_dead(name, dead, work);
             return match self.handle() {
+                Some(handle) if self.is_vital => spawn_stealable(handle, work),
                 Some(handle) => handle.spawn(work),
                 None => tokio::spawn(work),
             };

@@ -71,3 +71,11 @@ fn what_is_vital_goes_on_while_every_other_thread_is_busy() {
     main.handle().block_on(tasks.ended());
     assert_eq!(main.handle().block_on(tasks.vital().run("late", async { 1 })), None, "the node is dead");
 }
+
+#[test]
+fn a_vital_task_goes_on_while_the_task_that_woke_it_is_busy() {
+    crate::env::assert_stealable(|work| {
+        let threads = Threads { main: Handle::current(), vital: Handle::current() };
+        Tasks::os_on(threads).vital().spawn("vital", work);
+    });
+}

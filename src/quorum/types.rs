@@ -3,6 +3,8 @@
 //! A term is Kafka's leader epoch and an entry is a record batch. The payload of an entry is what the batch holds, still
 //! encoded: the log does not look into metadata records.
 
+mod runtime;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
@@ -28,7 +30,7 @@ openraft::declare_raft_types!(
 );
 
 /// openraft's tasks run on tokio; its chance comes from a seed of the environment (see [`with_seed`]).
-pub(super) type Runtime = openraft_rt::deterministic_rng::DeterministicRng<openraft::TokioRuntime>;
+pub(super) type Runtime = openraft_rt::deterministic_rng::DeterministicRng<runtime::StealingRuntime>;
 
 /// Runs what makes openraft spawn tasks, so that their chance follows from `seed`.
 pub(super) async fn with_seed<F: Future>(seed: u64, work: F) -> F::Output {

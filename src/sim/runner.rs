@@ -6,7 +6,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::runtime::{Builder, RngSeed, Runtime};
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -112,7 +112,13 @@ pub(super) fn play(
 /// A runtime whose time is virtual and whose chance follows from `seed`.
 pub(super) fn runtime(seed: u64) -> Runtime {
     let mut builder = Builder::new_current_thread();
-    builder.enable_time().start_paused(true).rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()));
+    builder.enable_time().start_paused(true);
+    // Not a compile error, because `cargo dev` contains the simulator and must build with any RUSTFLAGS.
+    if !cfg!(tokio_unstable) {
+        panic!("seed {seed} would not be reproducible: add `--cfg tokio_unstable` to RUSTFLAGS");
+    }
+    #[cfg(tokio_unstable)]
+    builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));
     builder.build().expect("a runtime without I/O needs nothing of the system")
 }
 
