@@ -336,6 +336,22 @@ def test_producers_go_on_while_the_only_controller_is_restarted(new_cluster, nam
     check(cluster, topic, load.end())
 
 
+def test_producers_go_on_while_the_only_controller_is_dead(new_cluster, name):
+    cluster = new_cluster("dead-controller", controllers=1)
+    controller = cluster.node(1)
+    topic = f"{name}-away-from-the-controller"
+    replicas = [cluster.number(node) for node in cluster.others(controller)]
+    create_topics(cluster, topic, assignment=[replicas])
+    load = Load(cluster, topic)
+    load.goes_on()
+    controller.kill()
+    faults.last(12)  # longer than any lease or session
+    load.goes_on()
+    controller.start()
+    load.goes_on()
+    check(cluster, topic, load.end())
+
+
 @pytest.mark.ottla_only("it has no such command")
 def test_one_command_runs_a_cluster_whose_nodes_can_be_killed_and_started_again(new_broker, name):
     cluster, node = new_broker("dev-cluster", start=False), new_broker("dev-cluster-node", start=False)
