@@ -22,7 +22,10 @@ pub(in crate::replica) struct Confirmation {
 /// The confirmations of all other brokers.
 #[derive(Debug, Default)]
 pub(super) struct Confirmations {
-    confirmed: BTreeMap<NodeId, Confirmation>,
+    confirmed: BTreeMap<NodeId, Duration>,
+    /// Until when each broker counts as having no controller. This is not withdrawn early, because brokers find a controller that has
+    /// returned one after another, and the last one must not stop serving meanwhile.
+    witnesses: BTreeMap<NodeId, Duration>,
     /// Brokers that reported a leader change which this broker has not applied, with its metadata offset.
     disputed: BTreeMap<NodeId, Offset>,
     /// Until then a majority of the brokers is known to have no controller.
@@ -38,16 +41,17 @@ impl Confirmations {
         me: NodeId,
         brokers: &Brokers,
     ) {
-        self.confirmed.insert(peer, confirmation);
+        self.confirmed.insert(peer, confirmation.until);
+        if confirmation.lacks_controller {
+            self.witnesses.insert(peer, confirmation.until);
+        }
         self.confirmed.retain(|id, _| brokers.get(*id).is_some());
+        self.witnesses.retain(|id, _| brokers.get(*id).is_some());
         let is_unfenced = |id: NodeId| brokers.get(id).is_some_and(|broker| !broker.fenced);
         let others = brokers.unfenced().filter(|broker| broker.id != me).count();
         // A broker that is the only unfenced one still needs a witness, because a fenced one may have returned out of its sight.
-        let witnesses = self
-            .confirmed
-            .iter()
-            .filter(|(id, it)| it.lacks_controller && (others == 0 || is_unfenced(**id)));
-        let mut ends: Vec<Duration> = witnesses.map(|(_, it)| it.until).collect();
+        let witnesses = self.witnesses.iter().filter(|(id, _)| others == 0 || is_unfenced(**id));
+        let mut ends: Vec<Duration> = witnesses.map(|(_, until)| *until).collect();
         ends.sort_unstable_by(|a, b| b.cmp(a));
         let needed = others.div_ceil(2).max(1);
         self.outage_until = ends.get(needed - 1).copied().unwrap_or_default();
@@ -70,7 +74,7 @@ impl Confirmations {
 
     /// True if `peer` cannot be serving a partition that this broker leads.
     pub(super) fn is_confirmed_by(&self, peer: NodeId, now: Duration) -> bool {
-        self.confirmed.get(&peer).is_some_and(|it| now < it.until)
+        self.confirmed.get(&peer).is_some_and(|until| now < *until)
     }
 
     /// True while a majority of the brokers, this one included, has no controller.
@@ -114,6 +118,16 @@ mod tests {
                 confirmations.confirm(peer, witness, 1, image.brokers());
             }
             assert!(confirmations.is_controller_outage(Duration::ZERO), "{unfenced} brokers");
+            confirmations.confirm(
+                2,
+                Confirmation { until: 2 * second, lacks_controller: false },
+                1,
+                image.brokers(),
+            );
+            assert!(
+                confirmations.is_controller_outage(Duration::ZERO),
+                "a witness found the controller first"
+            );
             assert!(!confirmations.is_controller_outage(second), "the evidence expires");
         }
     }

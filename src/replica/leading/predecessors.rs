@@ -137,9 +137,14 @@ impl Predecessors {
             let (at, since, promised_until) = (image.offset(), Instant::now(), promises.end(id, image));
             replaced.insert(id, Replaced { at, since, may_have_lease: true, promised_until });
         }
-        for id in delta.brokers.iter().filter(|id| image.brokers().get(**id).is_none()) {
-            promises.made.remove(id);
-            promises.replaced_at.remove(id);
+        for &id in &delta.brokers {
+            if image.brokers().get(id).is_none() {
+                promises.made.remove(&id);
+                promises.replaced_at.remove(&id);
+            } else if !is_unfenced(id) {
+                // A fenced broker may not know that the topics it leads were deleted, which replaces no leader.
+                promises.replaced_at.insert(id, image.offset());
+            }
         }
         replaced.retain(|id, it| {
             it.may_have_lease &= is_unfenced(*id);
