@@ -33,6 +33,37 @@ async fn gap_during(cluster: &Scenario, fault: impl Future<Output = ()>) -> (Dur
 }
 
 #[test]
+fn slow_links_cause_no_fencing_and_no_errors() {
+    for (round_trip, gap_max) in [(300, 2000), (700, 3000)] {
+        with_controllers(&[4], async |cluster| {
+            let before = cluster.state(4, "t");
+            let slow = async {
+                // The latency rises in two steps.
+                for round_trip in [300, round_trip] {
+                    for (id, host) in &cluster.hosts {
+                        cluster
+                            .hosts
+                            .range(id + 1..)
+                            .for_each(|(_, other)| host.net.set_round_trip(&other.net, round_trip));
+                    }
+                    sleep(ms(20_000)).await;
+                }
+                // Every broker has to connect again at this latency.
+                cluster.kill(4).await;
+                cluster.start(4).await;
+                sleep(ms(30_000)).await;
+            };
+            let (gap, failures) = gap_during(cluster, slow).await;
+            assert!(
+                gap < ms(gap_max) && failures == 0,
+                "{round_trip} ms: a gap of {gap:?}, {failures} errors"
+            );
+            assert_eq!(cluster.state(4, "t"), before, "{round_trip} ms: a broker was fenced");
+        });
+    }
+}
+
+#[test]
 fn starved_nodes_get_slow_and_keep_their_leaders() {
     with_controllers(&[4], async |cluster| {
         let before = cluster.state(4, "t");
