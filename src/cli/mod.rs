@@ -23,6 +23,7 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand};
 
 use crate::config::broker::{self, split_listener_prefix};
+use crate::config::encoding::find_directories;
 use crate::config::file::{self, FileError, Outside};
 use crate::config::property::one_line;
 use crate::config::{BrokerConfig, ConfigError, Layers, Props};
@@ -171,6 +172,7 @@ pub(crate) fn read_properties(
         };
         props.extend(over);
         file::resolve(&mut props, &Outside { disk: &*env.disk, environment })?;
+        find_directories(&mut props, &*env.disk)?;
         Ok(props)
     };
     read().map_err(|source| match (source, path) {

@@ -453,3 +453,20 @@ fn a_new_directory_that_cannot_be_formatted_is_left_out_unless_the_metadata_is_t
     assert_eq!(mended.log_directories[0], left.log_directories[0]);
     assert_eq!((mended.log_directories.len(), mended.failed_directories), (2, vec![]));
 }
+
+#[test]
+fn start_and_the_storage_commands_find_the_directory_that_kafka_made_of_a_non_ascii_name() {
+    let machine = Machine::new();
+    let dirs = |name: &str| {
+        let dir = machine.path(name);
+        format!("log.dirs={0}/logs\nmetadata.log.dir={0}/meta\n", dir.display())
+    };
+    let kafkas = machine.with_config(&dirs("kÃ¤se")).expect("formatted");
+    let ours = machine.with_config(&dirs("käse")).expect("found");
+    assert_eq!((&ours.cluster_id, &ours.log_directories), (&kafkas.cluster_id, &kafkas.log_directories));
+    assert_eq!(ours.metadata_directory, kafkas.metadata_directory);
+    let file = machine.config(&dirs("käse"));
+    let (config, _) = crate::cli::read_config(&machine.env, &file, &machine.environment()).expect("read");
+    assert_eq!(config.all_directories(), kafkas.config.all_directories());
+    assert!(!machine.env.disk.exists(&machine.path("käse")));
+}

@@ -1,13 +1,14 @@
 //! Files of properties, as Java reads and writes them, and values that stand elsewhere.
 //!
 //! Syntax is that of `java.util.Properties`: a key ends at the first `=`, `:` or blank that no backslash escapes; a
-//! line that ends in an odd number of backslashes goes on in the next; `#` and `!` begin comments. Bytes that are not
-//! UTF-8 are taken for ISO-8859-1. Values like `${file:/path:key}` are replaced through `config.providers` (KIP-297).
+//! line that ends in an odd number of backslashes goes on in the next; `#` and `!` begin comments. The `encoding`
+//! module detects the character set. Values like `${file:/path:key}` are replaced through `config.providers` (KIP-297).
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::encoding;
 use super::layers::Props;
 use super::property::{ConfigError, one_line, split_list};
 use crate::env::Disk;
@@ -49,10 +50,7 @@ pub fn read(disk: &dyn Disk, path: &Path) -> Result<Props, FileError> {
 
 /// Parses properties. A key that is there twice has its last value.
 pub fn parse(content: &[u8]) -> Result<Props, FileError> {
-    let text = match std::str::from_utf8(content) {
-        Ok(text) => text.to_owned(),
-        Err(_) => content.iter().map(|&b| char::from(b)).collect(),
-    };
+    let text = encoding::decode(content);
     let mut props = Props::new();
     let natural = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = natural.split('\n').enumerate();

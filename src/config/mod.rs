@@ -12,6 +12,7 @@ pub mod broker;
 pub mod client_metrics;
 pub mod directories;
 pub mod docs;
+pub(crate) mod encoding;
 pub mod endpoint;
 pub mod file;
 pub mod group;
