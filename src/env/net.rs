@@ -60,6 +60,10 @@ pub trait Conn: Send + Sync {
         let _: usize = bytes;
         Ok(())
     }
+    /// Sends the end of the stream after what was written; input can still be read. `Unsupported` where closing is all there is.
+    fn shut_down_output(&self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// The other end.
     fn peer_addr(&self) -> io::Result<SocketAddr>;
 }

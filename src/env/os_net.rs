@@ -3,6 +3,7 @@
 
 #[cfg(target_os = "linux")]
 mod linux;
+mod loopback;
 
 use std::ffi::CStr;
 use std::io::{self, IoSlice};
@@ -70,6 +71,9 @@ struct OsConn(TcpStream, SocketAddr, IoBackend);
 impl Net for OsNet {
     fn listen<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
+            if host.eq_ignore_ascii_case("localhost") {
+                return loopback::listen(port, self.backend).await;
+            }
             // Every address of this machine: one IPv6 socket takes IPv4 as well; without IPv6, IPv4 alone. To Java 0.0.0.0 means the same.
             let is_every = host.is_empty() || host.parse() == Ok(std::net::Ipv4Addr::UNSPECIFIED);
             let addresses: Vec<SocketAddr> = if is_every {
@@ -302,6 +306,10 @@ impl Conn for OsConn {
 
     fn set_send_buffer(&self, bytes: usize) -> io::Result<()> {
         Ok(set_socket_send_buffer_size(&self.0, bytes)?)
+    }
+
+    fn shut_down_output(&self) -> io::Result<()> {
+        Ok(rustix::net::shutdown(&self.0, rustix::net::Shutdown::Write)?)
     }
 
     fn peer_addr(&self) -> io::Result<SocketAddr> {

@@ -37,7 +37,7 @@ pub(super) async fn bind(env: &Env, config: &BrokerConfig) -> Result<Bound, Node
         });
         let settings = ListenerSettings {
             info,
-            host: endpoint.host.clone().unwrap_or_default(),
+            host: host_to_bind(config, endpoint),
             port: endpoint.port,
             send_buffer_bytes: config.socket_send_buffer_bytes,
         };
@@ -62,6 +62,18 @@ pub(super) async fn bind(env: &Env, config: &BrokerConfig) -> Result<Bound, Node
         }
     }
     Ok(bound)
+}
+
+/// A listener on 127.0.0.1 that is advertised as `localhost` binds that name, which includes ::1.
+fn host_to_bind(config: &BrokerConfig, endpoint: &Endpoint) -> String {
+    let is_localhost = |advertised: &Endpoint| {
+        advertised.listener == endpoint.listener
+            && advertised.host.as_ref().is_some_and(|host| host.eq_ignore_ascii_case("localhost"))
+    };
+    match endpoint.host.as_deref() {
+        Some("127.0.0.1") if config.advertised_listeners.iter().any(is_localhost) => "localhost".to_owned(),
+        host => host.unwrap_or_default().to_owned(),
+    }
 }
 
 /// What is wrong where another broker says that it is in the same place as `me`: `localhost`, in two containers. Each fetches
