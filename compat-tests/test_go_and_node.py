@@ -18,6 +18,11 @@ def test_go(broker, topic, check):
     passes([places.GO_CLIENT, broker.bootstrap, topic(partitions=3), check])
 
 
+@pytest.mark.go
+def test_a_kafka_go_reader_that_starts_before_its_topic_gets_partitions(broker, name):
+    passes([places.GO_CLIENT, broker.bootstrap, name, "kafka-go-reader-first"])
+
+
 @pytest.mark.node
 @pytest.mark.parametrize("check", ["produce", "group", "admin"])
 def test_kafkajs(broker, topic, check):

@@ -548,6 +548,10 @@ fn wire_endpoint(endpoint: &Endpoint) -> metadata::Endpoint {
 mod clients_gone;
 
 #[cfg(test)]
+#[path = "node/decompression_test.rs"]
+mod decompression;
+
+#[cfg(test)]
 #[path = "node/led_partition_test.rs"]
 mod led_partition;
 

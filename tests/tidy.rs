@@ -47,6 +47,7 @@ const PURE: &[&str] = &[
     "storage/cleaner/offset_map",
     "storage/cleaner/transactions",
     "storage/cleaner/filter",
+    "storage/cleaner/records",
     "security/acl",
     "security/quota/resolve",
     "share_partition/state",

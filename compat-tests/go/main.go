@@ -284,8 +284,24 @@ func kafkaGo() {
 	all.complete()
 }
 
+// A reader that starts before its topic exists creates it when it computes the assignment.
+func kafkaGoReaderFirst() {
+	group, err := kafka.NewConsumerGroup(kafka.ConsumerGroupConfig{ID: name + "-g", Brokers: []string{bootstrap}, Topics: []string{name}, WatchPartitionChanges: true, PartitionWatchInterval: 100 * time.Millisecond, JoinGroupBackoff: 100 * time.Millisecond})
+	must(err)
+	assigned, stop := context.WithTimeout(ctx, 30*time.Second)
+	defer stop()
+	for {
+		generation, err := group.Next(assigned)
+		expect(assigned.Err() == nil, "the reader got no partitions; last error: %v", err)
+		if err == nil && len(generation.Assignments[name]) > 0 {
+			break
+		}
+	}
+	must(group.Close())
+}
+
 func main() {
-	checks := map[string]func(){"franz-produce": franzProduce, "franz-group": franzGroup, "franz-admin": franzAdmin, "franz-txn": franzTxn, "sarama": saramaAll, "kafka-go": kafkaGo}
+	checks := map[string]func(){"franz-produce": franzProduce, "franz-group": franzGroup, "franz-admin": franzAdmin, "franz-txn": franzTxn, "sarama": saramaAll, "kafka-go": kafkaGo, "kafka-go-reader-first": kafkaGoReaderFirst}
 	if len(os.Args) != 4 || checks[os.Args[3]] == nil {
 		fmt.Fprintln(os.Stderr, "go-client BOOTSTRAP NAME CHECK")
 		os.Exit(2)

@@ -180,3 +180,32 @@ impl Answer {
         }
     }
 }
+
+/// The state of a request after its synchronous part.
+pub(crate) enum Begun {
+    Answer(Answer),
+    /// A produce that has batches left to append. No other request of its connection may begin until this resolves.
+    Appending(FutureAnswer),
+}
+
+/// See [`Begun::Appending`].
+pub(crate) type FutureAnswer = Pin<Box<dyn Future<Output = Answer> + Send>>;
+
+impl From<Answer> for Begun {
+    fn from(answer: Answer) -> Begun {
+        Begun::Answer(answer)
+    }
+}
+
+impl Begun {
+    /// Makes the connection wait for the whole response.
+    fn into_answer(self) -> Answer {
+        match self {
+            Begun::Answer(answer) => answer,
+            Begun::Appending(appending) => Answer::Later {
+                answer: Box::pin(async move { appending.await.late().await }),
+                wait: Wait::Alone,
+            },
+        }
+    }
+}

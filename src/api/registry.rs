@@ -4,6 +4,7 @@
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
@@ -38,7 +39,7 @@ use super::transactions::{
     AddOffsetsToTxn, AddPartitionsToTxn, DescribeTransactions, EndTxn, InitProducerId, ListTransactions,
     TxnOffsetCommit, WriteTxnMarkers,
 };
-use super::{Answer, On, Served, Wait};
+use super::{Answer, Begun, On, Served, Wait};
 use crate::wire::guard;
 use crate::wire::header::RequestHeader;
 
@@ -184,27 +185,44 @@ pub fn may_overlap(frame: &[u8]) -> bool {
 
 /// Begins the request in `frame`, which is whole and without its length.
 pub fn begin(broker: &Arc<Broker>, connection: &Arc<ConnectionInfo>, frame: Bytes) -> Answer {
+    start(broker, connection, frame).into_answer()
+}
+
+/// [`begin`] for a connection, which pipelines produces.
+pub(crate) fn start(broker: &Arc<Broker>, connection: &Arc<ConnectionInfo>, frame: Bytes) -> Begun {
+    let close = |why| Begun::Answer(Answer::Close(why));
     let mut body = frame;
     let header = match RequestHeader::decode(&mut body) {
         Ok(header) => header,
-        Err(e) => return Answer::Close(format!("the request's header cannot be read: {e}")),
+        Err(e) => return close(format!("the request's header cannot be read: {e}")),
     };
-    let (key, version) = (header.api.key, header.version);
+    let (key, name, version) = (header.api.key, header.api.name, header.version);
+    let mut cx = RequestContext::new(Arc::clone(broker), Arc::clone(connection), header);
     let served =
         find(key).or_else(|| find_private(key)).filter(|entry| entry.is_served(broker, &connection.listener));
     let Some(entry) = served else {
-        return Answer::Close(format!("{} is not served on {}", header.api.name, connection.listener.name));
+        return close(format!("{name} is not served on {} ({})", connection.listener.name, client(&cx)));
     };
-    let mut cx = RequestContext::new(Arc::clone(broker), Arc::clone(connection), header);
     if !entry.versions.contains(&version) {
         if key == ApiVersions::KEY {
-            return ApiVersions::unsupported_version(cx);
+            return ApiVersions::unsupported_version(cx).into();
         }
-        return Answer::Close(format!("version {version} of API {key} is not served"));
+        let (oldest, newest) = (*entry.versions.start(), *entry.versions.end());
+        let remedy = if version < oldest { "Upgrade the client, or raise" } else { "Lower" };
+        return close(format!(
+            "unsupported version {version} of {name} (API key {key}) from {}: versions {oldest} to {newest} are supported. \
+             {remedy} the Kafka version that it is configured for",
+            client(&cx)
+        ));
     }
-    match guard::cost(key, version, &body, &guard::Limits::default()) {
+    match guard::admit_request(key, version, &mut body, &guard::Limits::default()) {
         Ok(cost) => cx.cost = cost,
-        Err(e) => return Answer::Close(format!("API {key} version {version}: {e}")),
+        Err(e) => {
+            return close(format!("invalid {name} request, version {version}, from {}: {e}", client(&cx)));
+        }
+    }
+    if key == JoinGroup::KEY || key == SyncGroup::KEY {
+        connection.is_joining_group.store(key == JoinGroup::KEY, Ordering::Relaxed);
     }
     if TO_LEADERS.contains(&key)
         && !connection.listener.is_controller
@@ -216,9 +234,15 @@ pub fn begin(broker: &Arc<Broker>, connection: &Arc<ConnectionInfo>, frame: Byte
             given_way.await;
             (entry.begin)(cx, body).late().await
         });
-        return Answer::Later { answer, wait };
+        return Answer::Later { answer, wait }.into();
     }
-    (entry.begin)(cx, body)
+    if key == Produce::KEY { Produce::start(cx, body) } else { (entry.begin)(cx, body).into() }
+}
+
+/// Names the client for the log. Its id is untrusted, so it is shortened and escaped.
+fn client(cx: &RequestContext) -> String {
+    const CHARS_MAX: usize = 100;
+    format!("client id {:?}", cx.client_id.chars().take(CHARS_MAX).collect::<String>())
 }
 
 /// Logs that a connection was ended for what came through it; at most a few lines a second, since whoever sends

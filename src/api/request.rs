@@ -1,7 +1,7 @@
 //! What a handler knows of a request besides its content.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -86,6 +86,10 @@ pub struct ConnectionInfo {
     pub has_share_sessions: AtomicBool,
     /// Produces that its client has to repeat.
     pub(super) refused_batches: Mutex<RefusedBatches>,
+    /// Bytes decompressed on a socket thread since the connection last yielded for that reason.
+    pub(super) decompressed_bytes: AtomicUsize,
+    /// True between a JoinGroup and the next SyncGroup: the client may be computing the assignment of its group.
+    pub(super) is_joining_group: AtomicBool,
     /// True once a request met no active controller here.
     met_no_controller: AtomicBool,
     /// True once it was told what may be old.
@@ -104,6 +108,8 @@ impl ConnectionInfo {
             is_forwarded: false,
             has_share_sessions: AtomicBool::new(false),
             refused_batches: Mutex::default(),
+            decompressed_bytes: AtomicUsize::new(0),
+            is_joining_group: AtomicBool::new(false),
             met_no_controller: AtomicBool::new(false),
             told_old: AtomicBool::new(false),
         }

@@ -11,6 +11,7 @@
 //! - `following`: how records are copied from leaders. What a follower does next is [`follower`], pure.
 //! - `upkeep`: what replicas need besides: retention, compaction, repair, moves to other disks.
 
+mod decompression;
 mod following;
 mod lanes;
 mod leading;
@@ -26,6 +27,7 @@ mod test_cluster;
 mod throttle;
 mod upkeep;
 
+pub(crate) use decompression::{INLINE_BYTES_MAX, MEDIUM_BYTES_MAX};
 pub use following::fetcher::{Endpoints, FetcherSettings};
 pub use following::leader_endpoint::{
     Asked, BoundsAnswer, EndpointError, FetchedFrom, FetchedPartition, FollowerFetchAnswer,

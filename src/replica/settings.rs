@@ -7,12 +7,6 @@ use crate::storage::validate::{self, ValidateConfig};
 use crate::storage::{CleanupPolicy, Compaction, LogConfig};
 use crate::wire::compress::{Codec, Compression};
 
-/// Records may decompress to this much whatever the size of a batch may be.
-const DECOMPRESSED_BYTES_MIN: usize = 128 << 20;
-/// Records may decompress to this many times the largest batch. Text compresses a hundredfold at the very best; what
-/// grows more is made to hurt.
-const DECOMPRESSED_RATIO_MAX: usize = 128;
-
 /// The settings of a partition, in the forms that its parts take.
 #[derive(Clone, Debug)]
 pub struct PartitionSettings {
@@ -75,11 +69,9 @@ impl From<&TopicConfig> for PartitionSettings {
 }
 
 fn validate_config(config: &TopicConfig) -> ValidateConfig {
-    let max_message_bytes = config.max_message_bytes.max(0) as usize;
-    let bomb = DECOMPRESSED_BYTES_MIN.max(max_message_bytes.saturating_mul(DECOMPRESSED_RATIO_MAX));
     ValidateConfig {
-        max_message_bytes,
-        max_decompressed_bytes: bomb.min(config.max_decompressed_message_bytes.max(0) as usize),
+        max_message_bytes: config.max_message_bytes.max(0) as usize,
+        max_decompressed_bytes: config.max_decompressed_message_bytes.max(0) as usize,
         timestamp_type: match config.message_timestamp_type {
             TimestampType::CreateTime => validate::TimestampType::CreateTime,
             TimestampType::LogAppendTime => validate::TimestampType::LogAppendTime,

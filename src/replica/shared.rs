@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use arc_swap::ArcSwap;
 use tokio::time::Instant;
 
+use super::decompression::DecompressionBudget;
 use super::lanes::Lanes;
 use super::leading::alter_partition::IsrChanges;
 use super::leading::lease::Lease;
@@ -35,6 +36,8 @@ pub(super) struct Shared {
     pub(super) aborted_finder: Arc<Lanes>,
     /// Makes lost indexes anew, also one at a time.
     pub(super) index_maker: Arc<Lanes>,
+    /// Bounds the memory and the threads for decompressing large batches.
+    pub(super) decompression: DecompressionBudget,
     /// Changes of in-sync sets, on their way to the controller.
     pub(super) isr_changes: Arc<IsrChanges>,
     /// Where replicas lie, on the way to the controller.
@@ -61,6 +64,7 @@ impl Shared {
             syncers: dirs.iter().map(|dir| (dir.path().to_owned(), syncer())).collect(),
             aborted_finder: Lanes::new(tasks.clone(), "aborted transactions", 1, Partition::find_aborted),
             index_maker: Lanes::new(tasks.clone(), "lost indexes", 1, Partition::make_index),
+            decompression: DecompressionBudget::new(tasks.clone()),
             isr_changes: Arc::default(),
             assignments: Arc::default(),
             brokers: ArcSwap::from_pointee(Brokers::default()),

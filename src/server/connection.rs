@@ -4,8 +4,9 @@
 //! can see: produces that wait for the disk or for followers overlap, as long as only produces are waiting. Their appends
 //! happen in the order of arrival and their answers leave in it.
 //!
-//! While a request waits for what may never come (new records, the other members of a group), the socket is watched: once
-//! the client is gone, the request is dropped. Other requests are soon answered, whoever is there to read it.
+//! A request that was read in full gets its response, even if the client then closes its sending side or sends garbage; see
+//! [`closing`]. While a request waits for what may never come (new records, the other members of a group), the socket is watched:
+//! once the client is gone, the request is dropped.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -18,10 +19,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, Sleep, sleep_until};
 
+use super::closing::{self, HalfClosed, is_transient};
 use super::limits::Place;
 use super::memory::{RequestMemory, RequestPermit};
 use super::response::{Outbox, Progress};
-use crate::api::{Answer, Broker, ConnectionInfo, FutureResponse, Response, Wait, registry};
+use crate::api::data::{Fetch, Produce};
+use crate::api::share::ShareFetch;
+use crate::api::{
+    Answer, Begun, Broker, ConnectionInfo, FutureAnswer, FutureResponse, Response, Served, Wait, registry,
+};
 use crate::env::signal::SignalWatch;
 use crate::env::{Conn, ReadBuffer, Signal, Tasks};
 
@@ -52,15 +58,31 @@ pub struct ConnectionSettings {
 struct Waiting {
     answer: FutureResponse,
     wait: Wait,
-    /// Of the request.
-    bytes: usize,
+    request: RequestInfo,
     _memory: Option<RequestPermit>,
+}
+
+#[derive(Clone, Copy)]
+struct RequestInfo {
+    api_key: i16,
+    bytes: usize,
+}
+
+/// A produce that has batches left to append. It follows all that are [`Waiting`].
+struct Appending {
+    answer: FutureAnswer,
+    request: RequestInfo,
+    memory: Option<RequestPermit>,
 }
 
 /// What a connection waits for.
 enum Event {
     /// Answers have come into the outbox.
     Answered,
+    /// All batches of the produce in progress are appended.
+    Appended,
+    /// It is time to check whether a half-closed client is still there.
+    CheckClient,
     Readable,
     Writable,
     Idle,
@@ -76,6 +98,7 @@ struct Connection {
     /// A request that may not begin yet.
     held: Option<Bytes>,
     waiting: VecDeque<Waiting>,
+    appending: Option<Appending>,
     outbox: Outbox,
     /// Bytes of the requests that were begun in this turn, and of the answers that were made.
     turn: usize,
@@ -84,6 +107,10 @@ struct Connection {
     stop: SignalWatch,
     /// Nothing more is read: the node stops, or the client is sent away or refused.
     stopping: bool,
+    /// Set once the client has closed its sending side.
+    half_closed: Option<HalfClosed>,
+    /// Whether there are responses that a reset could destroy.
+    has_responded: bool,
 }
 
 /// Serves a connection until either end closes it, its place is needed or the node stops.
@@ -101,12 +128,15 @@ pub async fn serve(
         inbox: ReadBuffer::of_client(settings.request_bytes_max),
         held: None,
         waiting: VecDeque::new(),
+        appending: None,
         outbox: Outbox::default(),
         turn: 0,
         idle: settings.idle.map(|idle| Box::pin(sleep_until(place.last_active() + idle))),
         place,
         stop: settings.stopping.watch(),
         stopping: false,
+        half_closed: None,
+        has_responded: false,
         settings,
     };
     if let Err(ending) = connection.run().await {
@@ -116,7 +146,6 @@ pub async fn serve(
             Ending::Idle => tracing::debug!(peer = %client.peer, "connection closed: idle"),
             Ending::Excess => tracing::debug!(peer = %client.peer, "connection closed: too many"),
             Ending::Socket(e) => tracing::debug!(peer = %client.peer, "connection lost: {e}"),
-            Ending::Refused(why) => registry::log_refusal(&connection.broker, client, &why),
         }
     }
 }
@@ -128,8 +157,6 @@ enum Ending {
     /// The broker has more connections than it may have.
     Excess,
     Socket(io::Error),
-    /// The client sent what cannot be answered.
-    Refused(String),
 }
 
 impl From<io::Error> for Ending {
@@ -142,7 +169,7 @@ impl Connection {
     async fn run(&mut self) -> Result<(), Ending> {
         self.place.occupy().await;
         loop {
-            self.begin_requests()?;
+            self.begin_requests();
             if !self.outbox.is_empty() {
                 match self.outbox.write(&*self.conn)? {
                     // What waited for its turn may begin now.
@@ -160,8 +187,12 @@ impl Connection {
                     }
                 }
             }
-            if self.stopping && self.waiting.is_empty() && self.outbox.is_empty() {
+            if self.stopping && self.is_drained() {
+                self.linger().await;
                 return Ok(());
+            }
+            if self.half_closed.is_some() && self.is_drained() && !self.may_begin() {
+                return Err(Ending::Closed);
             }
             // Whoever has nothing more to do lets others run anyway. To take another turn would wake a second thread, for nothing.
             if self.turn >= TURN_BYTES && self.may_begin() {
@@ -182,15 +213,16 @@ impl Connection {
             };
             match event {
                 // Written at once; or the client has taken something of a long answer.
-                Event::Answered | Event::Writable => self.place.touch(),
+                Event::Answered | Event::Appended | Event::Writable => self.place.touch(),
+                Event::CheckClient => self.check_client()?,
                 Event::Readable => {
                     let conn = &*self.conn;
                     let watched = self.watches_client();
                     let read = if watched { self.inbox.read_ahead(conn) } else { self.inbox.read(conn) };
                     match read {
-                        Ok(0) => return Err(Ending::Closed),
+                        Ok(0) => self.end_of_input()?,
                         Ok(_) => self.place.touch(),
-                        Err(e) if is_passing(&e) => {}
+                        Err(e) if is_transient(&e) => {}
                         Err(e) => return Err(e.into()),
                     }
                 }
@@ -204,59 +236,122 @@ impl Connection {
         }
     }
 
+    /// True if no request is in progress and all responses are written.
+    fn is_drained(&self) -> bool {
+        self.waiting.is_empty() && self.appending.is_none() && self.outbox.is_empty()
+    }
+
+    fn end_of_input(&mut self) -> Result<(), Ending> {
+        if self.is_drained() && !self.may_begin() {
+            return Err(Ending::Closed);
+        }
+        self.half_closed = Some(HalfClosed::new());
+        self.check_client()
+    }
+
+    /// Fails if the half-closed client turns out to be gone.
+    fn check_client(&mut self) -> Result<(), Ending> {
+        let Some(half_closed) = &mut self.half_closed else { return Ok(()) };
+        let first = self.waiting.front().map(|first| (first.request.api_key, first.wait));
+        // A fetch response may be too large for the probe, and an acks=0 produce that waits alone has no response.
+        let is_small = first.is_some_and(|(api_key, wait)| api_key != Fetch::KEY && wait != Wait::Alone);
+        half_closed.check(&*self.conn, is_small && self.outbox.is_empty())?;
+        if matches!(first, Some((Fetch::KEY | ShareFetch::KEY, _))) {
+            // The client is most likely gone, so the fetch returns what there is.
+            self.info.fetch_waiter.end_wait();
+        }
+        Ok(())
+    }
+
+    /// Lets the client read its last responses. A node that is shutting down does not wait for that.
+    async fn linger(&mut self) {
+        if !self.has_responded || self.half_closed.is_some() {
+            return;
+        }
+        let stop = self.settings.stopping.token();
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => {}
+            () = closing::linger(&*self.conn) => {}
+        }
+    }
+
     /// Begins what has arrived whole and may begin, until it is another connection's turn: one read may bring thousands of requests.
-    fn begin_requests(&mut self) -> Result<(), Ending> {
+    fn begin_requests(&mut self) {
         while self.may_begin() && !self.stopping && self.turn < TURN_BYTES {
             let frame = match self.held.take() {
                 Some(frame) => frame,
                 None => match self.inbox.take_frame() {
                     Ok(Some(frame)) => frame,
-                    Ok(None) => return Ok(()),
-                    Err(e) => return self.refuse(e.to_string()),
+                    Ok(None) => {
+                        // After the end of the input, the rest of this frame will not come.
+                        self.stopping |= self.half_closed.is_some();
+                        return;
+                    }
+                    Err(e) => return self.refuse(&e.to_string()),
                 },
             };
-            let is_produce = registry::may_overlap(&frame);
-            if !self.waiting.is_empty() && !is_produce {
+            if !self.waiting.is_empty() && !registry::may_overlap(&frame) {
                 self.held = Some(frame);
-                return Ok(());
+                return;
             }
-            let bytes = frame.len();
-            self.turn += bytes;
-            let memory = self.settings.memory.take(bytes);
-            match registry::begin(&self.broker, &self.info, frame) {
-                Answer::Ready(response) if self.waiting.is_empty() => self.send(response),
-                Answer::Ready(response) => {
-                    let answer = Box::pin(std::future::ready(Some(response)));
-                    self.waiting.push_back(Waiting { answer, wait: Wait::Overlaps, bytes, _memory: None });
-                }
-                Answer::Later { answer, wait } => {
-                    // What waits for others must not keep them from being read: followers, the members of a group, or who coordinates a
-                    // transaction, whose first produce is alone.
-                    let memory = memory.filter(|_| wait == Wait::Alone && !is_produce);
-                    self.waiting.push_back(Waiting { answer, wait, bytes, _memory: memory });
-                }
-                Answer::Nothing => {}
-                Answer::Close(why) => return self.refuse(why),
+            if self.half_closed.is_some() {
+                // An earlier fetch was told to stop waiting. A JoinGroup would take that for the shutdown of the node.
+                self.info.fetch_waiter.arm(i64::MAX);
+            }
+            let api_key = frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key));
+            let request = RequestInfo { api_key, bytes: frame.len() };
+            self.turn += request.bytes;
+            let memory = self.settings.memory.take(request.bytes);
+            match registry::start(&self.broker, &self.info, frame) {
+                Begun::Answer(answer) => self.enqueue(answer, request, memory),
+                Begun::Appending(answer) => self.appending = Some(Appending { answer, request, memory }),
             }
         }
-        Ok(())
+    }
+
+    /// Puts the outcome of a request behind those of the earlier ones.
+    fn enqueue(&mut self, answer: Answer, request: RequestInfo, memory: Option<RequestPermit>) {
+        match answer {
+            Answer::Ready(response) if self.waiting.is_empty() => self.send(response),
+            Answer::Ready(response) => {
+                let answer = Box::pin(std::future::ready(Some(response)));
+                self.waiting.push_back(Waiting { answer, wait: Wait::Overlaps, request, _memory: None });
+            }
+            Answer::Later { answer, wait } => {
+                // What waits for others must not keep them from being read: followers, the members of a group, or who coordinates a
+                // transaction, whose first produce is alone.
+                let memory = memory.filter(|_| wait == Wait::Alone && request.api_key != Produce::KEY);
+                self.waiting.push_back(Waiting { answer, wait, request, _memory: memory });
+            }
+            Answer::Nothing => {}
+            Answer::Close(why) => self.refuse(&why),
+        }
     }
 
     /// Puts an answer behind those that are on their way.
     fn send(&mut self, response: Response) {
         self.stopping |= response.is_last();
+        self.has_responded = true;
         self.turn += self.outbox.push(response);
+        let has_probed = self.half_closed.as_mut().is_some_and(|it| std::mem::take(&mut it.has_probed));
+        if has_probed && !self.outbox.skip_leading_zero() {
+            self.outbox = Outbox::default();
+            self.abandon_requests("the client closed its sending side before a response of 16 MiB or more");
+        }
     }
 
-    /// Ends the connection for what came through it, once produces that came before are answered: their client would send
+    /// Ends the connection for what came through it, once the requests that came before are answered: their client would send
     /// them again.
-    fn refuse(&mut self, why: String) -> Result<(), Ending> {
-        if self.waiting.is_empty() {
-            return Err(Ending::Refused(why));
-        }
-        registry::log_refusal(&self.broker, &self.info, &why);
+    fn refuse(&mut self, why: &str) {
+        registry::log_refusal(&self.broker, &self.info, why);
         self.stopping = true;
-        Ok(())
+    }
+
+    /// Ends the connection after what is in the outbox: later responses cannot overtake a missing one.
+    fn abandon_requests(&mut self, why: &str) {
+        (self.waiting, self.appending) = (VecDeque::new(), None);
+        self.refuse(why);
     }
 
     /// True if the next request may begin, were it a produce.
@@ -268,56 +363,57 @@ impl Connection {
     fn may_begin_more(&self) -> bool {
         // A client that does not read its answers gets no further ones made.
         self.outbox.is_empty()
+            && self.appending.is_none()
             && self.waiting.back().is_none_or(|last| {
                 self.held.is_none()
                     && last.wait == Wait::Overlaps
                     && self.waiting.len() < WAITING_MAX
-                    && self.waiting.iter().map(|waiting| waiting.bytes).sum::<usize>() < WAITING_BYTES_MAX
+                    && self.waiting.iter().map(|waiting| waiting.request.bytes).sum::<usize>()
+                        < WAITING_BYTES_MAX
             })
     }
 
     fn wants_to_read(&self) -> bool {
-        self.held.is_none() && self.may_begin_more() && !self.stopping
+        self.held.is_none() && self.may_begin_more() && !self.stopping && self.half_closed.is_none()
     }
 
     /// True while a request waits that is of no use once its client is gone: then the socket is watched for its end, and
-    /// what arrives instead is read ahead, a little of it. A client that only closed its side gets no answer any more.
+    /// what arrives instead is read ahead, a little of it.
     fn watches_client(&self) -> bool {
         let parked = self.waiting.front().is_some_and(|first| first.wait == Wait::Parked);
-        parked && self.held.is_none() && self.inbox.may_read_ahead()
+        parked && self.held.is_none() && self.inbox.may_read_ahead() && self.half_closed.is_none()
     }
 
     /// Takes all answers that are there, in the order of the requests, to be written together: one fetch of a follower, or one sync,
     /// lets several produces through. True if it took any.
-    fn take_answers(&mut self, cx: &mut Context<'_>) -> Result<bool, Ending> {
+    fn take_answers(&mut self, cx: &mut Context<'_>) -> bool {
         let mut has_any = false;
         while let Some(first) = self.waiting.front_mut()
             && let Poll::Ready(response) = first.answer.as_mut().poll(cx)
         {
+            self.waiting.pop_front();
+            has_any = true;
             match response {
-                Some(response) => {
-                    self.waiting.pop_front();
-                    self.send(response);
-                    has_any = true;
-                }
-                // Those before it leave first.
-                None if has_any => {
-                    first.answer = Box::pin(std::future::ready(None::<Response>));
-                    break;
-                }
-                None => return Err(Ending::Refused("the broker could not answer".to_owned())),
+                Some(response) => self.send(response),
+                None => self.abandon_requests("the broker could not answer"),
             }
         }
         if self.waiting.is_empty() {
             self.waiting = VecDeque::new();
         }
-        Ok(has_any)
+        has_any
     }
 
     /// `has_room` unless nothing may be read because requests have taken all the memory.
     fn poll_event(&mut self, cx: &mut Context<'_>, has_room: bool) -> Poll<Result<Event, Ending>> {
-        if self.take_answers(cx)? {
+        if self.take_answers(cx) {
             return Poll::Ready(Ok(Event::Answered));
+        }
+        if let Some(Poll::Ready(answer)) = self.appending.as_mut().map(|it| it.answer.as_mut().poll(cx))
+            && let Some(Appending { request, memory, .. }) = self.appending.take()
+        {
+            self.enqueue(answer, request, memory);
+            return Poll::Ready(Ok(Event::Appended));
         }
         // At once, as in Kafka: the client may take as long as it likes for answers that are still to leave.
         if self.place.is_needed() {
@@ -337,9 +433,12 @@ impl Connection {
         {
             return Poll::Ready(readable.map(|()| Event::Readable).map_err(Ending::from));
         }
+        if self.half_closed.as_mut().is_some_and(|it| it.poll_check_due(cx).is_ready()) {
+            return Poll::Ready(Ok(Event::CheckClient));
+        }
         // There is nothing to do: the turn is over.
         self.turn = 0;
-        if self.waiting.is_empty() {
+        if self.waiting.is_empty() && self.appending.is_none() {
             ready!(self.poll_idle(cx));
             return Poll::Ready(Ok(Event::Idle));
         }
@@ -359,8 +458,4 @@ impl Connection {
             timer.as_mut().reset(end);
         }
     }
-}
-
-fn is_passing(e: &io::Error) -> bool {
-    matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }

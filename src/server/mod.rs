@@ -3,6 +3,7 @@
 //! A connection is one task. It owns a buffer only while a request is half read, starts requests in order, and writes
 //! answers in order. Nothing here knows what a request means.
 
+mod closing;
 mod connection;
 mod limits;
 mod listener;

@@ -93,6 +93,17 @@ impl Outbox {
         made
     }
 
+    /// Drops the first byte, which was sent early as a zero. Returns false if it is something else.
+    pub(super) fn skip_leading_zero(&mut self) -> bool {
+        match self.parts.front_mut() {
+            Some(Part::Bytes(bytes)) if bytes.first() == Some(&0) => {
+                *bytes = bytes.slice(1..);
+                true
+            }
+            _ => false,
+        }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.parts.is_empty()
     }

@@ -4,6 +4,7 @@
 //! cluster's prefix. The letters of one partition go to one partition of the queue.
 
 use std::collections::BTreeMap;
+use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,9 +30,10 @@ use crate::replica::{
 use crate::storage::WaitsFor;
 use crate::storage::validate::AppendOrigin;
 use crate::types::{ErrorCode, NodeId, Offset};
-use crate::wire::batch::batches;
-use crate::wire::compress::{Codec, decompress};
-use crate::wire::records::Record;
+use crate::wire::batch::{Batch, batches};
+use crate::wire::compress::{Codec, CompressError, Scratch};
+use crate::wire::record_stream::{StreamError, for_each_record};
+use crate::wire::records::put_record_head;
 
 /// How often a write is tried.
 const TRIES: u32 = 5;
@@ -41,8 +43,8 @@ const REST_FIRST: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Letters that one batch holds at most.
 const LETTERS_PER_BATCH: Offset = 1000;
-/// Bytes read at once where records are copied, and what one batch may decompress to.
-const COPY_BYTES: (u32, usize) = (1 << 20, 64 << 20);
+/// Bytes read at once where records are copied.
+const COPY_BYTES: u32 = 1 << 20;
 /// Produce with ids of topics.
 const PRODUCE_VERSION: i16 = 13;
 /// Where requests that wait for replicas go.
@@ -100,11 +102,11 @@ impl DeadLetters {
         let queue_topic = self.queue(queue).await?;
         let source = letter::From { topic: partition.topic(), partition: key.partition, group: &key.group };
         let bytes_max = usize::try_from(self.config_of(queue).max_message_bytes).unwrap_or(0);
+        let last = letter.last.min(letter.first + LETTERS_PER_BATCH - 1);
         let (copied, last) = match settings.dead_letters_copy_records {
-            true => self.copy(partition, letter.first, letter.last).await,
-            false => (BTreeMap::new(), letter.last),
+            true => self.copy(partition, letter.first, last, bytes_max).await,
+            false => (BTreeMap::new(), last),
         };
-        let last = last.min(letter.first + LETTERS_PER_BATCH - 1);
         let copy = |offset| copied.get(&offset).cloned();
         let now = self.clock.now();
         let (batch, done) = letter::batch(&source, letter, (letter.first, last), copy, bytes_max, now);
@@ -176,12 +178,13 @@ impl DeadLetters {
         partition: &Arc<Partition>,
         from: Offset,
         last: Offset,
+        bytes_max: usize,
     ) -> (BTreeMap<Offset, Bytes>, Offset) {
-        let partition = Arc::clone(partition);
+        let source = Arc::clone(partition);
         let read = self.tasks.run_blocking(move || {
-            let read = partition.read(&Read {
+            let read = source.read(&Read {
                 offset: from,
-                bytes_max: COPY_BYTES.0,
+                bytes_max: COPY_BYTES,
                 whole_batch: true,
                 isolation: Isolation::ReadUncommitted,
                 current_leader_epoch: -1,
@@ -197,34 +200,14 @@ impl DeadLetters {
             read.records.and_then(|slice| slice.read().ok()).unwrap_or_default()
         });
         let bytes = read.await.unwrap_or_default();
-        let mut copied = BTreeMap::new();
         let found = batches(&bytes).map_while(Result::ok).find(|batch| batch.header().last_offset() >= from);
-        let Some(batch) = found else { return (copied, last) };
-        let header = batch.header();
-        let payload = match Codec::from_number(header.compression()) {
-            Some(Codec::None) => Bytes::copy_from_slice(batch.payload()),
-            Some(codec) => {
-                let mut out = Vec::new();
-                match decompress(codec, batch.payload(), COPY_BYTES.1, &mut out) {
-                    Ok(()) => out.into(),
-                    Err(e) => {
-                        tracing::warn!(from, "dead letters go without their records: {e}");
-                        Bytes::new()
-                    }
-                }
-            }
-            None => Bytes::new(),
-        };
-        let mut rest = &payload[..];
-        for _ in 0..header.records_count() {
-            let Ok((record, behind)) = Record::take(rest) else { break };
-            let offset = record.offset(header.base_offset());
-            if (from..=last).contains(&offset) {
-                copied.insert(offset, payload.slice_ref(&rest[..rest.len() - behind.len()]));
-            }
-            rest = behind;
-        }
-        (copied, last.min(header.last_offset()))
+        let Some(batch) = found else { return (BTreeMap::new(), last) };
+        let last = last.min(batch.header().last_offset());
+        // A record may be larger than its letter, which leaves out some of its headers.
+        let bytes_max = bytes_max.saturating_mul(2);
+        let job = move |batch: &[u8], limit| copy_records(batch, from..=last, bytes_max, limit);
+        let copied = partition.decompression().run(batch.bytes().to_vec(), bytes_max, job).await;
+        copied.unwrap_or((BTreeMap::new(), last))
     }
 
     /// Appends to the partition of the queue that goes with a partition of the source.
@@ -285,6 +268,58 @@ pub(super) fn rest_after(tries: u32, error: &DeadLetterError) -> Option<Duration
     (may_pass && tries < TRIES).then(|| REST_FIRST * (1 << (tries - 1)))
 }
 
+/// Copies the `wanted` records of a batch, up to `bytes_max` in all, and skips any single record that is larger. Returns them with the
+/// last offset that is covered, or `None` if more than `limit` bytes have to be decompressed.
+fn copy_records(
+    batch: &[u8],
+    wanted: RangeInclusive<Offset>,
+    bytes_max: usize,
+    limit: usize,
+) -> Option<(BTreeMap<Offset, Bytes>, Offset)> {
+    let (mut copied, mut bytes) = (BTreeMap::new(), 0);
+    let readable =
+        Batch::first_of(batch).ok().and_then(|b| Some((b, Codec::from_number(b.header().compression())?)));
+    let Some((batch, codec)) = readable else { return Some((copied, *wanted.end())) };
+    let mut scratch = Scratch::new();
+    let stopped =
+        scratch.inflate(codec, batch.payload(), limit).map_err(StreamError::from).and_then(|inflate| {
+            for_each_record(inflate, batch.header().records_count(), |record| {
+                let offset = batch.header().base_offset().wrapping_add(i64::from(record.offset_delta));
+                if wanted.contains(&offset) && record.fields_bytes() <= bytes_max {
+                    bytes += record.fields_bytes();
+                    if bytes > bytes_max {
+                        return Ok(ControlFlow::Break(offset - 1));
+                    }
+                    let mut out = Vec::new();
+                    put_record_head(
+                        &mut out,
+                        record.timestamp_delta,
+                        record.offset_delta,
+                        record.fields_bytes(),
+                    );
+                    record.copy_fields(|piece| {
+                        out.extend_from_slice(piece);
+                        Ok(())
+                    })?;
+                    copied.insert(offset, Bytes::from(out));
+                }
+                Ok(if offset >= *wanted.end() {
+                    ControlFlow::Break(*wanted.end())
+                } else {
+                    ControlFlow::Continue(())
+                })
+            })
+        });
+    match stopped {
+        Ok(last) => Some((copied, last.unwrap_or(*wanted.end()))),
+        Err(StreamError::Compress(CompressError::TooLarge { .. })) => None,
+        Err(e) => {
+            tracing::warn!(from = wanted.start(), "dead letters go without their records: {e}");
+            Some((copied, *wanted.end()))
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -306,5 +341,21 @@ mod tests {
         }
         let refused = not_made("dlq.g", &ErrorCode::InvalidReplicationFactor.into());
         assert_eq!(rest_after(1, &refused), None);
+    }
+
+    #[test]
+    fn records_are_copied_from_behind_a_record_that_is_too_large_to_copy() {
+        let compression = crate::wire::compress::Compression::new(Codec::Zstd);
+        let mut builder = crate::wire::records::BatchBuilder::new(10).compression(compression);
+        builder.append(0, None, Some(&vec![0; 70 << 20]));
+        for value in [b'a', b'b', b'c'] {
+            builder.append(0, None, Some(&[value; 400]));
+        }
+        let batch = builder.finish();
+        assert_eq!(copy_records(&batch, 10..=13, 1000, 8 << 20), None);
+        let (copied, last) = copy_records(&batch, 10..=13, 1000, usize::MAX).unwrap();
+        assert_eq!((copied.keys().copied().collect::<Vec<_>>(), last), (vec![11, 12], 12));
+        let (record, _) = crate::wire::records::Record::take(&copied[&12]).unwrap();
+        assert_eq!(record.value, Some(&[b'b'; 400][..]));
     }
 }

@@ -43,6 +43,7 @@ pub mod validate;
 pub use cleaner::{CleanerMemory, CleanerStep, Cleaning, Dirty};
 pub use config::{CleanupPolicy, Compaction, LogConfig};
 pub use fault::{ReadError, StorageError};
+pub(crate) use log::TimestampLookup;
 pub use log::{
     AppendBy, AppendError, AppendInfo, Checked, Cold, IndexJob, IndexMade, Log, Missing, ReadOutcome,
     SegmentCheck, SyncDone, SyncJob, TimestampFound, TxnIndexJob, TxnIndexMade, WaitsFor,

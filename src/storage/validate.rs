@@ -7,7 +7,7 @@
 //! The rules are those of Kafka's `LogValidator` and `UnifiedLog` for format v2, in their order, with three holes closed:
 //!
 //! * offset deltas must be 0, 1, 2, ...; Kafka stores uncompressed batches with doubled deltas;
-//! * decompressed records are limited in size; Kafka inflates whatever it is sent;
+//! * a match in compressed records may reach back 16 MiB, which bounds the memory for any batch;
 //! * a batch that says its timestamps are append times is refused whatever the topic says; Kafka takes it for a topic
 //!   with creation times, checks the wrong timestamps and then changes what they mean.
 //!
@@ -20,11 +20,17 @@ use crate::wire::batch::{
     self, Batch, BatchError, BatchHeader, CHECKSUMMED_FROM, COMPRESSION_MASK, HEADER_BYTES, LOG_APPEND_TIME,
     LOG_OVERHEAD_BYTES, batches,
 };
-use crate::wire::compress::{self, Codec, CompressError, Compression, Inflate};
+use crate::wire::compress::{self, Codec, CompressError, Compression, Encoder, Inflate, Scratch};
+use crate::wire::record_stream::{StreamError, StreamedRecord};
 use crate::wire::records::{Cursor, Record, RecordError};
 
 /// Most record errors that are kept of one batch; the rest is only counted.
 pub const RECORD_ERRORS_MAX: usize = 1000;
+
+/// A longer record is checked piece by piece, so that the decompression window does not grow.
+const WHOLE_RECORD_BYTES_MAX: usize = 32 << 10;
+/// Records up to this size are recompressed from memory. Larger ones are decompressed twice: to check them, then into the encoder.
+const RECOMPRESS_IN_MEMORY_BYTES_MAX: usize = 1 << 20;
 
 /// Who made a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,7 +74,7 @@ impl Default for ValidateConfig {
     fn default() -> Self {
         ValidateConfig {
             max_message_bytes: 1_048_588,
-            max_decompressed_bytes: 128 << 20,
+            max_decompressed_bytes: 2_147_483_639,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: Ms::MAX,
             timestamp_after_max_ms: 3_600_000,
@@ -253,6 +259,15 @@ impl From<CompressError> for ValidateError {
     }
 }
 
+impl From<StreamError> for ValidateError {
+    fn from(error: StreamError) -> Self {
+        match error {
+            StreamError::Record(error) => error.into(),
+            StreamError::Compress(error) => error.into(),
+        }
+    }
+}
+
 /// Where the records of a valid batch are.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Payload {
@@ -327,6 +342,57 @@ pub fn validate(
     origin: AppendOrigin,
     now: Ms,
 ) -> Result<AppendPlan, ValidateError> {
+    validate_with(input, config, origin, now, &mut Decompression::up_to(usize::MAX))
+}
+
+/// How [`validate_with`] decompresses a batch, and what that took.
+pub(crate) struct Decompression {
+    /// Applies if it is below the topic's limit. [`ValidateError::DecompressedTooLarge`] names the limit that was exceeded.
+    limit: usize,
+    /// `None` uses the buffers of the thread.
+    scratch: Option<Scratch>,
+    /// The number of bytes that were decompressed.
+    pub(crate) produced: usize,
+}
+
+impl Decompression {
+    /// Uses the buffers of the calling thread, which keeps them for its next batch.
+    pub(crate) fn up_to(limit: usize) -> Decompression {
+        Decompression { limit, scratch: None, produced: 0 }
+    }
+
+    /// Uses buffers that are freed with this value: a pool has too many threads for each to keep its own.
+    pub(crate) fn with_own_buffers(limit: usize) -> Decompression {
+        Decompression { limit, scratch: Some(Scratch::new()), produced: 0 }
+    }
+
+    fn run<T>(
+        &mut self,
+        (codec, payload): (Codec, &[u8]),
+        limit: usize,
+        read: impl FnOnce(&mut Inflate<'_, '_>) -> Result<T, ValidateError>,
+    ) -> Result<T, ValidateError> {
+        let run = |scratch: &mut Scratch| {
+            let mut inflate = scratch.inflate(codec, payload, limit.min(self.limit))?.with_bounded_history();
+            let result = read(&mut inflate);
+            self.produced += inflate.produced();
+            result
+        };
+        match &mut self.scratch {
+            Some(scratch) => run(scratch),
+            None => compress::with_scratch(run),
+        }
+    }
+}
+
+/// [`validate`] with control over the decompression.
+pub(crate) fn validate_with(
+    input: &[u8],
+    config: &ValidateConfig,
+    origin: AppendOrigin,
+    now: Ms,
+    decompression: &mut Decompression,
+) -> Result<AppendPlan, ValidateError> {
     let batch = only_batch(input)?;
     let header = batch.header();
     let codec =
@@ -353,12 +419,14 @@ pub fn validate(
             Payload::Input(HEADER_BYTES..batch.bytes().len())
         }
         (codec, None) => {
-            compress::with_scratch(|scratch| {
-                walk.stream(scratch.inflate(codec, batch.payload(), config.max_decompressed_bytes)?)
-            })?;
+            let limit = config.max_decompressed_bytes;
+            decompression.run((codec, batch.payload()), limit, |inflate| walk.stream(inflate))?;
             Payload::Input(HEADER_BYTES..batch.bytes().len())
         }
-        (codec, Some(target)) => Payload::Recompressed(recompress(&mut walk, codec, target, batch, config)?),
+        (codec, Some(target)) => {
+            let source = (codec, batch.payload());
+            Payload::Recompressed(recompress(&mut walk, source, target, config, decompression)?)
+        }
     };
     let max_timestamp = walk.finish()?;
     plan(batch, payload, target, max_timestamp, config, now)
@@ -404,13 +472,28 @@ fn check_header(header: BatchHeader<'_>, origin: AppendOrigin) -> Result<(), Val
 
 fn recompress(
     walk: &mut Walk,
-    codec: Codec,
+    source: (Codec, &[u8]),
     target: Compression,
-    batch: Batch<'_>,
     config: &ValidateConfig,
+    decompression: &mut Decompression,
 ) -> Result<Vec<u8>, ValidateError> {
+    let limit = config.max_decompressed_bytes;
     let mut plain = Vec::new();
-    let records = compress::plain(codec, batch.payload(), config.max_decompressed_bytes, &mut plain)?;
+    let records = match source {
+        (Codec::None, records) => records,
+        _ => {
+            let in_memory = limit.min(RECOMPRESS_IN_MEMORY_BYTES_MAX);
+            match decompression.run(source, in_memory, |inflate| Ok(inflate.read_to_end(&mut plain)?)) {
+                Ok(()) => &plain,
+                Err(ValidateError::DecompressedTooLarge(_)) => {
+                    drop(plain);
+                    decompression.run(source, limit, |inflate| walk.stream(inflate))?;
+                    return decompression.run(source, limit, |inflate| transcode(inflate, target, config));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    };
     walk.all(records)?;
     if target.codec == Codec::None {
         return Ok(plain);
@@ -419,6 +502,25 @@ fn recompress(
     let mut out = Vec::with_capacity(records.len() / 2);
     compress::compress(target, records, &mut out)?;
     Ok(out)
+}
+
+/// Compresses a stream with `target`, and stops as soon as the result exceeds `max.message.bytes`.
+fn transcode(
+    inflate: &mut Inflate<'_, '_>,
+    target: Compression,
+    config: &ValidateConfig,
+) -> Result<Vec<u8>, ValidateError> {
+    let max = config.max_message_bytes;
+    let encoder_error = |error| match error {
+        CompressError::TooLarge { .. } => ValidateError::TooLarge { bytes: HEADER_BYTES + max, max },
+        error => ValidateError::Compressed(error),
+    };
+    let mut encoder = Encoder::new(target, max);
+    while inflate.more()? {
+        encoder.write(inflate.available()).map_err(encoder_error)?;
+        inflate.consume(inflate.available().len());
+    }
+    encoder.finish().map_err(encoder_error)
 }
 
 fn plan(
@@ -595,22 +697,34 @@ impl Walk {
     }
 
     /// Walks over records as they are decompressed.
-    fn stream(&mut self, mut inflate: Inflate<'_, '_>) -> Result<(), ValidateError> {
+    fn stream(&mut self, inflate: &mut Inflate<'_, '_>) -> Result<(), ValidateError> {
         while self.next < self.count {
             let available = inflate.available();
             let walked = available.len() - self.usual(available).len();
             if walked > 0 {
                 inflate.consume(walked);
-            } else if let Some(bytes) = whole_record(available)? {
-                let (record, _) = Record::take_any(&available[..bytes])?;
-                self.one(&record)?;
-                inflate.consume(bytes);
-            } else if !inflate.more()? {
-                let error = match inflate.available() {
-                    [] => RecordError::TooFew(self.count - self.next),
-                    _ => RecordError::Truncated,
-                };
-                return Err(error.into());
+                continue;
+            }
+            match record_bytes(available)? {
+                Some(bytes) if bytes <= available.len() => {
+                    let (record, _) = Record::take_any(&available[..bytes])?;
+                    self.one(&record)?;
+                    inflate.consume(bytes);
+                }
+                Some(bytes) if bytes > WHOLE_RECORD_BYTES_MAX => {
+                    let mut record = StreamedRecord::next(inflate)?;
+                    let has_key = record.check_fields(|_| {})?.has_key;
+                    self.check(record.offset_delta, record.timestamp_delta, has_key)?;
+                }
+                _ => {
+                    if !inflate.more()? {
+                        let error = match inflate.available() {
+                            [] => RecordError::TooFew(self.count - self.next),
+                            _ => RecordError::Truncated,
+                        };
+                        return Err(error.into());
+                    }
+                }
             }
         }
         // The end must be seen: a stream may end in a checksum, and more records may follow.
@@ -623,15 +737,19 @@ impl Walk {
 
     /// Checks the next record, and notes what is wrong with it.
     fn one(&mut self, record: &Record<'_>) -> Result<(), ValidateError> {
-        let (index, offset_delta) = (self.next, record.offset_delta);
+        self.check(record.offset_delta, record.timestamp_delta, record.key.is_some())
+    }
+
+    fn check(&mut self, offset_delta: i32, timestamp_delta: i64, has_key: bool) -> Result<(), ValidateError> {
+        let index = self.next;
         if offset_delta != index {
             return Err(ValidateError::OffsetDelta { index, offset_delta });
         }
         self.next += 1;
-        let timestamp = record.timestamp(self.base_timestamp);
+        let timestamp = self.base_timestamp.wrapping_add(timestamp_delta);
         self.max_timestamp = self.max_timestamp.max(timestamp);
         let (earliest, latest) = (self.earliest, self.latest);
-        if self.compacted && record.key.is_none() {
+        if self.compacted && !has_key {
             self.refuse(index, RecordIssue::NoKey);
         } else if timestamp != -1 && (timestamp < earliest || timestamp > latest) {
             // No timestamp is never a wrong one.
@@ -656,9 +774,9 @@ impl Walk {
     }
 }
 
-/// Length of the record at the front of `bytes`, its length field included; `None` if it goes on behind them.
+/// Length of the record at the front of `bytes`, its length field included; `None` if that field is incomplete.
 #[inline]
-fn whole_record(bytes: &[u8]) -> Result<Option<usize>, RecordError> {
+fn record_bytes(bytes: &[u8]) -> Result<Option<usize>, RecordError> {
     let mut cursor = Cursor(bytes);
     let length = match cursor.varint() {
         Ok(length) => length,
@@ -666,8 +784,7 @@ fn whole_record(bytes: &[u8]) -> Result<Option<usize>, RecordError> {
         Err(error) => return Err(error),
     };
     let length = usize::try_from(length).map_err(|_| RecordError::NegativeLength(length))?;
-    let total = bytes.len() - cursor.0.len() + length;
-    Ok((total <= bytes.len()).then_some(total))
+    Ok(Some(bytes.len() - cursor.0.len() + length))
 }
 
 /// Why stored or replicated bytes cannot be trusted.

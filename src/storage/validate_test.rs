@@ -329,7 +329,9 @@ fn one_by_one(walk: &mut Walk, mut payload: &[u8]) -> Result<(), ValidateError> 
 
 /// [`Walk::stream`] over what needs no decompressing.
 fn streamed(walk: &mut Walk, payload: &[u8]) -> Result<(), ValidateError> {
-    compress::with_scratch(|scratch| walk.stream(scratch.inflate(Codec::None, payload, payload.len())?))
+    compress::with_scratch(|scratch| {
+        walk.stream(&mut scratch.inflate(Codec::None, payload, payload.len())?)
+    })
 }
 
 proptest! {

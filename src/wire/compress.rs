@@ -5,25 +5,39 @@
 //! The contexts and buffers behind it live in a [`Scratch`] and are used again, so that a warm thread allocates nothing
 //! per batch; [`with_scratch`] keeps one per thread.
 //!
-//! What is read: gzip of one or more members; snappy in xerial's framing (Java) or as one raw block (librdkafka, Go);
-//! lz4 frames with independent blocks; zstd frames. What is written is what Kafka's Java classes write: xerial blocks of
-//! 32 KiB, lz4 blocks of 64 KiB without content checksum.
+//! The decoders accept what Kafka's Java decoders accept: gzip members, snappy in xerial's framing or as one raw block, one lz4
+//! frame with independent blocks, and zstd frames. Like Java's, they ignore bytes after the last gzip member or the lz4 frame,
+//! and up to three after the last xerial block. What is written is what Kafka's Java classes write: xerial blocks of 32 KiB, lz4
+//! blocks of 64 KiB without content checksum.
+
+mod encoder;
+mod history;
+mod window;
 
 use std::cell::RefCell;
 
 use flate2::{Crc, Decompress, FlushDecompress, Status};
+use lz4_flex::block::DecompressError;
 use twox_hash::XxHash32;
 use zstd::zstd_safe::{CParameter, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
+
+pub(crate) use encoder::{ENCODER_BYTES, Encoder};
+pub(crate) use history::HISTORY_BYTES_MAX;
+use history::{History, LongFrame};
+use window::Window;
 
 /// Bytes of a fresh window.
 const WINDOW_BYTES: usize = 128 * 1024;
 /// A window that grew beyond this for a large record or block is given back afterwards.
-const WINDOW_BYTES_KEPT: usize = 1024 * 1024;
-/// zstd: the log of the largest window a frame may demand, as in Kafka's own decoder (128 MiB). The memory is only
-/// touched as far as output is written, which the limit bounds.
-const ZSTD_WINDOW_LOG_MAX: u32 = 27;
-/// A zstd context with more memory than this is not kept.
-const ZSTD_BYTES_KEPT: usize = 12 * 1024 * 1024;
+const WINDOW_BYTES_KEPT: usize = 2 << 20;
+/// The same for the resident part of the ring of a [`LongFrame`].
+const HISTORY_BYTES_KEPT: usize = 5 << 18;
+/// The largest window that a zstd frame may declare, as in Kafka's decoder.
+const ZSTD_WINDOW_BYTES_MAX: usize = 128 << 20;
+/// A zstd frame with a larger window, or a larger snappy block, is decoded as a [`LongFrame`].
+const LIBRARY_HISTORY_BYTES_MAX: usize = 2 << 20;
+/// The memory of a decoder without its history: the output window, tables and one block of input.
+const DECODER_BYTES: usize = 640 << 10;
 /// Room for output that gzip and zstd get at least, each time.
 const STREAM_STEP_BYTES: usize = 16 * 1024;
 
@@ -140,10 +154,11 @@ fn malformed(codec: Codec, what: &'static str) -> CompressError {
 /// What decompression needs and keeps from batch to batch. A few hundred KiB when warm.
 #[derive(Default)]
 pub struct Scratch {
-    window: Vec<u8>,
+    window: Window,
     gzip: Option<Decompress>,
     zstd: Option<DCtx<'static>>,
     snappy: snap::raw::Decoder,
+    history: Option<History>,
 }
 
 impl Scratch {
@@ -159,11 +174,9 @@ impl Scratch {
         input: &'i [u8],
         limit: usize,
     ) -> Result<Inflate<'s, 'i>, CompressError> {
-        if self.window.len() > WINDOW_BYTES_KEPT {
-            self.window = Vec::new();
-        }
+        self.release_large_buffers();
         if self.window.is_empty() {
-            self.window = vec![0; WINDOW_BYTES];
+            self.window.grow(WINDOW_BYTES);
         }
         let state = match codec {
             Codec::None => State::Plain,
@@ -172,24 +185,89 @@ impl Scratch {
                     Some(gzip) => gzip.reset(false),
                     None => self.gzip = Some(Decompress::new(false)),
                 }
-                State::GzipMember
+                State::GzipMember { is_first: true }
             }
             Codec::Snappy if input.starts_with(XERIAL_MAGIC) => State::XerialHeader,
             Codec::Snappy => State::SnappyBlock,
             Codec::Lz4 => State::Lz4Frame,
             Codec::Zstd => {
-                let context = match self.zstd.take().filter(|zstd| zstd.sizeof() <= ZSTD_BYTES_KEPT) {
+                let context = match self.zstd.take() {
                     Some(mut zstd) => zstd.reset(ResetDirective::SessionOnly).map(|_| zstd),
                     None => DCtx::try_create().ok_or(0).and_then(|mut zstd| {
-                        zstd.set_parameter(DParameter::WindowLogMax(ZSTD_WINDOW_LOG_MAX)).map(|_| zstd)
+                        let log = LIBRARY_HISTORY_BYTES_MAX.ilog2();
+                        zstd.set_parameter(DParameter::WindowLogMax(log)).map(|_| zstd)
                     }),
                 };
                 self.zstd = Some(context.map_err(|_| malformed(codec, "no context"))?);
-                State::Zstd { frame_ended: true }
+                State::ZstdFrame
             }
         };
-        Ok(Inflate { scratch: self, input, state, start: 0, end: 0, produced: 0, limit })
+        Ok(Inflate {
+            scratch: self,
+            input,
+            state,
+            start: 0,
+            end: 0,
+            produced: 0,
+            limit,
+            bounds_history: false,
+        })
     }
+
+    /// Frees what a large batch has left behind.
+    pub(crate) fn release_large_buffers(&mut self) {
+        if self.window.len() > WINDOW_BYTES_KEPT {
+            self.window = Window::default();
+        }
+        self.history.take_if(|history| history.resident_bytes > HISTORY_BYTES_KEPT);
+    }
+}
+
+/// An upper bound on the memory for decompressing up to `limit` bytes of `input` [with bounded history](Inflate::with_bounded_history).
+pub(crate) fn decoder_memory(codec: Codec, input: &[u8], limit: usize) -> usize {
+    // A payload of several frames or blocks can use the library's buffer and the ring.
+    let worst = limit.min(HISTORY_BYTES_MAX) + LIBRARY_HISTORY_BYTES_MAX;
+    let history = match codec {
+        Codec::None | Codec::Gzip => Some(0),
+        Codec::Lz4 => input.get(5).map(|sizes| lz4_block_bytes_max(sizes & 0x70)),
+        Codec::Snappy => largest_snappy_block(input),
+        Codec::Zstd => {
+            let is_one_frame = zstd::zstd_safe::find_frame_compressed_size(input) == Ok(input.len());
+            zstd_window(input).filter(|_| is_one_frame)
+        }
+    };
+    DECODER_BYTES + history.map_or(worst, |history| history.min(worst))
+}
+
+/// The decompressed length of the largest block; `None` unless `input` is a raw block or one xerial stream of small blocks.
+fn largest_snappy_block(input: &[u8]) -> Option<usize> {
+    let Some(versions) = input.strip_prefix(XERIAL_MAGIC) else {
+        return snap::raw::decompress_len(input).ok();
+    };
+    let (mut rest, mut largest) = (versions.get(8..)?, 0);
+    while let Some((length, blocks)) = rest.split_first_chunk() {
+        let block;
+        (block, rest) = blocks.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+        largest = largest.max(snap::raw::decompress_len(block).ok()?);
+    }
+    (largest <= LIBRARY_HISTORY_BYTES_MAX).then_some(largest)
+}
+
+/// The window that the zstd frame at the front of `input` declares; `None` for anything but the header of a data frame.
+fn zstd_window(input: &[u8]) -> Option<usize> {
+    const SINGLE_SEGMENT: u8 = 0x20;
+    let &[0x28, 0xb5, 0x2f, 0xfd, flags, descriptor, ..] = input else { return None };
+    let window = if flags & SINGLE_SEGMENT != 0 {
+        zstd::zstd_safe::get_frame_content_size(input).ok()??
+    } else {
+        let base = 1u64 << (10 + (descriptor >> 3));
+        base + base / 8 * u64::from(descriptor & 7)
+    };
+    Some(usize::try_from(window).unwrap_or(usize::MAX))
+}
+
+fn lz4_block_bytes_max(sizes: u8) -> usize {
+    1 << (2 * (sizes >> 4) + 8)
 }
 
 thread_local! {
@@ -199,22 +277,36 @@ thread_local! {
 /// Runs `f` with this thread's scratch, or with a fresh one if `f` is already running inside another.
 pub fn with_scratch<T>(f: impl FnOnce(&mut Scratch) -> T) -> T {
     SCRATCH.with(|scratch| match scratch.try_borrow_mut() {
-        Ok(mut scratch) => f(&mut scratch),
+        Ok(mut scratch) => {
+            let result = f(&mut scratch);
+            scratch.release_large_buffers();
+            result
+        }
         Err(_) => f(&mut Scratch::new()),
     })
 }
 
 /// Where a stream stands.
-enum State {
+enum State<'i> {
     Plain,
-    GzipMember,
+    GzipMember { is_first: bool },
     GzipBody { crc: Crc },
     XerialHeader,
     XerialBlock,
     SnappyBlock,
     Lz4Frame,
     Lz4Block { max_bytes: usize, checksums: bool, content_checksum: bool },
-    Zstd { frame_ended: bool },
+    ZstdFrame,
+    ZstdBody,
+    Long(LongFrame<'i>, AfterLong),
+    End,
+}
+
+/// What follows a [`LongFrame`].
+#[derive(Clone, Copy)]
+enum AfterLong {
+    ZstdFrame,
+    XerialBlock,
     End,
 }
 
@@ -222,14 +314,26 @@ enum State {
 pub struct Inflate<'s, 'i> {
     scratch: &'s mut Scratch,
     input: &'i [u8],
-    state: State,
+    state: State<'i>,
     start: usize,
     end: usize,
     produced: usize,
     limit: usize,
+    bounds_history: bool,
 }
 
 impl<'i> Inflate<'_, 'i> {
+    /// Fails on a match that reaches back more than [`HISTORY_BYTES_MAX`]. By default such a frame is decoded again with its whole
+    /// window, which is right for batches that are already in a log.
+    pub(crate) fn with_bounded_history(self) -> Self {
+        Inflate { bounds_history: true, ..self }
+    }
+
+    /// The number of bytes decompressed so far.
+    pub(crate) fn produced(&self) -> usize {
+        self.produced
+    }
+
     /// What is decoded and not yet consumed.
     #[inline]
     pub fn available(&self) -> &[u8] {
@@ -270,23 +374,28 @@ impl<'i> Inflate<'_, 'i> {
         match &mut self.state {
             State::End => Ok(()),
             State::Plain => self.plain(),
-            State::GzipMember => self.gzip_member(),
+            &mut State::GzipMember { is_first } => self.gzip_member(is_first),
             State::GzipBody { .. } => self.gzip_body(),
             State::XerialHeader => self.xerial_header(),
             State::XerialBlock => self.xerial_block(),
             State::SnappyBlock => {
                 let block = std::mem::take(&mut self.input);
                 self.state = State::End;
-                self.snappy_block(block)
+                self.snappy_block(block, AfterLong::End)
             }
             State::Lz4Frame => self.lz4_frame(),
             State::Lz4Block { max_bytes, checksums, content_checksum } => {
                 let (max_bytes, checksums, content_checksum) = (*max_bytes, *checksums, *content_checksum);
                 self.lz4_block(max_bytes, checksums, content_checksum)
             }
-            State::Zstd { frame_ended } => {
-                let frame_ended = *frame_ended;
-                self.zstd(frame_ended)
+            State::ZstdFrame => self.zstd_frame(),
+            State::ZstdBody => self.zstd_body(),
+            State::Long(..) => {
+                // The ring is moved out so that the window can be borrowed beside it.
+                let mut history = self.scratch.history.take();
+                let result = self.long_frame(&mut history);
+                self.scratch.history = history;
+                result
             }
         }
     }
@@ -311,7 +420,8 @@ impl<'i> Inflate<'_, 'i> {
             if window.len() - self.end < count {
                 // What is available is bounded by the limit, and `count` by the codecs' block sizes.
                 let needed = self.end + count;
-                window.resize(needed.max(window.len() * 2), 0);
+                // The slack is for the partial record that precedes the next block of this size.
+                window.grow((needed + WINDOW_BYTES / 2).next_multiple_of(WINDOW_BYTES));
             }
         }
         &mut window[self.end..]
@@ -333,19 +443,28 @@ impl<'i> Inflate<'_, 'i> {
         self.produced_more(piece.len())
     }
 
-    fn gzip_member(&mut self) -> Result<(), CompressError> {
+    fn gzip_member(&mut self, is_first: bool) -> Result<(), CompressError> {
+        self.state = match self.gzip_header() {
+            Ok(()) => State::GzipBody { crc: Crc::new() },
+            Err(error) if is_first => return Err(error),
+            // Java's GZIPInputStream ends at the first bytes that are not a valid header.
+            Err(_) => State::End,
+        };
+        Ok(())
+    }
+
+    fn gzip_header(&mut self) -> Result<(), CompressError> {
         const HEADER_CRC: u8 = 2;
         const EXTRA: u8 = 4;
         const NAME: u8 = 8;
         const COMMENT: u8 = 16;
+        let member = self.input;
         let header = self.take(10, Codec::Gzip)?;
         if header[..3] != [0x1f, 0x8b, 8] {
             return Err(malformed(Codec::Gzip, "no gzip header"));
         }
+        // Java ignores the reserved flags.
         let flags = header[3];
-        if flags & 0xe0 != 0 {
-            return Err(malformed(Codec::Gzip, "reserved flags"));
-        }
         if flags & EXTRA != 0 {
             let length = self.take(2, Codec::Gzip)?;
             self.take(usize::from(length[0]) | usize::from(length[1]) << 8, Codec::Gzip)?;
@@ -357,9 +476,12 @@ impl<'i> Inflate<'_, 'i> {
             }
         }
         if flags & HEADER_CRC != 0 {
-            self.take(2, Codec::Gzip)?;
+            let mut crc = Crc::new();
+            crc.update(&member[..member.len() - self.input.len()]);
+            if self.take(2, Codec::Gzip)? != &crc.sum().to_le_bytes()[..2] {
+                return Err(malformed(Codec::Gzip, "wrong header checksum"));
+            }
         }
-        self.state = State::GzipBody { crc: Crc::new() };
         Ok(())
     }
 
@@ -386,7 +508,7 @@ impl<'i> Inflate<'_, 'i> {
             if self.take_u32_le(Codec::Gzip)? != sum || self.take_u32_le(Codec::Gzip)? != amount {
                 return Err(malformed(Codec::Gzip, "checksum or length differs"));
             }
-            self.state = if self.input.is_empty() { State::End } else { State::GzipMember };
+            self.state = State::GzipMember { is_first: false };
         } else if eaten == 0 && count == 0 {
             return Err(malformed(Codec::Gzip, "cut off"));
         }
@@ -394,14 +516,21 @@ impl<'i> Inflate<'_, 'i> {
     }
 
     fn xerial_header(&mut self) -> Result<(), CompressError> {
-        // The magic was seen; version and lowest compatible version follow, which no reader looks at any more.
-        self.take(XERIAL_MAGIC.len() + 8, Codec::Snappy)?;
+        // The magic is followed by the version and the lowest compatible version. Java checks the former in a joined stream.
+        let header = self.take(XERIAL_MAGIC.len() + 8, Codec::Snappy)?;
+        let is_joined = matches!(self.state, State::XerialBlock);
+        if is_joined && i32::from_be_bytes([header[8], header[9], header[10], header[11]]) < 1 {
+            return Err(malformed(Codec::Snappy, "xerial version below 1"));
+        }
         self.state = State::XerialBlock;
         Ok(())
     }
 
     fn xerial_block(&mut self) -> Result<(), CompressError> {
-        if self.input.is_empty() {
+        // Java ends the stream at an incomplete block length, and at a whole header whose magic is only half right.
+        let is_half_magic =
+            self.input.starts_with(&XERIAL_MAGIC[..4]) && !self.input.starts_with(XERIAL_MAGIC);
+        if self.input.len() < 4 || (is_half_magic && self.input.len() >= XERIAL_MAGIC.len() + 8) {
             self.state = State::End;
             return Ok(());
         }
@@ -412,10 +541,10 @@ impl<'i> Inflate<'_, 'i> {
         let length =
             self.take(4, Codec::Snappy)?.iter().fold(0, |number, &byte| number << 8 | usize::from(byte));
         let block = self.take(length, Codec::Snappy)?;
-        self.snappy_block(block)
+        self.snappy_block(block, AfterLong::XerialBlock)
     }
 
-    fn snappy_block(&mut self, block: &[u8]) -> Result<(), CompressError> {
+    fn snappy_block(&mut self, block: &'i [u8], after: AfterLong) -> Result<(), CompressError> {
         let bad = |_| malformed(Codec::Snappy, "bad block");
         let length = snap::raw::decompress_len(block).map_err(bad)?;
         if length > self.limit - self.produced {
@@ -424,6 +553,10 @@ impl<'i> Inflate<'_, 'i> {
         // Three bytes stand for 64 at most: a length that cannot be true is refused before it costs memory.
         if length / 32 > block.len() {
             return Err(malformed(Codec::Snappy, "bad block length"));
+        }
+        if length > LIBRARY_HISTORY_BYTES_MAX {
+            self.state = State::Long(LongFrame::new(Codec::Snappy, block, length), after);
+            return Ok(());
         }
         self.room(length);
         let room = &mut self.scratch.window[self.end..self.end + length];
@@ -456,7 +589,7 @@ impl<'i> Inflate<'_, 'i> {
             return bad("descriptor checksum differs");
         }
         self.state = State::Lz4Block {
-            max_bytes: 1 << (2 * (sizes >> 4) + 8),
+            max_bytes: lz4_block_bytes_max(sizes),
             checksums: flags & LZ4_BLOCK_CHECKSUM != 0,
             content_checksum: flags & LZ4_CONTENT_CHECKSUM != 0,
         };
@@ -476,9 +609,7 @@ impl<'i> Inflate<'_, 'i> {
                 // The batch's own checksum covers the compressed bytes; as in Java, this one is not compared.
                 self.take(4, Codec::Lz4)?;
             }
-            if !self.input.is_empty() {
-                return Err(malformed(Codec::Lz4, "bytes behind the frame"));
-            }
+            // Java does not read past the first frame.
             self.state = State::End;
             return Ok(());
         }
@@ -489,22 +620,67 @@ impl<'i> Inflate<'_, 'i> {
         if checksums && self.take_u32_le(Codec::Lz4)? != XxHash32::oneshot(0, block) {
             return Err(malformed(Codec::Lz4, "block checksum differs"));
         }
-        let room = self.room(max_bytes);
-        let count = if word & LZ4_STORED != 0 {
-            room[..length].copy_from_slice(block);
-            length
-        } else {
-            lz4_flex::block::decompress_into(block, &mut room[..max_bytes])
-                .map_err(|_| malformed(Codec::Lz4, "bad block"))?
-        };
+        if word & LZ4_STORED != 0 {
+            self.room(length)[..length].copy_from_slice(block);
+            return self.produced_more(length);
+        }
+        // One byte expands to at most 255, so small blocks of a frame that allows 4 MiB need no large window.
+        let (most, limit) = (max_bytes.min(length * 255), self.limit);
+        let allowed = most.min(limit - self.produced);
+        let is_last = self.input.starts_with(&LZ4_END_MARK);
+        let room = &mut self.room(allowed)[..allowed];
+        let count = lz4_flex::block::decompress_into(block, room).map_err(|error| match error {
+            DecompressError::OutputTooSmall { .. } if allowed < most => CompressError::TooLarge { limit },
+            _ => malformed(Codec::Lz4, "bad block"),
+        })?;
+        // Java takes an empty block for the end of the stream. Its decoder also needs the literals that the format puts at the end of
+        // every block, which lz4_flex does not check.
+        let ends_early = count == 0 && !is_last;
+        if ends_early || !block.ends_with(&room[count.saturating_sub(LZ4_LAST_LITERALS)..count]) {
+            return Err(malformed(Codec::Lz4, "a block is empty or does not end in five literals"));
+        }
         self.produced_more(count)
     }
 
-    fn zstd(&mut self, frame_ended: bool) -> Result<(), CompressError> {
-        if frame_ended && self.input.is_empty() {
-            self.state = State::End;
-            return Ok(());
+    fn long_frame(&mut self, history: &mut Option<History>) -> Result<(), CompressError> {
+        let State::Long(frame, after) = &mut self.state else { return Ok(()) };
+        let piece = match frame.step(history) {
+            Ok(piece) => piece,
+            Err(_) if frame.has_lost_history() && !self.bounds_history => {
+                frame.restart_with_full_window();
+                return Ok(());
+            }
+            Err(error) => return Err(error),
+        };
+        if frame.is_finished {
+            self.state = match after {
+                AfterLong::ZstdFrame => {
+                    self.input = frame.rest;
+                    State::ZstdFrame
+                }
+                AfterLong::XerialBlock => State::XerialBlock,
+                AfterLong::End => State::End,
+            };
         }
+        self.room(piece.len())[..piece.len()].copy_from_slice(piece);
+        self.produced_more(piece.len())
+    }
+
+    fn zstd_frame(&mut self) -> Result<(), CompressError> {
+        self.state = match zstd_window(self.input) {
+            None if self.input.is_empty() => State::End,
+            Some(window) if window > ZSTD_WINDOW_BYTES_MAX => {
+                return Err(malformed(Codec::Zstd, "a window above 128 MiB"));
+            }
+            Some(window) if window > LIBRARY_HISTORY_BYTES_MAX => {
+                State::Long(LongFrame::new(Codec::Zstd, self.input, window), AfterLong::ZstdFrame)
+            }
+            _ => State::ZstdBody,
+        };
+        Ok(())
+    }
+
+    fn zstd_body(&mut self) -> Result<(), CompressError> {
         self.room(STREAM_STEP_BYTES);
         let allowed = (self.limit - self.produced).saturating_add(1);
         let Some(zstd) = &mut self.scratch.zstd else {
@@ -516,13 +692,15 @@ impl<'i> Inflate<'_, 'i> {
         let mut input = InBuffer::around(self.input);
         let left = zstd
             .decompress_stream(&mut output, &mut input)
-            .map_err(|_| malformed(Codec::Zstd, "bad frame, or a window above 128 MiB"))?;
+            .map_err(|_| malformed(Codec::Zstd, "bad frame"))?;
         let (eaten, count) = (input.pos(), output.pos());
         self.input = &self.input[eaten..];
         if left != 0 && eaten == 0 && count == 0 {
             return Err(malformed(Codec::Zstd, "cut off"));
         }
-        self.state = State::Zstd { frame_ended: left == 0 };
+        if left == 0 {
+            self.state = State::ZstdFrame;
+        }
         self.produced_more(count)
     }
 }
@@ -558,11 +736,13 @@ pub fn compress(compression: Compression, input: &[u8], out: &mut Vec<u8>) -> Re
     Ok(())
 }
 
+fn gzip_level(level: i32) -> flate2::Compression {
+    u32::try_from(level).map_or_else(|_| flate2::Compression::default(), flate2::Compression::new)
+}
+
 fn compress_gzip(level: i32, input: &[u8], out: &mut Vec<u8>) -> Result<(), CompressError> {
     use std::io::Write as _;
-    let level =
-        u32::try_from(level).map_or_else(|_| flate2::Compression::default(), flate2::Compression::new);
-    let mut encoder = flate2::write::GzEncoder::new(out, level);
+    let mut encoder = flate2::write::GzEncoder::new(out, gzip_level(level));
     // Writing to a Vec cannot fail.
     encoder.write_all(input).map_err(|_| CompressError::Compressor(Codec::Gzip))?;
     encoder.finish().map_err(|_| CompressError::Compressor(Codec::Gzip))?;
@@ -576,6 +756,10 @@ const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 fn compress_xerial(input: &[u8], out: &mut Vec<u8>) -> Result<(), CompressError> {
     out.extend_from_slice(XERIAL_MAGIC);
     out.extend_from_slice(&[0, 0, 0, 1, 0, 0, 0, 1]);
+    put_xerial_blocks(input, out)
+}
+
+fn put_xerial_blocks(input: &[u8], out: &mut Vec<u8>) -> Result<(), CompressError> {
     let mut encoder = snap::raw::Encoder::new();
     for block in input.chunks(XERIAL_BLOCK_BYTES) {
         let at = out.len();
@@ -599,13 +783,25 @@ const LZ4_CONTENT_CHECKSUM: u8 = 0x04;
 const LZ4_RESERVED: u8 = 0x03;
 /// Block lengths with this bit are of blocks that are stored as they are.
 const LZ4_STORED: u32 = 0x8000_0000;
+const LZ4_END_MARK: [u8; 4] = [0; 4];
+const LZ4_LAST_LITERALS: usize = 5;
 const LZ4_BLOCK_BYTES: usize = 64 * 1024;
 
 fn compress_lz4(input: &[u8], out: &mut Vec<u8>) -> Result<(), CompressError> {
+    put_lz4_header(out);
+    put_lz4_blocks(input, out)?;
+    out.extend_from_slice(&LZ4_END_MARK);
+    Ok(())
+}
+
+fn put_lz4_header(out: &mut Vec<u8>) {
     let descriptor = [LZ4_VERSION | LZ4_INDEPENDENT, 4 << 4];
     out.extend_from_slice(&LZ4_MAGIC.to_le_bytes());
     out.extend_from_slice(&descriptor);
     out.push((XxHash32::oneshot(0, &descriptor) >> 8) as u8);
+}
+
+fn put_lz4_blocks(input: &[u8], out: &mut Vec<u8>) -> Result<(), CompressError> {
     let mut table = lz4_flex::block::CompressTable::default();
     for block in input.chunks(LZ4_BLOCK_BYTES) {
         let at = out.len();
@@ -621,7 +817,6 @@ fn compress_lz4(input: &[u8], out: &mut Vec<u8>) -> Result<(), CompressError> {
         out[at..at + 4].copy_from_slice(&word.to_le_bytes());
         out.truncate(at + 4 + count);
     }
-    out.extend_from_slice(&[0; 4]);
     Ok(())
 }
 
@@ -639,3 +834,7 @@ fn compress_zstd(level: i32, input: &[u8], out: &mut Vec<u8>) -> Result<(), Comp
 #[cfg(test)]
 #[path = "compress_test.rs"]
 mod tests;
+
+#[cfg(test)]
+#[path = "compress/formats_test.rs"]
+mod format_tests;

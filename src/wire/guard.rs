@@ -10,8 +10,11 @@
 //! a hundred. So each element of a request is counted a second time, as what stands for it in the answer when
 //! nothing is found.
 //!
-//! Text is not checked to be UTF-8; the decoder does that without allocating.
+//! The decoder rejects strings that are not UTF-8. A broker reads them as Kafka does by passing each request through `admit_request`.
 
+use bytes::Bytes;
+
+use super::lossy_text::LossyCopy;
 use crate::schema::layout::{FieldLayout, Kind, MessageLayout, StructLayout};
 use crate::schema::{requests, responses};
 
@@ -109,13 +112,41 @@ pub fn check(api_key: i16, version: i16, body: &[u8], limits: &Limits) -> Result
 ///
 /// The first reason not to decode it.
 pub fn cost(api_key: i16, version: i16, body: &[u8], limits: &Limits) -> Result<usize, GuardError> {
+    walk_request(api_key, version, body, limits, Text::Unchecked).map(|walk| walk.spent(limits))
+}
+
+/// [`cost`], and replaces `body` with a decodable copy if any of its strings is not UTF-8.
+pub(crate) fn admit_request(
+    api_key: i16,
+    version: i16,
+    body: &mut Bytes,
+    limits: &Limits,
+) -> Result<usize, GuardError> {
+    let walk = walk_request(api_key, version, body, limits, Text::ValidSoFar)?;
+    if matches!(walk.text, Text::ValidSoFar) {
+        return Ok(walk.spent(limits));
+    }
+    let walk = walk_request(api_key, version, body, limits, Text::Replacing(Box::new(LossyCopy::new(body))))?;
+    let cost = walk.spent(limits);
+    if let Text::Replacing(copy) = walk.text {
+        *body = copy.finish().into();
+    }
+    Ok(cost)
+}
+
+fn walk_request<'a>(
+    api_key: i16,
+    version: i16,
+    body: &'a [u8],
+    limits: &Limits,
+    text: Text<'a>,
+) -> Result<Walk<'a>, GuardError> {
     let layout = requests::layout(api_key).ok_or(GuardError::UnknownApi(api_key))?;
     if !layout.versions.has(version) {
         return Err(GuardError::Version(api_key, version));
     }
     let answered = if body.len() < LONG_REQUEST_BYTES { NOTHING } else { answered(api_key, version) };
-    let left = walk(layout, version, body, limits, answered)?.limits;
-    Ok((limits.memory - left.memory) + (limits.answer - left.answer))
+    walk(layout, version, body, limits, answered, text)
 }
 
 /// The same for a response; others are as foreign as clients.
@@ -142,7 +173,7 @@ pub fn check_layout(
     body: &[u8],
     limits: &Limits,
 ) -> Result<(), GuardError> {
-    let left = walk(layout, version, body, limits, NOTHING)?.left;
+    let left = walk(layout, version, body, limits, NOTHING, Text::Unchecked)?.left;
     if left.is_empty() { Ok(()) } else { Err(GuardError::Trailing(left.len())) }
 }
 
@@ -153,9 +184,10 @@ fn walk<'a>(
     body: &'a [u8],
     limits: &Limits,
     answered: Answered,
+    text: Text<'a>,
 ) -> Result<Walk<'a>, GuardError> {
     let flexible = layout.flexible.has(version);
-    let mut walk = Walk { left: body, version, flexible, limits: *limits, answered, depth: 0 };
+    let mut walk = Walk { left: body, version, flexible, limits: *limits, answered, depth: 0, text };
     walk.structure(layout.body)?;
     Ok(walk)
 }
@@ -199,9 +231,41 @@ struct Walk<'a> {
     answered: Answered,
     /// How many arrays we are in.
     depth: usize,
+    text: Text<'a>,
+}
+
+/// What a walk does with strings.
+enum Text<'a> {
+    Unchecked,
+    /// Becomes `Unchecked` at the first string that is not UTF-8.
+    ValidSoFar,
+    Replacing(Box<LossyCopy<'a>>),
 }
 
 impl Walk<'_> {
+    /// The memory that the walk has counted, if it started with `limits`.
+    fn spent(&self, limits: &Limits) -> usize {
+        (limits.memory - self.limits.memory) + (limits.answer - self.limits.answer)
+    }
+
+    fn string(&mut self, nullable: bool) -> Result<(), GuardError> {
+        let start = self.left.len();
+        let Some(len) = self.short_length(nullable)? else { return Ok(()) };
+        let raw;
+        (raw, self.left) = self.left.split_at_checked(len).ok_or(GuardError::Short)?;
+        if matches!(self.text, Text::Unchecked) || raw.is_ascii() || std::str::from_utf8(raw).is_ok() {
+            return Ok(());
+        }
+        let Text::Replacing(copy) = &mut self.text else {
+            self.text = Text::Unchecked;
+            return Ok(());
+        };
+        copy.drop_range(start, self.left.len());
+        let bytes = copy.put_string(raw, self.flexible);
+        self.limits.memory = self.limits.memory.checked_sub(bytes).ok_or(GuardError::Memory)?;
+        Ok(())
+    }
+
     fn structure(&mut self, layout: &'static StructLayout) -> Result<(), GuardError> {
         for field in layout.fields {
             if field.versions.has(self.version) && !field.tagged.has(self.version) {
@@ -219,10 +283,7 @@ impl Walk<'_> {
             Kind::Int32 | Kind::Uint32 => self.skip(4),
             Kind::Int64 | Kind::Float64 => self.skip(8),
             Kind::Uuid => self.skip(16),
-            Kind::String => match self.short_length(nullable)? {
-                Some(len) => self.skip(len),
-                None => Ok(()),
-            },
+            Kind::String => self.string(nullable),
             Kind::Bytes | Kind::Records => match self.length(nullable)? {
                 Some(len) => self.skip(len),
                 None => Ok(()),
@@ -295,6 +356,7 @@ impl Walk<'_> {
         let mut last = None;
         for _ in 0..count {
             let tag = self.varint()?;
+            let size_at = self.left.len();
             let size = self.varint()? as usize;
             if size > self.left.len() {
                 return Err(GuardError::Short);
@@ -308,9 +370,16 @@ impl Walk<'_> {
             match known {
                 Some(field) => {
                     let end = self.left.len() - size;
+                    let copied_from = match &mut self.text {
+                        Text::Replacing(copy) => copy.drop_range(size_at, self.left.len()),
+                        Text::Unchecked | Text::ValidSoFar => 0,
+                    };
                     self.value(&field.kind, field.nullable.has(self.version))?;
                     if self.left.len() != end {
                         return Err(GuardError::TagSize);
+                    }
+                    if let Text::Replacing(copy) = &mut self.text {
+                        copy.put_tag_size(copied_from, end);
                     }
                 }
                 None => self.skip(size)?,

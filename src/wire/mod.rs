@@ -9,5 +9,7 @@ pub mod control;
 pub mod frame;
 pub mod guard;
 pub mod header;
+mod lossy_text;
+pub(crate) mod record_stream;
 pub mod records;
 pub mod versions;

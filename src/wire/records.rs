@@ -415,6 +415,20 @@ pub fn put_record<'h>(
     }
 }
 
+/// Appends the start of a record. Its encoded key, value and headers, `fields_bytes` in all, must follow.
+pub(crate) fn put_record_head(
+    out: &mut Vec<u8>,
+    timestamp_delta: i64,
+    offset_delta: i32,
+    fields_bytes: usize,
+) {
+    let length = 1 + varlong_bytes(timestamp_delta) + varint_bytes(offset_delta) + fields_bytes;
+    put_varint(out, length as i32);
+    out.push(0);
+    put_varlong(out, timestamp_delta);
+    put_varint(out, offset_delta);
+}
+
 /// Writes one batch as Kafka's `MemoryRecordsBuilder` does.
 ///
 /// The base timestamp is that of the first record, the maximum timestamp that of the records (or the append time), the
@@ -535,13 +549,26 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: impl ExactSizeIterator<Item = Header<'h>> + Clone,
     ) -> &mut Self {
+        let timestamp_delta = self.count_record(offset_delta, timestamp);
+        put_record(&mut self.out, timestamp_delta, offset_delta, key, value, headers);
+        self
+    }
+
+    /// Accounts for a record in the header and returns its timestamp delta. The caller encodes the record.
+    pub(crate) fn count_record(&mut self, offset_delta: i32, timestamp: Ms) -> i64 {
         assert!(offset_delta > self.last_offset_delta, "offsets in a batch only grow");
         let base = *self.base_timestamp.get_or_insert(timestamp);
-        put_record(&mut self.out, timestamp.wrapping_sub(base), offset_delta, key, value, headers);
         self.max_timestamp = self.max_timestamp.max(timestamp);
         self.last_offset_delta = offset_delta;
         self.count += 1;
-        self
+        timestamp.wrapping_sub(base)
+    }
+
+    /// Finishes a batch whose records were passed to [`BatchBuilder::count_record`] and encoded into `payload` with `codec`.
+    pub(crate) fn finish_with_payload(mut self, codec: Codec, payload: &[u8]) -> Vec<u8> {
+        self.out.extend_from_slice(payload);
+        self.attributes |= i16::from(codec.number());
+        self.compression(Compression::new(Codec::None)).finish()
     }
 
     /// Number of records so far.

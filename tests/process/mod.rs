@@ -1,5 +1,7 @@
 //! Tests that run the `ottla` binary as an operator does.
 
+mod raw_clients;
+
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;

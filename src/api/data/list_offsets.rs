@@ -128,7 +128,10 @@ async fn look_up(
     if !query.reads_the_disk() {
         return partition.find_offset_for(asker, query, epoch);
     }
-    let partition = std::sync::Arc::clone(partition);
-    let found = cx.broker.tasks.run_blocking(move || partition.find_offset_for(asker, query, epoch)).await;
-    found.unwrap_or(Err(ErrorCode::NotLeaderOrFollower))
+    let locked = std::sync::Arc::clone(partition);
+    let lookup = cx.broker.tasks.run_blocking(move || locked.look_up_offset(asker, query, epoch)).await;
+    match lookup.unwrap_or(Err(ErrorCode::NotLeaderOrFollower))? {
+        Some(lookup) => Ok(Some(partition.finish_lookup(lookup).await)),
+        None => Ok(None),
+    }
 }

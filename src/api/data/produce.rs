@@ -2,9 +2,12 @@
 //!
 //! Appends happen while the request is begun, so that the produces of a connection enter the log in the order in which
 //! they came. Only waiting, for the disk or for followers, is left for later. The first batch of a transaction is the
-//! exception: its coordinator is asked first, and what its producer sends next waits for that.
+//! exception: its coordinator is asked first, and what its producer sends next waits for that. So does a request
+//! with a batch that is expensive to decompress: it is validated on another thread, and the connection waits until it is appended.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,16 +17,19 @@ use tokio::time::{Instant, timeout_at};
 use super::refused_batches::Turn;
 use crate::api::internal_topics::is_internal;
 use crate::api::transactions::{Looked, Verified, verify_produce};
-use crate::api::{Answer, On, RequestContext, Response, Served, Wait};
+use crate::api::{Answer, Begun, On, RequestContext, Response, Served, Wait};
 use crate::metadata::MetadataImage;
-use crate::replica::{Acks, Append, AppendError, ProduceWaitSlot};
+use crate::replica::{
+    Acks, Append, AppendError, INLINE_BYTES_MAX, MEDIUM_BYTES_MAX, Partition, ProduceWaitSlot,
+};
+use crate::schema::api::produce_request::PartitionProduceData;
 use crate::schema::api::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceResponse,
 };
 use crate::schema::api::{ProduceRequest, ProduceResponse};
 use crate::schema::text;
-use crate::storage::validate::{AppendOrigin, codec_allowed};
-use crate::types::{ErrorCode, NodeId, TopicId, TopicName};
+use crate::storage::validate::{AppendOrigin, AppendPlan, ValidateError, codec_allowed};
+use crate::types::{ErrorCode, Ms, NodeId, TopicId, TopicName};
 
 /// From this version on topics are named by id (KIP-516).
 const TOPIC_ID_FROM: i16 = 13;
@@ -46,46 +52,184 @@ impl Served for Produce {
     const VERSIONS: std::ops::RangeInclusive<i16> = 3..=13;
     const ON: On = On::Broker;
 
-    fn begin(cx: RequestContext, mut body: Bytes) -> Answer {
+    fn begin(cx: RequestContext, body: Bytes) -> Answer {
+        Produce::start(cx, body).into_answer()
+    }
+}
+
+impl Produce {
+    /// [`Served::begin`] that tells the wait for the appends apart from the wait for their acknowledgement.
+    pub(in crate::api) fn start(cx: RequestContext, mut body: Bytes) -> Begun {
         let request = match ProduceRequest::decode(&mut body, cx.version) {
             Ok(request) => request,
-            Err(e) => return Answer::Close(format!("the produce cannot be read: {e:#}")),
+            Err(e) => return Answer::Close(format!("the produce cannot be read: {e:#}")).into(),
         };
         match verify_produce(&cx, &request) {
-            Err(refused) => refuse(&cx, &request, refused),
-            Ok(Looked::Known(verified)) => Appending::begin(cx, request, verified).answer(),
+            Err(refused) => refuse(&cx, &request, refused).into(),
+            Ok(Looked::Known(verified)) => Appending::begin(cx, request, verified),
             Ok(Looked::ToAsk(to_verify)) => {
                 let answer = Box::pin(async move {
                     let verified = to_verify.verify().await;
-                    Appending::begin(cx, request, verified).answer().late().await
+                    Appending::begin(cx, request, verified).into_answer().late().await
                 });
                 // What the producer sends next comes behind this in the log, so it has to wait.
-                Answer::Later { answer, wait: Wait::Alone }
+                Answer::Later { answer, wait: Wait::Alone }.into()
             }
         }
     }
 }
 
-/// A produce whose batches are appended as far as they may be.
+/// A produce whose batches are appended in order. The response has an entry for each partition that is done.
 struct Appending {
     cx: RequestContext,
-    acks: i16,
-    timeout: Duration,
+    request: ProduceRequest,
+    verified: Verified,
+    /// The next topic of the request.
+    topic_index: usize,
+    /// The next partition, counted over all topics.
+    index: usize,
     response: ProduceResponse,
     wait: ProduceWaitSlot,
 }
 
+/// Why the next batch cannot be appended on this thread now.
+enum Pause {
+    /// The connection has used up its turn with decompression.
+    Yield,
+    /// The batch is expensive to decompress.
+    Validate { partition: Arc<Partition>, records: Bytes, decompressed_bytes_max: usize },
+}
+
+type Validated = Result<AppendPlan, ValidateError>;
+
 impl Appending {
-    fn begin(cx: RequestContext, request: ProduceRequest, verified: Verified) -> Appending {
-        let acks = request.acks;
-        let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).max(ACKS_WAIT_MIN);
-        let mut wait = ProduceWaitSlot::default();
-        let response = append_all(&cx, request, verified, &mut wait);
-        Appending { cx, acks, timeout, response, wait }
+    fn begin(cx: RequestContext, request: ProduceRequest, verified: Verified) -> Begun {
+        let mut response = ProduceResponse::default();
+        response.responses.reserve_exact(request.topic_data.len());
+        let wait = ProduceWaitSlot::default();
+        let mut appending = Appending { cx, request, verified, topic_index: 0, index: 0, response, wait };
+        match appending.append_until_pause(None) {
+            None => appending.answer().into(),
+            Some(pause) => Begun::Appending(Box::pin(appending.resume(pause))),
+        }
+    }
+
+    async fn resume(mut self, mut pause: Pause) -> Answer {
+        loop {
+            let validated = match pause {
+                Pause::Yield => {
+                    self.cx.broker.tasks.give_way().await;
+                    None
+                }
+                Pause::Validate { partition, records, decompressed_bytes_max } => {
+                    let now = self.cx.broker.clock.now();
+                    match partition.validate_large(records, now, decompressed_bytes_max).await {
+                        None => return Answer::Close("the broker is shutting down".to_owned()),
+                        validated => validated,
+                    }
+                }
+            };
+            match self.append_until_pause(validated) {
+                None => return self.answer(),
+                Some(next) => pause = next,
+            }
+        }
+    }
+
+    /// Appends the remaining batches until one has to wait. `validated` is the result for the batch that paused last.
+    fn append_until_pause(&mut self, mut validated: Option<Validated>) -> Option<Pause> {
+        let Appending { cx, request, verified, topic_index, index, response, wait } = self;
+        let acks = Acks::from_code(request.acks);
+        let mut refused = cx.connection.refused_batches.lock();
+        refused.forget_old();
+        while let Some(topic) = request.topic_data.get(*topic_index) {
+            if response.responses.len() == *topic_index {
+                let mut answers = TopicProduceResponse::default();
+                answers.name = topic.name.clone();
+                answers.topic_id = topic.topic_id;
+                answers.partition_responses.reserve_exact(topic.partition_data.len());
+                response.responses.push(answers);
+            }
+            let answers = &mut response.responses[*topic_index].partition_responses;
+            let found = if cx.version >= TOPIC_ID_FROM {
+                cx.broker.replicas.topic_by_id(TopicId(topic.topic_id)).ok_or(ErrorCode::UnknownTopicId)
+            } else {
+                cx.broker.replicas.topic(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition)
+            };
+            let found = match found {
+                Ok(topic) if is_internal(&topic.name) && &*cx.client_id != ADMIN_CLIENT => {
+                    Err(ErrorCode::InvalidTopicException)
+                }
+                found => found,
+            };
+            for data in &topic.partition_data[answers.len()..] {
+                let validated = validated.take();
+                let records = data.records.as_deref().unwrap_or_default();
+                let turn = Turn::of(records);
+                let place = || (TopicId(topic.topic_id), TopicName::from(&**topic.name), data.index);
+                let refused_before = turn.and_then(|turn| refused.before(turn, place));
+                let mut appended = match (&found, acks) {
+                    (_, None) => Err(AppendError::from(ErrorCode::InvalidRequiredAcks)),
+                    (&Err(unknown), _) => Err(AppendError::from(unknown)),
+                    (Ok(topic), Some(acks)) => match topic.partition(data.index) {
+                        Err(error) => Err(AppendError::from(error)),
+                        Ok(partition)
+                            if refused_before.is_some()
+                                && !turn.is_some_and(|it| it.is_known(&partition)) =>
+                        {
+                            // The log itself would begin with it.
+                            Err(ErrorCode::OutOfOrderSequenceNumber.into())
+                        }
+                        Ok(_) if !codec_allowed(records, cx.version) => {
+                            Err(ErrorCode::UnsupportedCompressionType.into())
+                        }
+                        Ok(partition) => {
+                            let now = cx.broker.clock.now();
+                            let checked = match validated
+                                .map_or_else(|| validate_inline(cx, &partition, data, now), Ok)
+                            {
+                                Ok(checked) => checked,
+                                Err(pause) => return Some(pause),
+                            };
+                            verified.of(*index).and_then(|verification| {
+                                let (origin, index) = (AppendOrigin::Client, *index);
+                                let append =
+                                    Append { acks, origin, now, index, verification, in_epoch: None };
+                                partition.append_validated(records, checked, &append, wait)
+                            })
+                        }
+                    },
+                };
+                if let (Err(failure), Some(error)) = (&mut appended, refused_before)
+                    && failure.code == ErrorCode::OutOfOrderSequenceNumber
+                {
+                    *failure = error.into();
+                } else if let Some(turn) = turn {
+                    refused.note(turn, appended.as_ref().err().map(|failure| failure.code), place);
+                }
+                let mut answer = PartitionProduceResponse::default();
+                answer.index = data.index;
+                answer.base_offset = -1;
+                match appended {
+                    Ok(appended) => {
+                        answer.base_offset = appended.first_offset;
+                        answer.log_append_time_ms = appended.log_append_time;
+                        answer.log_start_offset = appended.log_start_offset;
+                    }
+                    Err(failure) => describe(cx, &mut answer, failure),
+                }
+                answers.push(answer);
+                *index += 1;
+            }
+            *topic_index += 1;
+        }
+        None
     }
 
     fn answer(self) -> Answer {
-        let Appending { mut cx, acks, timeout, mut response, wait } = self;
+        let Appending { mut cx, request, mut response, wait, .. } = self;
+        let acks = request.acks;
+        let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).max(ACKS_WAIT_MIN);
         if acks == 0 {
             return unacknowledged(&response);
         }
@@ -113,6 +257,30 @@ impl Appending {
         });
         Answer::Later { answer, wait: Wait::Overlaps }
     }
+}
+
+/// Validates a batch on this thread, unless that would hold up other connections.
+fn validate_inline(
+    cx: &RequestContext,
+    partition: &Arc<Partition>,
+    data: &PartitionProduceData,
+    now: Ms,
+) -> Result<Validated, Pause> {
+    // Only the task of the connection uses the counter.
+    let counter = &cx.connection.decompressed_bytes;
+    let mut work = counter.load(Ordering::Relaxed);
+    if work >= INLINE_BYTES_MAX {
+        counter.store(0, Ordering::Relaxed);
+        return Err(Pause::Yield);
+    }
+    let validated = partition.validate_small(data.records.as_deref().unwrap_or_default(), now, &mut work);
+    counter.store(work, Ordering::Relaxed);
+    validated.ok_or_else(|| Pause::Validate {
+        partition: Arc::clone(partition),
+        records: data.records.clone().unwrap_or_default(),
+        // A coordinator holds a whole batch in memory when it loads its partition.
+        decompressed_bytes_max: if is_internal(partition.topic()) { MEDIUM_BYTES_MAX } else { usize::MAX },
+    })
 }
 
 /// Copies what an answer that waits has of its request. The records are in the log, and need not be in memory meanwhile.
@@ -183,91 +351,6 @@ fn unacknowledged(response: &ProduceResponse) -> Answer {
             Answer::Close(format!("a produce with acks=0 failed with error {}", failed.error_code))
         }
     }
-}
-
-fn append_all(
-    cx: &RequestContext,
-    request: ProduceRequest,
-    mut verified: Verified,
-    wait: &mut ProduceWaitSlot,
-) -> ProduceResponse {
-    let acks = Acks::from_code(request.acks);
-    let mut response = ProduceResponse::default();
-    response.responses.reserve_exact(request.topic_data.len());
-    let mut refused = cx.connection.refused_batches.lock();
-    refused.forget_old();
-    let mut index = 0;
-    for topic in request.topic_data {
-        let mut answers = TopicProduceResponse::default();
-        answers.partition_responses.reserve_exact(topic.partition_data.len());
-        let found = if cx.version >= TOPIC_ID_FROM {
-            cx.broker.replicas.topic_by_id(TopicId(topic.topic_id)).ok_or(ErrorCode::UnknownTopicId)
-        } else {
-            cx.broker.replicas.topic(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition)
-        };
-        let found = match found {
-            Ok(topic) if is_internal(&topic.name) && &*cx.client_id != ADMIN_CLIENT => {
-                Err(ErrorCode::InvalidTopicException)
-            }
-            found => found,
-        };
-        for data in topic.partition_data {
-            let mut answer = PartitionProduceResponse::default();
-            answer.index = data.index;
-            answer.base_offset = -1;
-            let turn = data.records.as_deref().and_then(Turn::of);
-            let place = || (TopicId(topic.topic_id), TopicName::from(&**topic.name), data.index);
-            let refused_before = turn.and_then(|turn| refused.before(turn, place));
-            let mut appended = match (&found, acks) {
-                (_, None) => Err(AppendError::from(ErrorCode::InvalidRequiredAcks)),
-                (&Err(unknown), _) => Err(AppendError::from(unknown)),
-                (Ok(topic), Some(acks)) => match topic.partition(data.index) {
-                    Err(error) => Err(AppendError::from(error)),
-                    Ok(partition)
-                        if refused_before.is_some() && !turn.is_some_and(|it| it.is_known(&partition)) =>
-                    {
-                        // The log itself would begin with it.
-                        Err(ErrorCode::OutOfOrderSequenceNumber.into())
-                    }
-                    Ok(partition) => {
-                        let records = data.records.unwrap_or_default();
-                        let now = cx.broker.clock.now();
-                        if codec_allowed(&records, cx.version) {
-                            verified.of(index).and_then(|verification| {
-                                let origin = AppendOrigin::Client;
-                                let append =
-                                    Append { acks, origin, now, index, verification, in_epoch: None };
-                                partition.append(&records, &append, wait)
-                            })
-                        } else {
-                            Err(ErrorCode::UnsupportedCompressionType.into())
-                        }
-                    }
-                },
-            };
-            if let (Err(failure), Some(error)) = (&mut appended, refused_before)
-                && failure.code == ErrorCode::OutOfOrderSequenceNumber
-            {
-                *failure = error.into();
-            } else if let Some(turn) = turn {
-                refused.note(turn, appended.as_ref().err().map(|failure| failure.code), place);
-            }
-            match appended {
-                Ok(appended) => {
-                    answer.base_offset = appended.first_offset;
-                    answer.log_append_time_ms = appended.log_append_time;
-                    answer.log_start_offset = appended.log_start_offset;
-                }
-                Err(failure) => describe(cx, &mut answer, failure),
-            }
-            answers.partition_responses.push(answer);
-            index += 1;
-        }
-        answers.name = topic.name;
-        answers.topic_id = topic.topic_id;
-        response.responses.push(answers);
-    }
-    response
 }
 
 fn is_led_elsewhere(answer: &PartitionProduceResponse) -> bool {
@@ -378,7 +461,7 @@ mod tests {
     use kafka_protocol::protocol::Encodable;
 
     use super::*;
-    use crate::schema::api::produce_request::{PartitionProduceData, TopicProduceData};
+    use crate::schema::api::produce_request::TopicProduceData;
 
     #[test]
     fn records_are_written_from_where_their_request_was_read_to() {

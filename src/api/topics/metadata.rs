@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kafka_protocol::messages::{BrokerId, TopicName as WireTopicName};
@@ -72,8 +73,11 @@ impl Api for Metadata {
                 }
                 // To make one may have taken until there was another controller. Who leads the others is told as it is now.
                 let image = cx.broker.image();
+                // A group leader does not ask again: kafka-go would assign no partitions, find the topic when it starts to watch it a
+                // moment later, and never see a change that triggers a rebalance.
+                let is_assigning = cx.connection.is_joining_group.load(Ordering::Relaxed);
                 let each = named.into_iter().map(|wanted| {
-                    let seen = if wanted.find(&before).is_some() { &image } else { &before };
+                    let seen = if is_assigning || wanted.find(&before).is_some() { &image } else { &before };
                     wanted.answer(cx, seen, with_operations)
                 });
                 response.topics = each.collect();

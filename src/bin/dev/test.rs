@@ -114,6 +114,7 @@ fn real_time_tests() -> Tally {
     let conditional = [
         ("wire::java::", install::java_messages().is_some()),
         ("who_listens_on_every_address_takes_ipv4", std::net::TcpListener::bind("[::1]:0").is_ok()),
+        ("listens_on_both_loopback_addresses", std::net::TcpListener::bind("[::1]:0").is_ok()),
         ("the_debian_package_", found("dpkg-deb")),
         ("lint::tests::with_linters::", lint::set_up().is_ok()),
     ];

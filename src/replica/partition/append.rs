@@ -10,7 +10,7 @@ use crate::replica::leading::quiet::Stir;
 use crate::replica::purgatory::ProduceWaitSlot;
 use crate::replica::settings::PartitionSettings;
 use crate::storage::producer_state::VerificationGuard;
-use crate::storage::validate::{AppendOrigin, ValidateError, validate};
+use crate::storage::validate::{AppendOrigin, AppendPlan, ValidateError, validate};
 use crate::storage::{self, AppendBy, AppendInfo};
 use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId, Offset};
 
@@ -119,9 +119,20 @@ impl Partition {
         append: &Append,
         wait: &mut ProduceWaitSlot,
     ) -> Result<Appended, AppendError> {
-        let settings = self.settings.load();
         // The checksum and the walk over the records need no lock.
-        let checked = validate(records, &settings.log.validate, append.origin, append.now);
+        let checked = validate(records, &self.settings.load().log.validate, append.origin, append.now);
+        self.append_validated(records, checked, append, wait)
+    }
+
+    /// [`Partition::append`] for a batch that has been validated. Leadership errors take precedence over an error in `checked`.
+    pub(crate) fn append_validated(
+        self: &Arc<Self>,
+        records: &[u8],
+        checked: Result<AppendPlan, ValidateError>,
+        append: &Append,
+        wait: &mut ProduceWaitSlot,
+    ) -> Result<Appended, AppendError> {
+        let settings = self.settings.load();
         let mut state = self.state.lock();
         let epoch = state.leadership_in(append.in_epoch)?;
         // What coordinators append is for all replicas, and safe without a lease.

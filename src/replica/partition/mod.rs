@@ -15,6 +15,7 @@ mod queries;
 mod read;
 mod sync;
 mod transactions;
+mod validation;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Isolation, Partition, Role, State, fault_code, read_error_code};
+use crate::replica::decompression::INLINE_BYTES_MAX;
 use crate::replica::leading::leader::Local;
 use crate::replica::leading::quiet::Stir;
 use crate::storage::dir::LogDir;
 use crate::storage::producer_state::ProducerEntry;
-use crate::storage::{FileSlice, TimestampFound};
+use crate::storage::{FileSlice, TimestampFound, TimestampLookup};
 use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset, ProducerId};
 
 /// How long after it has not changed the low watermark is looked at again.
@@ -147,6 +148,27 @@ impl Partition {
         query: OffsetQuery,
         current_leader_epoch: LeaderEpoch,
     ) -> Result<Option<OffsetAt>, ErrorCode> {
+        Ok(self.look_up_offset(asker, query, current_leader_epoch)?.map(|lookup| lookup.finish().into()))
+    }
+
+    /// Finishes a lookup, under the node's decompression budget if a large batch has to be searched.
+    pub(crate) async fn finish_lookup(&self, lookup: TimestampLookup) -> OffsetAt {
+        let Some((batch, search)) = lookup.unsearched else { return lookup.found.into() };
+        let exact = self.decompression().run(batch, 0, move |batch, limit| search.run(batch, limit)).await;
+        exact.unwrap_or(lookup.found).into()
+    }
+
+    /// The part of [`Partition::find_offset_for`] that needs the partition's lock. It does not search large batches.
+    pub(crate) fn look_up_offset(
+        &self,
+        asker: OffsetAsker,
+        query: OffsetQuery,
+        current_leader_epoch: LeaderEpoch,
+    ) -> Result<Option<TimestampLookup>, ErrorCode> {
+        let untimed = |offset, leader_epoch| {
+            let found = TimestampFound { offset, timestamp: -1, leader_epoch };
+            Some(TimestampLookup { found, unsearched: None })
+        };
         let mut state = self.lock();
         let leader_epoch = match (state.check_leader_epoch(current_leader_epoch), &state.role) {
             // Whose news of the leader are older was judged before that.
@@ -164,27 +186,27 @@ impl Partition {
             OffsetQuery::Latest(isolation) => {
                 asker.check_caught_up(&state)?;
                 let offset = asker.end(&mut state, isolation)?;
-                Some(OffsetAt { offset, timestamp: -1, leader_epoch })
+                untimed(offset, leader_epoch)
             }
             OffsetQuery::Earliest => {
                 let offset = state.log().log_start_offset();
                 let epoch = state.log().epoch_for_offset(offset).map_err(fault_code)?;
-                Some(OffsetAt { offset, timestamp: -1, leader_epoch: epoch.unwrap_or(-1) })
+                untimed(offset, epoch.unwrap_or(-1))
             }
             OffsetQuery::MaxTimestamp(isolation) => {
                 let end = asker.end(&mut state, isolation)?;
-                let found = state.log().max_timestamp_offset().map_err(fault_code)?;
-                let found = found.filter(|at| at.offset < end);
+                let found = state.log().look_up_max_timestamp(INLINE_BYTES_MAX).map_err(fault_code)?;
+                let found = found.filter(|at| at.found.offset < end);
                 if found.is_none() {
                     asker.check_caught_up(&state)?;
                 }
-                found.map(OffsetAt::from)
+                found
             }
             OffsetQuery::AtOrAfter(timestamp, isolation) => {
                 let end = asker.end(&mut state, isolation)?;
-                let found = state.log().offset_for_timestamp(timestamp).map_err(fault_code)?;
-                match found.filter(|at| at.offset < end) {
-                    Some(at) => Some(OffsetAt::from(at)),
+                let found = state.log().look_up_timestamp(timestamp, INLINE_BYTES_MAX).map_err(fault_code)?;
+                match found.filter(|at| at.found.offset < end) {
+                    Some(at) => Some(at),
                     None => {
                         asker.check_caught_up(&state)?;
                         None

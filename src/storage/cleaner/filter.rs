@@ -7,18 +7,17 @@
 //! from its start meanwhile gets to hear of it. That time begins when nothing is left that it takes back, and stands in the batch's
 //! header (the delete horizon, KIP-534).
 
+use std::ops::ControlFlow;
+
 use super::offset_map::OffsetMap;
+use super::records::{BatchRecords, Buffers, RecordKey};
 use super::transactions::Transactions;
 use crate::storage::producer_state::ProducerEntry;
 use crate::storage::segment::AbortedTxn;
 use crate::types::{FastMap, Ms, Offset, ProducerEpoch, ProducerId};
 use crate::wire::batch::{Batch, BatchHeader, without_records};
-use crate::wire::compress::{self, Codec, Compression};
 use crate::wire::control::{ControlRecord, ControlType};
-use crate::wire::records::{BatchBuilder, Record, Records};
-
-/// Decompressed records of a batch may leave a buffer of this size behind.
-const PLAIN_BYTES_KEPT: usize = 4 << 20;
+use crate::wire::records::Records;
 
 /// What the log knows a producer by: whatever says so must stay, or a restart would forget where its sequence is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,7 +65,7 @@ pub(super) struct Filter {
     plain_bytes_max: usize,
     /// Whether something stayed that may have been taken back: then whatever takes back must stay, too.
     has_unknown: bool,
-    plain: Vec<u8>,
+    buffers: Buffers,
     /// The aborted transactions whose markers have stayed since somebody asked.
     listed: Vec<AbortedTxn>,
 }
@@ -88,7 +87,7 @@ impl Filter {
             delete_retention_ms,
             plain_bytes_max,
             has_unknown: false,
-            plain: Vec::new(),
+            buffers: Buffers::default(),
             listed: Vec::new(),
         }
     }
@@ -115,31 +114,26 @@ impl Filter {
         let is_of_use =
             header.last_offset() >= from && !header.is_control() && !self.transactions.is_aborted(header);
         if is_of_use {
-            let mut plain = std::mem::take(&mut self.plain);
-            let is_full = decoded(batch, self.plain_bytes_max, &mut plain)
-                .is_some_and(|records| self.map_records(records, header.base_offset(), from));
-            self.give_back(plain);
-            if is_full {
+            let records = BatchRecords::open(batch, self.plain_bytes_max, &mut self.buffers);
+            let is_full = records.and_then(|mut records| {
+                records.scan(|RecordKey { offset, key, .. }| {
+                    if let Some(key) = key
+                        && offset >= from
+                    {
+                        if !self.map.put(key, offset) {
+                            return ControlFlow::Break(());
+                        }
+                        self.mapped_to = offset + 1;
+                    }
+                    ControlFlow::Continue(())
+                })
+            });
+            if is_full == Some(true) {
                 return false;
             }
         }
         self.mapped_all_below(header.next_offset());
         true
-    }
-
-    fn map_records(&mut self, records: Records<'_>, base: Offset, from: Offset) -> bool {
-        for record in records.flatten() {
-            let offset = record.offset(base);
-            if let Some(key) = record.key
-                && offset >= from
-            {
-                if !self.map.put(key, offset) {
-                    return true;
-                }
-                self.mapped_to = offset + 1;
-            }
-        }
-        false
     }
 
     /// From here on batches are shown to be judged, from the start of the log on.
@@ -199,9 +193,9 @@ impl Filter {
             Fate::Kept
         } else if !header.has_delete_horizon() {
             let horizon = self.now.saturating_add(self.delete_retention_ms);
-            decoded(batch, self.plain_bytes_max, &mut Vec::new()).map_or(Fate::Kept, |records| {
-                Fate::Replaced(rebuilt(header, records, Some(horizon), |_record| true))
-            })
+            let records = BatchRecords::open(batch, self.plain_bytes_max, &mut self.buffers);
+            let rewritten = records.and_then(|mut records| records.rewrite(Some(horizon), |_index| true));
+            rewritten.map_or(Fate::Kept, Fate::Replaced)
         } else if header.base_timestamp() > self.now {
             Fate::Kept
         } else if is_last {
@@ -215,47 +209,45 @@ impl Filter {
         if batch.header().records_count() == 0 {
             return Left::None;
         }
-        let mut plain = std::mem::take(&mut self.plain);
-        let left = decoded(batch, self.plain_bytes_max, &mut plain)
-            .map(|records| self.judge_decoded(batch.header(), records));
-        self.give_back(plain);
+        let mut buffers = std::mem::take(&mut self.buffers);
+        let left = BatchRecords::open(batch, self.plain_bytes_max, &mut buffers)
+            .and_then(|records| self.judge_decoded(batch.header(), records));
+        self.buffers = buffers;
         left.unwrap_or_else(|| {
             self.has_unknown = true;
             Left::All
         })
     }
 
-    fn judge_decoded(&self, header: BatchHeader<'_>, records: Records<'_>) -> Left {
-        let (mut kept, mut gone, mut tombstones) = (0u32, 0u32, 0u32);
-        for record in records.clone().flatten() {
-            if self.keeps(header, &record) {
-                kept += 1;
-                tombstones += u32::from(record.value.is_none());
-            } else {
-                gone += 1;
-            }
-        }
+    fn judge_decoded(&self, header: BatchHeader<'_>, mut records: BatchRecords<'_>) -> Option<Left> {
+        let (mut kept, mut tombstones) = (Vec::new(), 0u32);
+        records.scan(|record| {
+            let keeps = self.keeps(header, &record);
+            kept.push(keeps);
+            tombstones += u32::from(keeps && record.is_tombstone);
+            ControlFlow::Continue(())
+        })?;
         // Those that are not mapped yet have not taken back anything.
         let begins_to_wait = tombstones > 0
             && !header.has_delete_horizon()
             && !self.has_unknown
             && header.last_offset() < self.mapped_to;
-        if kept == 0 {
-            Left::None
-        } else if gone == 0 && !begins_to_wait {
-            Left::All
+        if !kept.contains(&true) {
+            Some(Left::None)
+        } else if !kept.contains(&false) && !begins_to_wait {
+            Some(Left::All)
         } else {
             let horizon = if begins_to_wait {
                 Some(self.now.saturating_add(self.delete_retention_ms))
             } else {
                 header.has_delete_horizon().then(|| header.base_timestamp())
             };
-            Left::Some(rebuilt(header, records, horizon, |record| self.keeps(header, record)))
+            records.rewrite(horizon, |index| kept[index]).map(Left::Some)
         }
     }
 
-    fn keeps(&self, header: BatchHeader<'_>, record: &Record<'_>) -> bool {
-        let offset = record.offset(header.base_offset());
+    fn keeps(&self, header: BatchHeader<'_>, record: &RecordKey) -> bool {
+        let offset = record.offset;
         if offset >= self.mapped_to {
             return true;
         }
@@ -263,7 +255,7 @@ impl Filter {
         let Some(key) = record.key else { return false };
         let has_waited =
             header.has_delete_horizon() && header.base_timestamp() <= self.now && !self.has_unknown;
-        self.map.get(key).is_none_or(|newest| offset >= newest) && (record.value.is_some() || !has_waited)
+        self.map.get(key).is_none_or(|newest| offset >= newest) && (!record.is_tombstone || !has_waited)
     }
 
     fn is_last_of_producer(&self, header: BatchHeader<'_>) -> bool {
@@ -274,29 +266,6 @@ impl Filter {
                 None => false,
             }
     }
-
-    fn give_back(&mut self, mut plain: Vec<u8>) {
-        plain.clear();
-        if plain.capacity() <= PLAIN_BYTES_KEPT {
-            self.plain = plain;
-        }
-    }
-}
-
-/// The records of a batch, decompressed into `plain` if need be; `None` if that cannot be done, or if not all of them make sense.
-fn decoded<'a>(batch: &Batch<'a>, bytes_max: usize, plain: &'a mut Vec<u8>) -> Option<Records<'a>> {
-    let header = batch.header();
-    let codec = Codec::from_number(header.compression())?;
-    let payload = compress::plain(codec, batch.payload(), bytes_max, plain).ok()?;
-    let records = Records::new(payload, header.records_count());
-    let mut before = -1;
-    let makes_sense = records.clone().all(|record| {
-        let delta = record.map_or(-1, |record| record.offset_delta);
-        let is_next = delta > before && delta <= header.last_offset_delta();
-        before = delta;
-        is_next
-    });
-    makes_sense.then_some(records)
 }
 
 fn control_type(batch: &Batch<'_>) -> Option<ControlType> {
@@ -306,42 +275,6 @@ fn control_type(batch: &Batch<'_>) -> Option<ControlType> {
 
 fn emptied(header: BatchHeader<'_>) -> Fate {
     if header.records_count() == 0 { Fate::Kept } else { Fate::Replaced(without_records(header).to_vec()) }
-}
-
-/// The batch with those of its records that `keeps` wants, which were all read before.
-fn rebuilt(
-    header: BatchHeader<'_>,
-    records: Records<'_>,
-    horizon: Option<Ms>,
-    keeps: impl Fn(&Record<'_>) -> bool,
-) -> Vec<u8> {
-    let codec = Codec::from_number(header.compression()).unwrap_or(Codec::None);
-    let mut builder = BatchBuilder::new(header.base_offset())
-        .compression(Compression::new(codec))
-        .leader_epoch(header.partition_leader_epoch())
-        .producer(header.producer_id(), header.producer_epoch(), header.base_sequence());
-    if header.is_transactional() {
-        builder = builder.transactional();
-    }
-    if header.is_control() {
-        builder = builder.control();
-    }
-    if header.is_log_append_time() {
-        builder = builder.log_append_time(header.max_timestamp());
-    }
-    if let Some(horizon) = horizon {
-        builder = builder.delete_horizon(horizon);
-    }
-    for record in records.flatten().filter(|record| keeps(record)) {
-        let timestamp = if header.is_log_append_time() {
-            header.max_timestamp()
-        } else {
-            record.timestamp(header.base_timestamp())
-        };
-        builder.append_at(record.offset_delta, timestamp, record.key, record.value, record.headers);
-    }
-    builder.keep_last_offset_delta(header.last_offset_delta());
-    builder.finish()
 }
 
 #[cfg(test)]

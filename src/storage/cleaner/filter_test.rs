@@ -1,4 +1,6 @@
 use super::*;
+use crate::wire::compress::{self, Codec, Compression};
+use crate::wire::records::{BatchBuilder, Record};
 
 const NOW: Ms = 1_700_000_000_000;
 const RETENTION: Ms = 1000;
@@ -44,7 +46,9 @@ fn records(bytes: &[u8]) -> Vec<(Offset, Ms, String)> {
         let key = String::from_utf8(record.key.unwrap().to_vec()).unwrap();
         (record.offset(header.base_offset()), record.timestamp(header.base_timestamp()), key)
     };
-    decoded(&batch, 1 << 20, &mut plain).unwrap().map(|record| of(record.unwrap())).collect()
+    let codec = Codec::from_number(header.compression()).unwrap();
+    let payload = compress::plain(codec, batch.payload(), usize::MAX, &mut plain).unwrap();
+    Records::new(payload, header.records_count()).map(|record| of(record.unwrap())).collect()
 }
 
 fn replaced(fate: Fate) -> Vec<u8> {
@@ -149,4 +153,24 @@ fn a_marker_goes_after_its_records_and_its_time() {
     let mut last = filter(&[], NOW + RETENTION);
     last.last_of.insert(7, LastOf::Marker(1));
     assert_eq!(last.judge(&batch(&marker), false), Fate::Kept, "it keeps out older producers of this id");
+}
+
+#[test]
+fn a_batch_that_is_too_large_to_hold_decompressed_is_compacted() {
+    let large = "v".repeat(5 << 20);
+    for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+        let old = data(0, codec, &[("a", Some(&large)), ("b", Some(&large)), ("c", Some("1"))]);
+        let new = data(3, codec, &[("a", Some("2"))]);
+        let map = (OffsetMap::new(1 << 20, 0.9, 1000), 0);
+        let mut filter =
+            Filter::new(map, Transactions::new(Vec::new()), FastMap::default(), (NOW, RETENTION), usize::MAX);
+        assert!(filter.map(&batch(&old), 0) && filter.map(&batch(&new), 0));
+        filter.restart();
+        let changed = replaced(filter.judge(&batch(&old), false));
+        assert_eq!(
+            records(&changed),
+            [(1, NOW + 1, "b".to_owned()), (2, NOW + 2, "c".to_owned())],
+            "{codec:?}"
+        );
+    }
 }

@@ -25,6 +25,7 @@ mod filter;
 mod offset_map;
 mod output;
 pub(in crate::storage) mod plan;
+mod records;
 mod source;
 mod transactions;
 

@@ -14,6 +14,30 @@ const JUMPS: u64 = 32;
 /// Hash of a key, and one more than its newest offset; 0 where there is no key.
 type Slot = [u64; 3];
 
+/// What is kept of a key.
+#[derive(Clone, Copy)]
+pub(super) struct KeyHash([u64; 2]);
+
+/// Hashes a key that arrives in pieces.
+#[derive(Default)]
+pub(super) struct KeyHasher(Sha256);
+
+impl KeyHasher {
+    pub(super) fn update(&mut self, piece: &[u8]) {
+        self.0.update(piece);
+    }
+
+    pub(super) fn finish(self) -> KeyHash {
+        let digest = self.0.finalize();
+        let word = |at: usize| {
+            let mut raw = [0; 8];
+            raw.copy_from_slice(&digest[at..at + 8]);
+            u64::from_be_bytes(raw)
+        };
+        KeyHash([word(0), word(8)])
+    }
+}
+
 /// See the module.
 pub(super) struct OffsetMap {
     slots: Vec<Slot>,
@@ -32,7 +56,7 @@ impl OffsetMap {
     }
 
     /// The newest offset of a key.
-    pub(super) fn get(&self, key: &[u8]) -> Option<Offset> {
+    pub(super) fn get(&self, key: KeyHash) -> Option<Offset> {
         let (at, _) = self.find(key);
         match self.slots[at][2] {
             0 => None,
@@ -41,7 +65,7 @@ impl OffsetMap {
     }
 
     /// Notes an offset, larger than all before. False if there is no room for another key.
-    pub(super) fn put(&mut self, key: &[u8], offset: Offset) -> bool {
+    pub(super) fn put(&mut self, key: KeyHash, offset: Offset) -> bool {
         let (at, [a, b]) = self.find(key);
         if self.slots[at][2] == 0 {
             if self.len >= self.len_max {
@@ -59,8 +83,8 @@ impl OffsetMap {
     }
 
     /// Where a key is or would be, and its hash.
-    fn find(&self, key: &[u8]) -> (usize, [u64; 2]) {
-        let [a, b] = hash(key);
+    fn find(&self, key: KeyHash) -> (usize, [u64; 2]) {
+        let KeyHash([a, b]) = key;
         let slots = self.slots.len();
         let place = |number: u64| ((u128::from(number) * slots as u128) >> 64) as usize;
         let mut far = (0..JUMPS).map(|n| place(a.wrapping_add(b.wrapping_mul(n))));
@@ -80,32 +104,28 @@ impl OffsetMap {
     }
 }
 
-fn hash(key: &[u8]) -> [u64; 2] {
-    let digest = Sha256::digest(key);
-    let word = |at: usize| {
-        let mut raw = [0; 8];
-        raw.copy_from_slice(&digest[at..at + 8]);
-        u64::from_be_bytes(raw)
-    };
-    [word(0), word(8)]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn hash(key: &[u8]) -> KeyHash {
+        let mut hasher = KeyHasher::default();
+        hasher.update(key);
+        hasher.finish()
+    }
 
     #[test]
     fn the_newest_offset_of_each_key_is_found() {
         let mut map = OffsetMap::new(1 << 20, 0.9, 10_000);
         for offset in 0..30_000i64 {
-            assert!(map.put(&(offset % 10_000).to_be_bytes(), offset));
+            assert!(map.put(hash(&(offset % 10_000).to_be_bytes()), offset));
         }
         assert_eq!(map.len(), 10_000);
         for key in 0..10_000i64 {
-            assert_eq!(map.get(&key.to_be_bytes()), Some(20_000 + key));
-            assert_eq!(map.get(&(-key - 1).to_be_bytes()), None);
+            assert_eq!(map.get(hash(&key.to_be_bytes())), Some(20_000 + key));
+            assert_eq!(map.get(hash(&(-key - 1).to_be_bytes())), None);
         }
-        assert_eq!(map.get(b""), None);
+        assert_eq!(map.get(hash(b"")), None);
     }
 
     #[test]
@@ -113,11 +133,12 @@ mod tests {
         let sizes = [(24 * 100, 0.9), (24 * 100, 1.0), (0, 0.9), (24 * 3, 5.0), (500, f64::NAN)];
         for (bytes, load_factor) in sizes {
             let mut map = OffsetMap::new(bytes, load_factor, u64::MAX);
-            let fitting = (0..1000i64).take_while(|key| map.put(&key.to_be_bytes(), *key)).count() as i64;
+            let fitting =
+                (0..1000i64).take_while(|key| map.put(hash(&key.to_be_bytes()), *key)).count() as i64;
             assert!((1..100).contains(&fitting), "{fitting}");
-            assert!(map.put(&0i64.to_be_bytes(), 5000) && !map.put(b"one more", 5001));
-            assert_eq!(map.get(&0i64.to_be_bytes()), Some(5000));
-            assert_eq!(map.get(b"one more"), None);
+            assert!(map.put(hash(&0i64.to_be_bytes()), 5000) && !map.put(hash(b"one more"), 5001));
+            assert_eq!(map.get(hash(&0i64.to_be_bytes())), Some(5000));
+            assert_eq!(map.get(hash(b"one more")), None);
         }
     }
 

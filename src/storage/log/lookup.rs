@@ -1,5 +1,7 @@
 //! Which offset it is: by timestamp, by leader epoch.
 
+use std::ops::ControlFlow;
+
 use super::{Log, files};
 use crate::env::disk::read_exact_at;
 use crate::storage::fault::{At, StorageError};
@@ -7,8 +9,8 @@ use crate::storage::files::{Files, LOG};
 use crate::storage::segment::{BatchAt, Segment, TimestampOffset};
 use crate::types::{LeaderEpoch, Ms, Offset};
 use crate::wire::batch::Batch;
-use crate::wire::compress::{self, Codec};
-use crate::wire::records::Records;
+use crate::wire::compress::{Codec, CompressError, Scratch};
+use crate::wire::record_stream::{StreamError, for_each_record};
 
 /// A record found by its timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,15 +23,98 @@ pub struct TimestampFound {
     pub leader_epoch: LeaderEpoch,
 }
 
+/// The result of a lookup that decompresses only a limited number of bytes.
+pub(crate) struct TimestampLookup {
+    /// The record, or the start of its batch if `unsearched` is set.
+    pub(crate) found: TimestampFound,
+    /// The batch that holds the record, if it was too large to search.
+    pub(crate) unsearched: Option<(Vec<u8>, BatchSearch)>,
+}
+
+impl TimestampLookup {
+    /// Finishes the lookup on this thread.
+    pub(crate) fn finish(self) -> TimestampFound {
+        self.unsearched.and_then(|(batch, search)| search.run(&batch, usize::MAX)).unwrap_or(self.found)
+    }
+}
+
+/// A search for the first record at or after a timestamp in one batch. It does not need the log.
+#[derive(Clone, Copy)]
+pub(crate) struct BatchSearch {
+    timestamp: Ms,
+    first_offset: Offset,
+    /// `max.decompressed.message.bytes`.
+    limit: usize,
+    /// The result if the records cannot be read. A consumer that starts there misses nothing.
+    batch_start: TimestampFound,
+}
+
+impl BatchSearch {
+    /// Returns `None` if the search has to decompress more than `limit` bytes.
+    pub(crate) fn run(&self, batch: &[u8], limit: usize) -> Option<TimestampFound> {
+        let Ok(batch) = Batch::first_of(batch) else { return Some(self.batch_start) };
+        match self.first_within(&batch, limit) {
+            Err(SearchError::OverLimit) => None,
+            found => Some(found.ok().flatten().unwrap_or(self.batch_start)),
+        }
+    }
+
+    fn first_within(&self, batch: &Batch<'_>, limit: usize) -> Result<Option<TimestampFound>, SearchError> {
+        let header = batch.header();
+        let codec = Codec::from_number(header.compression()).ok_or(SearchError::Unreadable)?;
+        let limit = if codec == Codec::None { usize::MAX } else { limit.min(self.limit) };
+        let mut scratch = Scratch::new();
+        let found =
+            scratch.inflate(codec, batch.payload(), limit).map_err(StreamError::from).and_then(|inflate| {
+                for_each_record(inflate, header.records_count(), |record| {
+                    let offset = header.base_offset().wrapping_add(i64::from(record.offset_delta));
+                    let timestamp = match header.is_log_append_time() {
+                        true => header.max_timestamp(),
+                        false => header.base_timestamp().wrapping_add(record.timestamp_delta),
+                    };
+                    Ok(match timestamp >= self.timestamp && offset >= self.first_offset {
+                        true => ControlFlow::Break(TimestampFound { timestamp, offset, ..self.batch_start }),
+                        false => ControlFlow::Continue(()),
+                    })
+                })
+            });
+        found.map_err(|error| match error {
+            StreamError::Compress(CompressError::TooLarge { .. }) if limit < self.limit => {
+                SearchError::OverLimit
+            }
+            _ => SearchError::Unreadable,
+        })
+    }
+}
+
+enum SearchError {
+    /// The caller's limit was exceeded, but not the topic's.
+    OverLimit,
+    Unreadable,
+}
+
 impl Log {
     /// The first record at or above the log start offset with a timestamp at or after `timestamp`.
     pub fn offset_for_timestamp(&mut self, timestamp: Ms) -> Result<Option<TimestampFound>, StorageError> {
+        Ok(self.look_up_timestamp(timestamp, usize::MAX)?.map(TimestampLookup::finish))
+    }
+
+    /// [`Log::offset_for_timestamp`] that decompresses at most `work_max` bytes of a batch.
+    pub(crate) fn look_up_timestamp(
+        &mut self,
+        timestamp: Ms,
+        work_max: usize,
+    ) -> Result<Option<TimestampLookup>, StorageError> {
         self.ready()?;
-        let found = self.find_timestamp(timestamp);
+        let found = self.find_timestamp(timestamp, work_max);
         self.after(found)
     }
 
-    fn find_timestamp(&mut self, timestamp: Ms) -> Result<Option<TimestampFound>, StorageError> {
+    fn find_timestamp(
+        &mut self,
+        timestamp: Ms,
+        work_max: usize,
+    ) -> Result<Option<TimestampLookup>, StorageError> {
         let interval = self.config.index_interval_bytes;
         let cx = files!(self);
         let first = self.segments.floor(self.start);
@@ -45,9 +130,10 @@ impl Log {
                 if batch.max_timestamp < timestamp {
                     continue;
                 }
-                let wanted = |t: Ms, offset: Offset| t >= timestamp && offset >= self.start;
-                if let Some(found) = first_record(segment, cx, batch, limit, wanted)? {
-                    return Ok(Some(TimestampFound { offset: found.offset.max(self.start), ..found }));
+                if let Some(found) =
+                    first_record(segment, cx, batch, (timestamp, self.start), (limit, work_max))?
+                {
+                    return Ok(Some(found));
                 }
             }
         }
@@ -56,12 +142,20 @@ impl Log {
 
     /// The first of the records with the largest timestamp; `None` in an empty log.
     pub fn max_timestamp_offset(&mut self) -> Result<Option<TimestampFound>, StorageError> {
+        Ok(self.look_up_max_timestamp(usize::MAX)?.map(TimestampLookup::finish))
+    }
+
+    /// [`Log::max_timestamp_offset`] that decompresses at most `work_max` bytes of a batch.
+    pub(crate) fn look_up_max_timestamp(
+        &mut self,
+        work_max: usize,
+    ) -> Result<Option<TimestampLookup>, StorageError> {
         self.ready()?;
-        let found = self.find_max_timestamp();
+        let found = self.find_max_timestamp(work_max);
         self.after(found)
     }
 
-    fn find_max_timestamp(&mut self) -> Result<Option<TimestampFound>, StorageError> {
+    fn find_max_timestamp(&mut self, work_max: usize) -> Result<Option<TimestampLookup>, StorageError> {
         let interval = self.config.index_interval_bytes;
         let cx = files!(self);
         let limit = self.config.validate.max_decompressed_bytes;
@@ -75,7 +169,7 @@ impl Log {
         let Some((i, max)) = best else { return Ok(None) };
         let Some(segment) = self.segments.get_mut(i) else { return Ok(None) };
         let Some(batch) = segment.find(cx, max.offset, interval)? else { return Ok(None) };
-        first_record(segment, cx, batch, limit, |t, _| t >= max.timestamp)
+        first_record(segment, cx, batch, (max.timestamp, Offset::MIN), (limit, work_max))
     }
 
     /// KIP-101/279: the largest epoch at or below `epoch` that this log has records of, and the offset where
@@ -107,47 +201,27 @@ fn first_record(
     segment: &mut Segment,
     files: Files<'_>,
     at: BatchAt,
-    limit: usize,
-    wanted: impl Fn(Ms, Offset) -> bool,
-) -> Result<Option<TimestampFound>, StorageError> {
+    (timestamp, first_offset): (Ms, Offset),
+    (limit, work_max): (usize, usize),
+) -> Result<Option<TimestampLookup>, StorageError> {
     let path = files.path(segment.base, LOG);
     let mut raw = vec![0; at.bytes as usize];
     read_exact_at(&*segment.file(files)?, u64::from(at.position), &mut raw).at(&path)?;
     let corrupt =
         |why: String| StorageError::Corrupt { path: path.clone(), position: u64::from(at.position), why };
     let batch = Batch::first_of(&raw).map_err(|e| corrupt(e.to_string()))?;
-    let found = |(timestamp, offset)| TimestampFound { timestamp, offset, leader_epoch: at.leader_epoch };
-    match first_within(&batch, limit, wanted) {
-        Ok(first) => Ok(first.map(found)),
+    // The search stops at the first match, so it would not notice corruption by itself.
+    batch.verify_checksum().map_err(|e| corrupt(e.to_string()))?;
+    let offset = at.base_offset.max(first_offset);
+    let batch_start = TimestampFound { timestamp: at.max_timestamp, offset, leader_epoch: at.leader_epoch };
+    let search = BatchSearch { timestamp, first_offset, limit, batch_start };
+    Ok(match search.first_within(&batch, work_max) {
+        Ok(first) => first.map(|found| TimestampLookup { found, unsearched: None }),
+        Err(SearchError::OverLimit) => {
+            Some(TimestampLookup { found: batch_start, unsearched: Some((raw, search)) })
+        }
         // The limit was higher when it was appended, or a Kafka wrote it, which has none. The log is no worse for it, and
         // who begins to read here misses nothing.
-        Err(_) if batch.verify_checksum().is_ok() => Ok(Some(found((at.max_timestamp, at.base_offset)))),
-        Err(why) => Err(corrupt(why)),
-    }
-}
-
-/// Timestamp and offset of the first record that is wanted; or why the records cannot be told apart.
-fn first_within(
-    batch: &Batch<'_>,
-    limit: usize,
-    wanted: impl Fn(Ms, Offset) -> bool,
-) -> Result<Option<(Ms, Offset)>, String> {
-    let header = batch.header();
-    let number = header.compression();
-    let codec = Codec::from_number(number).ok_or_else(|| format!("no codec has the number {number}"))?;
-    let mut plain = Vec::new();
-    let payload = compress::plain(codec, batch.payload(), limit, &mut plain).map_err(|e| e.to_string())?;
-    for record in Records::new(payload, header.records_count()) {
-        let record = record.map_err(|e| e.to_string())?;
-        let offset = record.offset(header.base_offset());
-        let timestamp = if header.is_log_append_time() {
-            header.max_timestamp()
-        } else {
-            record.timestamp(header.base_timestamp())
-        };
-        if wanted(timestamp, offset) {
-            return Ok(Some((timestamp, offset)));
-        }
-    }
-    Ok(None)
+        Err(SearchError::Unreadable) => Some(TimestampLookup { found: batch_start, unsearched: None }),
+    })
 }

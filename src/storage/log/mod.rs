@@ -50,6 +50,7 @@ pub use check::{Checked, SegmentCheck};
 pub use cold::Cold;
 pub use indexes::{IndexJob, IndexMade};
 pub use lookup::TimestampFound;
+pub(crate) use lookup::TimestampLookup;
 pub use moving::Missing;
 pub use read::{ReadOutcome, WaitsFor};
 pub use sync::{SyncDone, SyncJob};

@@ -1,0 +1,75 @@
+//! Validates a client's batch on the socket thread if that is cheap, and under the node's decompression budget otherwise.
+
+use bytes::Bytes;
+
+use super::Partition;
+use crate::replica::decompression::{DecompressionBudget, INLINE_BYTES_MAX};
+use crate::storage::validate::{
+    AppendOrigin, AppendPlan, Decompression, ValidateConfig, ValidateError, validate_with,
+};
+use crate::types::Ms;
+use crate::wire::batch::BatchHeader;
+use crate::wire::compress::{Codec, ENCODER_BYTES};
+
+/// A byte of gzip or zstd input counts as this many bytes of output. Empty blocks produce nothing, yet each rebuilds the code tables.
+const ENTROPY_CODED_WEIGHT: usize = 8;
+
+impl Partition {
+    /// Validates a client's batch on this thread, and adds the bytes that this decompressed to `work`. Returns `None` if the batch
+    /// needs [`Partition::validate_large`].
+    pub(crate) fn validate_small(
+        &self,
+        records: &[u8],
+        now: Ms,
+        work: &mut usize,
+    ) -> Option<Result<AppendPlan, ValidateError>> {
+        let codec = BatchHeader::new(records).and_then(|header| Codec::from_number(header.compression()));
+        if matches!(codec, Some(Codec::Gzip | Codec::Zstd))
+            && records.len() > INLINE_BYTES_MAX / ENTROPY_CODED_WEIGHT
+        {
+            return None;
+        }
+        let settings = self.settings.load();
+        let mut decompression = Decompression::up_to(INLINE_BYTES_MAX);
+        let result = attempt(records, &settings.log.validate, now, &mut decompression);
+        *work += decompression.produced;
+        result
+    }
+
+    /// Validates a client's batch on the blocking pool. `decompressed_bytes_max` applies if it is below the topic's limit. Returns
+    /// `None` if the node is shutting down.
+    pub(crate) async fn validate_large(
+        &self,
+        records: Bytes,
+        now: Ms,
+        decompressed_bytes_max: usize,
+    ) -> Option<Result<AppendPlan, ValidateError>> {
+        let mut config = self.settings.load().log.validate.clone();
+        config.max_decompressed_bytes = config.max_decompressed_bytes.min(decompressed_bytes_max);
+        let codec = BatchHeader::new(&records).map(|header| header.compression());
+        let recompresses = config.compression.is_some_and(|target| Some(target.codec.number()) != codec);
+        let extra_bytes = if recompresses { ENCODER_BYTES + config.max_message_bytes } else { 0 };
+        let job = move |records: &[u8], limit| {
+            attempt(records, &config, now, &mut Decompression::with_own_buffers(limit))
+        };
+        self.decompression().run(records, extra_bytes, job).await
+    }
+
+    /// The node's budget for decompressing large batches.
+    pub(crate) fn decompression(&self) -> &DecompressionBudget {
+        &self.shared.decompression
+    }
+}
+
+/// Returns `None` if the batch exceeded the limit of `decompression`, but not the topic's.
+fn attempt(
+    records: &[u8],
+    config: &ValidateConfig,
+    now: Ms,
+    decompression: &mut Decompression,
+) -> Option<Result<AppendPlan, ValidateError>> {
+    match validate_with(records, config, AppendOrigin::Client, now, decompression) {
+        Err(ValidateError::DecompressedTooLarge(limit)) if limit < config.max_decompressed_bytes => None,
+        result => Some(result),
+    }
+}
