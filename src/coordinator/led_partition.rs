@@ -11,7 +11,6 @@ use crate::env::{Clock, Tasks};
 use crate::replica::{self, Acks, Append, Partition, ProduceWaitSlot, TxnEnd, Verification};
 use crate::storage::validate::AppendOrigin;
 use crate::types::{ErrorCode, LeaderEpoch, Offset};
-use crate::wire::batch::batches;
 
 /// The partition, in one of its leaderships.
 pub struct LedPartition {
@@ -86,22 +85,12 @@ impl PartitionLog for LedPartition {
             // Who coordinated before would go on to tell clients what is old by then.
             partition.until_alone().await;
             let bytes_max = u32::try_from(max_bytes).unwrap_or(u32::MAX);
-            let work = move || {
-                let slice = partition.read_to_end(from, bytes_max).map_err(|error| match error {
-                    ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition => {
-                        ReadError::NotLeader
-                    }
-                    other => ReadError::Storage(other.to_string()),
-                })?;
-                let Some(slice) = slice else { return Ok(Bytes::new()) };
-                let mut bytes = slice.read().map_err(|e| ReadError::Storage(e.to_string()))?;
-                // The last batch may be cut off.
-                let whole = batches(&bytes).map_while(Result::ok).map(|batch| batch.bytes().len()).sum();
-                if whole == 0 {
-                    return Err(ReadError::Storage(format!("the batch at {from} is damaged")));
+            let work = move || match partition.read_batches(from, bytes_max) {
+                Ok(bytes) => Ok(bytes.into()),
+                Err(ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition) => {
+                    Err(ReadError::NotLeader)
                 }
-                bytes.truncate(whole);
-                Ok(bytes.into())
+                Err(other) => Err(ReadError::Storage(format!("reading offset {from} failed with {other}"))),
             };
             self.tasks.run_blocking(work).await.unwrap_or(Err(ReadError::NotLeader))
         })

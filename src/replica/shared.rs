@@ -26,6 +26,8 @@ const LAG_MS_MAX: Ms = 30_000;
 /// How many syncs run side by side in a log directory: a file system merges concurrent ones far better than it does one after another, but
 /// past some eight its journal gains nothing more.
 const SYNC_LANES: usize = 8;
+/// How many partitions are verified concurrently for waiting reads.
+const VERIFIER_LANES: usize = 4;
 
 pub(super) struct Shared {
     pub(super) node_id: NodeId,
@@ -50,6 +52,8 @@ pub(super) struct Shared {
     pub(super) predecessors: Predecessors,
     /// How fast replicas may catch up.
     pub(super) throttles: Throttles,
+    /// Verifies batches for reads that cannot wait for the disk.
+    pub(super) verifier: Arc<Lanes>,
     lag_ms_max: AtomicI64,
     started: Instant,
 }
@@ -71,6 +75,7 @@ impl Shared {
             lease: Lease::unlimited_on(Arc::clone(&env.clock)),
             predecessors: Predecessors::default(),
             throttles: Throttles::default(),
+            verifier: Lanes::new(tasks.clone(), "verifier", VERIFIER_LANES, Partition::verify_requested),
             lag_ms_max: AtomicI64::new(LAG_MS_MAX),
             started: Instant::now(),
         })

@@ -26,6 +26,9 @@ use crate::sim::runner::runtime;
 use crate::types::{NodeId, Rng};
 use crate::wire::records::BatchBuilder;
 
+#[path = "flipped_bit_test.rs"]
+mod flipped_bit;
+
 const PORT: u16 = 9092;
 const TOPIC: TopicName = TopicName(StrBytes::from_static_str("t"));
 

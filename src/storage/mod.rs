@@ -48,6 +48,7 @@ pub use log::{
     AppendBy, AppendError, AppendInfo, Checked, Cold, IndexJob, IndexMade, Log, Missing, ReadOutcome,
     SegmentCheck, SyncDone, SyncJob, TimestampFound, TxnIndexJob, TxnIndexMade, WaitsFor,
 };
+pub(crate) use log::{Integrity, LogRead, VerifyJob};
 pub use manager::{
     ConfigOf, Damage, Due, Examined, Manager, ManagerConfig, RecoveryProgress, Retired, StoppedDir,
 };

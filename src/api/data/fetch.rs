@@ -332,8 +332,8 @@ impl Pass {
         let work = move || {
             let mut warmed = 0;
             for (partition, wanted) in &cold {
-                let bytes = partition.warm(wanted.fetch_offset, isolation);
-                room = room.saturating_sub(bytes.min(wanted.max_bytes.max(0) as u32));
+                let bytes_max = (wanted.max_bytes.max(0) as u32).min(room);
+                room -= partition.warm_up(wanted.fetch_offset, isolation, bytes_max).min(bytes_max);
                 warmed += 1;
                 if room == 0 {
                     break;

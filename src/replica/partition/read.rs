@@ -7,8 +7,11 @@ use super::{Lost, Partition, Role, State, fault_code, read_error_code};
 use crate::replica::leading::quiet::SessionNews;
 use crate::replica::purgatory::FetchWaiter;
 use crate::replica::upkeep::damage::Reader;
-use crate::storage::{Cold, FileSlice, IndexJob, WaitsFor};
+use crate::storage::{
+    Cold, FileSlice, IndexJob, Integrity, LogRead, ReadError, StorageError, WaitsFor, first_damage,
+};
 use crate::types::{BrokerEpoch, Bug, ErrorCode, LeaderEpoch, NodeId, Offset, ProducerId};
+use crate::wire::batch::batches;
 
 /// Which records a reader may see.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -145,6 +148,9 @@ impl Partition {
     /// Reads as the leader; for consumers that may read from followers (KIP-392), also as a follower. A follower's read tells
     /// how far the follower is.
     pub fn read(self: &Arc<Self>, read: &Read<'_>) -> PartitionRead {
+        if read.waits_for == WaitsFor::Index {
+            self.verify(read.offset, read.bytes_max, 0, false);
+        }
         let mut state = self.state.lock();
         // Followers are answered without a lease: what they have makes nothing readable that could be lost.
         if read.follower.is_none()
@@ -158,9 +164,13 @@ impl Partition {
         {
             return state.only_says(node).unwrap_or_else(PartitionRead::failed);
         }
-        let mut found = state.read(read).unwrap_or_else(PartitionRead::failed);
+        let mut is_unverified = false;
+        let mut found = state.read(read, &mut is_unverified).unwrap_or_else(PartitionRead::failed);
         if found.is_cold {
             return found;
+        }
+        if is_unverified {
+            self.request_verification(&mut state, read.offset, read.bytes_max);
         }
         self.have_aborted_found(&mut state);
         self.have_index_made(&mut state);
@@ -192,7 +202,44 @@ impl Partition {
                 Some(_) => state.follower_fetches.add(waiter),
             }
         }
-        self.check_damage(state, read, found)
+        if let Some(reader) = read.reader.filter(|_| found.records.is_some()) {
+            state.damage.sent(reader, read.offset);
+        }
+        self.start_repair_if_corrupt(&mut state);
+        found
+    }
+
+    /// Whole, intact batches from `from` on, up to the log end offset, for a coordinator that loads its state. Corruption starts the
+    /// repair and fails the read that begins at it. Blocks.
+    pub(crate) fn read_batches(self: &Arc<Self>, from: Offset, bytes_max: u32) -> Result<Vec<u8>, ErrorCode> {
+        // The second round is for bytes that became corrupt after they were verified.
+        for distrust in [false, true] {
+            self.verify(from, bytes_max, 0, distrust);
+            let (outcome, integrity) = {
+                let mut state = self.lock();
+                state.check_leader_epoch(-1)?;
+                let (upto, waits_for) = (state.log().log_end_offset(), WaitsFor::Index);
+                let read = LogRead { from, max_bytes: bytes_max, upto, min_one_message: true, waits_for };
+                let outcome = state.log().read_verified(read, false);
+                self.start_repair_if_corrupt(&mut state);
+                outcome.map_err(verified_read_error_code)?
+            };
+            let mut bytes = match outcome.slice {
+                Some(slice) => slice.read().map_err(|error| {
+                    tracing::error!("Cannot read {} at offset {from}: {error}", self.name());
+                    ErrorCode::KafkaStorageError
+                })?,
+                None if integrity == Integrity::Verified => return Ok(Vec::new()),
+                None => break,
+            };
+            // The slice may end inside a batch.
+            let whole = batches(&bytes).map_while(Result::ok).map(|batch| batch.bytes().len()).sum();
+            if whole > 0 && first_damage(&bytes, from).is_none() {
+                bytes.truncate(whole);
+                return Ok(bytes);
+            }
+        }
+        Err(ErrorCode::KafkaStorageError)
     }
 
     /// Reads what a reader from `offset` on would have to wait for. Blocks, while the partition is in use. -> how many bytes he may then
@@ -250,7 +297,21 @@ impl Partition {
     }
 }
 
+/// The log reports corruption once. Clients retry, and must not fill the broker's log with it.
+fn verified_read_error_code(error: ReadError) -> ErrorCode {
+    match error {
+        ReadError::Fault(StorageError::Corrupt { .. }) => ErrorCode::KafkaStorageError,
+        other => read_error_code(other),
+    }
+}
+
 impl State {
+    /// Wakes the waiting fetches of consumers and followers.
+    pub(in crate::replica) fn wake_fetches(&mut self) {
+        self.fetches.wake_all();
+        self.follower_fetches.wake_all();
+    }
+
     /// What a leader answers that sends a consumer to another replica: no records, and where its log is.
     fn only_says(&mut self, preferred: NodeId) -> Result<PartitionRead, ErrorCode> {
         Ok(PartitionRead { preferred_replica: Some(preferred), ..self.without_records()? })
@@ -266,7 +327,8 @@ impl State {
         })
     }
 
-    fn read(&mut self, read: &Read<'_>) -> Result<PartitionRead, ErrorCode> {
+    /// Sets `is_unverified` if the read was shortened because bytes have to be verified first.
+    fn read(&mut self, read: &Read<'_>, is_unverified: &mut bool) -> Result<PartitionRead, ErrorCode> {
         let may_read = match self.role {
             Role::NotLeader { epoch, .. } if read.from_any_replica && read.follower.is_none() => {
                 check_epoch(read.current_leader_epoch, epoch)
@@ -301,10 +363,21 @@ impl State {
             (None, Isolation::ReadUncommitted) => self.high_watermark,
             (None, Isolation::ReadCommitted) => found.last_stable_offset,
         };
-        let log = self.log();
-        let outcome = log.read_with(read.offset, read.bytes_max, end, read.whole_batch, read.waits_for);
-        let outcome = outcome.map_err(read_error_code)?;
-        if outcome.is_cold {
+        let is_repeat = read.reader.is_some_and(|reader| self.damage.take_repeat(reader, read.offset));
+        let wanted = LogRead {
+            from: read.offset,
+            max_bytes: read.bytes_max,
+            upto: end,
+            min_one_message: read.whole_batch,
+            waits_for: read.waits_for,
+        };
+        let (outcome, integrity) =
+            self.log().read_verified(wanted, is_repeat).map_err(verified_read_error_code)?;
+        if integrity == Integrity::Corrupt {
+            return Err(ErrorCode::KafkaStorageError);
+        }
+        *is_unverified = integrity == Integrity::Unverified;
+        if outcome.is_cold || (*is_unverified && read.waits_for == WaitsFor::Nothing) {
             return Ok(PartitionRead { is_cold: true, ..found });
         }
         if outcome.lacks_index && self.lost_index == Lost::Nothing {

@@ -232,6 +232,12 @@ impl ReplicaManager {
         self.env.tasks.spawn("log compaction", async move {
             let outcome = manager.compact(&partition, &settings).await;
             let is_damaged = matches!(outcome, Err(StorageError::Corrupt { .. }));
+            if let Err(StorageError::Corrupt { path, position, why }) = &outcome {
+                let fault =
+                    StorageError::Corrupt { path: path.clone(), position: *position, why: why.clone() };
+                let partition = Arc::clone(&partition);
+                manager.env.tasks.run_blocking(move || partition.verify_after(&fault)).await;
+            }
             let is_news = manager.cleaner.conclude(&name, outcome, settings().backoff);
             // Other logs need not wait until this one was read through, which may take hours.
             drop(busy);

@@ -1,27 +1,23 @@
 //! Records that have rotted on this broker's disk, where other replicas have them.
 //!
-//! Whoever reads records checks their checksums; the broker that sends them does not, they go from the file to the socket. So a
-//! damaged batch shows by a reader that asks for the same records again: those are checked before they go out a second time.
-//! If it is this broker's file that is at fault, then
+//! Corruption is found by [`super::verification`] before a batch is served, by the scrubber, or by any other code that reads a log. Then
 //!
 //! 1. the broker takes itself out of the in-sync replicas, if there are others: the controller has one of them lead;
 //! 2. it cuts its log where the damage begins, as a follower that counts for nothing;
 //! 3. it fetches the rest again, and is taken back in when it has everything.
 //!
 //! Nothing is cut while the broker is in sync, or eligible (KIP-966), since it might be elected with what is left. Where nobody else is
-//! in sync nothing happens, and the reader is sent what there is. Where there is no room on the disk to cut a log, nothing is fetched for it
+//! in sync nothing is truncated, and reads of the corrupt batch fail until another replica is. Where there is no room on the disk to cut a log, nothing is fetched for it
 //! until there is some.
 
 use std::sync::Arc;
 
-use parking_lot::MutexGuard;
-
 use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::following::followed::FollowError;
 use crate::replica::leading::leader::Proposal;
-use crate::replica::partition::{Partition, PartitionRead, Read, Role, State};
-use crate::storage::{StorageError, first_damage};
-use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset};
+use crate::replica::partition::{Partition, Role, State};
+use crate::storage::StorageError;
+use crate::types::{LeaderEpoch, NodeId, Offset};
 
 /// How many readers a partition keeps in mind.
 const READERS: usize = 8;
@@ -44,6 +40,8 @@ pub(in crate::replica) struct Damage {
     from: Option<Offset>,
     /// Who was sent records last, and from which offset on.
     readers: Option<Box<[Option<(Reader, Offset)>; READERS]>>,
+    /// The offset and size of reads that wait for verification.
+    pub(super) to_verify: Vec<(Offset, u32)>,
 }
 
 impl Damage {
@@ -51,11 +49,15 @@ impl Damage {
         self.from.is_some()
     }
 
-    /// `reader` is sent records from `offset` on. True if it was the last time too.
-    fn sent_again(&mut self, reader: Reader, offset: Offset) -> bool {
-        let readers = self.readers.get_or_insert_default();
-        let place = &mut readers[reader.0 as usize % READERS];
-        place.replace((reader, offset)) == Some((reader, offset))
+    /// True if `reader` was sent records from `offset` on the last time too, which suggests that it rejected them. Forgets that.
+    pub(in crate::replica) fn take_repeat(&mut self, reader: Reader, offset: Offset) -> bool {
+        let place = self.readers.as_mut().map(|readers| &mut readers[reader.0 as usize % READERS]);
+        place.is_some_and(|place| place.take_if(|last| *last == (reader, offset)).is_some())
+    }
+
+    /// `reader` is sent records from `offset` on.
+    pub(in crate::replica) fn sent(&mut self, reader: Reader, offset: Offset) {
+        self.readers.get_or_insert_default()[reader.0 as usize % READERS] = Some((reader, offset));
     }
 
     pub(in crate::replica) fn found(&mut self, at: Offset) {
@@ -71,47 +73,36 @@ pub(in crate::replica) fn may_be_fetched_again(registration: &Registration, me: 
 }
 
 impl Partition {
-    /// Looks at what is about to be sent, where there is reason to.
-    pub(in crate::replica) fn check_damage(
-        self: &Arc<Self>,
-        mut state: MutexGuard<'_, State>,
-        read: &Read<'_>,
-        found: PartitionRead,
-    ) -> PartitionRead {
-        if found.error == ErrorCode::KafkaStorageError && state.is_log_damaged() && !state.damage.is_known() {
-            self.note_damage(&mut state, read.offset);
-            return found;
+    /// Starts the repair if corruption was found in the log, by whichever code.
+    pub(in crate::replica) fn start_repair_if_corrupt(self: &Arc<Self>, state: &mut State) {
+        // The controller is told that an offline replica is lost: see `follow_again_if_damaged`.
+        if matches!(state.role, Role::Offline | Role::Gone(_)) {
+            return;
         }
-        let (Some(records), Some(reader)) = (&found.records, read.reader) else { return found };
-        if !state.damage.sent_again(reader, read.offset) && !state.damage.is_known() {
-            return found;
-        }
-        drop(state);
-        let bytes = match records.read() {
-            Ok(bytes) => bytes,
-            // Whoever sends it meets the same.
-            Err(_unreadable) => return found,
+        let found = match state.is_log_damaged() {
+            true => Some(0),
+            false => state.log_if_any().and_then(|log| log.corrupt_from()),
         };
-        let Some(at) = first_damage(&bytes, read.offset) else { return found };
-        let mut state = self.lock();
-        // The log may have been cut there meanwhile.
-        if state.log_if_any().is_none_or(|log| at >= log.log_end_offset()) {
-            return found;
+        match found {
+            Some(at) if state.damage.is_known() => state.damage.found(at),
+            Some(at) => self.note_damage(state, at),
+            None => {}
         }
-        if !state.damage.is_known() {
-            self.note_damage(&mut state, at);
-        }
-        let others_have_it = match &state.role {
-            Role::Leader(leader) => leader.isr().iter().any(|node| *node != self.shared.node_id),
-            Role::NotLeader { .. } => true,
-            Role::Offline | Role::Gone(_) => false,
-        };
-        // Until another leads, who would ask again rather than get to see this.
-        if others_have_it { PartitionRead::failed(ErrorCode::KafkaStorageError) } else { found }
     }
 
     pub(super) fn note_damage(self: &Arc<Self>, state: &mut State, at: Offset) {
-        tracing::error!("{} is damaged on the disk from offset {at} on", self.name());
+        let name = self.name();
+        if state.registration.as_ref().is_some_and(|known| known.replicas.len() == 1) {
+            tracing::error!(
+                "The only replica of {name} is corrupt at or after offset {at}. Fetches of corrupt batches fail with \
+                 KAFKA_STORAGE_ERROR. Stop the broker and run `ottla mend` to remove them"
+            );
+        } else {
+            tracing::error!(
+                "The replica of {name} is corrupt at or after offset {at}. As soon as another replica is in the ISR, this one \
+                 leaves the ISR, truncates its log and fetches the records again"
+            );
+        }
         state.damage.found(at);
         self.lead_no_longer_if_damaged(state);
         let me = self.shared.node_id;

@@ -282,7 +282,7 @@ async fn a_damaged_log_is_not_cut_while_its_replica_is_eligible() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_the_only_copy_sends_what_there_is() {
+async fn the_only_in_sync_replica_keeps_its_log_and_does_not_resend_a_corrupt_batch() {
     let cluster = Cluster::with_partition(Durability::Fsync, 1);
     cluster.produce(1, "a").await.unwrap();
     cluster.state.lock().cut_off.extend([2, 3]);
@@ -293,10 +293,11 @@ async fn who_has_the_only_copy_sends_what_there_is() {
         let read = Read { reader: Some(Reader(7)), ..consumer_read(1, true) };
         cluster.partition(1).read(&read)
     };
+    assert_eq!(ask().error, ErrorCode::None, "this process verified the batch when it appended it");
     for _ in 0..3 {
-        assert_eq!(ask().error, ErrorCode::None);
-        assert!(ask().records_len() > 0);
+        assert_eq!(ask().error, ErrorCode::KafkaStorageError);
     }
+    assert!(cluster.partition(1).read(&consumer_read(0, true)).records_len() > 0);
     assert_eq!(cluster.partition(1).isr(), Some(vec![1]));
     assert_eq!(cluster.content(1).len(), 2, "nothing is cut");
     cluster.stop().await;

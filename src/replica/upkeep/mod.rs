@@ -2,6 +2,7 @@
 //!
 //! - `routine`: flushes, retention, checkpoints, closing. `cleaner`: compaction.
 //! - `scrubber` looks for records that have rotted; `damage` has them fetched again.
+//! - `verification` checks batches before they are served.
 //! - `moves` takes replicas to other log directories; `assignments` tells the controller which they lie in.
 
 pub(super) mod assignments;
@@ -10,3 +11,4 @@ pub(super) mod damage;
 pub(super) mod moves;
 mod routine;
 mod scrubber;
+mod verification;

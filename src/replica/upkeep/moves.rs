@@ -78,6 +78,8 @@ enum MoveError {
     Disk(#[from] StorageError),
     #[error(transparent)]
     Copy(storage::AppendError),
+    #[error("the log is corrupt at or after offset {0}")]
+    Corrupt(Offset),
 }
 
 /// How far a copy has come.
@@ -179,9 +181,14 @@ impl Partition {
     fn copy_on(&self, moving: &Arc<Move>, now: Ms) -> Result<Came, MoveError> {
         let mut copy = moving.copy.lock();
         let Some(copy) = copy.as_mut() else { return Ok(Came::Nowhere) };
+        // The copy checks only CRCs, and everything in it counts as verified.
+        self.verify(copy.log_end_offset(), STEP_BYTES, 0, false);
         let (missing, end) = {
             let mut state = self.lock();
             let Some(log) = state.log_on(moving) else { return Ok(Came::Nowhere) };
+            if let Some(from) = log.corrupt_from() {
+                return Err(MoveError::Corrupt(from));
+            }
             (moving.missing(log, copy, STEP_BYTES)?, log.log_end_offset())
         };
         let bytes = match moving.take(copy, missing, now) {
@@ -389,6 +396,11 @@ impl Mover {
             Ok(_) => tracing::info!("{name} does not move to {to} any more"),
             Err(error) => tracing::error!("{name} cannot move to {to}: {error}"),
         }
+        if matches!(arrived, Err(MoveError::Copy(_))) {
+            let from = self.moving.copied_to.load(Ordering::Relaxed);
+            self.run_blocking(move |partition, _, _, _| partition.verify(from, REST_BYTES, 0, true)).await;
+        }
+        self.partition.start_repair_if_corrupt(&mut self.partition.lock());
         if !matches!(arrived, Ok(Came::IntoPlace)) {
             self.clean_up().await;
         }

@@ -17,6 +17,9 @@ const WRITTEN_AGAIN_MS: Ms = 60_000;
 impl ReplicaManager {
     /// Does what is due in the logs. Blocks.
     pub fn tick(&self, now: Ms) {
+        for name in self.logs.dirs().iter().flat_map(|dir| dir.take_corrupt()) {
+            self.with(&name, |partition| partition.start_repair_if_corrupt(&mut partition.lock()));
+        }
         let due = self.logs.tick(now);
         for name in &due.sync {
             self.with(name, |partition| partition.sync_for_checkpoint());

@@ -27,7 +27,9 @@ impl ReplicaManager {
     pub fn start_scrubbing(self: &Arc<Self>) {
         let manager = Arc::clone(self);
         self.env.tasks.spawn("scrubber", async move {
-            sleep(FIRST_AFTER).await;
+            let first = Instant::now() + FIRST_AFTER;
+            manager.verify_tails().await;
+            sleep_until(first).await;
             loop {
                 let begun = Instant::now();
                 manager.scrub().await;
@@ -98,6 +100,7 @@ impl Partition {
         if state.log_if_any().is_none_or(|log| log.is_cut_since(check)) || state.damage.is_known() {
             return;
         }
+        state.log().distrust_segment_of(at);
         self.note_damage(&mut state, at);
     }
 }

@@ -38,6 +38,8 @@ pub(super) struct Table {
     with_data: BTreeSet<TopicPartition>,
     to_reap: BTreeSet<TopicPartition>,
     pub(super) faulty: BTreeSet<TopicPartition>,
+    /// Logs in which corruption was found since [`LogDir::take_corrupt`] was last called.
+    corrupt: BTreeSet<TopicPartition>,
     /// Logs that are gone, but not from the checkpoints on disk.
     pub(super) stale: BTreeSet<TopicPartition>,
     /// Files and directories to remove, by when.
@@ -86,6 +88,16 @@ impl LogDir {
     /// again.
     pub(in crate::storage) fn note_fault(&self, tp: &TopicPartition) {
         self.table.lock().faulty.insert(tp.clone());
+    }
+
+    /// Corruption was found in a log, possibly by code that cannot start the repair itself.
+    pub(in crate::storage) fn note_corrupt(&self, tp: &TopicPartition) {
+        self.table.lock().corrupt.insert(tp.clone());
+    }
+
+    /// The logs in which corruption was found since the last call.
+    pub(crate) fn take_corrupt(&self) -> BTreeSet<TopicPartition> {
+        std::mem::take(&mut self.table.lock().corrupt)
     }
 
     /// A log that is corrupt will be cut: it is durable up to `recovery_point` at most, and not corrupt then.

@@ -12,6 +12,9 @@ use crate::wire::batch::Batch;
 use crate::wire::compress::{Codec, CompressError, Scratch};
 use crate::wire::record_stream::{StreamError, for_each_record};
 
+/// A lookup verifies up to so many bytes of the batches that it skips because of their timestamps.
+const SKIPPED_BYTES_VERIFIED: u32 = 1 << 20;
+
 /// A record found by its timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TimestampFound {
@@ -107,7 +110,7 @@ impl Log {
     ) -> Result<Option<TimestampLookup>, StorageError> {
         self.ready()?;
         let found = self.find_timestamp(timestamp, work_max);
-        self.after(found)
+        self.after_read(found)
     }
 
     fn find_timestamp(
@@ -119,6 +122,7 @@ impl Log {
         let cx = files!(self);
         let first = self.segments.floor(self.start);
         let limit = self.config.validate.max_decompressed_bytes;
+        let mut budget = SKIPPED_BYTES_VERIFIED;
         for segment in self.segments.iter_mut().skip(first) {
             if segment.max_timestamp(cx, interval)?.timestamp < timestamp {
                 continue;
@@ -128,6 +132,11 @@ impl Log {
             let mut walk = segment.walk(cx, at.position)?;
             while let Some(batch) = walk.next(cx, segment.base)? {
                 if batch.max_timestamp < timestamp {
+                    let bytes = batch.position..batch.position + batch.bytes;
+                    if batch.bytes <= budget && segment.verified.first_unverified(bytes).is_some() {
+                        budget -= batch.bytes;
+                        read_batch(segment, cx, batch)?;
+                    }
                     continue;
                 }
                 if let Some(found) =
@@ -152,7 +161,7 @@ impl Log {
     ) -> Result<Option<TimestampLookup>, StorageError> {
         self.ready()?;
         let found = self.find_max_timestamp(work_max);
-        self.after(found)
+        self.after_read(found)
     }
 
     fn find_max_timestamp(&mut self, work_max: usize) -> Result<Option<TimestampLookup>, StorageError> {
@@ -204,14 +213,9 @@ fn first_record(
     (timestamp, first_offset): (Ms, Offset),
     (limit, work_max): (usize, usize),
 ) -> Result<Option<TimestampLookup>, StorageError> {
-    let path = files.path(segment.base, LOG);
-    let mut raw = vec![0; at.bytes as usize];
-    read_exact_at(&*segment.file(files)?, u64::from(at.position), &mut raw).at(&path)?;
-    let corrupt =
-        |why: String| StorageError::Corrupt { path: path.clone(), position: u64::from(at.position), why };
-    let batch = Batch::first_of(&raw).map_err(|e| corrupt(e.to_string()))?;
     // The search stops at the first match, so it would not notice corruption by itself.
-    batch.verify_checksum().map_err(|e| corrupt(e.to_string()))?;
+    let raw = read_batch(segment, files, at)?;
+    let Ok(batch) = Batch::first_of(&raw) else { return Ok(None) };
     let offset = at.base_offset.max(first_offset);
     let batch_start = TimestampFound { timestamp: at.max_timestamp, offset, leader_epoch: at.leader_epoch };
     let search = BatchSearch { timestamp, first_offset, limit, batch_start };
@@ -224,4 +228,15 @@ fn first_record(
         // who begins to read here misses nothing.
         Err(SearchError::Unreadable) => Some(TimestampLookup { found: batch_start, unsearched: None }),
     })
+}
+
+/// Reads a batch and verifies its CRC.
+fn read_batch(segment: &mut Segment, files: Files<'_>, at: BatchAt) -> Result<Vec<u8>, StorageError> {
+    let path = files.path(segment.base, LOG);
+    let mut raw = vec![0; at.bytes as usize];
+    read_exact_at(&*segment.file(files)?, u64::from(at.position), &mut raw).at(&path)?;
+    match Batch::first_of(&raw).and_then(|batch| batch.verify_checksum()) {
+        Ok(()) => Ok(raw),
+        Err(e) => Err(StorageError::Corrupt { path, position: u64::from(at.position), why: e.to_string() }),
+    }
 }

@@ -22,7 +22,7 @@
 //!
 //! One [`Log`], its methods by what they do: `append` (what comes in), `roll` (files that are made for it), `sync` (what
 //! becomes durable, and the orderly end), `read`, `cold`, `lookup` and `aborted` (what goes out), `truncate` (what goes from the end), `trim`
-//! (what goes from the front), `swap` (what compaction writes anew), `producers`, `check` (for damage), `indexes` (that are lost), `moving`
+//! (what goes from the front), `swap` (what compaction writes anew), `producers`, `check` and `verify` (for corruption), `indexes` (that are lost), `moving`
 //! (to another log directory). How a log is opened is in [`super::recovery`].
 
 mod aborted;
@@ -39,6 +39,8 @@ mod swap;
 mod sync;
 mod trim;
 mod truncate;
+mod verify;
+mod verify_job;
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -54,6 +56,8 @@ pub(crate) use lookup::TimestampLookup;
 pub use moving::Missing;
 pub use read::{ReadOutcome, WaitsFor};
 pub use sync::{SyncDone, SyncJob};
+pub(crate) use verify::{Integrity, LogRead};
+pub(crate) use verify_job::VerifyJob;
 
 use super::LogConfig;
 use super::dir::LogDir;
@@ -82,6 +86,8 @@ pub struct Log {
     pub(super) loaded: bool,
     pub(super) has_dir: bool,
     failed: bool,
+    /// See [`Log::corrupt_from`].
+    corrupt_from: Option<Offset>,
     in_flight: bool,
     /// Whether the sync that is under way is of more than records: of names, indexes or what is known of producers.
     names_in_flight: bool,
@@ -167,6 +173,7 @@ impl Log {
             loaded: !exists,
             has_dir: exists,
             failed: false,
+            corrupt_from: None,
             in_flight: false,
             names_in_flight: false,
             named_to: Offset::MIN,
@@ -307,6 +314,9 @@ impl Log {
         }
         self.failed = true;
         self.dir.note_fault(&self.tp);
+        if matches!(error, StorageError::Corrupt { .. }) {
+            self.dir.note_corrupt(&self.tp);
+        }
     }
 
     /// A fault other than lack of room takes the log out of use.

@@ -83,11 +83,23 @@ impl Log {
         min_one_message: bool,
         waits_for: WaitsFor,
     ) -> Result<ReadOutcome, StorageError> {
+        self.locate(from, max_bytes, upto, min_one_message, waits_for).map(|(outcome, _)| outcome)
+    }
+
+    /// Also returns the first batch of the read and the index of its segment.
+    pub(super) fn locate(
+        &mut self,
+        from: Offset,
+        max_bytes: u32,
+        upto: Offset,
+        min_one_message: bool,
+        waits_for: WaitsFor,
+    ) -> Result<(ReadOutcome, Option<(usize, BatchAt)>), StorageError> {
         // Where nothing fits nothing is looked for: a fetch may be full before it comes to the last of thousands of partitions.
         if from >= upto || (max_bytes == 0 && !min_one_message) {
             let (segment_base, position) =
                 self.segments.active().map_or((self.end, 0), |active| (active.base, active.size));
-            return Ok(ReadOutcome::nothing(segment_base, position));
+            return Ok((ReadOutcome::nothing(segment_base, position), None));
         }
         let last = self.segments.len().saturating_sub(1);
         let mut i = self.segments.floor(from);
@@ -98,10 +110,16 @@ impl Log {
                 None => match self.find_in(i, from, waits_for)? {
                     Indexed::Batch(found) => found,
                     Indexed::Lost => {
-                        return Ok(ReadOutcome { lacks_index: true, ..ReadOutcome::nothing(self.end, 0) });
+                        return Ok((
+                            ReadOutcome { lacks_index: true, ..ReadOutcome::nothing(self.end, 0) },
+                            None,
+                        ));
                     }
                     Indexed::Cold => {
-                        return Ok(ReadOutcome { is_cold: true, ..ReadOutcome::nothing(self.end, 0) });
+                        return Ok((
+                            ReadOutcome { is_cold: true, ..ReadOutcome::nothing(self.end, 0) },
+                            None,
+                        ));
                     }
                 },
             };
@@ -109,7 +127,7 @@ impl Log {
                 Some(batch) => break (batch, i),
                 // Compaction may have emptied the rest of the segment.
                 None if i < last => i += 1,
-                None => return Ok(ReadOutcome::nothing(self.end, 0)),
+                None => return Ok((ReadOutcome::nothing(self.end, 0), None)),
             }
         };
         let limit = self.position_of(i, upto)?;
@@ -127,7 +145,8 @@ impl Log {
             len,
             is_new: batch.base_offset >= self.synced.max(newest_from),
         });
-        Ok(ReadOutcome { slice, goes_on, ..ReadOutcome::nothing(segment.base, batch.position) })
+        let outcome = ReadOutcome { slice, goes_on, ..ReadOutcome::nothing(segment.base, batch.position) };
+        Ok((outcome, fits.then_some((i, batch))))
     }
 
     /// Looks for `from` in segment `i`.

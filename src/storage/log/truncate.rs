@@ -95,6 +95,7 @@ impl Log {
         self.dir.note_cleaned_at_most(&self.tp, offset);
         self.dir.write_cleaned()?;
         self.generation += 1;
+        self.corrupt_from = self.corrupt_from.filter(|&from| from < offset);
         self.forget_named();
         Ok(())
     }

@@ -29,11 +29,13 @@ pub(super) mod tail;
 
 use super::checkpoint::{malformed, read_text};
 use super::fault::StorageError;
-use super::files::{Files, SNAPSHOT};
+use super::files::{Files, LOG, SNAPSHOT};
 use super::leader_epochs::LeaderEpochs;
 use super::log::{LEADER_EPOCHS, Log, files};
+use super::segment::Segment;
 use super::segments::Segments;
 use crate::env::disk::OpenMode;
+use crate::types::Offset;
 use rewrite::rewrite_file;
 use tail::Walked;
 
@@ -53,6 +55,9 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
             Some(last) => last.next_offset(files, log.config.index_interval_bytes)?.max(log.start),
             None => log.start,
         };
+        if let Some(last) = segments.last_mut().filter(|_| (1..log.end).contains(&recovery_point)) {
+            check_last_offset(files, last, recovery_point, log.config.index_interval_bytes)?;
+        }
         log.segments = Segments::from_ordered(segments);
     } else {
         walked = tail::recover(log, segments, recovery_point)?;
@@ -114,6 +119,25 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
         }
     } else if let Some(active) = log.segments.active() {
         active.file(files!(log))?.mark_intact();
+    }
+    Ok(())
+}
+
+/// Detects a corrupt base offset in the last batch of a log that ended at `end` when it was closed. No CRC covers that field, and no
+/// later batch contradicts it.
+fn check_last_offset(
+    files: Files<'_>,
+    last: &mut Segment,
+    end: Offset,
+    interval: u32,
+) -> Result<(), StorageError> {
+    let Some(batch) = last.find(files, end, interval)? else { return Ok(()) };
+    let expected = last.end_before(files, end, interval)?;
+    let is_last = batch.position + batch.bytes == last.size;
+    if is_last && expected + (batch.last_offset + 1 - batch.base_offset) == end {
+        let why = format!("the last batch has base offset {} instead of {expected}", batch.base_offset);
+        let (path, position) = (files.path(last.base, LOG), u64::from(batch.position));
+        return Err(StorageError::Corrupt { path, position, why });
     }
     Ok(())
 }

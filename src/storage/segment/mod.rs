@@ -17,6 +17,7 @@ mod lookup;
 mod offset_index;
 mod time_index;
 mod txn_index;
+mod verified;
 mod walk;
 
 use std::io::IoSlice;
@@ -30,6 +31,7 @@ use crate::env::disk::OpenMode;
 use crate::types::{Ms, Offset};
 use aborted::AbortedList;
 use indexes::Indexes;
+use verified::Verified;
 
 pub(super) use indexes::Settled;
 pub(super) use lookup::{Indexed, noted_max_timestamp};
@@ -65,6 +67,8 @@ pub(super) struct Segment {
     pub(super) aborted: AbortedList,
     /// True once the indexes were looked for, and are lost or not to be believed: they have to be made anew.
     pub(super) lacks_indexes: bool,
+    /// Which of its bytes may be served.
+    pub(super) verified: Verified,
     file: Option<Arc<dyn File>>,
     indexes: Option<Box<Indexes>>,
     /// What a closed segment's indexes said, kept when they are not.
@@ -98,6 +102,7 @@ impl Segment {
             first_timestamp: None,
             aborted: AbortedList::empty(base),
             lacks_indexes: false,
+            verified: Verified::default(),
             file: Some(file),
             indexes: Some(Box::new(Indexes::empty(base))),
             max: None,
@@ -130,6 +135,7 @@ impl Segment {
             first_timestamp: None,
             aborted: AbortedList::found(base),
             lacks_indexes: false,
+            verified: Verified::nothing_of(size),
             file: None,
             indexes: None,
             max: None,
@@ -197,6 +203,8 @@ impl Segment {
             return Err(StorageError::io(&path(), e));
         }
         self.modified = now;
+        // Recovery may have shortened the segment since it was found.
+        self.verified.truncate(self.size);
         for &batch in batches {
             if self.size == 0 {
                 self.first_timestamp = Some(batch.max_timestamp);
@@ -235,6 +243,7 @@ impl Segment {
         let file = self.file(files)?;
         file.set_len(u64::from(position)).at(&path)?;
         self.size = position;
+        self.verified.truncate(position);
         if position == 0 {
             self.first_timestamp = None;
         }
