@@ -79,6 +79,10 @@ impl PartitionLog for LedPartition {
         self.partition.watch_high_watermark()
     }
 
+    fn ready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.partition.until_role_is_taken())
+    }
+
     fn read(&self, from: Offset, max_bytes: usize) -> BoxFuture<'_, Result<Bytes, ReadError>> {
         let partition = Arc::clone(&self.partition);
         Box::pin(async move {

@@ -75,7 +75,7 @@ impl ReplicaManager {
                 (Some(Slot::Elsewhere | Slot::Offline | Slot::Damaged) | None, false) => Slot::Elsewhere,
             };
             if let Slot::Here(partition) = &slot {
-                partition.become_what(registration);
+                self.assign_role(partition, registration);
                 if let Some(fetchers) = self.fetchers.get() {
                     fetchers.assign(partition, registration);
                 }

@@ -16,6 +16,7 @@ use super::leading::predecessors::Predecessors;
 use super::partition::Partition;
 use super::throttle::Throttles;
 use super::upkeep::assignments::Assignments;
+use super::upkeep::tail_recovery::TailRecoveries;
 use crate::env::Env;
 use crate::metadata::Brokers;
 use crate::storage::dir::LogDir;
@@ -54,6 +55,8 @@ pub(super) struct Shared {
     pub(super) throttles: Throttles,
     /// Verifies batches for reads that cannot wait for the disk.
     pub(super) verifier: Arc<Lanes>,
+    /// Partitions that compare log ends before they lead.
+    pub(super) tail_recoveries: TailRecoveries,
     lag_ms_max: AtomicI64,
     started: Instant,
 }
@@ -76,6 +79,7 @@ impl Shared {
             predecessors: Predecessors::default(),
             throttles: Throttles::default(),
             verifier: Lanes::new(tasks.clone(), "verifier", VERIFIER_LANES, Partition::verify_requested),
+            tail_recoveries: TailRecoveries::default(),
             lag_ms_max: AtomicI64::new(LAG_MS_MAX),
             started: Instant::now(),
         })

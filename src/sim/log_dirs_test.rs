@@ -98,6 +98,8 @@ impl Cluster {
             format!("controller.quorum.voters={}", voters.join(",")),
             format!("log.dirs={log_dirs}"),
             "metadata.log.dir=/first".to_owned(),
+            "offsets.topic.replication.factor=3".to_owned(),
+            "transaction.state.log.replication.factor=3".to_owned(),
         ];
         let cluster_id = Some("4L6g3nShT-eMCtK--X86sw".to_owned());
         let arguments = StartArgs { overrides, cluster_id, ..StartArgs::default() };

@@ -73,6 +73,7 @@ pub async fn load<S: Shard>(
     chunk_bytes: usize,
     hard: &mut S::Hard,
 ) -> Result<Loaded, LoadError> {
+    log.ready().await;
     let end = log.end_offset();
     let mut loaded = Loaded { end, ..Loaded::default() };
     let mut at = log.start_offset();

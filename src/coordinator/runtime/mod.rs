@@ -46,6 +46,11 @@ pub trait PartitionLog: Send + Sync {
     /// The high watermark: below it everything is replicated, and as durable as the topic wants it. The sender goes
     /// away when the partition is not led any more.
     fn high_watermark(&self) -> watch::Receiver<Offset>;
+    /// Waits until the log can be loaded. A newly elected leader may first have to restore the end of its log.
+    fn ready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// Whole batches from the one that holds `from` on; at least one if there is any, else at most `max_bytes`. Nothing
     /// at the end of the log. Goes up to the end, not to the high watermark.
     fn read(&self, from: Offset, max_bytes: usize) -> BoxFuture<'_, Result<Bytes, ReadError>>;

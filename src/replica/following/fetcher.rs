@@ -140,6 +140,11 @@ impl Inbox {
 }
 
 impl Fetchers {
+    /// A way to send follower requests to `node` over the connection of `slot`.
+    pub(in crate::replica) fn endpoint(&self, node: NodeId, slot: u32) -> Arc<dyn LeaderEndpoint> {
+        (self.endpoints)(node, slot)
+    }
+
     /// Shares the partitions out to so many loops for each leader from now on.
     fn set_slots(self: &Arc<Self>, slots: u32) {
         let mut state = self.state.lock();

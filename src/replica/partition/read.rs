@@ -169,6 +169,13 @@ impl Partition {
         if found.is_cold {
             return found;
         }
+        // A replica that is being repaired has truncated records that exist. OFFSET_OUT_OF_RANGE would reset the consumer.
+        if found.error == ErrorCode::OffsetOutOfRange
+            && matches!(state.role, Role::NotLeader { .. })
+            && !state.may_elect(self.shared.node_id)
+        {
+            found.error = ErrorCode::NotLeaderOrFollower;
+        }
         if is_unverified {
             self.request_verification(&mut state, read.offset, read.bytes_max);
         }
@@ -330,8 +337,18 @@ impl State {
     /// Sets `is_unverified` if the read was shortened because bytes have to be verified first.
     fn read(&mut self, read: &Read<'_>, is_unverified: &mut bool) -> Result<PartitionRead, ErrorCode> {
         let may_read = match self.role {
-            Role::NotLeader { epoch, .. } if read.from_any_replica && read.follower.is_none() => {
+            // A replica without a role may still be restoring its tail. OFFSET_OUT_OF_RANGE would reset the consumer.
+            Role::NotLeader { epoch, .. }
+                if epoch >= 0 && read.from_any_replica && read.follower.is_none() =>
+            {
                 check_epoch(read.current_leader_epoch, epoch)
+            }
+            // A newly elected leader restores what its recovery truncated: see `upkeep::tail_recovery`.
+            Role::NotLeader { leader, epoch }
+                if epoch == read.current_leader_epoch
+                    && read.follower.is_some_and(|it| it.node == leader) =>
+            {
+                Ok(epoch)
             }
             _ => self.check_leader_epoch(read.current_leader_epoch),
         };
@@ -344,7 +361,13 @@ impl State {
             let end_of_last = if matches!(self.role, Role::Leader(_)) {
                 self.end_of_epoch(read.last_fetched_epoch, leader_epoch)?
             } else {
-                self.log().end_offset_for_epoch(read.last_fetched_epoch).map_err(fault_code)?
+                match self.log().end_offset_for_epoch(read.last_fetched_epoch).map_err(fault_code)? {
+                    None if read.follower.is_some() => {
+                        let end = self.log().log_end_offset();
+                        Some((self.log().epoch_for_offset(end - 1).map_err(fault_code)?.unwrap_or(0), end))
+                    }
+                    known => known,
+                }
             };
             match end_of_last {
                 None => return Err(ErrorCode::OffsetOutOfRange),

@@ -10,6 +10,9 @@
 //! sync. Where nobody does, this replica may have been the last that had everything, and nothing is told: with
 //! its empty log it would be elected as the one that was in sync, and whatever there was would be lost without a word. The
 //! partition waits for the old disk, for another replica that was in sync, or for an operator who holds an unclean election.
+//!
+//! **An old disk that is back** is treated the same. Its log has records, but it was registered under another directory id than the
+//! metadata names, so a newer log has replaced it. A log that an operator carried over has the id in the metadata, and is reported.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -24,7 +27,8 @@ use crate::metadata::topics::directory;
 use crate::metadata::{MetadataImage, NO_LEADER, Partition as Registration, ReplicaInDir, Topic};
 use crate::replica::manager::{ReplicaManager, Slot};
 use crate::replica::partition::{Partition, Role};
-use crate::types::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
+use crate::storage::Log;
+use crate::types::{ErrorCode, PartitionIndex, TopicId, TopicPartition, uuid_to_base64};
 
 /// Replicas in one request at most, as Kafka's brokers have it.
 const REPLICAS_MAX: usize = 2250;
@@ -196,12 +200,26 @@ impl ReplicaManager {
             may_lead: image.brokers().get(self.node_id).is_none_or(|me| me.has_online_dir(known)),
             is_led_by_another,
         };
-        match to_tell(registered, dir, is_empty) {
+        let name = || TopicPartition::new(Arc::clone(&topic.name), index);
+        let is_outdated = || matches!(slot, Slot::Here(partition) if partition.is_outdated(known));
+        // An outdated log counts as empty.
+        let told = to_tell(registered, dir, true)
+            .or_else(|| to_tell(registered, dir, is_empty).filter(|_| !is_outdated()));
+        match slot {
+            Slot::Here(partition) if told.is_some() || dir == directory::LOST => {
+                partition.lock().log_if_any().into_iter().for_each(Log::unregister_directory);
+            }
+            Slot::Here(partition) if dir == known => partition.register_in(dir),
+            Slot::Offline if told.is_some() => self.logs.unregister_directory(&name()),
+            Slot::Damaged if told.is_some() || dir == known => self.logs.unregister_directory(&name()),
+            _ => {}
+        }
+        match told {
             Some(dir) => self.shared.assignments.tell(key, dir),
             None => self.shared.assignments.forget(key),
         }
         if dir != known && !registered.may_lead && registration.leader == NO_LEADER {
-            let name = TopicPartition::new(Arc::clone(&topic.name), index);
+            let name = name();
             tracing::error!(
                 "{name} has no leader: the log directory {known} that this broker had it in is not here any more. \
                  Bring it back, or hold an unclean election to begin with what is left"
@@ -231,6 +249,29 @@ impl ReplicaManager {
 }
 
 impl Partition {
+    /// True if the log was registered under another directory id than `known`, which the metadata has now. Blocks.
+    fn is_outdated(&self, known: Uuid) -> bool {
+        let stored = self.lock().log_if_any().map_or(Ok(None), |log| log.stored_directory_id());
+        let Ok(stored) = stored else { return true };
+        let Some(stored) = stored.filter(|&stored| stored != known) else { return false };
+        tracing::error!(
+            "Not reporting the log of {} in {} to the controller: it was registered under directory id {}, and a newer log \
+             under {} has replaced it",
+            self.name(),
+            self.log_dir.load().path().display(),
+            uuid_to_base64(stored),
+            uuid_to_base64(known)
+        );
+        true
+    }
+
+    /// Stores `dir` in the log, unless the log is still moving there.
+    fn register_in(&self, dir: Uuid) {
+        if let Some(log) = self.lock().log_if_any().filter(|log| log.log_dir().id() == Some(dir)) {
+            log.register_in(dir);
+        }
+    }
+
     /// The directory that the log is in, or arrives in just now, if that has an id, and whether there is nothing in the log.
     pub(super) fn whereabouts(&self) -> (Option<Uuid>, bool) {
         let mut state = self.lock();

@@ -163,6 +163,7 @@ impl Partition {
             return Err(FollowError::NotFollowing);
         }
         let start = state.log().log_start_offset().max(leader_start);
+        state.log().keep_aside_from(from);
         let cut = match from < start {
             // The segment of the first record may begin before it. What has rotted there would stay, and be found in every round.
             true => state.log().truncate_fully_and_start_at(start),

@@ -186,7 +186,7 @@ impl Partition {
         let (missing, end) = {
             let mut state = self.lock();
             let Some(log) = state.log_on(moving) else { return Ok(Came::Nowhere) };
-            if let Some(from) = log.corrupt_from() {
+            if let Some(from) = log.corrupt_from().filter(|&from| from >= log.log_start_offset()) {
                 return Err(MoveError::Corrupt(from));
             }
             (moving.missing(log, copy, STEP_BYTES)?, log.log_end_offset())
@@ -223,6 +223,7 @@ impl Partition {
             }
             let from = Arc::clone(log.log_dir());
             log.give_place_to(copy)?;
+            moving.to.id().into_iter().for_each(|id| log.register_in(id));
             state.moving = None;
             self.log_dir.store(Arc::clone(&moving.to));
             // Its name goes before the partition is used again.
@@ -416,8 +417,18 @@ impl Mover {
             }
         }
         // If the log is lost from here on, the next start has to find the copy, also after a power loss: else it makes an empty log.
+        let persisted = self.run_blocking(|partition, moving, _, _| {
+            partition.lock().log_on(moving).map_or(Ok(()), Log::persist_dir)
+        });
+        persisted.await.unwrap_or(Ok(()))?;
         self.sync().await?;
-        self.moving.is_told.store(true, Ordering::Release);
+        self.run_blocking(|partition, moving, _, _| {
+            let mut state = partition.lock();
+            // Until the copy takes its place, this log is the current one whichever directory the metadata names.
+            state.log_on(moving).into_iter().for_each(Log::unregister_directory);
+            moving.is_told.store(true, Ordering::Release);
+        })
+        .await;
         let (topic, partition) = (self.partition.topic_id(), self.partition.index());
         if let Some(dir) = self.moving.to.id() {
             self.shared.assignments.tell_now(ReplicaInDir { dir, topic, partition }).await;

@@ -69,7 +69,7 @@ impl Broker {
         Broker::start_in(&DIRS, disk, dir, config)
     }
 
-    fn start_in(dirs: &[&str], disk: SimDisk, dir: Uuid, config: TopicConfig) -> Broker {
+    fn start_without_topic(dirs: &[&str], disk: SimDisk, config: TopicConfig) -> Broker {
         let tasks = Tasks::simulated_late(Rng::new(1), 5);
         let env = Env {
             clock: Arc::new(SimClock::new()),
@@ -90,7 +90,11 @@ impl Broker {
         let controller = Controller { heard: Mutex::default(), answers: AtomicBool::new(true) };
         let controller = Arc::new(controller);
         replicas.start_assigning(Arc::clone(&controller) as Arc<dyn AssignReplicasToDirs>);
-        let mut broker = Broker { disk, tasks, replicas, controller, image: MetadataImage::empty() };
+        Broker { disk, tasks, replicas, controller, image: MetadataImage::empty() }
+    }
+
+    fn start_in(dirs: &[&str], disk: SimDisk, dir: Uuid, config: TopicConfig) -> Broker {
+        let mut broker = Broker::start_without_topic(dirs, disk, config);
         let me = RegisterBrokerRecord {
             broker_id: ME,
             log_dirs: vec![id_of(0), id_of(1)],
@@ -656,4 +660,84 @@ async fn a_log_is_compacted_where_it_is_and_not_on_its_way() {
     assert!(broker.bytes() < whole / 4);
     assert!(broker.offsets().starts_with(&[0, 1, 2, 3, 4]));
     assert_eq!(broker.partition().log_offsets(), (0, 600));
+}
+
+/// Starts a move of a log that was never written to, and returns once the controller is being told. Also returns the log's directory.
+async fn moving_empty_log() -> (Broker, usize) {
+    let broker = Broker::start(SimDisk::new(), id_of(0));
+    let from = broker.dir();
+    broker.copy_unheard(1 - from).await;
+    broker.until("it is told", |broker| broker.partition().whereabouts().0 == Some(id_of(1 - from))).await;
+    (broker, from)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_records_of_a_moving_log_are_not_lost_silently_with_its_old_disk() {
+    let (broker, from) = moving_empty_log().await;
+    (0..3).for_each(|value| broker.append(value));
+    broker.until("they are acknowledged", |broker| broker.partition().high_watermark() == 3).await;
+    let disk = broker.end(true).await;
+    disk.remove_dir_all(Path::new(DIRS[from])).unwrap();
+    let broker = Broker::start(disk, id_of(1 - from));
+    assert_eq!(broker.replicas.partition("t", 0).err(), Some(ErrorCode::KafkaStorageError));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_power_loss_does_not_end_the_move_of_an_empty_log() {
+    let (broker, from) = moving_empty_log().await;
+    let broker = Broker::start(broker.end(true).await, id_of(1 - from));
+    broker.until("it has moved", |broker| broker.dir() == 1 - from).await;
+    broker.append(0);
+    broker.check(0, 1);
+}
+
+/// A disk with a log of three records in the first directory, which the metadata had there.
+async fn disk_with_registered_log() -> SimDisk {
+    let broker = Broker::start(SimDisk::new(), id_of(0));
+    (0..3).for_each(|value| broker.append(value));
+    broker.until("they are acknowledged", |broker| broker.partition().high_watermark() == 3).await;
+    broker.end(true).await
+}
+
+/// The directories that a broker reports for its log if the metadata has the replica in `known` and no leader.
+async fn reported(disk: SimDisk, known: Uuid, online: Vec<Uuid>) -> Vec<Uuid> {
+    let mut broker = Broker::start_without_topic(&DIRS, disk, TopicConfig::default());
+    let me = RegisterBrokerRecord { broker_id: ME, log_dirs: online, ..RegisterBrokerRecord::default() };
+    let partition = PartitionRecord {
+        topic_id: TOPIC.0,
+        partition_id: 0,
+        replicas: vec![ME],
+        isr: vec![ME],
+        leader: -1,
+        directories: vec![known],
+        ..PartitionRecord::default()
+    };
+    let topic = TopicRecord { name: "t".into(), topic_id: TOPIC.0 };
+    broker.publish(vec![me.into(), topic.into(), partition.into()]);
+    // Time is paused, so this returns only after every task has run.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    broker.controller.heard.lock().clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_on_an_old_disk_does_not_replace_a_newer_one_that_is_gone() {
+    for known in [id_of(7), directory::LOST] {
+        let disk = disk_with_registered_log().await;
+        assert_eq!(reported(disk, known, vec![id_of(0), id_of(1)]).await, Vec::<Uuid>::new());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_that_was_carried_over_to_another_disk_is_reported() {
+    let disk = disk_with_registered_log().await;
+    disk.rename(Path::new("/d0/t-0"), Path::new("/d1/t-0")).unwrap();
+    assert_eq!(reported(disk, id_of(0), vec![id_of(1)]).await, [id_of(1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_without_a_stored_directory_id_is_reported() {
+    let disk = disk_with_registered_log().await;
+    let file = format!("/d0/t-0/registered-in-{}", crate::types::uuid_to_base64(id_of(0)));
+    disk.remove_file(Path::new(&file)).unwrap();
+    assert_eq!(reported(disk, id_of(7), vec![id_of(0), id_of(1)]).await, [id_of(0)]);
 }

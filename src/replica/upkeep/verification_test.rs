@@ -34,7 +34,8 @@ async fn consume(cluster: &Cluster, mut offset: Offset) -> Option<Offset> {
     for _ in 0..1000 {
         let found = cluster.partition(3).read(&consumer_read(offset, true));
         if found.error.is_err() {
-            assert_eq!(found.error, ErrorCode::KafkaStorageError);
+            let retriable = [ErrorCode::KafkaStorageError, ErrorCode::NotLeaderOrFollower];
+            assert!(retriable.contains(&found.error), "{} at offset {offset}", found.error);
             return Some(offset);
         }
         let Some(slice) = found.records else {
@@ -70,8 +71,11 @@ async fn a_new_leader_never_serves_a_batch_that_was_corrupted_while_it_was_stopp
         for value_bytes in [500, 10_000] {
             let cluster = with_flipped_bit(value_bytes, 12, byte, bit).await;
             cluster.elect(3, &[1, 2, 3]);
+            // The repair waits for the controller, so the consumer meets the corrupt batch first.
+            cluster.state.lock().cut_off.push(3);
             let stopped_at = consume(&cluster, 0).await;
             assert!(stopped_at.is_some_and(|offset| offset <= 12), "byte {byte}, bit {bit}: {stopped_at:?}");
+            cluster.state.lock().cut_off.clear();
             until_repaired(&cluster).await;
         }
     }
@@ -155,5 +159,17 @@ async fn a_coordinator_read_finds_corruption_in_bytes_that_were_verified_before(
     let intact = cluster.partition(3).read_batches(0, 1 << 20).unwrap();
     assert_eq!(batches(&intact).count(), 12);
     assert_eq!(cluster.partition(3).read_batches(12, 1 << 20), Err(ErrorCode::KafkaStorageError));
+    until_repaired(&cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_truncated_for_a_repair_does_not_reset_its_consumers() {
+    let cluster = with_flipped_bit(100, 12, HEADER_BYTES + 9, 0).await;
+    cluster.state.lock().cut_off.push(3);
+    assert_eq!(consume(&cluster, 0).await, Some(12));
+    cluster.elect(2, &[1, 2]);
+    cluster.until("it has truncated", |cluster| cluster.partition(3).log_offsets().1 < 12).await;
+    assert_eq!(cluster.partition(3).read(&consumer_read(15, true)).error, ErrorCode::NotLeaderOrFollower);
+    cluster.state.lock().cut_off.clear();
     until_repaired(&cluster).await;
 }

@@ -29,6 +29,7 @@ mod aborted;
 mod append;
 mod check;
 mod cold;
+pub(super) mod directory_id;
 mod indexes;
 mod lookup;
 pub(super) mod moving;
@@ -82,6 +83,10 @@ pub struct Log {
     pub(super) topic_id: TopicId,
     pub(super) config: Arc<LogConfig>,
     registration: u64,
+    /// See [`Log::register_in`].
+    registered_in: Option<uuid::Uuid>,
+    /// See [`Log::was_truncated`].
+    pub(super) was_truncated: bool,
     /// False until the directory was looked at, which the first use does.
     pub(super) loaded: bool,
     pub(super) has_dir: bool,
@@ -170,6 +175,8 @@ impl Log {
             topic_id,
             config,
             registration,
+            registered_in: None,
+            was_truncated: false,
             loaded: !exists,
             has_dir: exists,
             failed: false,
@@ -305,6 +312,7 @@ impl Log {
             // For longer than anybody knows.
             self.note_unsynced(Ms::MIN);
         }
+        self.store_directory_id();
         Ok(())
     }
 

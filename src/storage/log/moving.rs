@@ -21,8 +21,9 @@ use uuid::Uuid;
 use super::{AppendError, LEADER_EPOCHS, Log, WaitsFor, files};
 use crate::env::disk::OpenMode;
 use crate::storage::LogConfig;
+use crate::storage::checkpoint::PARTITION_METADATA;
 use crate::storage::dir::LogDir;
-use crate::storage::fault::{At, ReadError, StorageError, unless_full};
+use crate::storage::fault::{At, ReadError, StorageError, synced, unless_full};
 use crate::storage::files::{FUTURE, Files, MOVED};
 use crate::storage::producer_state::ProducerState;
 use crate::storage::recovery::producers::read_snapshot;
@@ -173,8 +174,26 @@ impl Log {
     /// Has this copy of `tp` on the disk as far as it has come, and no checkpoint there speak of an earlier log of that name: so little of
     /// it is left to [`Log::give_place_to`], for which the log waits. Blocks.
     pub fn prepare_place(&mut self, tp: &TopicPartition) -> Result<(), StorageError> {
+        // Also the copy of an empty log needs a directory: it tells the next start that records may be missing.
+        let made = self.make_dir();
+        self.after(made)?;
         self.sync_now()?;
         self.dir.make_way(tp)
+    }
+
+    /// Gives a log that was never written to a durable directory before it moves, so that a restart during the move does not take it for
+    /// lost. A full disk does not prevent the move. Blocks.
+    pub(crate) fn persist_dir(&mut self) -> Result<(), StorageError> {
+        if self.has_dir && !self.is_new {
+            return Ok(());
+        }
+        let persisted = self.make_dir().and_then(|()| {
+            let (disk, path) = (self.dir.disk(), self.path.join(PARTITION_METADATA));
+            synced(disk.open(&path, OpenMode::Write).at(&path)?.sync(), &path)?;
+            disk.sync_dir(&self.path).at(&self.path)?;
+            disk.sync_dir(self.dir.path()).at(self.dir.path())
+        });
+        unless_full(self.after(persisted))
     }
 
     /// Where a log begins with its first segment the next start sees that without a checkpoint.
@@ -245,6 +264,9 @@ impl Log {
     }
 
     fn mark_as_moved(&self) -> Result<(), StorageError> {
+        if !self.has_dir {
+            return Ok(());
+        }
         let (disk, path) = (self.dir.disk(), self.path.join(MOVED));
         let made = match disk.open(&path, OpenMode::Create).at(&path) {
             // Logs move away from disks without room. A file that is there needs none, and the records have the epochs, too.

@@ -94,6 +94,7 @@ impl Log {
         self.also_sync.push(file);
         (self.has_dir, self.is_new) = (true, true);
         self.epochs_dirty = true;
+        self.store_directory_id();
         Ok(())
     }
 

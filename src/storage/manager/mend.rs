@@ -29,6 +29,7 @@ use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, INDEX, LOG, TIME_INDEX, TXN_INDEX, UNFINISHED};
 use crate::storage::leader_epochs::LeaderEpochs;
+use crate::storage::log::directory_id::remove_directory_id;
 use crate::storage::recovery::chunks::Chunks;
 use crate::storage::recovery::read_epochs;
 use crate::storage::recovery::tail::{Broken, find_good, judge};
@@ -171,6 +172,8 @@ impl StoppedDir {
         let files = Files::new(disk, &path);
         // Whoever lacks records must not pass for a broker that has all it had when it was stopped.
         checkpoint::take_clean_shutdown(disk, self.dir.path())?;
+        // The metadata may have the replica as lost, which matches no stored id.
+        remove_directory_id(disk, &path)?;
         let aside = damage.iter().any(|damage| !damage.bytes.is_empty());
         let aside = aside.then(|| other_path(&self.dir, tp, unique, "stray"));
         if let Some(aside) = &aside {

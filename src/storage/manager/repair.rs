@@ -11,9 +11,21 @@ use crate::storage::checkpoint::PARTITION_METADATA;
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError, synced};
 use crate::storage::files::{Files, INDEX, LOG, OF_SEGMENT, TIME_INDEX, TXN_INDEX, parse};
+use crate::storage::log::directory_id::remove_directory_id;
+use crate::storage::recovery::truncated::keep_aside;
 use crate::types::{Offset, TopicPartition};
 
 impl Manager {
+    /// Removes the stored directory id from a log that could not be opened, because its replica is reported as lost. Once repaired, the
+    /// log must be accepted although the metadata names no directory. Blocks.
+    pub(crate) fn unregister_directory(&self, tp: &TopicPartition) {
+        let entry = self.state.lock().found.get(tp).cloned();
+        if let Some(dir) = entry.map(|entry| entry.dir).filter(|dir| !dir.is_failed()) {
+            // A failure takes the log directory offline and is logged there.
+            let _ = dir.watch(remove_directory_id(&**dir.disk(), &dir.path_of(tp)));
+        }
+    }
+
     /// Cuts the log of `tp`, which could not be opened because of `fault`, where it is corrupt: [`Manager::log`] has what is
     /// before that. One of which nobody knows whose it is goes aside as a whole, under a name that `unique` makes unique. Only for a
     /// replica that fetches the rest again and counts for nothing until it has it. Blocks.
@@ -74,6 +86,7 @@ fn cut(
     }
     if damaged.is_some() {
         let file = files.disk.open(&path, OpenMode::Write).at(&path)?;
+        keep_aside(files, base, position)?;
         file.set_len(position).at(&path)?;
         synced(file.sync(), &path)?;
         for suffix in [TXN_INDEX, TIME_INDEX, INDEX] {

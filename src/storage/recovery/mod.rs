@@ -26,6 +26,7 @@ mod left_overs;
 pub(super) mod producers;
 pub(super) mod rewrite;
 pub(super) mod tail;
+pub(super) mod truncated;
 
 use super::checkpoint::{malformed, read_text};
 use super::fault::StorageError;
@@ -44,6 +45,7 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
     let recovery_point = log.synced;
     let mut segments = left_overs::clear(files!(log), log.start)?;
     log.epochs = read_epochs(files!(log))?;
+    log.was_truncated = truncated::is_marked(files!(log));
     let first_base = segments.first().map(|s| s.base);
     log.start = log.start.max(first_base.unwrap_or(0));
     let had_epochs = log.epochs.latest().is_some();

@@ -31,6 +31,7 @@ use std::sync::Arc;
 use super::chunks::{Chunks, Headers};
 use super::producers::newest_snapshot;
 use super::rewrite::{TailRewriter, rewrite_file};
+use super::truncated::{self, KEPT_FILES_MAX};
 use crate::env::File;
 use crate::env::disk::read_exact_at;
 use crate::storage::fault::{At, StorageError, unless_full};
@@ -150,6 +151,11 @@ pub(super) fn recover(
     is_shorter |= !gone.is_empty() || end < log.start;
     log.end = end.max(log.start);
     log.segments = Segments::from_ordered(kept);
+    // One file is left for the torn tail before them.
+    for segment in gone.iter().filter(|segment| segment.size > 0).take(KEPT_FILES_MAX - 1) {
+        truncated::mark(files!(log), &mut log.was_truncated)?;
+        truncated::keep_aside(files!(log), segment.base, 0)?;
+    }
     for segment in &gone {
         for suffix in OF_SEGMENT {
             files!(log).remove(segment.base, suffix)?;
@@ -310,6 +316,8 @@ fn recover_segment(
                 };
                 judge(recovery_point, files, base, &file, size, broken, later)?;
                 tracing::warn!(partition = %log.tp, base, position, bytes = size - position, "cutting a torn tail");
+                truncated::mark(files, &mut log.was_truncated)?;
+                truncated::keep_aside(files, base, u64::from(position))?;
                 file.set_len(u64::from(position)).at(&files.path(base, LOG))?;
                 break Recovered { end, cut: true, is_intact };
             }

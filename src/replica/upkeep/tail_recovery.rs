@@ -1,0 +1,276 @@
+//! Compares log ends before a replica leads whose log recovery truncated.
+//!
+//! If all replicas lose power, the controller elects the last leader although it may have lost records. Its followers would then truncate
+//! acknowledged records that they still have. So a replica that is elected as the only ISR member after recovery truncated its log does not
+//! take the role at once:
+//!
+//! 1. It asks the other replicas for their last leader epoch and log end offset, for up to [`REPLICA_WAIT`].
+//! 2. It fetches the missing records from the most advanced replica whose log continues its own.
+//! 3. It syncs them and begins to lead. Until then no follower truncates, because it gets no response from a leader.
+//!
+//! Both requests are ordinary follower fetches in the new leader epoch, which a replica serves if the sender is its leader. Kafka and older
+//! releases return NOT_LEADER_OR_FOLLOWER and are left out.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::env::Env;
+use crate::metadata::{NO_LEADER, Partition as Registration};
+use crate::replica::manager::ReplicaManager;
+use crate::replica::partition::{Partition, Role, State};
+use crate::replica::{FetchedFrom, FetchedPartition, FollowerFetchRequest, LeaderEndpoint};
+use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+
+/// How long a replica that does not respond is waited for.
+const REPLICA_WAIT: Duration = Duration::from_secs(10);
+/// The pause before a request is sent again.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// How often it is checked whether the fetched records are durable.
+const SYNC_POLL: Duration = Duration::from_millis(5);
+/// The size of one fetch.
+const FETCH_BYTES: u32 = 1 << 20;
+/// Partitions that fetch records at the same time.
+const CONCURRENT_FETCHES: usize = 8;
+/// The fetcher slot whose connection is used. It is the last one, so that the requests do not queue behind a long poll.
+const SLOT: u32 = 31;
+
+/// The partitions of a broker that are elected and do not lead yet.
+pub(in crate::replica) struct TailRecoveries {
+    /// The newest registration of each. The lock is held while a partition takes that role.
+    pending: Mutex<BTreeMap<(TopicId, PartitionIndex), Arc<Registration>>>,
+    ended: Notify,
+    fetches: Semaphore,
+}
+
+impl Default for TailRecoveries {
+    fn default() -> TailRecoveries {
+        let fetches = Semaphore::new(CONCURRENT_FETCHES);
+        TailRecoveries { pending: Mutex::default(), ended: Notify::new(), fetches }
+    }
+}
+
+impl ReplicaManager {
+    /// Gives `partition` the role that `registration` assigns, after comparing log ends if that is needed.
+    pub(in crate::replica) fn assign_role(
+        &self,
+        partition: &Arc<Partition>,
+        registration: &Arc<Registration>,
+    ) {
+        let (recoveries, key) = (&self.shared.tail_recoveries, (partition.topic_id(), partition.index()));
+        let fetchers = self.fetchers.get();
+        let mut pending = recoveries.pending.lock();
+        let Some(fetchers) = fetchers.filter(|_| partition.defer_leadership(registration)) else {
+            let was_pending = pending.remove(&key).is_some();
+            drop(pending);
+            partition.become_what(registration);
+            if was_pending {
+                recoveries.ended.notify_waiters();
+            }
+            return;
+        };
+        let epoch = registration.leader_epoch;
+        if pending.insert(key, Arc::clone(registration)).is_some_and(|known| known.leader_epoch == epoch) {
+            return;
+        }
+        let others = registration.replicas.iter().filter(|&&node| node != self.node_id);
+        let replicas = others.map(|&node| (node, fetchers.endpoint(node, SLOT))).collect();
+        let recovery =
+            TailRecovery { env: self.env.clone(), partition: Arc::clone(partition), epoch, replicas };
+        self.env.tasks.spawn("tail recovery", recovery.run());
+    }
+}
+
+impl Partition {
+    /// Waits until the partition has taken the role that the metadata assigns.
+    pub(crate) async fn until_role_is_taken(&self) {
+        let recoveries = &self.shared.tail_recoveries;
+        loop {
+            let ended = recoveries.ended.notified();
+            if !recoveries.pending.lock().contains_key(&(self.topic_id(), self.index())) {
+                return;
+            }
+            ended.await;
+        }
+    }
+
+    /// Returns true, and leaves the partition without a role, if log ends must be compared before it leads.
+    fn defer_leadership(&self, registration: &Arc<Registration>) -> bool {
+        let (mut state, me) = (self.lock(), self.shared.node_id);
+        let is_candidate =
+            matches!(state.role, Role::NotLeader { epoch, .. } if epoch <= registration.leader_epoch);
+        let Some(log) = state.log_if_any() else { return false };
+        let is_in_isr_with_others = registration.isr.len() > 1 && registration.isr.contains(&me);
+        if is_in_isr_with_others || registration.replicas.len() == 1 {
+            log.forget_truncation();
+            return false;
+        }
+        if !is_candidate || registration.leader != me || !log.was_truncated() {
+            return false;
+        }
+        // With no epoch, fetches of followers get UNKNOWN_LEADER_EPOCH and are retried.
+        state.role = Role::NotLeader { leader: NO_LEADER, epoch: -1 };
+        state.registration = Some(Arc::clone(registration));
+        true
+    }
+}
+
+/// The task of one partition in one leader epoch.
+struct TailRecovery {
+    env: Env,
+    partition: Arc<Partition>,
+    epoch: LeaderEpoch,
+    replicas: Vec<(NodeId, Arc<dyn LeaderEndpoint>)>,
+}
+
+impl TailRecovery {
+    async fn run(self) {
+        let (name, own_end) = (self.partition.name(), self.partition.log_offsets().1);
+        tracing::warn!(
+            "Recovery truncated {name} at offset {own_end}. Comparing log end offsets with the other replicas before leading \
+             in epoch {}",
+            self.epoch
+        );
+        let ends =
+            join_all(self.replicas.iter().map(|(node, endpoint)| self.log_end(*node, &**endpoint))).await;
+        let ahead = ends.into_iter().zip(&self.replicas).filter_map(|(end, replica)| Some((end?, replica)));
+        let mut ahead: Vec<_> = ahead.collect();
+        ahead.sort_by_key(|&(end, _)| Reverse(end));
+        for ((_, end), (node, endpoint)) in ahead.into_iter().filter(|&((_, end), _)| end > own_end) {
+            if self.fetch_up_to(end, &**endpoint).await {
+                tracing::warn!("Restored offsets {own_end} to {} of {name} from replica {node}", end - 1);
+                break;
+            }
+            tracing::warn!("Cannot restore {name} up to offset {end} from replica {node}");
+        }
+        // The marker must outlive a power loss for as long as the fetched records may not.
+        self.partition.request_sync();
+        let deadline = Instant::now() + REPLICA_WAIT;
+        let is_syncing = |state: &mut State| state.is_dirty() && !state.log().is_offline();
+        while self.with_state(is_syncing) == Some(true) && Instant::now() < deadline {
+            sleep(SYNC_POLL).await;
+        }
+        self.finish();
+    }
+
+    fn finish(&self) {
+        let recoveries = &self.partition.shared.tail_recoveries;
+        let key = (self.partition.topic_id(), self.partition.index());
+        let mut pending = recoveries.pending.lock();
+        if pending.get(&key).is_some_and(|known| known.leader_epoch == self.epoch)
+            && let Some(registration) = pending.remove(&key)
+        {
+            self.with_state(|state| {
+                if !state.is_dirty() {
+                    state.log().forget_truncation();
+                }
+            });
+            self.partition.become_what(&registration);
+        }
+        drop(pending);
+        recoveries.ended.notify_waiters();
+    }
+
+    /// Runs `act` under the partition's lock, unless the partition has been given another role since.
+    fn with_state<T>(&self, act: impl FnOnce(&mut State) -> T) -> Option<T> {
+        let mut state = self.partition.lock();
+        let is_current = matches!(state.role, Role::NotLeader { epoch: -1, .. })
+            && state.registration.as_ref().is_some_and(|known| known.leader_epoch == self.epoch);
+        is_current.then(|| act(&mut state))
+    }
+
+    /// The leader epoch of a replica's last record, and its log end offset.
+    async fn log_end(&self, node: NodeId, endpoint: &dyn LeaderEndpoint) -> Option<(LeaderEpoch, Offset)> {
+        // No replica has records of the new epoch, so each reports where its log diverges from it.
+        let fetched = self.fetch(endpoint, self.partition.log_offsets().1, self.epoch).await;
+        if fetched.is_none() {
+            let name = self.partition.name();
+            tracing::warn!("Replica {node} of {name} did not report its log end offset and is left out");
+        }
+        fetched?.diverging
+    }
+
+    /// Appends a replica's records up to `end`. Returns false if its log does not continue this one, or a request or append fails.
+    async fn fetch_up_to(&self, end: Offset, endpoint: &dyn LeaderEndpoint) -> bool {
+        // The semaphore is never closed.
+        let _turn = self.partition.shared.tail_recoveries.fetches.acquire().await;
+        let position = |state: &mut State| {
+            let offset = state.log().log_end_offset();
+            (offset, state.log().epoch_for_offset(offset - 1).ok().flatten().unwrap_or(-1))
+        };
+        loop {
+            let Some((offset, last_epoch)) = self.with_state(position) else { return false };
+            if offset >= end {
+                return true;
+            }
+            let fetched = self.fetch(endpoint, offset, last_epoch).await;
+            let Some(fetched) = fetched.filter(|fetched| fetched.diverging.is_none()) else { return false };
+            let append = |state: &mut State| {
+                let appended = state.log().append_as_follower(&fetched.records, self.env.clock.now());
+                let bytes =
+                    appended.inspect_err(|error| tracing::warn!("{}: {error}", self.partition.name()));
+                let bytes = bytes.unwrap_or(0);
+                state.unread.came(bytes as i64);
+                bytes > 0 && state.take_over(fetched.high_watermark, 0).is_ok()
+            };
+            if self.with_state(append) != Some(true) {
+                return false;
+            }
+        }
+    }
+
+    /// Fetches until the replica returns records or a diverging epoch. Returns `None` if it does not within [`REPLICA_WAIT`], or never will.
+    async fn fetch(
+        &self,
+        endpoint: &dyn LeaderEndpoint,
+        offset: Offset,
+        last_fetched_epoch: LeaderEpoch,
+    ) -> Option<FetchedPartition> {
+        let from = FetchedFrom {
+            topic_id: self.partition.topic_id(),
+            partition: self.partition.index(),
+            offset,
+            last_fetched_epoch,
+            leader_epoch: self.epoch,
+            log_start: -1,
+            synced: -1,
+            bytes_max: FETCH_BYTES,
+        };
+        let request = FollowerFetchRequest {
+            session_id: 0,
+            session_epoch: -1,
+            wait_ms_max: 0,
+            bytes_min: 1,
+            bytes_max: FETCH_BYTES as i32,
+            partitions: vec![from],
+            forgotten: Vec::new(),
+        };
+        let deadline = Instant::now() + REPLICA_WAIT;
+        while Instant::now() < deadline {
+            self.with_state(|_| ())?;
+            let response = timeout_at(deadline, endpoint.fetch(&request)).await.ok()?;
+            if let Some(fetched) = response.ok().and_then(|mut response| response.partitions.pop()) {
+                match fetched.error {
+                    ErrorCode::None if fetched.diverging.is_some() || !fetched.records.is_empty() => {
+                        return Some(fetched);
+                    }
+                    // The replica is verifying its records, or has not applied the election yet.
+                    ErrorCode::None | ErrorCode::UnknownLeaderEpoch | ErrorCode::UnknownTopicId => {}
+                    _ => return None,
+                }
+            }
+            sleep(RETRY_AFTER).await;
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+#[path = "tail_recovery_test.rs"]
+mod tests;

@@ -1,0 +1,87 @@
+//! All replicas lose power, and the last leader's disk corrupts acknowledged records above its recovery point.
+
+use std::path::Path;
+
+use super::*;
+use crate::config::topic::Durability;
+use crate::env::Disk as _;
+use crate::env::disk::read_file;
+use crate::replica::test_cluster::{Cluster, consumer_read};
+
+/// Ten records are acknowledged. Broker 2 has only the first nine, and the last two are corrupt on broker 1. All brokers are down.
+async fn after_power_loss() -> Arc<Cluster> {
+    let cluster = Cluster::with_partition(Durability::Fsync, 1);
+    cluster.produce_each(1, 0..9).await;
+    cluster.crash(2, true).await;
+    cluster.elect(1, &[1, 3]);
+    cluster.produce_each(1, 9..10).await;
+    cluster.crash(1, true).await;
+    cluster.crash(3, true).await;
+    cluster.elect(NO_LEADER, &[1]);
+    cluster.rot(1, 8);
+    cluster.rot(1, 9);
+    cluster
+}
+
+/// The files that recovery left in the log of broker 1.
+fn left_by_recovery(cluster: &Cluster) -> Vec<String> {
+    let names = cluster.disks[&1].list(Path::new("/d/t-0")).unwrap().into_iter().map(|entry| entry.name);
+    names.filter(|name| name.contains("truncated")).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_truncated_leader_restores_acknowledged_records_from_the_longest_log() {
+    for restarts_again in [false, true] {
+        let cluster = after_power_loss().await;
+        cluster.start(1);
+        assert_eq!(cluster.partition(1).log_offsets(), (0, 8));
+        if restarts_again {
+            cluster.shut_down(1).await;
+            cluster.start(1);
+        }
+        cluster.start(2);
+        cluster.elect(1, &[1]);
+        // The replica that has everything is the last one to come back.
+        sleep(REPLICA_WAIT / 2).await;
+        assert_eq!(cluster.partition(1).read(&consumer_read(9, true)).error, ErrorCode::NotLeaderOrFollower);
+        cluster.start(3);
+        let acknowledged = cluster.content(3);
+        assert_eq!(acknowledged.len(), 10);
+        cluster.until_in_sync(&[1, 2, 3]).await;
+        cluster.until_equal().await;
+        assert_eq!(cluster.content(1), acknowledged);
+        assert!(!left_by_recovery(&cluster).contains(&"tail-truncated".to_owned()));
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_truncated_leader_whose_replicas_stay_away_leads_and_keeps_the_truncated_bytes() {
+    let cluster = after_power_loss().await;
+    let read = |name: &str| read_file(&cluster.disks[&1], &Path::new("/d/t-0").join(name), 1 << 20).unwrap();
+    let before = read("00000000000000000000.log");
+    cluster.start(1);
+    cluster.elect(1, &[1]);
+    cluster.until("it leads", |cluster| cluster.partition(1).is_leader()).await;
+    let kept = left_by_recovery(&cluster);
+    assert_eq!(kept.len(), 1, "{kept:?}");
+    assert_eq!([read("00000000000000000000.log"), read(&kept[0])].concat(), before);
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_newest_truncated_tails_are_kept() {
+    let cluster = Cluster::with_partition(Durability::Fsync, 1);
+    cluster.produce_each(1, 0..10).await;
+    for last in (3..10).rev() {
+        cluster.crash(1, true).await;
+        cluster.disks[&1].remove_file(Path::new("/d/recovery-point-offset-checkpoint")).ok();
+        cluster.rot(1, last);
+        cluster.start(1);
+    }
+    let kept = left_by_recovery(&cluster);
+    let numbers: Vec<_> =
+        kept.iter().filter_map(|name| name.strip_prefix("truncated-")?.split('-').next()).collect();
+    assert_eq!(numbers, ["3", "4", "5", "6"]);
+    cluster.stop().await;
+}

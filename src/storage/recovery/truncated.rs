@@ -1,0 +1,117 @@
+//! What is left behind when recovery or a repair truncates a log.
+//!
+//! The recovery point on disk lags behind the last fsync, so corruption of acknowledged records can look like a torn tail. Two things limit
+//! the harm:
+//!
+//! * The file `tail-truncated` marks the log until its end was compared with the other replicas ([`Log::was_truncated`]).
+//! * The truncated bytes are kept in `truncated-<number>-segment-<base offset>-byte-<position>` for an operator. Nothing reads these
+//!   files, and Kafka and older releases ignore them.
+
+use std::io::{self, IoSlice};
+
+use crate::env::disk::{OpenMode, read_exact_at};
+use crate::storage::fault::{At, StorageError, synced, unless_full};
+use crate::storage::files::{Files, LOG};
+use crate::storage::log::{Log, files};
+use crate::types::Offset;
+
+const MARKER: &str = "tail-truncated";
+const PREFIX: &str = "truncated-";
+/// The most that is kept of one segment, from the point of truncation on.
+const KEPT_BYTES_MAX: u64 = 16 << 20;
+/// The files that one log keeps. The oldest is deleted first.
+pub(super) const KEPT_FILES_MAX: usize = 4;
+/// Nothing is kept if less space is free.
+const FREE_BYTES_MIN: u64 = 256 << 20;
+/// Bytes that are copied at once.
+const CHUNK_BYTES: u64 = 256 << 10;
+
+impl Log {
+    /// True if recovery truncated records off this log, and [`Log::forget_truncation`] was not called since, in any process. Opens the
+    /// log.
+    pub(crate) fn was_truncated(&mut self) -> bool {
+        self.ready().is_ok() && self.was_truncated
+    }
+
+    /// The log is known to lack nothing that another replica could give it. A log that was not opened yet stays as it is.
+    pub(crate) fn forget_truncation(&mut self) {
+        if std::mem::take(&mut self.was_truncated) {
+            // A marker that stays only causes another comparison.
+            let _ = self.dir.disk().remove_file(&self.path.join(MARKER));
+        }
+    }
+
+    /// Keeps a copy of the bytes from `offset` on before a repair truncates them. The repair does not depend on it. Blocks.
+    pub(crate) fn keep_aside_from(&mut self, offset: Offset) {
+        let (files, interval) = (files!(self), self.config.index_interval_bytes);
+        let Some(segment) = self.segments.get_mut(self.segments.floor(offset)) else { return };
+        let position = segment.find(files, offset, interval).ok().flatten().map_or(0, |batch| batch.position);
+        if let Err(error) = keep_aside(files, segment.base, u64::from(position)) {
+            tracing::warn!("Cannot keep the truncated bytes of {}: {error}", self.tp);
+        }
+    }
+}
+
+/// True if the log has the marker.
+pub(super) fn is_marked(files: Files<'_>) -> bool {
+    files.disk.exists(&files.dir.join(MARKER))
+}
+
+/// Durably marks a log that is about to be truncated. On a full disk only this process remembers it.
+pub(super) fn mark(files: Files<'_>, is_marked: &mut bool) -> Result<(), StorageError> {
+    if std::mem::replace(is_marked, true) {
+        return Ok(());
+    }
+    let (disk, path) = (files.disk, files.dir.join(MARKER));
+    unless_full(disk.open(&path, OpenMode::Create).and_then(|_| disk.sync_dir(files.dir)).at(&path))
+}
+
+/// Copies the segment at `base` from `position` on into a file of its own, unless the disk is nearly full or the bytes are all zeros.
+pub(in crate::storage) fn keep_aside(
+    files: Files<'_>,
+    base: Offset,
+    position: u64,
+) -> Result<(), StorageError> {
+    let disk = files.disk;
+    if !disk.free_space(files.dir).is_ok_and(|free| free >= FREE_BYTES_MIN) {
+        return Ok(());
+    }
+    let names = disk.list(files.dir).at(files.dir)?.into_iter().map(|entry| entry.name);
+    let numbered = |name: String| Some((name.strip_prefix(PREFIX)?.split('-').next()?.parse().ok()?, name));
+    let mut kept: Vec<(u32, String)> = names.filter_map(numbered).collect();
+    kept.sort_unstable();
+    let number = kept.last().map_or(0, |(last, _)| last.wrapping_add(1));
+    let path = files.dir.join(format!("{PREFIX}{number}-segment-{base}-byte-{position}"));
+    let segment = files.open(base, LOG, OpenMode::Read)?;
+    let copy = || -> io::Result<_> {
+        let len = segment.len()?.saturating_sub(position).min(KEPT_BYTES_MAX);
+        let (mut target, mut buffer) = (None, Vec::new());
+        for at in (0..len).step_by(CHUNK_BYTES as usize) {
+            buffer.resize((len - at).min(CHUNK_BYTES) as usize, 0);
+            read_exact_at(&*segment, position + at, &mut buffer)?;
+            if buffer.iter().any(|&byte| byte != 0) {
+                let file = match &target {
+                    Some(file) => file,
+                    None => target.insert(disk.open(&path, OpenMode::Create)?),
+                };
+                file.write_at(at, &[IoSlice::new(&buffer)])?;
+            }
+        }
+        Ok(target)
+    };
+    let file = match copy().at(&path) {
+        Ok(Some(file)) => file,
+        Ok(None) => return Ok(()),
+        Err(error) => {
+            let _partial = disk.remove_file(&path);
+            return unless_full(Err(error));
+        }
+    };
+    synced(file.sync(), &path)?;
+    for (_, name) in &kept[..kept.len().saturating_sub(KEPT_FILES_MAX - 1)] {
+        let old = files.dir.join(name);
+        disk.remove_file(&old).at(&old)?;
+    }
+    tracing::warn!("Kept truncated bytes in {}; the file can be deleted at any time", path.display());
+    disk.sync_dir(files.dir).at(files.dir)
+}
