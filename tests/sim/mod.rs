@@ -1,6 +1,7 @@
 //! The simulator: seeds of every day, sameness of runs, and proof that the checkers find what is broken.
 
 mod cluster;
+mod episodes;
 
 use ottla::sim::options::{Ending, Life, Options};
 use ottla::sim::runner::{Outcome, run};
