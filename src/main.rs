@@ -1,7 +1,7 @@
 //! The product's one binary.
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: ottla::env::Allocator = ottla::env::Allocator;
 
 fn main() -> std::process::ExitCode {
     ottla::cli::run(std::env::args_os())

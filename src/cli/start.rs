@@ -84,6 +84,7 @@ pub(super) fn run_node(env: &Env, setup: &Setup) -> Result<ExitCode, CliError> {
         tracing::warn!("{warning}");
     }
     open_files::allow_all();
+    crate::env::release_unused_histogram_tables();
     let no_threads = |e: io::Error| CliError::Other(format!("cannot start threads: {e}"));
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let runtime = tokio::runtime::Builder::new_multi_thread()

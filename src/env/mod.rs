@@ -3,6 +3,7 @@
 //! [`Env`] is made once, in `node.rs` or by the simulator, and handed to constructors; a component keeps only the
 //! part that it uses. Waiting is `tokio::time` everywhere, which the simulator runs on virtual time.
 
+mod allocator;
 mod backend;
 pub mod clock;
 pub mod disk;
@@ -19,6 +20,8 @@ pub mod tasks;
 
 use std::sync::Arc;
 
+pub use allocator::Allocator;
+pub(crate) use allocator::release_unused_histogram_tables;
 pub(crate) use backend::IoBackend;
 pub use clock::Clock;
 pub use disk::{Disk, File};
