@@ -116,7 +116,8 @@ impl VoterLife {
     async fn run(self) {
         let mut is_written_down = false;
         loop {
-            if !(is_written_down && self.quorum.has_vote()) {
+            // A controller that is removed before it receives the removal keeps a log that lists it, and no leader contacts it again.
+            if !(is_written_down && self.quorum.has_vote() && self.quorum.has_leader_within(self.pause)) {
                 match self.look_after().await {
                     Ok(()) => is_written_down = true,
                     Err(why) => tracing::debug!("this controller's vote is not looked after yet: {why}"),

@@ -127,6 +127,11 @@ impl Quorum {
         of_voters.map_or(own, |last_word| last_word.max(own))
     }
 
+    /// True if this controller leads, or a leader has sent it a request within `period`.
+    pub(crate) fn has_leader_within(&self, period: Duration) -> bool {
+        self.leadership.borrow().is_me || self.voter().is_some_and(|part| part.silence.lasts() < period)
+    }
+
     /// For how long, from now on, what this leader says may hold: `longest` from when a majority has last heard it. Zero if
     /// it does not lead.
     pub fn word_holds(&self, longest: Duration) -> Duration {

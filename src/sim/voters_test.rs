@@ -269,6 +269,42 @@ fn controllers_join_by_themselves() {
     });
 }
 
+#[test]
+fn an_auto_joining_controller_that_missed_its_removal_joins_again() {
+    runtime(1).block_on(async {
+        let net = SimNet::new(Rng::new(4), 5);
+        let joins = "controller.quorum.auto.join.enable=true";
+        let [one, two, three] = [1, 2, 3].map(|id| Member::new(id, &net).with(&[joins]));
+        // A combined node would stay a learner and receive its removal later.
+        let listeners =
+            ["listeners", "advertised.listeners"].map(|key| format!("{key}=CONTROLLER://node-3:9093"));
+        let three = three.with(&["process.roles=controller", &listeners[0], &listeners[1]]);
+        one.format_standalone();
+        let mut nodes = Vec::new();
+        for member in [&one, &two, &three] {
+            nodes.push(Node::start(&member.env, &member.setup()).await.unwrap());
+        }
+        until_voters(&one, &[1, 2, 3]).await;
+        create(&one, "a", 2).await;
+        until("controller 3 knows of its vote", async || nodes[2].image().topics().get("a").is_some()).await;
+
+        for other in [&one, &two] {
+            three.net.cut(&other.net);
+            other.net.cut(&three.net);
+        }
+        let request = RemoveRaftVoterRequest::default()
+            .with_cluster_id(None)
+            .with_voter_id(3)
+            .with_voter_directory_id(directory_of(&one, 3).await.unwrap());
+        assert_eq!(one.client().await.call(0, &request).await.unwrap().error_code, 0);
+        until_voters(&one, &[1, 2]).await;
+        // Requests that the cut holds back must not deliver the removal.
+        three.net.reset_between(&one.net);
+        net.mend_all();
+        until_voters(&one, &[1, 2, 3]).await;
+    });
+}
+
 /// As in Kafka's KafkaRaftClientTest, testDescribeQuorumWithFollowers.
 #[test]
 fn a_controller_that_is_cut_off_from_the_others_does_not_say_that_it_leads() {
