@@ -174,11 +174,20 @@ impl Liveness {
     /// Lengthens all sessions if no request at all has arrived for `silence`. Several brokers rarely fail together, so this controller is
     /// probably cut off. If they have all failed, fencing them helps no client, because no broker is left to take over.
     pub(super) fn excuse_silence(&mut self, silence: Ms, now: Ms) {
-        if silence >= self.timeout / 2
-            && self.sessions.len() > 1
-            && self.sessions.values().all(|s| !s.is_local)
-        {
+        if self.sessions.values().any(|session| session.is_local) {
+            self.excuse_remote_silence(now);
+        } else if silence >= self.timeout / 2 && self.sessions.len() > 1 {
             self.allow_reconnecting(silence, now);
+        }
+    }
+
+    /// The same beside a local broker, whose requests say nothing about the network. That broker can take over, so the others get
+    /// no longer than `patience`, which is Kafka's session timeout.
+    fn excuse_remote_silence(&mut self, now: Ms) {
+        let heard = self.remote().filter_map(|(id, _)| self.paces.get(id)).map(|pace| pace.heard_at);
+        let (brokers, last) = heard.fold((0, Ms::MIN), |(count, last), at| (count + 1, last.max(at)));
+        if brokers > 1 && now - last >= self.timeout / 2 {
+            self.allow_reconnecting((now - last).min(last + self.patience - now), now);
         }
     }
 

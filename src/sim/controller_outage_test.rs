@@ -4,6 +4,7 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::time::{Instant, sleep};
 
 use super::client::Client;
+use super::node::CONTROLLER_PORT;
 use super::scenario::{BROKERS, Scenario, end_offset, ms, name, outcome, produce, with_controllers};
 use crate::schema::api::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use crate::schema::api::fetch_request::{FetchPartition, FetchTopic};
@@ -136,6 +137,28 @@ fn a_controller_that_was_cut_off_from_all_brokers_fences_none() {
             cluster.hosts[&4].net.mend_all();
         };
         serves_throughout(cluster, fault).await;
+    });
+}
+
+#[test]
+fn a_combined_controller_whose_port_is_blocked_fences_no_broker_before_the_session_timeout() {
+    with_controllers(&[3], async |cluster| {
+        let net = &cluster.hosts[&3].net;
+        let fault = async {
+            net.set_port_blocked(CONTROLLER_PORT, true);
+            sleep(ms(6000)).await;
+            net.set_port_blocked(CONTROLLER_PORT, false);
+        };
+        serves_throughout(cluster, fault).await;
+    });
+}
+
+#[test]
+fn a_combined_controller_takes_over_from_silent_brokers_after_the_session_timeout() {
+    with_controllers(&[3], async |cluster| {
+        cluster.cut(3, &[1, 2]);
+        sleep(ms(9500)).await;
+        assert_eq!(cluster.state(3, "t").0, 3);
     });
 }
 
