@@ -152,7 +152,8 @@ impl MetadataLog {
             Ok(file) => {
                 self.segments.insert(base, Segment::new(file, 0));
                 self.keep_room();
-                Ok(())
+                // Without a sync, a power loss drops the reservation, and a node whose disk fills up meanwhile cannot store its vote.
+                self.sync_last()
             }
             Err(e) => {
                 self.failed = true;

@@ -274,6 +274,27 @@ fn a_log_that_begins_a_file_keeps_its_room() {
 }
 
 #[test]
+fn the_space_reserved_in_an_empty_segment_survives_a_power_loss() {
+    for seed in 0..16 {
+        let disk = SimDisk::new();
+        let open = || MetadataLog::open(Arc::new(disk.clone()), Path::new("/m"), 1 << 20).unwrap();
+        let mut log = open();
+        append(&mut log, vec![normal(0, &[100])]);
+        log.purge(log_id(1, 0), None).unwrap();
+        if seed % 2 == 1 {
+            // The start truncates a torn first batch, which drops the reservation and makes it again.
+            let file = &log.segments.last_key_value().unwrap().1.file;
+            file.write_at(0, &[IoSlice::new(b"half a batch")]).unwrap();
+            log = open();
+        }
+        drop(log);
+        disk.crash(&mut Rng::new(seed));
+        disk.set_capacity(Some(disk.used()));
+        append(&mut open(), (1..100).map(|i| normal(i, &[1000])).collect());
+    }
+}
+
+#[test]
 fn a_log_whose_torn_end_is_cut_keeps_its_room() {
     let disk = SimDisk::new();
     let open = || MetadataLog::open(Arc::new(disk.clone()), Path::new("/m"), 1 << 20).unwrap();

@@ -118,9 +118,9 @@ impl MetadataLog {
             }
             segment.file.sync()
         };
-        if segment.len > 0 {
-            rewrite().map_err(at_path(&self.dir.join(segment_name(base))))?;
-        }
+        // An empty segment has only its reserved space to keep.
+        let synced = if segment.len > 0 { rewrite() } else { segment.file.sync() };
+        synced.map_err(at_path(&self.dir.join(segment_name(base))))?;
         // The same holds for a vote, a snapshot or a segment that was renamed into place.
         self.disk.sync_dir(&self.dir).map_err(at_path(&self.dir))
     }
