@@ -179,8 +179,9 @@ impl LeaderEndpoint for RemoteLeader {
     fn bounds<'a>(&'a self, asked: &'a [Asked]) -> BoxFuture<'a, Result<Vec<BoundsAnswer>, EndpointError>> {
         Box::pin(async move {
             let [first, last] = messages::bounds_requests(self.ways.me.node_id, asked);
-            let first = self.call(ASK_LANE, BOUNDS_VERSION, &first).await?;
+            // The log start is requested last, so that retention has the least time to move it before the next fetch.
             let last = self.call(ASK_LANE, BOUNDS_VERSION, &last).await?;
+            let first = self.call(ASK_LANE, BOUNDS_VERSION, &first).await?;
             Ok(messages::bounds_answer(asked, &[first, last]))
         })
     }

@@ -70,6 +70,11 @@ impl Cluster {
     /// Prepares the first start of all nodes, and starts the tasks that watch the quorum for the whole run.
     pub(super) async fn bootstrap(&mut self, plan: &FaultPlan) -> Result<(), String> {
         self.world().set_round_trip(plan.round_trip_ms);
+        if plan.round_trip_ms > 0 {
+            // No follower can catch up with a log start that moves more often than once per round trip.
+            let interval = format!("log.retention.check.interval.ms={}", (2 * plan.round_trip_ms).max(300));
+            self.members.iter_mut().for_each(|member| member.machine.set(&[&interval]));
+        }
         let controllers = self.controllers();
         for member in self.members.iter_mut().filter(|member| controllers.contains(&member.id)) {
             let watch = self.monitor.clone().watch_controller(member.id, member.machine.net.clone());
