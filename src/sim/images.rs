@@ -75,7 +75,8 @@ impl Images {
     pub fn see(&self, node: NodeId, image: Arc<MetadataImage>) -> Result<(), String> {
         let seen = &mut *self.seen.lock();
         let offset = image.offset();
-        if seen.latest.insert(node, offset) == Some(offset) {
+        // Before the first record, a controller that was formatted with voters has the epoch of its bootstrap snapshot, and others have none.
+        if seen.latest.insert(node, offset) == Some(offset) || offset < 0 {
             return Ok(());
         }
         for topic in image.topics().iter() {

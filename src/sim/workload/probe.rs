@@ -7,7 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use kafka_protocol::protocol::StrBytes;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::commit::{coordinator, fetch, group_id, send_commit};
 use super::membership::{Failed, Member, refused};
@@ -32,6 +32,7 @@ pub(in crate::sim) const PROBED_TOPICS: [u32; 3] = [71, 72, 73];
 /// One group for each partition of `__consumer_offsets`.
 const PROBED_GROUPS: [u32; 2] = [200, 201];
 const SESSION_MS: i32 = 10_000;
+/// The time from the start of one round of requests to the start of the next. A slower round is followed by the next at once.
 const INTERVAL: Duration = Duration::from_millis(400);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -103,10 +104,18 @@ impl Probe {
         timeout(CONNECT_TIMEOUT, Routed::connect(&self.cx.net, place, REQUEST_TIMEOUT)).await?
     }
 
-    async fn succeeded(&mut self) {
+    /// Reports a response in the middle of a round, whose requests each wait for the ISR. After a failure only a whole round counts, so
+    /// that working heartbeats cannot hide failing commits.
+    fn progressed(&self) {
+        if self.failure.is_empty() {
+            self.monitor.probe_succeeded(&self.probed);
+        }
+    }
+
+    async fn succeeded(&mut self, began: Instant) {
         self.monitor.probe_succeeded(&self.probed);
         self.failure.clear();
-        sleep(INTERVAL).await;
+        sleep_until(began + INTERVAL).await;
     }
 
     async fn failed(&mut self, why: String) {
@@ -130,6 +139,7 @@ impl Probe {
         let mut client = self.connect().await?;
         client.ask(&[slot.0], false).await?;
         loop {
+            let began = Instant::now();
             let mut batch = BatchBuilder::new(0);
             batch.append(self.cx.model.clock().now(), None, Some(b"probe"));
             let request = self.cx.produce_request(slot, batch.finish());
@@ -152,7 +162,7 @@ impl Probe {
             if fetched.records.as_ref().is_none_or(|records| records.is_empty()) {
                 return Err(io::Error::other("Fetch did not return the acknowledged record"));
             }
-            self.succeeded().await;
+            self.succeeded(began).await;
         }
     }
 
@@ -192,12 +202,15 @@ impl Probe {
             None => *joined.insert(member.join(client).await?.0),
         };
         loop {
+            let began = Instant::now();
             member.heartbeat(client, generation).await?;
+            self.progressed();
             *offset += 1;
             let commit = Commit { client: member.id, group, generation, slot, offset: *offset };
             refused(send_commit(&self.cx, client, &member.who, commit).await?.code())?;
+            self.progressed();
             fetch(&self.cx, member.id, group, client, slot).await?;
-            self.succeeded().await;
+            self.succeeded(began).await;
         }
     }
 }
