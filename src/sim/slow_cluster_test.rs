@@ -5,7 +5,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::scenario::{BROKERS, Scenario, end_offset, ms, produce, with_controllers};
+use super::scenario::{BROKERS, Scenario, end_offset, ms, name, produce, with_controllers};
+use crate::schema::api::DeleteRecordsRequest;
+use crate::schema::api::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use crate::types::NodeId;
 
 /// The task that runs the fsyncs of partition logs.
@@ -61,6 +63,42 @@ fn slow_links_cause_no_fencing_and_no_errors() {
             assert_eq!(cluster.state(4, "t"), before, "{round_trip} ms: a broker was fenced");
         });
     }
+}
+
+#[test]
+fn a_follower_behind_a_slow_link_catches_up_with_a_moving_log_start() {
+    with_controllers(&[4], async |cluster| {
+        cluster.kill(3).await;
+        cluster.hosts[&3].net.set_round_trip(&cluster.hosts[&1].net, 300);
+        let mut client = cluster.client(1).await;
+        // The log start moves less often than once per round trip, and more often than once per two.
+        let load = async {
+            loop {
+                let offset = produce(&mut client, "t", 1).await.unwrap();
+                let partition = DeleteRecordsPartition::default().with_offset((offset - 5).max(0));
+                let topic =
+                    DeleteRecordsTopic::default().with_name(name("t")).with_partitions(vec![partition]);
+                client.call(2, &DeleteRecordsRequest::default().with_topics(vec![topic])).await.unwrap();
+                sleep(ms(500)).await;
+            }
+        };
+        let is_in_isr = || cluster.image(4).topics().partition("t", 0).unwrap().isr.contains(&3);
+        let catch_up = async {
+            sleep(ms(10_000)).await;
+            assert!(!is_in_isr());
+            cluster.start(3).await;
+            let began = Instant::now();
+            while !is_in_isr() {
+                assert!(began.elapsed() < ms(30_000), "broker 3 has not joined the ISR");
+                sleep(ms(100)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = catch_up => {}
+            () = load => {}
+        }
+    });
 }
 
 #[test]

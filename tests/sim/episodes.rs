@@ -62,8 +62,3 @@ fn metadata_survive_a_failed_fsync_a_restart_and_a_power_loss() {
 fn a_corrupted_replica_of_an_internal_topic_is_repaired() {
     passes_with(300_025, &["is corrupted at offset", "is repaired"]);
 }
-
-#[test]
-fn a_follower_behind_a_slow_link_catches_up_with_a_moving_log_start() {
-    passes_with(300_464, &["episode RestoredMetadata"]);
-}

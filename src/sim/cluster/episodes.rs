@@ -71,9 +71,9 @@ impl Cluster {
     pub(super) async fn bootstrap(&mut self, plan: &FaultPlan) -> Result<(), String> {
         self.world().set_round_trip(plan.round_trip_ms);
         if plan.round_trip_ms > 0 {
-            // No follower can catch up with a log start that moves more often than once per round trip.
-            let interval = format!("log.retention.check.interval.ms={}", (2 * plan.round_trip_ms).max(300));
-            self.members.iter_mut().for_each(|member| member.machine.set(&[&interval]));
+            // A fetch reads from one segment, so a follower catches up only if segments last several round trips.
+            let roll = format!("log.roll.ms={}", self.options.base.roll_ms.max(4 * plan.round_trip_ms));
+            self.members.iter_mut().for_each(|member| member.machine.set(&[&roll]));
         }
         let controllers = self.controllers();
         for member in self.members.iter_mut().filter(|member| controllers.contains(&member.id)) {
