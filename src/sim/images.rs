@@ -75,8 +75,7 @@ impl Images {
     pub fn see(&self, node: NodeId, image: Arc<MetadataImage>) -> Result<(), String> {
         let seen = &mut *self.seen.lock();
         let offset = image.offset();
-        // Before the first record, a controller that was formatted with voters has the epoch of its bootstrap snapshot, and others have none.
-        if seen.latest.insert(node, offset) == Some(offset) || offset < 0 {
+        if seen.latest.insert(node, offset) == Some(offset) {
             return Ok(());
         }
         for topic in image.topics().iter() {
@@ -92,7 +91,8 @@ impl Images {
             }
         }
         if let Some((other, first)) = seen.by_offset.get(&offset) {
-            if **first != *image {
+            // Before the first record, a controller that was formatted with voters has the epoch of its bootstrap snapshot, and others have none.
+            if offset >= 0 && **first != *image {
                 return Err(format!("nodes {other} and {node} have different metadata at offset {offset}"));
             }
             return Ok(());
