@@ -195,7 +195,8 @@ impl Appending {
                                 let (origin, index) = (AppendOrigin::Client, *index);
                                 let append =
                                     Append { acks, origin, now, index, verification, in_epoch: None };
-                                partition.append_validated(records, checked, &append, wait)
+                                let appended = partition.append_validated(records, checked, &append, wait);
+                                appended.map_err(|failure| retriable_if_stale(&partition, failure))
                             })
                         }
                     },
@@ -257,6 +258,13 @@ impl Appending {
         });
         Answer::Later { answer, wait: Wait::Overlaps }
     }
+}
+
+/// A replaced leader that serves through a controller outage lacks the batches that its successor acknowledged. If it reported the gap,
+/// the producer would start a new epoch and could duplicate records.
+fn retriable_if_stale(partition: &Partition, failure: AppendError) -> AppendError {
+    let is_gap = failure.code == ErrorCode::OutOfOrderSequenceNumber;
+    if is_gap && partition.may_be_stale() { ErrorCode::NotLeaderOrFollower.into() } else { failure }
 }
 
 /// Validates a batch on this thread, unless that would hold up other connections.

@@ -86,6 +86,13 @@ impl Partition {
         self.shared.lease.check_confirmed(leader.followers().iter().map(|f| (f.node, may_succeed(f.node))))
     }
 
+    /// True if another replica may have led, and acknowledged records, since the controller lease expired. A follower whose port refuses
+    /// connections counts as promising, but that says nothing about what it did before it stopped.
+    pub(crate) fn may_be_stale(&self) -> bool {
+        self.shared.lease.check().is_err()
+            && !matches!(&self.lock().role, Role::Leader(leader) if leader.followers().is_empty())
+    }
+
     /// True if this broker leads as far as it knows, and may have been replaced. Does not wait for a partition that is in use.
     pub(in crate::replica) fn is_cut_off(&self) -> bool {
         let Some(state) = self.state.try_lock() else { return false };
