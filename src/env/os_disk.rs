@@ -3,6 +3,7 @@
 
 #[cfg(target_os = "linux")]
 mod linux;
+mod mark;
 mod portable;
 
 use std::io::{self, IoSlice};
@@ -17,6 +18,7 @@ use smallvec::SmallVec;
 
 #[cfg(target_os = "linux")]
 pub(super) use self::linux::Linux;
+use self::mark::IntactMark;
 pub(super) use self::portable::Portable;
 use super::disk::{DirEntry, Disk, File, LockGuard, Metadata, OpenMode};
 
@@ -50,6 +52,8 @@ pub(super) trait Platform: std::fmt::Debug + Send + Sync + 'static {
     fn was_sync_interrupted(_: &std::fs::File) -> bool {
         false
     }
+    /// Records in the mark of an intact file whether an fsync is in progress.
+    fn set_syncing(_: &std::fs::File, _is_syncing: bool) {}
     fn allocate(file: &std::fs::File, offset: u64, len: u64) -> io::Result<()>;
     fn is_resident(file: &std::fs::File, offset: u64, len: u64) -> bool;
     fn read_resident(file: &std::fs::File, offset: u64, buf: &mut [u8]) -> bool;
@@ -65,7 +69,7 @@ impl<P> OsDisk<P> {
 }
 
 #[derive(Debug)]
-struct OsFile<P>(std::fs::File, PhantomData<P>);
+struct OsFile<P>(std::fs::File, IntactMark<P>);
 
 struct OsLock(#[allow(dead_code)] std::fs::File);
 
@@ -83,7 +87,7 @@ impl<P: Platform> Disk for OsDisk<P> {
         };
         let file = options.open(path)?;
         P::tune(&file);
-        Ok(Arc::new(OsFile::<P>(file, PhantomData)))
+        Ok(Arc::new(OsFile::<P>(file, IntactMark::new())))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -233,11 +237,11 @@ impl<P: Platform> File for OsFile<P> {
     }
 
     fn sync(&self) -> io::Result<()> {
-        P::sync_data(&self.0).inspect_err(|_| self.unmark())
+        self.1.sync(&self.0, || P::sync_data(&self.0))
     }
 
     fn mark_intact(&self) {
-        P::set_intact(&self.0, true);
+        self.1.set(&self.0, true);
     }
 
     fn is_intact(&self) -> bool {
@@ -249,7 +253,7 @@ impl<P: Platform> File for OsFile<P> {
     }
 
     fn unmark(&self) {
-        P::set_intact(&self.0, false);
+        self.1.set(&self.0, false);
     }
 
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {

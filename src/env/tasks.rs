@@ -229,6 +229,15 @@ impl Tasks {
         }
     }
 
+    /// [`Tasks::run_blocking`] without waiting for a pool thread to finish, which would cost another wake-up.
+    #[allow(clippy::disallowed_methods)] // This is the place the ban points to.
+    pub(crate) async fn start_blocking(&self, call: impl FnOnce() + Send + 'static) {
+        match (&self.node.blocking, self.handle()) {
+            (Blocking::Pool, Some(handle)) => drop(handle.spawn_blocking(call)),
+            _ => _ = self.run_blocking(call).await,
+        }
+    }
+
     /// Ends every task at its next await, and every task spawned from now on.
     pub fn kill(&self) {
         self.node.dead.give();

@@ -51,7 +51,7 @@ impl Lanes {
             let lanes = Arc::clone(self);
             self.tasks.spawn(self.name, async move {
                 let tasks = lanes.tasks.clone();
-                tasks.run_blocking(move || lanes.run_lane()).await;
+                tasks.start_blocking(move || lanes.run_lane()).await;
             });
         }
     }

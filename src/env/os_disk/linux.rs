@@ -45,16 +45,7 @@ impl Platform for Linux {
     }
 
     fn sync_data(file: &File) -> io::Result<()> {
-        let is_marked = write_life(file) == WRITE_LIFE_LONG;
-        if is_marked {
-            set_write_life(file, WRITE_LIFE_MEDIUM);
-        }
-        file.sync_data()?;
-        // A concurrent fsync that failed has removed the mark, which must stay removed.
-        if is_marked && write_life(file) == WRITE_LIFE_MEDIUM {
-            set_write_life(file, WRITE_LIFE_LONG);
-        }
-        Ok(())
+        file.sync_data()
     }
 
     fn sync_directory(dir: &File) -> io::Result<()> {
@@ -102,6 +93,10 @@ impl Platform for Linux {
 
     fn was_sync_interrupted(file: &File) -> bool {
         write_life(file) == WRITE_LIFE_MEDIUM
+    }
+
+    fn set_syncing(file: &File, is_syncing: bool) {
+        set_write_life(file, if is_syncing { WRITE_LIFE_MEDIUM } else { WRITE_LIFE_LONG });
     }
 
     fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
