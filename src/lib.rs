@@ -37,6 +37,8 @@ pub mod wire;
 pub mod metadata;
 pub mod storage;
 
+pub mod security;
+
 pub mod client;
 
 pub mod quorum;

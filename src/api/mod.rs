@@ -6,6 +6,7 @@
 
 pub mod access;
 mod answer_budget;
+mod authorization;
 mod authorized;
 pub mod auto_create;
 pub mod cluster;

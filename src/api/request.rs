@@ -31,6 +31,7 @@ use crate::env::{Clock, Tasks};
 use crate::metadata::{FeatureRange, MetadataImage};
 use crate::quorum::Quorum;
 use crate::replica::{FetchWaiter, ReplicaManager, ShardedSessions};
+use crate::security::{NodeSecurity, Principal};
 use crate::share_partition::SharePartitions;
 use crate::telemetry::Repeats;
 use crate::types::NodeId;
@@ -84,6 +85,12 @@ pub struct ConnectionInfo {
     pub is_forwarded: bool,
     /// True once members of share groups have fetched through it.
     pub has_share_sessions: AtomicBool,
+    /// What the node enforces.
+    pub(crate) security: Arc<NodeSecurity>,
+    /// Set once the client has authenticated. Re-authentication cannot change it.
+    pub(crate) authenticated: OnceLock<Principal>,
+    /// The principal of a client that has not authenticated.
+    anonymous: Principal,
     /// Produces that its client has to repeat.
     pub(super) refused_batches: Mutex<RefusedBatches>,
     /// Bytes decompressed on a socket thread since the connection last yielded for that reason.
@@ -99,7 +106,19 @@ pub struct ConnectionInfo {
 impl ConnectionInfo {
     /// A connection that has just come in.
     pub fn new(listener: Arc<ListenerInfo>, peer: SocketAddr) -> ConnectionInfo {
+        ConnectionInfo::secured(listener, peer, Arc::default())
+    }
+
+    /// A new connection whose requests are subject to `security`.
+    pub(crate) fn secured(
+        listener: Arc<ListenerInfo>,
+        peer: SocketAddr,
+        security: Arc<NodeSecurity>,
+    ) -> ConnectionInfo {
         ConnectionInfo {
+            security,
+            authenticated: OnceLock::new(),
+            anonymous: Principal::new(Arc::clone(&listener.principal)),
             listener,
             peer,
             fetch_waiter: FetchWaiter::new(),
@@ -116,16 +135,16 @@ impl ConnectionInfo {
     }
 
     /// What takes the connection's place for one request that a broker has passed on: `principal` sent it, from `address`.
-    pub(super) fn of_forwarded(&self, principal: Arc<str>, address: IpAddr) -> ConnectionInfo {
-        let listener = ListenerInfo {
-            name: Arc::clone(&self.listener.name),
-            security_protocol: self.listener.security_protocol,
-            is_controller: self.listener.is_controller,
-            principal,
-        };
-        let mut connection = ConnectionInfo::new(Arc::new(listener), SocketAddr::new(address, 0));
+    pub(super) fn of_forwarded(&self, principal: Principal, address: IpAddr) -> ConnectionInfo {
+        let (listener, security) = (Arc::clone(&self.listener), Arc::clone(&self.security));
+        let mut connection = ConnectionInfo::secured(listener, SocketAddr::new(address, 0), security);
+        connection.authenticated = OnceLock::from(principal);
         connection.is_forwarded = true;
         connection
+    }
+
+    pub(crate) fn principal(&self) -> &Principal {
+        self.authenticated.get().unwrap_or(&self.anonymous)
     }
 
     /// A request met no active controller here. Whoever passed it on is told to look elsewhere.
@@ -269,9 +288,6 @@ impl RequestContext {
 
     /// On whose behalf it is asked.
     pub fn asker(&self) -> Asker {
-        Asker {
-            principal: Arc::clone(&self.connection.listener.principal),
-            address: self.connection.peer.ip(),
-        }
+        Asker { principal: Arc::clone(self.principal().text()), address: self.connection.peer.ip() }
     }
 }

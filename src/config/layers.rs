@@ -109,6 +109,8 @@ pub struct Layers {
     file: Arc<Props>,
     cluster: Arc<Props>,
     broker: Arc<Props>,
+    /// The `-D` options of `KAFKA_OPTS`.
+    system: Arc<Props>,
 }
 
 /// What a topic obeys where it has a value of its own that cannot be read: a newer release may know it, and set it while this one is
@@ -151,12 +153,22 @@ const UNIT_GROUPS: &[&[&str]] = &[
 impl Layers {
     /// Layers of which only the file's is set.
     pub fn new(file: Props) -> Layers {
-        Layers { file: Arc::new(file), cluster: Arc::default(), broker: Arc::default() }
+        Layers { file: Arc::new(file), ..Layers::default() }
     }
 
     /// The same file under other dynamic values: those for all brokers, and those for this one.
     pub fn with_dynamic(&self, cluster: Props, broker: Props) -> Layers {
-        Layers { file: Arc::clone(&self.file), cluster: Arc::new(cluster), broker: Arc::new(broker) }
+        Layers { cluster: Arc::new(cluster), broker: Arc::new(broker), ..self.clone() }
+    }
+
+    /// The same with the Java system properties that `KAFKA_OPTS` sets.
+    pub(crate) fn with_system_properties(&self, system: Props) -> Layers {
+        Layers { system: Arc::new(system), ..self.clone() }
+    }
+
+    /// A Java system property that `KAFKA_OPTS` sets, such as `java.security.auth.login.config`.
+    pub(crate) fn system_property(&self, name: &str) -> Option<&str> {
+        self.system.get(name).map(String::as_str)
     }
 
     /// The same with other dynamic values for all brokers.

@@ -21,6 +21,11 @@ pub trait Net: Send + Sync {
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Conn>>>;
     /// The addresses of a name.
     fn resolve<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>>;
+    /// Runs the TLS and SASL handshakes on a new connection to a node at `host`. A network without security returns it unchanged.
+    fn secure<'a>(&'a self, conn: Box<dyn Conn>, host: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Conn>>> {
+        let _: &str = host;
+        Box::pin(std::future::ready(Ok(conn)))
+    }
     /// The name by which others find this machine; `None` where its own name has no address. May wait for a name server.
     fn own_name(&self) -> Option<String> {
         None
@@ -46,6 +51,11 @@ pub trait Conn: Send + Sync {
     /// Writes what fits, in order. `WouldBlock` if nothing fits. `more_follows` tells the kernel that it may wait for the
     /// next write before it sends a packet that is not full.
     fn try_write(&self, parts: &[IoSlice<'_>], more_follows: bool) -> io::Result<usize>;
+    /// Writes what [`Conn::try_write`] has accepted but still buffers, as TLS does. `WouldBlock` if some of it is left: wait for
+    /// [`Conn::poll_write_ready`] and call it again.
+    fn try_flush(&self) -> io::Result<()> {
+        Ok(())
+    }
     /// Sends up to `len` bytes of `file` from `offset` without bringing them into the process. `Unsupported` where the
     /// connection can't (TLS, the simulator): then read and write.
     fn try_send_file(&self, file: BorrowedFd<'_>, offset: u64, len: usize) -> io::Result<usize>;

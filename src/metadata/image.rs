@@ -92,6 +92,21 @@ impl MetadataImage {
         &self.scram
     }
 
+    /// Access control entries.
+    pub(crate) fn acls(&self) -> &Acls {
+        &self.acls
+    }
+
+    /// Client quotas.
+    pub(crate) fn quotas(&self) -> &Quotas {
+        &self.quotas
+    }
+
+    /// Delegation tokens.
+    pub(crate) fn tokens(&self) -> &Tokens {
+        &self.tokens
+    }
+
     /// Offset of the last record applied; -1 before the first.
     pub fn offset(&self) -> Offset {
         self.offset

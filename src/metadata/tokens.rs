@@ -30,6 +30,11 @@ pub struct Token {
 }
 
 impl Tokens {
+    /// The token with this id.
+    pub(crate) fn get(&self, id: &str) -> Option<&Arc<Token>> {
+        self.by_id.get(id)
+    }
+
     /// All tokens in order of their ids.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Token>)> {
         self.by_id.iter()

@@ -62,11 +62,12 @@ fn open(
     let principal = match envelope.request_principal {
         Some(bytes) => principal_from_wire(bytes).ok_or(ErrorCode::PrincipalDeserializationFailure)?,
         // The broker asks for itself.
-        None => Arc::clone(&cx.connection.listener.principal),
+        None => Arc::clone(cx.principal().text()),
     };
     let address = address_from_wire(&envelope.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
     check_header(&envelope.request_data)?;
-    let connection = Arc::new(cx.connection.of_forwarded(principal, address));
+    let connection =
+        Arc::new(cx.connection.of_forwarded(crate::security::Principal::new(principal), address));
     let answer = registry::begin(&cx.broker, &connection, envelope.request_data);
     Ok((connection, answer))
 }

@@ -1,0 +1,68 @@
+//! The questions that handlers ask the authorizer.
+#![allow(dead_code)] // SKELETON
+
+use super::RequestContext;
+use crate::security::acl::{Operation, Resource, ResourceType};
+use crate::security::authorizer::{AuthorizationContext, Authorizer, Purpose};
+use crate::security::{NodeSecurity, Principal};
+
+impl RequestContext {
+    pub(crate) fn security(&self) -> &NodeSecurity {
+        &self.connection.security
+    }
+
+    /// The client's principal. For a forwarded request it is that of the original client.
+    pub(crate) fn principal(&self) -> &Principal {
+        self.connection.principal()
+    }
+
+    pub(crate) fn has_authorizer(&self) -> bool {
+        self.security().authorizer.is_some()
+    }
+
+    /// For a check whose denial fails the request or a part of it. A denial is logged.
+    pub(crate) fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.ask(|authorizer, context| authorizer.authorize(context, operation, resource, Purpose::Enforce))
+    }
+
+    /// For a check that filters a list or tries a shortcut. A denial is not logged.
+    pub(crate) fn is_allowed(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.ask(|authorizer, context| authorizer.authorize(context, operation, resource, Purpose::Filter))
+    }
+
+    /// True if the operation is allowed on at least one resource of this type.
+    pub(crate) fn authorize_any(&self, operation: Operation, kind: ResourceType) -> bool {
+        self.ask(|authorizer, context| authorizer.authorize_any(context, operation, kind))
+    }
+
+    /// The `authorizedOperations` bit set of a topic, a group or the cluster (KIP-430).
+    pub(crate) fn authorized_operations(&self, resource: Resource<'_>) -> i32 {
+        let candidates = match resource {
+            Resource::Topic(_) => super::authorized::TOPIC,
+            Resource::Group(_) => super::authorized::GROUP,
+            Resource::Cluster => super::authorized::CLUSTER,
+            _ => 0,
+        };
+        if !self.has_authorizer() {
+            return candidates;
+        }
+        let operations =
+            (0..31).filter(|code| candidates & (1 << code) != 0).filter_map(Operation::from_code);
+        operations
+            .filter(|operation| self.is_allowed(*operation, resource))
+            .map(|operation| 1 << operation as i32)
+            .sum()
+    }
+
+    fn ask(&self, question: impl FnOnce(&Authorizer, AuthorizationContext<'_>) -> bool) -> bool {
+        let Some(authorizer) = &self.security().authorizer else { return true };
+        let context = AuthorizationContext {
+            principal: self.principal(),
+            address: self.connection.peer.ip().to_canonical(),
+            api_key: self.api_key,
+            listener: &self.connection.listener.name,
+            client_id: &self.client_id,
+        };
+        question(authorizer, context)
+    }
+}

@@ -1,0 +1,41 @@
+//! ACLs and how they decide.
+
+mod codes;
+
+pub(crate) use codes::{Operation, PatternType, Permission, ResourceType};
+
+/// What an operation acts on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Resource<'a> {
+    Topic(&'a str),
+    Group(&'a str),
+    Cluster,
+    TransactionalId(&'a str),
+    DelegationToken(&'a str),
+    /// The name has the `User:name` form.
+    User(&'a str),
+}
+
+impl<'a> Resource<'a> {
+    pub(crate) fn kind(self) -> ResourceType {
+        match self {
+            Resource::Topic(_) => ResourceType::Topic,
+            Resource::Group(_) => ResourceType::Group,
+            Resource::Cluster => ResourceType::Cluster,
+            Resource::TransactionalId(_) => ResourceType::TransactionalId,
+            Resource::DelegationToken(_) => ResourceType::DelegationToken,
+            Resource::User(_) => ResourceType::User,
+        }
+    }
+
+    pub(crate) fn name(self) -> &'a str {
+        match self {
+            Resource::Cluster => "kafka-cluster",
+            Resource::Topic(name)
+            | Resource::Group(name)
+            | Resource::TransactionalId(name)
+            | Resource::DelegationToken(name)
+            | Resource::User(name) => name,
+        }
+    }
+}

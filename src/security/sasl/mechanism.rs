@@ -1,0 +1,57 @@
+//! What every SASL mechanism implements. The exchanges see only the mechanism's own messages, never Kafka's framing.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::env::net::BoxFuture;
+use crate::security::Principal;
+use crate::types::Ms;
+
+/// The options of a JAAS login module. The values may be secrets.
+pub(crate) type JaasOptions = BTreeMap<String, String>;
+
+/// A failed authentication. Neither text contains a secret.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{detail}")]
+pub(crate) struct AuthenticationError {
+    /// For the client. It is the same for an unknown user and a wrong password.
+    pub(crate) message: String,
+    /// For the log. Foreign text in it is shortened and escaped.
+    pub(crate) detail: String,
+}
+
+/// The server's side of a mechanism on one listener.
+pub(crate) trait ServerMechanism: Send + Sync {
+    fn begin(&self) -> Box<dyn ServerExchange>;
+}
+
+/// One authentication of one client.
+pub(crate) trait ServerExchange: Send {
+    fn step<'a>(&'a mut self, message: &'a [u8]) -> BoxFuture<'a, Result<ServerStep, AuthenticationError>>;
+}
+
+pub(crate) enum ServerStep {
+    /// The client must send another message.
+    Challenge(Bytes),
+    Authenticated {
+        response: Bytes,
+        principal: Principal,
+        /// The wall-clock time at which the credential expires.
+        expires_at: Option<Ms>,
+    },
+}
+
+/// The login of this node at other nodes.
+pub(crate) trait ClientMechanism: Send + Sync {
+    /// Returns the exchange with the node at `host`, and its first message.
+    fn begin<'a>(
+        &'a self,
+        host: &'a str,
+    ) -> BoxFuture<'a, Result<(Box<dyn ClientExchange>, Bytes), AuthenticationError>>;
+}
+
+pub(crate) trait ClientExchange: Send {
+    /// Takes the server's response. Returns the next message, or `None` if the authentication is complete.
+    fn step(&mut self, response: &[u8]) -> Result<Option<Bytes>, AuthenticationError>;
+}
