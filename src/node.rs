@@ -15,6 +15,7 @@ mod listeners;
 mod log_dirs;
 mod maintenance;
 mod quorum_part;
+mod security;
 mod share_upkeep;
 #[cfg(test)]
 #[path = "node/fixture_test.rs"]
@@ -146,9 +147,11 @@ impl Node {
 
         let publisher = Publisher::new();
         let subscriptions = publisher.subscriptions();
-        let vital = env.vital();
+        let security::Secured { security, to_brokers, to_controllers } =
+            Box::pin(security::start(env, setup, &publisher)).await?;
+        let vital = to_controllers.vital();
         let quorum = quorum_part::take_part(&vital, setup, &features, publisher.clone()).await?;
-        let pool = pool(env, &config);
+        let pool = pool(&to_brokers, &config);
         let controller = quorum_part::way_to_controller(&vital, setup, &quorum, &features)?;
         tracing::debug!(elapsed = ?began.elapsed(), "this node takes part in the metadata quorum");
 
@@ -194,12 +197,23 @@ impl Node {
         });
         dynamic_config::follow_replication(env, changes.clone(), &replicas);
         broker.txn_verifier.coordinate_here(in_process(&broker));
+        security::follow_key_stores(env, &security, &changes);
         let limits = dynamic_config::connection_limits(env, changes, &config).await;
-        let reception = Reception::new(env, &broker, limits);
+        let reception = Reception::new(env, &broker, Arc::clone(&security), limits);
         reception.open_vital(to_controller);
         voter_life::begin(&vital, setup, &quorum)?;
         if config.is_controller {
             let registration = quorum_part::controller_registration(env, setup, &features);
+            if security.authorizer.is_some() {
+                let (security, publisher) = (Arc::clone(&security), publisher.clone());
+                let load = security::load_acls_on_controller(
+                    security,
+                    publisher,
+                    config.node_id,
+                    registration.incarnation,
+                );
+                env.tasks.spawn("ACL loading", load);
+            }
             let is_registered = config.is_alone() && {
                 let register = quorum_part::register_controller(&controller, &registration);
                 while_taking_part(&quorum, Box::pin(register)).await?
@@ -223,12 +237,14 @@ impl Node {
             let registration = broker_registration(env, setup, &advertised, &features, &logs);
             let begins = Box::pin(BrokerLife::begin(&config, around, registration));
             let begun = life.insert(while_taking_part(&quorum, begins).await??);
+            // The image has caught up with the registration.
+            security::set_acls_loaded(&security);
             if let Some(warning) = listeners::shared_place(&publisher.image(), config.node_id) {
                 tracing::warn!("{warning}");
             }
             replicas.settle_doubles(&publisher.image())?;
             recover_logs(env, &logs, publisher.image(), &layers).await;
-            leadership::start(env, &broker, begun.epoch);
+            leadership::start(&to_brokers, &broker, begun.epoch);
             come_to_life(&publisher, &broker, begun.epoch, env.seeds.rng());
             maintenance::start(env, &config, &layers, &replicas);
             let states = share_upkeep::keep_share_states_short(Arc::clone(&broker));

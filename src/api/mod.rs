@@ -22,6 +22,7 @@ mod rate_limit;
 pub mod registry;
 mod request;
 mod response;
+pub(crate) mod session;
 pub mod share;
 mod signs_of_life;
 #[cfg(test)]

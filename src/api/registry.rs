@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::access::{CreateAcls, DeleteAcls, DescribeAcls};
+use super::access::{SaslAuthenticate, SaslHandshake, begin_raw_message};
 use super::cluster::{
     AddRaftVoter, AllocateProducerIds, AlterPartition, AlterReplicaLogDirs, ApiVersions,
     AssignReplicasToDirs, BrokerHeartbeat, BrokerRegistration, ControllerRegistration, DescribeCluster,
@@ -80,6 +81,7 @@ pub static APIS: &[Entry] = &[
     entry::<SyncGroup>(),
     entry::<DescribeGroups>(),
     entry::<ListGroups>(),
+    entry::<SaslHandshake>(),
     entry::<ApiVersions>(),
     entry::<CreateTopics>(),
     entry::<DeleteTopics>(),
@@ -98,6 +100,7 @@ pub static APIS: &[Entry] = &[
     entry::<AlterConfigs>(),
     entry::<AlterReplicaLogDirs>(),
     entry::<DescribeLogDirs>(),
+    entry::<SaslAuthenticate>(),
     entry::<CreatePartitions>(),
     entry::<DeleteGroups>(),
     entry::<ElectLeaders>(),
@@ -156,7 +159,6 @@ pub static PRIVATE: &[Entry] = &[
 
 /// Every other API of Kafka, and why it is not served.
 pub static NOT_SERVED: &[(&[i16], &str)] = &[
-    (&[17, 36], "authentication is not served yet: SaslHandshake, SaslAuthenticate"),
     (&[38, 39, 40, 41], "delegation tokens are not served yet"),
     (&[48, 49], "client quotas are not served yet"),
     (&[50, 51], "SCRAM credentials are not served yet, except at formatting"),
@@ -191,12 +193,18 @@ pub fn begin(broker: &Arc<Broker>, connection: &Arc<ConnectionInfo>, frame: Byte
 /// [`begin`] for a connection, which pipelines produces.
 pub(crate) fn start(broker: &Arc<Broker>, connection: &Arc<ConnectionInfo>, frame: Bytes) -> Begun {
     let close = |why| Begun::Answer(Answer::Close(why));
+    if connection.session.as_ref().is_some_and(|session| session.expects_raw_message()) {
+        return begin_raw_message(broker, connection, frame).into();
+    }
     let mut body = frame;
     let header = match RequestHeader::decode(&mut body) {
         Ok(header) => header,
         Err(e) => return close(format!("the request's header cannot be read: {e}")),
     };
     let (key, name, version) = (header.api.key, header.api.name, header.version);
+    if let Some(Err(why)) = connection.session.as_ref().map(|session| session.admit(key, name)) {
+        return close(why);
+    }
     let mut cx = RequestContext::new(Arc::clone(broker), Arc::clone(connection), header);
     let served =
         find(key).or_else(|| find_private(key)).filter(|entry| entry.is_served(broker, &connection.listener));

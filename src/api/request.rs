@@ -17,6 +17,7 @@ use super::groups::UnmadeTopics;
 use super::large_requests::LargeRequests;
 use super::producer_ids::ProducerIdStock;
 use super::rate_limit::RateLimit;
+use super::session::Session;
 use super::signs_of_life::SignOfLife;
 use super::topics::JustFenced;
 use super::transactions::{MarkerSenders, TxnVerifier};
@@ -87,6 +88,8 @@ pub struct ConnectionInfo {
     pub has_share_sessions: AtomicBool,
     /// What the node enforces.
     pub(crate) security: Arc<NodeSecurity>,
+    /// `None` unless the listener uses SASL.
+    pub(crate) session: Option<Box<Session>>,
     /// Set once the client has authenticated. Re-authentication cannot change it.
     pub(crate) authenticated: OnceLock<Principal>,
     /// The principal of a client that has not authenticated.
@@ -115,7 +118,9 @@ impl ConnectionInfo {
         peer: SocketAddr,
         security: Arc<NodeSecurity>,
     ) -> ConnectionInfo {
+        let sasl = security.listeners.get(&listener.name).and_then(|listener| listener.sasl.clone());
         ConnectionInfo {
+            session: sasl.map(|server| Box::new(Session::new(server))),
             security,
             authenticated: OnceLock::new(),
             anonymous: Principal::new(Arc::clone(&listener.principal)),
@@ -139,6 +144,7 @@ impl ConnectionInfo {
         let (listener, security) = (Arc::clone(&self.listener), Arc::clone(&self.security));
         let mut connection = ConnectionInfo::secured(listener, SocketAddr::new(address, 0), security);
         connection.authenticated = OnceLock::from(principal);
+        connection.session = None;
         connection.is_forwarded = true;
         connection
     }

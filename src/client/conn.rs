@@ -119,6 +119,7 @@ impl Connection {
             queue,
             shared: Arc::clone(&shared),
             outbox: VecDeque::new(),
+            is_unflushed: false,
             inbox: ReadBuffer::of_node(ANSWER_BYTES_MAX),
             unanswered: VecDeque::new(),
         };
@@ -208,6 +209,8 @@ struct Carrier {
     queue: mpsc::Receiver<Outgoing>,
     shared: Arc<Shared>,
     outbox: VecDeque<Bytes>,
+    /// True while the connection still buffers the end of a request.
+    is_unflushed: bool,
     inbox: ReadBuffer,
     /// Calls whose answers are to come, in this order.
     unanswered: VecDeque<(i32, oneshot::Sender<Bytes>)>,
@@ -251,7 +254,7 @@ impl Carrier {
     }
 
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Event>> {
-        if !self.outbox.is_empty()
+        if (!self.outbox.is_empty() || self.is_unflushed)
             && let Poll::Ready(writable) = self.conn.poll_write_ready(cx)
         {
             return Poll::Ready(writable.map(|()| Event::Writable));
@@ -284,6 +287,11 @@ impl Carrier {
                 self.outbox.pop_front();
             }
         }
+        self.is_unflushed = match self.conn.try_flush() {
+            Ok(()) => false,
+            Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => true,
+            Err(e) => return Err(e),
+        };
         Ok(())
     }
 

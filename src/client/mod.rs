@@ -7,6 +7,7 @@
 
 mod backoff;
 mod conn;
+pub(crate) mod connector;
 mod path;
 mod pool;
 mod probe;

@@ -15,8 +15,8 @@ use super::backoff::Backoff;
 use super::conn::{Connection, ConnectionSettings};
 use super::path::{self, CONNECT_MAX};
 use super::probe::is_refused;
-use crate::env::net::BoxFuture;
-use crate::env::{Conn, Env, Net, Tasks};
+use crate::env::net::{BoxFuture, SecuredConn};
+use crate::env::{Env, Net, Tasks};
 use crate::types::Rng;
 
 /// The first wait before connecting again; the longest is in the settings.
@@ -59,7 +59,9 @@ struct Link {
     connection: Option<Connection>,
     /// An unfinished attempt to connect, and when it began. The next caller resumes it, so callers whose deadlines are shorter than a
     /// round trip still get a connection eventually.
-    connecting: Option<(BoxFuture<'static, io::Result<Box<dyn Conn>>>, Instant)>,
+    connecting: Option<(BoxFuture<'static, io::Result<SecuredConn>>, Instant)>,
+    /// When the connection is replaced because its SASL session nears its end. Calls in progress finish on the old one.
+    replace_at: Option<Instant>,
     backoff: Backoff,
     /// Not to be tried before.
     next_attempt: Instant,
@@ -160,6 +162,7 @@ impl Pool {
             let link = Link {
                 connection: None,
                 connecting: None,
+                replace_at: None,
                 backoff: Backoff::new(RECONNECT_FIRST, self.shared.settings.reconnect_max),
                 next_attempt: Instant::now(),
                 last_failure: String::new(),
@@ -173,7 +176,7 @@ impl Pool {
         let slot = self.slot(peer);
         let mut link = slot.link.lock().await;
         if let Some(connection) = &link.connection {
-            if !connection.is_closed() {
+            if !connection.is_closed() && link.replace_at.is_none_or(|at| Instant::now() < at) {
                 return Ok(connection.clone());
             }
             // It was good once; if it is lost over and over, the waits below hold that up.
@@ -188,14 +191,23 @@ impl Pool {
             // What follows an attempt that is given up is another one, but not at once.
             link.next_attempt = Instant::now() + link.backoff.next(&mut self.shared.rng.lock());
         }
-        let (attempt, _) = link.connecting.get_or_insert_with(|| {
+        let (attempt, began) = link.connecting.get_or_insert_with(|| {
             let (net, host, port) = (Arc::clone(&self.shared.net), Arc::clone(&peer.host), peer.port);
-            (Box::pin(async move { Ok(path::connect(&*net, &host, port).await?.0) }), Instant::now())
+            let connect = async move {
+                let (conn, _took) = path::connect(&*net, &host, port).await?;
+                let secured = tokio::time::timeout(CONNECT_MAX, net.secure(conn, &host)).await;
+                secured.unwrap_or_else(|_| {
+                    Err(io::Error::new(io::ErrorKind::TimedOut, "the handshake timed out"))
+                })
+            };
+            (Box::pin(connect), Instant::now())
         });
+        let began = *began;
         let outcome = attempt.await;
         link.connecting = None;
         let why = match outcome {
-            Ok(conn) => {
+            Ok(SecuredConn { conn, session_lifetime }) => {
+                link.replace_at = session_lifetime.and_then(|lifetime| began.checked_add(lifetime / 4 * 3));
                 let connection = Connection::new(conn, &self.shared.tasks, self.shared.settings.clone());
                 link.connection = Some(connection.clone());
                 link.backoff.reset();

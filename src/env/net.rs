@@ -22,14 +22,23 @@ pub trait Net: Send + Sync {
     /// The addresses of a name.
     fn resolve<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>>;
     /// Runs the TLS and SASL handshakes on a new connection to a node at `host`. A network without security returns it unchanged.
-    fn secure<'a>(&'a self, conn: Box<dyn Conn>, host: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Conn>>> {
+    fn secure<'a>(&'a self, conn: Box<dyn Conn>, host: &'a str) -> BoxFuture<'a, io::Result<SecuredConn>> {
         let _: &str = host;
-        Box::pin(std::future::ready(Ok(conn)))
+        Box::pin(std::future::ready(Ok(SecuredConn { conn, session_lifetime: None })))
     }
     /// The name by which others find this machine; `None` where its own name has no address. May wait for a name server.
     fn own_name(&self) -> Option<String> {
         None
     }
+}
+
+/// A connection to another node that is ready for requests.
+#[non_exhaustive]
+pub struct SecuredConn {
+    /// The connection.
+    pub conn: Box<dyn Conn>,
+    /// How long the other node accepts requests on it (KIP-368). `None` if there is no limit.
+    pub session_lifetime: Option<std::time::Duration>,
 }
 
 /// A socket that takes in connections.

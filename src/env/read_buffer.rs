@@ -60,6 +60,11 @@ impl ReadBuffer {
         ReadBuffer { trusted_max: NODE_BYTES_MAX, reads_on: true, ..ReadBuffer::of_client(frame_bytes_max) }
     }
 
+    /// Changes the limit for the frames that have not been taken yet.
+    pub(crate) fn set_frame_bytes_max(&mut self, frame_bytes_max: usize) {
+        self.frame_bytes_max = frame_bytes_max;
+    }
+
     /// Bytes held for a frame that is half here.
     #[cfg(test)]
     fn capacity(&self) -> usize {

@@ -9,6 +9,7 @@ use crate::config::{BrokerConfig, Endpoint};
 use crate::env::{Env, Signal};
 use crate::metadata::MetadataImage;
 use crate::quorum::PROPOSAL_BYTES_MAX;
+use crate::security::NodeSecurity;
 use crate::server::{ConnectionLimits, ConnectionSettings, ListenerSettings, RequestMemory, Server};
 use crate::types::NodeId;
 
@@ -95,6 +96,7 @@ pub(super) fn shared_place(image: &MetadataImage, me: NodeId) -> Option<String> 
 pub(super) struct Reception {
     env: Env,
     broker: Arc<Broker>,
+    security: Arc<NodeSecurity>,
     settings: ConnectionSettings,
     pub(super) limits: Arc<ConnectionLimits>,
     /// Those of the controllers' listeners.
@@ -106,6 +108,7 @@ impl Reception {
     pub(super) fn new(
         env: &Env,
         broker: &Arc<Broker>,
+        security: Arc<NodeSecurity>,
         [limits, vital_limits]: [Arc<ConnectionLimits>; 2],
     ) -> Reception {
         let config = &broker.config;
@@ -117,7 +120,7 @@ impl Reception {
             tasks: env.tasks.clone(),
             stopping: Signal::default(),
         };
-        Reception { env: env.clone(), broker: Arc::clone(broker), settings, limits, vital_limits }
+        Reception { env: env.clone(), broker: Arc::clone(broker), security, settings, limits, vital_limits }
     }
 
     /// Takes in what comes to `servers` from now on, and what has been waiting.
@@ -147,7 +150,7 @@ impl Reception {
         for server in servers {
             let (broker, limits) = (Arc::clone(&self.broker), Arc::clone(limits));
             let settings = Arc::new(ConnectionSettings { tasks: env.tasks.clone(), ..settings.clone() });
-            server.start(env, broker, settings, limits);
+            server.start_secured(env, broker, settings, limits, Arc::clone(&self.security));
         }
     }
 

@@ -17,6 +17,7 @@ use crate::metadata::checkpoint_file::{BOOTSTRAP_FILE, Checkpoint};
 use crate::metadata::versions::CONTROLLER_REGISTRATION;
 use crate::metadata::{self, FeatureRange};
 use crate::quorum::{self, Publisher, Quorum, QuorumConfig};
+use crate::schema::metadata::MetadataRecord;
 use crate::types::ErrorCode;
 
 /// `bootstrap.checkpoint` holds feature levels and credentials; this is room for thousands of them.
@@ -98,14 +99,8 @@ pub(super) fn quorum_voters(setup: &Setup) -> BTreeMap<i32, quorum::Voter> {
     voters
 }
 
-/// Starts the controller of a voter. It decides while this node leads the quorum.
-fn start_controller(
-    env: &Env,
-    setup: &Setup,
-    quorum: &Quorum,
-    features: &[FeatureRange],
-) -> Result<ControllerHandle, NodeError> {
-    let config = &setup.config;
+/// The records of `bootstrap.checkpoint`; none if there is no such file.
+pub(super) fn bootstrap_records(env: &Env, setup: &Setup) -> Result<Vec<MetadataRecord>, NodeError> {
     let path = setup.metadata_directory.path.join(BOOTSTRAP_FILE);
     let bootstrap = match read_file(&*env.disk, &path, BOOTSTRAP_BYTES_MAX) {
         Ok(bytes) => {
@@ -115,6 +110,18 @@ fn start_controller(
         Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
         Err(e) => return Err(NodeError::Bootstrap(e.to_string())),
     };
+    Ok(bootstrap)
+}
+
+/// Starts the controller of a voter. It decides while this node leads the quorum.
+fn start_controller(
+    env: &Env,
+    setup: &Setup,
+    quorum: &Quorum,
+    features: &[FeatureRange],
+) -> Result<ControllerHandle, NodeError> {
+    let config = &setup.config;
+    let bootstrap = bootstrap_records(env, setup)?;
     let rules = Rules {
         node_id: config.node_id,
         cluster_id: setup.cluster_id.clone(),

@@ -48,7 +48,7 @@ impl HalfClosed {
             Err(e) if is_transient(&e) => {}
             Err(e) => return Err(e),
         }
-        Ok(())
+        conn.try_flush().or_else(|e| if is_transient(&e) { Ok(()) } else { Err(e) })
     }
 }
 

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::closing::{self, HalfClosed, is_transient};
+use super::handshake::{self, Handshake};
 use super::limits::Place;
 use super::memory::{RequestMemory, RequestPermit};
 use super::response::{Outbox, Progress};
@@ -111,6 +112,8 @@ struct Connection {
     half_closed: Option<HalfClosed>,
     /// Whether there are responses that a reset could destroy.
     has_responded: bool,
+    /// Set until the client of a SASL listener has authenticated.
+    handshake: Option<Handshake>,
 }
 
 /// Serves a connection until either end closes it, its place is needed or the node stops.
@@ -121,11 +124,33 @@ pub async fn serve(
     settings: Arc<ConnectionSettings>,
     place: Arc<Place>,
 ) {
+    serve_secured(conn, broker, info, settings, place, None).await;
+}
+
+/// [`serve`] for a listener that may require TLS or SASL.
+pub(super) async fn serve_secured(
+    mut conn: Box<dyn Conn>,
+    broker: Arc<Broker>,
+    info: Arc<ConnectionInfo>,
+    settings: Arc<ConnectionSettings>,
+    place: Arc<Place>,
+    mut handshake: Option<Handshake>,
+) {
+    if let Some(handshake) = &mut handshake {
+        let Some(secured) =
+            Box::pin(handshake.accept_tls(conn, &broker, &info, &place, &settings.stopping)).await
+        else {
+            return;
+        };
+        conn = secured;
+    }
+    let sasl_bytes_max = info.session.as_ref().map(|session| session.server().receive_bytes_max());
     let mut connection = Connection {
         conn,
         broker,
         info,
-        inbox: ReadBuffer::of_client(settings.request_bytes_max),
+        handshake: handshake.filter(|_| sasl_bytes_max.is_some()),
+        inbox: ReadBuffer::of_client(sasl_bytes_max.unwrap_or(settings.request_bytes_max)),
         held: None,
         waiting: VecDeque::new(),
         appending: None,
@@ -145,6 +170,7 @@ pub async fn serve(
             Ending::Closed => tracing::debug!(peer = %client.peer, "connection closed"),
             Ending::Idle => tracing::debug!(peer = %client.peer, "connection closed: idle"),
             Ending::Excess => tracing::debug!(peer = %client.peer, "connection closed: too many"),
+            Ending::Unauthenticated(why) => registry::log_refusal(&connection.broker, client, why),
             Ending::Socket(e) => tracing::debug!(peer = %client.peer, "connection lost: {e}"),
         }
     }
@@ -156,6 +182,8 @@ enum Ending {
     Idle,
     /// The broker has more connections than it may have.
     Excess,
+    /// The client has exceeded a limit before it authenticated.
+    Unauthenticated(&'static str),
     Socket(io::Error),
 }
 
@@ -169,7 +197,13 @@ impl Connection {
     async fn run(&mut self) -> Result<(), Ending> {
         self.place.occupy().await;
         loop {
+            self.end_handshake();
             self.begin_requests();
+            if self.handshake.as_mut().is_some_and(|handshake| !handshake.reserve(self.inbox.buffered())) {
+                return Err(Ending::Unauthenticated(
+                    "unauthenticated clients have used up the memory for SASL messages",
+                ));
+            }
             if !self.outbox.is_empty() {
                 match self.outbox.write(&*self.conn)? {
                     // What waited for its turn may begin now.
@@ -233,6 +267,14 @@ impl Connection {
                     self.info.fetch_waiter.end_wait();
                 }
             }
+        }
+    }
+
+    /// Lifts the limits of the handshake once the client has authenticated.
+    fn end_handshake(&mut self) {
+        if self.handshake.is_some() && self.info.authenticated.get().is_some() {
+            self.handshake = None;
+            self.inbox.set_frame_bytes_max(self.settings.request_bytes_max);
         }
     }
 
@@ -418,6 +460,9 @@ impl Connection {
         // At once, as in Kafka: the client may take as long as it likes for answers that are still to leave.
         if self.place.is_needed() {
             return Poll::Ready(Err(Ending::Excess));
+        }
+        if self.handshake.as_mut().is_some_and(|handshake| handshake.poll_timed_out(cx).is_ready()) {
+            return Poll::Ready(Err(Ending::Unauthenticated(handshake::TIMED_OUT)));
         }
         // Before the socket: a client that always has another request ready would be served on.
         if !self.stopping && self.stop.poll(cx).is_ready() {

@@ -5,11 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::connection::{ConnectionSettings, serve};
+use super::connection::{ConnectionSettings, serve_secured};
+use super::handshake::HandshakeLimits;
 use super::limits::{ConnectionLimits, Entrance};
 use crate::api::{Broker, ConnectionInfo, ListenerInfo, RateLimit, connection_ended, registry};
 use crate::config::BrokerConfig;
 use crate::env::{Env, Listener};
+use crate::security::NodeSecurity;
 
 /// How long to wait before accepting again when the process is out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(20);
@@ -57,6 +59,19 @@ impl Server {
         settings: Arc<ConnectionSettings>,
         limits: Arc<ConnectionLimits>,
     ) {
+        self.start_secured(env, broker, settings, limits, Arc::default());
+    }
+
+    /// [`Server::start`] with the node's TLS, SASL, ACLs and quotas.
+    pub(crate) fn start_secured(
+        self,
+        env: &Env,
+        broker: Arc<Broker>,
+        settings: Arc<ConnectionSettings>,
+        limits: Arc<ConnectionLimits>,
+        security: Arc<NodeSecurity>,
+    ) {
+        let handshakes = HandshakeLimits::new(&broker);
         let (tasks, net) = (env.tasks.clone(), Arc::clone(&env.net));
         let is_for_nodes = is_for_nodes(&broker.config, &self.info);
         let entrance = Entrance { listener: Arc::clone(&self.info.name), is_for_nodes };
@@ -92,16 +107,25 @@ impl Server {
                     () = stop.cancelled() => return,
                     admitted = limits.admit(&entrance, peer.ip()) => admitted,
                 };
-                let info = Arc::new(ConnectionInfo::new(Arc::clone(&self.info), peer));
+                let info =
+                    Arc::new(ConnectionInfo::secured(Arc::clone(&self.info), peer, Arc::clone(&security)));
                 let Some(permit) = admitted else {
                     let why = "its address has as many as max.connections.per.ip allows";
                     registry::log_refusal(&broker, &info, why);
                     continue;
                 };
                 let (broker, settings, net) = (Arc::clone(&broker), Arc::clone(&settings), Arc::clone(&net));
-                let place = permit.place();
+                let (place, handshake) = (permit.place(), handshakes.begin(&info));
                 tasks.spawn("connection", async move {
-                    serve(conn, Arc::clone(&broker), Arc::clone(&info), Arc::clone(&settings), place).await;
+                    serve_secured(
+                        conn,
+                        Arc::clone(&broker),
+                        Arc::clone(&info),
+                        Arc::clone(&settings),
+                        place,
+                        handshake,
+                    )
+                    .await;
                     drop(permit);
                     connection_ended(&broker, &net, &info, settings.stopping.is_given());
                 });

@@ -5,6 +5,7 @@
 
 mod closing;
 mod connection;
+mod handshake;
 mod limits;
 mod listener;
 mod memory;

@@ -36,6 +36,8 @@ pub(super) struct Outbox {
     resident_to: u64,
     /// What is being read from there on.
     ahead: Option<ReadAhead>,
+    /// True while the connection still buffers the end of the last part.
+    is_unflushed: bool,
 }
 
 /// How far a call to [`Outbox::write`] came.
@@ -105,7 +107,7 @@ impl Outbox {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.parts.is_empty()
+        self.parts.is_empty() && !self.is_unflushed
     }
 
     /// Waits until the next piece of the files is in memory, and has the one behind it read meanwhile.
@@ -160,7 +162,16 @@ impl Outbox {
         let mut sent = 0;
         loop {
             let result = match self.parts.front() {
-                None => return Ok(Progress::Done),
+                None => {
+                    self.is_unflushed = true;
+                    match conn.try_flush() {
+                        Ok(()) => {
+                            self.is_unflushed = false;
+                            return Ok(Progress::Done);
+                        }
+                        Err(e) => Err(e),
+                    }
+                }
                 Some(Part::Bytes(_)) => {
                     self.copy_small_files();
                     self.write_bytes(conn)

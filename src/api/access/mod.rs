@@ -4,5 +4,7 @@
 //! Kafka gives without one.
 
 mod acls;
+mod sasl;
 
 pub use acls::{CreateAcls, DeleteAcls, DescribeAcls};
+pub(super) use sasl::{SaslAuthenticate, SaslHandshake, begin_raw_message};

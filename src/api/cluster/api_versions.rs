@@ -33,7 +33,7 @@ impl Api for ApiVersions {
             }
             // The request's memory must not live as long as the connection.
             let (name, version) = (&request.client_software_name, &request.client_software_version);
-            *cx.connection.software.lock() = Some((text(name), text(version)));
+            *cx.connection.software.lock() = Some((shortened(name), shortened(version)));
         }
         if cx.version >= IDENTITY_FROM && !is_addressed_to_us(cx, &request) {
             return failed(ErrorCode::RebootstrapRequired);
@@ -97,6 +97,12 @@ fn served(cx: &RequestContext) -> Vec<ApiVersion> {
 
 fn failed(error: ErrorCode) -> ApiVersionsResponse {
     ApiVersionsResponse { error_code: error.code(), ..ApiVersionsResponse::default() }
+}
+
+/// Clients send this before they authenticate, so little of it is kept. `word` is ASCII.
+fn shortened(word: &str) -> kafka_protocol::protocol::StrBytes {
+    const BYTES_MAX: usize = 128;
+    text(word.get(..BYTES_MAX).unwrap_or(word))
 }
 
 /// Letters and digits, with dashes and dots between them (KIP-511).

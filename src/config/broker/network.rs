@@ -10,6 +10,8 @@ properties! {
 
     /// Addresses that clients and brokers connect to, if they differ from `listeners`.
     "advertised.listeners", List, Null, NonEmpty, ReadOnly;
+    /// Time within which a client must complete the TLS handshake and the SASL authentication.
+    "connection.authentication.timeout.ms", Int, Is("30000"), AtLeast(1), ReadOnly;
     /// How long a failed authentication waits for its response.
     "connection.failed.authentication.delay.ms", Int, Is("100"), AtLeast(0), ReadOnly,
         ignored: "SASL is not implemented";

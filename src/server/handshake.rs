@@ -1,0 +1,115 @@
+//! What a connection may cost before its client has authenticated: a deadline, and a small amount of memory.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Sleep, sleep};
+
+use super::limits::Place;
+use crate::api::session::{fail_authentication, record_authentication};
+use crate::api::{Broker, ConnectionInfo, registry};
+use crate::env::{Conn, Signal};
+
+/// Every unauthenticated connection may buffer this much of an incomplete request.
+const FREE_BYTES: usize = 4 << 10;
+/// What the unauthenticated connections of one listener may buffer together beyond that.
+const SHARED_BYTES: usize = 32 << 20;
+
+pub(super) const TIMED_OUT: &str =
+    "the client did not authenticate within connection.authentication.timeout.ms";
+
+/// The limits on the unauthenticated connections of one listener.
+pub(super) struct HandshakeLimits {
+    timeout: Duration,
+    memory: Arc<Semaphore>,
+}
+
+/// A connection whose client has not authenticated yet.
+pub(super) struct Handshake {
+    deadline: Pin<Box<Sleep>>,
+    memory: Arc<Semaphore>,
+    reserved: Option<OwnedSemaphorePermit>,
+}
+
+impl HandshakeLimits {
+    pub(super) fn new(broker: &Broker) -> HandshakeLimits {
+        let timeout_ms = broker.layers.load().number("connection.authentication.timeout.ms");
+        HandshakeLimits {
+            timeout: Duration::from_millis(timeout_ms.unsigned_abs()),
+            memory: Arc::new(Semaphore::new(SHARED_BYTES)),
+        }
+    }
+
+    /// `None` on a PLAINTEXT listener.
+    pub(super) fn begin(&self, info: &ConnectionInfo) -> Option<Handshake> {
+        let listener = info.security.listeners.get(&info.listener.name)?;
+        (listener.tls.is_some() || listener.sasl.is_some()).then(|| Handshake {
+            deadline: Box::pin(sleep(self.timeout)),
+            memory: Arc::clone(&self.memory),
+            reserved: None,
+        })
+    }
+}
+
+impl Handshake {
+    /// Runs the TLS handshake if the listener has one. `None` if the connection has ended.
+    pub(super) async fn accept_tls(
+        &mut self,
+        conn: Box<dyn Conn>,
+        broker: &Broker,
+        info: &ConnectionInfo,
+        place: &Place,
+        stopping: &Signal,
+    ) -> Option<Box<dyn Conn>> {
+        let Some(tls) = &info.security.listeners.get(&info.listener.name)?.tls else { return Some(conn) };
+        place.occupy().await;
+        let stop = stopping.token();
+        let accepted = tokio::select! {
+            biased;
+            () = stop.cancelled() => return None,
+            () = poll_fn(|_| if place.is_needed() { Poll::Ready(()) } else { Poll::Pending }) => return None,
+            () = &mut self.deadline => {
+                registry::log_refusal(broker, info, TIMED_OUT);
+                return None;
+            }
+            accepted = Box::pin(tls.accept(conn)) => accepted,
+        };
+        match accepted {
+            Ok((conn, principal)) => {
+                // On a SASL_SSL listener the principal is that of SASL.
+                if let Some(principal) = principal.filter(|_| info.session.is_none()) {
+                    record_authentication(info, "SSL", Ok(info.authenticated.get_or_init(|| principal)));
+                }
+                place.touch();
+                Some(conn)
+            }
+            // Health checks and other nodes open the port only to see whether it listens.
+            Err(e) if matches!(e.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
+                None
+            }
+            Err(e) => {
+                fail_authentication(broker, info, "SSL", &format!("SSL handshake failed: {e}")).await;
+                None
+            }
+        }
+    }
+
+    pub(super) fn poll_timed_out(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.deadline.as_mut().poll(cx)
+    }
+
+    /// Accounts for the bytes of an incomplete request. Returns false if the listener has no memory left for them.
+    pub(super) fn reserve(&mut self, buffered: usize) -> bool {
+        self.reserved = None;
+        let excess = u32::try_from(buffered.saturating_sub(FREE_BYTES)).unwrap_or(u32::MAX);
+        if excess > 0 {
+            self.reserved = Arc::clone(&self.memory).try_acquire_many_owned(excess).ok();
+        }
+        excess == 0 || self.reserved.is_some()
+    }
+}
