@@ -4,9 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::RequestContext;
-use super::controller_gate::submit;
 use crate::config::{BrokerConfig, Layers};
+use crate::controller::Asker;
 use crate::controller::command::{Command, NewTopic, Reply};
 use crate::controller::decide::topics::invalid_name;
 use crate::coordinator::routing::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
@@ -17,7 +19,22 @@ const WAIT: Duration = Duration::from_secs(5);
 
 /// Makes those of the topics that are not there, and waits until this broker knows them. Names that cannot be a topic's are
 /// passed over. What fails is logged: the caller finds the topic still missing and says so.
+///
+/// They are created as the node's principal: a client needs no ACL on a coordinator's internal topic.
 pub async fn auto_create<'a>(cx: &RequestContext, names: impl Iterator<Item = &'a str>) {
+    create_missing(cx, None, names).await;
+}
+
+/// [`auto_create`] as the client's principal. The caller has authorized the creation; a remote controller does so again.
+pub(super) async fn auto_create_for_client<'a>(cx: &RequestContext, names: impl Iterator<Item = &'a str>) {
+    create_missing(cx, Some(cx.asker()), names).await;
+}
+
+async fn create_missing<'a>(
+    cx: &RequestContext,
+    client: Option<Asker>,
+    names: impl Iterator<Item = &'a str>,
+) {
     let missing: BTreeSet<&str> = {
         let image = cx.broker.image();
         names.filter(|name| image.topics().get(name).is_none() && invalid_name(name).is_none()).collect()
@@ -28,7 +45,12 @@ pub async fn auto_create<'a>(cx: &RequestContext, names: impl Iterator<Item = &'
     let layers = cx.broker.layers.load_full();
     let topics = missing.iter().map(|name| new_topic(&cx.broker.config, &layers, name)).collect();
     let command = Command::CreateTopics { topics, validate_only: false };
-    match submit(cx, command, WAIT).await {
+    let (controller, deadline) = (&cx.broker.controller, Instant::now() + WAIT);
+    let reply = match &client {
+        Some(client) => controller.submit_as(client, command, deadline).await,
+        None => controller.submit(command, deadline).await,
+    };
+    match reply.map_err(|error| error.to_api_error()) {
         Ok(Reply::CreateTopics(outcomes)) => {
             for (name, outcome) in outcomes {
                 match outcome {
@@ -37,7 +59,12 @@ pub async fn auto_create<'a>(cx: &RequestContext, names: impl Iterator<Item = &'
                     Err(error) if error.code == ErrorCode::TopicAlreadyExists => {}
                     // Who needs the topic asks again and again.
                     Err(error) if cx.broker.repeats.is_due(&name) => {
-                        let remedy = remedy(&name, error.code);
+                        let remedy = match error.code {
+                            ErrorCode::TopicAuthorizationFailed if client.is_none() => {
+                                " Add this node's principal to super.users, or allow it Create on the cluster.".to_owned()
+                            }
+                            code => remedy(&name, code),
+                        };
                         tracing::warn!(topic = name, "a topic was not created on first use: {error}{remedy}");
                     }
                     Err(_said_a_moment_ago) => {}

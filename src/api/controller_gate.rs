@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
-use kafka_protocol::protocol::Request;
 use tokio::time::Instant;
 
 use super::RequestContext;
+use super::forwarding::is_forwardable;
 use crate::controller::ControllerError;
 use crate::controller::command::{ApiError, Command, Reply};
+use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
 /// How long a request waits that names no time of its own: Kafka's `request.timeout.ms` of brokers.
@@ -28,16 +29,32 @@ pub(super) fn wait_of(timeout_ms: i32) -> Duration {
 /// How long a call between nodes waits here. Whoever sent it has given up by then, as a rule.
 const NODE_WAIT: Duration = Duration::from_secs(10);
 
-/// Has the active controller carry out `command` and waits until this broker's image shows it. What came through a
-/// listener of controllers is done here or by nobody: it was passed on already, or its client finds the way itself.
+/// When the handler stops waiting: after `wait`, or earlier if the broker that forwarded the request gives up earlier.
+pub(super) fn deadline_of(cx: &RequestContext, wait: Duration) -> Instant {
+    let deadline = Instant::now() + wait;
+    cx.connection.forwarded_deadline.map_or(deadline, |forwarded| forwarded.min(deadline))
+}
+
+/// Fails with `CLUSTER_AUTHORIZATION_FAILED` unless the client may perform `operation` on the cluster.
+pub(super) fn require_cluster(cx: &RequestContext, operation: Operation) -> Result<(), ApiError> {
+    if cx.authorize(operation, Resource::Cluster) {
+        Ok(())
+    } else {
+        Err(ErrorCode::ClusterAuthorizationFailed.into())
+    }
+}
+
+/// Has the active controller carry out `command` and waits until this broker's image shows it. The commands of a forwardable API and
+/// those from a controller listener go only to this node's controller: `forwarding` or the client finds the active one. Any other command,
+/// such as the creation of a missing topic, is sent there as the client's principal.
 ///
 /// # Errors
 ///
 /// `REQUEST_TIMED_OUT` if that takes longer than `wait`; the command may still be carried out. Otherwise what the
 /// controller answers, `NOT_CONTROLLER` if there is none here now.
 pub(super) async fn submit(cx: &RequestContext, command: Command, wait: Duration) -> Result<Reply, ApiError> {
-    let (controller, deadline) = (&cx.broker.controller, Instant::now() + wait);
-    if !cx.connection.listener.is_controller {
+    let (controller, deadline) = (&cx.broker.controller, deadline_of(cx, wait));
+    if !cx.connection.listener.is_controller && !is_forwardable(cx.api_key) {
         let answer = controller.submit_as(&cx.asker(), command, deadline).await;
         return answer.map_err(|error| error.to_api_error());
     }
@@ -48,26 +65,6 @@ pub(super) async fn submit(cx: &RequestContext, command: Command, wait: Duration
         }
         error.to_api_error()
     })
-}
-
-/// Has the active controller answer `request`, which this node has no [`Command`] for. `None` if it is to be answered here:
-/// this node leads or is the only one, or the request came through a listener of controllers, as in [`submit`].
-///
-/// # Errors
-///
-/// Why there is no answer; the request may still be carried out.
-pub(super) async fn forward<R: Request>(
-    cx: &RequestContext,
-    request: &R,
-    is_idempotent: bool,
-    deadline: Instant,
-) -> Result<Option<R::Response>, ApiError> {
-    if cx.connection.listener.is_controller {
-        return Ok(None);
-    }
-    let (controller, asker) = (&cx.broker.controller, cx.asker());
-    let answer = controller.forward(&asker, cx.version, request, is_idempotent, deadline).await;
-    answer.map_err(|error| error.to_api_error())
 }
 
 /// Has the controller of this node carry out what another node asks for itself.

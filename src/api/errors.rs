@@ -48,6 +48,9 @@ fn standard_text(code: ErrorCode) -> &'static str {
         ErrorCode::InvalidTopicException => {
             "The request attempted to perform an operation on an invalid topic."
         }
+        ErrorCode::TopicAuthorizationFailed => "Topic authorization failed.",
+        ErrorCode::GroupAuthorizationFailed => "Group authorization failed.",
+        ErrorCode::ClusterAuthorizationFailed => "Cluster authorization failed.",
         ErrorCode::NotController => "This is not the correct controller for this cluster.",
         ErrorCode::TopicDeletionDisabled => "Topic deletion is disabled.",
         ErrorCode::PreferredLeaderNotAvailable => "The preferred leader was not available.",

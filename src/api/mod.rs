@@ -14,6 +14,7 @@ pub mod configs;
 mod controller_gate;
 pub mod data;
 mod errors;
+mod forwarding;
 pub mod groups;
 pub mod internal_topics;
 mod large_requests;

@@ -40,7 +40,7 @@ use super::transactions::{
     AddOffsetsToTxn, AddPartitionsToTxn, DescribeTransactions, EndTxn, InitProducerId, ListTransactions,
     TxnOffsetCommit, WriteTxnMarkers,
 };
-use super::{Answer, Begun, On, Served, Wait};
+use super::{Answer, Begun, On, Served, Wait, forwarding};
 use crate::wire::guard;
 use crate::wire::header::RequestHeader;
 
@@ -244,7 +244,13 @@ pub(crate) fn start(broker: &Arc<Broker>, connection: &Arc<ConnectionInfo>, fram
         });
         return Answer::Later { answer, wait }.into();
     }
-    if key == Produce::KEY { Produce::start(cx, body) } else { (entry.begin)(cx, body).into() }
+    if key == Produce::KEY {
+        return Produce::start(cx, body);
+    }
+    match forwarding::route(&cx) {
+        Some(route) => forwarding::begin(route, entry.begin, cx, body).into(),
+        None => (entry.begin)(cx, body).into(),
+    }
 }
 
 /// Names the client for the log. Its id is untrusted, so it is shortened and escaped.

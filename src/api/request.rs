@@ -8,7 +8,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::On;
 use super::answer_budget::AnswerBudget;
@@ -100,6 +100,8 @@ pub struct ConnectionInfo {
     pub(super) decompressed_bytes: AtomicUsize,
     /// True between a JoinGroup and the next SyncGroup: the client may be computing the assignment of its group.
     pub(super) is_joining_group: AtomicBool,
+    /// When the broker that forwarded the request needs the response.
+    pub(super) forwarded_deadline: Option<Instant>,
     /// True once a request met no active controller here.
     met_no_controller: AtomicBool,
     /// True once it was told what may be old.
@@ -134,6 +136,7 @@ impl ConnectionInfo {
             refused_batches: Mutex::default(),
             decompressed_bytes: AtomicUsize::new(0),
             is_joining_group: AtomicBool::new(false),
+            forwarded_deadline: None,
             met_no_controller: AtomicBool::new(false),
             told_old: AtomicBool::new(false),
         }
@@ -158,9 +161,9 @@ impl ConnectionInfo {
         self.met_no_controller.store(true, Ordering::Relaxed);
     }
 
-    /// See [`ConnectionInfo::meets_no_controller`].
-    pub(super) fn met_no_controller(&self) -> bool {
-        self.met_no_controller.load(Ordering::Relaxed)
+    /// Returns and clears the flag that [`ConnectionInfo::meets_no_controller`] sets.
+    pub(super) fn take_met_no_controller(&self) -> bool {
+        self.met_no_controller.swap(false, Ordering::Relaxed)
     }
 }
 

@@ -15,6 +15,7 @@ use super::remote;
 use super::service::{ControllerError, ControllerHandle};
 use crate::client::ToController;
 use crate::quorum::{Leadership, Publisher, Quorum};
+use crate::schema::api::EnvelopeResponse;
 
 /// On whose behalf something is asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,8 +150,29 @@ impl ActiveController {
         forwarded.await.map(|(response, _offset)| Some(response))
     }
 
+    /// False on a node that is the whole cluster.
+    pub(crate) fn has_remote(&self) -> bool {
+        self.remote.is_some()
+    }
+
+    /// True if the active controller is in this process, as far as this node knows.
+    pub(crate) fn is_local(&self) -> bool {
+        self.remote.is_none() || self.leadership.borrow().is_me
+    }
+
+    /// Sends a client's request to the active controller unchanged, and retries until `deadline` while none is found.
+    pub(crate) async fn relay(
+        &self,
+        request: remote::envelope::ClientRequest<'_>,
+        is_idempotent: bool,
+        deadline: Instant,
+    ) -> Result<EnvelopeResponse, ControllerError> {
+        let remote = self.remote.as_ref().ok_or(ControllerError::NotController(None))?;
+        remote::relay(remote, request, is_idempotent, deadline).await
+    }
+
     /// Waits until this node's image is as new as the controller's was when it answered.
-    async fn until_shown(&self, offset: Option<crate::types::Offset>, deadline: Instant) {
+    pub(crate) async fn until_shown(&self, offset: Option<crate::types::Offset>, deadline: Instant) {
         let Some(offset) = offset else { return };
         if timeout_at(deadline, self.publisher.wait_for(offset)).await.is_err() {
             tracing::debug!(offset, "the answer goes out before the metadata log has come here");

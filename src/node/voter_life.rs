@@ -114,12 +114,19 @@ struct Told {
 
 impl VoterLife {
     async fn run(self) {
-        let mut is_written_down = false;
+        let (mut is_written_down, mut logged_denial) = (false, false);
         loop {
             // A controller that is removed before it receives the removal keeps a log that lists it, and no leader contacts it again.
             if !(is_written_down && self.quorum.has_vote() && self.quorum.has_leader_within(self.pause)) {
                 match self.look_after().await {
                     Ok(()) => is_written_down = true,
+                    Err(why) if why == ErrorCode::ClusterAuthorizationFailed.name() && !logged_denial => {
+                        logged_denial = true;
+                        tracing::warn!(
+                            "Updating the voter set failed: {why}. Add this controller's principal to super.users, or allow it \
+                             ClusterAction and, for auto-join, Alter on the cluster"
+                        );
+                    }
                     Err(why) => tracing::debug!("this controller's vote is not looked after yet: {why}"),
                 }
             }
@@ -165,11 +172,13 @@ impl VoterLife {
             response.topics.first()?.partitions.first().cloned()
         };
         let elsewhere = |response: &DescribeQuorumResponse| {
-            partition(response).is_none_or(|p| p.error_code == ErrorCode::NotLeaderOrFollower.code())
+            response.error_code != ErrorCode::ClusterAuthorizationFailed.code()
+                && partition(response).is_none_or(|p| p.error_code == ErrorCode::NotLeaderOrFollower.code())
         };
         let deadline = Instant::now() + ATTEMPT_MAX;
         let answered = self.to.call(DESCRIBE_QUORUM, &request, TERMS, elsewhere, deadline).await;
         let response = answered.map_err(|e| e.to_string())?;
+        check(response.error_code)?;
         let partition = partition(&response).ok_or("the answer has no partition")?;
         check(partition.error_code)?;
         let voter = partition.current_voters.iter().find(|voter| voter.replica_id.0 == self.id);

@@ -1,13 +1,17 @@
 //! AddRaftVoter: a controller gets a vote (KIP-853).
 
+use std::time::Duration;
+
 use tokio::time::{Instant, timeout_at};
 
 use super::raft_voters::{check_cluster, check_key, check_leads, of_change, voter};
-use crate::api::controller_gate::{forward, wait_of};
+use crate::api::controller_gate::{deadline_of, require_cluster, wait_of};
 use crate::api::errors::code_and_message;
+use crate::api::forwarding::Forwardable;
 use crate::api::{Api, On, RequestContext};
 use crate::controller::command::ApiError;
 use crate::schema::api::{AddRaftVoterRequest, AddRaftVoterResponse};
+use crate::security::acl::Operation;
 use crate::types::ErrorCode;
 
 /// Key 80. The answer comes when the change is committed, also where the sender would be content with less.
@@ -20,16 +24,25 @@ impl Api for AddRaftVoter {
     const ON: On = On::Both;
 
     async fn handle(cx: &RequestContext, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
-        let deadline = Instant::now() + wait_of(request.timeout_ms);
-        match forward(cx, &request, false, deadline).await {
-            Ok(Some(response)) => response,
-            Ok(None) => answer(add(cx, request, deadline).await),
-            Err(error) => answer(Err(error)),
-        }
+        let deadline = deadline_of(cx, request.timeout());
+        answer(add(cx, request, deadline).await)
+    }
+}
+
+impl Forwardable for AddRaftVoterRequest {
+    const CHANGES_METADATA: bool = false;
+
+    fn timeout(&self) -> Duration {
+        wait_of(self.timeout_ms)
+    }
+
+    fn error_response(self, _version: i16, error: &ApiError) -> AddRaftVoterResponse {
+        answer(Err(error.clone()))
     }
 }
 
 async fn add(cx: &RequestContext, request: AddRaftVoterRequest, deadline: Instant) -> Result<(), ApiError> {
+    require_cluster(cx, Operation::Alter)?;
     check_cluster(cx, request.cluster_id.as_ref())?;
     check_leads(cx)?;
     let id = request.voter_id;

@@ -11,6 +11,7 @@ use crate::schema::api::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
 use crate::schema::api::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, PartitionIndex};
 
 /// Key 34.
@@ -23,10 +24,15 @@ impl Api for AlterReplicaLogDirs {
     const ON: On = On::Broker;
 
     async fn handle(cx: &RequestContext, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
+        let is_authorized = cx.authorize(Operation::Alter, Resource::Cluster);
         let replicas = &cx.broker.replicas;
         let results = wanted(request.dirs).into_iter().map(|(topic, partitions)| {
             let each = partitions.into_iter().map(|(index, dir)| {
-                let error = replicas.place(&topic, index, Path::new(&*dir)).err();
+                let error = if is_authorized {
+                    replicas.place(&topic, index, Path::new(&*dir)).err()
+                } else {
+                    Some(ErrorCode::ClusterAuthorizationFailed)
+                };
                 AlterReplicaLogDirPartitionResult::default()
                     .with_partition_index(index)
                     .with_error_code(error.unwrap_or(ErrorCode::None).code())

@@ -3,12 +3,15 @@
 use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
 
-use crate::api::{Api, On, RequestContext, authorized};
+use crate::api::controller_gate::require_cluster;
+use crate::api::errors::message;
+use crate::api::{Api, On, RequestContext};
 use crate::metadata::versions::CONTROLLER_REGISTRATION;
 use crate::metadata::{Endpoint, MetadataImage};
 use crate::schema::api::describe_cluster_response::DescribeClusterBroker;
 use crate::schema::api::{DescribeClusterRequest, DescribeClusterResponse};
 use crate::schema::text;
+use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
 /// Kinds of endpoints in the protocol.
@@ -39,6 +42,12 @@ impl Api for DescribeCluster {
             let why = "Direct-to-controller communication is not supported with the current MetadataVersion.";
             return refuse(ErrorCode::UnsupportedVersion, why.to_owned());
         }
+        // Kafka requires ALTER, not DESCRIBE, to discover the controllers (KIP-919).
+        if listener.is_controller
+            && let Err(error) = require_cluster(cx, Operation::Alter)
+        {
+            return refuse(error.code, message(&error).to_string());
+        }
         if let Err((error, message)) = check_kind(here, request.endpoint_type) {
             let error = if cx.version < ENDPOINT_TYPES_FROM { ErrorCode::InvalidRequest } else { error };
             return refuse(error, message);
@@ -51,8 +60,13 @@ impl Api for DescribeCluster {
             (nodes, cx.broker.some_broker(&image))
         };
         let controller_is_told = nodes.iter().any(|node| node.broker_id == BrokerId(controller));
-        let operations =
-            if request.include_cluster_authorized_operations { authorized::CLUSTER } else { NOT_ASKED };
+        let operations = match request.include_cluster_authorized_operations {
+            false => NOT_ASKED,
+            true if cx.authorize(Operation::Describe, Resource::Cluster) => {
+                cx.authorized_operations(Resource::Cluster)
+            }
+            true => 0,
+        };
         let response = DescribeClusterResponse::default()
             .with_error_message(None)
             .with_cluster_id(text(&cx.broker.cluster_id))

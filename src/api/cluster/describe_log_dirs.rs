@@ -16,6 +16,7 @@ use crate::schema::api::describe_log_dirs_response::{
 };
 use crate::schema::api::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use crate::schema::text;
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, Offset, PartitionIndex, TopicName};
 
 /// Key 35.
@@ -29,6 +30,10 @@ impl Api for DescribeLogDirs {
     const DESCRIBES: bool = true;
 
     async fn handle(cx: &RequestContext, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
+        if !cx.authorize(Operation::Describe, Resource::Cluster) {
+            let error_code = ErrorCode::ClusterAuthorizationFailed.code();
+            return DescribeLogDirsResponse { error_code, ..Default::default() };
+        }
         let replicas = Arc::clone(&cx.broker.replicas);
         let wanted = request.topics.map(Wanted::of);
         // Sizes are asked of the disk, which may be slow.

@@ -2,15 +2,18 @@
 
 use kafka_protocol::messages::{BrokerId, TopicName as WireTopicName};
 use kafka_protocol::protocol::StrBytes;
-use tokio::time::Instant;
 
-use crate::api::controller_gate::{DEFAULT_WAIT, forward};
+use crate::api::controller_gate::require_cluster;
+use crate::api::errors::message;
+use crate::api::forwarding::Forwardable;
 use crate::api::{Api, On, RequestContext};
+use crate::controller::command::ApiError;
 use crate::quorum::{Heard, QuorumInfo, ReplicaInfo};
 use crate::schema::api::describe_quorum_request::TopicData as Asked;
 use crate::schema::api::describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData};
 use crate::schema::api::{DescribeQuorumRequest, DescribeQuorumResponse};
 use crate::schema::text;
+use crate::security::acl::{Operation, Resource};
 use crate::types::{CLUSTER_METADATA, ErrorCode, Ms, NodeId};
 
 /// From this version on the answer tells times.
@@ -28,33 +31,45 @@ impl Api for DescribeQuorum {
     const ON: On = On::Both;
 
     async fn handle(cx: &RequestContext, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+        if let Err(error) = authorize(cx) {
+            return request.error_response(cx.version, &error);
+        }
         if !asks_for_metadata(&request.topics) {
             return refuse(request.topics, ErrorCode::UnknownTopicOrPartition);
         }
         if !cx.broker.quorum.leads_for_certain() {
             // Only the leader knows how far the others have come, and one that does not hear them may lead no more.
-            return elsewhere(cx, request).await;
+            if cx.connection.is_forwarded || !cx.broker.controller.is_local() {
+                cx.connection.meets_no_controller();
+            }
+            return refuse(request.topics, ErrorCode::NotLeaderOrFollower);
         }
         let quorum = cx.broker.quorum.describe();
         answer(cx.version, cx.broker.config.node_id, cx.broker.clock.now(), &quorum)
     }
 }
 
-/// The leader's answer, as far as a broker gets one; clients of controllers find the leader themselves.
-async fn elsewhere(cx: &RequestContext, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
-    if cx.connection.listener.is_controller {
-        cx.connection.meets_no_controller();
-        return refuse(request.topics, ErrorCode::NotLeaderOrFollower);
+impl Forwardable for DescribeQuorumRequest {
+    const CHANGES_METADATA: bool = false;
+
+    fn is_idempotent(&self) -> bool {
+        true
     }
-    let deadline = Instant::now() + DEFAULT_WAIT;
-    match forward(cx, &request, true, deadline).await {
-        Ok(Some(response)) => response,
-        Ok(None) => refuse(request.topics, ErrorCode::NotLeaderOrFollower),
-        Err(error) => {
-            let response = DescribeQuorumResponse::default().with_error_message(None);
-            response.with_error_code(error.code.code())
-        }
+
+    fn error_response(self, version: i16, error: &ApiError) -> DescribeQuorumResponse {
+        let message = (version >= DIRECTORIES_FROM).then(|| message(error));
+        DescribeQuorumResponse::default().with_error_code(error.code.code()).with_error_message(message)
     }
+}
+
+/// A controller sends this request to compare its endpoints with the voter set, for which Kafka's controllers need only CLUSTER_ACTION.
+/// That operation allows fetching the metadata log, so nothing more is revealed.
+fn authorize(cx: &RequestContext) -> Result<(), ApiError> {
+    let may_be_node = cx.connection.listener.is_controller && !cx.connection.is_forwarded;
+    if may_be_node && cx.is_allowed(Operation::ClusterAction, Resource::Cluster) {
+        return Ok(());
+    }
+    require_cluster(cx, Operation::Describe)
 }
 
 fn asks_for_metadata(topics: &[Asked]) -> bool {

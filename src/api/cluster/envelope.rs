@@ -1,23 +1,23 @@
 //! Envelope: a broker passes a client's request on to the active controller (KIP-590).
 //!
 //! The request within begins as any other does, the guard included, in the name of the client that the Envelope names.
-//! Only what Kafka passes on may be in one; an Envelope may not.
+//! Only what Kafka passes on may be in one; an Envelope may not. The sender needs CLUSTER_ACTION, because it can name any principal.
 
 use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use tokio::time::Instant;
 
+use crate::api::forwarding::is_forwardable;
 use crate::api::response::{Part, Response};
 use crate::api::{Answer, Api, On, RequestContext, registry};
-use crate::controller::remote::envelope::{TAG_OFFSET, address_from_wire, principal_from_wire};
+use crate::controller::remote::envelope::{TAG_OFFSET, address_from_wire, decode_principal, timeout_of};
 use crate::schema::api::{EnvelopeRequest, EnvelopeResponse};
+use crate::security::Principal;
+use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 use crate::wire::header::RequestHeader;
 
-/// What Kafka's brokers pass on, as far as it is an API of controllers: topics, ACLs, configurations, delegation tokens,
-/// elections, reassignments, quotas, SCRAM credentials, the quorum and its voters, features, brokers that are gone.
-const FORWARDABLE: &[i16] =
-    &[19, 20, 30, 31, 33, 37, 38, 39, 40, 43, 44, 45, 46, 49, 51, 55, 57, 64, 80, 81, 94];
 /// The length before an answer, which an Envelope's content does not have.
 const LENGTH_BYTES: usize = 4;
 
@@ -32,6 +32,9 @@ impl Api for Envelope {
 
     async fn handle(cx: &RequestContext, request: EnvelopeRequest) -> EnvelopeResponse {
         let refused = |error: ErrorCode| EnvelopeResponse::default().with_error_code(error.code());
+        if !cx.authorize(Operation::ClusterAction, Resource::Cluster) {
+            return refused(ErrorCode::ClusterAuthorizationFailed);
+        }
         let leads = || cx.broker.quorum.leadership().borrow().is_me;
         if !leads() {
             return refused(ErrorCode::NotController);
@@ -39,7 +42,7 @@ impl Api for Envelope {
         let answered = match open(cx, request) {
             Ok((connection, answer)) => match answer_of(answer).await {
                 // What was done by a controller that is not active any more was not done, as far as anybody knows.
-                _ if connection.met_no_controller() => Err(ErrorCode::NotController),
+                _ if connection.take_met_no_controller() => Err(ErrorCode::NotController),
                 answered => answered,
             },
             Err(error) => Err(error),
@@ -59,15 +62,22 @@ fn open(
     cx: &RequestContext,
     envelope: EnvelopeRequest,
 ) -> Result<(Arc<crate::api::ConnectionInfo>, Answer), ErrorCode> {
-    let principal = match envelope.request_principal {
-        Some(bytes) => principal_from_wire(bytes).ok_or(ErrorCode::PrincipalDeserializationFailure)?,
-        // The broker asks for itself.
-        None => Arc::clone(cx.principal().text()),
+    let deadline = timeout_of(&envelope).map(|timeout| Instant::now() + timeout);
+    let (principal, address) = match envelope.request_principal {
+        Some(bytes) => {
+            let (name, is_token_authenticated) =
+                decode_principal(bytes).ok_or(ErrorCode::PrincipalDeserializationFailure)?;
+            let mut principal = Principal::new(name);
+            principal.is_token_authenticated = is_token_authenticated;
+            (principal, address_from_wire(&envelope.client_host_address).ok_or(ErrorCode::InvalidRequest)?)
+        }
+        // The request is the broker's own, so ACLs for its host apply.
+        None => (cx.principal().clone(), cx.connection.peer.ip()),
     };
-    let address = address_from_wire(&envelope.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
     check_header(&envelope.request_data)?;
-    let connection =
-        Arc::new(cx.connection.of_forwarded(crate::security::Principal::new(principal), address));
+    let mut connection = cx.connection.of_forwarded(principal, address);
+    connection.forwarded_deadline = deadline;
+    let connection = Arc::new(connection);
     let answer = registry::begin(&cx.broker, &connection, envelope.request_data);
     Ok((connection, answer))
 }
@@ -76,7 +86,7 @@ fn open(
 /// cannot, as Kafka does.
 fn check_header(request: &Bytes) -> Result<(), ErrorCode> {
     let header = RequestHeader::decode(&mut request.clone()).map_err(|_| ErrorCode::UnsupportedVersion)?;
-    if FORWARDABLE.contains(&header.api.key) { Ok(()) } else { Err(ErrorCode::InvalidRequest) }
+    if is_forwardable(header.api.key) { Ok(()) } else { Err(ErrorCode::InvalidRequest) }
 }
 
 async fn answer_of(answer: Answer) -> Result<Bytes, ErrorCode> {
@@ -132,13 +142,6 @@ mod tests {
         for cut in 0..whole.len() {
             let verdict = check_header(&whole.slice(..cut));
             assert_eq!(verdict, Err(ErrorCode::UnsupportedVersion), "{cut}");
-        }
-    }
-
-    #[test]
-    fn what_may_be_passed_on_is_served_to_clients_of_controllers() {
-        for entry in FORWARDABLE.iter().filter_map(|key| registry::find(*key)) {
-            assert_eq!(entry.on, On::Both, "{}", entry.key);
         }
     }
 }

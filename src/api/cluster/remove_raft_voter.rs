@@ -3,11 +3,13 @@
 use tokio::time::Instant;
 
 use super::raft_voters::{check_cluster, check_key, check_leads, of_change};
-use crate::api::controller_gate::{DEFAULT_WAIT, forward};
+use crate::api::controller_gate::{DEFAULT_WAIT, deadline_of, require_cluster};
 use crate::api::errors::code_and_message;
+use crate::api::forwarding::Forwardable;
 use crate::api::{Api, On, RequestContext};
 use crate::controller::command::ApiError;
 use crate::schema::api::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+use crate::security::acl::Operation;
 
 /// Key 81.
 pub struct RemoveRaftVoter;
@@ -19,12 +21,15 @@ impl Api for RemoveRaftVoter {
     const ON: On = On::Both;
 
     async fn handle(cx: &RequestContext, request: RemoveRaftVoterRequest) -> RemoveRaftVoterResponse {
-        let deadline = Instant::now() + DEFAULT_WAIT;
-        match forward(cx, &request, false, deadline).await {
-            Ok(Some(response)) => response,
-            Ok(None) => answer(remove(cx, &request, deadline).await),
-            Err(error) => answer(Err(error)),
-        }
+        answer(remove(cx, &request, deadline_of(cx, DEFAULT_WAIT)).await)
+    }
+}
+
+impl Forwardable for RemoveRaftVoterRequest {
+    const CHANGES_METADATA: bool = false;
+
+    fn error_response(self, _version: i16, error: &ApiError) -> RemoveRaftVoterResponse {
+        answer(Err(error.clone()))
     }
 }
 
@@ -33,6 +38,7 @@ async fn remove(
     request: &RemoveRaftVoterRequest,
     deadline: Instant,
 ) -> Result<(), ApiError> {
+    require_cluster(cx, Operation::Alter)?;
     check_cluster(cx, request.cluster_id.as_ref())?;
     check_leads(cx)?;
     let (id, directory) = (request.voter_id, request.voter_directory_id);

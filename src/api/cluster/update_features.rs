@@ -1,15 +1,19 @@
 //! UpdateFeatures: raises and lowers feature levels, all of a request's or none (KIP-584, KIP-1022).
 
+use std::time::Duration;
+
 use kafka_protocol::protocol::StrBytes;
 
-use crate::api::controller_gate::{submit, unexpected, wait_of};
+use crate::api::controller_gate::{require_cluster, submit, unexpected, wait_of};
 use crate::api::errors::{invalid_request, message};
+use crate::api::forwarding::Forwardable;
 use crate::api::{Api, On, RequestContext};
 use crate::controller::command::{ApiError, Command, FeatureUpdate, Reply};
 use crate::controller::remote::features::ALL_FAILED;
 use crate::schema::api::update_features_request::FeatureUpdateKey;
 use crate::schema::api::update_features_response::UpdatableFeatureResult;
 use crate::schema::api::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use crate::security::acl::Operation;
 
 /// Before this version a request can only allow downgrades or not.
 const KINDS_FROM: i16 = 1;
@@ -39,14 +43,33 @@ impl Api for UpdateFeatures {
                 });
                 response.with_results(each.collect())
             }
-            Err(error) => UpdateFeaturesResponse::default()
-                .with_error_code(error.code.code())
-                .with_error_message(Some(message(&error))),
+            Err(error) => failed(&error),
         }
     }
 }
 
+impl Forwardable for UpdateFeaturesRequest {
+    fn timeout(&self) -> Duration {
+        wait_of(self.timeout_ms)
+    }
+
+    fn is_idempotent(&self) -> bool {
+        self.validate_only
+    }
+
+    fn error_response(self, _version: i16, error: &ApiError) -> UpdateFeaturesResponse {
+        failed(error)
+    }
+}
+
+fn failed(error: &ApiError) -> UpdateFeaturesResponse {
+    UpdateFeaturesResponse::default()
+        .with_error_code(error.code.code())
+        .with_error_message(Some(message(error)))
+}
+
 async fn update(cx: &RequestContext, request: UpdateFeaturesRequest) -> Result<(), ApiError> {
+    require_cluster(cx, Operation::Alter)?;
     let mut names: Vec<&StrBytes> = request.feature_updates.iter().map(|update| &update.feature).collect();
     names.sort();
     if names.windows(2).any(|pair| pair[0] == pair[1]) {

@@ -1,9 +1,11 @@
 //! AlterConfigs: replaces all that is set on a resource (KIP-133). Older than IncrementalAlterConfigs, and still in use.
 
-use super::preprocess::{Asked, alter_all};
+use super::preprocess::{AlterRequest, Asked, alter_all};
 use crate::api::errors::code_and_message;
+use crate::api::forwarding::Forwardable;
 use crate::api::{Api, On, RequestContext};
-use crate::controller::command::ConfigOp;
+use crate::controller::command::{ApiError, ConfigOp, Reply};
+use crate::controller::remote::configs::replace_reply;
 use crate::schema::api::alter_configs_request::AlterConfigsResource;
 use crate::schema::api::alter_configs_response::AlterConfigsResourceResponse;
 use crate::schema::api::{AlterConfigsRequest, AlterConfigsResponse};
@@ -18,17 +20,57 @@ impl Api for AlterConfigs {
     const ON: On = On::Both;
 
     async fn handle(cx: &RequestContext, request: AlterConfigsRequest) -> AlterConfigsResponse {
-        let asked: Vec<Asked> = request.resources.into_iter().map(Asked::from).collect();
-        let outcomes = alter_all(cx, &asked, true, request.validate_only).await;
-        let each = asked.into_iter().zip(outcomes).map(|(asked, outcome)| {
-            let (code, message) = code_and_message(outcome.err().as_ref());
-            AlterConfigsResourceResponse::default()
-                .with_error_code(code)
-                .with_error_message(message)
-                .with_resource_type(asked.kind)
-                .with_resource_name(asked.name)
-        });
-        AlterConfigsResponse::default().with_responses(each.collect())
+        let (outcomes, throttle_time_ms) = alter_all(cx, &request).await;
+        response(request, outcomes.iter().map(|outcome| outcome.as_ref().err()))
+            .with_throttle_time_ms(throttle_time_ms)
+    }
+}
+
+/// `errors` has an item for each resource of the request.
+fn response<'a>(
+    request: AlterConfigsRequest,
+    errors: impl Iterator<Item = Option<&'a ApiError>>,
+) -> AlterConfigsResponse {
+    let each = request.resources.into_iter().zip(errors).map(|(resource, error)| {
+        let (code, message) = code_and_message(error);
+        AlterConfigsResourceResponse::default()
+            .with_error_code(code)
+            .with_error_message(message)
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name)
+    });
+    AlterConfigsResponse::default().with_responses(each.collect())
+}
+
+impl Forwardable for AlterConfigsRequest {
+    fn is_idempotent(&self) -> bool {
+        true
+    }
+
+    fn error_response(self, _version: i16, error: &ApiError) -> AlterConfigsResponse {
+        response(self, std::iter::repeat(Some(error)))
+    }
+}
+
+impl AlterRequest for AlterConfigsRequest {
+    const REPLACES: bool = true;
+
+    fn validate_only(&self) -> bool {
+        self.validate_only
+    }
+
+    fn asked(&self) -> Vec<Asked> {
+        self.resources.iter().cloned().map(Asked::from).collect()
+    }
+
+    fn subset(&self, positions: &[usize]) -> Self {
+        let resources = positions.iter().map(|at| self.resources[*at].clone()).collect();
+        Self::default().with_resources(resources).with_validate_only(self.validate_only)
+    }
+
+    fn reply(response: AlterConfigsResponse) -> (Reply, i32) {
+        let throttle_time_ms = response.throttle_time_ms;
+        (replace_reply(response), throttle_time_ms)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use kafka_protocol::protocol::StrBytes;
 
-use super::loggers;
+use super::{authorize, loggers};
 use crate::api::errors::{invalid_request, message};
 use crate::api::{Api, On, RequestContext};
 use crate::config::layers::client_metrics_entries;
@@ -17,6 +17,7 @@ use crate::schema::api::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use crate::schema::api::{DescribeConfigsRequest, DescribeConfigsResponse};
+use crate::security::acl::Operation;
 use crate::types::{ErrorCode, NodeId};
 
 /// Resources that are described before other tasks get their turn.
@@ -52,7 +53,12 @@ impl Api for DescribeConfigs {
             }
             let described = match cx.check_room() {
                 Err(full) => Err(ApiError::new(full, "Too many configurations for one answer.")),
-                Ok(()) => view.describe(&resource),
+                Ok(()) => {
+                    let kind = ResourceType::from_code(resource.resource_type);
+                    let kind = kind.unwrap_or(ResourceType::Unknown(resource.resource_type));
+                    authorize(cx, Operation::DescribeConfigs, kind, &resource.resource_name)
+                        .and_then(|()| view.describe(&resource))
+                }
             };
             let result = DescribeConfigsResult::default().with_resource_type(resource.resource_type);
             let result = match described {

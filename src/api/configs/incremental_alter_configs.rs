@@ -1,8 +1,11 @@
 //! IncrementalAlterConfigs: changes configurations key by key (KIP-339), and levels of loggers (KIP-412).
 
-use super::preprocess::{Asked, alter_all};
+use super::preprocess::{AlterRequest, Asked, alter_all};
 use crate::api::errors::code_and_message;
+use crate::api::forwarding::Forwardable;
 use crate::api::{Api, On, RequestContext};
+use crate::controller::command::{ApiError, Reply};
+use crate::controller::remote::configs::incremental_reply;
 use crate::schema::api::incremental_alter_configs_request::AlterConfigsResource;
 use crate::schema::api::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use crate::schema::api::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
@@ -20,17 +23,57 @@ impl Api for IncrementalAlterConfigs {
         cx: &RequestContext,
         request: IncrementalAlterConfigsRequest,
     ) -> IncrementalAlterConfigsResponse {
-        let asked: Vec<Asked> = request.resources.into_iter().map(Asked::from).collect();
-        let outcomes = alter_all(cx, &asked, false, request.validate_only).await;
-        let each = asked.into_iter().zip(outcomes).map(|(asked, outcome)| {
-            let (code, message) = code_and_message(outcome.err().as_ref());
-            AlterConfigsResourceResponse::default()
-                .with_error_code(code)
-                .with_error_message(message)
-                .with_resource_type(asked.kind)
-                .with_resource_name(asked.name)
-        });
-        IncrementalAlterConfigsResponse::default().with_responses(each.collect())
+        let (outcomes, throttle_time_ms) = alter_all(cx, &request).await;
+        response(request, outcomes.iter().map(|outcome| outcome.as_ref().err()))
+            .with_throttle_time_ms(throttle_time_ms)
+    }
+}
+
+/// `errors` has an item for each resource of the request.
+fn response<'a>(
+    request: IncrementalAlterConfigsRequest,
+    errors: impl Iterator<Item = Option<&'a ApiError>>,
+) -> IncrementalAlterConfigsResponse {
+    let each = request.resources.into_iter().zip(errors).map(|(resource, error)| {
+        let (code, message) = code_and_message(error);
+        AlterConfigsResourceResponse::default()
+            .with_error_code(code)
+            .with_error_message(message)
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name)
+    });
+    IncrementalAlterConfigsResponse::default().with_responses(each.collect())
+}
+
+impl Forwardable for IncrementalAlterConfigsRequest {
+    fn is_idempotent(&self) -> bool {
+        self.validate_only
+    }
+
+    fn error_response(self, _version: i16, error: &ApiError) -> IncrementalAlterConfigsResponse {
+        response(self, std::iter::repeat(Some(error)))
+    }
+}
+
+impl AlterRequest for IncrementalAlterConfigsRequest {
+    const REPLACES: bool = false;
+
+    fn validate_only(&self) -> bool {
+        self.validate_only
+    }
+
+    fn asked(&self) -> Vec<Asked> {
+        self.resources.iter().cloned().map(Asked::from).collect()
+    }
+
+    fn subset(&self, positions: &[usize]) -> Self {
+        let resources = positions.iter().map(|at| self.resources[*at].clone()).collect();
+        Self::default().with_resources(resources).with_validate_only(self.validate_only)
+    }
+
+    fn reply(response: IncrementalAlterConfigsResponse) -> (Reply, i32) {
+        let throttle_time_ms = response.throttle_time_ms;
+        (incremental_reply(response), throttle_time_ms)
     }
 }
 

@@ -8,6 +8,7 @@ use crate::api::{Api, On, RequestContext};
 use crate::metadata::{MetadataImage, ResourceType};
 use crate::schema::api::list_config_resources_response::ConfigResource;
 use crate::schema::api::{ListConfigResourcesRequest, ListConfigResourcesResponse};
+use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
 /// Every kind, in the order of an answer.
@@ -30,6 +31,10 @@ impl Api for ListConfigResources {
     const DESCRIBES: bool = true;
 
     async fn handle(cx: &RequestContext, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse {
+        if !cx.authorize(Operation::DescribeConfigs, Resource::Cluster) {
+            return ListConfigResourcesResponse::default()
+                .with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
+        }
         let wanted: BTreeSet<i8> = match cx.version {
             0 => BTreeSet::from([ResourceType::ClientMetrics.code()]),
             _ if request.resource_types.is_empty() => KINDS.iter().map(|kind| kind.code()).collect(),

@@ -3,20 +3,26 @@
 //! Only the broker that a change is for knows its own file, so changes of brokers are checked there and not again by the
 //! controller that they are passed on to. What is left goes to the controller, and its answers are put back in the order
 //! of the request.
+//!
+//! As in Kafka, a caller without rights sees validation errors. Those checks open no file and change nothing: key stores are read and log
+//! levels are set only after authorization.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::protocol::StrBytes;
+use tokio::time::Instant;
 
-use super::loggers;
+use super::{authorize, current_layers, key_stores, loggers};
 use crate::api::RequestContext;
 use crate::api::controller_gate::{DEFAULT_WAIT, submit, unexpected};
 use crate::api::errors::{invalid_request, of_config};
+use crate::api::forwarding::{Forwardable, forward_part};
 use crate::config::alter::{self, Op, Resource};
 use crate::config::property::split_list;
 use crate::config::{Layers, Props};
 use crate::controller::command::{ApiError, Command, ConfigChange, ConfigOp, Reply};
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
+use crate::security::acl::{self, Operation};
 use crate::types::{ErrorCode, NodeId};
 
 /// What became of the resources that the controller was asked for.
@@ -43,45 +49,156 @@ struct Broker<'a> {
     is_forwarded: bool,
 }
 
-/// Does what is asked, and says what became of each, in order. `replaces`: what is not named is reset (KIP-133).
-pub(super) async fn alter_all(
+/// What AlterConfigs and IncrementalAlterConfigs have in common.
+pub(super) trait AlterRequest: Forwardable {
+    /// True if keys that are not named are reset (KIP-133).
+    const REPLACES: bool;
+
+    fn validate_only(&self) -> bool;
+
+    fn asked(&self) -> Vec<Asked>;
+
+    /// The request with only the resources at these positions.
+    fn subset(&self, positions: &[usize]) -> Self;
+
+    /// The results and the throttle time in the controller's response.
+    fn reply(response: Self::Response) -> (Reply, i32);
+}
+
+/// The changes of one resource that only the controller can apply.
+type Pending = (ConfigResource, Vec<ConfigChange>);
+
+/// Returns the result for each resource in the request's order, and the controller's throttle time.
+pub(super) async fn alter_all<R: AlterRequest>(
     cx: &RequestContext,
-    asked: &[Asked],
-    replaces: bool,
-    validate_only: bool,
-) -> Vec<Result<(), ApiError>> {
-    let checked = {
-        let image = cx.broker.image();
-        let node = cx.broker.config.node_id;
-        let layers = image.configs().over(&cx.broker.layers.load(), node);
-        let is_controller = cx.connection.listener.is_controller;
-        let is_forwarded = cx.connection.is_forwarded;
-        let broker = Broker { image: &image, layers: &layers, node, is_controller, is_forwarded };
-        check_all(&broker, asked, replaces)
-    };
-    let mut changes = Vec::new();
-    // `None` is done here; the others wait for the controller.
-    let decided: Vec<Result<Option<ConfigResource>, ApiError>> = checked
-        .into_iter()
-        .map(|checked| {
-            let (resource, keys) = checked?;
-            if resource.kind == ResourceType::BrokerLogger {
-                loggers::alter(&keys, validate_only)?;
-                return Ok(None);
+    request: &R,
+) -> (Vec<Result<(), ApiError>>, i32) {
+    let mut results = Vec::new();
+    let (mut positions, mut pending) = (Vec::new(), Vec::new());
+    for preprocessed in preprocess(cx, request.asked(), R::REPLACES, request.validate_only()).await {
+        let at = results.len();
+        results.push(preprocessed.map(|changes| {
+            if let Some(changes) = changes {
+                positions.push(at);
+                pending.push(changes);
             }
-            changes.push((resource.clone(), keys));
-            Ok(Some(resource))
-        })
-        .collect();
-    let outcomes = persist(cx, changes, replaces, validate_only).await;
-    let outcome = |decided: Result<Option<ConfigResource>, ApiError>| {
-        let Some(resource) = decided? else { return Ok(()) };
-        match &outcomes {
-            Err(error) => Err(error.clone()),
-            Ok(all) => all.get(&resource).cloned().unwrap_or(Err(ErrorCode::UnknownServerError.into())),
+        }));
+    }
+    if pending.is_empty() {
+        return (results, 0);
+    }
+    let resources: Vec<ConfigResource> = pending.iter().map(|(resource, _)| resource.clone()).collect();
+    let (controller, started) = (&cx.broker.controller, Instant::now());
+    let may_forward = !cx.connection.listener.is_controller && controller.has_remote();
+    let mut applied = None;
+    if !may_forward || controller.is_local() {
+        let outcomes = authorize_and_persist(cx, pending, R::REPLACES, request.validate_only()).await;
+        let lost_leadership = outcomes.as_ref().is_err_and(|error| error.code == ErrorCode::NotController);
+        applied = (!(may_forward && lost_leadership)).then_some((outcomes, 0));
+    }
+    let (outcomes, throttle_time_ms) = match applied {
+        Some(applied) => applied,
+        None => {
+            let (reply, throttle_time_ms) =
+                R::reply(forward_part(cx, request.subset(&positions), started).await);
+            (outcomes_of(reply), throttle_time_ms)
         }
     };
-    decided.into_iter().map(outcome).collect()
+    for (at, resource) in positions.into_iter().zip(resources) {
+        results[at] = match &outcomes {
+            Err(error) => Err(error.clone()),
+            Ok(all) => all.get(&resource).cloned().unwrap_or(Err(ErrorCode::UnknownServerError.into())),
+        };
+    }
+    (results, throttle_time_ms)
+}
+
+/// Does this node's part for each resource. `None` stands for a resource that needs no controller.
+async fn preprocess(
+    cx: &RequestContext,
+    asked: Vec<Asked>,
+    replaces: bool,
+    validate_only: bool,
+) -> Vec<Result<Option<Pending>, ApiError>> {
+    let (image, layers) = (cx.broker.image(), current_layers(cx));
+    let broker = Broker {
+        image: &image,
+        layers: &layers,
+        node: cx.broker.config.node_id,
+        is_controller: cx.connection.listener.is_controller,
+        is_forwarded: cx.connection.is_forwarded,
+    };
+    let mut results = Vec::with_capacity(asked.len());
+    for checked in check_all(&broker, &asked, replaces) {
+        results.push(match checked {
+            Ok((resource, changes)) if resource.kind == ResourceType::BrokerLogger => {
+                alter_loggers(cx, &resource, &changes, validate_only).map(|()| None)
+            }
+            Ok((resource, changes)) => {
+                let checked = check_key_stores(cx, &broker, &resource, &changes, replaces).await;
+                checked.map(|()| Some((resource, changes)))
+            }
+            Err(error) => Err(error),
+        });
+    }
+    results
+}
+
+fn alter_loggers(
+    cx: &RequestContext,
+    resource: &ConfigResource,
+    changes: &[ConfigChange],
+    validate_only: bool,
+) -> Result<(), ApiError> {
+    let on_controller = cx.connection.listener.is_controller;
+    let operation = if on_controller { Operation::ClusterAction } else { Operation::AlterConfigs };
+    authorize(cx, operation, resource.kind, &resource.name)?;
+    check_broker_id(cx.broker.config.node_id, &resource.name)?;
+    loggers::alter(changes, validate_only)
+}
+
+/// Rejects a change of this node's TLS settings that its listeners could not load.
+async fn check_key_stores(
+    cx: &RequestContext,
+    broker: &Broker<'_>,
+    resource: &ConfigResource,
+    changes: &[ConfigChange],
+    replaces: bool,
+) -> Result<(), ApiError> {
+    let is_this_node = resource.kind == ResourceType::Broker && resource.name.parse() == Ok(broker.node);
+    if !is_this_node || broker.is_forwarded {
+        return Ok(());
+    }
+    // The denial is final: a controller with newer ACLs could accept a change that nobody has validated. A grant is logged there.
+    if !cx.is_allowed(Operation::AlterConfigs, acl::Resource::Cluster) {
+        authorize(cx, Operation::AlterConfigs, resource.kind, &resource.name)?;
+    }
+    let current = broker.image.configs().props(resource);
+    let next = changed_props(broker, Resource::Broker, &current, changes, replaces)?;
+    let removed = current.keys().filter(|key| !next.contains_key(*key));
+    let keys: Vec<String> = changes.iter().map(|change| &change.name).chain(removed).cloned().collect();
+    key_stores::validate(cx, broker.layers.with_broker(next), &keys).await
+}
+
+/// The controller's part.
+async fn authorize_and_persist(
+    cx: &RequestContext,
+    mut pending: Vec<Pending>,
+    replaces: bool,
+    validate_only: bool,
+) -> Result<Outcomes, ApiError> {
+    let mut outcomes = Outcomes::new();
+    pending.retain(|(resource, _)| {
+        match authorize(cx, Operation::AlterConfigs, resource.kind, &resource.name) {
+            Ok(()) => true,
+            Err(denial) => {
+                outcomes.insert(resource.clone(), Err(denial));
+                false
+            }
+        }
+    });
+    outcomes.append(&mut persist(cx, pending, replaces, validate_only).await?);
+    Ok(outcomes)
 }
 
 async fn persist(
@@ -102,7 +219,11 @@ async fn persist(
     } else {
         Command::IncrementalAlterConfigs { changes, validate_only }
     };
-    match submit(cx, command, DEFAULT_WAIT).await? {
+    outcomes_of(submit(cx, command, DEFAULT_WAIT).await?)
+}
+
+fn outcomes_of(reply: Reply) -> Result<Outcomes, ApiError> {
+    match reply {
         Reply::AlterConfigs(outcomes) => Ok(outcomes.into_iter().collect()),
         other => Err(unexpected(&other)),
     }
@@ -149,7 +270,7 @@ fn check_one(
     };
     let resource = ConfigResource::new(kind, &*asked.name);
     let is_named_broker = kind == ResourceType::Broker && !asked.name.is_empty();
-    if kind == ResourceType::BrokerLogger || (is_named_broker && !broker.is_controller) {
+    if is_named_broker && !broker.is_controller {
         check_broker_id(broker.node, &asked.name)?;
     }
     let changes: Vec<ConfigChange> = asked
@@ -223,10 +344,21 @@ fn check_broker_change(
             return Err(ApiError::new(ErrorCode::InvalidConfig, why));
         }
     }
+    let next = changed_props(broker, kind, &current, changes, replaces)?;
+    alter::validate(broker.layers, kind, &current, &next).map_err(|error| of_config(&error))
+}
+
+/// The dynamic settings that a broker resource has after `changes`.
+fn changed_props(
+    broker: &Broker<'_>,
+    kind: Resource,
+    current: &Props,
+    changes: &[ConfigChange],
+    replaces: bool,
+) -> Result<Props, ApiError> {
     let ops: Vec<(String, Op)> = changes.iter().map(|change| (change.name.clone(), op(change))).collect();
     let base = if replaces { Props::new() } else { current.clone() };
-    let next = alter::apply(broker.layers, kind, &base, &ops).map_err(|error| of_config(&error))?;
-    alter::validate(broker.layers, kind, &current, &next).map_err(|error| of_config(&error))
+    alter::apply(broker.layers, kind, &base, &ops).map_err(|error| of_config(&error))
 }
 
 fn op(change: &ConfigChange) -> Op {

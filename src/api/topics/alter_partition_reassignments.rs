@@ -1,10 +1,13 @@
 //! AlterPartitionReassignments: partitions moved to other brokers, or no longer (KIP-455, KIP-860).
 
+use std::time::Duration;
+
 use kafka_protocol::messages::TopicName as WireTopicName;
 
 use super::wire_name;
-use crate::api::controller_gate::{submit, unexpected, wait_of};
+use crate::api::controller_gate::{require_cluster, submit, unexpected, wait_of};
 use crate::api::errors::code_and_message;
+use crate::api::forwarding::Forwardable;
 use crate::api::{Api, On, RequestContext};
 use crate::controller::command::{ApiError, Command, Reassignment, Reply};
 use crate::schema::api::alter_partition_reassignments_request::ReassignableTopic;
@@ -12,6 +15,7 @@ use crate::schema::api::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 use crate::schema::api::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
+use crate::security::acl::Operation;
 use crate::types::{PartitionIndex, TopicName};
 
 /// Before this version the number of replicas may always change.
@@ -30,6 +34,9 @@ impl Api for AlterPartitionReassignments {
         cx: &RequestContext,
         request: AlterPartitionReassignmentsRequest,
     ) -> AlterPartitionReassignmentsResponse {
+        if let Err(error) = require_cluster(cx, Operation::Alter) {
+            return request.error_response(cx.version, &error);
+        }
         let wait = wait_of(request.timeout_ms);
         let allow = cx.version < FACTOR_FROM || request.allow_replication_factor_change;
         let topics: Vec<(TopicName, Vec<Reassignment>)> = request.topics.iter().map(wanted).collect();
@@ -44,6 +51,17 @@ impl Api for AlterPartitionReassignments {
             Err(error) => refused(&request.topics, &error),
         };
         response.with_allow_replication_factor_change(allow)
+    }
+}
+
+impl Forwardable for AlterPartitionReassignmentsRequest {
+    fn timeout(&self) -> Duration {
+        wait_of(self.timeout_ms)
+    }
+
+    fn error_response(self, version: i16, error: &ApiError) -> AlterPartitionReassignmentsResponse {
+        let allow = version < FACTOR_FROM || self.allow_replication_factor_change;
+        refused(&self.topics, error).with_allow_replication_factor_change(allow)
     }
 }
 

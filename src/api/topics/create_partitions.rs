@@ -1,17 +1,21 @@
 //! CreatePartitions: more partitions for topics that are there (KIP-195).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use kafka_protocol::messages::TopicName as WireTopicName;
 
 use super::wire_name;
 use crate::api::controller_gate::{submit, unexpected, wait_of};
 use crate::api::errors::{code_and_message, invalid_request};
+use crate::api::forwarding::Forwardable;
 use crate::api::{Api, On, RequestContext};
 use crate::controller::command::{ApiError, Command, NewPartitions, Reply};
 use crate::schema::api::create_partitions_request::CreatePartitionsTopic;
 use crate::schema::api::create_partitions_response::CreatePartitionsTopicResult;
 use crate::schema::api::{CreatePartitionsRequest, CreatePartitionsResponse};
+use crate::security::acl::{Operation, Resource};
+use crate::types::ErrorCode;
 
 /// Key 37.
 pub struct CreatePartitions;
@@ -31,7 +35,11 @@ impl Api for CreatePartitions {
         let twice = asked.iter().filter(|&(_, &times)| times > 1);
         let mut results: Vec<_> = twice.map(|(name, _)| result(name.clone(), Err(&duplicate))).collect();
         let once = request.topics.into_iter().filter(|topic| asked.get(&topic.name) == Some(&1));
-        let topics: Vec<NewPartitions> = once.map(new_partitions).collect();
+        let (authorized, denied): (Vec<_>, Vec<_>) =
+            once.partition(|topic| cx.authorize(Operation::Alter, Resource::Topic(&topic.name)));
+        let denial = ErrorCode::TopicAuthorizationFailed.into();
+        results.extend(denied.into_iter().map(|topic| result(topic.name, Err(&denial))));
+        let topics: Vec<NewPartitions> = authorized.into_iter().map(new_partitions).collect();
         if !topics.is_empty() {
             let names: Vec<_> = topics.iter().map(|wanted| wanted.topic.clone()).collect();
             let command = Command::CreatePartitions { topics, validate_only: request.validate_only };
@@ -53,6 +61,22 @@ impl Api for CreatePartitions {
     }
 }
 
+impl Forwardable for CreatePartitionsRequest {
+    fn timeout(&self) -> Duration {
+        wait_of(self.timeout_ms)
+    }
+
+    fn is_idempotent(&self) -> bool {
+        self.validate_only
+    }
+
+    fn error_response(self, _version: i16, error: &ApiError) -> CreatePartitionsResponse {
+        let names: BTreeSet<WireTopicName> = self.topics.into_iter().map(|topic| topic.name).collect();
+        let results = names.into_iter().map(|name| result(name, Err(error)));
+        CreatePartitionsResponse::default().with_results(results.collect())
+    }
+}
+
 fn new_partitions(topic: CreatePartitionsTopic) -> NewPartitions {
     let ids = |ids: Vec<kafka_protocol::messages::BrokerId>| ids.into_iter().map(|id| id.0).collect();
     let assignments = topic.assignments.map(|all| all.into_iter().map(|one| ids(one.broker_ids)).collect());
@@ -71,7 +95,6 @@ mod tests {
     use crate::controller::remote::topics::{
         CREATE_PARTITIONS_VERSION, create_partitions_reply, create_partitions_request,
     };
-    use crate::types::ErrorCode;
 
     #[test]
     fn what_is_passed_on_and_its_answer_come_over_the_wire_as_they_are() {

@@ -1,6 +1,7 @@
 //! CreateTopics: makes topics, or only says what would become of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use kafka_protocol::messages::TopicName as WireTopicName;
 use kafka_protocol::protocol::StrBytes;
@@ -9,12 +10,15 @@ use super::wire_name;
 use crate::api::configs::current_layers;
 use crate::api::controller_gate::{submit, unexpected, wait_of};
 use crate::api::errors::{code_and_message, invalid_request};
+use crate::api::forwarding::Forwardable;
 use crate::api::{Api, On, RequestContext};
 use crate::config::{Entry, Layers, Props, Source};
 use crate::controller::command::{ApiError, Command, CreatedConfigs, CreatedTopic, NewTopic, Reply};
 use crate::schema::api::create_topics_request::CreatableTopic;
 use crate::schema::api::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use crate::schema::api::{CreateTopicsRequest, CreateTopicsResponse};
+use crate::security::acl::{Operation, Resource};
+use crate::types::{CLUSTER_METADATA, ErrorCode};
 
 /// From this version on the answer tells what the topic came to be (KIP-525).
 const DESCRIBED_FROM: i16 = 5;
@@ -34,7 +38,15 @@ impl Api for CreateTopics {
             *asked.entry(topic.name.clone()).or_default() += 1;
         }
         let once = |topic: &CreatableTopic| asked.get(&topic.name) == Some(&1);
-        let topics: Vec<NewTopic> = request.topics.into_iter().filter(once).map(new_topic).collect();
+        let may_create_any = cx.is_allowed(Operation::Create, Resource::Cluster);
+        // The controller rejects the metadata topic with INVALID_REQUEST, whoever requests it.
+        let (authorized, denied): (Vec<_>, Vec<_>) =
+            request.topics.into_iter().filter(once).partition(|topic| {
+                may_create_any
+                    || **topic.name == *CLUSTER_METADATA
+                    || cx.authorize(Operation::Create, Resource::Topic(&topic.name))
+            });
+        let topics: Vec<NewTopic> = authorized.into_iter().map(new_topic).collect();
         let mut answers = Vec::new();
         if !topics.is_empty() {
             let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
@@ -59,7 +71,25 @@ impl Api for CreateTopics {
         let duplicate = invalid_request("Duplicate topic name.");
         let twice = asked.into_iter().filter(|(_, times)| *times > 1);
         answers.extend(twice.map(|(name, _)| failed(name, &duplicate)));
+        let denial = ApiError::new(ErrorCode::TopicAuthorizationFailed, "Authorization failed.");
+        answers.extend(denied.into_iter().map(|topic| failed(topic.name, &denial)));
         CreateTopicsResponse::default().with_topics(answers)
+    }
+}
+
+impl Forwardable for CreateTopicsRequest {
+    fn timeout(&self) -> Duration {
+        wait_of(self.timeout_ms)
+    }
+
+    fn is_idempotent(&self) -> bool {
+        self.validate_only
+    }
+
+    fn error_response(self, _version: i16, error: &ApiError) -> CreateTopicsResponse {
+        let names: BTreeSet<WireTopicName> = self.topics.into_iter().map(|topic| topic.name).collect();
+        CreateTopicsResponse::default()
+            .with_topics(names.into_iter().map(|name| failed(name, error)).collect())
     }
 }
 
@@ -86,15 +116,16 @@ fn failed(name: WireTopicName, error: &ApiError) -> CreatableTopicResult {
 }
 
 fn succeeded(cx: &RequestContext, name: WireTopicName, created: CreatedTopic) -> CreatableTopicResult {
-    let result = CreatableTopicResult::default()
-        .with_name(name)
-        .with_error_message(None)
-        .with_topic_id(created.id.0)
-        .with_num_partitions(created.partitions)
-        .with_replication_factor(created.replication_factor);
+    let result =
+        CreatableTopicResult::default().with_name(name).with_error_message(None).with_topic_id(created.id.0);
     if cx.version < DESCRIBED_FROM {
         return result;
     }
+    if !cx.is_allowed(Operation::DescribeConfigs, Resource::Topic(&result.name)) {
+        return result.with_topic_config_error_code(ErrorCode::TopicAuthorizationFailed.code());
+    }
+    let result =
+        result.with_num_partitions(created.partitions).with_replication_factor(created.replication_factor);
     let configs = match created.configs {
         CreatedConfigs::Own(own) => describe(&current_layers(cx), &own),
         CreatedConfigs::Told(configs) => configs,
@@ -153,7 +184,7 @@ mod tests {
     #[test]
     fn what_is_passed_on_and_its_answer_come_over_the_wire_as_they_are() {
         use crate::controller::remote::topics::{CREATE_VERSION, create_reply, create_request};
-        use crate::types::{ErrorCode, TopicId};
+        use crate::types::TopicId;
         let plain =
             NewTopic { name: "a".to_owned(), partitions: -1, replication_factor: 3, ..NewTopic::default() };
         let chosen = NewTopic {

@@ -1,17 +1,20 @@
 //! DeleteTopics: by name or by id (KIP-516).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use kafka_protocol::messages::TopicName as WireTopicName;
 
 use super::wire_name;
 use crate::api::controller_gate::{submit, unexpected, wait_of};
 use crate::api::errors::{code_and_message, invalid_request};
+use crate::api::forwarding::Forwardable;
 use crate::api::{Api, On, RequestContext};
 use crate::controller::command::{ApiError, Command, Reply, TopicRef};
 use crate::metadata::MetadataImage;
 use crate::schema::api::delete_topics_response::DeletableTopicResult;
 use crate::schema::api::{DeleteTopicsRequest, DeleteTopicsResponse};
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, TopicId, TopicName};
 
 /// From this version on there is a code for "deletion is switched off".
@@ -29,17 +32,19 @@ impl Api for DeleteTopics {
     const ON: On = On::Both;
 
     async fn handle(cx: &RequestContext, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
-        let timeout = wait_of(request.timeout_ms);
-        let wanted = wanted(cx.version, request);
-        if !cx.broker.config.delete_topic_enable {
-            let error: ApiError = if cx.version < DISABLED_CODE_FROM {
-                invalid_request("Topic deletion is disabled.")
-            } else {
-                ErrorCode::TopicDeletionDisabled.into()
-            };
-            return answer(wanted.into_iter().map(|(name, id)| failed(name, id, &error)).collect());
+        if let Err(error) = check_enabled(cx) {
+            return request.error_response(cx.version, &error);
         }
-        let Plan { mut answers, to_delete } = Plan::of(&cx.broker.image(), wanted);
+        let timeout = request.timeout();
+        let may_delete_any = cx.is_allowed(Operation::Delete, Resource::Cluster);
+        // Ids are resolved to names in this node's image then, which is complete only once the controller is active.
+        if !may_delete_any && let Err(error) = submit(cx, Command::DeleteTopics(Vec::new()), timeout).await {
+            return request.error_response(cx.version, &error);
+        }
+        let authorize = |operation, name: &str| cx.authorize(operation, Resource::Topic(name));
+        let per_topic = (!may_delete_any).then_some::<TopicAuthorizer<'_>>(&authorize);
+        let Plan { mut answers, to_delete } =
+            Plan::of(&cx.broker.image(), wanted(cx.version, request), per_topic);
         if !to_delete.is_empty() {
             let outcomes = match submit(cx, Command::DeleteTopics(to_delete.clone()), timeout).await {
                 Ok(Reply::DeleteTopics(outcomes)) => outcomes,
@@ -48,9 +53,38 @@ impl Api for DeleteTopics {
             };
             answers.extend(outcomes.into_iter().map(deleted));
         }
+        // The order must depend only on what the response shows, or it would reveal which topics exist.
+        answers.sort_by(|a, b| (&a.name, a.topic_id).cmp(&(&b.name, b.topic_id)));
         answer(answers)
     }
 }
+
+impl Forwardable for DeleteTopicsRequest {
+    fn timeout(&self) -> Duration {
+        wait_of(self.timeout_ms)
+    }
+
+    fn check_on_broker(cx: &RequestContext) -> Result<(), ApiError> {
+        check_enabled(cx)
+    }
+
+    fn error_response(self, version: i16, error: &ApiError) -> DeleteTopicsResponse {
+        answer(wanted(version, self).into_iter().map(|(name, id)| failed(name, id, error)).collect())
+    }
+}
+
+fn check_enabled(cx: &RequestContext) -> Result<(), ApiError> {
+    if cx.broker.config.delete_topic_enable {
+        Ok(())
+    } else if cx.version < DISABLED_CODE_FROM {
+        Err(invalid_request("Topic deletion is disabled."))
+    } else {
+        Err(ErrorCode::TopicDeletionDisabled.into())
+    }
+}
+
+/// Decides whether the client may perform an operation on the named topic.
+type TopicAuthorizer<'a> = &'a (dyn Fn(Operation, &str) -> bool + Sync);
 
 /// What became of one topic: what it is called, or why it is still there.
 type Outcome = (TopicRef, Result<(TopicName, TopicId), ApiError>);
@@ -88,7 +122,8 @@ struct Plan {
 }
 
 impl Plan {
-    fn of(image: &MetadataImage, wanted: Vec<Wanted>) -> Plan {
+    /// `per_topic` is `None` for a client that may delete every topic.
+    fn of(image: &MetadataImage, wanted: Vec<Wanted>, per_topic: Option<TopicAuthorizer<'_>>) -> Plan {
         let mut plan = Plan::default();
         let mut names: BTreeMap<WireTopicName, usize> = BTreeMap::new();
         let mut ids: BTreeMap<TopicId, usize> = BTreeMap::new();
@@ -104,6 +139,8 @@ impl Plan {
         for (&id, &times) in &ids {
             if times > 1 {
                 plan.refuse(None, id, "Duplicate topic id.");
+            } else if let Some(denied) = per_topic.and_then(|authorize| denial_by_id(image, id, authorize)) {
+                plan.answers.push(denied);
             } else {
                 once.insert(TopicRef::Id(id));
             }
@@ -112,6 +149,9 @@ impl Plan {
             let id = image.topics().id_of(&name);
             if times > 1 {
                 plan.refuse(Some(name), TopicId::NIL, "Duplicate topic name.");
+            } else if let Some(code) = per_topic.and_then(|authorize| denial_by_name(image, &name, authorize))
+            {
+                plan.answers.push(failed(Some(name), TopicId::NIL, &code.into()));
             } else if ids.contains_key(&id) {
                 once.remove(&TopicRef::Id(id));
                 let why = "The provided topic name maps to an ID that was already supplied.";
@@ -126,6 +166,33 @@ impl Plan {
 
     fn refuse(&mut self, name: Option<WireTopicName>, id: TopicId, why: &str) {
         self.answers.push(failed(name, id, &invalid_request(why)));
+    }
+}
+
+/// An id is no secret, but the name behind it is shown only to a client that may describe the topic.
+fn denial_by_id(
+    image: &MetadataImage,
+    id: TopicId,
+    authorize: TopicAuthorizer<'_>,
+) -> Option<DeletableTopicResult> {
+    let Some(topic) = image.topics().get_by_id(id) else {
+        return Some(failed(None, id, &ErrorCode::UnknownTopicId.into()));
+    };
+    if authorize(Operation::Delete, &topic.name) {
+        return None;
+    }
+    let name = authorize(Operation::Describe, &topic.name).then(|| wire_name(&topic.name));
+    Some(failed(name, id, &ErrorCode::TopicAuthorizationFailed.into()))
+}
+
+/// Only a client that may describe the topic learns whether it exists.
+fn denial_by_name(image: &MetadataImage, name: &str, authorize: TopicAuthorizer<'_>) -> Option<ErrorCode> {
+    if !authorize(Operation::Describe, name) {
+        Some(ErrorCode::TopicAuthorizationFailed)
+    } else if image.topics().get(name).is_none() {
+        Some(ErrorCode::UnknownTopicOrPartition)
+    } else {
+        (!authorize(Operation::Delete, name)).then_some(ErrorCode::TopicAuthorizationFailed)
     }
 }
 
@@ -150,7 +217,7 @@ mod tests {
     fn plan(wanted: &[(Option<&str>, u128)]) -> (Vec<TopicRef>, Vec<(i16, String)>) {
         let wanted =
             wanted.iter().map(|(name, id)| (name.map(wire_name), TopicId(uuid::Uuid::from_u128(*id))));
-        let plan = Plan::of(&image(&[("a", 1), ("b", 1)], &[]), wanted.collect());
+        let plan = Plan::of(&image(&[("a", 1), ("b", 1)], &[]), wanted.collect(), None);
         let refused = plan.answers.iter();
         let message = |a: &DeletableTopicResult| a.error_message.as_ref().map_or("", |m| m).to_owned();
         let refused = refused.map(|a| (a.error_code, message(a))).collect();
@@ -192,7 +259,7 @@ mod tests {
         let topics = vec![TopicRef::Name("b".into()), TopicRef::Id(unknown), TopicRef::Id(a)];
         let request = crate::api::test_wire::over_the_wire(DELETE_VERSION, &delete_request(&topics, 7));
         assert_eq!(request.timeout_ms, 7);
-        let plan = Plan::of(&image(&[("a", 1), ("b", 1)], &[]), wanted(DELETE_VERSION, request));
+        let plan = Plan::of(&image(&[("a", 1), ("b", 1)], &[]), wanted(DELETE_VERSION, request), None);
         assert_eq!((&plan.to_delete, plan.answers.len()), (&topics, 0));
         let error = ApiError::new(ErrorCode::UnknownTopicId, "This server does not host this topic ID.");
         let done = [Ok(("b".into(), TopicId(topic_id(1)))), Err(error), Ok(("a".into(), a))];

@@ -6,7 +6,7 @@ use kafka_protocol::messages::{BrokerId, TopicName as WireTopicName};
 
 use super::wire_name;
 use crate::api::internal_topics::is_internal;
-use crate::api::{Api, On, RequestContext, authorized};
+use crate::api::{Api, On, RequestContext};
 use crate::controller::decide::topics::invalid_name;
 use crate::metadata::{MetadataImage, NO_LEADER, Partition, Topic};
 use crate::schema::api::describe_topic_partitions_request::Cursor as Begin;
@@ -14,6 +14,7 @@ use crate::schema::api::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
 use crate::schema::api::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, NodeId, PartitionIndex};
 
 /// Key 75.
@@ -32,8 +33,19 @@ impl Api for DescribeTopicPartitions {
         let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
         let limit = limit.min(cx.broker.config.max_request_partition_size_limit).max(1);
         let image = cx.broker.image();
-        let view = View { image: &image, listener: &cx.connection.listener.name };
-        view.answer(request, limit)
+        let lists_all = request.topics.is_empty();
+        let may_describe = |name: &str| {
+            let topic = Resource::Topic(name);
+            if lists_all {
+                cx.is_allowed(Operation::Describe, topic)
+            } else {
+                cx.authorize(Operation::Describe, topic)
+            }
+        };
+        let operations = |name: &str| cx.authorized_operations(Resource::Topic(name));
+        let listener = &cx.connection.listener.name;
+        View { image: &image, listener, may_describe: &may_describe, operations: &operations }
+            .answer(request, limit)
     }
 }
 
@@ -41,6 +53,9 @@ impl Api for DescribeTopicPartitions {
 struct View<'a> {
     image: &'a MetadataImage,
     listener: &'a str,
+    may_describe: &'a dyn Fn(&str) -> bool,
+    /// The authorized operations on a topic.
+    operations: &'a dyn Fn(&str) -> i32,
 }
 
 impl View<'_> {
@@ -63,12 +78,16 @@ impl View<'_> {
         let mut page = Page { left: limit, response: DescribeTopicPartitionsResponse::default() };
         let begin = |name: &str| if *name == **from { first } else { 0 };
         if all {
-            for topic in self.image.topics().iter_from(&from) {
+            // Topics are filtered before paging, so that the cursor never names a hidden one.
+            for topic in self.image.topics().iter_from(&from).filter(|topic| (self.may_describe)(&topic.name))
+            {
                 if page.is_full(&topic.name) || !self.add(&mut page, topic, begin(&topic.name)) {
                     break;
                 }
             }
         } else {
+            let (named, denied): (Vec<_>, Vec<_>) =
+                named.into_iter().partition(|name| (self.may_describe)(name));
             for name in named {
                 if page.is_full(name) {
                     break;
@@ -79,9 +98,14 @@ impl View<'_> {
                             break;
                         }
                     }
-                    None => page.response.topics.push(unknown(name)),
+                    None => page.response.topics.push(unknown(name, (self.operations)(name))),
                 }
             }
+            page.response.topics.extend(denied.into_iter().map(|name| {
+                DescribeTopicPartitionsResponseTopic::default()
+                    .with_error_code(ErrorCode::TopicAuthorizationFailed.code())
+                    .with_name(Some(name.clone()))
+            }));
         }
         page.response
     }
@@ -98,7 +122,7 @@ impl View<'_> {
                 .with_topic_id(topic.id.0)
                 .with_is_internal(is_internal(&topic.name))
                 .with_partitions(partitions)
-                .with_topic_authorized_operations(authorized::TOPIC),
+                .with_topic_authorized_operations((self.operations)(&topic.name)),
         );
         let fits = next >= topic.partitions.len();
         if !fits {
@@ -154,7 +178,7 @@ impl Page {
     }
 }
 
-fn unknown(name: &WireTopicName) -> DescribeTopicPartitionsResponseTopic {
+fn unknown(name: &WireTopicName, operations: i32) -> DescribeTopicPartitionsResponseTopic {
     let error = match invalid_name(name) {
         None => ErrorCode::UnknownTopicOrPartition,
         Some(_why) => ErrorCode::InvalidTopicException,
@@ -163,7 +187,7 @@ fn unknown(name: &WireTopicName) -> DescribeTopicPartitionsResponseTopic {
         .with_error_code(error.code())
         .with_name(Some(name.clone()))
         .with_is_internal(is_internal(name))
-        .with_topic_authorized_operations(authorized::TOPIC)
+        .with_topic_authorized_operations(operations)
 }
 
 /// A cursor that points nowhere makes the whole request wrong, which each topic is told.
@@ -184,7 +208,7 @@ mod tests {
 
     fn ask(topics: &[&str], cursor: Option<(&str, i32)>, limit: usize) -> (String, Option<(String, i32)>) {
         let image = image(&[("a", 3), ("b", 1), ("c", 2)], &[]);
-        let view = View { image: &image, listener: "PLAINTEXT" };
+        let view = View { image: &image, listener: "PLAINTEXT", may_describe: &|_| true, operations: &|_| 0 };
         let topics = topics.iter().map(|name| TopicRequest::default().with_name(wire_name(name)));
         let cursor = cursor.map(|(name, index)| {
             Begin::default().with_topic_name(wire_name(name)).with_partition_index(index)
@@ -230,7 +254,7 @@ mod tests {
     #[test]
     fn a_leader_without_the_listener_cannot_be_reached() {
         let image = image(&[("a", 1)], &[]);
-        let view = View { image: &image, listener: "OTHER" };
+        let view = View { image: &image, listener: "OTHER", may_describe: &|_| true, operations: &|_| 0 };
         let response = view.answer(DescribeTopicPartitionsRequest::default(), 9);
         let partition = &response.topics[0].partitions[0];
         assert_eq!((partition.leader_id.0, partition.offline_replicas.len()), (NO_LEADER, 1));

@@ -1,15 +1,19 @@
 //! ElectLeaders: back to preferred leaders, or any leader at all (KIP-183, KIP-460).
 
+use std::time::Duration;
+
 use kafka_protocol::messages::TopicName as WireTopicName;
 
 use super::wire_name;
-use crate::api::controller_gate::{submit, unexpected, wait_of};
+use crate::api::controller_gate::{require_cluster, submit, unexpected, wait_of};
 use crate::api::errors::{code_and_message, invalid_request};
+use crate::api::forwarding::Forwardable;
 use crate::api::{Api, On, RequestContext};
 use crate::controller::command::{ApiError, Command, ElectionKind, Reply};
 use crate::schema::api::elect_leaders_request::TopicPartitions;
 use crate::schema::api::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use crate::schema::api::{ElectLeadersRequest, ElectLeadersResponse};
+use crate::security::acl::Operation;
 use crate::types::{PartitionIndex, TopicName};
 
 /// Before this version there is only one kind of election.
@@ -25,7 +29,8 @@ impl Api for ElectLeaders {
     const ON: On = On::Both;
 
     async fn handle(cx: &RequestContext, request: ElectLeadersRequest) -> ElectLeadersResponse {
-        let outcome = match command(cx.version, &request) {
+        let outcome = match require_cluster(cx, Operation::Alter).and_then(|()| command(cx.version, &request))
+        {
             Ok(command) => elect(cx, command, request.timeout_ms).await,
             Err(error) => Err(error),
         };
@@ -33,6 +38,16 @@ impl Api for ElectLeaders {
             Ok(results) => ElectLeadersResponse::default().with_replica_election_results(results),
             Err(error) => refuse(cx.version, request.topic_partitions, &error),
         }
+    }
+}
+
+impl Forwardable for ElectLeadersRequest {
+    fn timeout(&self) -> Duration {
+        wait_of(self.timeout_ms)
+    }
+
+    fn error_response(self, version: i16, error: &ApiError) -> ElectLeadersResponse {
+        refuse(version, self.topic_partitions, error)
     }
 }
 

@@ -4,19 +4,22 @@
 //! for done, and other brokers hear of it later than the one that passed it on.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use kafka_protocol::messages::BrokerId;
-use tokio::time::Instant;
 
 use super::wire_name;
-use crate::api::controller_gate::{forward, wait_of};
+use crate::api::controller_gate::{require_cluster, wait_of};
 use crate::api::errors::code_and_message;
+use crate::api::forwarding::Forwardable;
 use crate::api::{Api, On, RequestContext};
+use crate::controller::command::ApiError;
 use crate::metadata::{MetadataImage, Topic};
 use crate::schema::api::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use crate::schema::api::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
+use crate::security::acl::Operation;
 use crate::types::{NodeId, PartitionIndex};
 
 /// Key 46.
@@ -32,15 +35,8 @@ impl Api for ListPartitionReassignments {
         cx: &RequestContext,
         request: ListPartitionReassignmentsRequest,
     ) -> ListPartitionReassignmentsResponse {
-        let deadline = Instant::now() + wait_of(request.timeout_ms);
-        match forward(cx, &request, true, deadline).await {
-            Ok(Some(response)) => return response,
-            Ok(None) => {}
-            Err(error) => {
-                let (code, message) = code_and_message(Some(&error));
-                let response = ListPartitionReassignmentsResponse::default();
-                return response.with_error_code(code).with_error_message(message);
-            }
+        if let Err(error) = require_cluster(cx, Operation::Describe) {
+            return request.error_response(cx.version, &error);
         }
         let image = cx.broker.image();
         let wanted = request.topics.map(|topics| {
@@ -53,6 +49,23 @@ impl Api for ListPartitionReassignments {
                 .collect(),
         };
         ListPartitionReassignmentsResponse::default().with_error_message(None).with_topics(topics)
+    }
+}
+
+impl Forwardable for ListPartitionReassignmentsRequest {
+    const CHANGES_METADATA: bool = false;
+
+    fn timeout(&self) -> Duration {
+        wait_of(self.timeout_ms)
+    }
+
+    fn is_idempotent(&self) -> bool {
+        true
+    }
+
+    fn error_response(self, _version: i16, error: &ApiError) -> ListPartitionReassignmentsResponse {
+        let (code, message) = code_and_message(Some(error));
+        ListPartitionReassignmentsResponse::default().with_error_code(code).with_error_message(message)
     }
 }
 

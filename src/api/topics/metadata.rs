@@ -9,9 +9,9 @@ use kafka_protocol::messages::{BrokerId, TopicName as WireTopicName};
 use tokio::time::timeout_at;
 
 use super::wire_name;
-use crate::api::auto_create::auto_create;
+use crate::api::auto_create::auto_create_for_client;
 use crate::api::internal_topics::is_internal;
-use crate::api::{Api, On, RequestContext, authorized};
+use crate::api::{Api, On, RequestContext};
 use crate::controller::decide::topics::invalid_name;
 use crate::metadata::MetadataImage;
 use crate::metadata::topics::{NO_LEADER, Partition, Topic};
@@ -21,6 +21,7 @@ use crate::schema::api::metadata_response::{
 };
 use crate::schema::api::{MetadataRequest, MetadataResponse};
 use crate::schema::text;
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
 /// Before this version an empty list of topics means all of them; from it on, none.
@@ -55,7 +56,10 @@ impl Api for Metadata {
         let image = match wanted {
             None => {
                 let image = cx.broker.image();
-                let all = image.topics().iter();
+                let all = image
+                    .topics()
+                    .iter()
+                    .filter(|topic| cx.is_allowed(Operation::Describe, Resource::Topic(&topic.name)));
                 response.topics = all.map(|topic| describe(cx, &image, topic, with_operations)).collect();
                 image
             }
@@ -64,12 +68,14 @@ impl Api for Metadata {
                 // deleted topic is gone must not be told that it is there again. Clients ask anew after their backoff,
                 // and find it.
                 let before = cx.broker.image();
-                if request.allow_auto_topic_creation && cx.broker.config.auto_create_topics_enable {
-                    auto_create(
-                        cx,
-                        named.iter().filter_map(|wanted| wanted.name.as_ref().map(|name| &***name)),
-                    )
-                    .await;
+                let auto_creates =
+                    request.allow_auto_topic_creation && cx.broker.config.auto_create_topics_enable;
+                let (named, denied) = authorize_names(cx, &before, named, auto_creates);
+                if auto_creates {
+                    let names = named.iter().filter_map(|wanted| wanted.name.as_ref().map(|name| &***name));
+                    // A topic that was deleted since `before` has not been authorized for creation.
+                    auto_create_for_client(cx, names.filter(|name| before.topics().get(name).is_none()))
+                        .await;
                 }
                 // To make one may have taken until there was another controller. Who leads the others is told as it is now.
                 let image = cx.broker.image();
@@ -80,7 +86,7 @@ impl Api for Metadata {
                     let seen = if is_assigning || wanted.find(&before).is_some() { &image } else { &before };
                     wanted.answer(cx, seen, with_operations)
                 });
-                response.topics = each.collect();
+                response.topics = each.chain(denied).collect();
                 image
             }
         };
@@ -89,10 +95,41 @@ impl Api for Metadata {
         // Clients send what they have for the controller to the broker named here, which passes it on.
         response.controller_id = BrokerId(cx.broker.some_broker(&image));
         if request.include_cluster_authorized_operations {
-            response.cluster_authorized_operations = authorized::CLUSTER;
+            let may_describe = cx.authorize(Operation::Describe, Resource::Cluster);
+            response.cluster_authorized_operations =
+                if may_describe { cx.authorized_operations(Resource::Cluster) } else { 0 };
         }
         response
     }
+}
+
+/// Splits off the responses for names that the client may not describe, or that are missing and that it may not create. Ids are
+/// authorized when they are resolved.
+fn authorize_names(
+    cx: &RequestContext,
+    image: &MetadataImage,
+    mut topics: Vec<Wanted>,
+    auto_creates: bool,
+) -> (Vec<Wanted>, Vec<MetadataResponseTopic>) {
+    let mut denied = Vec::new();
+    topics.retain(|wanted| {
+        let Some(name) = &wanted.name else { return true };
+        let may_create = || {
+            cx.is_allowed(Operation::Create, Resource::Cluster)
+                || cx.authorize(Operation::Create, Resource::Topic(name))
+        };
+        let may_describe = cx.authorize(Operation::Describe, Resource::Topic(name));
+        if may_describe && (!auto_creates || image.topics().get(name).is_some() || may_create()) {
+            return true;
+        }
+        let topic = MetadataResponseTopic::default()
+            .with_error_code(ErrorCode::TopicAuthorizationFailed.code())
+            .with_name(Some(name.clone()))
+            .with_is_internal(may_describe && is_internal(name));
+        denied.push(topic);
+        false
+    });
+    (topics, denied)
 }
 
 /// Where a broker has died a moment ago that leads something of what is asked for, waits until this broker knows who leads next. Clients
@@ -151,8 +188,18 @@ impl Wanted {
         with_operations: bool,
     ) -> MetadataResponseTopic {
         match self.find(image) {
-            Some(topic) => describe(cx, image, topic, with_operations),
-            None => self.missing(cx.version),
+            Some(topic)
+                if self.name.is_some() || cx.authorize(Operation::Describe, Resource::Topic(&topic.name)) =>
+            {
+                describe(cx, image, topic, with_operations)
+            }
+            // The response has the id and not the name.
+            Some(_) => self.missing(cx.version).with_error_code(ErrorCode::TopicAuthorizationFailed.code()),
+            None => {
+                let name = self.name.as_ref().filter(|_| with_operations);
+                let operations = name.map(|name| cx.authorized_operations(Resource::Topic(name)));
+                self.missing(cx.version).with_topic_authorized_operations(operations.unwrap_or(i32::MIN))
+            }
         }
     }
 
@@ -190,7 +237,7 @@ fn describe(
         topic.iter().map(|(index, partition)| describe_partition(cx, image, topic, index, partition));
     let mut answer = answer.with_partitions(partitions.collect());
     if with_operations {
-        answer.topic_authorized_operations = authorized::TOPIC;
+        answer.topic_authorized_operations = cx.authorized_operations(Resource::Topic(&topic.name));
     }
     cx.said(answer)
 }

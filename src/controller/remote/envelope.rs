@@ -4,6 +4,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable as _, HeaderVersion as _, Request};
@@ -22,9 +23,44 @@ use crate::wire::versions::known;
 pub const VERSION: i16 = 0;
 /// Tag of ours in the answer: the offset of the controller's newest image, 8 bytes.
 pub const TAG_OFFSET: i32 = 10_000;
+/// Tag of ours in the request: the milliseconds within which the broker needs the response, 4 bytes. Older controllers ignore it.
+const TAG_TIMEOUT: i32 = 10_000;
 /// A principal has no more bytes than this.
 const PRINCIPAL_BYTES_MAX: usize = 64 << 10;
 const PRINCIPAL_VERSION: i16 = 0;
+
+/// A client's request as a broker forwards it.
+pub(crate) struct ClientRequest<'a> {
+    /// The header and the body.
+    pub(crate) data: Bytes,
+    /// In the `Type:name` form.
+    pub(crate) principal: &'a str,
+    pub(crate) is_token_authenticated: bool,
+    pub(crate) address: IpAddr,
+}
+
+impl ClientRequest<'_> {
+    pub(crate) fn into_envelope(self, timeout_ms: i32) -> Result<EnvelopeRequest, String> {
+        let mut envelope = EnvelopeRequest::default()
+            .with_request_data(self.data)
+            .with_request_principal(Some(principal_to_wire(self.principal, self.is_token_authenticated)?))
+            .with_client_host_address(address_to_wire(self.address));
+        envelope.unknown_tagged_fields.insert(TAG_TIMEOUT, Bytes::copy_from_slice(&timeout_ms.to_be_bytes()));
+        Ok(envelope)
+    }
+}
+
+/// The time within which the broker needs the response, if it sent one.
+pub(crate) fn timeout_of(envelope: &EnvelopeRequest) -> Option<Duration> {
+    let bytes = envelope.unknown_tagged_fields.get(&TAG_TIMEOUT)?;
+    u64::try_from(i32::from_be_bytes(*bytes.first_chunk()?)).ok().map(Duration::from_millis)
+}
+
+/// The offset of the controller's image when it responded.
+pub(crate) fn offset_of(envelope: &EnvelopeResponse) -> Option<Offset> {
+    let bytes = envelope.unknown_tagged_fields.get(&TAG_OFFSET)?;
+    Some(i64::from_be_bytes(*bytes.first_chunk()?))
+}
 
 /// Puts `request` into an Envelope, without a principal where the broker asks for itself.
 ///
@@ -39,7 +75,7 @@ pub fn wrap<R: Request>(asker: Option<&Asker>, version: i16, request: &R) -> Res
     let mut data = BytesMut::with_capacity(size + 64);
     encode_request(&mut data, api, version, 0, None);
     request.encode(&mut data, version).map_err(|e| format!("{e:#}"))?;
-    let principal = asker.map(|asker| principal_to_wire(&asker.principal)).transpose()?;
+    let principal = asker.map(|asker| principal_to_wire(&asker.principal, false)).transpose()?;
     let address = asker.map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), |asker| asker.address);
     Ok(EnvelopeRequest::default()
         .with_request_data(data.freeze())
@@ -59,8 +95,7 @@ pub fn unwrap<R: Request>(
     if let Some(error) = error_of(envelope.error_code, None) {
         return Err(error.into());
     }
-    let offset = envelope.unknown_tagged_fields.get(&TAG_OFFSET);
-    let offset = offset.and_then(|bytes| Some(i64::from_be_bytes(*bytes.first_chunk()?)));
+    let offset = offset_of(&envelope);
     let unreadable = |why: String| {
         tracing::warn!(api = R::KEY, "the controller's answer cannot be read: {why}");
         ControllerError::TimedOut
@@ -75,10 +110,10 @@ pub fn unwrap<R: Request>(
 }
 
 /// A principal such as `User:alice` as Kafka's default serialisation has it.
-fn principal_to_wire(principal: &str) -> Result<Bytes, String> {
+fn principal_to_wire(principal: &str, token_authenticated: bool) -> Result<Bytes, String> {
     let (principal_type, name) = principal.split_once(':').unwrap_or(("User", principal));
     let (principal_type, name) = (principal_type.to_owned(), name.to_owned());
-    let data = DefaultPrincipalData { principal_type, name, token_authenticated: false };
+    let data = DefaultPrincipalData { principal_type, name, token_authenticated };
     let mut bytes = BytesMut::new();
     bytes.put_i16(PRINCIPAL_VERSION);
     data.encode(&mut bytes, PRINCIPAL_VERSION).map_err(|e| e.to_string())?;
@@ -86,13 +121,18 @@ fn principal_to_wire(principal: &str) -> Result<Bytes, String> {
 }
 
 /// The principal in an Envelope; `None` if the bytes are none.
-pub fn principal_from_wire(mut bytes: Bytes) -> Option<Arc<str>> {
+pub fn principal_from_wire(bytes: Bytes) -> Option<Arc<str>> {
+    decode_principal(bytes).map(|(principal, _)| principal)
+}
+
+/// The principal in an Envelope, and whether it authenticated with a delegation token.
+pub(crate) fn decode_principal(mut bytes: Bytes) -> Option<(Arc<str>, bool)> {
     if bytes.len() > PRINCIPAL_BYTES_MAX || bytes.try_get_i16().ok()? != PRINCIPAL_VERSION {
         return None;
     }
     let data = DefaultPrincipalData::decode(&mut bytes, PRINCIPAL_VERSION).ok()?;
     let whole = bytes.is_empty() && !data.principal_type.is_empty() && !data.principal_type.contains(':');
-    whole.then(|| format!("{}:{}", data.principal_type, data.name).into())
+    whole.then(|| (format!("{}:{}", data.principal_type, data.name).into(), data.token_authenticated))
 }
 
 fn address_to_wire(address: IpAddr) -> Bytes {
@@ -137,6 +177,19 @@ mod tests {
     }
 
     #[test]
+    fn the_token_flag_and_the_timeout_travel_with_a_clients_request() {
+        for is_token_authenticated in [false, true] {
+            let (data, address) = (Bytes::from_static(b"request"), IpAddr::from([10, 0, 0, 1]));
+            let request = ClientRequest { data, principal: "User:alice", is_token_authenticated, address };
+            let envelope = request.into_envelope(875).unwrap();
+            assert_eq!(timeout_of(&envelope), Some(Duration::from_millis(875)));
+            let principal = decode_principal(envelope.request_principal.unwrap());
+            assert_eq!(principal, Some(("User:alice".into(), is_token_authenticated)));
+        }
+        assert_eq!(timeout_of(&EnvelopeRequest::default()), None);
+    }
+
+    #[test]
     fn the_answer_comes_with_the_offset() {
         let response = UnregisterBrokerResponse::default().with_error_code(5);
         let mut data = BytesMut::new();
@@ -161,7 +214,7 @@ mod tests {
 
     #[test]
     fn bytes_that_are_no_principal_or_address_are_none() {
-        let good = principal_to_wire("User:alice").unwrap();
+        let good = principal_to_wire("User:alice", false).unwrap();
         for cut in 0..good.len() {
             assert_eq!(principal_from_wire(good.slice(..cut)), None, "{cut}");
         }

@@ -20,6 +20,7 @@ use super::active::Asker;
 use super::command::{ApiError, Command, Reply};
 use super::service::ControllerError;
 use crate::client::{CallError, Terms, ToController};
+use crate::schema::api::{EnvelopeRequest, EnvelopeResponse};
 use crate::schema::text;
 use crate::types::{ErrorCode, Offset};
 
@@ -174,11 +175,33 @@ pub(super) async fn forward<R: Request>(
     deadline: Instant,
 ) -> Result<(R::Response, Option<Offset>), ControllerError> {
     let wrapped = envelope::wrap(asker, version, request).map_err(|why| of_call(CallError::Encode(why)))?;
+    let response = send_envelope(to, &wrapped, is_idempotent, deadline).await?;
+    envelope::unwrap::<R>(version, response)
+}
+
+/// Sends a client's request unchanged. Fails if the Envelope itself is rejected.
+pub(super) async fn relay(
+    to: &ToController,
+    request: envelope::ClientRequest<'_>,
+    is_idempotent: bool,
+    deadline: Instant,
+) -> Result<EnvelopeResponse, ControllerError> {
+    let wrapped =
+        request.into_envelope(timeout_ms(deadline)).map_err(|why| of_call(CallError::Encode(why)))?;
+    let response = send_envelope(to, &wrapped, is_idempotent, deadline).await?;
+    outcome(response.error_code, None)?;
+    Ok(response)
+}
+
+async fn send_envelope(
+    to: &ToController,
+    wrapped: &EnvelopeRequest,
+    is_idempotent: bool,
+    deadline: Instant,
+) -> Result<EnvelopeResponse, ControllerError> {
     let lane = to.lane_in_turn(&ADMIN_LANES);
     let terms = Terms { lane, is_idempotent, answer_max: ADMIN_ANSWER_MAX };
-    let version_of_envelope = envelope::VERSION;
-    let response = plain(to, version_of_envelope, &wrapped, terms, |r| r.error_code, deadline).await?;
-    envelope::unwrap::<R>(version, response)
+    plain(to, envelope::VERSION, wrapped, terms, |r| r.error_code, deadline).await
 }
 
 /// What came of a call that has no answer.
