@@ -188,6 +188,17 @@ fn plant_seeds(name: &str) -> std::io::Result<()> {
                 }
             }
         }
+        "key_store" => {
+            for extension in ["p12", "jks", "pem", "key"] {
+                for bytes in files(&fixtures.join("tls"), extension)? {
+                    seeds.extend([0, 1].map(|mode| [&[mode][..], &bytes].concat()));
+                }
+            }
+        }
+        "principal_rules" => {
+            seeds.push(b"RULE:^CN=(\\w+),OU=(?<unit>.*?)$/$1@${unit}/L,DEFAULT\nCN=a,OU=b".to_vec());
+            seeds.push(b"\x30\x0c\x31\x0a\x30\x08\x06\x03\x55\x04\x03\x0c\x01a".to_vec());
+        }
         "metadata_record" => {
             for bytes in files(&fixtures.join("metadata-log"), "log")? {
                 records(&bytes, |_key, value| seeds.extend(value.map(<[u8]>::to_vec)));

@@ -1,10 +1,37 @@
 //! TLS on listeners and between nodes.
-#![allow(unused_variables)] // SKELETON
+//!
+//! [`TlsContext`] turns a listener's `ssl.*` settings into rustls configurations and replaces them on a reload. A handshake wraps a
+//! [`Conn`] in another one, so the layers above do not know whether a connection is encrypted.
+
+mod ber;
+mod certificate;
+mod configs;
+mod distinguished_name;
+mod failure;
+#[doc(hidden)]
+pub mod fuzzing;
+mod handshake;
+mod identity;
+mod principal_rules;
+mod settings;
+mod source;
+mod store;
+mod stream;
+mod verifier;
 
 use std::io;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
+use tokio::sync::Semaphore;
+
+use self::certificate::Certificate;
+use self::configs::{Configs, Inputs};
+pub(crate) use self::source::load_truststore;
+pub(crate) use self::store::decode_private_key;
+use self::stream::ScratchPool;
 use super::{ListenerConfig, Principal, SecurityConfigError};
+use crate::config::property::one_line;
 use crate::env::{Conn, Env};
 
 /// What a node does with the TLS settings of a listener.
@@ -19,7 +46,13 @@ pub(crate) struct TlsUsage {
 }
 
 /// The certificates and TLS settings of one listener.
-pub(crate) struct TlsContext {}
+pub(crate) struct TlsContext {
+    env: Env,
+    usage: TlsUsage,
+    configs: ArcSwap<Configs>,
+    scratch: Arc<ScratchPool>,
+    stalled_bytes: Semaphore,
+}
 
 impl TlsContext {
     /// Reads the key stores. Blocks.
@@ -28,27 +61,122 @@ impl TlsContext {
         config: &ListenerConfig,
         usage: TlsUsage,
     ) -> Result<Arc<TlsContext>, SecurityConfigError> {
-        Err(config.error("ssl.protocol", "SKELETON"))
+        let mut configs = Inputs::read(env, config, usage)?.build(env)?;
+        if usage.accepts
+            && usage.connects
+            && let Err(why) = configs.check_connects_to(&configs)
+        {
+            let why = format!(
+                "a node with these TLS settings cannot connect to another node with the same settings: {why}"
+            );
+            // Kafka checks only the inter-broker listener. A single controller never connects to another one.
+            let controller_listeners = config.list("controller.listener.names");
+            if !controller_listeners.iter().any(|name| name.eq_ignore_ascii_case(config.listener())) {
+                return Err(config.error(configs.keystore_key, why));
+            }
+            configs.warnings.push(why);
+        }
+        log_warnings(config, &configs);
+        Ok(Arc::new(TlsContext {
+            env: env.clone(),
+            usage,
+            configs: ArcSwap::from_pointee(configs),
+            scratch: Arc::default(),
+            stalled_bytes: Semaphore::new(handshake::STALLED_BYTES_MAX),
+        }))
     }
 
     /// Runs the server's handshake. Returns the principal of the client's certificate, if it sent one.
+    ///
+    /// The error is `UnexpectedEof` if the client closed the connection, as a health check does, and `InvalidData` if it was rejected.
     pub(crate) async fn accept(&self, conn: Box<dyn Conn>) -> io::Result<(Box<dyn Conn>, Option<Principal>)> {
-        Err(io::Error::other("SKELETON"))
+        let configs = self.configs.load_full();
+        let (conn, certificate) =
+            handshake::accept(Arc::clone(&configs.server), conn, &self.scratch, &self.stalled_bytes).await?;
+        let Some(certificate) = certificate else { return Ok((conn, None)) };
+        let rejected = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
+        let subject = Certificate::parse(&certificate).and_then(|it| it.subject()).map_err(rejected)?;
+        // SASL replaces this principal, so a subject that no rule matches must not fail the connection.
+        let name =
+            configs.principal_rules.apply(&subject).or_else(|| self.usage.has_sasl.then(|| subject.clone()));
+        let name = name.ok_or_else(|| {
+            rejected(format!("no rule of ssl.principal.mapping.rules applies to {}", one_line(&subject)))
+        })?;
+        Ok((conn, Some(Principal::user(&name))))
     }
 
     /// Runs the client's handshake with the node at `host`.
     pub(crate) async fn connect(&self, conn: Box<dyn Conn>, host: &str) -> io::Result<Box<dyn Conn>> {
-        Err(io::Error::other("SKELETON"))
+        let config = Arc::clone(&self.configs.load().client);
+        handshake::connect(config, conn, host, &self.scratch).await
     }
 
     /// Checks that [`TlsContext::reload`] would accept `config`, and changes nothing. Blocks.
     pub(crate) fn validate(&self, config: &ListenerConfig) -> Result<(), SecurityConfigError> {
-        Ok(())
+        self.replacement(config).map(drop)
     }
 
     /// Uses `config` for new connections if a setting or a file has changed, and returns whether one has. After an error the
     /// previous certificates stay in use. Blocks.
     pub(crate) fn reload(&self, config: &ListenerConfig) -> Result<bool, SecurityConfigError> {
-        Ok(false)
+        let Some(configs) = self.replacement(config)? else { return Ok(false) };
+        log_warnings(config, &configs);
+        self.configs.store(Arc::new(configs));
+        Ok(true)
+    }
+
+    /// `None` if nothing has changed.
+    fn replacement(&self, config: &ListenerConfig) -> Result<Option<Configs>, SecurityConfigError> {
+        let old = self.configs.load_full();
+        let inputs = Inputs::read(&self.env, config, self.usage)?;
+        if inputs.are_those_of(&old) {
+            return Ok(None);
+        }
+        let new = inputs.build(&self.env)?;
+        let allows = |key| config.parse::<bool>(key).map(Option::unwrap_or_default);
+        new.identities
+            .check_replaces(
+                &old.identities,
+                allows("ssl.allow.dn.changes")?,
+                allows("ssl.allow.san.changes")?,
+            )
+            .map_err(|why| config.error(new.keystore_key, why))?;
+        if old.has_truststore() && !new.has_truststore() {
+            let why = "Cannot remove the SSL truststore from an existing listener: it would trust every CA of the system";
+            return Err(config.error(source::TRUSTSTORE_LOCATION, why));
+        }
+        // Nodes are updated one at a time, so old and new settings must work together. If the old ones no longer work, as after the
+        // certificate has expired, that must not prevent the repair.
+        if self.usage.accepts && self.usage.connects && old.check_connects_to(&old).is_ok() {
+            for (client, server) in [(&*old, &new), (&new, &*old), (&new, &new)] {
+                client.check_connects_to(server).map_err(|why| {
+                    config.error(
+                        new.keystore_key,
+                        format!("nodes could not connect to each other after this change: {why}"),
+                    )
+                })?;
+            }
+        }
+        Ok(Some(new))
     }
 }
+
+fn log_warnings(config: &ListenerConfig, configs: &Configs) {
+    for warning in &configs.warnings {
+        tracing::warn!("TLS on listener {}: {warning}", config.listener());
+    }
+}
+
+/// Runs a client's handshake with settings that are not a listener's, as for HTTPS.
+pub(crate) async fn connect_with(
+    config: Arc<rustls::ClientConfig>,
+    conn: Box<dyn Conn>,
+    host: &str,
+) -> io::Result<Box<dyn Conn>> {
+    handshake::connect(config, conn, host, &Arc::default()).await
+}
+
+#[cfg(test)]
+mod context_test;
+#[cfg(test)]
+mod stream_test;
