@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use clap::Args;
 
-use super::{CliError, Environment, read_properties, start};
+use super::{CliError, Environment, docker_secrets, read_properties, start};
 use crate::config::property::one_line;
 use crate::config::{Props, Setup};
 use crate::env::Env;
@@ -103,7 +103,8 @@ fn with_arguments(args: &DockerStartArgs, environment: &Environment) -> Result<E
 
 /// Everything a node needs, from the environment and from the file that may be mounted at `mounted`.
 pub fn prepare(env: &Env, environment: &Environment, mounted: &Path) -> Result<Setup, CliError> {
-    let stated = stated(environment)?;
+    let mut stated = stated(environment)?;
+    docker_secrets::expand(&*env.disk, Path::new(docker_secrets::DIRECTORY), &mut stated)?;
     let file = env.disk.metadata(mounted).is_ok().then_some(mounted);
     let is_configured = file.is_some() || WHOSE_NODE.iter().any(|key| stated.contains_key(*key));
     let mut all = match is_configured {
@@ -119,7 +120,7 @@ pub fn prepare(env: &Env, environment: &Environment, mounted: &Path) -> Result<S
     let cluster_id = ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
     let cluster_id = cluster_id.iter().filter_map(|name| environment.get(*name)).map(|id| id.trim());
     let cluster_id = cluster_id.into_iter().find(|id| !id.is_empty()).unwrap_or(CLUSTER_ID);
-    start::assemble(env, all.clone(), &all, Some(cluster_id))
+    start::assemble(env, all.clone(), &all, Some(cluster_id), environment)
 }
 
 /// The settings that the environment states.

@@ -16,7 +16,7 @@ use crate::config::directories::{
     DirectoryError, Ensemble, META_PROPERTIES, MetaProperties, new_directory_id,
 };
 use crate::config::property::one_line;
-use crate::env::disk::replace_file;
+use crate::env::disk::replace_secret_file;
 use crate::env::{Disk, Env};
 use crate::metadata::checkpoint_file::{BOOTSTRAP_FILE, Checkpoint};
 use crate::metadata::features::METADATA_VERSION;
@@ -202,7 +202,7 @@ pub fn format(
         say(format!("Formatting {what} {} with {METADATA_VERSION} {version}.", dir.display()));
         let io = |source| CliError::Directory(DirectoryError::io("Cannot write to", &dir, source));
         disk.create_dir_all(&dir).map_err(io)?;
-        replace_file(disk, &dir.join(BOOTSTRAP_FILE), &bootstrap).map_err(io)?;
+        replace_secret_file(disk, &dir.join(BOOTSTRAP_FILE), &bootstrap).map_err(io)?;
         if let Some(voters) = plan.voters.as_ref().filter(|_| is_metadata) {
             write_quorum_snapshot(env, &dir, voters, now)?;
         }
@@ -253,7 +253,7 @@ fn write_quorum_snapshot(env: &Env, dir: &Path, voters: &VotersRecord, now: Ms) 
     let partition = dir.join(partition);
     let io = |source| CliError::Directory(DirectoryError::io("Cannot write to", &partition, source));
     env.disk.create_dir_all(&partition).map_err(io)?;
-    replace_file(&*env.disk, &partition.join(file), &bytes).map_err(io)?;
+    replace_secret_file(&*env.disk, &partition.join(file), &bytes).map_err(io)?;
     env.disk.sync_dir(dir).map_err(io)
 }
 

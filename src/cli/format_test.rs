@@ -104,7 +104,7 @@ fn log_directories_that_cannot_be_read_are_left_out() {
     let machine = Machine::new();
     let path = |name: &str| machine.root.path().join(name);
     let write = |name: &str, text: &str| {
-        replace_file(&*machine.env.disk, &path(name), text.as_bytes()).expect("written");
+        crate::env::disk::replace_file(&*machine.env.disk, &path(name), text.as_bytes()).expect("written");
     };
     write("broken", "no directory");
     let format = |dirs: [&str; 2]| {

@@ -4,6 +4,7 @@
 //! the options of Kafka's storage tool.
 
 mod dev_cluster;
+mod docker_secrets;
 pub mod docker_start;
 pub mod format;
 mod info;
@@ -22,7 +23,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
 
-use crate::config::broker::{self, split_listener_prefix};
+use crate::config::broker::{self, security_check, split_listener_prefix};
 use crate::config::encoding::find_directories;
 use crate::config::file::{self, FileError, Outside};
 use crate::config::property::one_line;
@@ -196,20 +197,23 @@ pub(crate) fn read_config(
 /// A warning for each key that has no effect or that nobody knows, ordered by key.
 pub(crate) fn warnings(props: &Props) -> Vec<String> {
     let mut warnings = Vec::new();
-    for key in props.keys() {
+    for (key, value) in props {
         let shown = one_line(key);
         let found =
             |list: &[(&str, &'static str)]| list.iter().find(|(name, _)| name == key).map(|(_, why)| *why);
         let property = broker::property(key).or_else(|| split_listener_prefix(key).map(|(_, p)| p));
         match property {
             Some(p) => {
-                if let Some(why) = p.ignored {
+                if let Some(why) = p.ignored.filter(|_| !security_check::is_built_in(p.name, value)) {
                     warnings.push(format!("Configuration {shown} has no effect: {why}."));
                 }
             }
             None => {
-                if let Some(why) = found(broker::PLUGIN_KEYS) {
-                    warnings.push(format!("Configuration {shown} has no effect: {why}."));
+                if found(broker::PLUGIN_KEYS).is_some() {
+                    if props.get("authorizer.class.name").is_none_or(|class| class.trim().is_empty()) {
+                        let why = "authorizer.class.name is not set, so every client has full access";
+                        warnings.push(format!("Configuration {shown} has no effect: {why}."));
+                    }
                 } else if let Some(why) = found(broker::REMOVED) {
                     warnings.push(format!(
                         "Configuration {shown} is of an older Kafka and has no effect: {why}."

@@ -17,12 +17,11 @@ use uuid::Uuid;
 
 use super::format::{FormatOptions, Voters, format, java_date, was_cut_short};
 use super::{CliError, Environment, overrides, read_properties, warnings};
+use crate::config::broker::security_check;
 use crate::config::directories::{DirectoryError, Ensemble, MetaProperties, is_untouched, new_directory_id};
 use crate::config::endpoint::split_host_port;
 use crate::config::property::split_list;
-use crate::config::{
-    BrokerConfig, ConfigError, Endpoint, Layers, LogDirectory, Props, SecurityProtocol, Setup,
-};
+use crate::config::{BrokerConfig, Endpoint, Layers, LogDirectory, Props, Setup, system_properties};
 use crate::env::disk::OpenMode;
 use crate::env::{Disk, Env, Tasks, Threads, open_files};
 use crate::node::{Node, READY_LINE};
@@ -34,7 +33,6 @@ use crate::types::{Ms, uuid_to_base64};
 const STOP_PATIENCE: Duration = Duration::from_secs(2);
 /// Port of the node without configuration.
 const PORT: u16 = 9092;
-const AUTHORIZER: &str = "authorizer.class.name";
 /// How far the clock may be behind the newest file. Brokers take records that are this far ahead of their clocks, by default.
 const CLOCK_BEHIND_MS_MAX: Ms = 3_600_000;
 
@@ -149,7 +147,7 @@ pub fn prepare(env: &Env, args: &StartArgs, environment: &Environment) -> Result
     let (props, stated) = properties(env, args, environment)?;
     let given = args.cluster_id.as_deref().or(environment.get("CLUSTER_ID").map(String::as_str));
     let given = given.map(str::trim).filter(|id| !id.is_empty());
-    assemble(env, props, &stated, given)
+    assemble(env, props, &stated, given, environment)
 }
 
 /// Everything a node needs, from all of its settings, those of them that somebody stated, and its cluster's id if that is
@@ -159,11 +157,14 @@ pub(super) fn assemble(
     props: Props,
     stated: &Props,
     given: Option<&str>,
+    environment: &Environment,
 ) -> Result<Setup, CliError> {
-    let layers = Layers::new(props);
+    let system = system_properties::parse(environment.get("KAFKA_OPTS").map_or("", String::as_str));
+    let layers = Layers::new(props).with_system_properties(system);
     let mut config = BrokerConfig::new(&layers)?;
-    refuse_unserved(&config, stated)?;
+    let security_warnings = security_check::check_file(&layers, &config, stated)?;
     let mut warnings = warnings(stated);
+    warnings.extend(security_warnings);
     warnings.extend(advertise_own_name(env, &mut config)?);
     let (ensemble, failed_directories) = open_directories(env, &config, given)?;
     let cluster_id = ensemble.cluster_id().unwrap_or_default().to_owned();
@@ -282,29 +283,6 @@ fn default_data_dir(environment: &Environment) -> PathBuf {
     let set = |name: &str| environment.get(name).filter(|dir| dir.starts_with('/')).map(PathBuf::from);
     let user = set("XDG_DATA_HOME").or_else(|| set("HOME").map(|home| home.join(".local/share")));
     user.map_or_else(|| PathBuf::from("ottla-data"), |dir| dir.join("ottla"))
-}
-
-/// A node that would promise more than it keeps must not start.
-fn refuse_unserved(config: &BrokerConfig, stated: &Props) -> Result<(), CliError> {
-    let refused = |key: &str, value: String, why: String| {
-        Err(CliError::Config(ConfigError::Value { key: key.to_owned(), value, why }))
-    };
-    if let Some(endpoint) = config.listeners.iter().find(|e| e.protocol != SecurityProtocol::Plaintext) {
-        let protocol = endpoint.protocol.name();
-        let why = format!("security protocol {protocol} is not served yet; PLAINTEXT is allowed");
-        return refused("listeners", endpoint.to_string(), why);
-    }
-    // Kafka's authorizer lets nobody in whom no ACL names, unless one of these says otherwise.
-    let names = |key, value| stated.get(key).is_some_and(|all| all.split(';').any(|one| one.trim() == value));
-    let is_open = names("allow.everyone.if.no.acl.found", "true") || names("super.users", "User:ANONYMOUS");
-    match stated.get(AUTHORIZER).filter(|class| !class.trim().is_empty()) {
-        Some(class) if !is_open => {
-            let why = "nothing is authorized yet, so everybody could do everything; allowed where \
-                       allow.everyone.if.no.acl.found=true or super.users=User:ANONYMOUS say that they may";
-            refused(AUTHORIZER, class.clone(), why.to_owned())
-        }
-        _ => Ok(()),
-    }
 }
 
 /// A warning if the clock is far behind what was written here before, as on a machine that has not been told the time yet.

@@ -184,10 +184,9 @@ fn what_is_wrong_is_said_in_one_line() {
     for (more, expected) in [
         ("num.partitions=0", "Invalid value 0 for configuration num.partitions: Value must be at least 1"),
         (
-            "listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT",
-            "SSL is not served yet; PLAINTEXT is allowed",
+            "listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT\nprincipal.builder.class=a.B",
+            "Invalid value a.B for configuration principal.builder.class",
         ),
-        ("authorizer.class.name=StandardAuthorizer\nsuper.users=User:admin", "nothing is authorized yet"),
         ("node.id=", "Not a number of type INT"),
         (
             "controller.quorum.voters=\ncontroller.quorum.bootstrap.servers=localhost:9093,other:9093",
@@ -208,14 +207,34 @@ fn what_is_wrong_is_said_in_one_line() {
 }
 
 #[test]
-fn an_authorizer_that_lets_everybody_in_is_taken() {
+fn a_secured_configuration_is_accepted_without_warnings() {
     let machine = Machine::new();
-    for open in ["allow.everyone.if.no.acl.found=true", "super.users=User:admin; User:ANONYMOUS"] {
-        let setup = machine.with_config(&format!("authorizer.class.name=StandardAuthorizer\n{open}"));
-        assert!(
-            setup.expect("a node").warnings.iter().any(|warning| warning.contains("authorizer.class.name"))
-        );
-    }
+    let config = Some(machine.config(
+        "listener.security.protocol.map=PLAINTEXT:SASL_SSL,CONTROLLER:SSL
+         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+         super.users=User:admin
+         allow.everyone.if.no.acl.found=false
+         connection.failed.authentication.delay.ms=5
+         principal.builder.class=org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder
+         ssl.keystore.password=marked-secret
+         listener.name.controller.ssl.client.auth=required
+         listener.name.plaintext.plain.connections.max.reauth.ms=1000",
+    ));
+    let mut environment = machine.environment();
+    environment.insert("KAFKA_OPTS".to_owned(), "-Xmx1G -Djava.security.auth.login.config=/jaas".to_owned());
+    let setup = prepare(&machine.env, &StartArgs { config, ..StartArgs::default() }, &environment);
+    let setup = setup.expect("a node");
+    assert!(setup.warnings.is_empty(), "{:?}", setup.warnings);
+    assert_eq!(setup.layers.system_property("java.security.auth.login.config"), Some("/jaas"));
+    assert!(!format!("{setup:?}").contains("marked-secret"));
+}
+
+#[test]
+fn an_unsecured_node_starts_with_warnings_about_security_settings() {
+    let more = "create.topic.policy.class.name=a.B\nsuper.users=User:admin";
+    let warnings = Machine::new().with_config(more).expect("a node").warnings;
+    assert!(warnings[0].contains("create.topic.policy.class.name has no effect"), "{warnings:?}");
+    assert!(warnings[1].contains("authorizer.class.name is not set"), "{warnings:?}");
 }
 
 #[test]

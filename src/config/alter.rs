@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 
+use super::broker::security_check;
 use super::layers::{Layers, Props};
 use super::property::{ConfigError, Kind, Property, Update, Value, one_line, split_list};
 use super::{broker, client_metrics, group, topic};
@@ -212,6 +213,7 @@ fn check_broker_keys(resource: Resource, current: &Props, next: &Props) -> Resul
             };
             return Err(ConfigError::Value { key: key.clone(), value: one_line(text), why });
         }
+        security_check::check_change(key, text)?;
         match broker::update_mode(key) {
             // A key that nobody knows is kept: a plug-in might ask for it.
             None => continue,

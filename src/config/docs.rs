@@ -27,6 +27,9 @@ that has a value wins:
 An invalid value stops the start with a message that says what is allowed. An unknown key, or one that has
 [no effect](#settings-without-effect), is logged as a warning. `ottla start` without a file has [other defaults](commands.md#ottla-start).
 
+A node with TLS, SASL or an authorizer is stricter. It does not start with a Java plug-in that it cannot load, or with a key that looks like a
+misspelt security setting, such as `ssl.client.auht` or a listener prefix in upper case.
+
 Kafka does not have `acks.all.durability` ([durability](durability.md)), `broker.lease.ms` ([leases](../architecture/leases.md)) or
 `conformance.listener.principals`.
 
@@ -40,6 +43,10 @@ pub fn page() -> String {
     for (title, table) in AREAS {
         section(&mut out, &format!("Broker: {title}"), table, "Update", |p| p.update.name().to_owned());
     }
+    out.push_str("\n## Broker: Authorizer\n\n| Key | Description |\n|---|---|\n");
+    for (key, description) in broker::PLUGIN_KEYS {
+        let _ = writeln!(out, "| `{key}` | {description} |");
+    }
     section(&mut out, "Topics", TOPIC_PROPERTIES, "Broker default", |p| code(broker_synonyms(p.name)));
     section(&mut out, "Groups", GROUP_PROPERTIES, "Broker default", |p| {
         code(super::group::broker_synonym(p.name).as_slice())
@@ -49,9 +56,7 @@ pub fn page() -> String {
     out.push_str(
         "\n## Settings without effect\n\nThese are accepted, so that existing configurations load.\n",
     );
-    let broker_keys =
-        ignored(broker::properties().iter().copied()).chain(broker::PLUGIN_KEYS.iter().copied());
-    by_reason(&mut out, "Broker settings", broker_keys);
+    by_reason(&mut out, "Broker settings", ignored(broker::properties().iter().copied()));
     by_reason(&mut out, "Topic settings", ignored(TOPIC_PROPERTIES));
     by_reason(&mut out, "Group settings", ignored(GROUP_PROPERTIES));
     by_reason(&mut out, "Client metrics settings", ignored(CLIENT_METRICS_PROPERTIES));

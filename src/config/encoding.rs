@@ -20,7 +20,7 @@ const DIRECTORY_KEYS: [(&str, bool); 4] =
     [("log.dirs", true), ("log.dir", true), ("cordoned.log.dirs", true), ("metadata.log.dir", false)];
 
 /// Decodes a properties file: UTF-16 or UTF-32 in either byte order, or else UTF-8 with ISO-8859-1 for each line that is not.
-pub(super) fn decode(content: &[u8]) -> String {
+pub(crate) fn decode(content: &[u8]) -> String {
     // Without a byte order mark, the zeros tell: the first character of a properties file is ASCII.
     let text: String = match content {
         [0xff, 0xfe, 0, 0, ..] | [1..0x80, 0, 0, 0, ..] => utf32(content, u32::from_le_bytes),

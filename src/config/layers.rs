@@ -104,13 +104,24 @@ impl Entry {
 }
 
 /// What one node knows of its own configuration.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Layers {
     file: Arc<Props>,
     cluster: Arc<Props>,
     broker: Arc<Props>,
     /// The `-D` options of `KAFKA_OPTS`.
     system: Arc<Props>,
+}
+
+/// Lists only the keys, because values may be secrets.
+impl std::fmt::Debug for Layers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Layers")
+            .field("file", &self.file.keys())
+            .field("cluster", &self.cluster.keys())
+            .field("broker", &self.broker.keys())
+            .finish_non_exhaustive()
+    }
 }
 
 /// What a topic obeys where it has a value of its own that cannot be read: a newer release may know it, and set it while this one is

@@ -19,6 +19,7 @@ pub mod group;
 pub mod layers;
 pub mod property;
 pub mod setup;
+pub(crate) mod system_properties;
 #[cfg(test)]
 pub(crate) mod test_props;
 pub mod topic;

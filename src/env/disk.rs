@@ -7,7 +7,7 @@
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 /// What [`Disk::open`] may do with the path.
@@ -47,6 +47,23 @@ pub struct Metadata {
 pub trait Disk: Send + Sync {
     /// Opens a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
+    /// Opens a file that holds secrets. It is created with mode 0600, and an existing one loses the permissions of other users if this
+    /// process owns it.
+    fn open_secret(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
+        self.open(path, mode)
+    }
+    /// The absolute path of an existing file or directory, without symbolic links and `..`.
+    fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
+        let mut resolved = PathBuf::new();
+        for component in path.components() {
+            match component {
+                Component::ParentDir => drop(resolved.pop()),
+                Component::CurDir => {}
+                other => resolved.push(other),
+            }
+        }
+        self.metadata(&resolved).map(|_| resolved)
+    }
     /// Makes a directory and what is missing above it. No error if it is there.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Removes a file.
@@ -169,6 +186,16 @@ pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<
         Some(dir) => disk.sync_dir(dir),
         None => Ok(()),
     }
+}
+
+/// [`replace_file`] for content with secrets: the file has mode 0600 before anything is written to it. Blocks.
+pub(crate) fn replace_secret_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<()> {
+    let file = disk.open_secret(&beside(path), OpenMode::Create)?;
+    file.set_len(0)?;
+    file.write_at(0, &[IoSlice::new(content)])?;
+    file.sync()?;
+    put_in_place(disk, path)?;
+    path.parent().map_or(Ok(()), |dir| disk.sync_dir(dir))
 }
 
 /// The first step of [`replace_file`]: the new content, under a name of its own. It must be synced before the second.

@@ -9,7 +9,8 @@ mod portable;
 use std::io::{self, IoSlice};
 use std::marker::PhantomData;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::path::Path;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,19 +76,40 @@ struct OsLock(#[allow(dead_code)] std::fs::File);
 
 impl LockGuard for OsLock {}
 
+/// Read and write permission for the owner alone.
+const SECRET_MODE: u32 = 0o600;
+
+fn open_options(mode: OpenMode) -> std::fs::OpenOptions {
+    let mut options = std::fs::OpenOptions::new();
+    options.read(true);
+    match mode {
+        OpenMode::Read => &mut options,
+        OpenMode::Write => options.write(true),
+        OpenMode::Create => options.write(true).create(true).truncate(false),
+        OpenMode::CreateNew => options.write(true).create_new(true),
+    };
+    options
+}
+
 impl<P: Platform> Disk for OsDisk<P> {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        let mut options = std::fs::OpenOptions::new();
-        options.read(true);
-        match mode {
-            OpenMode::Read => &mut options,
-            OpenMode::Write => options.write(true),
-            OpenMode::Create => options.write(true).create(true).truncate(false),
-            OpenMode::CreateNew => options.write(true).create_new(true),
-        };
-        let file = options.open(path)?;
+        let file = open_options(mode).open(path)?;
         P::tune(&file);
         Ok(Arc::new(OsFile::<P>(file, IntactMark::new())))
+    }
+
+    fn open_secret(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
+        let file = open_options(mode).mode(SECRET_MODE).open(path)?;
+        if mode != OpenMode::Read && file.metadata()?.permissions().mode() & 0o077 != 0 {
+            // This fails for another user's file and on file systems without modes. The node must still be able to use its data there.
+            let _ = file.set_permissions(std::fs::Permissions::from_mode(SECRET_MODE));
+        }
+        P::tune(&file);
+        Ok(Arc::new(OsFile::<P>(file, IntactMark::new())))
+    }
+
+    fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
+        std::fs::canonicalize(path)
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {

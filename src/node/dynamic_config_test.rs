@@ -216,9 +216,10 @@ fn a_value_without_effect_is_warned_of_when_it_is_set() {
 #[test]
 fn a_listeners_own_value_without_effect_is_warned_of_too() {
     let before = Layers::new(one_node(&[]));
-    let key = "listener.name.plaintext.max.connection.creation.rate";
+    let key = "listener.name.plaintext.num.network.threads";
     let warnings = without_effect(&before, &before.with_cluster(props(&[(key, "9")])));
-    assert_eq!(warnings, [format!("Configuration {key} has no effect: quotas are not implemented.")]);
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    assert!(warnings[0].starts_with(&format!("Configuration {key} has no effect: ")), "{warnings:?}");
 }
 
 #[test]

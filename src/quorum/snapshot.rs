@@ -102,7 +102,7 @@ pub(super) fn write(disk: &dyn Disk, dir: &Path, id: SnapshotId, bytes: &[u8]) -
     let path = id.path(dir);
     let mut part = path.clone();
     part.as_mut_os_string().push(".part");
-    let file = disk.open(&part, OpenMode::Create)?;
+    let file = disk.open_secret(&part, OpenMode::Create)?;
     let written = file.set_len(0).and_then(|()| file.write_at(0, &[IoSlice::new(bytes)]));
     let synced = written.and_then(|()| file.sync());
     drop(file);

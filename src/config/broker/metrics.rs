@@ -1,8 +1,8 @@
 //! Metrics, telemetry, quota windows.
 
+use super::security::PLUGIN;
 use crate::config::property::properties;
 
-const QUOTAS: &str = "quotas are not implemented";
 const BUCKETS: &str = "replication throttles are token buckets, which have no windows";
 const METRICS: &str = "metrics are not implemented";
 
@@ -16,11 +16,11 @@ properties! {
     "alter.log.dirs.replication.quota.window.size.seconds", Int, Is("1"), AtLeast(1), ReadOnly,
         ignored: BUCKETS;
     /// Class that decides which quota holds.
-    "client.quota.callback.class", Class, Null, Any, ReadOnly, ignored: "Java classes cannot be loaded";
+    "client.quota.callback.class", Class, Null, Any, ReadOnly, ignored: PLUGIN;
     /// Windows over which the rate of metadata changes is measured.
-    "controller.quota.window.num", Int, Is("11"), AtLeast(1), ReadOnly, ignored: QUOTAS;
+    "controller.quota.window.num", Int, Is("11"), AtLeast(1), ReadOnly;
     /// Length of such a window.
-    "controller.quota.window.size.seconds", Int, Is("1"), AtLeast(1), ReadOnly, ignored: QUOTAS;
+    "controller.quota.window.size.seconds", Int, Is("1"), AtLeast(1), ReadOnly;
     /// How often metrics reporters run.
     "kafka.metrics.polling.interval.secs", Int, Is("10"), AtLeast(1), ReadOnly, ignored: METRICS;
     /// Classes that report the older metrics.
@@ -35,9 +35,9 @@ properties! {
     /// Length of such a window.
     "metrics.sample.window.ms", Long, Is("30000"), AtLeast(1), ReadOnly, ignored: METRICS;
     /// Windows over which clients' rates are measured.
-    "quota.window.num", Int, Is("11"), AtLeast(1), ReadOnly, ignored: QUOTAS;
+    "quota.window.num", Int, Is("11"), AtLeast(1), ReadOnly;
     /// Length of such a window.
-    "quota.window.size.seconds", Int, Is("1"), AtLeast(1), ReadOnly, ignored: QUOTAS;
+    "quota.window.size.seconds", Int, Is("1"), AtLeast(1), ReadOnly;
     /// Windows over which replication's rate is measured.
     "replication.quota.window.num", Int, Is("11"), AtLeast(1), ReadOnly, ignored: BUCKETS;
     /// Length of such a window.

@@ -11,6 +11,7 @@ mod node;
 mod quorum;
 mod replication;
 mod security;
+pub(crate) mod security_check;
 mod share;
 mod tiered;
 mod transactions;
@@ -57,7 +58,8 @@ pub fn property(key: &str) -> Option<&'static Property> {
 pub fn split_listener_prefix(key: &str) -> Option<(&str, &'static Property)> {
     let (listener, rest) = key.strip_prefix("listener.name.")?.split_once('.')?;
     let own = |name: &str| property(name).filter(|p| listener_may_have(p.name));
-    let found = own(rest).or_else(|| own(rest.split_once('.')?.1).filter(|p| p.name.starts_with("sasl.")))?;
+    let of_mechanism = |p: &&Property| p.name.starts_with("sasl.") || p.name == "connections.max.reauth.ms";
+    let found = own(rest).or_else(|| own(rest.split_once('.')?.1).filter(of_mechanism))?;
     Some((listener, found))
 }
 
@@ -126,9 +128,17 @@ pub const REMOVED: &[(&str, &str)] = &[
     ("zookeeper.session.timeout.ms", "ZooKeeper mode is not supported"),
 ];
 
-/// Keys that Kafka's definition lacks but that plug-ins of Kafka's own read; known, without effect yet.
-pub const PLUGIN_KEYS: &[(&str, &str)] =
-    &[("allow.everyone.if.no.acl.found", security::AUTHORIZATION), ("super.users", security::AUTHORIZATION)];
+/// Keys that Kafka's definition lacks but that its StandardAuthorizer reads, each with its description.
+pub const PLUGIN_KEYS: &[(&str, &str)] = &[
+    (
+        "allow.everyone.if.no.acl.found",
+        "Whether a resource without any ACL is open to everyone. The default is `false`.",
+    ),
+    (
+        "super.users",
+        "Principals that are allowed everything, separated by semicolons, as in `User:admin;User:broker`.",
+    ),
+];
 
 #[cfg(test)]
 #[path = "broker_test.rs"]

@@ -13,26 +13,24 @@ properties! {
     /// Time within which a client must complete the TLS handshake and the SASL authentication.
     "connection.authentication.timeout.ms", Int, Is("30000"), AtLeast(1), ReadOnly;
     /// How long a failed authentication waits for its response.
-    "connection.failed.authentication.delay.ms", Int, Is("100"), AtLeast(0), ReadOnly,
-        ignored: "SASL is not implemented";
+    "connection.failed.authentication.delay.ms", Int, Is("100"), AtLeast(0), ReadOnly;
     /// How long a connection may be idle before it is closed.
     "connections.max.idle.ms", Long, Is("600000"), Any, ReadOnly;
     /// Listeners that open before the authorizer is ready.
     "early.start.listeners", List, Null, Any, ReadOnly,
-        ignored: "listeners open when the node is ready";
+        ignored: "controller listeners open first, and the others when the node is ready";
     /// Maximum size of a Fetch response, whatever the client requests.
     "fetch.max.bytes", Int, Is("57671680"), AtLeast(1024), ReadOnly;
     /// Listener for traffic between brokers.
     "inter.broker.listener.name", String, Null, Any, ReadOnly;
-    /// Security protocol of each listener name. Only PLAINTEXT is supported.
+    /// Security protocol of each listener name.
     "listener.security.protocol.map", String,
         Is("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"), Any,
         PerBroker;
     /// Addresses to listen on, as `NAME://host:port`.
     "listeners", List, Is("PLAINTEXT://:9092"), NonEmpty, PerBroker;
     /// Maximum new connections in a second.
-    "max.connection.creation.rate", Int, Is("2147483647"), AtLeast(0), ClusterWide,
-        ignored: "quotas are not implemented";
+    "max.connection.creation.rate", Int, Is("2147483647"), AtLeast(0), ClusterWide;
     /// Maximum connections to the broker; further ones wait. Above the limit, the longest idle client connections are
     /// closed. Can be set per listener, as `listener.name.external.max.connections`.
     "max.connections", Int, Is("2147483647"), AtLeast(0), ClusterWide;

@@ -1,8 +1,8 @@
 //! Who the node is, where its data is, how it works.
 
+use super::security::PLUGIN;
 use crate::config::property::properties;
 
-const JAVA: &str = "Java classes cannot be loaded";
 const THREADS: &str =
     "all requests and coordinators share one thread pool, sized to the number of CPUs plus two";
 
@@ -11,7 +11,7 @@ properties! {
     pub(super) NODE;
 
     /// Class that may reject changes of configuration.
-    "alter.config.policy.class.name", Class, Null, Any, ReadOnly, ignored: JAVA;
+    "alter.config.policy.class.name", Class, Null, Any, ReadOnly, ignored: PLUGIN;
     /// Whether a topic is created when a client first requests it.
     "auto.create.topics.enable", Boolean, Is("true"), Any, ReadOnly;
     /// Threads for background work.
@@ -37,7 +37,7 @@ properties! {
     /// Log directories that accept no new partitions, or `*` for all.
     "cordoned.log.dirs", List, Is(""), Any, PerBroker;
     /// Class that may reject topic creation.
-    "create.topic.policy.class.name", Class, Null, Any, ReadOnly, ignored: JAVA;
+    "create.topic.policy.class.name", Class, Null, Any, ReadOnly, ignored: PLUGIN;
     /// Replication factor of topics that are created without one.
     "default.replication.factor", Int, Is("1"), Any, ReadOnly;
     /// Whether topics can be deleted.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::tail::SYNC_WINDOW_BYTES;
 use super::{MetadataLog, MetadataLogError, Place, Segment, at_path, is_full, segment_name};
 use crate::env::File;
-use crate::env::disk::{OpenMode, replace_file};
+use crate::env::disk::{OpenMode, replace_secret_file};
 use crate::quorum::batches;
 use crate::quorum::types::{Entry, EntryPayload, Voter, term_of};
 use crate::types::{LeaderEpoch, Ms, NodeId, Offset};
@@ -100,7 +100,7 @@ impl MetadataLog {
         // Only the last segment can have a torn end.
         self.sync_last()?;
         let path = self.dir.join(segment_name(self.contents.end));
-        replace_file(&*self.disk, &path, batches).map_err(at_path(&path))
+        replace_secret_file(&*self.disk, &path, batches).map_err(at_path(&path))
     }
 
     fn write(&mut self, base: Offset, bytes: &[u8]) -> Result<Place, MetadataLogError> {
@@ -142,7 +142,7 @@ impl MetadataLog {
         // What is reserved is for the new one.
         self.give_back_room();
         let path = self.dir.join(segment_name(base));
-        let made = self.disk.open(&path, OpenMode::Create).and_then(|file| {
+        let made = self.disk.open_secret(&path, OpenMode::Create).and_then(|file| {
             // What is in it is synced before any of it counts; its name must not be lost then.
             file.set_len(0)?;
             self.disk.sync_dir(&self.dir)?;

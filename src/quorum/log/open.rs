@@ -104,7 +104,7 @@ impl MetadataLog {
     /// Reads one segment and takes its batches in. Those before offset `synced` were on the disk, so they cannot be torn.
     fn load_segment(&mut self, base: Offset, synced: Offset) -> Result<(), MetadataLogError> {
         let path = self.dir.join(segment_name(base));
-        let file = self.disk.open(&path, OpenMode::Write).map_err(at_path(&path))?;
+        let file = self.disk.open_secret(&path, OpenMode::Write).map_err(at_path(&path))?;
         let len = file.len().map_err(at_path(&path))?;
         let damaged =
             |position: u64, what: String| MetadataLogError::Damaged { path: path.clone(), position, what };
