@@ -21,6 +21,23 @@ pub(crate) struct AuthenticationError {
     pub(crate) detail: String,
 }
 
+impl AuthenticationError {
+    /// A failure whose cause the other side may learn.
+    pub(super) fn public(message: impl Into<String>) -> AuthenticationError {
+        let message = message.into();
+        AuthenticationError { detail: message.clone(), message }
+    }
+}
+
+/// Foreign text for a log line: shortened, quoted and escaped.
+pub(super) fn quoted(text: &str) -> String {
+    const CHARS_MAX: usize = 128;
+    match text.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => format!("{:?}...", &text[..end]),
+        None => format!("{text:?}"),
+    }
+}
+
 /// The server's side of a mechanism on one listener.
 pub(crate) trait ServerMechanism: Send + Sync {
     fn begin(&self) -> Box<dyn ServerExchange>;
