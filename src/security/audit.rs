@@ -1,15 +1,35 @@
-//! The JSON audit log.
-#![allow(unused_variables)] // SKELETON
+//! The audit log: one JSON object per line for authentications, denials and administrative operations.
+//!
+//! A request thread only appends the line to a bounded queue. `docs/reference/acls.md` describes the events.
+
+mod writer;
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
+use serde_json::{Value, json};
+
+use self::writer::{AuditWriter, Priority, Rotation};
+use super::acl::{JavaAddress, Operation};
+use super::authorizer::Decision;
 use super::{Principal, SecurityConfigError};
 use crate::config::Layers;
-use crate::env::Env;
+use crate::env::{Env, Tasks};
+
+const PATH_KEY: &str = "audit.log.path";
+/// Bytes of foreign text that an event holds per field.
+const TEXT_BYTES_MAX: usize = 1024;
+/// WriteTxnMarkers and DescribeCluster check ALTER on the cluster, and nodes and tools send them all the time.
+const ROUTINE_APIS: [i16; 2] = [27, 60];
 
 /// Clones share the log. The default records nothing.
 #[derive(Clone, Default)]
-pub(crate) struct AuditLog {}
+pub(crate) struct AuditLog {
+    /// `None` if the log is disabled.
+    writer: Option<Arc<AuditWriter>>,
+    includes_all_grants: bool,
+    tasks: Option<Tasks>,
+}
 
 /// The end of a TLS or SASL authentication.
 pub(crate) struct AuthenticationEvent<'a> {
@@ -24,8 +44,98 @@ pub(crate) struct AuthenticationEvent<'a> {
 impl AuditLog {
     /// Blocks.
     pub(crate) fn from_config(env: &Env, layers: &Layers) -> Result<AuditLog, SecurityConfigError> {
-        Ok(AuditLog {})
+        let tasks = Some(env.tasks.clone());
+        let path = layers.file_value(PATH_KEY).unwrap_or_default().trim();
+        if path.is_empty() {
+            return Ok(AuditLog { tasks, ..AuditLog::default() });
+        }
+        let rotation = Rotation {
+            bytes_max: layers.number("audit.log.max.bytes").unsigned_abs(),
+            backups_max: layers.number("audit.log.max.backups").unsigned_abs(),
+        };
+        let writer = AuditWriter::start(env, path.into(), rotation)
+            .map_err(|error| SecurityConfigError::new(PATH_KEY, format!("cannot open {path}: {error}")))?;
+        Ok(AuditLog {
+            writer: Some(writer),
+            includes_all_grants: layers.boolean("audit.log.all.grants"),
+            tasks,
+        })
     }
 
-    pub(crate) fn authentication(&self, event: &AuthenticationEvent<'_>) {}
+    pub(crate) fn authentication(&self, event: &AuthenticationEvent<'_>) {
+        let Some(writer) = &self.writer else { return };
+        // Any client can cause these events, even the successful ones.
+        writer.record(Priority::Low, || {
+            let mut line = json!({
+                "event": "authentication",
+                "result": if event.outcome.is_ok() { "succeeded" } else { "failed" },
+                "listener": event.listener,
+                "host": JavaAddress(event.address).to_string(),
+                "mechanism": shortened(event.mechanism),
+            });
+            match event.outcome {
+                Ok(principal) => line["principal"] = shortened(principal.text()),
+                Err(reason) => line["reason"] = shortened(reason),
+            }
+            line
+        });
+    }
+
+    /// Writes the queued events. Blocks.
+    pub(crate) fn flush(&self) {
+        if let Some(writer) = &self.writer {
+            writer.flush();
+        }
+    }
+
+    pub(super) fn authorization(&self, decision: &Decision<'_>) {
+        let Some(writer) = self.writer.as_ref().filter(|_| decision.has_effect()) else { return };
+        let is_allowed = decision.rule.allows();
+        let priority = if is_allowed && is_administrative(decision) {
+            Priority::High
+        } else if !is_allowed || (self.includes_all_grants && decision.operation != Operation::ClusterAction)
+        {
+            Priority::Low
+        } else {
+            return;
+        };
+        writer.record(priority, || {
+            let context = decision.context;
+            json!({
+                "event": "authorization",
+                "result": if is_allowed { "allowed" } else { "denied" },
+                "listener": context.listener,
+                "host": JavaAddress(context.address).to_string(),
+                "principal": shortened(context.principal.text()),
+                "client_id": shortened(context.client_id),
+                "request": decision.api_name(),
+                "operation": decision.operation.name(),
+                "resource_type": decision.kind.name(),
+                "resource_name": decision.name.map(shortened),
+                "rule": decision.rule.to_string(),
+            })
+        });
+    }
+
+    /// The tasks of the node, which the authorizer log needs even if the audit log is disabled.
+    pub(super) fn tasks(&self) -> Option<&Tasks> {
+        self.tasks.as_ref()
+    }
 }
+
+fn is_administrative(decision: &Decision<'_>) -> bool {
+    use Operation::{Alter, AlterConfigs, Create, CreateTokens, Delete};
+    matches!(decision.operation, Create | Delete | Alter | AlterConfigs | CreateTokens)
+        && !ROUTINE_APIS.contains(&decision.context.api_key)
+}
+
+fn shortened(text: &str) -> Value {
+    match text.floor_char_boundary(TEXT_BYTES_MAX) {
+        end if end < text.len() => format!("{}...", &text[..end]).into(),
+        _ => text.into(),
+    }
+}
+
+#[cfg(test)]
+#[path = "audit_test.rs"]
+mod tests;

@@ -12,6 +12,14 @@ properties! {
     /// TLS, SASL, authorization, delegation tokens.
     pub(super) SECURITY;
 
+    /// Whether the audit log also records allowed reads, writes and descriptions.
+    "audit.log.all.grants", Boolean, Is("false"), Any, ReadOnly;
+    /// Number of rotated audit log files that are kept.
+    "audit.log.max.backups", Int, Is("9"), AtLeast(1), ReadOnly;
+    /// Size at which the audit log is rotated.
+    "audit.log.max.bytes", Long, Is("104857600"), AtLeast(65536), ReadOnly;
+    /// File of the JSON audit log; empty disables it.
+    "audit.log.path", String, Is(""), Any, ReadOnly;
     /// `org.apache.kafka.metadata.authorizer.StandardAuthorizer` enforces ACLs; empty allows everything.
     "authorizer.class.name", String, Is(""), Any, ReadOnly;
     /// Principal of every connection to a listener that does not authenticate, as `LISTENER:User:name`

@@ -98,6 +98,18 @@ impl ResourceType {
             ResourceType::User => "USER",
         }
     }
+
+    /// The name that Kafka's authorizer log uses.
+    pub(crate) fn title(self) -> &'static str {
+        match self {
+            ResourceType::Topic => "Topic",
+            ResourceType::Group => "Group",
+            ResourceType::Cluster => "Cluster",
+            ResourceType::TransactionalId => "TransactionalId",
+            ResourceType::DelegationToken => "DelegationToken",
+            ResourceType::User => "User",
+        }
+    }
 }
 
 /// How an ACL matches resource names.

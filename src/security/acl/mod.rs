@@ -1,8 +1,13 @@
 //! ACLs and how they decide.
 
 mod codes;
+mod host;
+mod index;
+mod trie;
 
 pub(crate) use codes::{Operation, PatternType, Permission, ResourceType};
+pub(crate) use host::{HostKind, JavaAddress, check_host};
+pub(crate) use index::{AclIndex, Match};
 
 /// What an operation acts on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,6 +22,18 @@ pub(crate) enum Resource<'a> {
 }
 
 impl<'a> Resource<'a> {
+    /// The cluster has only one name, so `name` is ignored for it.
+    pub(crate) fn of(kind: ResourceType, name: &'a str) -> Resource<'a> {
+        match kind {
+            ResourceType::Topic => Resource::Topic(name),
+            ResourceType::Group => Resource::Group(name),
+            ResourceType::Cluster => Resource::Cluster,
+            ResourceType::TransactionalId => Resource::TransactionalId(name),
+            ResourceType::DelegationToken => Resource::DelegationToken(name),
+            ResourceType::User => Resource::User(name),
+        }
+    }
+
     pub(crate) fn kind(self) -> ResourceType {
         match self {
             Resource::Topic(_) => ResourceType::Topic,

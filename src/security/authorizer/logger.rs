@@ -1,0 +1,169 @@
+//! Kafka's authorizer log: denials at INFO, grants at DEBUG, and decisions without an effect at TRACE.
+//!
+//! Denials are logged by default, and any client can cause them. They are rate-limited so that they cannot fill the disk.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Write as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::{Decision, Rule};
+use crate::env::Tasks;
+use crate::security::acl::{JavaAddress, Operation, PatternType, Permission, ResourceType};
+
+const TARGET: &str = "kafka.authorizer.logger";
+/// The period to which the limits apply.
+const WINDOW: Duration = Duration::from_secs(10);
+const DENIALS_MAX: usize = 200;
+/// Lower than [`DENIALS_MAX`], so that one principal does not hide the denials of the others.
+const DENIALS_PER_PRINCIPAL_MAX: usize = 50;
+/// Characters of foreign text that a line shows. It is enough for every topic name.
+const CHARS_MAX: usize = 256;
+
+pub(super) struct AuthorizerLogger {
+    window: Arc<Mutex<Option<Window>>>,
+    /// Without them, suppressed denials are reported with the next denial.
+    tasks: Option<Tasks>,
+}
+
+/// The denials of one period.
+struct Window {
+    end: Instant,
+    logged: usize,
+    suppressed: usize,
+    /// The denials of each principal that has a logged one.
+    principals: BTreeMap<Arc<str>, Denials>,
+}
+
+#[derive(Default)]
+struct Denials {
+    logged: usize,
+    suppressed: usize,
+}
+
+impl AuthorizerLogger {
+    pub(super) fn new(tasks: Option<Tasks>) -> AuthorizerLogger {
+        AuthorizerLogger { window: Arc::default(), tasks }
+    }
+
+    pub(super) fn log(&self, decision: &Decision<'_>) {
+        if !decision.has_effect() {
+            tracing::trace!(target: TARGET, "{decision}");
+        } else if decision.rule.allows() {
+            tracing::debug!(target: TARGET, "{decision}");
+        } else if self.admit_denial(decision.context.principal.text()) {
+            tracing::info!(target: TARGET, "{decision}");
+        }
+    }
+
+    fn admit_denial(&self, principal: &Arc<str>) -> bool {
+        report_if_ended(&self.window);
+        let mut window = self.window.lock();
+        let window = window.get_or_insert_with(|| Window {
+            end: Instant::now() + WINDOW,
+            logged: 0,
+            suppressed: 0,
+            principals: BTreeMap::new(),
+        });
+        if window.logged < DENIALS_MAX {
+            let denials = window.principals.entry(Arc::clone(principal)).or_default();
+            if denials.logged < DENIALS_PER_PRINCIPAL_MAX {
+                denials.logged += 1;
+                window.logged += 1;
+                return true;
+            }
+        }
+        if let Some(denials) = window.principals.get_mut(principal) {
+            denials.suppressed += 1;
+        }
+        window.suppressed += 1;
+        if let (1, Some(tasks)) = (window.suppressed, &self.tasks) {
+            let (end, window) = (window.end, Arc::clone(&self.window));
+            tasks.spawn("report of suppressed denials", async move {
+                tokio::time::sleep_until(end).await;
+                report_if_ended(&window);
+            });
+        }
+        false
+    }
+}
+
+fn report_if_ended(window: &Mutex<Option<Window>>) {
+    let ended = window.lock().take_if(|window| window.end <= Instant::now());
+    let Some(Window { suppressed, principals, .. }) = ended.filter(|window| window.suppressed > 0) else {
+        return;
+    };
+    let Some((principal, most)) = principals.iter().max_by_key(|(_, denials)| denials.suppressed) else {
+        return;
+    };
+    tracing::info!(
+        target: TARGET,
+        "Suppressed {suppressed} denials in the last {} s, {} of them for principal {}",
+        WINDOW.as_secs(),
+        most.suppressed,
+        Escaped(principal)
+    );
+}
+
+impl fmt::Display for Decision<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            out,
+            "Principal = {} is {} operation = {} from host = {} on resource = {}:{}:{} for request = {} \
+             with resourceRefCount = 1 based on rule {}",
+            Escaped(self.context.principal.text()),
+            if self.rule.allows() { "Allowed" } else { "Denied" },
+            self.operation.name(),
+            JavaAddress(self.context.address),
+            self.kind.title(),
+            if self.name.is_some() { "LITERAL" } else { "ANY" },
+            Escaped(self.name.unwrap_or("*")),
+            self.api_name(),
+            self.rule
+        )
+    }
+}
+
+impl fmt::Display for Rule<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const UNKNOWN: &str = "UNKNOWN";
+        match self {
+            Rule::SuperUser => out.write_str("SuperUser"),
+            Rule::NotLoaded => out.write_str("NotLoaded"),
+            Rule::DefaultAllow => out.write_str("DefaultAllow"),
+            Rule::DefaultDeny => out.write_str("DefaultDeny"),
+            Rule::AllowAcl(acl) | Rule::DenyAcl(acl) => write!(
+                out,
+                "MatchingAcl(acl=StandardAcl[resourceType={}, resourceName={}, patternType={}, principal={}, \
+                 host={}, operation={}, permissionType={}])",
+                ResourceType::from_code(acl.resource_type).map_or(UNKNOWN, ResourceType::name),
+                Escaped(&acl.resource_name),
+                PatternType::from_code(acl.pattern_type).map_or(UNKNOWN, PatternType::name),
+                Escaped(&acl.principal),
+                Escaped(&acl.host),
+                Operation::from_code(acl.operation).map_or(UNKNOWN, Operation::name),
+                Permission::from_code(acl.permission_type).map_or(UNKNOWN, Permission::name),
+            ),
+        }
+    }
+}
+
+/// Foreign text, shortened and without characters that could forge a line or control a terminal.
+struct Escaped<'a>(&'a str);
+
+impl fmt::Display for Escaped<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut chars = self.0.chars();
+        for character in chars.by_ref().take(CHARS_MAX) {
+            match character {
+                // Distinguished names contain these, and operators copy them from the log into ACLs.
+                '\\' | '"' | '\'' => out.write_char(character)?,
+                _ => write!(out, "{}", character.escape_debug())?,
+            }
+        }
+        chars.next().map_or(Ok(()), |_| out.write_str("..."))
+    }
+}
