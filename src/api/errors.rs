@@ -32,7 +32,7 @@ pub(super) fn invalid_request(message: impl Into<String>) -> ApiError {
 
 /// What Kafka says for a code when there is nothing more to say: the texts that scripts look for. Other codes say
 /// their name.
-fn standard_text(code: ErrorCode) -> &'static str {
+pub(super) fn standard_text(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::UnknownServerError => {
             "The server experienced an unexpected error when processing the request."

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use super::access::{check_assignments, take_denied};
 use super::{ask_about, consumer_protocol_is_on, kept, mismatched, text, text_option};
-use crate::api::{Api, On, RequestContext, authorized};
+use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::{DescribedConsumer, DescribedConsumerGroup};
 use crate::coordinator::group::modern::Partitions;
 use crate::coordinator::group::state::GroupId;
@@ -13,6 +14,7 @@ use crate::schema::api::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
 use crate::schema::api::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
+use crate::security::acl::Resource;
 use crate::types::ErrorCode;
 
 /// A member that speaks the classic protocol, on the wire.
@@ -34,23 +36,40 @@ impl Api for ConsumerGroupDescribe {
         cx: &RequestContext,
         request: ConsumerGroupDescribeRequest,
     ) -> ConsumerGroupDescribeResponse {
-        let ids: BTreeSet<GroupId> = request.group_ids.iter().map(|group| kept(group)).collect();
+        let mut ids: BTreeSet<GroupId> = request.group_ids.iter().map(|group| kept(group)).collect();
         let said = |reply| match reply {
             Reply::ConsumerDescribe(described) => Ok(described),
             other => Err(mismatched(&other)),
         };
-        let found = match consumer_protocol_is_on(cx) {
-            true => ask_about(cx, ids, Command::ConsumerDescribe, said, |error| Err(error.into())).await,
+        let mut found = match consumer_protocol_is_on(cx) {
+            true => {
+                let denied = take_denied(cx, &mut ids);
+                let mut found =
+                    ask_about(cx, ids, Command::ConsumerDescribe, said, |error| Err(error.into())).await;
+                found.extend(
+                    denied.into_iter().map(|id| (id, Err(ErrorCode::GroupAuthorizationFailed.into()))),
+                );
+                found
+            }
             false => ids.into_iter().map(|id| (id, Err(ErrorCode::UnsupportedVersion.into()))).collect(),
         };
         let image = cx.broker.image();
+        for result in found.values_mut() {
+            if let Ok(group) = result
+                && let Err(denied) =
+                    check_assignments(cx, &image, group.members.iter().flat_map(|m| [&m.assigned, &m.target]))
+            {
+                *result = Err(denied);
+            }
+        }
         let answer = |id: &kafka_protocol::messages::GroupId| {
             let answer = match (cx.check_room(), found.get(&***id)) {
                 (Err(full), _) => DescribedGroup::default().with_error_code(full.code()),
                 (_, Some(Ok(group))) => {
                     let described = describe(group, &image);
                     match request.include_authorized_operations {
-                        true => described.with_authorized_operations(authorized::GROUP),
+                        true => described
+                            .with_authorized_operations(cx.authorized_operations(Resource::Group(id))),
                         false => described,
                     }
                 }

@@ -2,13 +2,15 @@
 
 use kafka_protocol::protocol::StrBytes;
 
-use super::{ask, consumer_protocol_is_on, kept, kept_option, mismatched, text};
+use super::access::{check_describe_all, check_group};
+use super::{ask_as_member, consumer_protocol_is_on, kept, kept_option, mismatched, text};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::{Beaten, ConsumerHeartbeat, Refusal};
 use crate::coordinator::group::modern::Partitions;
 use crate::coordinator::group::{Command, Reply};
 use crate::schema::api::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use crate::schema::api::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use crate::security::acl::Operation;
 use crate::types::{ErrorCode, TopicId};
 
 /// From this version on clients make the members' ids (KIP-1082).
@@ -29,6 +31,11 @@ impl Api for ConsumerGroupHeartbeat {
     ) -> ConsumerGroupHeartbeatResponse {
         if !consumer_protocol_is_on(cx) {
             return failed(ErrorCode::UnsupportedVersion, None);
+        }
+        let names = request.subscribed_topic_names.iter().flatten().map(|name| &***name);
+        let allowed = check_group(cx, Operation::Read, &request.group_id);
+        if let Err(denied) = allowed.and_then(|()| check_describe_all(cx, names)) {
+            return failed(denied, None);
         }
         let owned = request.topic_partitions.as_ref().map(|topics| {
             let of = |t: &crate::schema::api::consumer_group_heartbeat_request::TopicPartitions| {
@@ -59,7 +66,7 @@ impl Api for ConsumerGroupHeartbeat {
             let why = "GroupId can't be empty.";
             return failed(ErrorCode::InvalidRequest, Some(text(why)));
         }
-        match ask(cx, &request.group_id, Command::ConsumerHeartbeat(Box::new(beat))).await {
+        match ask_as_member(cx, &request.group_id, Command::ConsumerHeartbeat(Box::new(beat))).await {
             Ok(Reply::ConsumerHeartbeat(Ok(beaten))) => answer(&beaten),
             Ok(Reply::ConsumerHeartbeat(Err(Refusal { error, message }))) => {
                 failed(error, message.as_deref().map(text))

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::access::check_group;
 use super::{ask_about, kept, mismatched, text};
 use crate::api::share::delete_states;
 use crate::api::{Api, On, RequestContext};
@@ -9,6 +10,7 @@ use crate::coordinator::group::state::GroupId;
 use crate::coordinator::group::{Command, Reply};
 use crate::schema::api::delete_groups_response::DeletableGroupResult;
 use crate::schema::api::{DeleteGroupsRequest, DeleteGroupsResponse};
+use crate::security::acl::Operation;
 use crate::types::ErrorCode;
 
 /// Key 42.
@@ -24,6 +26,10 @@ impl Api for DeleteGroups {
         let mut done: BTreeMap<GroupId, ErrorCode> = BTreeMap::new();
         let mut ready = BTreeSet::new();
         for group in request.groups_names.iter().map(|group| kept(group)) {
+            if let Err(denied) = check_group(cx, Operation::Delete, &group) {
+                done.insert(group, denied);
+                continue;
+            }
             // What is kept elsewhere for a share group goes first: who would know of it once the group is gone?
             match delete_states(cx, &group).await {
                 Ok(()) => {
@@ -53,7 +59,7 @@ impl Api for DeleteGroups {
 
 fn message(id: &str, error: ErrorCode) -> Option<String> {
     match error {
-        ErrorCode::None => None,
+        ErrorCode::None | ErrorCode::GroupAuthorizationFailed => None,
         ErrorCode::GroupIdNotFound => Some(format!("Group {id} not found.")),
         ErrorCode::NonEmptyGroup => Some("The group is not empty.".to_owned()),
         other => Some(other.name().to_owned()),

@@ -1,11 +1,13 @@
 //! DescribeGroups: classic groups in detail.
 
+use super::access::take_denied;
 use super::{ask_about, kept, mismatched, text, text_option};
-use crate::api::{Api, On, RequestContext, authorized};
+use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::{DescribedGroup as Described, DescribedMember};
 use crate::coordinator::group::{Command, Reply};
 use crate::schema::api::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use crate::schema::api::{DescribeGroupsRequest, DescribeGroupsResponse};
+use crate::security::acl::Resource;
 use crate::types::ErrorCode;
 
 /// From this version on a group that is not there is an error; before, it is `Dead` (KIP-1043).
@@ -22,12 +24,14 @@ impl Api for DescribeGroups {
     const DESCRIBES: bool = true;
 
     async fn handle(cx: &RequestContext, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
-        let ids = request.groups.iter().map(|group| kept(group)).collect();
+        let mut ids = request.groups.iter().map(|group| kept(group)).collect();
+        let denied = take_denied(cx, &mut ids);
         let said = |reply| match reply {
             Reply::Describe(all) => Ok(all.into_iter().map(|one| (one.id.clone(), Ok(one))).collect()),
             other => Err(mismatched(&other)),
         };
-        let found = ask_about(cx, ids, Command::Describe, said, Err).await;
+        let mut found = ask_about(cx, ids, Command::Describe, said, Err).await;
+        found.extend(denied.into_iter().map(|id| (id, Err(ErrorCode::GroupAuthorizationFailed))));
         let answer = |group: &kafka_protocol::messages::GroupId| {
             let mut answer = match (cx.check_room(), found.get(&***group)) {
                 (Ok(()), Some(Ok(described))) => describe(cx, described),
@@ -37,7 +41,7 @@ impl Api for DescribeGroups {
                 (_, None) => DescribedGroup::default().with_error_code(ErrorCode::UnknownServerError.code()),
             };
             if request.include_authorized_operations && answer.error_code == 0 {
-                answer.authorized_operations = authorized::GROUP;
+                answer.authorized_operations = cx.authorized_operations(Resource::Group(group));
             }
             cx.said(answer.with_group_id(group.clone()))
         };

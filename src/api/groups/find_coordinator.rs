@@ -13,6 +13,7 @@ use crate::coordinator::share::ShareKey;
 use crate::metadata::Endpoint;
 use crate::schema::api::find_coordinator_response::Coordinator;
 use crate::schema::api::{FindCoordinatorRequest, FindCoordinatorResponse};
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, NodeId};
 
 /// From this version on a request names any number of keys (KIP-699).
@@ -44,12 +45,15 @@ impl Api for FindCoordinator {
             true => vec![request.key],
             false => request.coordinator_keys,
         };
+        let allowed: Vec<_> = keys.iter().map(|key| authorize(cx, request.key_type, key)).collect();
         cx.until_up_to_date().await;
-        if let Some(topic) = topic_of(cx, request.key_type) {
+        // A client without any access must not cause the creation of an internal topic.
+        let needs_topic = allowed.iter().any(Result::is_ok);
+        if let Some(topic) = topic_of(cx, request.key_type).filter(|_| needs_topic) {
             auto_create(cx, [topic].into_iter()).await;
         }
-        let found = keys.into_iter().map(|key| {
-            let found = find(cx, request.key_type, &key);
+        let found = keys.into_iter().zip(allowed).map(|(key, allowed)| {
+            let found = allowed.and_then(|()| find(cx, request.key_type, &key));
             (key, found)
         });
         if cx.version >= BATCHED_FROM {
@@ -65,6 +69,22 @@ impl Api for FindCoordinator {
                 .with_port(one.port),
         }
     }
+}
+
+fn authorize(cx: &RequestContext, key_type: i8, key: &str) -> Result<(), ErrorCode> {
+    let (operation, resource, denied) = match key_type {
+        GROUP => (Operation::Describe, Resource::Group(key), ErrorCode::GroupAuthorizationFailed),
+        TRANSACTION => (
+            Operation::Describe,
+            Resource::TransactionalId(key),
+            ErrorCode::TransactionalIdAuthorizationFailed,
+        ),
+        SHARE if cx.version >= SHARE_SINCE => {
+            (Operation::ClusterAction, Resource::Cluster, ErrorCode::ClusterAuthorizationFailed)
+        }
+        _ => return Err(ErrorCode::InvalidRequest),
+    };
+    cx.authorize(operation, resource).then_some(()).ok_or(denied)
 }
 
 /// Where coordinators of such keys keep their state.

@@ -1,11 +1,13 @@
 //! Heartbeat: a member of a classic group is alive.
 
+use super::access::check_group;
 use super::{ask, invalid_group, kept, kept_option, mismatched};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::Heartbeat as Beat;
 use crate::coordinator::group::{Command, Reply};
 use crate::coordinator::runtime::Refused;
 use crate::schema::api::{HeartbeatRequest, HeartbeatResponse};
+use crate::security::acl::Operation;
 use crate::types::ErrorCode;
 
 /// Key 12.
@@ -18,7 +20,8 @@ impl Api for Heartbeat {
     const ON: On = On::Broker;
 
     async fn handle(cx: &RequestContext, request: HeartbeatRequest) -> HeartbeatResponse {
-        let error = match invalid_group(&request.group_id) {
+        let denied = check_group(cx, Operation::Read, &request.group_id).err();
+        let error = match denied.or(invalid_group(&request.group_id)) {
             Some(error) => error,
             None => {
                 let command = Command::Heartbeat(Beat {

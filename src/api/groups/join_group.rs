@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::access::check_group;
 use super::{ask_and_wait, invalid_group, kept, kept_option, mismatched, text, text_option};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::{Join, Joined, Protocol};
 use crate::coordinator::group::{Command, Reply};
 use crate::schema::api::join_group_response::JoinGroupResponseMember;
 use crate::schema::api::{JoinGroupRequest, JoinGroupResponse};
+use crate::security::acl::Operation;
 use crate::types::ErrorCode;
 
 /// From this version on a new member is given its id first (KIP-394).
@@ -30,6 +32,9 @@ impl Api for JoinGroup {
     const PARKS: bool = true;
 
     async fn handle(cx: &RequestContext, request: JoinGroupRequest) -> JoinGroupResponse {
+        if let Err(denied) = check_group(cx, Operation::Read, &request.group_id) {
+            return answer(cx, Joined::error(denied, Arc::default()));
+        }
         let member = kept(&request.member_id);
         let config = &cx.broker.config;
         let session = request.session_timeout_ms;

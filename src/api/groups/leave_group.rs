@@ -1,11 +1,13 @@
 //! LeaveGroup: members leave, or an administrator has them leave.
 
+use super::access::check_group;
 use super::{ask, invalid_group, kept, kept_option, mismatched, text, text_option};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::{Leave, Left};
 use crate::coordinator::group::{Command, Reply};
 use crate::schema::api::leave_group_response::MemberResponse;
 use crate::schema::api::{LeaveGroupRequest, LeaveGroupResponse};
+use crate::security::acl::Operation;
 use crate::types::ErrorCode;
 
 /// From this version on a request names any number of members (KIP-345).
@@ -21,7 +23,8 @@ impl Api for LeaveGroup {
     const ON: On = On::Broker;
 
     async fn handle(cx: &RequestContext, request: LeaveGroupRequest) -> LeaveGroupResponse {
-        if let Some(error) = invalid_group(&request.group_id) {
+        let denied = check_group(cx, Operation::Read, &request.group_id).err();
+        if let Some(error) = denied.or(invalid_group(&request.group_id)) {
             return failed(error);
         }
         let members = match cx.version < BATCHED_FROM {

@@ -6,6 +6,7 @@ use crate::coordinator::group::command::{ListGroups as List, ListedGroup as List
 use crate::coordinator::group::{Command, Reply};
 use crate::schema::api::list_groups_response::ListedGroup;
 use crate::schema::api::{ListGroupsRequest, ListGroupsResponse};
+use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
 /// States, or types, that one request may name: each is compared with those of all groups. There are about ten.
@@ -26,10 +27,13 @@ impl Api for ListGroups {
             Ok(list) => list,
             Err(error) => return ListGroupsResponse::default().with_error_code(error.code()),
         };
+        let sees_all = cx.is_allowed(Operation::Describe, Resource::Cluster);
+        let is_visible =
+            |listed: &&Listed| sees_all || cx.is_allowed(Operation::Describe, Resource::Group(&listed.id));
         let mut groups = Vec::new();
         for partition in cx.broker.groups.partitions() {
             match cx.broker.groups.request_if_led(partition, Command::List(list.clone())).await {
-                Ok(Some(Reply::List(listed))) => groups.extend(listed.iter().map(group)),
+                Ok(Some(Reply::List(listed))) => groups.extend(listed.iter().filter(is_visible).map(group)),
                 Ok(Some(other)) => {
                     return ListGroupsResponse::default().with_error_code(mismatched(&other).code());
                 }

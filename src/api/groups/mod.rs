@@ -3,6 +3,7 @@
 //! Handlers turn requests into commands of [`crate::coordinator::group`], send them to the shard that keeps the group,
 //! and turn what it says into answers.
 
+pub(super) mod access;
 mod commit_answer;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
@@ -66,11 +67,18 @@ pub(super) async fn ask(cx: &RequestContext, group: &str, command: Command) -> R
     cx.broker.groups.request(partition, command).await
 }
 
+/// Like [`ask`], for commands that may start the resolution of regular expressions: the shard also gets the client's access to topics.
+async fn ask_as_member(cx: &RequestContext, group: &str, command: Command) -> Result<Reply, Refused> {
+    let Some(access) = access::topic_access(cx) else { return ask(cx, group, command).await };
+    let partition = partition_of(cx, group)?;
+    cx.broker.groups.request_prepared(partition, command, Box::new(|soft| soft.set_sender(access))).await
+}
+
 /// The same for who may have to wait for other members: for no longer than this node goes on.
 async fn ask_and_wait(cx: &RequestContext, group: &str, command: Command) -> Result<Reply, Refused> {
     tokio::select! {
         biased;
-        reply = ask(cx, group, command) => reply,
+        reply = ask_as_member(cx, group, command) => reply,
         () = cx.connection.fetch_waiter.ended() => Err(Refused::NotCoordinator),
     }
 }

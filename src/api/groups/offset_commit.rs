@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::access::{check_group, topic_to_commit};
 use super::{CommitAnswer, ask, kept, kept_option, mismatched};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::{CommitPartition, CommitTopic, OffsetCommit as Commit, TopicErrors};
@@ -10,6 +11,7 @@ use crate::metadata::Topic;
 use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use crate::schema::api::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use crate::schema::api::{OffsetCommitRequest, OffsetCommitResponse};
+use crate::security::acl::Operation;
 use crate::types::{ErrorCode, PartitionIndex, TopicId};
 
 /// From this version on members may be of consumer groups, and a group that is not there has an error of its own
@@ -61,9 +63,10 @@ impl Api for OffsetCommit {
 /// Each topic of the request, or why there is none.
 fn find_topics(cx: &RequestContext, request: &OffsetCommitRequest) -> Vec<Result<Arc<Topic>, ErrorCode>> {
     let image = cx.broker.metadata.load();
-    let found = |topic: &OffsetCommitRequestTopic| match cx.version >= TOPIC_IDS_FROM {
-        true => image.topics().get_by_id(TopicId(topic.topic_id)).cloned().ok_or(ErrorCode::UnknownTopicId),
-        false => image.topics().get(&topic.name).cloned().ok_or(ErrorCode::UnknownTopicOrPartition),
+    let allowed = check_group(cx, Operation::Read, &request.group_id);
+    let found = |topic: &OffsetCommitRequestTopic| {
+        let id = (cx.version >= TOPIC_IDS_FROM).then_some(TopicId(topic.topic_id));
+        allowed.and_then(|()| topic_to_commit(cx, &image, id, &topic.name))
     };
     request.topics.iter().map(found).collect()
 }

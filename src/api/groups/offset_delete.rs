@@ -1,11 +1,13 @@
 //! OffsetDelete: forget how far a group has read.
 
+use super::access::{check_group, check_topic};
 use super::{ask, invalid_group, kept, mismatched};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::OffsetDelete as Delete;
 use crate::coordinator::group::{Command, Reply};
 use crate::schema::api::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use crate::schema::api::{OffsetDeleteRequest, OffsetDeleteResponse};
+use crate::security::acl::Operation;
 use crate::types::ErrorCode;
 
 /// Key 47.
@@ -18,16 +20,20 @@ impl Api for OffsetDelete {
     const ON: On = On::Broker;
 
     async fn handle(cx: &RequestContext, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
-        if let Some(error) = invalid_group(&request.group_id) {
+        let denied = check_group(cx, Operation::Delete, &request.group_id).err();
+        if let Some(error) = denied.or(invalid_group(&request.group_id)) {
             return OffsetDeleteResponse::default().with_error_code(error.code());
         }
         let image = cx.broker.image();
         // What is not there is answered here; the answer keeps the order of the request.
         let is_there = |topic: &str, index: i32| image.topics().partition(topic, index).is_some();
         let mut topics = Vec::new();
-        for topic in &request.topics {
+        let allowed: Vec<_> =
+            request.topics.iter().map(|t| check_topic(cx, Operation::Read, &t.name)).collect();
+        for (topic, allowed) in request.topics.iter().zip(&allowed) {
             let all = topic.partitions.iter().map(|p| p.partition_index);
-            let there: Vec<_> = all.filter(|&index| is_there(&topic.name, index)).collect();
+            let there: Vec<_> =
+                all.filter(|&index| allowed.is_ok() && is_there(&topic.name, index)).collect();
             topics.push((kept(&topic.name), there));
         }
         let command = Command::DeleteOffsets(Delete { group: kept(&request.group_id), topics });
@@ -44,11 +50,12 @@ impl Api for OffsetDelete {
             OffsetDeleteResponsePartition::default().with_partition_index(index).with_error_code(error.code())
         };
         let mut answer = Vec::with_capacity(request.topics.len());
-        for (topic, done) in request.topics.iter().zip(deleted) {
+        for ((topic, done), allowed) in request.topics.iter().zip(deleted).zip(allowed) {
             let mut done = done.partitions.into_iter();
-            let mut of = |index: i32| match is_there(&topic.name, index) {
-                true => done.next().map_or(ErrorCode::UnknownServerError, |(_, error)| error),
-                false => ErrorCode::UnknownTopicOrPartition,
+            let mut of = |index: i32| match (allowed, is_there(&topic.name, index)) {
+                (Err(denied), _) => denied,
+                (Ok(()), true) => done.next().map_or(ErrorCode::UnknownServerError, |(_, error)| error),
+                (Ok(()), false) => ErrorCode::UnknownTopicOrPartition,
             };
             let indexes = topic.partitions.iter().map(|p| p.partition_index);
             let partitions = indexes.map(|index| partition(index, of(index))).collect();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use kafka_protocol::messages::GroupId as WireGroupId;
 use kafka_protocol::protocol::StrBytes;
 
+use super::access::check_group;
 use super::{ask, kept, kept_option, mismatched, text};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::{FetchTopic, FetchedPartition, FetchedTopic, OffsetFetch as Fetch};
@@ -17,6 +18,7 @@ use crate::schema::api::offset_fetch_response::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use crate::schema::api::{OffsetFetchRequest, OffsetFetchResponse};
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, PartitionIndex, TopicId};
 
 /// From this version on the answer has an error for the whole group.
@@ -50,9 +52,13 @@ impl Api for OffsetFetch {
     }
 }
 
-async fn fetch(cx: &RequestContext, fetch: Fetch) -> Result<Vec<FetchedTopic>, ErrorCode> {
+async fn fetch(cx: &RequestContext, mut fetch: Fetch) -> Result<Vec<FetchedTopic>, ErrorCode> {
     cx.check_room()?;
     let group = fetch.group.clone();
+    check_group(cx, Operation::Describe, &group)?;
+    let is_denied = |topic: &mut FetchTopic| !cx.authorize(Operation::Describe, Resource::Topic(&topic.name));
+    let denied: Option<Vec<FetchTopic>> =
+        fetch.topics.as_mut().map(|named| named.extract_if(.., is_denied).collect());
     let mut fetched = match ask(cx, &group, Command::Fetch(fetch)).await {
         Ok(Reply::Fetch(fetched)) => fetched?,
         Ok(other) => return Err(mismatched(&other)),
@@ -65,6 +71,12 @@ async fn fetch(cx: &RequestContext, fetch: Fetch) -> Result<Vec<FetchedTopic>, E
             *partition = failed_partition(partition.index, full);
         }
         cx.count_said(PARTITION_BYTES + partition.metadata.len());
+    }
+    match denied {
+        Some(denied) => {
+            fetched.extend(denied.into_iter().map(|topic| failed(topic, ErrorCode::TopicAuthorizationFailed)))
+        }
+        None => fetched.retain(|topic| cx.is_allowed(Operation::Describe, Resource::Topic(&topic.name))),
     }
     Ok(fetched)
 }

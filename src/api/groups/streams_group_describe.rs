@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use super::access::{check_describe_all, take_denied};
 use super::streams_group_topology_description_update::described;
 use super::{ask_about, kept, mismatched, streams_protocol_is_on, text, text_option};
-use crate::api::{Api, On, RequestContext, authorized};
+use crate::api::{Api, On, RequestContext};
+use crate::coordinator::group::command::Refusal;
 use crate::coordinator::group::state::GroupId;
 use crate::coordinator::group::streams::command::DescribedStreamsGroup;
 use crate::coordinator::group::streams::live::Offsets;
@@ -16,6 +18,7 @@ use crate::coordinator::group::{Command, Reply};
 use crate::schema::api::streams_group_describe_response as wire;
 use crate::schema::api::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 use crate::schema::groups as record;
+use crate::security::acl::Resource;
 use crate::types::ErrorCode;
 
 /// Nobody has described the topology (KIP-1331).
@@ -37,19 +40,40 @@ impl Api for StreamsGroupDescribe {
         cx: &RequestContext,
         request: StreamsGroupDescribeRequest,
     ) -> StreamsGroupDescribeResponse {
-        let ids: BTreeSet<GroupId> = request.group_ids.iter().map(|group| kept(group)).collect();
+        let mut ids: BTreeSet<GroupId> = request.group_ids.iter().map(|group| kept(group)).collect();
         let said = |reply| match reply {
             Reply::StreamsDescribe(described) => Ok(described),
             other => Err(mismatched(&other)),
         };
-        let found = match streams_protocol_is_on(cx) {
-            true => ask_about(cx, ids, Command::StreamsDescribe, said, |error| Err(error.into())).await,
+        let mut found = match streams_protocol_is_on(cx) {
+            true => {
+                let denied = take_denied(cx, &mut ids);
+                let mut found =
+                    ask_about(cx, ids, Command::StreamsDescribe, said, |error| Err(error.into())).await;
+                found.extend(
+                    denied.into_iter().map(|id| (id, Err(ErrorCode::GroupAuthorizationFailed.into()))),
+                );
+                found
+            }
             false => ids.into_iter().map(|id| (id, Err(ErrorCode::UnsupportedVersion.into()))).collect(),
         };
+        for result in found.values_mut() {
+            if let Ok(group) = result
+                && let Err(denied) = check_topology(cx, group.group.topology.as_deref())
+            {
+                *result = Err(denied);
+            }
+        }
         let answer = |id: &kafka_protocol::messages::GroupId| {
             let described = match (cx.check_room(), found.get(&***id)) {
                 (Err(full), _) => wire::DescribedGroup { error_code: full.code(), ..Default::default() },
-                (_, Some(Ok(group))) => describe(group, &request),
+                (_, Some(Ok(group))) => {
+                    let mut described = describe(group, &request);
+                    if request.include_authorized_operations {
+                        described.authorized_operations = cx.authorized_operations(Resource::Group(id));
+                    }
+                    described
+                }
                 (_, Some(Err(refusal))) => wire::DescribedGroup {
                     error_code: refusal.error.code(),
                     error_message: refusal.message.as_deref().map(text),
@@ -68,6 +92,18 @@ impl Api for StreamsGroupDescribe {
     }
 }
 
+/// Fails the description of a whole group if the client may not describe a topic of its topology.
+fn check_topology(cx: &RequestContext, topology: Option<&Topology>) -> Result<(), Refusal> {
+    let names = topology.into_iter().flat_map(|topology| &topology.subtopologies).flat_map(|subtopology| {
+        let internal =
+            subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics);
+        let named = subtopology.source_topics.iter().chain(&subtopology.repartition_sink_topics);
+        named.chain(internal.map(|topic| &topic.name))
+    });
+    let message = "The described group uses topics that the client is not authorized to describe.";
+    check_describe_all(cx, names.map(String::as_str)).map_err(|error| Refusal::new(error, message))
+}
+
 fn describe(found: &DescribedStreamsGroup, request: &StreamsGroupDescribeRequest) -> wire::DescribedGroup {
     let group = &found.group;
     let members = group.members().iter().map(|(id, member)| {
@@ -76,7 +112,7 @@ fn describe(found: &DescribedStreamsGroup, request: &StreamsGroupDescribeRequest
     });
     let description = found.description.as_ref().filter(|_| request.include_topology_description);
     let description = description.and_then(described);
-    let described = wire::DescribedGroup {
+    wire::DescribedGroup {
         group_state: text(group.state()),
         group_epoch: group.epochs.group,
         assignment_epoch: group.epochs.target,
@@ -90,10 +126,6 @@ fn describe(found: &DescribedStreamsGroup, request: &StreamsGroupDescribeRequest
         topology_description: description,
         assignor_name: Some(text(ASSIGNOR)),
         ..Default::default()
-    };
-    match request.include_authorized_operations {
-        true => wire::DescribedGroup { authorized_operations: authorized::GROUP, ..described },
-        false => described,
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
 
+use super::access::{check_describe_all, check_group};
 use super::{ask, kept, kept_option, mismatched, streams_protocol_is_on, text};
 use crate::api::controller_gate::{submit, unexpected};
 use crate::api::internal_topics::is_internal;
@@ -27,6 +28,7 @@ use crate::schema::api::streams_group_heartbeat_request as ask_for;
 use crate::schema::api::streams_group_heartbeat_response as answer;
 use crate::schema::api::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use crate::schema::groups as record;
+use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
 /// From this version on clients know of missing tags and can describe their topology (KIP-1331).
@@ -68,8 +70,10 @@ async fn beat(
     if !streams_protocol_is_on(cx) {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
+    check_group(cx, Operation::Read, &request.group_id)?;
     if let Some(topology) = &request.topology {
         check_names(topology)?;
+        check_describe_all(cx, topic_names(topology).map(|name| &***name))?;
     }
     if request.group_id.is_empty() {
         return Err(Refusal::new(ErrorCode::InvalidRequest, "GroupId can't be empty."));
@@ -82,7 +86,10 @@ async fn beat(
     };
     if !beat.missing.is_empty() {
         let (group, missing) = (kept(&request.group_id), std::mem::take(&mut beat.missing));
-        let why = match cx.broker.unmade_topics.try_now(&group, CREATE_WAIT) {
+        // A denial is not cached for the group, because another member may have the right to create the topics.
+        let why =
+            creation_denied(cx, &missing).or_else(|| cx.broker.unmade_topics.try_now(&group, CREATE_WAIT));
+        let why = match why {
             Some(why) => why,
             None => {
                 let why = failed(&create(cx, at_once(missing)).await);
@@ -100,6 +107,17 @@ async fn beat(
     Ok(beat)
 }
 
+/// The status detail for a client that may not create all of the missing topics. None of them is created then.
+fn creation_denied(cx: &RequestContext, missing: &[InternalTopic]) -> Option<String> {
+    if cx.is_allowed(Operation::Create, Resource::Cluster) {
+        return None;
+    }
+    let names = missing.iter().map(|topic| topic.name.as_str());
+    let denied: Vec<&str> =
+        names.filter(|name| !cx.authorize(Operation::Create, Resource::Topic(name))).collect();
+    (!denied.is_empty()).then(|| format!("; Unauthorized to CREATE on topics {}.", denied.join(", ")))
+}
+
 /// What members are told of topics that could not be made; nothing if there are none.
 fn failed(failures: &[String]) -> String {
     if failures.is_empty() {
@@ -112,17 +130,21 @@ fn failed(failures: &[String]) -> String {
     }
 }
 
-/// An application reads and writes topics of its own and of others, none of Kafka's.
-fn check_names(topology: &ask_for::Topology) -> Result<(), Refusal> {
-    let names = topology.subtopologies.iter().flat_map(|subtopology| {
+/// Every topic that a topology names, possibly more than once.
+fn topic_names(topology: &ask_for::Topology) -> impl Iterator<Item = &TopicName> {
+    topology.subtopologies.iter().flat_map(|subtopology| {
         let internal =
             subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics);
         let named = subtopology.source_topics.iter().chain(&subtopology.repartition_sink_topics);
         named.chain(internal.map(|topic| &topic.name))
-    });
+    })
+}
+
+/// An application reads and writes topics of its own and of others, none of Kafka's.
+fn check_names(topology: &ask_for::Topology) -> Result<(), Refusal> {
     let listed = |wrong: &dyn Fn(&str) -> bool| -> Option<String> {
         let wrong: std::collections::BTreeSet<&str> =
-            names.clone().map(|n| &***n).filter(|n| wrong(n)).collect();
+            topic_names(topology).map(|n| &***n).filter(|n| wrong(n)).collect();
         (!wrong.is_empty()).then(|| wrong.into_iter().collect::<Vec<_>>().join(","))
     };
     let refuse = |why: String| Err(Refusal::new(ErrorCode::StreamsInvalidTopology, why));

@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
 
+use super::access::check_group;
 use super::{ask, kept, mismatched, streams_protocol_is_on, text};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::Refusal;
@@ -16,6 +17,7 @@ use crate::schema::api::streams_group_topology_description_update_request as upd
 use crate::schema::api::{
     StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
 };
+use crate::security::acl::Operation;
 use crate::types::ErrorCode;
 
 /// The version in which descriptions are kept.
@@ -55,6 +57,7 @@ async fn keep(
     if !streams_protocol_is_on(cx) {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
+    check_group(cx, Operation::Read, &request.group_id)?;
     let invalid = |why: &str| Err(Refusal::new(ErrorCode::InvalidRequest, why));
     if request.member_id.trim().is_empty() {
         return invalid("MemberId can't be empty.");

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::access::check_group;
 use super::{ask_and_wait, invalid_group, kept, kept_option, mismatched, text_option};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::{Sync, Synced};
 use crate::coordinator::group::{Command, Reply};
 use crate::coordinator::runtime::Refused;
 use crate::schema::api::{SyncGroupRequest, SyncGroupResponse};
+use crate::security::acl::Operation;
 use crate::types::ErrorCode;
 
 /// From this version on protocol type and name are required (KIP-559).
@@ -26,12 +28,13 @@ impl Api for SyncGroup {
     const PARKS: bool = true;
 
     async fn handle(cx: &RequestContext, request: SyncGroupRequest) -> SyncGroupResponse {
-        if let Some(error) = invalid_group(&request.group_id) {
-            return answer(Synced::error(error));
-        }
         let names_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
         if cx.version >= NAMES_PROTOCOL_FROM && !names_protocol {
             return answer(Synced::error(ErrorCode::InconsistentGroupProtocol));
+        }
+        let denied = check_group(cx, Operation::Read, &request.group_id).err();
+        if let Some(error) = denied.or(invalid_group(&request.group_id)) {
+            return answer(Synced::error(error));
         }
         let group = kept(&request.group_id);
         let command = Command::Sync(Sync {

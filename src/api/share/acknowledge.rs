@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use super::acks;
 use super::{asked_wrong_broker, is_member_id, kept, leader_of, message, share_groups_enabled, text};
+use crate::api::groups::access::check_group;
 use crate::api::{Api, On, RequestContext};
 use crate::schema::api::share_acknowledge_response as wire;
 use crate::schema::api::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
+use crate::security::acl::Operation;
 use crate::share_partition::session::FINAL_EPOCH;
 use crate::types::{ErrorCode, TopicId};
 
@@ -24,7 +26,7 @@ impl Api for ShareAcknowledge {
             Ok(response) => response,
             Err(error) => ShareAcknowledgeResponse {
                 error_code: error.code(),
-                error_message: Some(text(error.name())),
+                error_message: message(error),
                 ..ShareAcknowledgeResponse::default()
             },
         }
@@ -38,6 +40,7 @@ async fn acknowledge(
     if !share_groups_enabled(cx) {
         return Err(ErrorCode::UnsupportedVersion);
     }
+    check_group(cx, Operation::Read, request.group_id.as_ref().ok_or(ErrorCode::InvalidRequest)?)?;
     let group = request.group_id.filter(|group| !group.is_empty()).ok_or(ErrorCode::InvalidRequest)?;
     let member = request.member_id.filter(|member| is_member_id(member)).ok_or(ErrorCode::InvalidRequest)?;
     let session = (kept(&group), kept(&member));

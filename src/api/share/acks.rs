@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
+use super::denied_topics;
 use crate::api::RequestContext;
 use crate::coordinator::share::ShareKey;
 use crate::metadata::MetadataImage;
@@ -39,8 +40,10 @@ pub(super) async fn keep(
     acks: Vec<Acks>,
 ) -> Vec<(TopicIdPartition, ErrorCode)> {
     let image = cx.broker.image();
+    let denied = denied_topics(cx, acks.iter().map(|((topic, _), _)| *topic));
     let kept = acks.into_iter().map(|((topic, partition), batches)| {
         let batches = check_topic(&image, topic).and(batches);
+        let batches = batches.and_then(|batches| denied.get(&topic).map_or(Ok(batches), |&error| Err(error)));
         async move {
             let key = ShareKey { group: Arc::clone(group), topic, partition };
             let outcome = match (batches, cx.broker.share.get(&key)) {

@@ -1,7 +1,10 @@
 //! ShareGroupDescribe: share groups in detail.
 
+use std::collections::BTreeMap;
+
 use super::{ask, kept, share_groups_enabled, text};
-use crate::api::{Api, On, RequestContext, authorized};
+use crate::api::groups::access::{check_assignments, check_group};
+use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::Refusal;
 use crate::coordinator::group::modern::Partitions;
 use crate::coordinator::group::share::ShareGroup;
@@ -11,6 +14,7 @@ use crate::schema::api::share_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
 use crate::schema::api::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
+use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
 /// Key 77.
@@ -25,8 +29,16 @@ impl Api for ShareGroupDescribe {
 
     async fn handle(cx: &RequestContext, request: ShareGroupDescribeRequest) -> ShareGroupDescribeResponse {
         let mut groups = Vec::with_capacity(request.group_ids.len());
+        // A denial takes little of the response budget, so a repeated id must not repeat the work.
+        let mut denied: BTreeMap<&str, Refusal> = BTreeMap::new();
         for id in &request.group_ids {
-            let described = describe(cx, id, request.include_authorized_operations).await;
+            let described = match denied.get(&***id) {
+                Some(denial) => Err(denial.clone()),
+                None => describe(cx, id, request.include_authorized_operations).await,
+            };
+            if let Err(denial @ Refusal { error: ErrorCode::TopicAuthorizationFailed, .. }) = &described {
+                denied.insert(id, denial.clone());
+            }
             let described = described.unwrap_or_else(|Refusal { error, message }| {
                 let message = message.map(|why| text(&why));
                 DescribedGroup::default().with_error_code(error.code()).with_error_message(message)
@@ -42,13 +54,22 @@ async fn describe(cx: &RequestContext, id: &str, with_operations: bool) -> Resul
     if !share_groups_enabled(cx) {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
+    check_group(cx, Operation::Describe, id)?;
     if id.is_empty() {
         return Err(ErrorCode::InvalidGroupId.into());
     }
     let reply = ask(cx, id, Command::ShareDescribe(vec![kept(&text(id))])).await;
     match reply.map_err(|refused| refused.error_code())? {
         Reply::ShareDescribe(groups) => match groups.into_iter().next() {
-            Some((_, Some(group))) => Ok(described(&group, &cx.broker.image(), with_operations)),
+            Some((_, Some(group))) => {
+                let image = cx.broker.image();
+                check_assignments(cx, &image, group.members.iter().map(|(_, member)| &member.assigned))?;
+                Ok(described(
+                    &group,
+                    &image,
+                    with_operations.then(|| cx.authorized_operations(Resource::Group(id))),
+                ))
+            }
             Some((_, None)) | None => {
                 Err(Refusal::new(ErrorCode::GroupIdNotFound, format!("Group {id} not found.")))
             }
@@ -57,7 +78,7 @@ async fn describe(cx: &RequestContext, id: &str, with_operations: bool) -> Resul
     }
 }
 
-fn described(group: &ShareGroup, image: &MetadataImage, with_operations: bool) -> DescribedGroup {
+fn described(group: &ShareGroup, image: &MetadataImage, operations: Option<i32>) -> DescribedGroup {
     let members = group.members.iter().map(|(id, member)| {
         let wants = &member.subscription;
         Member::default()
@@ -69,9 +90,8 @@ fn described(group: &ShareGroup, image: &MetadataImage, with_operations: bool) -
             .with_subscribed_topic_names(wants.names.iter().map(|name| text(name).into()).collect())
             .with_assignment(assignment(&member.assigned, image))
     });
-    let operations = if with_operations { authorized::GROUP } else { i32::MIN };
     DescribedGroup::default()
-        .with_authorized_operations(operations)
+        .with_authorized_operations(operations.unwrap_or(i32::MIN))
         .with_group_state(text(group.state()))
         .with_group_epoch(group.epochs.group)
         .with_assignment_epoch(group.epochs.target)
@@ -100,6 +120,6 @@ mod tests {
     fn operations_are_told_to_who_asks_for_them() {
         let told =
             |asked| described(&ShareGroup::default(), &MetadataImage::empty(), asked).authorized_operations;
-        assert_eq!((told(true), told(false)), (authorized::GROUP, i32::MIN));
+        assert_eq!((told(Some(8)), told(None)), (8, i32::MIN));
     }
 }

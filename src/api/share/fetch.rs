@@ -15,10 +15,12 @@ use tokio::time::Instant;
 
 use super::acks::{self, Acks};
 use super::fetch_response::{self, PartitionAnswer, TopAnswer};
-use super::{fetch_error, is_member_id, kept, share_groups_enabled};
+use super::{denied_topics, fetch_error, is_member_id, kept, share_groups_enabled};
+use crate::api::groups::access::check_group;
 use crate::api::{Answer, On, RequestContext, Response, Served, Wait};
 use crate::replica::FetchWaiter;
 use crate::schema::api::ShareFetchRequest;
+use crate::security::acl::Operation;
 use crate::share_partition::session::{FINAL_EPOCH, INITIAL_EPOCH, SessionKey, TopicIdPartition};
 use crate::share_partition::state::Mode;
 use crate::share_partition::{Fetch, Found, SharePartition};
@@ -62,6 +64,7 @@ async fn answer(
     if !share_groups_enabled(cx) {
         return Err(ErrorCode::UnsupportedVersion);
     }
+    check_group(cx, Operation::Read, request.group_id.as_ref().ok_or(ErrorCode::InvalidRequest)?)?;
     let group = request.group_id.as_ref().filter(|group| !group.is_empty());
     let member = request.member_id.as_ref().filter(|member| is_member_id(member));
     let (Some(group), Some(member)) = (group, member) else { return Err(ErrorCode::InvalidRequest) };
@@ -75,7 +78,7 @@ async fn answer(
     }
     let epoch = request.share_session_epoch;
     let acks = acks_of(request);
-    let added: Vec<_> = named(request).collect();
+    let mut added: Vec<_> = named(request).collect();
     let forgotten = request.forgotten_topics_data.iter();
     let forgotten: Vec<_> =
         forgotten.flat_map(|t| t.partitions.iter().map(|&p| (TopicId(t.topic_id), p))).collect();
@@ -86,20 +89,28 @@ async fn answer(
     };
     // A member that finds no room would come again at once, and again.
     wait_in_vain(request, wanted == Err(ErrorCode::ShareSessionLimitReached)).await;
-    let wanted = wanted?;
+    let mut wanted = wanted?;
+    // The whole session is checked on every request, so that a revoked ACL takes effect at once.
+    let denied = denied_topics(cx, wanted.iter().map(|&(topic, _)| topic));
+    let failed = wanted.iter().filter_map(|&at| Some(PartitionAnswer::failed(at, *denied.get(&at.0)?)));
+    let failed: Vec<_> = failed.filter(|_| epoch != FINAL_EPOCH && !request.is_renew_ack).collect();
+    wanted.retain(|(topic, _)| !denied.contains_key(topic));
+    added.retain(|(topic, _)| !denied.contains_key(topic));
     if epoch == INITIAL_EPOCH {
         cx.broker.share.session_begun(&session.0, &added);
     }
     cx.connection.has_share_sessions.store(true, Ordering::Relaxed);
     let outcomes = acks::keep(cx, &session, acks).await;
     let mut answers = if epoch == FINAL_EPOCH || fetches_nothing || wanted.is_empty() {
-        wait_in_vain(request, epoch != FINAL_EPOCH && !fetches_nothing && outcomes.is_empty()).await;
+        let has_no_result = outcomes.is_empty() && failed.is_empty();
+        wait_in_vain(request, epoch != FINAL_EPOCH && !fetches_nothing && has_no_result).await;
         Vec::new()
     } else {
         let named = added.into_iter().collect();
         let pass = Pass::new(cx, &session, request, mode, wanted, named);
         pass.run(request).await
     };
+    answers.extend(failed);
     if epoch == FINAL_EPOCH {
         cx.broker.share.end_session(&session, None);
     }

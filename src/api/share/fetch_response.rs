@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, BytesMut};
 
-use super::{asked_wrong_broker, leader_of};
+use super::{asked_wrong_broker, error_text, leader_of};
 use crate::api::response::{Written, begin_frame};
 use crate::api::{RequestContext, Response};
 use crate::metadata::Endpoint;
@@ -135,7 +135,7 @@ impl Writer<'_> {
         self.buffer.put_i16(error.code());
         match error {
             ErrorCode::None => self.buffer.put_u8(0),
-            error => self.text(error.name()),
+            error => self.text(error_text(error)),
         }
     }
 

@@ -9,12 +9,14 @@ use std::time::Duration;
 use kafka_protocol::protocol::StrBytes;
 
 use super::{ask, is_member_id, kept, make_state_topic, share_groups_enabled, text};
+use crate::api::groups::access::{check_describe_all, check_group};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::{Refusal, ShareBeat, ShareHeartbeat};
 use crate::coordinator::group::{Command, Reply};
 use crate::coordinator::share::command::{Initialize, Of};
 use crate::schema::api::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use crate::schema::api::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use crate::security::acl::Operation;
 use crate::types::ErrorCode;
 
 /// The longest that a member is kept waiting for positions to begin.
@@ -43,8 +45,13 @@ async fn beat(cx: &RequestContext, request: &ShareGroupHeartbeatRequest) -> Resu
     if !share_groups_enabled(cx) {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
+    check_group(cx, Operation::Read, &request.group_id)?;
     let bad = |why: &str| Err(Refusal::new(ErrorCode::InvalidRequest, why));
     let names = request.subscribed_topic_names.as_ref();
+    if is_member_id(&request.member_id) {
+        // An invalid member id is reported before a denied topic, and everything else after it.
+        check_describe_all(cx, names.into_iter().flatten().map(|name| &***name))?;
+    }
     if request.group_id.trim().is_empty() {
         return bad("GroupId can't be empty.");
     }

@@ -21,15 +21,20 @@ pub use state::{
     WriteShareGroupState,
 };
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use kafka_protocol::protocol::StrBytes;
 
 use super::RequestContext;
 use super::auto_create::auto_create;
+use super::errors::standard_text;
+use super::groups::access::check_topic;
 use super::groups::{ask, kept};
 use crate::coordinator::routing::SHARE_GROUP_STATE;
 use crate::metadata::Endpoint;
 use crate::schema::text;
-use crate::types::{ErrorCode, NodeId};
+use crate::security::acl::Operation;
+use crate::types::{ErrorCode, NodeId, TopicId};
 
 /// The feature that gates share groups, and the level from which they are there.
 const FEATURE: (&str, i16) = ("share.version", 1);
@@ -39,6 +44,21 @@ const MEMBER_ID_UNITS_MAX: usize = 36;
 /// True if the cluster has share groups.
 fn share_groups_enabled(cx: &RequestContext) -> bool {
     cx.broker.image().features().level(FEATURE.0) >= FEATURE.1
+}
+
+/// The topics that the client may not read, each with its error. An unknown id is among them, because the topic could appear
+/// during the request and would then be served unchecked.
+fn denied_topics(cx: &RequestContext, topics: impl Iterator<Item = TopicId>) -> BTreeMap<TopicId, ErrorCode> {
+    if !cx.has_authorizer() {
+        return BTreeMap::new();
+    }
+    let image = cx.broker.image();
+    let check = |id| {
+        let topic = image.topics().get_by_id(id).ok_or(ErrorCode::UnknownTopicId)?;
+        check_topic(cx, Operation::Read, &topic.name)
+    };
+    let distinct: BTreeSet<TopicId> = topics.collect();
+    distinct.into_iter().filter_map(|id| Some((id, check(id).err()?))).collect()
 }
 
 /// True if a member can be known by `id`.
@@ -55,15 +75,21 @@ async fn make_state_topic(cx: &RequestContext) {
 
 /// What is said of an error besides its code.
 fn message(error: ErrorCode) -> Option<StrBytes> {
-    error.is_err().then(|| text(error.name()))
+    error.is_err().then(|| text(error_text(error)))
+}
+
+/// Kafka's text for a denial, which clients show to users; the name of any other error.
+fn error_text(error: ErrorCode) -> &'static str {
+    match error {
+        ErrorCode::TopicAuthorizationFailed
+        | ErrorCode::GroupAuthorizationFailed
+        | ErrorCode::ClusterAuthorizationFailed => standard_text(error),
+        other => other.name(),
+    }
 }
 
 /// Where the leader of a partition can be reached, for whoever asked the wrong broker.
-fn leader_of(
-    cx: &RequestContext,
-    topic: crate::types::TopicId,
-    index: i32,
-) -> Option<(NodeId, i32, Option<Endpoint>)> {
+fn leader_of(cx: &RequestContext, topic: TopicId, index: i32) -> Option<(NodeId, i32, Option<Endpoint>)> {
     let image = cx.broker.image();
     let partition = image.topics().get_by_id(topic)?.partition(index)?;
     let broker = image.brokers().get(partition.leader);

@@ -6,17 +6,27 @@ use std::sync::Arc;
 
 use kafka_protocol::protocol::StrBytes;
 
-use super::{ask, kept, make_state_topic, message, share_groups_enabled, text};
+use super::{ask, error_text, kept, make_state_topic, message, share_groups_enabled, text};
+use crate::api::groups::access::{check_group, check_topic};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::share::Topics;
 use crate::coordinator::group::{Command, Reply};
 use crate::coordinator::share::command::{Initialize, Of, Summary};
 use crate::replica::{Isolation, OffsetQuery};
 use crate::schema::api;
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, PartitionIndex, TopicId};
 
 /// From this version on the lag is told (KIP-1226).
 const LAG_FROM: i16 = 1;
+
+/// Kafka reports disabled share groups before it authorizes the group.
+fn authorize(cx: &RequestContext, operation: Operation, group: &str) -> Result<(), ErrorCode> {
+    if !share_groups_enabled(cx) {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    check_group(cx, operation, group)
+}
 
 /// The partitions that the group has positions for.
 async fn positions(cx: &RequestContext, group: &Arc<str>) -> Result<Topics, ErrorCode> {
@@ -100,8 +110,8 @@ impl Api for DescribeShareGroupOffsets {
         let mut groups = Vec::with_capacity(request.groups.len());
         for asked in request.groups {
             let id = kept(&asked.group_id);
-            let known = match cx.check_room() {
-                Err(full) => Err(full),
+            let known = match cx.check_room().and_then(|()| authorize(cx, Operation::Describe, &id)) {
+                Err(error) => Err(error),
                 // That there is no such group is no error, as where OffsetFetch is asked.
                 Ok(()) => positions_if_any(cx, &id).await,
             };
@@ -137,12 +147,18 @@ async fn describe(
 ) -> Vec<AnsweredTopic> {
     let image = cx.broker.image();
     // All there is, or what is asked for.
+    let mut denied = Vec::new();
     let wanted: Vec<(StrBytes, TopicId, Vec<PartitionIndex>)> = match asked {
         None => {
-            let all = known.iter();
+            let all = known
+                .iter()
+                .filter(|(_, (name, _))| cx.is_allowed(Operation::Describe, Resource::Topic(name)));
             all.map(|(&id, (name, indexes))| (text(name), id, indexes.iter().copied().collect())).collect()
         }
-        Some(topics) => {
+        Some(mut topics) => {
+            denied.extend(
+                topics.extract_if(.., |t| check_topic(cx, Operation::Describe, &t.topic_name).is_err()),
+            );
             let id = |name: &str| image.topics().id_of(name);
             topics.into_iter().map(|t| (t.topic_name.0.clone(), id(&t.topic_name), t.partitions)).collect()
         }
@@ -183,7 +199,21 @@ async fn describe(
         let partitions = partitions.collect();
         topics.push(AnsweredTopic { topic_name: topic_name.into(), topic_id: id.0, partitions });
     }
+    topics.extend(denied.into_iter().map(denied_topic));
     topics
+}
+
+/// The result for a topic that the client may not describe. Its id is zero, which does not reveal whether it exists.
+fn denied_topic(asked: AskedTopic) -> AnsweredTopic {
+    let error = ErrorCode::TopicAuthorizationFailed;
+    let partitions = asked.partitions.iter().map(|&partition_index| AnsweredPartition {
+        partition_index,
+        start_offset: -1,
+        error_code: error.code(),
+        error_message: message(error),
+        ..AnsweredPartition::default()
+    });
+    AnsweredTopic { partitions: partitions.collect(), topic_name: asked.topic_name, topic_id: TopicId::NIL.0 }
 }
 
 /// Where the group begins, or -1 as long as it has made nothing of any record: what is kept then is only where it is going to begin,
@@ -230,11 +260,16 @@ impl Api for AlterShareGroupOffsets {
     }
 }
 
+/// The topics that the client may not read.
+fn denied_names<'a>(cx: &RequestContext, topics: impl Iterator<Item = &'a str>) -> BTreeSet<&'a str> {
+    topics.filter(|topic| check_topic(cx, Operation::Read, topic).is_err()).collect()
+}
+
 fn refusal(error: ErrorCode, group: &str) -> StrBytes {
     match error {
         ErrorCode::GroupIdNotFound => text(&format!("Group {group} not found.")),
         ErrorCode::NonEmptyGroup => text("The group is not empty."),
-        other => text(other.name()),
+        other => text(error_text(other)),
     }
 }
 
@@ -246,13 +281,15 @@ async fn alter(
     request: &api::AlterShareGroupOffsetsRequest,
 ) -> Result<Vec<AlteredTopic>, ErrorCode> {
     let group = kept(&request.group_id);
+    authorize(cx, Operation::Read, &group)?;
+    let denied = denied_names(cx, request.topics.iter().map(|topic| &**topic.topic_name));
     // Refuses what can be refused before anything is made for it; that there is no such group yet is none.
     let known = positions_if_any(cx, &group).await?;
     make_state_topic(cx).await;
     let image = cx.broker.image();
     let mut topics: Topics = BTreeMap::new();
     let mut wanted: BTreeMap<(TopicId, PartitionIndex), i64> = BTreeMap::new();
-    for asked in &request.topics {
+    for asked in request.topics.iter().filter(|asked| !denied.contains(&**asked.topic_name)) {
         let Some(topic) = image.topics().get(&asked.topic_name) else { continue };
         let there = asked.partitions.iter().filter(|p| topic.partition(p.partition_index).is_some());
         let there: Vec<_> = there.filter(|p| p.start_offset >= 0).collect();
@@ -290,9 +327,12 @@ async fn alter(
         told.map_err(|refused| refused.error_code())?;
     }
     let responses = request.topics.iter().map(|asked| {
-        let id = image.topics().id_of(&asked.topic_name);
+        let is_denied = denied.contains(&**asked.topic_name);
+        // The id of a denied topic would reveal that it exists.
+        let id = if is_denied { TopicId::NIL } else { image.topics().id_of(&asked.topic_name) };
         let partitions = asked.partitions.iter().map(|p| {
             let error = match outcomes.get(&(id, p.partition_index)) {
+                _ if is_denied => ErrorCode::TopicAuthorizationFailed,
                 _ if p.start_offset < 0 => ErrorCode::InvalidRequest,
                 Some(outcome) => outcome.err().unwrap_or(ErrorCode::None),
                 None => ErrorCode::UnknownTopicOrPartition,
@@ -336,16 +376,21 @@ async fn delete(
     request: &api::DeleteShareGroupOffsetsRequest,
 ) -> Result<Vec<DeletedTopic>, ErrorCode> {
     let group = kept(&request.group_id);
+    authorize(cx, Operation::Delete, &group)?;
+    let denied = denied_names(cx, request.topics.iter().map(|topic| &**topic.topic_name));
     positions(cx, &group).await?;
     let image = cx.broker.image();
-    let id = |name: &str| image.topics().get(name).map(|topic| topic.id);
+    let id = |name: &str| image.topics().get(name).filter(|_| !denied.contains(name)).map(|topic| topic.id);
     let topics = request.topics.iter().filter_map(|topic| id(&topic.topic_name)).collect();
     let outcomes = forget(cx, &group, Some(topics)).await?;
     let responses = request.topics.iter().map(|asked| {
         let id = id(&asked.topic_name);
         // Kafka's word for a topic that the group has no positions for, too.
         let outcome = id.and_then(|id| outcomes.get(&id).copied());
-        let error = outcome.unwrap_or(ErrorCode::UnknownTopicOrPartition);
+        let error = match denied.contains(&**asked.topic_name) {
+            true => ErrorCode::TopicAuthorizationFailed,
+            false => outcome.unwrap_or(ErrorCode::UnknownTopicOrPartition),
+        };
         let message = match (id, error) {
             (Some(_), ErrorCode::UnknownTopicOrPartition) => {
                 Some(text("There is no offset information to delete."))

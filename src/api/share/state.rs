@@ -16,6 +16,7 @@ use crate::coordinator::share::command::{
 };
 use crate::coordinator::share::{Command, Reply, ShareKey, StateBatch};
 use crate::schema::api;
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, PartitionIndex, TopicId};
 
 /// Asks the shards that keep the states; several, as a rule. A shard that is not here is NOT_COORDINATOR.
@@ -27,6 +28,12 @@ async fn ask<T, R>(
     pick: fn(Reply) -> Option<Each<R>>,
 ) -> Each<R> {
     let group = kept(group);
+    if !cx.authorize(Operation::ClusterAction, Resource::Cluster) {
+        return refuse_all(
+            partitions.iter().map(|(t, p, _)| (*t, *p)),
+            ErrorCode::ClusterAuthorizationFailed,
+        );
+    }
     if !share_groups_enabled(cx) {
         return refuse_all(partitions.iter().map(|(t, p, _)| (*t, *p)), ErrorCode::UnsupportedVersion);
     }

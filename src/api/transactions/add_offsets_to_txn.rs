@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{answerable, ask, kept, mismatched};
+use super::{answerable, ask, check_id, kept, mismatched};
 use crate::api::auto_create::auto_create;
+use crate::api::groups::access::check_group;
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::routing::{CONSUMER_OFFSETS, partition_of};
 use crate::coordinator::shard::Producer;
@@ -11,6 +12,7 @@ use crate::coordinator::txn::command::AddPartitions;
 use crate::coordinator::txn::state::Partitions;
 use crate::coordinator::txn::{Command, Reply};
 use crate::schema::api::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use crate::security::acl::Operation;
 use crate::types::{ErrorCode, TransactionVersion};
 
 /// From this version on clients know PRODUCER_FENCED (KIP-588).
@@ -36,6 +38,8 @@ impl Api for AddOffsetsToTxn {
 }
 
 async fn add(cx: &RequestContext, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
+    check_id(cx, Operation::Write, &request.transactional_id)?;
+    check_group(cx, Operation::Read, &request.group_id)?;
     let id = kept(&request.transactional_id)?;
     // The group may be one that nobody looked for yet.
     auto_create(cx, [CONSUMER_OFFSETS].into_iter()).await;

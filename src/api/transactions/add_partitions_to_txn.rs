@@ -1,11 +1,12 @@
 //! AddPartitionsToTxn: what a transaction is about to write to (KIP-98), and for other brokers whether it is allowed to
 //! (KIP-890).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use super::{answerable, ask, kept, mismatched};
+use super::{answerable, ask, check_id, kept, mismatched};
 use crate::api::internal_topics::is_internal;
 use crate::api::{Api, Broker, On, RequestContext};
 use crate::coordinator::shard::Producer;
@@ -20,6 +21,7 @@ use crate::schema::api::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use crate::schema::api::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, PartitionIndex, TopicName, TransactionVersion};
 
 /// From this version on requests come from brokers, and several transactions in one.
@@ -40,6 +42,9 @@ impl Api for AddPartitionsToTxn {
     async fn handle(cx: &RequestContext, request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnResponse {
         let response = AddPartitionsToTxnResponse::default();
         if cx.version >= BATCHED_FROM {
+            if !cx.authorize(Operation::ClusterAction, Resource::Cluster) {
+                return response.with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
+            }
             // A transaction may have to wait for its predecessor; the others must not wait with it.
             let one = |transaction| add_partitions(&cx.broker, transaction, TransactionVersion::V2);
             let results = join_all(request.transactions.iter().map(one)).await;
@@ -50,6 +55,9 @@ impl Api for AddPartitionsToTxn {
             .with_producer_id(request.v3_and_below_producer_id)
             .with_producer_epoch(request.v3_and_below_producer_epoch)
             .with_topics(request.v3_and_below_topics);
+        if let Some(errors) = denied(cx, &transaction) {
+            return response.with_results_by_topic_v3_and_below(errors);
+        }
         let mut result = add_partitions(&cx.broker, &transaction, TransactionVersion::V0).await;
         for partition in result.topic_results.iter_mut().flat_map(|topic| &mut topic.results_by_partition) {
             if let Some(error) = ErrorCode::from_code(partition.partition_error_code) {
@@ -58,6 +66,23 @@ impl Api for AddPartitionsToTxn {
         }
         response.with_results_by_topic_v3_and_below(result.topic_results)
     }
+}
+
+/// The errors for a producer that may not write to the transactional id or to one of the topics. No partition is added then.
+fn denied(
+    cx: &RequestContext,
+    asked: &AddPartitionsToTxnTransaction,
+) -> Option<Vec<AddPartitionsToTxnTopicResult>> {
+    if let Err(error) = check_id(cx, Operation::Write, &asked.transactional_id) {
+        return Some(every(&asked.topics, |_, _| error));
+    }
+    let names = asked.topics.iter().filter(|topic| !topic.partitions.is_empty()).map(|topic| &**topic.name);
+    let denied: BTreeSet<&str> =
+        names.filter(|name| !cx.authorize(Operation::Write, Resource::Topic(name))).collect();
+    if denied.is_empty() {
+        return None;
+    }
+    refused(&cx.broker.image(), &asked.topics, TransactionVersion::V0, &denied)
 }
 
 /// Adds partitions to a transaction that this broker coordinates, or looks whether they were. `version` is that of the
@@ -82,7 +107,7 @@ async fn judge(
     version: TransactionVersion,
 ) -> Result<Vec<AddPartitionsToTxnTopicResult>, ErrorCode> {
     let id = kept(&asked.transactional_id)?;
-    let refused = refused(&broker.image(), &asked.topics, version);
+    let refused = refused(&broker.image(), &asked.topics, version, &BTreeSet::new());
     if let Some(errors) = refused {
         return Ok(errors);
     }
@@ -114,12 +139,13 @@ fn refused(
     image: &MetadataImage,
     topics: &[AddPartitionsToTxnTopic],
     version: TransactionVersion,
+    denied: &BTreeSet<&str>,
 ) -> Option<Vec<AddPartitionsToTxnTopicResult>> {
     // What coordinators keep is not for clients to write to, and the marker at the transaction's end would be written there
     // behind a coordinator's back.
     let is_named_by_client = !version.bumps_epoch();
     let error = |topic: &str, partition: PartitionIndex| {
-        if is_named_by_client && is_internal(topic) {
+        if denied.contains(topic) || (is_named_by_client && is_internal(topic)) {
             ErrorCode::TopicAuthorizationFailed
         } else if image.topics().partition(topic, partition).is_none() {
             ErrorCode::UnknownTopicOrPartition
@@ -181,7 +207,7 @@ mod tests {
             let topic = |name| {
                 AddPartitionsToTxnTopic::default().with_name(text(name).into()).with_partitions(vec![0])
             };
-            let refused = refused(&image, &names.map(topic), version)?;
+            let refused = refused(&image, &names.map(topic), version, &BTreeSet::new())?;
             let partitions = refused.into_iter().flat_map(|topic| topic.results_by_partition);
             Some(partitions.map(|partition| partition.partition_error_code).collect::<Vec<_>>())
         };

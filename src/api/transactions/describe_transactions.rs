@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use kafka_protocol::messages::{ProducerId, TopicName, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
 
-use super::{ask, kept, mismatched};
+use super::{ask, check_id, kept, mismatched};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::txn::state::Transaction;
 use crate::coordinator::txn::{Command, Reply};
 use crate::schema::api::describe_transactions_response::{TopicData, TransactionState};
 use crate::schema::api::{DescribeTransactionsRequest, DescribeTransactionsResponse};
 use crate::schema::text;
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, PartitionIndex};
 
 /// Key 65.
@@ -31,7 +32,13 @@ impl Api for DescribeTransactions {
         let mut states = Vec::with_capacity(request.transactional_ids.len());
         for id in request.transactional_ids {
             let state = match find(cx, &id).await {
-                Ok(transaction) => described(&transaction),
+                Ok(transaction) => {
+                    let mut state = described(&transaction);
+                    state
+                        .topics
+                        .retain(|topic| cx.is_allowed(Operation::Describe, Resource::Topic(&topic.topic)));
+                    state
+                }
                 Err(error) => TransactionState::default().with_error_code(error.code()),
             };
             states.push(cx.said(state.with_transactional_id(id)));
@@ -42,6 +49,7 @@ impl Api for DescribeTransactions {
 
 async fn find(cx: &RequestContext, id: &TransactionalId) -> Result<Transaction, ErrorCode> {
     cx.check_room()?;
+    check_id(cx, Operation::Describe, id)?;
     let id = kept(id)?;
     match ask(&cx.broker, &id, Command::Describe(id.clone())).await? {
         Reply::Described(found) => found.ok_or(ErrorCode::TransactionalIdNotFound),

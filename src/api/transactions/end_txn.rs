@@ -2,12 +2,13 @@
 
 use kafka_protocol::messages::ProducerId;
 
-use super::{answerable, ask, kept, mismatched};
+use super::{answerable, ask, check_id, kept, mismatched};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::shard::Producer;
 use crate::coordinator::txn::command::EndTxn as End;
 use crate::coordinator::txn::{Command, Reply};
 use crate::schema::api::{EndTxnRequest, EndTxnResponse};
+use crate::security::acl::Operation;
 use crate::types::{ErrorCode, TransactionVersion};
 
 /// From this version on clients know PRODUCER_FENCED (KIP-588).
@@ -38,6 +39,7 @@ impl Api for EndTxn {
 }
 
 async fn end(cx: &RequestContext, request: &EndTxnRequest) -> Result<Producer, ErrorCode> {
+    check_id(cx, Operation::Write, &request.transactional_id)?;
     let id = kept(&request.transactional_id)?;
     let version = match cx.version >= EPOCH_FROM {
         true => TransactionVersion::V2,

@@ -5,12 +5,13 @@
 
 use kafka_protocol::messages::ProducerId;
 
-use super::{answerable, ask, kept, mismatched};
+use super::{answerable, ask, check_id, kept, mismatched};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::shard::Producer;
 use crate::coordinator::txn::command::InitProducerId as Init;
 use crate::coordinator::txn::{Command, Reply};
 use crate::schema::api::{InitProducerIdRequest, InitProducerIdResponse};
+use crate::security::acl::{Operation, Resource, ResourceType};
 use crate::types::ErrorCode;
 
 /// From this version on clients know PRODUCER_FENCED (KIP-588).
@@ -38,7 +39,18 @@ impl Api for InitProducerId {
     }
 }
 
+fn authorize(cx: &RequestContext, request: &InitProducerIdRequest) -> Result<(), ErrorCode> {
+    if let Some(id) = &request.transactional_id {
+        return check_id(cx, Operation::Write, id);
+    }
+    // The right to write to any topic is enough (KIP-679).
+    let is_allowed = cx.is_allowed(Operation::IdempotentWrite, Resource::Cluster)
+        || cx.authorize_any(Operation::Write, ResourceType::Topic);
+    is_allowed.then_some(()).ok_or(ErrorCode::ClusterAuthorizationFailed)
+}
+
 async fn init(cx: &RequestContext, request: &InitProducerIdRequest) -> Result<Producer, ErrorCode> {
+    authorize(cx, request)?;
     let expected = match (request.producer_id.0, request.producer_epoch) {
         (-1, -1) => None,
         (-1, _) | (_, -1) => return Err(ErrorCode::InvalidRequest),

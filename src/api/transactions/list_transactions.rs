@@ -14,6 +14,7 @@ use crate::coordinator::txn::{Command, Reply};
 use crate::schema::api::list_transactions_response::TransactionState;
 use crate::schema::api::{ListTransactionsRequest, ListTransactionsResponse};
 use crate::schema::text;
+use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
 /// Key 66.
@@ -45,7 +46,9 @@ impl Api for ListTransactions {
         match all(cx, &list).await {
             Ok(listed) => {
                 let passes = |one: &&Listed| pattern.as_ref().is_none_or(|pattern| pattern.matches(&one.id));
-                let states = listed.iter().filter(passes).map(state).collect();
+                let is_visible =
+                    |one: &&Listed| cx.is_allowed(Operation::Describe, Resource::TransactionalId(&one.id));
+                let states = listed.iter().filter(is_visible).filter(passes).map(state).collect();
                 cx.listed(response.with_unknown_state_filters(unknown).with_transaction_states(states))
             }
             Err(error) => response.with_error_code(error.code()),

@@ -33,6 +33,7 @@ use crate::coordinator::routing::{self, TRANSACTION_STATE};
 use crate::coordinator::runtime::Refused;
 use crate::coordinator::txn::state::TransactionalId;
 use crate::coordinator::txn::{Command, Reply};
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, PartitionIndex};
 
 /// The longest transactional id: what a record's key can hold.
@@ -47,6 +48,12 @@ pub(super) fn partition_of(broker: &Broker, id: &str) -> Result<PartitionIndex, 
 async fn ask(broker: &Broker, id: &str, command: Command) -> Result<Reply, ErrorCode> {
     let partition = partition_of(broker, id).map_err(Refused::error_code)?;
     broker.transactions.request(partition, command).await.map_err(Refused::error_code)
+}
+
+/// Fails with `TRANSACTIONAL_ID_AUTHORIZATION_FAILED` unless the operation is allowed.
+fn check_id(cx: &RequestContext, operation: Operation, id: &str) -> Result<(), ErrorCode> {
+    let is_allowed = cx.authorize(operation, Resource::TransactionalId(id));
+    is_allowed.then_some(()).ok_or(ErrorCode::TransactionalIdAuthorizationFailed)
 }
 
 /// A transactional id that outlives the request it came in, if it can be one.

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use super::check_id;
 use super::txn_verifier::{ClientSupport, Question};
 use super::verification::is_required;
+use crate::api::groups::access::{check_group, topic_to_commit};
 use crate::api::groups::{CommitAnswer, kept, kept_option, mismatched, partition_of};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::{CommitPartition, CommitTopic, OffsetCommit as Commit, TopicErrors};
@@ -18,6 +20,7 @@ use crate::schema::api::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use crate::schema::api::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use crate::security::acl::Operation;
 use crate::types::{ErrorCode, PartitionIndex, TopicId, TopicName};
 
 /// From this version on topics go by id (KIP-1319).
@@ -38,12 +41,11 @@ impl Api for TxnOffsetCommit {
 
     async fn handle(cx: &RequestContext, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
         let image = cx.broker.image();
-        let find = |topic: &TxnOffsetCommitRequestTopic| match cx.version >= TOPIC_IDS_FROM {
-            true => {
-                let found = image.topics().get_by_id(TopicId(topic.topic_id));
-                found.cloned().ok_or(ErrorCode::UnknownTopicId)
-            }
-            false => image.topics().get(&topic.name).cloned().ok_or(ErrorCode::UnknownTopicOrPartition),
+        let allowed = check_id(cx, Operation::Write, &request.transactional_id)
+            .and_then(|()| check_group(cx, Operation::Read, &request.group_id));
+        let find = |topic: &TxnOffsetCommitRequestTopic| {
+            let id = (cx.version >= TOPIC_IDS_FROM).then_some(TopicId(topic.topic_id));
+            allowed.and_then(|()| topic_to_commit(cx, &image, id, &topic.name))
         };
         let found: Vec<Result<Arc<Topic>, ErrorCode>> = request.topics.iter().map(find).collect();
         let known =

@@ -27,6 +27,7 @@ use crate::schema::api::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use crate::schema::api::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use crate::security::acl::{Operation, Resource};
 use crate::types::{BrokerEpoch, ErrorCode, NodeId, PartitionIndex, ProducerId};
 use crate::wire::control::EndTxnMarker;
 
@@ -46,8 +47,30 @@ impl Api for WriteTxnMarkers {
     const ON: On = On::Broker;
 
     async fn handle(cx: &RequestContext, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
+        // Administrators abort hanging transactions with ALTER (KIP-664); coordinators have CLUSTER_ACTION.
+        if !cx.is_allowed(Operation::Alter, Resource::Cluster)
+            && !cx.authorize(Operation::ClusterAction, Resource::Cluster)
+        {
+            return denied(&request);
+        }
         write_markers(&cx.broker, request).await
     }
+}
+
+/// Reports `CLUSTER_AUTHORIZATION_FAILED` for every partition.
+fn denied(request: &WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
+    let mut all = Vec::new();
+    for marker in &request.markers {
+        for topic in &marker.topics {
+            all.extend(topic.partition_indexes.iter().map(|&partition| Written {
+                producer_id: marker.producer_id.0,
+                topic: topic.name.clone(),
+                partition,
+                error: ErrorCode::ClusterAuthorizationFailed,
+            }));
+        }
+    }
+    response(&all)
 }
 
 /// Writes markers to partitions that this broker leads.

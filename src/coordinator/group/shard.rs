@@ -134,6 +134,11 @@ impl Soft {
         self.put(*group);
     }
 
+    /// Names the client that sent the next command.
+    pub(crate) fn set_sender(&mut self, sender: consumer::access::TopicAccess) {
+        self.consumers.subscribers.set_sender(sender);
+    }
+
     /// Members of the newer protocols that are watched, for tests.
     pub fn watched(&self) -> impl Iterator<Item = (&GroupId, &super::classic::MemberId)> {
         self.watches.iter()
@@ -397,7 +402,8 @@ impl Shard for GroupShard {
                 share::offsets::topics_deleted(id, group, is_deleted, &mut out.records);
             }
         }
-        if !delta.topics_created.is_empty() {
+        // Other ACLs may change which matches the subscribers are allowed to describe.
+        if !delta.topics_created.is_empty() || (delta.others && delta.before.acls() != cx.cluster.acls()) {
             soft.consumers.new_topics_at = cx.cluster.offset();
         }
         let changed = changed_topics(delta, cx.cluster);

@@ -40,10 +40,15 @@ pub struct Settings {
 /// The newest image and what led to it.
 pub(super) type Metadata = (MetadataImage, Arc<MetadataDelta>);
 
+/// Passes the shard something about a command's sender that is not part of the command.
+pub(crate) type Prepare<S> = Box<dyn FnOnce(&mut <S as Shard>::Soft) + Send>;
+
 /// What is on its way to a shard.
 pub(super) enum Envelope<S: Shard> {
     /// A command. `verification` is of the transaction that its records will be part of, if of any.
     Command { command: S::Command, verification: Verification, to: ReplyTo<S::Reply> },
+    /// A command, and a change to the soft state that is applied immediately before it.
+    Prepared { command: S::Command, prepare: Prepare<S>, to: ReplyTo<S::Reply> },
     /// The end of a transaction in the shard's partition.
     EndTxn { end: TxnEnd, to: ReplyTo<()> },
 }
@@ -164,6 +169,18 @@ impl<S: Shard> Coordinator<S> {
         let (to, reply) = oneshot::channel();
         self.send(partition, None, Envelope::Command { command, verification, to }).await?;
         // Either end gone means that the shard is.
+        reply.await.unwrap_or(Err(Refused::NotCoordinator))
+    }
+
+    /// Like [`Coordinator::request`], but the shard's task calls `prepare` immediately before it decides the command.
+    pub(crate) async fn request_prepared(
+        &self,
+        partition: PartitionIndex,
+        command: S::Command,
+        prepare: Prepare<S>,
+    ) -> Result<S::Reply, Refused> {
+        let (to, reply) = oneshot::channel();
+        self.send(partition, None, Envelope::Prepared { command, prepare, to }).await?;
         reply.await.unwrap_or(Err(Refused::NotCoordinator))
     }
 

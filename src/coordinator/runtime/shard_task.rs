@@ -245,7 +245,9 @@ impl<S: Shard> ShardTask<S> {
     /// True if what it leads to may be written together with what is queued behind it.
     fn shares_append(&self, envelope: &Envelope<S>) -> bool {
         match envelope {
-            Envelope::Command { command, .. } => S::shares_append(&self.hard, command),
+            Envelope::Command { command, .. } | Envelope::Prepared { command, .. } => {
+                S::shares_append(&self.hard, command)
+            }
             Envelope::EndTxn { .. } => false,
         }
     }
@@ -255,6 +257,10 @@ impl<S: Shard> ShardTask<S> {
     fn handle(&mut self, envelope: Envelope<S>) -> bool {
         let (command, verification, to) = match envelope {
             Envelope::Command { command, verification, to } => (command, verification, to),
+            Envelope::Prepared { command, prepare, to } => {
+                prepare(&mut self.soft);
+                (command, Verification::default(), to)
+            }
             Envelope::EndTxn { end, to } => return self.end_transaction(&end, to),
         };
         let shares = S::shares_append(&self.hard, &command);

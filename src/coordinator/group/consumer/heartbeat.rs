@@ -49,6 +49,7 @@ impl Turn<'_, '_> {
         }
         self.carry_out(&beat.group, records, effects);
         self.touch(&beat.group, &id, &member);
+        self.live.subscribers.heartbeat(&beat.group, &id, member.subscription.regex.as_ref());
         let is_whole = beat.epoch == JOIN_EPOCH
             || (beat.rebalance_timeout_ms != -1
                 && (beat.names.is_some() || beat.regex.is_some())

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::access::Subscribers;
 use crate::coordinator::group::state::{GroupId, Hard};
 use crate::coordinator::group::timers::TimerId;
 use crate::types::{Ms, Offset};
@@ -12,6 +13,7 @@ pub struct Live {
     groups: BTreeMap<GroupId, LiveGroup>,
     /// The metadata offset at which topics were new last: expressions resolved before may match more now.
     pub new_topics_at: Offset,
+    pub(in super::super) subscribers: Subscribers,
 }
 
 /// Of one group.
@@ -54,6 +56,7 @@ impl Live {
 
     /// Forgets a group.
     pub(in super::super) fn remove(&mut self, group: &str) -> Option<LiveGroup> {
+        self.subscribers.remove_group(group);
         self.groups.remove(group)
     }
 }

@@ -31,6 +31,8 @@ pub(super) struct Plan<'a, 'c> {
     pub(super) cx: &'a mut Cx<'c, GroupConfigs>,
     pub(super) live: LiveGroup,
     pub(super) new_topics_at: Offset,
+    /// True if the expressions were resolved for other principals than those that subscribe to them now.
+    pub(super) has_other_subscribers: bool,
     pub(super) records: Vec<GroupRecord>,
     pub(super) effects: Effects,
 }
@@ -280,6 +282,7 @@ impl Plan<'_, '_> {
         }
         resolve |= in_use.iter().any(|regex| !group.resolved().contains_key(*regex));
         resolve |= last.is_none_or(|last| last.version < self.new_topics_at);
+        resolve |= self.has_other_subscribers;
         resolve |= since > self.cx.config.consumer.regex_refresh_ms;
         self.effects.resolve |= resolve;
         Ok(bump)

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::access::TopicAccess;
 use crate::coordinator::pattern::Pattern;
 use crate::metadata::MetadataImage;
 use crate::types::{Ms, Offset, TopicName};
@@ -23,9 +24,10 @@ pub struct Resolution {
 
 /// Finds out what matches. Takes time in proportion to all names with all expressions, which other groups must not wait
 /// for.
-pub(super) fn resolve(regexes: Vec<Arc<str>>, image: &MetadataImage) -> Resolution {
-    let one = |regex: Arc<str>| {
-        let topics = matching(&regex, image);
+pub(super) fn resolve(regexes: Vec<(Arc<str>, Vec<TopicAccess>)>, image: &MetadataImage) -> Resolution {
+    let one = |(regex, subscribers): (Arc<str>, Vec<TopicAccess>)| {
+        let mut topics = matching(&regex, image);
+        topics.retain(|topic| subscribers.iter().all(|subscriber| subscriber.may_describe(topic)));
         (regex, topics)
     };
     Resolution { topics: regexes.into_iter().map(one).collect(), version: image.offset() }

@@ -58,7 +58,17 @@ impl Turn<'_, '_> {
     ) -> (R, Vec<GroupRecord>, Effects) {
         let (live, new_topics_at) = (self.live.get(id), self.live.new_topics_at);
         let effects = Effects::default();
-        let mut plan = Plan { id, group, cx: &mut *self.cx, live, new_topics_at, records, effects };
+        let has_other_subscribers = self.live.subscribers.have_changed(id);
+        let mut plan = Plan {
+            id,
+            group,
+            cx: &mut *self.cx,
+            live,
+            new_topics_at,
+            has_other_subscribers,
+            records,
+            effects,
+        };
         let result = with(&mut plan);
         (result, plan.records, plan.effects)
     }
@@ -67,6 +77,7 @@ impl Turn<'_, '_> {
     pub(super) fn carry_out(&mut self, id: &GroupId, records: Vec<GroupRecord>, effects: Effects) {
         self.out.records.extend(records);
         for member in &effects.gone {
+            self.live.subscribers.remove_member(id, member);
             self.watches.forget(self.timers, id, member);
         }
         for (member, watch, in_ms) in effects.watches {
@@ -126,6 +137,7 @@ impl Turn<'_, '_> {
         let mut records = Vec::new();
         for member in gone {
             forget_member(id, member, &mut records);
+            self.live.subscribers.remove_member(id, member);
             self.watches.forget(self.timers, id, member);
         }
         let members: Vec<&Member> = gone.iter().filter_map(|id| group.member(id)).map(|m| &**m).collect();
@@ -169,7 +181,7 @@ impl Turn<'_, '_> {
         let at = self.cx.monotonic + regex::RETRY_MS;
         let slot = &mut self.live.entry(id).resolving;
         self.timers.set(slot, at, Timer::Regexes(id.clone()));
-        let regexes: Vec<Arc<str>> = group.regex_subscribers().keys().cloned().collect();
+        let regexes = self.live.subscribers.start_resolution(id, group);
         let (id, image) = (id.clone(), self.cx.cluster.clone());
         self.out.work.push(Box::new(move || Command::Resolved(id, regex::resolve(regexes, &image))));
     }
