@@ -608,6 +608,10 @@ mod strays;
 mod internal_topics;
 
 #[cfg(test)]
+#[path = "node/group_authorization_test.rs"]
+mod group_authorization_test;
+
+#[cfg(test)]
 #[path = "node/share_groups_test.rs"]
 mod share_groups;
 

@@ -1,6 +1,7 @@
 //! What concerns configurations: saying what they are and where they come from, and changing them.
 
 mod alter_configs;
+mod dead_letters;
 mod describe_configs;
 mod incremental_alter_configs;
 mod key_stores;

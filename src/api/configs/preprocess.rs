@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::Instant;
 
-use super::{authorize, current_layers, key_stores, loggers};
+use super::{authorize, current_layers, dead_letters, key_stores, loggers};
 use crate::api::RequestContext;
 use crate::api::controller_gate::{DEFAULT_WAIT, submit, unexpected};
 use crate::api::errors::{invalid_request, of_config};
@@ -188,8 +188,9 @@ async fn authorize_and_persist(
     validate_only: bool,
 ) -> Result<Outcomes, ApiError> {
     let mut outcomes = Outcomes::new();
-    pending.retain(|(resource, _)| {
-        match authorize(cx, Operation::AlterConfigs, resource.kind, &resource.name) {
+    pending.retain(|(resource, changes)| {
+        let allowed = authorize(cx, Operation::AlterConfigs, resource.kind, &resource.name);
+        match allowed.and_then(|()| dead_letters::authorize(cx, resource, changes, replaces)) {
             Ok(()) => true,
             Err(denial) => {
                 outcomes.insert(resource.clone(), Err(denial));
