@@ -630,3 +630,7 @@ mod requests;
 #[cfg(test)]
 #[path = "node/turns_test.rs"]
 mod turns;
+
+#[cfg(test)]
+#[path = "node/session_test.rs"]
+mod session;

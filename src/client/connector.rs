@@ -198,3 +198,7 @@ async fn read_frame(conn: &dyn Conn) -> io::Result<Bytes> {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "connector_test.rs"]
+mod tests;

@@ -333,6 +333,8 @@ mod tests {
         from_file: Mutex<Vec<(u64, usize)>>,
         writes: Mutex<Vec<Vec<u8>>>,
         calls: Mutex<Vec<&'static str>>,
+        /// How many flushes block before one succeeds.
+        blocked_flushes: Mutex<u32>,
     }
 
     impl Conn for SlowPeer {
@@ -357,6 +359,12 @@ mod tests {
             self.from_file.lock().push((offset, taken));
             self.calls.lock().push("send file");
             Ok(taken)
+        }
+        fn try_flush(&self) -> io::Result<()> {
+            let mut blocked = self.blocked_flushes.lock();
+            let Some(left) = blocked.checked_sub(1) else { return Ok(()) };
+            *blocked = left;
+            Err(io::ErrorKind::WouldBlock.into())
         }
         fn hold_packets(&self, holds: bool) {
             self.calls.lock().push(if holds { "hold" } else { "let go" });
@@ -415,6 +423,16 @@ mod tests {
         fn as_fd(&self) -> Option<BorrowedFd<'_>> {
             self.file.as_fd()
         }
+    }
+
+    #[test]
+    fn a_response_is_not_done_until_the_transport_has_flushed_it() {
+        let peer = SlowPeer { blocked_flushes: Mutex::new(1), ..SlowPeer::default() };
+        let mut outbox = Outbox::default();
+        outbox.push(Response::from_bytes(Bytes::from_static(b"response")));
+        assert!(matches!(outbox.write(&peer).unwrap(), Progress::Blocked) && !outbox.is_empty());
+        assert!(matches!(outbox.write(&peer).unwrap(), Progress::Done) && outbox.is_empty());
+        assert_eq!(*peer.writes.lock(), [b"response"]);
     }
 
     #[test]
