@@ -26,6 +26,8 @@ enum Shows {
     Partition,
     /// In the limits of connections.
     Connections,
+    /// In the delay of the next connections: listeners read it from the layers each time.
+    ConnectionRate,
     /// In how many loops fetch from one leader.
     Fetchers,
     /// In what the controller knows of the broker.
@@ -91,6 +93,7 @@ const TABLE: &[(&str, &str, Shows)] = &[
     ("log.roll.ms", "17000", Shows::Partition),
     ("log.segment.bytes", "2000000", Shows::Partition),
     ("log.segment.delete.delay.ms", "18", Shows::Partition),
+    ("max.connection.creation.rate", "1000", Shows::ConnectionRate),
     ("max.connections", "190", Shows::Connections),
     ("max.connections.per.ip", "180", Shows::Connections),
     ("max.connections.per.ip.overrides", "127.0.0.1:170", Shows::Connections),
@@ -142,6 +145,7 @@ fn seen(node: &Node, shows: Shows) -> String {
         }
         Shows::Compaction => format!("{:?}", CleanerSettings::from(&**node.broker.layers.load())),
         Shows::Producers
+        | Shows::ConnectionRate
         | Shows::Verification
         | Shows::NextStart
         | Shows::Elections

@@ -29,7 +29,8 @@ properties! {
         PerBroker;
     /// Addresses to listen on, as `NAME://host:port`.
     "listeners", List, Is("PLAINTEXT://:9092"), NonEmpty, PerBroker;
-    /// Maximum new connections in a second.
+    /// Maximum new connections in a second; further ones are delayed. Can be set per listener, as
+    /// `listener.name.external.max.connection.creation.rate`.
     "max.connection.creation.rate", Int, Is("2147483647"), AtLeast(0), ClusterWide;
     /// Maximum connections to the broker; further ones wait. Above the limit, the longest idle client connections are
     /// closed. Can be set per listener, as `listener.name.external.max.connections`.
