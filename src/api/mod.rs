@@ -10,6 +10,7 @@ mod authorization;
 mod authorized;
 pub mod auto_create;
 pub mod cluster;
+mod completion;
 pub mod configs;
 mod controller_gate;
 pub mod data;
@@ -30,6 +31,7 @@ mod signs_of_life;
 mod test_image;
 #[cfg(test)]
 mod test_wire;
+mod throttle;
 pub mod topics;
 pub mod transactions;
 

@@ -17,6 +17,7 @@ use super::cluster::{
     RaftTransferLeader, RaftVote, RemoveRaftVoter, UnregisterBroker, UnregisterController, UpdateFeatures,
     UpdateRaftVoter,
 };
+use super::completion::Observation;
 use super::configs::{AlterConfigs, DescribeConfigs, IncrementalAlterConfigs, ListConfigResources};
 use super::data::{
     DeleteRecords, DescribeProducers, Fetch, ListOffsets, OffsetForLeaderEpoch, Produce, ReplicaSynced,
@@ -192,20 +193,39 @@ pub fn begin(broker: &Arc<Broker>, connection: &Arc<ConnectionInfo>, frame: Byte
 
 /// [`begin`] for a connection, which pipelines produces.
 pub(crate) fn start(broker: &Arc<Broker>, connection: &Arc<ConnectionInfo>, frame: Bytes) -> Begun {
-    let close = |why| Begun::Answer(Answer::Close(why));
     if connection.session.as_ref().is_some_and(|session| session.expects_raw_message()) {
         return begin_raw_message(broker, connection, frame).into();
     }
+    let request_bytes = frame.len();
     let mut body = frame;
     let header = match RequestHeader::decode(&mut body) {
         Ok(header) => header,
         Err(e) => return close(format!("the request's header cannot be read: {e}")),
     };
-    let (key, name, version) = (header.api.key, header.api.name, header.version);
+    let (key, name) = (header.api.key, header.api.name);
     if let Some(Err(why)) = connection.session.as_ref().map(|session| session.admit(key, name)) {
         return close(why);
     }
-    let mut cx = RequestContext::new(Arc::clone(broker), Arc::clone(connection), header);
+    let cx = RequestContext::new(Arc::clone(broker), Arc::clone(connection), header);
+    match Observation::begin(&cx, request_bytes) {
+        None => dispatch(broker, connection, cx, name, body),
+        Some(observation) => observation.follow(dispatch(broker, connection, cx, name, body)),
+    }
+}
+
+fn close(why: String) -> Begun {
+    Begun::Answer(Answer::Close(why))
+}
+
+/// Checks the request of the API `name` and begins its handler.
+fn dispatch(
+    broker: &Broker,
+    connection: &ConnectionInfo,
+    mut cx: RequestContext,
+    name: &str,
+    mut body: Bytes,
+) -> Begun {
+    let (key, version) = (cx.api_key, cx.version);
     let served =
         find(key).or_else(|| find_private(key)).filter(|entry| entry.is_served(broker, &connection.listener));
     let Some(entry) = served else {

@@ -19,6 +19,7 @@ use super::producer_ids::ProducerIdStock;
 use super::rate_limit::RateLimit;
 use super::session::Session;
 use super::signs_of_life::SignOfLife;
+use super::throttle::Throttling;
 use super::topics::JustFenced;
 use super::transactions::{MarkerSenders, TxnVerifier};
 use crate::client::ToBrokers;
@@ -94,6 +95,8 @@ pub struct ConnectionInfo {
     pub(crate) authenticated: OnceLock<Principal>,
     /// The principal of a client that has not authenticated.
     anonymous: Principal,
+    /// The effects of client quotas.
+    pub(crate) throttling: Throttling,
     /// Produces that its client has to repeat.
     pub(super) refused_batches: Mutex<RefusedBatches>,
     /// Bytes decompressed on a socket thread since the connection last yielded for that reason.
@@ -133,6 +136,7 @@ impl ConnectionInfo {
             sign_of_life: OnceLock::new(),
             is_forwarded: false,
             has_share_sessions: AtomicBool::new(false),
+            throttling: Throttling::default(),
             refused_batches: Mutex::default(),
             decompressed_bytes: AtomicUsize::new(0),
             is_joining_group: AtomicBool::new(false),

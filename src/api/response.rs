@@ -1,12 +1,18 @@
 //! An answer as bytes and parts of files.
 
+use std::time::Duration;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::{Encodable, HeaderVersion};
 use smallvec::SmallVec;
 
 use super::RequestContext;
 use super::large_requests::Share;
+use crate::schema::responses;
 use crate::storage::FileSlice;
+use crate::wire::{guard, versions};
+
+const THROTTLE_FIELD: &str = "throttle_time_ms";
 
 /// One piece of an answer.
 pub enum Part {
@@ -71,6 +77,47 @@ impl Response {
         let length = (frame.len() - 4) as i32;
         frame[..4].copy_from_slice(&length.to_be_bytes());
         Some(Response::from_bytes(frame.freeze()))
+    }
+}
+
+/// Access to top-level fields of an encoded response. It serves every API alike, also where the bytes come from the controller.
+impl Response {
+    /// The bytes on the wire, with the length prefix.
+    pub(super) fn size(&self) -> u64 {
+        let size = |part: &Part| match part {
+            Part::Bytes(bytes) => bytes.len() as u64,
+            Part::File(slice) => u64::from(slice.len),
+        };
+        self.parts.iter().map(size).sum()
+    }
+
+    pub(super) fn error_code(&self, api_key: i16, version: i16) -> Option<i16> {
+        self.field(api_key, version, "error_code").map(|(_, value)| i16::from_be_bytes(value))
+    }
+
+    /// Zero if this version has no such field.
+    pub(super) fn throttle_time(&self, api_key: i16, version: i16) -> Duration {
+        let millis = self.field(api_key, version, THROTTLE_FIELD).map_or(0, |(_, it)| i32::from_be_bytes(it));
+        Duration::from_millis(millis.max(0) as u64)
+    }
+
+    /// Sets `throttle_time_ms` if this version has the field. The bytes may be shared, so they are split around it, not copied.
+    pub(super) fn set_throttle_time(&mut self, api_key: i16, version: i16, time: Duration) {
+        let Some((at, _)) = self.field::<4>(api_key, version, THROTTLE_FIELD) else { return };
+        let Some(Part::Bytes(head)) = self.parts.first_mut() else { return };
+        let tail = head.split_off(at).slice(4..);
+        let millis = i32::try_from(time.as_millis()).unwrap_or(i32::MAX);
+        let pieces = [Bytes::copy_from_slice(&millis.to_be_bytes()), tail];
+        self.parts.insert_many(1, pieces.into_iter().filter(|piece| !piece.is_empty()).map(Part::Bytes));
+    }
+
+    /// The position and the bytes of a field. Only the first part is searched: no such field follows records.
+    fn field<const N: usize>(&self, api_key: i16, version: i16, name: &str) -> Option<(usize, [u8; N])> {
+        let Some(Part::Bytes(frame)) = self.parts.first() else { return None };
+        // The length, the correlation id and, in a flexible header, the count of its tagged fields, which is always 0.
+        let body = 8 + usize::from(versions::known(api_key)?.response_header_version(version) >= 1);
+        let at = body + guard::field_offset(responses::layout(api_key)?, version, frame.get(body..)?, name)?;
+        Some((at, *frame.get(at..)?.first_chunk()?))
     }
 }
 

@@ -177,6 +177,20 @@ pub fn check_layout(
     if left.is_empty() { Ok(()) } else { Err(GuardError::Trailing(left.len())) }
 }
 
+/// The offset of the untagged top-level field `name` in `body`. `None` if this version has no such field or `body` ends before it.
+pub(crate) fn field_offset(layout: &MessageLayout, version: i16, body: &[u8], name: &str) -> Option<usize> {
+    let fields = layout.body.fields.iter().filter(|it| it.versions.has(version) && !it.tagged.has(version));
+    let preceding = fields.clone().position(|field| field.name == name)?;
+    // Nothing is decoded, so nothing needs a budget.
+    let limits = Limits { memory: usize::MAX, tagged_fields: u32::MAX, tagged_bytes: usize::MAX, answer: 0 };
+    let (flexible, text) = (layout.flexible.has(version), Text::Unchecked);
+    let mut walk = Walk { left: body, version, flexible, limits, answered: NOTHING, depth: 0, text };
+    for field in fields.take(preceding) {
+        walk.value(&field.kind, field.nullable.has(version)).ok()?;
+    }
+    Some(body.len() - walk.left.len())
+}
+
 /// Walks from the beginning of a message to its end. Bytes may follow it.
 fn walk<'a>(
     layout: &MessageLayout,

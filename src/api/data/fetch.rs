@@ -51,6 +51,9 @@ impl Served for Fetch {
         if let Some(refused) = refused(&cx, &request) {
             return Answer::Ready(fetch_response::encode(&cx, refused, 0, Vec::new(), &[]));
         }
+        if follower(cx.version, &request).is_some() {
+            cx.exempt_follower_fetch();
+        }
         let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64);
         // It is no use to wait for more than is sent.
         let min_bytes = i64::from(request.min_bytes).min(i64::from(bytes_max(&cx, &request)));
@@ -428,7 +431,8 @@ impl Pass {
 
 /// The most bytes of records that the answer may have, but for a first batch that is larger.
 fn bytes_max(cx: &RequestContext, request: &FetchRequest) -> u32 {
-    (request.max_bytes.max(0) as usize).min(cx.broker.config.fetch_max_bytes) as u32
+    let allowed = (request.max_bytes.max(0) as usize).min(cx.broker.config.fetch_max_bytes) as u32;
+    allowed.min(cx.fetch_quota_bytes_max())
 }
 
 fn by_id((topic_id, partition): (TopicId, PartitionIndex)) -> FetchKey {
@@ -487,6 +491,9 @@ fn synced_end_offset(tagged: &BTreeMap<i32, Bytes>) -> Option<Offset> {
 
 /// The answer, with what the plan leaves in it.
 fn answer(cx: &RequestContext, plan: &Plan, pass: &Pass, reads: Reads) -> Response {
+    if !cx.admit_fetch(reads.bytes as u64) {
+        return throttled(cx, plan);
+    }
     let mut topics: Vec<TopicAnswer<'_>> = Vec::new();
     let mut leaders_differ = false;
     let (id, only_news) = match plan {
@@ -524,6 +531,20 @@ fn answer(cx: &RequestContext, plan: &Plan, pass: &Pass, reads: Reads) -> Respon
     drop(sessions);
     let endpoints = if leaders_differ { node_endpoints(cx, &topics) } else { Vec::new() };
     fetch_response::encode(cx, ErrorCode::None, id, topics, &endpoints)
+}
+
+/// The empty response to a throttled fetch. An existing session records nothing as sent. A new one is dropped, because clients start
+/// over after an empty full response.
+fn throttled(cx: &RequestContext, plan: &Plan) -> Response {
+    let session_id = match *plan {
+        Plan::Incremental(id) => id,
+        Plan::Full(id) => {
+            cx.broker.fetch_sessions.of(id).lock().remove(id);
+            0
+        }
+        Plan::Sessionless | Plan::Refused(_) => 0,
+    };
+    fetch_response::encode(cx, ErrorCode::None, session_id, Vec::new(), &[])
 }
 
 fn told(read: &PartitionRead) -> Told {

@@ -105,6 +105,9 @@ async fn answer(
         let has_no_result = outcomes.is_empty() && failed.is_empty();
         wait_in_vain(request, epoch != FINAL_EPOCH && !fetches_nothing && has_no_result).await;
         Vec::new()
+    } else if !cx.admit_fetch(0) {
+        // The quota is checked before records are acquired: withholding them afterwards would use up a delivery attempt.
+        Vec::new()
     } else {
         let named = added.into_iter().collect();
         let pass = Pass::new(cx, &session, request, mode, wanted, named);
@@ -186,6 +189,7 @@ impl<'a> Pass<'a> {
         named: BTreeSet<TopicIdPartition>,
     ) -> Pass<'a> {
         let bytes_max = (request.max_bytes.max(0) as usize).min(cx.broker.config.fetch_max_bytes) as u32;
+        let bytes_max = bytes_max.min(cx.fetch_quota_bytes_max());
         Pass {
             cx,
             session,
@@ -195,7 +199,7 @@ impl<'a> Pass<'a> {
             batch_records: i64::from(request.batch_size.max(1)),
             mode,
             bytes_max,
-            min_bytes: i64::from(request.min_bytes),
+            min_bytes: i64::from(request.min_bytes).min(i64::from(cx.fetch_quota_bytes_max())),
             shares: BTreeMap::new(),
         }
     }
