@@ -628,6 +628,10 @@ mod remote_follower;
 mod requests;
 
 #[cfg(test)]
+#[path = "node/quota_test.rs"]
+mod quotas;
+
+#[cfg(test)]
 #[path = "node/turns_test.rs"]
 mod turns;
 

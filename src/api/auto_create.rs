@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::RequestContext;
+use super::mutation_quota::charge_auto_creation;
 use crate::config::{BrokerConfig, Layers};
 use crate::controller::Asker;
 use crate::controller::command::{Command, NewTopic, Reply};
@@ -54,7 +55,12 @@ async fn create_missing<'a>(
         Ok(Reply::CreateTopics(outcomes)) => {
             for (name, outcome) in outcomes {
                 match outcome {
-                    Ok(_) => tracing::info!(topic = name, "topic created on first use"),
+                    Ok(created) => {
+                        tracing::info!(topic = name, "topic created on first use");
+                        if client.is_some() {
+                            charge_auto_creation(cx, created.partitions);
+                        }
+                    }
                     // Somebody else was faster.
                     Err(error) if error.code == ErrorCode::TopicAlreadyExists => {}
                     // Who needs the topic asks again and again.

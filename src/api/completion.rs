@@ -111,7 +111,8 @@ impl Observation {
         let (api_key, version) = (self.api_key, self.response_version());
         let response = response.filter(|response| response.size() > 0);
         // A Produce response has no such field, and finding that out would walk all its partitions.
-        let error_code = response.as_ref().filter(|_| api_key != PRODUCE).and_then(|it| it.error_code(api_key, version));
+        let error_code =
+            response.as_ref().filter(|_| api_key != PRODUCE).and_then(|it| it.error_code(api_key, version));
         let request = CompletedRequest {
             connection: &self.connection,
             api_key,
@@ -129,7 +130,8 @@ impl Observation {
 
     /// An ApiVersions request of an unsupported version gets a response of version 0 (KIP-511).
     fn response_version(&self) -> i16 {
-        let is_served = || registry::find(API_VERSIONS).is_some_and(|api| api.versions.contains(&self.version));
+        let is_served =
+            || registry::find(API_VERSIONS).is_some_and(|api| api.versions.contains(&self.version));
         if self.api_key == API_VERSIONS && !is_served() { 0 } else { self.version }
     }
 }

@@ -19,6 +19,7 @@ mod forwarding;
 pub mod groups;
 pub mod internal_topics;
 mod large_requests;
+mod mutation_quota;
 mod producer_ids;
 mod rate_limit;
 pub mod registry;

@@ -1,6 +1,7 @@
 //! Charges requests to their client's quotas, reports the throttle time and mutes the connection (KIP-219).
 //!
-//! Most of this happens in [`super::completion`], without the handlers. Fetch and ShareFetch ask before they return records.
+//! Most of this happens in [`super::completion`], without the handlers. Fetch and ShareFetch ask before they return records, and
+//! [`super::mutation_quota`] charges the partitions that a request creates or deletes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -32,6 +33,8 @@ pub(crate) struct Throttling {
     muted_until: Mutex<Option<Instant>>,
     /// The Fetch or ShareFetch in progress, unless it is exempt. A connection has one at most.
     fetch: Mutex<Option<FetchCharge>>,
+    /// What the handler of the request in progress has passed to [`RequestContext::throttle_for`].
+    of_handler: Mutex<Duration>,
 }
 
 #[derive(Clone, Copy)]
@@ -75,7 +78,7 @@ impl QuotaCharge {
             return None;
         }
         let (quotas, throttling) = (&cx.security().quotas, &cx.connection.throttling);
-        let limits = quotas.limits_of(cx.principal().name(), &cx.client_id)?;
+        let limits = cx.client_limits()?;
         if is_node_api(cx) && is_node(cx) {
             return None;
         }
@@ -86,7 +89,9 @@ impl QuotaCharge {
                 produce_throttle = quotas.record_produce(&limits, request_bytes);
                 throttling.mute(produce_throttle);
             }
-            Fetch::KEY | ShareFetch::KEY => *throttling.fetch.lock() = Some(FetchCharge { limits, admitted: None }),
+            Fetch::KEY | ShareFetch::KEY => {
+                *throttling.fetch.lock() = Some(FetchCharge { limits, admitted: None })
+            }
             _ => {}
         }
         Some(QuotaCharge { limits, produce_throttle })
@@ -109,14 +114,18 @@ impl QuotaCharge {
                     None => record_time().max(record_bytes(response_bytes)),
                     Some(Err(throttle)) => record_time().max(throttle),
                     Some(Ok(recorded)) => {
-                        let throttle = record_time().max(record_bytes(response_bytes.saturating_sub(recorded)));
+                        let throttle =
+                            record_time().max(record_bytes(response_bytes.saturating_sub(recorded)));
                         // Only an empty Fetch response is throttled, so the next one pays for this excess.
                         if request.api_key == Fetch::KEY { Duration::ZERO } else { throttle }
                     }
                 }
             }
-            // The response may have a throttle time already: of the mutation quota, or from the controller that it was forwarded to.
-            _ => record_time().max(response.throttle_time(request.api_key, request.version)),
+            _ => {
+                let of_handler = std::mem::take(&mut *throttling.of_handler.lock());
+                // The response to a forwarded request has the controller's throttle time.
+                record_time().max(of_handler).max(response.throttle_time(request.api_key, request.version))
+            }
         };
         if !throttle.is_zero() {
             response.set_throttle_time(request.api_key, request.version, throttle);
@@ -127,6 +136,18 @@ impl QuotaCharge {
 }
 
 impl RequestContext {
+    /// The quotas of the request's client, if it has any.
+    pub(super) fn client_limits(&self) -> Option<ClientLimits> {
+        let quotas = &self.security().quotas;
+        quotas.is_enabled().then(|| quotas.limits_of(self.principal().name(), &self.client_id))?
+    }
+
+    /// Throttles the client for at least `time` when the request completes.
+    pub(super) fn throttle_for(&self, time: Duration) {
+        let mut of_handler = self.connection.throttling.of_handler.lock();
+        *of_handler = time.max(*of_handler);
+    }
+
     /// Exempts the Fetch in progress from client quotas if its principal may act as a follower. Replication has its own throttles.
     pub(super) fn exempt_follower_fetch(&self) {
         if self.security().quotas.is_enabled() && is_node(self) {
@@ -159,7 +180,8 @@ impl RequestContext {
 
 /// Requests before the login have no principal, and would all be charged to the anonymous one.
 fn awaits_login(connection: &ConnectionInfo) -> bool {
-    SASL_PROTOCOLS.contains(&connection.listener.security_protocol) && connection.authenticated.get().is_none()
+    SASL_PROTOCOLS.contains(&connection.listener.security_protocol)
+        && connection.authenticated.get().is_none()
 }
 
 /// True for requests that only nodes send. A client that shares a node's principal must not be able to stall replication, the quorum or

@@ -7,6 +7,8 @@
 //! A request that was read in full gets its response, even if the client then closes its sending side or sends garbage; see
 //! [`closing`]. While a request waits for what may never come (new records, the other members of a group), the socket is watched:
 //! once the client is gone, the request is dropped.
+//!
+//! A connection that exceeds a quota is muted: no request begins for the throttle time, but responses still leave.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -84,6 +86,8 @@ enum Event {
     Appended,
     /// It is time to check whether a half-closed client is still there.
     CheckClient,
+    /// The throttle time is over.
+    Unmuted,
     Readable,
     Writable,
     Idle,
@@ -105,6 +109,8 @@ struct Connection {
     turn: usize,
     place: Arc<Place>,
     idle: Option<Pin<Box<Sleep>>>,
+    /// Set while the client is throttled.
+    mute: Option<Pin<Box<Sleep>>>,
     stop: SignalWatch,
     /// Nothing more is read: the node stops, or the client is sent away or refused.
     stopping: bool,
@@ -158,6 +164,7 @@ pub(super) async fn serve_secured(
         turn: 0,
         idle: settings.idle.map(|idle| Box::pin(sleep_until(place.last_active() + idle))),
         place,
+        mute: None,
         stop: settings.stopping.watch(),
         stopping: false,
         half_closed: None,
@@ -225,7 +232,7 @@ impl Connection {
                 self.linger().await;
                 return Ok(());
             }
-            if self.half_closed.is_some() && self.is_drained() && !self.may_begin() {
+            if self.half_closed.is_some() && self.is_drained() && !self.has_input() {
                 return Err(Ending::Closed);
             }
             // Whoever has nothing more to do lets others run anyway. To take another turn would wake a second thread, for nothing.
@@ -249,6 +256,7 @@ impl Connection {
                 // Written at once; or the client has taken something of a long answer.
                 Event::Answered | Event::Appended | Event::Writable => self.place.touch(),
                 Event::CheckClient => self.check_client()?,
+                Event::Unmuted => self.mute = None,
                 Event::Readable => {
                     let conn = &*self.conn;
                     let watched = self.watches_client();
@@ -284,7 +292,7 @@ impl Connection {
     }
 
     fn end_of_input(&mut self) -> Result<(), Ending> {
-        if self.is_drained() && !self.may_begin() {
+        if self.is_drained() && !self.has_input() {
             return Err(Ending::Closed);
         }
         self.half_closed = Some(HalfClosed::new());
@@ -320,6 +328,7 @@ impl Connection {
 
     /// Begins what has arrived whole and may begin, until it is another connection's turn: one read may bring thousands of requests.
     fn begin_requests(&mut self) {
+        self.mute_if_throttled();
         while self.may_begin() && !self.stopping && self.turn < TURN_BYTES {
             let frame = match self.held.take() {
                 Some(frame) => frame,
@@ -349,6 +358,15 @@ impl Connection {
                 Begun::Answer(answer) => self.enqueue(answer, request, memory),
                 Begun::Appending(answer) => self.appending = Some(Appending { answer, request, memory }),
             }
+            self.mute_if_throttled();
+        }
+    }
+
+    fn mute_if_throttled(&mut self) {
+        if let Some(until) = self.info.throttling.take_mute()
+            && self.mute.as_ref().is_none_or(|mute| mute.deadline() < until)
+        {
+            self.mute = Some(Box::pin(sleep_until(until)));
         }
     }
 
@@ -398,13 +416,18 @@ impl Connection {
 
     /// True if the next request may begin, were it a produce.
     fn may_begin(&self) -> bool {
-        let request_is_here = self.held.is_some() || self.inbox.buffered() > 0;
-        request_is_here && self.may_begin_more()
+        self.has_input() && self.may_begin_more()
+    }
+
+    /// True if at least a part of a request has arrived and not begun.
+    fn has_input(&self) -> bool {
+        self.held.is_some() || self.inbox.buffered() > 0
     }
 
     fn may_begin_more(&self) -> bool {
         // A client that does not read its answers gets no further ones made.
         self.outbox.is_empty()
+            && self.mute.is_none()
             && self.appending.is_none()
             && self.waiting.back().is_none_or(|last| {
                 self.held.is_none()
@@ -420,10 +443,13 @@ impl Connection {
     }
 
     /// True while a request waits that is of no use once its client is gone: then the socket is watched for its end, and
-    /// what arrives instead is read ahead, a little of it.
+    /// what arrives instead is read ahead, a little of it. A muted connection is watched too, because a throttle can last for days.
     fn watches_client(&self) -> bool {
         let parked = self.waiting.front().is_some_and(|first| first.wait == Wait::Parked);
-        parked && self.held.is_none() && self.inbox.may_read_ahead() && self.half_closed.is_none()
+        (parked || self.mute.is_some())
+            && self.held.is_none()
+            && self.inbox.may_read_ahead()
+            && self.half_closed.is_none()
     }
 
     /// Takes all answers that are there, in the order of the requests, to be written together: one fetch of a follower, or one sync,
@@ -467,6 +493,9 @@ impl Connection {
         // Before the socket: a client that always has another request ready would be served on.
         if !self.stopping && self.stop.poll(cx).is_ready() {
             return Poll::Ready(Ok(Event::Stopping));
+        }
+        if self.mute.as_mut().is_some_and(|mute| mute.as_mut().poll(cx).is_ready()) {
+            return Poll::Ready(Ok(Event::Unmuted));
         }
         if !self.outbox.is_empty()
             && let Poll::Ready(writable) = self.conn.poll_write_ready(cx)

@@ -5,6 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
 use super::connection::{ConnectionSettings, serve_secured};
 use super::handshake::HandshakeLimits;
 use super::limits::{ConnectionLimits, Entrance};
@@ -12,9 +15,13 @@ use crate::api::{Broker, ConnectionInfo, ListenerInfo, RateLimit, connection_end
 use crate::config::BrokerConfig;
 use crate::env::{Env, Listener};
 use crate::security::NodeSecurity;
+use crate::security::quota::ConnectionThrottle;
 
 /// How long to wait before accepting again when the process is out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(20);
+
+/// The most connections over their address's rate that a listener holds before it closes them. They count against no other limit.
+const HELD_REJECTS_MAX: usize = 1024;
 
 /// `socket.send.buffer.bytes` as it is by default.
 const SEND_BYTES_DEFAULT: usize = 102_400;
@@ -77,6 +84,7 @@ impl Server {
         let entrance = Entrance { listener: Arc::clone(&self.info.name), is_for_nodes };
         let stop = settings.stopping.token();
         let complaints = RateLimit::new(1);
+        let held_rejects = Arc::new(Semaphore::new(HELD_REJECTS_MAX));
         env.tasks.spawn("listener", async move {
             loop {
                 let accepted = tokio::select! {
@@ -101,6 +109,29 @@ impl Server {
                         continue;
                     }
                 };
+                let layers = broker.layers.load_full();
+                match security.quotas.record_connection(&layers, &entrance.listener, is_for_nodes, peer.ip()) {
+                    ConnectionThrottle::Delay(Duration::ZERO) => {}
+                    ConnectionThrottle::Delay(delay) => {
+                        if timeout(delay, stop.cancelled()).await.is_ok() {
+                            return;
+                        }
+                    }
+                    ConnectionThrottle::Reject(hold) => {
+                        if broker.refusals.allow() {
+                            let listener = &self.info.name;
+                            tracing::warn!(%peer, %listener, "Closing connection: its address exceeds connection_creation_rate");
+                        }
+                        if let Ok(permit) = Arc::clone(&held_rejects).try_acquire_owned() {
+                            let stop = stop.clone();
+                            tasks.spawn("throttled connection", async move {
+                                let _held_or_stopping = timeout(hold, stop.cancelled()).await;
+                                drop((conn, permit));
+                            });
+                        }
+                        continue;
+                    }
+                }
                 // Those behind it wait too, where the system keeps them.
                 let admitted = tokio::select! {
                     biased;

@@ -6,9 +6,10 @@ use std::time::Duration;
 use kafka_protocol::messages::TopicName as WireTopicName;
 
 use super::wire_name;
-use crate::api::controller_gate::{submit, unexpected, wait_of};
+use crate::api::controller_gate::{unexpected, wait_of};
 use crate::api::errors::{code_and_message, invalid_request};
 use crate::api::forwarding::Forwardable;
+use crate::api::mutation_quota::submit_mutation;
 use crate::api::{Api, On, RequestContext};
 use crate::controller::command::{ApiError, Command, NewPartitions, Reply};
 use crate::schema::api::create_partitions_request::CreatePartitionsTopic;
@@ -43,7 +44,7 @@ impl Api for CreatePartitions {
         if !topics.is_empty() {
             let names: Vec<_> = topics.iter().map(|wanted| wanted.topic.clone()).collect();
             let command = Command::CreatePartitions { topics, validate_only: request.validate_only };
-            let outcomes = match submit(cx, command, wait_of(request.timeout_ms)).await {
+            let outcomes = match submit_mutation(cx, command, wait_of(request.timeout_ms)).await {
                 Ok(Reply::CreatePartitions(outcomes)) => Ok(outcomes),
                 Ok(other) => Err(unexpected(&other)),
                 Err(error) => Err(error),

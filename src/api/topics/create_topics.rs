@@ -8,9 +8,10 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::wire_name;
 use crate::api::configs::current_layers;
-use crate::api::controller_gate::{submit, unexpected, wait_of};
+use crate::api::controller_gate::{unexpected, wait_of};
 use crate::api::errors::{code_and_message, invalid_request};
 use crate::api::forwarding::Forwardable;
+use crate::api::mutation_quota::submit_mutation;
 use crate::api::{Api, On, RequestContext};
 use crate::config::{Entry, Layers, Props, Source};
 use crate::controller::command::{ApiError, Command, CreatedConfigs, CreatedTopic, NewTopic, Reply};
@@ -51,7 +52,7 @@ impl Api for CreateTopics {
         if !topics.is_empty() {
             let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
             let command = Command::CreateTopics { topics, validate_only: request.validate_only };
-            let reply = submit(cx, command, wait_of(request.timeout_ms)).await;
+            let reply = submit_mutation(cx, command, wait_of(request.timeout_ms)).await;
             let outcomes = match reply {
                 Ok(Reply::CreateTopics(outcomes)) => Ok(outcomes),
                 Ok(other) => Err(unexpected(&other)),

@@ -9,6 +9,7 @@ use super::wire_name;
 use crate::api::controller_gate::{submit, unexpected, wait_of};
 use crate::api::errors::{code_and_message, invalid_request};
 use crate::api::forwarding::Forwardable;
+use crate::api::mutation_quota::submit_mutation;
 use crate::api::{Api, On, RequestContext};
 use crate::controller::command::{ApiError, Command, Reply, TopicRef};
 use crate::metadata::MetadataImage;
@@ -46,7 +47,8 @@ impl Api for DeleteTopics {
         let Plan { mut answers, to_delete } =
             Plan::of(&cx.broker.image(), wanted(cx.version, request), per_topic);
         if !to_delete.is_empty() {
-            let outcomes = match submit(cx, Command::DeleteTopics(to_delete.clone()), timeout).await {
+            let outcomes = match submit_mutation(cx, Command::DeleteTopics(to_delete.clone()), timeout).await
+            {
                 Ok(Reply::DeleteTopics(outcomes)) => outcomes,
                 Ok(other) => all_failed(to_delete, &unexpected(&other)),
                 Err(error) => all_failed(to_delete, &error),

@@ -47,7 +47,12 @@ pub(super) struct Budgets<T> {
 impl<T: Default> Budgets<T> {
     /// Calls `update` with the budget of `key`, which is created if necessary, and with the time. The time is read under the lock,
     /// so it never goes backwards for one budget.
-    pub(super) fn with<R>(&self, key: BudgetKey, windows: Windows, update: impl FnOnce(&mut T, Instant) -> R) -> R {
+    pub(super) fn with<R>(
+        &self,
+        key: BudgetKey,
+        windows: Windows,
+        update: impl FnOnce(&mut T, Instant) -> R,
+    ) -> R {
         let shard = &mut *self.shards[key.0 as usize % SHARDS].lock();
         let now = Instant::now();
         let (age, expiry) = (now - *shard.current_since.get_or_insert(now), IDLE_EXPIRY.max(windows.span()));

@@ -81,13 +81,14 @@ impl ClientQuotas {
             rate.throttle_time(quota, self.windows, now).min(self.windows.size)
         };
         if let Some(quota) = self.table.load().connection_rate(address, &rates.of_hosts.load()) {
-            let throttle = rates.by_address.with(BudgetKey::new(self.salt(), address), self.windows, |rate, now| {
-                let throttle = record(rate, quota, now);
-                if !throttle.is_zero() {
-                    rate.record(-1.0, self.windows, now);
-                }
-                throttle
-            });
+            let throttle =
+                rates.by_address.with(BudgetKey::new(self.salt(), address), self.windows, |rate, now| {
+                    let throttle = record(rate, quota, now);
+                    if !throttle.is_zero() {
+                        rate.record(-1.0, self.windows, now);
+                    }
+                    throttle
+                });
             if !throttle.is_zero() {
                 return ConnectionThrottle::Reject(throttle);
             }
@@ -97,9 +98,15 @@ impl ClientQuotas {
         if !is_for_nodes && let Some(quota) = configured(RATE_KEY) {
             delay = record(&mut rates.broker.lock(), quota, Instant::now());
         }
-        if let Some(quota) = configured(&format!("listener.name.{}.{RATE_KEY}", listener.to_ascii_lowercase())) {
+        if let Some(quota) =
+            configured(&format!("listener.name.{}.{RATE_KEY}", listener.to_ascii_lowercase()))
+        {
             let mut by_listener = rates.by_listener.lock();
-            delay = delay.max(record(by_listener.entry(Arc::clone(listener)).or_default(), quota, Instant::now()));
+            delay = delay.max(record(
+                by_listener.entry(Arc::clone(listener)).or_default(),
+                quota,
+                Instant::now(),
+            ));
         }
         ConnectionThrottle::Delay(delay)
     }

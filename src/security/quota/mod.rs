@@ -163,8 +163,8 @@ impl ClientQuotas {
         self.record(limits.get(QuotaKind::Request), time.as_secs_f64() * 100.0).min(self.windows.size)
     }
 
-    /// Records partitions that are created or deleted in any case, and returns the throttle time.
-    pub(crate) fn record_mutations(&self, limits: &ClientLimits, partitions: u64) -> Duration {
+    /// Records partitions that are created or deleted in any case, and returns the throttle time. A negative number is a refund.
+    pub(crate) fn record_mutations(&self, limits: &ClientLimits, partitions: i64) -> Duration {
         self.with_bucket(limits, |take| take(partitions)).unwrap_or_default()
     }
 
@@ -173,8 +173,12 @@ impl ClientQuotas {
     /// # Errors
     ///
     /// The time until the debt is repaid. Nothing is recorded then.
-    pub(crate) fn try_record_mutations(&self, limits: &ClientLimits, partitions: u64) -> Result<(), Duration> {
-        let admit = |take: &mut dyn FnMut(u64) -> Duration| match take(0) {
+    pub(crate) fn try_record_mutations(
+        &self,
+        limits: &ClientLimits,
+        partitions: i64,
+    ) -> Result<(), Duration> {
+        let admit = |take: &mut dyn FnMut(i64) -> Duration| match take(0) {
             Duration::ZERO => {
                 take(partitions);
                 Ok(())
@@ -188,7 +192,7 @@ impl ClientQuotas {
     fn with_bucket<R>(
         &self,
         limits: &ClientLimits,
-        update: impl FnOnce(&mut dyn FnMut(u64) -> Duration) -> R,
+        update: impl FnOnce(&mut dyn FnMut(i64) -> Duration) -> R,
     ) -> Option<R> {
         let (limit, windows) = (limits.get(QuotaKind::ControllerMutation)?, self.controller_windows);
         Some(self.usage(limit).buckets.with(limit.key, windows, |bucket, now| {

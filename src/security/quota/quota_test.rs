@@ -63,10 +63,12 @@ fn the_most_specific_entity_wins() {
         ("client-id=app", BudgetOwner::ClientId("app")),
         ("client-id", BudgetOwner::ClientId("app")),
     ];
-    let others = ["user=bob", "client-id=other", "user=alice,client-id=other", "user=bob,client-id=app", "ip"];
+    let others =
+        ["user=bob", "client-id=other", "user=alice,client-id=other", "user=bob,client-id=app", "ip"];
     for defined in 0..1u32 << ranks.len() {
         let chosen = (0..ranks.len()).filter(|rank| defined & (1 << rank) != 0);
-        let mut quotas: Vec<_> = chosen.map(|rank| (ranks[rank].0, "producer_byte_rate", rank as f64)).collect();
+        let mut quotas: Vec<_> =
+            chosen.map(|rank| (ranks[rank].0, "producer_byte_rate", rank as f64)).collect();
         quotas.extend(others.map(|entity| (entity, "producer_byte_rate", 99.0)));
         // Each key is resolved by itself.
         quotas.push((ranks[0].0, "consumer_byte_rate", 99.0));
@@ -80,7 +82,9 @@ fn the_most_specific_entity_wins() {
 #[test]
 fn a_client_without_an_id_has_only_user_quotas() {
     let key = "producer_byte_rate";
-    let table = QuotaTable::new(image(&[("client-id", key, 1.0), ("user,client-id", key, 2.0), ("user=bob", key, 3.0)]).quotas());
+    let table = QuotaTable::new(
+        image(&[("client-id", key, 1.0), ("user,client-id", key, 2.0), ("user=bob", key, 3.0)]).quotas(),
+    );
     assert_eq!(table.resolve(QuotaKind::Produce, "alice", ""), None);
     assert_eq!(table.resolve(QuotaKind::Produce, "bob", ""), Some((3.0, BudgetOwner::User("bob"))));
 }
@@ -112,7 +116,8 @@ async fn budgets_are_shared_as_the_entity_says() {
     for (entity, shares_with_same_user, shares_with_same_id) in
         [("user", true, false), ("client-id", false, true), ("user,client-id", false, false)]
     {
-        let quotas = quotas_with(&[], &[(entity, "producer_byte_rate", 1.0), (entity, "consumer_byte_rate", 1.0)]);
+        let quotas =
+            quotas_with(&[], &[(entity, "producer_byte_rate", 1.0), (entity, "consumer_byte_rate", 1.0)]);
         let limits = |user, client_id| quotas.limits_of(user, client_id).unwrap();
         assert_eq!(quotas.record_produce(&limits("alice", "app"), 11), ms(1000));
         let is_throttled = |user, client_id| !quotas.record_produce(&limits(user, client_id), 0).is_zero();
@@ -128,7 +133,8 @@ async fn a_changed_quota_keeps_the_usage_and_a_removed_one_ends_throttling() {
     assert_eq!(quotas.record_produce(&limits, 1000), ms(0));
     quotas.update(&image(&[("user", "producer_byte_rate", 50.0)]));
     assert_eq!(quotas.record_produce(&quotas.limits_of("alice", "app").unwrap(), 0), ms(10_000));
-    quotas.update(&image(&[("ip", "connection_creation_rate", 1.0), ("user", "request_percentage", f64::NAN)]));
+    quotas
+        .update(&image(&[("ip", "connection_creation_rate", 1.0), ("user", "request_percentage", f64::NAN)]));
     assert!(!quotas.is_enabled() && quotas.limits_of("alice", "app").is_none());
     assert_eq!(quotas.of_users.rates.len(), 0);
 }
@@ -187,7 +193,7 @@ async fn extreme_quotas_give_throttle_times_that_fit_the_protocol() {
         assert_eq!(quotas.record_produce(&limits, 0), ms(0));
         assert_eq!(quotas.record_produce(&limits, u64::MAX), ms(expected));
         let (quotas, limits) = one_quota("controller_mutation_rate", quota);
-        assert_eq!(quotas.record_mutations(&limits, u64::MAX), ms(expected));
+        assert_eq!(quotas.record_mutations(&limits, i64::MAX), ms(expected));
     }
 }
 
@@ -195,7 +201,9 @@ async fn extreme_quotas_give_throttle_times_that_fit_the_protocol() {
 async fn a_flood_of_client_ids_is_bounded_and_spares_users_and_active_clients() {
     let key = "producer_byte_rate";
     let quotas = quotas_with(&[], &[("client-id", key, 1.0), ("user=bob", key, 1.0)]);
-    let produce = |user, client_id: &str, bytes| quotas.record_produce(&quotas.limits_of(user, client_id).unwrap(), bytes);
+    let produce = |user, client_id: &str, bytes| {
+        quotas.record_produce(&quotas.limits_of(user, client_id).unwrap(), bytes)
+    };
     assert_eq!([produce("bob", "", 11), produce("alice", "active", 11)], [ms(1000); 2]);
     for id in 0..BUDGETS_MAX * 3 / 2 {
         produce("mallory", &id.to_string(), 1);
@@ -229,8 +237,10 @@ async fn idle_budgets_expire() {
 #[tokio::test(start_paused = true)]
 async fn an_address_over_its_connection_rate_is_rejected() {
     let key = "connection_creation_rate";
-    let quotas = quotas_with(&[], &[("ip", key, 1.0), ("ip=10.0.0.2", key, 2.0), ("ip=0:0:0:0:0:0:0:1", key, 3.0)]);
-    let connect = |address: &str| quotas.record_connection(&layers(&[]), &"A".into(), false, address.parse().unwrap());
+    let quotas =
+        quotas_with(&[], &[("ip", key, 1.0), ("ip=10.0.0.2", key, 2.0), ("ip=0:0:0:0:0:0:0:1", key, 3.0)]);
+    let connect =
+        |address: &str| quotas.record_connection(&layers(&[]), &"A".into(), false, address.parse().unwrap());
     let admitted = |address| (0..99).filter(|_| connect(address) == ConnectionThrottle::Delay(ms(0))).count();
     assert_eq!(["10.0.0.1", "::ffff:10.0.0.2", "::1", "10.0.0.3"].map(admitted), [10, 20, 30, 10]);
     assert_eq!(connect("10.0.0.2"), ConnectionThrottle::Reject(ms(500)), "rejected ones are not recorded");
@@ -240,9 +250,14 @@ async fn an_address_over_its_connection_rate_is_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn the_broker_and_its_listeners_delay_connections() {
-    let rates = layers(&[("max.connection.creation.rate", "4"), ("listener.name.b.max.connection.creation.rate", "1")]);
+    let rates = layers(&[
+        ("max.connection.creation.rate", "4"),
+        ("listener.name.b.max.connection.creation.rate", "1"),
+    ]);
     let (quotas, address) = (quotas_with(&[], &[]), IpAddr::from([10, 0, 0, 1]));
-    let connect = |listener: &str, is_for_nodes| quotas.record_connection(&rates, &listener.into(), is_for_nodes, address);
+    let connect = |listener: &str, is_for_nodes| {
+        quotas.record_connection(&rates, &listener.into(), is_for_nodes, address)
+    };
     let undelayed = |listener, is_for_nodes| {
         (0..99).take_while(|_| connect(listener, is_for_nodes) == ConnectionThrottle::Delay(ms(0))).count()
     };

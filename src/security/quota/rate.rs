@@ -83,7 +83,7 @@ impl TokenBucket {
     pub(super) fn take(&mut self, amount: f64, quota: f64, windows: Windows, now: Instant) -> Duration {
         let burst = quota * windows.span().as_secs_f64();
         let refilled = |(tokens, at): (f64, Instant)| burst.min(tokens + quota * (now - at).as_secs_f64());
-        let tokens = self.state.map_or(burst, refilled) - amount;
+        let tokens = burst.min(self.state.map_or(burst, refilled) - amount);
         self.state = Some((tokens, now));
         whole_millis(-tokens / quota)
     }

@@ -145,9 +145,9 @@ impl QuotaTable {
             None => Some((quotas.all_clients?, BudgetOwner::User(user))),
         };
         let named_user = quotas.by_user.named.get(user).and_then(of_user);
-        named_user
-            .or_else(|| of_user(&quotas.by_user.default))
-            .or_else(|| Some((quotas.by_client_id.of_client_id(client_id)?, BudgetOwner::ClientId(client_id))))
+        named_user.or_else(|| of_user(&quotas.by_user.default)).or_else(|| {
+            Some((quotas.by_client_id.of_client_id(client_id)?, BudgetOwner::ClientId(client_id)))
+        })
     }
 
     /// The connections a second that `address` may create. `of_hosts` holds the addresses of [`QuotaTable::by_host`].
