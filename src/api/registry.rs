@@ -8,7 +8,11 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::access::{CreateAcls, DeleteAcls, DescribeAcls};
+use super::access::{
+    AlterClientQuotas, AlterUserScramCredentials, CreateAcls, CreateDelegationToken, DeleteAcls,
+    DescribeAcls, DescribeClientQuotas, DescribeDelegationToken, DescribeUserScramCredentials,
+    ExpireDelegationToken, RenewDelegationToken,
+};
 use super::access::{SaslAuthenticate, SaslHandshake, begin_raw_message};
 use super::cluster::{
     AddRaftVoter, AllocateProducerIds, AlterPartition, AlterReplicaLogDirs, ApiVersions,
@@ -103,12 +107,20 @@ pub static APIS: &[Entry] = &[
     entry::<DescribeLogDirs>(),
     entry::<SaslAuthenticate>(),
     entry::<CreatePartitions>(),
+    entry::<CreateDelegationToken>(),
+    entry::<RenewDelegationToken>(),
+    entry::<ExpireDelegationToken>(),
+    entry::<DescribeDelegationToken>(),
     entry::<DeleteGroups>(),
     entry::<ElectLeaders>(),
     entry::<IncrementalAlterConfigs>(),
     entry::<AlterPartitionReassignments>(),
     entry::<ListPartitionReassignments>(),
     entry::<OffsetDelete>(),
+    entry::<DescribeClientQuotas>(),
+    entry::<AlterClientQuotas>(),
+    entry::<DescribeUserScramCredentials>(),
+    entry::<AlterUserScramCredentials>(),
     entry::<DescribeQuorum>(),
     entry::<AlterPartition>(),
     entry::<UpdateFeatures>(),
@@ -160,9 +172,6 @@ pub static PRIVATE: &[Entry] = &[
 
 /// Every other API of Kafka, and why it is not served.
 pub static NOT_SERVED: &[(&[i16], &str)] = &[
-    (&[38, 39, 40, 41], "delegation tokens are not served yet"),
-    (&[48, 49], "client quotas are not served yet"),
-    (&[50, 51], "SCRAM credentials are not served yet, except at formatting"),
     (&[52, 53, 54], "controllers speak Raft among themselves, not KRaft's calls"),
     (&[71, 72], "client metrics are not collected yet"),
 ];

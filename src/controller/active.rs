@@ -46,6 +46,18 @@ impl ActiveController {
         ActiveController { local, leadership, publisher, remote }
     }
 
+    /// Commits an access command on the controller of this process. Such a command never travels to another node.
+    pub(crate) async fn submit_access(
+        &self,
+        command: super::AccessCommand,
+        deadline: Instant,
+    ) -> Result<(), ControllerError> {
+        match &self.local {
+            Some(local) => local.submit_access(command, deadline).await,
+            None => Err(ControllerError::NotController(self.leadership.borrow().leader)),
+        }
+    }
+
     /// Waits until the controller of this process, if it has one, has ended.
     pub async fn ended_here(&self) {
         match &self.local {

@@ -4,6 +4,7 @@
 //! `quorum` and answers. Only the active controller decides; what it decided is applied everywhere alike. [`active`] is the
 //! way to it, from wherever one is.
 
+mod access_command;
 pub mod active;
 pub mod command;
 pub mod decide;
@@ -20,6 +21,7 @@ mod stalls;
 mod taken;
 mod waits;
 
+pub(crate) use access_command::AccessCommand;
 pub use active::{ActiveController, Asker};
 pub use command::{ApiError, Command, Reply};
 pub use decide::Rules;

@@ -22,7 +22,9 @@ use crate::quorum::{Leadership, PROPOSAL_BYTES_MAX, ProposeError, Quorum};
 use crate::schema::metadata::MetadataRecord;
 use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, Ms, NodeId, Rng};
 
+use super::AccessCommand;
 use super::command::{ApiError, Command, Reply};
+use super::decide::access::{AccessFacts, tokens};
 use super::decide::{self, BYTES_PER_COMMAND_MAX, Facts, Rules, elr};
 use super::gone;
 use super::liveness::{LEASE_ALONE_MS, Liveness};
@@ -85,8 +87,14 @@ impl ControllerError {
 type Answer = oneshot::Sender<Result<Reply, ControllerError>>;
 
 struct Waiting {
-    command: Command,
+    command: Queued,
     answer: Answer,
+}
+
+enum Queued {
+    Cluster(Command),
+    /// Its reply has a channel of its own. [`Reply::Done`] confirms the commit.
+    Access(AccessCommand),
 }
 
 /// The way to the controller of this node. Clones share it.
@@ -131,6 +139,19 @@ impl ControllerHandle {
     ///
     /// See [`ControllerError`]. After `deadline` the command may still be done, but nobody hears of it.
     pub async fn submit(&self, command: Command, deadline: Instant) -> Result<Reply, ControllerError> {
+        self.enqueue(Queued::Cluster(command), deadline).await
+    }
+
+    /// [`ControllerHandle::submit`] for ACLs, quotas, SCRAM credentials and tokens.
+    pub(crate) async fn submit_access(
+        &self,
+        command: AccessCommand,
+        deadline: Instant,
+    ) -> Result<(), ControllerError> {
+        self.enqueue(Queued::Access(command), deadline).await.map(|_done| ())
+    }
+
+    async fn enqueue(&self, command: Queued, deadline: Instant) -> Result<Reply, ControllerError> {
         let (answer, answered) = oneshot::channel();
         match self.queue.try_send(Waiting { command, answer }) {
             Ok(()) => {}
@@ -211,11 +232,41 @@ struct Active {
     image: MetadataImage,
     live: Liveness,
     rounds: [Round; 2],
+    /// When expired delegation tokens are removed next; `None` if never.
+    next_token_sweep: Option<Instant>,
     stalls: Stalls,
     /// When the last command arrived.
     asked_at: Ms,
     /// When this controller last knew for certain that it was the active one.
     certain_at: Instant,
+}
+
+impl Active {
+    /// Applies a decision's records to the working copy and adds them to the next entry. `origin` names the command in the log.
+    fn stage(
+        &mut self,
+        records: Vec<MetadataRecord>,
+        pending: &mut Vec<MetadataRecord>,
+        origin: &dyn std::fmt::Debug,
+    ) -> Result<(), ControllerError> {
+        if self.live.rests() && !records.is_empty() {
+            // Brokers lead on without hearing of it.
+            return Err(ControllerError::NotController(None));
+        }
+        // All of a decision's records or none of them, so that a bug in one leaves the working copy whole.
+        let mut after = self.image.clone();
+        let mut delta = MetadataDelta::default();
+        for record in &records {
+            if let Err(e) = after.apply(record, &mut delta) {
+                tracing::error!(?origin, "a decision that does not apply: {e}");
+                return Err(ApiError::from(ErrorCode::UnknownServerError).into());
+            }
+        }
+        after.set_position(after.offset() + records.len() as i64, self.epoch);
+        self.image = after;
+        pending.extend(records);
+        Ok(())
+    }
 }
 
 /// Something that the controller does by itself from time to time.
@@ -288,7 +339,7 @@ impl Controller {
             }
             command = self.commands.recv() => match command {
                 Some(waiting) => {
-                    if matches!(waiting.command, Command::BrokerHeartbeat(_)) {
+                    if matches!(waiting.command, Queued::Cluster(Command::BrokerHeartbeat(_))) {
                         // Brokers only come here when they cannot find the active controller.
                         self.outage.note(Instant::now());
                     }
@@ -337,7 +388,8 @@ impl Controller {
         let tick = (self.session_timeout() / TICKS_PER_SESSION).max(Duration::from_millis(1));
         let stalls = Stalls::new(Arc::clone(&self.env.clock), tick);
         let (asked_at, certain_at) = (self.monotonic_ms(), Instant::now());
-        Ok(Active { epoch, image, live, rounds: self.rounds(), stalls, asked_at, certain_at })
+        let (rounds, next_token_sweep) = (self.rounds(), self.next_token_sweep());
+        Ok(Active { epoch, image, live, rounds, next_token_sweep, stalls, asked_at, certain_at })
     }
 
     /// The broker that runs beside this controller; -1 if none does. One of the same id that was here before has to be given up as
@@ -375,7 +427,7 @@ impl Controller {
                     && let Some(queue) = queue.upgrade()
                 {
                     tracing::info!("broker {id} is gone");
-                    let command = Command::FenceBroker { broker: id, epoch };
+                    let command = Queued::Cluster(Command::FenceBroker { broker: id, epoch });
                     // Where there is no room its session ends all the same.
                     let _ = queue.try_send(Waiting { command, answer: oneshot::channel().0 });
                 }
@@ -395,6 +447,11 @@ impl Controller {
         ]
     }
 
+    fn next_token_sweep(&self) -> Option<Instant> {
+        let interval_ms = self.config.rules.layers.number("delegation.token.expiry.check.interval.ms");
+        Instant::now().checked_add(millis(interval_ms.max(1)))
+    }
+
     fn monotonic_ms(&self) -> Ms {
         self.started.elapsed().as_millis() as Ms
     }
@@ -409,7 +466,8 @@ impl Controller {
                 at => at.min(active.stalls.next_tick()),
             });
             let session_ends = at_or_never(next_check);
-            let next_round = at_or_never(active.rounds.iter().filter_map(|round| round.next).min());
+            let rounds = active.rounds.iter().filter_map(|round| round.next);
+            let next_round = at_or_never(rounds.chain(active.next_token_sweep).min());
             let mut batch: Vec<Waiting> = Vec::new();
             // Everything that had come by this time is in the batch, or was served before.
             let mut heard_by = None;
@@ -445,7 +503,8 @@ impl Controller {
             // Where somebody always waits the timers would never have their turn, so it is looked each time what is due.
             let done = (batch.is_empty() || self.serve(active, batch).await)
                 && self.end_sessions(active, heard_by).await
-                && self.hold_rounds(active).await;
+                && self.hold_rounds(active).await
+                && self.sweep_tokens(active).await;
             if !done {
                 return Ok(());
             }
@@ -486,7 +545,7 @@ impl Controller {
         for (broker, epoch) in expired {
             tracing::info!(broker, epoch, "fencing a broker that was not heard, or whose metadata are old");
             active.live.forget(broker);
-            let command = Command::FenceBroker { broker, epoch };
+            let command = Queued::Cluster(Command::FenceBroker { broker, epoch });
             batch.push(Waiting { command, answer: oneshot::channel().0 });
         }
         batch.is_empty() || self.serve(active, batch).await
@@ -501,7 +560,7 @@ impl Controller {
                 continue;
             }
             let (answer, mut answered) = oneshot::channel();
-            let waiting = Waiting { command: round.what.clone(), answer };
+            let waiting = Waiting { command: Queued::Cluster(round.what.clone()), answer };
             if !self.serve(active, vec![waiting]).await {
                 return false;
             }
@@ -522,6 +581,24 @@ impl Controller {
         true
     }
 
+    /// Removes a batch of expired delegation tokens if a sweep is due. False as [`Controller::serve`].
+    async fn sweep_tokens(&mut self, active: &mut Active) -> bool {
+        if active.next_token_sweep.is_none_or(|next| next > Instant::now()) {
+            return true;
+        }
+        let (command, mut removed) = AccessCommand::new(|facts| tokens::remove_expired(facts));
+        let (answer, mut committed) = oneshot::channel();
+        if !self.serve(active, vec![Waiting { command: Queued::Access(command), answer }]).await {
+            return false;
+        }
+        match (committed.try_recv(), removed.try_recv()) {
+            // The sweep stays due, so the next batch follows the commands that have arrived meanwhile.
+            (Ok(Ok(_)), Ok(count @ 1..)) => tracing::info!("Removed {count} expired delegation tokens"),
+            _ => active.next_token_sweep = self.next_token_sweep(),
+        }
+        true
+    }
+
     /// Decides commands and has what comes of it committed, in as few entries as their size allows. False if a proposal
     /// failed, after which nothing is known.
     async fn serve(&mut self, active: &mut Active, batch: Vec<Waiting>) -> bool {
@@ -531,7 +608,10 @@ impl Controller {
         let mut commands = batch.into_iter();
         while let Some(Waiting { command, answer: waiting }) = commands.next() {
             let before = pending.len();
-            let result = self.decide_one(active, &command, &mut pending);
+            let result = match command {
+                Queued::Cluster(command) => self.decide_one(active, &command, &mut pending),
+                Queued::Access(command) => self.decide_access(active, command, &mut pending),
+            };
             answers.push((waiting, result));
             bytes += decide::encoded_size(&pending[before..]);
             if pending.len() < RECORDS_PER_ENTRY_MAX && bytes < BYTES_PER_ENTRY_MAX {
@@ -563,25 +643,33 @@ impl Controller {
             rules: &self.config.rules,
         };
         let decision = decide::decide(&facts, command, &mut self.rng)?;
-        if active.live.rests() && !decision.records.is_empty() {
-            // Brokers lead on without hearing of it.
-            return Err(ControllerError::NotController(None));
-        }
-        // All of a decision's records or none of them, so that a bug in one leaves the working copy whole.
-        let mut after = active.image.clone();
-        let mut delta = MetadataDelta::default();
-        for record in &decision.records {
-            if let Err(e) = after.apply(record, &mut delta) {
-                tracing::error!(?command, "a decision that does not apply: {e}");
-                return Err(ApiError::from(ErrorCode::UnknownServerError).into());
-            }
-        }
-        after.set_position(after.offset() + decision.records.len() as i64, active.epoch);
-        active.image = after;
-        pending.extend(decision.records);
+        active.stage(decision.records, pending, command)?;
         let (now, own) = (self.monotonic_ms(), self.own_broker());
         active.live.note(command, &decision.reply, &active.image, now, own);
         Ok(decision.reply)
+    }
+
+    /// [`Controller::decide_one`] for an access command.
+    fn decide_access(
+        &mut self,
+        active: &mut Active,
+        command: AccessCommand,
+        pending: &mut Vec<MetadataRecord>,
+    ) -> Result<Reply, ControllerError> {
+        let mut entropy = [0; 16];
+        if let Err(e) = self.env.seeds.fill_secret(&mut entropy) {
+            tracing::error!("Failed to generate a random id: {e}");
+            return Err(ApiError::from(ErrorCode::UnknownServerError).into());
+        }
+        let records = command.decide(&mut AccessFacts {
+            image: &active.image,
+            layers: &self.config.rules.layers,
+            now_ms: self.env.clock.now(),
+            rng: &mut self.rng,
+            entropy,
+        })?;
+        active.stage(records, pending, &"access command")?;
+        Ok(Reply::Done)
     }
 
     /// Has the pending records committed and answers. False if that failed.

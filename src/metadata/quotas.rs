@@ -20,6 +20,11 @@ impl Quotas {
         self.by_entity.iter()
     }
 
+    /// The quotas of exactly this entity.
+    pub(crate) fn get(&self, entity: &QuotaEntity) -> Option<&Arc<BTreeMap<Arc<str>, f64>>> {
+        self.by_entity.get(entity)
+    }
+
     pub(super) fn set(&mut self, entity: QuotaEntity, key: &str, value: Option<f64>) {
         match value {
             Some(value) => {

@@ -1,10 +1,47 @@
-//! What concerns who may do what.
+//! The SASL exchange, and the admin APIs for ACLs, client quotas, SCRAM credentials and delegation tokens.
 //!
-//! There is no authorizer, so everybody may do everything; what is asked of access control lists gets the answer that
-//! Kafka gives without one.
+//! Any node describes those from its metadata image. A change is forwarded to the active controller, whose handler authorizes it and
+//! submits a decision of `controller::decide::access`.
 
 mod acls;
+mod client_quotas;
+mod delegation_tokens;
 mod sasl;
+mod scram_credentials;
 
 pub use acls::{CreateAcls, DeleteAcls, DescribeAcls};
+pub(crate) use client_quotas::{AlterClientQuotas, DescribeClientQuotas};
+pub(super) use delegation_tokens::check_token_channel;
+pub(crate) use delegation_tokens::{
+    CreateDelegationToken, DescribeDelegationToken, ExpireDelegationToken, RenewDelegationToken,
+};
 pub(super) use sasl::{SaslAuthenticate, SaslHandshake, begin_raw_message};
+pub(crate) use scram_credentials::{AlterUserScramCredentials, DescribeUserScramCredentials};
+
+use super::RequestContext;
+use super::controller_gate::{DEFAULT_WAIT, deadline_of};
+use crate::controller::decide::access::{AccessDecision, AccessFacts};
+use crate::controller::{AccessCommand, ApiError, ControllerError};
+use crate::types::ErrorCode;
+
+/// Runs `decide` on this node's controller and returns its reply once the records are committed and in effect here.
+async fn submit<T: Send + 'static>(
+    cx: &RequestContext,
+    decide: impl FnOnce(&mut AccessFacts<'_>) -> Result<AccessDecision<T>, ApiError> + Send + 'static,
+) -> Result<T, ApiError> {
+    let (command, reply) = AccessCommand::new(decide);
+    if let Err(error) = cx.broker.controller.submit_access(command, deadline_of(cx, DEFAULT_WAIT)).await {
+        if matches!(error, ControllerError::NotController(_)) {
+            cx.connection.meets_no_controller();
+        }
+        return Err(error.to_api_error());
+    }
+    cx.until_up_to_date().await;
+    reply.await.map_err(|_| ErrorCode::UnknownServerError.into())
+}
+
+/// Fails once a response has outgrown its budget. A partial list would look complete, so the whole request fails.
+fn check_response_size(cx: &RequestContext) -> Result<(), ApiError> {
+    cx.check_room()
+        .map_err(|code| ApiError::new(code, "The response would be too large. Use a narrower filter."))
+}

@@ -6,6 +6,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::Forwardable;
 use crate::api::RequestContext;
+use crate::api::access::check_token_channel;
 use crate::api::errors::code_and_message;
 use crate::controller::command::ApiError;
 use crate::schema::api::alter_client_quotas_response::{EntityData, EntryData};
@@ -18,11 +19,7 @@ use crate::schema::api::{
     CreateDelegationTokenResponse, DeleteAclsRequest, DeleteAclsResponse, ExpireDelegationTokenRequest,
     ExpireDelegationTokenResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
-use crate::types::ErrorCode;
 
-/// Kafka's ids of the security protocols without SASL.
-const PLAINTEXT: i16 = 0;
-const SSL: i16 = 1;
 /// From this version on CreateDelegationToken returns the requester.
 const REQUESTER_FROM: i16 = 3;
 
@@ -74,22 +71,9 @@ impl Forwardable for AlterUserScramCredentialsRequest {
     }
 }
 
-/// Token requests need a client that authenticated, and not with a token. The controller cannot see the client's listener.
-fn check_token_channel(cx: &RequestContext) -> Result<(), ApiError> {
-    let is_anonymous = match cx.connection.listener.security_protocol {
-        PLAINTEXT => true,
-        SSL => &**cx.principal().text() == "User:ANONYMOUS",
-        _ => false,
-    };
-    if is_anonymous || cx.principal().is_token_authenticated {
-        return Err(ErrorCode::DelegationTokenRequestNotAllowed.into());
-    }
-    Ok(())
-}
-
 impl Forwardable for CreateDelegationTokenRequest {
     fn check_on_broker(cx: &RequestContext) -> Result<(), ApiError> {
-        check_token_channel(cx)
+        Ok(check_token_channel(cx)?)
     }
 
     fn error_response(self, version: i16, error: &ApiError) -> CreateDelegationTokenResponse {
@@ -110,7 +94,7 @@ impl Forwardable for CreateDelegationTokenRequest {
 
 impl Forwardable for RenewDelegationTokenRequest {
     fn check_on_broker(cx: &RequestContext) -> Result<(), ApiError> {
-        check_token_channel(cx)
+        Ok(check_token_channel(cx)?)
     }
 
     fn error_response(self, _version: i16, error: &ApiError) -> RenewDelegationTokenResponse {
@@ -122,7 +106,7 @@ impl Forwardable for RenewDelegationTokenRequest {
 
 impl Forwardable for ExpireDelegationTokenRequest {
     fn check_on_broker(cx: &RequestContext) -> Result<(), ApiError> {
-        check_token_channel(cx)
+        Ok(check_token_channel(cx)?)
     }
 
     fn error_response(self, _version: i16, error: &ApiError) -> ExpireDelegationTokenResponse {

@@ -3,6 +3,7 @@
 //! Nothing here changes anything: the records do, when they are applied, here and everywhere alike. Words and codes
 //! of errors are Kafka's, since clients and scripts read them.
 
+pub(crate) mod access;
 pub mod brokers;
 pub mod change;
 pub mod configs;
