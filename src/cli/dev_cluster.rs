@@ -3,6 +3,8 @@
 //! Every node has a `server.properties` of its own in the cluster's directory, written once and then left as it is; so a
 //! single node can be killed, and started again by `ottla start --config`, while the others run.
 
+mod secure;
+
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
 use std::sync::Arc;
@@ -14,12 +16,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+use self::secure::Credentials;
 use super::{CliError, overrides, say};
 use crate::config::Props;
 use crate::config::directories::{DirectoryError, MetaProperties};
 use crate::config::file;
 use crate::env::Env;
-use crate::env::disk::replace_file;
+use crate::env::disk::replace_secret_file;
 use crate::node::READY_LINE;
 use crate::types::uuid_to_base64;
 
@@ -47,6 +50,9 @@ pub(super) struct DevClusterArgs {
     /// A key and its value, for every node; only where the node has no file yet
     #[arg(short, long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
+    /// Use TLS, SCRAM and ACLs: create a CA, certificates and an admin user, and print the client settings
+    #[arg(long)]
+    secure: bool,
     /// Write the files of the nodes and start nothing
     #[arg(long)]
     prepare: bool,
@@ -69,6 +75,10 @@ pub(super) fn run(env: &Env, args: &DevClusterArgs) -> Result<ExitCode, CliError
     let members = prepare(env, args)?;
     if args.prepare {
         members.iter().for_each(|member| println!("{}", member.config.display()));
+        if args.secure {
+            // Scripts read the paths from stdout.
+            eprintln!("{}", Credentials::in_dir(&args.data_dir).instructions(&members));
+        }
         return Ok(ExitCode::SUCCESS);
     }
     let cluster_id = cluster_id(env, &members)?;
@@ -81,13 +91,11 @@ pub(super) fn run(env: &Env, args: &DevClusterArgs) -> Result<ExitCode, CliError
 
 /// Writes the files of the nodes that have none.
 fn prepare(env: &Env, args: &DevClusterArgs) -> Result<Vec<Member>, CliError> {
-    let last = args.port.checked_add(2 * args.nodes - 1);
+    let ports = args.nodes * if args.secure { 3 } else { 2 };
+    let last = args.port.checked_add(ports - 1);
     if args.port == 0 || last.is_none() {
-        let why = format!(
-            "Invalid value {} for option --port: {} ports are needed from it on",
-            args.port,
-            2 * args.nodes
-        );
+        let why =
+            format!("Invalid value {} for option --port: {ports} ports are needed from it on", args.port);
         return Err(CliError::Other(why));
     }
     let dir = &args.data_dir;
@@ -100,8 +108,24 @@ fn prepare(env: &Env, args: &DevClusterArgs) -> Result<Vec<Member>, CliError> {
         })
         .collect();
     env.disk.create_dir_all(dir).map_err(|e| DirectoryError::io("Cannot make", dir, e))?;
+    let credentials = Credentials::in_dir(dir);
+    let is_secure = credentials.exist(env);
+    if is_secure != args.secure && members.iter().any(|member| env.disk.exists(&member.config)) {
+        let with = if is_secure { "with" } else { "without" };
+        let why = format!(
+            "The cluster in {} was created {with} --secure: run it {with} --secure, or use another --data-dir",
+            dir.display()
+        );
+        return Err(CliError::Other(why));
+    }
+    if args.secure && !is_secure {
+        credentials.create(env, &members)?;
+    }
     for member in &members {
         let mut props = properties(args, member);
+        if args.secure {
+            credentials.secure(&mut props, member, &members, member.port + 2 * args.nodes);
+        }
         if env.disk.metadata(&member.config).is_ok() {
             let there =
                 file::read(&*env.disk, &member.config).map_err(|error| CliError::Other(error.to_string()))?;
@@ -116,8 +140,12 @@ fn prepare(env: &Env, args: &DevClusterArgs) -> Result<Vec<Member>, CliError> {
         }
         props.extend(overrides(&args.overrides)?);
         let text = file::write(&props, "", &super::format::java_date(env.clock.now()));
-        replace_file(&*env.disk, &member.config, text.as_bytes())
+        // An override may be a password.
+        replace_secret_file(&*env.disk, &member.config, text.as_bytes())
             .map_err(|e| DirectoryError::io("Cannot write", &member.config, e))?;
+    }
+    if args.secure {
+        credentials.format_nodes(env, &members, &cluster_id(env, &members)?)?;
     }
     Ok(members)
 }
@@ -237,12 +265,18 @@ async fn supervise(
                 say(&format!("[{id}] {line}"));
                 serving += usize::from(line.contains(READY_LINE));
                 if serving == members.len() && line.contains(READY_LINE) {
-                    let places: Vec<String> = members.iter().map(|m| format!("localhost:{}", m.port)).collect();
-                    say(&format!("The cluster serves: --bootstrap-server {}", places.join(",")));
+                    if args.secure {
+                        say(&Credentials::in_dir(&args.data_dir).instructions(members));
+                    }
+                    say(&format!("The cluster serves: --bootstrap-server {}", bootstrap_servers(members)));
                 }
             }
         }
     }
+}
+
+fn bootstrap_servers(members: &[Member]) -> String {
+    members.iter().map(|member| format!("localhost:{}", member.port)).collect::<Vec<_>>().join(",")
 }
 
 fn place(member: &Member) -> String {
@@ -290,6 +324,7 @@ mod tests {
             port: 19092,
             data_dir: dir.path().join("c"),
             overrides: vec!["num.partitions=7".to_owned()],
+            secure: false,
             prepare: true,
             log: None,
         };
@@ -313,5 +348,49 @@ mod tests {
         prepare(&env, &again).unwrap();
         let (config, _) = read_config(&env, &members[0].config, &Environment::new()).unwrap();
         assert_eq!(config.num_partitions, 7);
+    }
+
+    /// CVE-2023-24619: the password is in no output, and only the owner can read the files with secrets.
+    #[test]
+    fn a_secure_cluster_keeps_its_secrets_private_and_unchanged() {
+        use std::os::unix::fs::PermissionsExt as _;
+
+        let dir = tempfile::tempdir().unwrap();
+        let data_dir = dir.path().join("c");
+        let args = DevClusterArgs {
+            nodes: 2,
+            port: 19092,
+            data_dir,
+            overrides: Vec::new(),
+            secure: true,
+            prepare: true,
+            log: None,
+        };
+        let env = Env::os();
+        let members = prepare(&env, &args).unwrap();
+        let secrets = [
+            "admin.password",
+            "admin.properties",
+            "admin-librdkafka.properties",
+            "ca.key",
+            "node-1.pem",
+            "node-2.pem",
+        ];
+        let read = |name| std::fs::read_to_string(args.data_dir.join(name)).unwrap();
+        for name in secrets {
+            assert_eq!(
+                args.data_dir.join(name).metadata().unwrap().permissions().mode() & 0o777,
+                0o600,
+                "{name}"
+            );
+        }
+        let before = secrets.map(read);
+        assert!(!Credentials::in_dir(&args.data_dir).instructions(&members).contains(&before[0]));
+        assert!(!read("node-2.properties").contains("PLAINTEXT"));
+        prepare(&env, &args).unwrap();
+        assert_eq!(secrets.map(read), before);
+        let error =
+            prepare(&env, &DevClusterArgs { secure: false, ..args.clone() }).expect_err("it would be open");
+        assert!(error.to_string().contains("run it with --secure"), "{error}");
     }
 }
