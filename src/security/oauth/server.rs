@@ -1,0 +1,131 @@
+//! The listener's side of the exchange.
+//!
+//! An invalid token is not rejected at once: RFC 7628 has the server send a JSON challenge, and fail after the client's acknowledgement.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::key_cache::{JWKS_URL, KeyCache};
+use super::message::FirstMessage;
+use super::token::Jwt;
+use super::validator::{ClaimRules, Identity};
+use super::{LOGIN_HANDLER, VALIDATOR, built_in_class};
+use crate::config::property::one_line;
+use crate::env::net::BoxFuture;
+use crate::env::{Clock, Env};
+use crate::security::sasl::mechanism::{
+    AuthenticationError, JaasOptions, ServerExchange, ServerMechanism, ServerStep,
+};
+use crate::security::{ListenerConfig, Principal, SecurityConfigError};
+
+/// The challenge and the error message for every invalid token, as in Kafka. The reason goes only to the log.
+const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
+
+pub(super) struct OAuthServer(Arc<TokenValidator>);
+
+struct TokenValidator {
+    clock: Arc<dyn Clock>,
+    keys: KeyCache,
+    rules: ClaimRules,
+}
+
+impl OAuthServer {
+    pub(super) async fn new(
+        env: &Env,
+        config: &ListenerConfig,
+        options: &JaasOptions,
+    ) -> Result<OAuthServer, SecurityConfigError> {
+        let handlers = ["OAuthBearerValidatorCallbackHandler"];
+        let handler = built_in_class(config, "sasl.server.callback.handler.class", &handlers)?;
+        built_in_class(config, VALIDATOR, &["DefaultJwtValidator", "BrokerJwtValidator"])?;
+        // Kafka logs in on every listener, so configurations name a login handler also where no node connects.
+        let logins = [
+            "OAuthBearerLoginCallbackHandler",
+            "internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler",
+        ];
+        built_in_class(config, LOGIN_HANDLER, &logins)?;
+        if config.text(JWKS_URL).is_none() {
+            let why = format!(
+                "OAUTHBEARER on listener {} needs the URL of the provider's key set. Without one Kafka accepts unsigned tokens, \
+                 with which a client can log in as any user; ottla always checks the signature",
+                config.listener()
+            );
+            return Err(config.error(JWKS_URL, why));
+        }
+        let unsecured = options.keys().find(|option| option.starts_with("unsecuredValidator"));
+        if let (None, Some(option)) = (handler, unsecured) {
+            let why = format!(
+                "the option {} configures unsigned tokens, which are not supported",
+                one_line(option)
+            );
+            return Err(config.error("sasl.jaas.config", why));
+        }
+        let rules = ClaimRules::new(config)?;
+        let keys = KeyCache::start(env, config, options).await?;
+        Ok(OAuthServer(Arc::new(TokenValidator { clock: Arc::clone(&env.clock), keys, rules })))
+    }
+}
+
+impl ServerMechanism for OAuthServer {
+    fn begin(&self) -> Box<dyn ServerExchange> {
+        Box::new(Exchange { validator: Arc::clone(&self.0), rejection: None })
+    }
+}
+
+impl TokenValidator {
+    async fn validate(&self, token: &str) -> Result<Identity, String> {
+        let token = Jwt::parse(token)?;
+        self.keys.verify(&token).await.map_err(|error| error.to_string())?;
+        self.rules.check(&token.unverified_claims()?, self.clock.now())
+    }
+}
+
+struct Exchange {
+    validator: Arc<TokenValidator>,
+    /// Why the token is invalid, once the challenge has been sent.
+    rejection: Option<String>,
+}
+
+impl ServerExchange for Exchange {
+    fn step<'a>(&'a mut self, message: &'a [u8]) -> BoxFuture<'a, Result<ServerStep, AuthenticationError>> {
+        Box::pin(async move {
+            // Any second message fails, so that a connection cannot try token after token without the failure delay.
+            if let Some(why) = &self.rejection {
+                let detail = format!("Could not validate the access token: {why}");
+                return Err(AuthenticationError { message: INVALID_TOKEN.to_owned(), detail });
+            }
+            let first = FirstMessage::parse(message).map_err(|why| {
+                let message = format!("Invalid OAUTHBEARER client first message: {why}");
+                AuthenticationError { detail: message.clone(), message }
+            })?;
+            let identity = match self.validator.validate(first.token).await {
+                Ok(identity) => identity,
+                Err(why) => {
+                    // Some clients disconnect instead of acknowledging, and the failure is never reported then.
+                    tracing::debug!("Could not validate the access token: {why}");
+                    self.rejection = Some(why);
+                    return Ok(ServerStep::Challenge(Bytes::from_static(INVALID_TOKEN.as_bytes())));
+                }
+            };
+            if let Some(requested) = first.authorization_id.filter(|id| *id != identity.subject) {
+                let message = format!(
+                    "Authentication failed: Client requested an authorization id ({}) that is different from the token's \
+                     principal name ({})",
+                    one_line(&requested),
+                    one_line(&identity.subject)
+                );
+                return Err(AuthenticationError { detail: message.clone(), message });
+            }
+            Ok(ServerStep::Authenticated {
+                response: Bytes::new(),
+                principal: Principal::user(&identity.subject),
+                expires_at: Some(identity.expires_at),
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+#[path = "server_test.rs"]
+mod tests;
