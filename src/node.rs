@@ -157,7 +157,7 @@ impl Node {
 
         let layers = Arc::new(ArcSwap::from_pointee(setup.layers.clone()));
         // From here on the layers have what the metadata log says of this broker.
-        let changes = dynamic_config::subscribe(&publisher, config.node_id, &layers);
+        let changes = dynamic_config::subscribe(env, &publisher, config.node_id, &layers);
         let settings_of = dynamic_config::settings_of(Arc::clone(&layers));
         let logs = open_logs(env, setup).await?;
         let replicas = ReplicaManager::new(config.node_id, env, Arc::clone(&logs), settings_of);

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use clap::Args;
 
 use super::{CliError, Environment, docker_secrets, read_properties, start};
-use crate::config::property::one_line;
 use crate::config::{Props, Setup};
 use crate::env::Env;
 
@@ -94,7 +93,7 @@ fn with_arguments(args: &DockerStartArgs, environment: &Environment) -> Result<E
     let mut environment = environment.clone();
     for text in &args.variables {
         let (key, value) = text.split_once('=').ok_or_else(|| {
-            CliError::Other(format!("Invalid argument {}: it is KEY=VALUE", one_line(text)))
+            CliError::Other(format!("Invalid argument {}: it is KEY=VALUE", super::without_value(text)))
         })?;
         environment.insert(key.to_owned(), value.to_owned());
     }

@@ -21,6 +21,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Parser, Subcommand};
 
 use crate::config::broker::{self, security_check, split_listener_prefix};
@@ -97,7 +98,15 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         .collect();
     let cli = match Cli::try_parse_from(by_other_names(args)) {
         Ok(cli) => cli,
-        Err(error) => {
+        Err(mut error) => {
+            // An unquoted space in --add-scram or --override turns the rest of it into an argument of its own, which clap would repeat.
+            if let Some(ContextValue::String(argument)) = error.get(ContextKind::InvalidArg)
+                && error.kind() == ErrorKind::UnknownArgument
+                && !argument.starts_with('-')
+                && (argument.contains('=') || argument.ends_with(']'))
+            {
+                error.insert(ContextKind::InvalidArg, ContextValue::String("[hidden]".to_owned()));
+            }
             let _ = error.print();
             return ExitCode::from(error.exit_code() as u8);
         }
@@ -151,12 +160,20 @@ fn overrides(texts: &[String]) -> Result<Props, CliError> {
     let mut overrides = Props::new();
     for text in texts {
         let (key, value) = text.split_once('=').ok_or_else(|| {
-            let why = format!("Invalid value {} for option --override: it is KEY=VALUE", one_line(text));
+            let why = format!("Invalid value {} for option --override: it is KEY=VALUE", without_value(text));
             CliError::Other(why)
         })?;
         overrides.insert(key.trim().to_owned(), value.to_owned());
     }
     Ok(overrides)
+}
+
+/// The key at the start of a malformed `KEY=VALUE` argument. The rest may be a password.
+fn without_value(text: &str) -> String {
+    match text.trim_start().split_once(|c: char| c.is_whitespace() || c == ':') {
+        Some((key, _)) => format!("{} [hidden]", one_line(key)),
+        None => one_line(text),
+    }
 }
 
 /// The settings of a `server.properties`, if there is one, with `over` over them, and with what all of them refer to.
@@ -218,6 +235,10 @@ pub(crate) fn warnings(props: &Props) -> Vec<String> {
                     warnings.push(format!(
                         "Configuration {shown} is of an older Kafka and has no effect: {why}."
                     ));
+                } else if file::is_stray_pem_line(key) {
+                    let advice = "end each line of a PEM value but the last with a backslash";
+                    warnings
+                        .push(format!("A line of Base64 text in the configuration has no effect: {advice}."));
                 } else if !key.starts_with("config.providers.") {
                     warnings.push(format!("Unknown configuration {shown} has no effect."));
                 }

@@ -102,6 +102,11 @@ pub(super) fn parse(argument: &str, rng: &mut Rng) -> Result<UserScramCredential
             }
             "password" => password = Some(value.to_owned()),
             "saltedpassword" => salted = Some(decode("saltedPassword")?),
+            // It may be the rest of a password that has a comma.
+            _ if password.is_some() => {
+                return Err("Unknown SCRAM configurations after the password, which cannot contain a comma"
+                    .to_owned());
+            }
             other => return Err(format!("Unknown SCRAM configurations: {other}")),
         }
     }
@@ -176,6 +181,7 @@ mod tests {
             "SCRAM-SHA-256=[name=a,password=secret,iterations=99999]",
             "SCRAM-SHA-256=[name=a,password=secret,nope=1]",
             "SCRAM-SHA-256=[name=a,secret]",
+            "SCRAM-SHA-256=[name=a,password=my,secret=1]",
         ] {
             let error = parse(bad, &mut Rng::new(1)).expect_err(bad);
             assert!(!error.contains("secret"), "{error}");

@@ -160,7 +160,7 @@ pub(super) fn assemble(
     environment: &Environment,
 ) -> Result<Setup, CliError> {
     let system = system_properties::parse(environment.get("KAFKA_OPTS").map_or("", String::as_str));
-    let layers = Layers::new(props).with_system_properties(system);
+    let layers = Layers::new(props).with_system_properties(system).with_environment(environment);
     let mut config = BrokerConfig::new(&layers)?;
     let security_warnings = security_check::check_file(&layers, &config, stated)?;
     let mut warnings = warnings(stated);

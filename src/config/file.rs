@@ -8,16 +8,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::encoding;
 use super::layers::Props;
-use super::property::{ConfigError, one_line, split_list};
+use super::property::ConfigError;
+use super::{encoding, providers};
 use crate::env::Disk;
 use crate::env::disk::read_file;
 
 /// Bytes that a file of properties may have.
 pub const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// References that one value may hold.
-const REFERENCES_MAX: usize = 1000;
 
 /// Why a file of properties cannot be had.
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +70,13 @@ pub fn parse(content: &[u8]) -> Result<Props, FileError> {
         props.insert(unescape(key, line)?, unescape(value, line)?);
     }
     Ok(props)
+}
+
+/// True for a key that is Base64 text. It is a line of a private key whose previous line lacks the backslash, and must not be shown.
+pub(crate) fn is_stray_pem_line(key: &str) -> bool {
+    const LENGTH_MIN: usize = 16;
+    let is_base64 = key.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'+' || b == b'/');
+    key.len() >= LENGTH_MIN && is_base64 && key.bytes().any(|b| b.is_ascii_uppercase())
 }
 
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
@@ -169,100 +174,9 @@ pub struct Outside<'a> {
 }
 
 /// Replaces `${provider:path:key}` in every value, by the providers that `config.providers` names. A reference to
-/// another provider, and one whose key is not there, stays as it is, as in Kafka.
+/// another provider, and one whose key is missing or not allowed, stays as it is, as in Kafka.
 pub fn resolve(props: &mut Props, outside: &Outside<'_>) -> Result<(), FileError> {
-    let mut providers: BTreeMap<String, Provider> = BTreeMap::new();
-    for name in props.get("config.providers").map(|list| split_list(list)).unwrap_or_default() {
-        let class_key = format!("config.providers.{name}.class");
-        let class = props.get(&class_key).map(|class| class.trim()).unwrap_or_default();
-        let Some(provider) = Provider::of_class(class) else {
-            return Err(ConfigError::Value {
-                key: class_key,
-                value: one_line(class),
-                why: format!("must be one of {}", Provider::CLASSES.map(|(class, _)| class).join(", ")),
-            }
-            .into());
-        };
-        providers.insert(name, provider);
-    }
-    if providers.is_empty() {
-        return Ok(());
-    }
-    for (key, value) in props.iter_mut().filter(|(key, _)| !key.starts_with("config.providers")) {
-        *value = resolve_value(key, value, &providers, outside)?;
-    }
-    Ok(())
-}
-
-#[derive(Clone, Copy)]
-enum Provider {
-    Env,
-    File,
-    Directory,
-}
-
-impl Provider {
-    const CLASSES: [(&'static str, Provider); 3] = [
-        ("org.apache.kafka.common.config.provider.EnvVarConfigProvider", Provider::Env),
-        ("org.apache.kafka.common.config.provider.FileConfigProvider", Provider::File),
-        ("org.apache.kafka.common.config.provider.DirectoryConfigProvider", Provider::Directory),
-    ];
-
-    fn of_class(class: &str) -> Option<Provider> {
-        Provider::CLASSES.iter().find(|(name, _)| *name == class).map(|(_, provider)| *provider)
-    }
-
-    fn get(self, path: &str, key: &str, outside: &Outside<'_>) -> Result<Option<String>, FileError> {
-        match self {
-            Provider::Env => Ok(outside.environment.get(key).cloned()),
-            Provider::File => Ok(read(outside.disk, Path::new(path))?.remove(key)),
-            // Keys are names in the directory, and must not lead out of it.
-            Provider::Directory if key.contains('/') => Ok(None),
-            Provider::Directory => {
-                let file = Path::new(path).join(key);
-                match read_file(outside.disk, &file, FILE_BYTES_MAX) {
-                    Ok(content) => Ok(Some(String::from_utf8_lossy(&content).into_owned())),
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-                    Err(source) => Err(FileError::Io { path: file, source }),
-                }
-            }
-        }
-    }
-}
-
-fn resolve_value(
-    key: &str,
-    value: &str,
-    providers: &BTreeMap<String, Provider>,
-    outside: &Outside<'_>,
-) -> Result<String, FileError> {
-    let mut out = String::new();
-    let (mut rest, mut count) = (value, 0);
-    while let Some(start) = rest.find("${") {
-        let Some(length) = rest[start..].find('}') else { break };
-        let reference = &rest[start..=start + length];
-        out.push_str(&rest[..start]);
-        rest = &rest[start + length + 1..];
-        count += 1;
-        if count > REFERENCES_MAX {
-            let why = format!("at most {REFERENCES_MAX} references may stand in a value");
-            return Err(ConfigError::Value { key: key.to_owned(), value: one_line(value), why }.into());
-        }
-        let inner = &reference[2..reference.len() - 1];
-        let found = inner.split_once(':').and_then(|(name, rest)| {
-            let (path, key) = rest.rsplit_once(':').unwrap_or(("", rest));
-            Some((providers.get(name)?, path, key))
-        });
-        match found {
-            Some((provider, path, name)) => match provider.get(path, name, outside)? {
-                Some(secret) => out.push_str(&secret),
-                None => out.push_str(reference),
-            },
-            None => out.push_str(reference),
-        }
-    }
-    out.push_str(rest);
-    Ok(out)
+    providers::resolve_file(props, outside)
 }
 
 #[cfg(test)]

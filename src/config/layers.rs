@@ -7,12 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::broker;
 use super::client_metrics::CLIENT_METRICS_PROPERTIES;
+use super::file::{Outside, is_stray_pem_line};
 use super::group::{self, GROUP_PROPERTIES};
 use super::property::{ConfigError, Property, Update, Value};
 use super::topic::{self, TOPIC_PROPERTIES, TopicConfig};
 use super::values::Values;
+use super::{broker, providers};
+use crate::env::Disk;
 
 /// Values by key, as stated.
 pub type Props = BTreeMap<String, String>;
@@ -111,6 +113,8 @@ pub struct Layers {
     broker: Arc<Props>,
     /// The `-D` options of `KAFKA_OPTS`.
     system: Arc<Props>,
+    /// The environment variables, for references in dynamic settings.
+    environment: Arc<Props>,
 }
 
 /// Lists only the keys, because values may be secrets.
@@ -180,6 +184,34 @@ impl Layers {
     /// A Java system property that `KAFKA_OPTS` sets, such as `java.security.auth.login.config`.
     pub(crate) fn system_property(&self, name: &str) -> Option<&str> {
         self.system.get(name).map(String::as_str)
+    }
+
+    /// The same with the process's environment variables.
+    pub(crate) fn with_environment(&self, environment: &Props) -> Layers {
+        Layers { environment: Arc::new(environment.clone()), ..self.clone() }
+    }
+
+    /// The dynamic keys whose values [`Layers::with_resolved_references`] replaces.
+    pub(crate) fn keys_with_references(&self) -> impl Iterator<Item = &str> {
+        let dynamic = self.broker.iter().chain(self.cluster.iter());
+        dynamic
+            .filter(|(key, value)| providers::is_resolved_dynamically(key, value))
+            .map(|(key, _)| key.as_str())
+    }
+
+    /// The same with the `${provider:path:key}` references in dynamic values resolved, and the keys that are left out because that
+    /// failed. The result must not be described to clients. Blocks if there are references.
+    pub(crate) fn with_resolved_references(&self, disk: &dyn Disk) -> (Layers, Vec<(String, ConfigError)>) {
+        if self.keys_with_references().next().is_none() {
+            return (self.clone(), Vec::new());
+        }
+        let (outside, mut failures) = (Outside { disk, environment: &self.environment }, Vec::new());
+        let mut declarations = Props::clone(&self.cluster);
+        declarations.extend(Props::clone(&self.broker));
+        let [cluster, broker] = [&self.cluster, &self.broker].map(|layer| {
+            providers::resolve_dynamic(layer, &declarations, &self.file, &outside, &mut failures)
+        });
+        (self.with_dynamic(cluster, broker), failures)
     }
 
     /// The same with other dynamic values for all brokers.
@@ -309,7 +341,8 @@ impl Layers {
         let shown = broker::properties().iter().filter(|p| !p.internal || self.lookup(p.name).is_some());
         let mut entries: Vec<Entry> = shown.map(|p| self.broker_entry(p)).collect();
         let unknown = self.file.keys().chain(self.broker.keys()).chain(self.cluster.keys());
-        let mut names: Vec<&String> = unknown.filter(|key| broker::property(key).is_none()).collect();
+        let mut names: Vec<&String> =
+            unknown.filter(|key| broker::property(key).is_none() && !is_stray_pem_line(key)).collect();
         names.sort();
         names.dedup();
         entries.extend(names.into_iter().map(|key| self.unknown_entry(key)));

@@ -18,6 +18,7 @@ pub mod file;
 pub mod group;
 pub mod layers;
 pub mod property;
+mod providers;
 pub mod setup;
 pub(crate) mod system_properties;
 #[cfg(test)]

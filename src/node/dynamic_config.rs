@@ -30,18 +30,24 @@ pub(super) fn settings_of(layers: Arc<ArcSwap<Layers>>) -> SettingsOf {
 /// Keeps the layers up to date, and gives back a channel that has them whenever they change. To be called before
 /// whoever resolves values from them subscribes.
 pub(super) fn subscribe(
+    env: &Env,
     publisher: &Publisher,
     node_id: NodeId,
     layers: &Arc<ArcSwap<Layers>>,
 ) -> watch::Receiver<Arc<Layers>> {
-    let layers = Arc::clone(layers);
+    let (layers, disk) = (Arc::clone(layers), Arc::clone(&env.disk));
     let (cluster, own) = (ConfigResource::cluster(), ConfigResource::broker(node_id));
     let sender = watch::Sender::new(layers.load_full());
     let changes = sender.subscribe();
     publisher.subscribe(Box::new(move |delta, image| {
         if delta.is_snapshot || delta.configs.contains(&cluster) || delta.configs.contains(&own) {
             let before = layers.load_full();
-            let dynamic = Arc::new(image.configs().over(&before, node_id));
+            // DescribeConfigs builds its layers from the image again, and so shows references instead of what they resolve to.
+            let (dynamic, failures) = image.configs().over(&before, node_id).with_resolved_references(&*disk);
+            for (_, error) in failures {
+                tracing::error!("{error}. The dynamic value is ignored");
+            }
+            let dynamic = Arc::new(dynamic);
             for warning in without_effect(&before, &dynamic).into_iter().chain(overruled(&before, &dynamic)) {
                 tracing::warn!("{warning}");
             }
@@ -70,7 +76,9 @@ fn without_effect(before: &Layers, now: &Layers) -> Vec<String> {
     let ignored = now.dynamic_keys().into_iter().filter_map(|key| {
         // A listener may have a value of its own.
         let property = broker::property(key).or_else(|| broker::split_listener_prefix(key).map(|(_, p)| p));
-        Some((key, property?.ignored?))
+        let is_sasl = property?.name.starts_with("sasl.");
+        let needs_restart = is_sasl.then_some("SASL settings are read from the file when the node starts");
+        Some((key, property?.ignored.or(needs_restart)?))
     });
     ignored
         .filter(|(key, _)| is_new(key))

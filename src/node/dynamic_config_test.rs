@@ -158,7 +158,11 @@ fn seen(node: &Node, shows: Shows) -> String {
 #[test]
 fn the_table_has_every_key_that_may_change() {
     let live = |p: &&&crate::config::Property| p.update != Update::ReadOnly && p.ignored.is_none();
-    let keys: Vec<&str> = broker::properties().iter().filter(live).map(|p| p.name).collect();
+    let mut keys: Vec<&str> = broker::properties().iter().filter(live).map(|p| p.name).collect();
+    // TLS settings, which need a listener prefix, and the connection rate have tests of their own. SASL settings are warned of.
+    keys.retain(|key| {
+        !key.starts_with("ssl.") && !key.starts_with("sasl.") && *key != "max.connection.creation.rate"
+    });
     let known: Vec<&str> = TABLE.iter().map(|(key, ..)| *key).collect();
     assert_eq!(known, keys);
 }
@@ -220,10 +224,11 @@ fn a_value_without_effect_is_warned_of_when_it_is_set() {
 #[test]
 fn a_listeners_own_value_without_effect_is_warned_of_too() {
     let before = Layers::new(one_node(&[]));
-    let key = "listener.name.plaintext.num.network.threads";
-    let warnings = without_effect(&before, &before.with_cluster(props(&[(key, "9")])));
-    assert_eq!(warnings.len(), 1, "{warnings:?}");
-    assert!(warnings[0].starts_with(&format!("Configuration {key} has no effect: ")), "{warnings:?}");
+    for key in ["listener.name.plaintext.num.network.threads", "listener.name.out.plain.sasl.jaas.config"] {
+        let warnings = without_effect(&before, &before.with_broker(props(&[(key, "9")])));
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
+        assert!(warnings[0].starts_with(&format!("Configuration {key} has no effect: ")), "{warnings:?}");
+    }
 }
 
 #[test]

@@ -61,7 +61,7 @@ macro_rules! structure {
             $(, default $default:expr)?;
     )* }) => {
         $(#[$meta])*
-        #[derive(Clone, Debug, PartialEq)]
+        #[derive(Clone, PartialEq)]
         pub struct $name { $(
             #[doc = concat!(
                 "`", stringify!($field), "`, versions ", $(stringify!($v)),+
@@ -69,6 +69,12 @@ macro_rules! structure {
             )]
             pub $field: $ty,
         )* }
+
+        impl std::fmt::Debug for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                $crate::schema::debug::fields(f, stringify!($name), &[$((stringify!($field), &self.$field)),*])
+            }
+        }
 
         impl Default for $name {
             fn default() -> Self {

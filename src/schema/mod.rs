@@ -23,6 +23,7 @@ pub(crate) mod macros;
 pub mod api;
 pub mod codec;
 pub mod consumer_protocol;
+mod debug;
 pub mod groups;
 pub mod layout;
 pub mod messages;

@@ -9,6 +9,7 @@ use super::quota::ClientQuotas;
 use super::sasl::SaslServer;
 use super::tls::TlsContext;
 use super::token::TokenKey;
+use crate::env::Disk;
 
 /// The default enforces nothing.
 #[derive(Default)]
@@ -19,6 +20,8 @@ pub(crate) struct NodeSecurity {
     pub(crate) quotas: Arc<ClientQuotas>,
     /// `None` if delegation tokens are disabled.
     pub(crate) token_key: Option<TokenKey>,
+    /// Where config providers find the files that dynamic settings refer to.
+    pub(crate) disk: Option<Arc<dyn Disk>>,
     /// By listener name.
     pub(crate) listeners: BTreeMap<Arc<str>, ListenerSecurity>,
 }

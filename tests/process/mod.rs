@@ -1,6 +1,7 @@
 //! Tests that run the `ottla` binary as an operator does.
 
 mod raw_clients;
+mod secrets;
 
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::PermissionsExt as _;

@@ -92,7 +92,7 @@ impl Drop for Node {
     }
 }
 
-struct Client(TcpStream);
+pub(super) struct Client(pub(super) TcpStream);
 
 impl Client {
     fn send<R: Request>(&mut self, version: i16, request: &R) {
@@ -109,7 +109,7 @@ impl Client {
         R::Response::decode(&mut body, version).unwrap()
     }
 
-    fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+    pub(super) fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
         self.send(version, request);
         self.receive::<R>(version)
     }
@@ -140,7 +140,7 @@ fn encoded<R: Request>(version: i16, request: &R) -> BytesMut {
     out
 }
 
-fn until(mut holds: impl FnMut() -> bool) {
+pub(super) fn until(mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !holds() {
         assert!(Instant::now() < deadline, "the condition did not become true");

@@ -199,6 +199,13 @@ fn plant_seeds(name: &str) -> std::io::Result<()> {
             seeds.push(b"RULE:^CN=(\\w+),OU=(?<unit>.*?)$/$1@${unit}/L,DEFAULT\nCN=a,OU=b".to_vec());
             seeds.push(b"\x30\x0c\x31\x0a\x30\x08\x06\x03\x55\x04\x03\x0c\x01a".to_vec());
         }
+        "oauth_token" => {
+            let token = "eyJhbGciOiJSUzI1NiIsImtpZCI6InJzYSJ9.eyJzdWIiOiJhIn0.c2ln";
+            let message = format!("n,a=a,\x01auth=Bearer {token}\x01key=value\x01\x01");
+            let claims = r#"{"iss":"i","aud":["a"],"sub":"s","scope":"x","iat":1,"nbf":1,"exp":1800000000}"#;
+            let keys = r#"{"keys":[{"kty":"EC","crv":"P-521","x":"AQ","y":"Ag","use":"sig","alg":"ES512"}]}"#;
+            seeds.extend([token, &message, claims, keys].map(|seed| seed.as_bytes().to_vec()));
+        }
         "metadata_record" => {
             for bytes in files(&fixtures.join("metadata-log"), "log")? {
                 records(&bytes, |_key, value| seeds.extend(value.map(<[u8]>::to_vec)));

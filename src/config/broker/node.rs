@@ -30,7 +30,7 @@ properties! {
     /// and late heartbeats widen them up to this value.
     "broker.session.timeout.ms", Int, Is("9000"), Any, ReadOnly;
     /// Providers that resolve `${name:path:key}` in values. `config.providers.<name>.class` must name Kafka's
-    /// environment, file or directory provider.
+    /// environment, file or directory provider. See [secrets](secrets.md).
     "config.providers", List, Is(""), Any, ClusterWide;
     /// Whether a broker hands over leadership before it shuts down.
     "controlled.shutdown.enable", Boolean, Is("true"), Any, ReadOnly;

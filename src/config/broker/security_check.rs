@@ -7,7 +7,7 @@ use super::security::SECURITY;
 use super::view::BrokerConfig;
 use super::{PLUGIN_KEYS, property, split_listener_prefix};
 use crate::config::property::{ConfigError, one_line, split_list};
-use crate::config::{Layers, Props, SecurityProtocol};
+use crate::config::{Layers, Props, SecurityProtocol, providers};
 
 const LISTENER_PREFIX: &str = "listener.name.";
 const MECHANISMS: [&str; 5] = ["gssapi", "oauthbearer", "plain", "scram-sha-256", "scram-sha-512"];
@@ -115,6 +115,12 @@ fn protocol_map(layers: &Layers) -> Vec<(String, bool)> {
 
 fn check_value(key: &str, value: &str) -> Result<(), ConfigError> {
     check_plugin(key, value)?;
+    let name = split_listener_prefix(key).map_or(key, |(_, property)| property.name);
+    if providers::has_reference(value) && security_keys().any(|known| known == name) {
+        // Kafka would use the text of the reference, which is easy to guess, as the secret.
+        let why = "has a ${provider:path:key} reference that no config provider resolves";
+        return Err(ConfigError::Conflict(format!("Security configuration {} {why}", one_line(key))));
+    }
     // Keys without a prefix are checked with the rest of the file. Under a prefix Kafka takes `REQUIRED` for `required`.
     let Some((_, property)) = split_listener_prefix(key) else { return Ok(()) };
     match property.parse(value) {

@@ -75,6 +75,13 @@ fn a_value_under_a_listener_prefix_is_checked() {
 }
 
 #[test]
+fn an_unresolved_reference_does_not_become_a_secret() {
+    let error =
+        check(&SECURED, "delegation.token.secret.key", "${file:/marked:key}").expect_err("unresolved");
+    assert!(error.contains("delegation.token.secret.key") && !error.contains("marked"), "{error}");
+}
+
+#[test]
 fn other_keys_of_real_files_are_not_taken_for_misspellings() {
     for key in [
         "security.protocol",
