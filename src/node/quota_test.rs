@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
+use futures_util::future::join_all;
 use kafka_protocol::messages::GroupId;
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::{Instant, sleep, timeout};
@@ -29,8 +30,10 @@ use crate::schema::{requests, responses};
 use crate::security::NodeSecurity;
 use crate::security::quota::ClientQuotas;
 use crate::sim::client::Client;
-use crate::sim::node::{Machine, PORT};
-use crate::types::ErrorCode;
+use crate::sim::cluster_options::ClusterOptions;
+use crate::sim::net::SimNet;
+use crate::sim::node::{Machine, PORT, host_name};
+use crate::types::{ErrorCode, NodeId, Rng};
 use crate::wire::header::{decode_response, encode_request};
 use crate::wire::records::BatchBuilder;
 use crate::wire::{guard, versions};
@@ -430,6 +433,46 @@ fn the_mutation_quota_rejects_new_versions_and_throttles_old_ones() {
         assert_within(response.throttle_time_ms, 85_000..=89_000);
         assert_within(muted_for(&mut client).await, 24_000..=29_500);
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_mutes_for_the_controllers_throttle_and_replication_is_exempt() {
+    let mut options = ClusterOptions::from_seed(1);
+    (options.nodes, options.controllers) = (2, 1);
+    let net = SimNet::new(Rng::new(3), 5);
+    let machine = |id: NodeId| {
+        Machine::in_cluster(&options, id, "4L6g3nShT-eMCtK--X86sw", &net, Rng::new(id.unsigned_abs().into()))
+    };
+    let mut machines: Vec<Machine> = (1..=2).map(machine).collect();
+    for started in join_all(machines.iter_mut().map(Machine::start)).await {
+        started.unwrap();
+    }
+    let clients = net.host("client");
+    let connect_to = async |node: NodeId, client_id| {
+        let mut client = Client::connect_to(&clients, &host_name(node), PORT).await.unwrap();
+        client.id = client_id;
+        client
+    };
+    let mut admin = connect_to(2, "admin").await;
+    set_quota(&mut admin, APP, "controller_mutation_rate", 0.1).await;
+    let mut client = connect_to(2, "app").await;
+    let (errors, throttle_ms) = create(&mut client, 7, &[("a", 3), ("b", 1)]).await;
+    assert_eq!(errors, [0, ErrorCode::ThrottlingQuotaExceeded.code()]);
+    assert_within(throttle_ms, 17_000..=19_000);
+    assert_within(muted_for(&mut client).await, throttle_ms - 500..=throttle_ms + 500);
+
+    // The nodes are anonymous too, so this quota would starve the follower.
+    set_quota(&mut admin, "user", "consumer_byte_rate", 1.0).await;
+    let topic =
+        CreatableTopic::default().with_name(name("t")).with_num_partitions(1).with_replication_factor(2);
+    let created = admin.call(7, &CreateTopicsRequest::default().with_topics(vec![topic])).await.unwrap();
+    assert_eq!(created.topics[0].error_code, 0);
+    let partition = || Arc::clone(machines[1].node().unwrap().image().topics().partition("t", 0).unwrap());
+    let mut producer = connect_to(partition().leader, "producer").await;
+    sleep(Duration::from_secs(1)).await;
+    let response = producer.call(9, &produce("t", -1, batch_of(20_000))).await.unwrap();
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    assert_eq!(partition().isr.len(), 2);
 }
 
 #[test]

@@ -81,14 +81,15 @@ impl ClientQuotas {
             rate.throttle_time(quota, self.windows, now).min(self.windows.size)
         };
         if let Some(quota) = self.table.load().connection_rate(address, &rates.of_hosts.load()) {
-            let throttle =
-                rates.by_address.with(BudgetKey::new(self.salt(), address), self.windows, |rate, now| {
-                    let throttle = record(rate, quota, now);
-                    if !throttle.is_zero() {
-                        rate.record(-1.0, self.windows, now);
-                    }
-                    throttle
-                });
+            // Clients behind a node's address must not be able to keep that node out of the cluster.
+            let key = BudgetKey::new(self.salt(), (address, is_for_nodes));
+            let throttle = rates.by_address.with(key, self.windows, |rate, now| {
+                let throttle = record(rate, quota, now);
+                if !throttle.is_zero() {
+                    rate.record(-1.0, self.windows, now);
+                }
+                throttle
+            });
             if !throttle.is_zero() {
                 return ConnectionThrottle::Reject(throttle);
             }

@@ -244,6 +244,8 @@ async fn an_address_over_its_connection_rate_is_rejected() {
     let admitted = |address| (0..99).filter(|_| connect(address) == ConnectionThrottle::Delay(ms(0))).count();
     assert_eq!(["10.0.0.1", "::ffff:10.0.0.2", "::1", "10.0.0.3"].map(admitted), [10, 20, 30, 10]);
     assert_eq!(connect("10.0.0.2"), ConnectionThrottle::Reject(ms(500)), "rejected ones are not recorded");
+    let of_node = quotas.record_connection(&layers(&[]), &"B".into(), true, IpAddr::from([10, 0, 0, 2]));
+    assert_eq!(of_node, ConnectionThrottle::Delay(ms(0)), "listeners for nodes count apart");
     advance(ms(11_000)).await;
     assert_eq!(admitted("10.0.0.1"), 10);
 }
