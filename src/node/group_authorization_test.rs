@@ -381,7 +381,7 @@ fn a_transaction_needs_no_rights_on_the_cluster() {
             .with_committed(true);
         assert_eq!(call(&mut alice, 5, &end).await.error_code, 0);
         // The offset becomes visible when the node has written the markers.
-        let fetch = OffsetFetchRequest::default().with_group_id(text("g").into()).with_topics(None);
+        let fetch = OffsetFetchRequest { group_id: text("g").into(), topics: None, ..Default::default() };
         let fetched = call_until(&mut alice, 7, &fetch, |response| !response.topics.is_empty()).await;
         assert_eq!(fetched.topics[0].partitions[0].committed_offset, 7);
     });
