@@ -1,7 +1,9 @@
 //! The questions that handlers ask the authorizer.
-#![allow(dead_code)] // SKELETON
+//!
+//! Each question must be in the [access rule](super::access_rules) of the request's API, which debug builds assert.
 
 use super::RequestContext;
+use super::access_rules::AccessRule;
 use crate::security::acl::{Operation, Resource, ResourceType};
 use crate::security::authorizer::{AuthorizationContext, Authorizer, Purpose};
 use crate::security::{NodeSecurity, Principal};
@@ -22,17 +24,25 @@ impl RequestContext {
 
     /// For a check whose denial fails the request or a part of it. A denial is logged.
     pub(crate) fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.ask(|authorizer, context| authorizer.authorize(context, operation, resource, Purpose::Enforce))
+        self.assert_listed(operation, resource.kind());
+        self.decide(operation, resource, Purpose::Enforce)
     }
 
     /// For a check that filters a list or tries a shortcut. A denial is not logged.
     pub(crate) fn is_allowed(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.ask(|authorizer, context| authorizer.authorize(context, operation, resource, Purpose::Filter))
+        self.assert_listed(operation, resource.kind());
+        self.decide(operation, resource, Purpose::Filter)
     }
 
     /// True if the operation is allowed on at least one resource of this type.
     pub(crate) fn authorize_any(&self, operation: Operation, kind: ResourceType) -> bool {
+        self.assert_listed(operation, kind);
         self.ask(|authorizer, context| authorizer.authorize_any(context, operation, kind))
+    }
+
+    /// True if the principal may act as a node. It is for scheduling, and must not grant access.
+    pub(super) fn has_node_principal(&self) -> bool {
+        self.decide(Operation::ClusterAction, Resource::Cluster, Purpose::Report)
     }
 
     /// The `authorizedOperations` bit set of a topic, a group or the cluster (KIP-430).
@@ -49,9 +59,21 @@ impl RequestContext {
         let operations =
             (0..31).filter(|code| candidates & (1 << code) != 0).filter_map(Operation::from_code);
         operations
-            .filter(|operation| self.is_allowed(*operation, resource))
+            .filter(|operation| self.decide(*operation, resource, Purpose::Report))
             .map(|operation| 1 << operation as i32)
             .sum()
+    }
+
+    fn assert_listed(&self, operation: Operation, kind: ResourceType) {
+        debug_assert!(
+            AccessRule::of(self.api_key).lists(operation, kind),
+            "the access rule of API {} does not list {operation:?} on {kind:?}",
+            self.api_key
+        );
+    }
+
+    fn decide(&self, operation: Operation, resource: Resource<'_>, purpose: Purpose) -> bool {
+        self.ask(|authorizer, context| authorizer.authorize(context, operation, resource, purpose))
     }
 
     fn ask(&self, question: impl FnOnce(&Authorizer, AuthorizationContext<'_>) -> bool) -> bool {

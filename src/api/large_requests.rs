@@ -166,10 +166,12 @@ pub(super) async fn answer_if_short<A: Api>(
 /// requests of two nodes for each other.
 fn is_between_nodes<A: Api>(cx: &RequestContext) -> bool {
     let is_for_brokers = cx.connection.listener.is_for_brokers(&cx.broker.config);
-    match A::ON {
+    let is_node_request = match A::ON {
         On::Controller | On::InterBroker => true,
         On::Broker | On::Both => is_for_brokers && BETWEEN_BROKERS.contains(&A::KEY),
-    }
+    };
+    // A client must not get around the memory limit by using the listener of the nodes.
+    is_node_request && cx.has_node_principal()
 }
 
 #[cfg(test)]

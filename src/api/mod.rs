@@ -5,6 +5,7 @@
 //! list of what is served is [`registry`]; the meaning of an internal error on the wire is [`errors`].
 
 pub mod access;
+mod access_rules;
 mod answer_budget;
 mod authorization;
 mod authorized;

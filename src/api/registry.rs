@@ -14,6 +14,7 @@ use super::access::{
     ExpireDelegationToken, RenewDelegationToken,
 };
 use super::access::{SaslAuthenticate, SaslHandshake, begin_raw_message};
+use super::access_rules::AccessRule;
 use super::cluster::{
     AddRaftVoter, AllocateProducerIds, AlterPartition, AlterReplicaLogDirs, ApiVersions,
     AssignReplicasToDirs, BrokerHeartbeat, BrokerRegistration, ControllerRegistration, DescribeCluster,
@@ -57,6 +58,7 @@ pub struct Entry {
     pub versions: RangeInclusive<i16>,
     /// Where it is served.
     pub on: On,
+    rule: &'static AccessRule,
     begin: fn(RequestContext, Bytes) -> Answer,
 }
 
@@ -68,7 +70,13 @@ impl Entry {
 }
 
 const fn entry<A: Served>() -> Entry {
-    Entry { key: A::KEY, versions: A::VERSIONS, on: A::ON, begin: A::begin }
+    Entry {
+        key: A::KEY,
+        versions: A::VERSIONS,
+        on: A::ON,
+        rule: const { AccessRule::of(A::KEY) },
+        begin: A::begin,
+    }
 }
 
 /// Everything that is served, in the order of the keys.
@@ -257,6 +265,9 @@ fn dispatch(
         Err(e) => {
             return close(format!("invalid {name} request, version {version}, from {}: {e}", client(&cx)));
         }
+    }
+    if let Some(rejection) = entry.rule.reject(&cx) {
+        return rejection.into();
     }
     if key == JoinGroup::KEY || key == SyncGroup::KEY {
         connection.is_joining_group.store(key == JoinGroup::KEY, Ordering::Relaxed);

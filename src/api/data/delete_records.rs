@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
+use super::access::authorized_topic;
 use crate::api::internal_topics::is_internal;
 use crate::api::{Api, On, RequestContext};
 use crate::replica::{Deleted, Partition};
 use crate::schema::api::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use crate::schema::api::{DeleteRecordsRequest, DeleteRecordsResponse};
+use crate::security::acl::Operation;
 use crate::types::ErrorCode;
 
 /// Key 21.
@@ -26,13 +28,14 @@ impl Api for DeleteRecords {
         let mut topics = Vec::with_capacity(request.topics.len());
         let mut to_delete = Vec::new();
         for topic in request.topics {
-            let found = cx.broker.replicas.topic(&topic.name);
+            let found = authorized_topic(cx, Operation::Delete, &topic.name);
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for wanted in topic.partitions {
                 let partition = match &found {
+                    Err(denied @ ErrorCode::TopicAuthorizationFailed) => Err(*denied),
                     _ if is_internal(&topic.name) => Err(ErrorCode::InvalidTopicException),
-                    None => Err(ErrorCode::UnknownTopicOrPartition),
-                    Some(topic) => topic.partition(wanted.partition_index),
+                    Err(error) => Err(*error),
+                    Ok(topic) => topic.partition(wanted.partition_index),
                 };
                 if let Ok(partition) = &partition {
                     partition.settled().await;

@@ -2,9 +2,12 @@
 
 use kafka_protocol::messages::ProducerId;
 
+use super::access::authorized_topic;
 use crate::api::{Api, On, RequestContext};
+use crate::controller::decide::topics::invalid_name;
 use crate::schema::api::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use crate::schema::api::{DescribeProducersRequest, DescribeProducersResponse};
+use crate::security::acl::Operation;
 use crate::storage::producer_state::ProducerEntry;
 use crate::types::{self, ErrorCode};
 
@@ -21,12 +24,15 @@ impl Api for DescribeProducers {
     async fn handle(cx: &RequestContext, request: DescribeProducersRequest) -> DescribeProducersResponse {
         let mut response = DescribeProducersResponse::default();
         for topic in request.topics {
-            let found = cx.broker.replicas.topic(&topic.name);
+            let found = match invalid_name(&topic.name) {
+                Some(_) => Err(ErrorCode::InvalidTopicException),
+                None => authorized_topic(cx, Operation::Read, &topic.name),
+            };
             let partitions = topic.partition_indexes.iter().map(|&index| {
                 let producers = match (cx.check_room(), &found) {
                     (Err(full), _) => Err(full),
-                    (_, None) => Err(ErrorCode::UnknownTopicOrPartition),
-                    (_, Some(topic)) => topic.partition(index).and_then(|partition| partition.producers()),
+                    (_, Err(error)) => Err(*error),
+                    (_, Ok(topic)) => topic.partition(index).and_then(|partition| partition.producers()),
                 };
                 let answer = PartitionResponse::default().with_partition_index(index);
                 cx.said(match producers {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use kafka_protocol::protocol::{Decodable, StrBytes};
 use tokio::time::Instant;
 
+use super::access::check_topic;
 use super::fetch_response::{self, NODE_ENDPOINTS_FROM, NodeEndpoint, TopicAnswer};
 use crate::api::{Answer, On, RequestContext, Response, Served, Wait};
 use crate::env::net::BoxFuture;
@@ -17,6 +18,7 @@ use crate::replica::{
     SYNCED_END_OFFSET_TAG, SessionNews,
 };
 use crate::schema::api::FetchRequest;
+use crate::security::acl::{Operation, Resource};
 use crate::storage::WaitsFor;
 use crate::types::{BrokerEpoch, ErrorCode, FastSet, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
@@ -40,6 +42,10 @@ impl Served for Fetch {
             Ok(request) => request,
             Err(e) => return Answer::Close(format!("the fetch cannot be read: {e:#}")),
         };
+        let is_from_node = cx.connection.listener.is_controller || follower(cx.version, &request).is_some();
+        if is_from_node && !cx.authorize(Operation::ClusterAction, Resource::Cluster) {
+            return Answer::Ready(not_a_node(&cx, &request));
+        }
         if cx.connection.listener.is_controller {
             // Controllers have one log to give: the metadata's.
             let answer = Box::pin(async move {
@@ -248,12 +254,21 @@ impl Pass {
             .forgotten_topics_data
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|&p| key(&topic.topic, topic.topic_id, p)));
-        let target = |key: FetchKey, wanted: Wanted| Target { found: find(cx, &key), key, wanted };
         let now = cx.broker.clock.now();
         let (id, epoch) = (request.session_id, request.session_epoch);
         let mut sessions = cx.broker.fetch_sessions.of(id).lock();
         let follower = follower(cx.version, request);
         let fetcher = Fetcher { uses_topic_ids: by_id, is_follower: follower.is_some() };
+        // A session of another principal is treated as one that does not exist.
+        let is_foreign = |session: &mut Session| session.is_foreign_to(cx.principal().text(), fetcher);
+        let id = if cx.has_authorizer() && sessions.get_mut(id).is_some_and(is_foreign) { 0 } else { id };
+        let mut readable =
+            ReadableTopics { cx, is_checked: follower.is_none() && cx.has_authorizer(), last: None };
+        let mut target = |key: FetchKey, wanted: Wanted| Target {
+            found: readable.check(&key).and_then(|()| find(cx, &key)),
+            key,
+            wanted,
+        };
         if let Some(news) = sessions.get_mut(id).and_then(|session| session.news()) {
             let partitions = forgotten.clone().filter_map(|key| find(cx, &key).ok());
             partitions.for_each(|partition| partition.forgotten_by(news));
@@ -267,6 +282,9 @@ impl Pass {
                 each_once(added.map(|(key, wanted)| target(key, wanted)).collect())
             }
             Plan::Full(id) => {
+                if let Some(session) = sessions.get_mut(id).filter(|_| cx.has_authorizer()) {
+                    session.set_owner(Arc::clone(cx.principal().text()));
+                }
                 news = sessions.get_mut(id).and_then(|session| begin_round(cx, session));
                 drop(sessions);
                 each_once(added.map(|(key, wanted)| target(key, wanted)).collect())
@@ -427,6 +445,56 @@ impl Pass {
         reads.is_cold |= read.is_cold;
         read
     }
+}
+
+/// Authorizes the topics of a consumer's fetch, including those that only its session names.
+struct ReadableTopics<'a> {
+    cx: &'a RequestContext,
+    is_checked: bool,
+    /// The last decision. The partitions of a topic usually follow one another.
+    last: Option<(FetchKey, Result<(), ErrorCode>)>,
+}
+
+impl ReadableTopics<'_> {
+    fn check(&mut self, key: &FetchKey) -> Result<(), ErrorCode> {
+        if !self.is_checked {
+            return Ok(());
+        }
+        if let Some((last, decision)) = &self.last
+            && (last.topic_id, &last.topic) == (key.topic_id, &key.topic)
+        {
+            return *decision;
+        }
+        let decision = match &key.topic {
+            Some(name) => check_topic(self.cx, Operation::Read, name),
+            None => (self.cx.broker.replicas.topic_by_id(key.topic_id).ok_or(ErrorCode::UnknownTopicId))
+                .and_then(|topic| check_topic(self.cx, Operation::Read, &topic.name)),
+        };
+        self.last = Some((key.clone(), decision));
+        decision
+    }
+}
+
+/// The response to a client that fetches as a node without CLUSTER_ACTION. No partition and no session is touched.
+fn not_a_node(cx: &RequestContext, request: &FetchRequest) -> Response {
+    let (request_error, partition_error) = if cx.connection.listener.is_controller {
+        (ErrorCode::ClusterAuthorizationFailed, ErrorCode::ClusterAuthorizationFailed)
+    } else if request.session_epoch > 0 {
+        // An incremental fetch may name no partition. The full fetch that follows this error gets the denial.
+        return fetch_response::encode(cx, ErrorCode::FetchSessionIdNotFound, 0, Vec::new(), &[]);
+    } else {
+        (ErrorCode::None, ErrorCode::TopicAuthorizationFailed)
+    };
+    let topics = request.topics.iter().map(|topic| TopicAnswer {
+        topic: &topic.topic,
+        topic_id: TopicId(topic.topic_id),
+        partitions: topic
+            .partitions
+            .iter()
+            .map(|p| (p.partition, PartitionRead::failed(partition_error)))
+            .collect(),
+    });
+    fetch_response::encode(cx, request_error, 0, topics.collect(), &[])
 }
 
 /// The most bytes of records that the answer may have, but for a first batch that is larger.

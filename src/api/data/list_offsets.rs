@@ -1,10 +1,12 @@
 //! ListOffsets: the offset at a time, at an end of the log, or of the newest record.
 
+use super::access::described_topic;
 use crate::api::{Api, On, RequestContext};
 use crate::replica::{Isolation, OffsetAsker, OffsetAt, OffsetQuery, Partition};
 use crate::schema::api::list_offsets_request::ListOffsetsPartition;
 use crate::schema::api::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use crate::schema::api::{ListOffsetsRequest, ListOffsetsResponse};
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, NodeId};
 
 /// Special timestamps of the request, with the version that brought them.
@@ -41,21 +43,27 @@ impl Api for ListOffsets {
 
     async fn handle(cx: &RequestContext, request: ListOffsetsRequest) -> ListOffsetsResponse {
         let isolation = Isolation::from_level(request.isolation_level);
-        let asker = asker(request.replica_id.0);
+        let claimed = asker(request.replica_id.0);
+        let is_node =
+            claimed == OffsetAsker::Follower && cx.is_allowed(Operation::ClusterAction, Resource::Cluster);
+        let asker =
+            if claimed == OffsetAsker::Follower && !is_node { OffsetAsker::Consumer } else { claimed };
         let mut response = ListOffsetsResponse::default();
         let mut seen = std::collections::BTreeSet::new();
         for topic in request.topics {
-            let found = cx.broker.replicas.topic(&topic.name);
+            let found = described_topic(cx, is_node, &topic.name);
             let mut answers = Vec::with_capacity(topic.partitions.len());
             for wanted in &topic.partitions {
-                let looked_up = if !seen.insert((topic.name.clone(), wanted.partition_index)) {
+                let looked_up = if let Err(denied @ ErrorCode::TopicAuthorizationFailed) = found {
+                    Err(denied)
+                } else if !seen.insert((topic.name.clone(), wanted.partition_index)) {
                     // Asking twice for one partition is a client's mistake, as Kafka sees it, also where its topic is named
                     // twice. For each answer a large batch may have to be decompressed.
                     Err(ErrorCode::InvalidRequest)
                 } else {
                     match &found {
-                        None => Err(ErrorCode::UnknownTopicOrPartition),
-                        Some(topic) => match topic.partition(wanted.partition_index) {
+                        Err(error) => Err(*error),
+                        Ok(topic) => match topic.partition(wanted.partition_index) {
                             Ok(partition) => {
                                 let found = look_up(cx, &partition, wanted, isolation, asker).await;
                                 found.map_err(|error| known_in(cx.version, error))

@@ -1,5 +1,6 @@
 //! What concerns the records of partitions.
 
+mod access;
 mod delete_records;
 mod describe_producers;
 mod fetch;
@@ -10,6 +11,7 @@ mod produce;
 mod refused_batches;
 mod replica_synced;
 
+pub(super) use access::RejectedTopics;
 pub use delete_records::DeleteRecords;
 pub use describe_producers::DescribeProducers;
 pub use fetch::Fetch;

@@ -1,9 +1,10 @@
 //! OffsetForLeaderEpoch: where an epoch ended, so that a client can tell whether its position was truncated (KIP-320).
 
+use super::access::described_topic;
 use crate::api::{Api, On, RequestContext};
 use crate::schema::api::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use crate::schema::api::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
-use crate::types::ErrorCode;
+use crate::security::acl::{Operation, Resource};
 
 /// Key 23.
 pub struct OffsetForLeaderEpoch;
@@ -18,14 +19,15 @@ impl Api for OffsetForLeaderEpoch {
         cx: &RequestContext,
         request: OffsetForLeaderEpochRequest,
     ) -> OffsetForLeaderEpochResponse {
-        let is_replica = request.replica_id.0 >= 0;
+        let is_node = cx.is_allowed(Operation::ClusterAction, Resource::Cluster);
+        let is_replica = is_node && request.replica_id.0 >= 0;
         let mut response = OffsetForLeaderEpochResponse::default();
         for topic in request.topics {
-            let found = cx.broker.replicas.topic(&topic.topic);
+            let found = described_topic(cx, is_node, &topic.topic);
             let answers = topic.partitions.iter().map(|wanted| {
                 let end = match &found {
-                    None => Err(ErrorCode::UnknownTopicOrPartition),
-                    Some(topic) => topic.partition(wanted.partition).and_then(|partition| {
+                    Err(error) => Err(*error),
+                    Ok(topic) => topic.partition(wanted.partition).and_then(|partition| {
                         if !is_replica {
                             partition.check_not_replaced()?;
                         }

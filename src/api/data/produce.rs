@@ -14,6 +14,7 @@ use bytes::Bytes;
 use kafka_protocol::protocol::{Decodable, StrBytes};
 use tokio::time::{Instant, timeout_at};
 
+use super::access::{RejectedTopics, authorize_produce};
 use super::refused_batches::Turn;
 use crate::api::internal_topics::is_internal;
 use crate::api::transactions::{Looked, Verified, verify_produce};
@@ -34,7 +35,7 @@ use crate::types::{ErrorCode, Ms, NodeId, TopicId, TopicName};
 /// From this version on topics are named by id (KIP-516).
 const TOPIC_ID_FROM: i16 = 13;
 /// Who calls itself this may write to coordinators' topics, as with Kafka: an administrator who mends them.
-const ADMIN_CLIENT: &str = "__admin_client";
+pub(super) const ADMIN_CLIENT: &str = "__admin_client";
 /// From this version on the answer tells the current leader (KIP-951).
 const CURRENT_LEADER_FROM: i16 = 10;
 /// How long acks=all is waited for at least, whatever a request allows. Some clients allow no time unless they are told to: Kafka has nothing to
@@ -64,13 +65,17 @@ impl Produce {
             Ok(request) => request,
             Err(e) => return Answer::Close(format!("the produce cannot be read: {e:#}")).into(),
         };
-        match verify_produce(&cx, &request) {
+        let rejected = match authorize_produce(&cx, &request) {
+            Ok(rejected) => rejected,
+            Err(denied) => return refuse(&cx, &request, denied).into(),
+        };
+        match verify_produce(&cx, &request, &rejected) {
             Err(refused) => refuse(&cx, &request, refused).into(),
-            Ok(Looked::Known(verified)) => Appending::begin(cx, request, verified),
+            Ok(Looked::Known(verified)) => Appending::begin(cx, request, rejected, verified),
             Ok(Looked::ToAsk(to_verify)) => {
                 let answer = Box::pin(async move {
                     let verified = to_verify.verify().await;
-                    Appending::begin(cx, request, verified).into_answer().late().await
+                    Appending::begin(cx, request, rejected, verified).into_answer().late().await
                 });
                 // What the producer sends next comes behind this in the log, so it has to wait.
                 Answer::Later { answer, wait: Wait::Alone }.into()
@@ -83,6 +88,7 @@ impl Produce {
 struct Appending {
     cx: RequestContext,
     request: ProduceRequest,
+    rejected: RejectedTopics,
     verified: Verified,
     /// The next topic of the request.
     topic_index: usize,
@@ -103,11 +109,17 @@ enum Pause {
 type Validated = Result<AppendPlan, ValidateError>;
 
 impl Appending {
-    fn begin(cx: RequestContext, request: ProduceRequest, verified: Verified) -> Begun {
+    fn begin(
+        cx: RequestContext,
+        request: ProduceRequest,
+        rejected: RejectedTopics,
+        verified: Verified,
+    ) -> Begun {
         let mut response = ProduceResponse::default();
         response.responses.reserve_exact(request.topic_data.len());
         let wait = ProduceWaitSlot::default();
-        let mut appending = Appending { cx, request, verified, topic_index: 0, index: 0, response, wait };
+        let mut appending =
+            Appending { cx, request, rejected, verified, topic_index: 0, index: 0, response, wait };
         match appending.append_until_pause(None) {
             None => appending.answer().into(),
             Some(pause) => Begun::Appending(Box::pin(appending.resume(pause))),
@@ -138,7 +150,7 @@ impl Appending {
 
     /// Appends the remaining batches until one has to wait. `validated` is the result for the batch that paused last.
     fn append_until_pause(&mut self, mut validated: Option<Validated>) -> Option<Pause> {
-        let Appending { cx, request, verified, topic_index, index, response, wait } = self;
+        let Appending { cx, request, rejected, verified, topic_index, index, response, wait } = self;
         let acks = Acks::from_code(request.acks);
         let mut refused = cx.connection.refused_batches.lock();
         refused.forget_old();
@@ -151,7 +163,9 @@ impl Appending {
                 response.responses.push(answers);
             }
             let answers = &mut response.responses[*topic_index].partition_responses;
-            let found = if cx.version >= TOPIC_ID_FROM {
+            let found = if let Some(error) = rejected.get(topic_index) {
+                Err(*error)
+            } else if cx.version >= TOPIC_ID_FROM {
                 cx.broker.replicas.topic_by_id(TopicId(topic.topic_id)).ok_or(ErrorCode::UnknownTopicId)
             } else {
                 cx.broker.replicas.topic(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition)
@@ -169,6 +183,7 @@ impl Appending {
                 let place = || (TopicId(topic.topic_id), TopicName::from(&**topic.name), data.index);
                 let refused_before = turn.and_then(|turn| refused.before(turn, place));
                 let mut appended = match (&found, acks) {
+                    (&Err(denied @ ErrorCode::TopicAuthorizationFailed), _) => Err(AppendError::from(denied)),
                     (_, None) => Err(AppendError::from(ErrorCode::InvalidRequiredAcks)),
                     (&Err(unknown), _) => Err(AppendError::from(unknown)),
                     (Ok(topic), Some(acks)) => match topic.partition(data.index) {

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::txn_verifier::{ClientSupport, Place, Question, Refusals};
 use crate::api::RequestContext;
+use crate::api::data::RejectedTopics;
 use crate::replica::{AppendError, Partition, TxnBegin, Verification};
 use crate::schema::api::ProduceRequest;
 use crate::storage::producer_state::VerificationGuard;
@@ -79,7 +80,7 @@ struct Begun {
     errors: BTreeMap<usize, ErrorCode>,
 }
 
-/// Looks for transactional batches.
+/// Looks for transactional batches. Those of `rejected` topics are skipped, because verifying adds a partition to the transaction.
 ///
 /// # Errors
 ///
@@ -88,11 +89,16 @@ struct Begun {
 pub(in crate::api) fn verify_produce(
     cx: &RequestContext,
     request: &ProduceRequest,
+    rejected: &RejectedTopics,
 ) -> Result<Looked, ErrorCode> {
     let mut producers = BTreeSet::new();
     let mut batches = Vec::new();
     let mut index = 0;
-    for topic in &request.topic_data {
+    for (position, topic) in request.topic_data.iter().enumerate() {
+        if rejected.contains_key(&position) {
+            index += topic.partition_data.len();
+            continue;
+        }
         let mut name: Option<TopicName> = None;
         for partition in &topic.partition_data {
             let header = partition.records.as_deref().and_then(BatchHeader::new);

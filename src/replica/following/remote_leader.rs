@@ -130,8 +130,12 @@ pub fn ask_to_give_way(brokers: ToBrokers, me: FollowerIdentity) -> AskToGiveWay
             if let Err(why) = &answered {
                 tracing::debug!("broker {broker} does not say whether it leads on: {why}");
             }
-            // A process that is gone leads nothing.
-            answered.is_ok() || brokers.refuses_connections(broker).await
+            match answered {
+                // A broker that did not authorize the request may still be leading.
+                Ok(response) => response.error_code != ErrorCode::ClusterAuthorizationFailed.code(),
+                // A process that is gone leads nothing.
+                Err(_) => brokers.refuses_connections(broker).await,
+            }
         })
     })
 }

@@ -89,6 +89,8 @@ pub struct Session {
     /// The epoch that the next request must name.
     epoch: i32,
     fetcher: Fetcher,
+    /// The principal that created it, if an authorizer is configured.
+    owner: Option<Arc<str>>,
     places: BTreeMap<FetchKey, Place>,
     order: BTreeMap<u64, FetchKey>,
     /// Of a follower that names topics by id: the turns of the partitions to look at, and where those that are passed by tell
@@ -103,12 +105,26 @@ impl Session {
         Session {
             epoch: 1,
             fetcher,
+            owner: None,
             places: BTreeMap::new(),
             order: BTreeMap::new(),
             due: (fetcher.is_follower && fetcher.uses_topic_ids).then(Default::default),
             next_turn: 0,
             used_at: now,
         }
+    }
+
+    /// Reserves the session for one principal.
+    pub(crate) fn set_owner(&mut self, principal: Arc<str>) {
+        self.owner = Some(principal);
+    }
+
+    /// True if the session belongs to another principal, or if only one of the session and the request is a follower's. A consumer
+    /// that could change a follower's fetch offsets could advance the high watermark.
+    pub(crate) fn is_foreign_to(&self, principal: &str, fetcher: Fetcher) -> bool {
+        self.owner
+            .as_deref()
+            .is_some_and(|owner| owner != principal || self.fetcher.is_follower != fetcher.is_follower)
     }
 
     /// How many partitions it holds.
