@@ -351,7 +351,9 @@ impl Node {
         self.quorum.stop().await;
         let epoch: BrokerEpoch = self.life.as_ref().map_or(-1, |life| life.epoch);
         let (logs, replicas) = (Arc::clone(&self.logs), Arc::clone(&self.broker.replicas));
+        let audit = self.reception.security.audit.clone();
         let stopped = self.env.tasks.run_blocking(move || {
+            audit.flush();
             replicas.close();
             logs.close(epoch)
         });
@@ -562,6 +564,14 @@ fn wire_endpoint(endpoint: &Endpoint) -> metadata::Endpoint {
 #[cfg(test)]
 #[path = "node/clients_gone_test.rs"]
 mod clients_gone;
+
+#[cfg(test)]
+#[path = "node/acl_sweep_test.rs"]
+mod acl_sweep;
+
+#[cfg(test)]
+#[path = "node/data_acls_test.rs"]
+mod data_acls;
 
 #[cfg(test)]
 #[path = "node/decompression_test.rs"]

@@ -96,7 +96,7 @@ pub(super) fn shared_place(image: &MetadataImage, me: NodeId) -> Option<String> 
 pub(super) struct Reception {
     env: Env,
     broker: Arc<Broker>,
-    security: Arc<NodeSecurity>,
+    pub(super) security: Arc<NodeSecurity>,
     settings: ConnectionSettings,
     pub(super) limits: Arc<ConnectionLimits>,
     /// Those of the controllers' listeners.

@@ -43,14 +43,15 @@ fn rows(rule: &AccessRule) -> Vec<String> {
 /// CVE-2026-41115: the documentation named another operation than the one that the broker checked.
 #[test]
 fn the_acl_page_lists_the_enforced_rules() {
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/acls.md");
-    let page = std::fs::read_to_string(&path).unwrap();
+    // Cargo runs tests in the root of the package.
+    let path = "docs/reference/acls.md";
+    let page = std::fs::read_to_string(path).unwrap();
     let (before, rest) = page.split_once(BEGIN).unwrap();
     let (found, after) = rest.split_once(END).unwrap();
     let mut table = "| Key | API | Check | Applies to | If denied |\n|---:|---|---|---|---|\n".to_owned();
     table.extend(RULES.iter().flat_map(rows));
     if std::env::var_os("UPDATE_EXPECT").is_some() {
-        std::fs::write(&path, format!("{before}{BEGIN}{table}{END}{after}")).unwrap();
+        std::fs::write(path, format!("{before}{BEGIN}{table}{END}{after}")).unwrap();
     } else {
         assert!(found == table, "docs/reference/acls.md is stale: `cargo dev regen acl_page` rewrites it");
     }

@@ -181,6 +181,11 @@ pub(super) const RULES: &[AccessRule] = &[
             check(AlterConfigs, Topic, Each),
             check(AlterConfigs, Group, Each),
             check(AlterConfigs, Cluster, Each).when("brokers and client metrics"),
+            check(Write, Topic, Other("TOPIC_AUTHORIZATION_FAILED for the group"))
+                .when("a group's dead-letter topic"),
+            check(Create, Cluster, Next).when("a missing dead-letter topic"),
+            check(Create, Topic, Other("TOPIC_AUTHORIZATION_FAILED for the group"))
+                .when("a missing dead-letter topic"),
         ],
     ),
     rule(api::AlterReplicaLogDirsRequest::KEY, &[check(Alter, Cluster, Whole)]),
@@ -209,6 +214,11 @@ pub(super) const RULES: &[AccessRule] = &[
             check(AlterConfigs, Group, Each),
             check(AlterConfigs, Cluster, Each).when("brokers, loggers and client metrics"),
             check(ClusterAction, Cluster, Each).when("loggers on a controller listener"),
+            check(Write, Topic, Other("TOPIC_AUTHORIZATION_FAILED for the group"))
+                .when("a group's dead-letter topic"),
+            check(Create, Cluster, Next).when("a missing dead-letter topic"),
+            check(Create, Topic, Other("TOPIC_AUTHORIZATION_FAILED for the group"))
+                .when("a missing dead-letter topic"),
         ],
     ),
     rule(api::AlterPartitionReassignmentsRequest::KEY, &[check(Alter, Cluster, Whole)]),

@@ -1,0 +1,230 @@
+//! A principal without ACLs calls every API at every version on every kind of listener, and changes and learns nothing.
+
+#[path = "acl_sweep_requests_test.rs"]
+mod requests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{sleep, timeout};
+
+use self::requests::{Targets, VARIANTS, Variant, request};
+use super::Node;
+use super::data_acls::{SECURED, allow};
+use super::test_node::{make_topic, on_a_node_with};
+use crate::api::registry::{self, APIS, PRIVATE};
+use crate::api::{Answer, ConnectionInfo, ListenerInfo, Part};
+use crate::security::acl::{Operation, Resource};
+use crate::sim::client::Client;
+use crate::types::{ErrorCode, Offset};
+
+/// The prefix of the names of all protected resources.
+const SECRET: &str = "secret";
+/// A prefix of the same length that no resource has.
+const ABSENT: &str = "absent";
+/// The APIs that return no authorization error here: they filter their response, need no ACL, or need an authenticated connection.
+const NEVER_DENIED: [i16; 9] = [16, 17, 18, 36, 38, 39, 40, 41, 66];
+const DESCRIBE_CLUSTER: i16 = 60;
+/// Long enough for what a request may have started in the background, and shorter than the open transaction's timeout.
+const SETTLE: Duration = Duration::from_secs(2);
+
+/// Groups, transactions and share state are stored in logs, and everything else in the metadata log.
+#[derive(PartialEq, Debug)]
+struct State {
+    metadata_offset: Offset,
+    controller_epoch: i32,
+    /// The start, end and high watermark of every partition.
+    logs: BTreeMap<String, Vec<((Offset, Offset), Offset)>>,
+}
+
+fn state(node: &Node) -> State {
+    let logs = node.broker.replicas.topics().into_iter().map(|topic| {
+        (topic.name.to_string(), topic.iter().map(|it| (it.log_offsets(), it.high_watermark())).collect())
+    });
+    let controller_epoch = node.quorum.leadership().borrow().epoch;
+    State { metadata_offset: node.quorum.image().offset(), controller_epoch, logs: logs.collect() }
+}
+
+/// One API at one version on the inter-broker listener, which serves all broker APIs, or on a controller listener.
+#[derive(Clone, Copy, Debug)]
+struct Call {
+    is_controller: bool,
+    key: i16,
+    version: i16,
+}
+
+fn every_call() -> impl DoubleEndedIterator<Item = Call> {
+    [false, true].into_iter().flat_map(|is_controller| {
+        let served =
+            APIS.iter().chain(PRIVATE).filter(move |entry| listener(is_controller, "").serves(entry.on));
+        served.flat_map(move |entry| {
+            entry.versions.clone().map(move |version| Call { is_controller, key: entry.key, version })
+        })
+    })
+}
+
+fn listener(is_controller: bool, user: &str) -> ListenerInfo {
+    let name = if is_controller { "CONTROLLER" } else { "PLAINTEXT" };
+    ListenerInfo {
+        name: name.into(),
+        security_protocol: 0,
+        is_controller,
+        principal: format!("User:{user}").into(),
+    }
+}
+
+/// Sends a request on a new connection. Records that would be sent from a file appear as a protected name.
+async fn send(node: &Node, user: &str, is_controller: bool, frame: Bytes) -> Result<Vec<u8>, String> {
+    let (listener, security) =
+        (Arc::new(listener(is_controller, user)), Arc::clone(&node.reception.security));
+    let connection = Arc::new(ConnectionInfo::secured(listener, ([127, 0, 0, 1], 1).into(), security));
+    let response = match registry::begin(&node.broker, &connection, frame) {
+        Answer::Ready(response) => response,
+        Answer::Later { answer, .. } => {
+            timeout(Duration::from_secs(60), answer).await.map_err(|_| "timed out")?.ok_or("no response")?
+        }
+        Answer::Nothing => return Err("no response".to_owned()),
+        Answer::Close(why) => return Err(why),
+    };
+    assert_eq!(connection.sign_of_life.get(), None, "{user} counts as a node");
+    let parts = response.into_parts().flat_map(|part| match part {
+        Part::Bytes(bytes) => bytes,
+        Part::File(_) => Bytes::from_static(SECRET.as_bytes()),
+    });
+    Ok(parts.collect())
+}
+
+fn contains(bytes: &[u8], part: &[u8]) -> bool {
+    bytes.windows(part.len()).any(|window| window == part)
+}
+
+/// The requests hold no number that could be echoed and look like one of these codes.
+fn has_authorization_error(response: &[u8]) -> bool {
+    use ErrorCode::*;
+    [
+        TopicAuthorizationFailed,
+        GroupAuthorizationFailed,
+        ClusterAuthorizationFailed,
+        TransactionalIdAuthorizationFailed,
+    ]
+    .iter()
+    .any(|error| contains(&response[8..], &error.code().to_be_bytes()))
+}
+
+/// Creates a topic with records, a group with offsets, a transactional id, and a user with an ACL, credentials and a quota.
+async fn create_resources(node: &Node, admin: &mut Client) -> Targets {
+    make_topic(admin, "secret-topic").await;
+    let (image, node_id) = (node.broker.image(), node.broker.config.node_id);
+    let targets = Targets {
+        prefix: SECRET,
+        topic_id: image.topics().id_of("secret-topic").0,
+        cluster_id: node.broker.cluster_id.to_string(),
+        node_id,
+        broker_epoch: image.brokers().get(node_id).expect("the broker is registered").epoch,
+    };
+    let steps = [
+        ("Produce", 0, 9, Variant::Topic),
+        ("FindCoordinator", 10, 2, Variant::Topic),
+        ("FindCoordinator", 10, 2, Variant::Transactional),
+        ("OffsetCommit", 8, 8, Variant::Topic),
+        ("InitProducerId", 22, 1, Variant::Topic),
+        ("CreateAcls", 30, 3, Variant::Topic),
+        ("AlterClientQuotas", 49, 1, Variant::Topic),
+        ("AlterUserScramCredentials", 51, 0, Variant::Topic),
+    ];
+    for (name, key, version, variant) in steps {
+        let before = state(node);
+        let response = send(node, "ANONYMOUS", false, request(&targets, key, version, variant)).await;
+        sleep(SETTLE).await;
+        // The generated AlterUserScramCredentials deletes and sets one credential, which is invalid.
+        assert!(key == 51 || state(node) != before, "{name} had no effect: {response:?}");
+    }
+    targets
+}
+
+/// CVE-2023-50976 (Redpanda): four transaction APIs had no authorization.
+#[test]
+fn a_principal_without_acls_changes_and_learns_nothing() {
+    on_a_node_with(SECURED, |machine, mut admin| async move {
+        let node = machine.node().expect("the node runs");
+        let existing = create_resources(node, &mut admin).await;
+        let missing = Targets { prefix: ABSENT, ..existing.clone() };
+        let (mut before, mut findings) = (state(node), Vec::new());
+        for call @ Call { is_controller, key, version } in every_call() {
+            let mut is_denied = false;
+            for variant in VARIANTS {
+                let ask =
+                    |targets| send(node, "mallory", is_controller, request(targets, key, version, variant));
+                let (of_existing, of_missing) = match (ask(&existing).await, ask(&missing).await) {
+                    (Ok(of_existing), Ok(of_missing)) => (of_existing, of_missing),
+                    (Err(why), _) | (_, Err(why)) => {
+                        findings.push(format!("{call:?} {variant:?} failed: {why}"));
+                        continue;
+                    }
+                };
+                is_denied |= has_authorization_error(&of_existing);
+                let [of_existing, of_missing] = [of_existing, of_missing]
+                    .map(|bytes| bytes.into_iter().map(char::from).collect::<String>());
+                if of_missing.contains(SECRET) || of_existing.replace(SECRET, ABSENT) != of_missing {
+                    findings.push(format!(
+                        "{call:?} {variant:?} reveals something: {of_existing:?}, {of_missing:?}"
+                    ));
+                }
+            }
+            if !is_denied && !NEVER_DENIED.contains(&key) && (key != DESCRIBE_CLUSTER || is_controller) {
+                findings.push(format!("{call:?} is never denied"));
+            }
+            let after = state(node);
+            if after != before {
+                findings.push(format!("{call:?} changes something"));
+                before = after;
+            }
+        }
+        sleep(SETTLE).await;
+        assert!(findings.is_empty(), "{}", findings.join("\n"));
+        assert_eq!(state(node), before);
+    });
+}
+
+/// The same requests do have effects if they are allowed. They also reach the later checks of each handler, which debug builds
+/// compare with the access rules.
+#[test]
+fn all_rights_on_topics_groups_and_transactions_give_none_on_the_cluster() {
+    on_a_node_with(SECURED, |machine, mut admin| async move {
+        let node = machine.node().expect("the node runs");
+        let targets = create_resources(node, &mut admin).await;
+        for resource in [Resource::Topic("*"), Resource::Group("*"), Resource::TransactionalId("*")] {
+            allow(&mut admin, "owner", Operation::All, resource).await;
+        }
+        let (mut denied, mut effective) = (BTreeSet::new(), BTreeSet::new());
+        // The descending order deletes the topic late.
+        for Call { is_controller, key, version } in every_call()
+            .filter(|call| !call.is_controller)
+            .rev()
+            .chain(every_call().filter(|call| call.is_controller))
+        {
+            let before = state(node);
+            for variant in VARIANTS {
+                let response =
+                    send(node, "owner", is_controller, request(&targets, key, version, variant)).await;
+                let error = ErrorCode::ClusterAuthorizationFailed.code().to_be_bytes();
+                if response.is_ok_and(|response| contains(&response[8..], &error)) {
+                    denied.insert(key);
+                }
+            }
+            if state(node) != before {
+                effective.insert(key);
+            }
+        }
+        let of_cluster = [
+            27, 29, 30, 31, 34, 35, 43, 45, 46, 48, 49, 50, 51, 55, 56, 57, 58, 59, 62, 63, 64, 67, 70, 73,
+            74,
+        ];
+        let of_cluster =
+            of_cluster.into_iter().chain(80..=87).chain([94]).chain(PRIVATE.iter().map(|entry| entry.key));
+        assert_eq!(of_cluster.filter(|key| !denied.contains(key)).collect::<Vec<_>>(), [0_i16; 0]);
+        assert!([0, 8, 19, 20, 21, 22, 37, 44].iter().all(|key| effective.contains(key)), "{effective:?}");
+    });
+}
