@@ -626,6 +626,18 @@ mod group_authorization_test;
 mod share_groups;
 
 #[cfg(test)]
+#[path = "node/secured_cluster_test.rs"]
+mod secured_cluster;
+
+#[cfg(test)]
+#[path = "node/admin_authorization_test.rs"]
+mod admin_authorization;
+
+#[cfg(test)]
+#[path = "node/forwarding_test.rs"]
+mod forwarding;
+
+#[cfg(test)]
 #[path = "node/remote_controller_test.rs"]
 mod remote_controller;
 

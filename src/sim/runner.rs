@@ -110,7 +110,7 @@ pub(super) fn play(
 }
 
 /// A runtime whose time is virtual and whose chance follows from `seed`.
-pub(super) fn runtime(seed: u64) -> Runtime {
+pub(crate) fn runtime(seed: u64) -> Runtime {
     let mut builder = Builder::new_current_thread();
     builder.enable_time().start_paused(true);
     // Not a compile error, because `cargo dev` contains the simulator and must build with any RUSTFLAGS.
