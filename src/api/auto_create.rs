@@ -4,19 +4,25 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kafka_protocol::protocol::Request as _;
 use tokio::time::Instant;
 
 use super::RequestContext;
+use super::forwarding::forward_part;
 use super::mutation_quota::charge_auto_creation;
 use crate::config::{BrokerConfig, Layers};
 use crate::controller::Asker;
-use crate::controller::command::{Command, NewTopic, Reply};
+use crate::controller::command::{ApiError, Command, NewTopic, Reply};
 use crate::controller::decide::topics::invalid_name;
+use crate::controller::remote::topics::{create_reply, create_request};
 use crate::coordinator::routing::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
+use crate::schema::api::CreateTopicsRequest;
 use crate::types::ErrorCode;
 
 /// How long a client that asks for a topic is kept waiting for it to be made. It repeats the request anyway.
 const WAIT: Duration = Duration::from_secs(5);
+/// The last version of CreateTopics that the mutation quota throttles and does not reject.
+const PERMISSIVE_VERSION: i16 = 5;
 
 /// Makes those of the topics that are not there, and waits until this broker knows them. Names that cannot be a topic's are
 /// passed over. What fails is logged: the caller finds the topic still missing and says so.
@@ -45,20 +51,18 @@ async fn create_missing<'a>(
     }
     let layers = cx.broker.layers.load_full();
     let topics = missing.iter().map(|name| new_topic(&cx.broker.config, &layers, name)).collect();
-    let command = Command::CreateTopics { topics, validate_only: false };
-    let (controller, deadline) = (&cx.broker.controller, Instant::now() + WAIT);
-    let reply = match &client {
-        Some(client) => controller.submit_as(client, command, deadline).await,
-        None => controller.submit(command, deadline).await,
-    };
-    match reply.map_err(|error| error.to_api_error()) {
+    let is_forwarded = client.is_some() && !cx.broker.controller.is_local();
+    let reply =
+        if is_forwarded { forward(cx, topics).await } else { submit(cx, client.as_ref(), topics).await };
+    match reply {
         Ok(Reply::CreateTopics(outcomes)) => {
             for (name, outcome) in outcomes {
                 match outcome {
                     Ok(created) => {
                         tracing::info!(topic = name, "topic created on first use");
-                        if client.is_some() {
-                            charge_auto_creation(cx, created.partitions);
+                        if client.is_some() && !is_forwarded {
+                            // A remote controller reports -1 to a client without DESCRIBE_CONFIGS.
+                            charge_auto_creation(cx, created.partitions.max(0));
                         }
                     }
                     // Somebody else was faster.
@@ -85,6 +89,33 @@ async fn create_missing<'a>(
         }
         Err(_said_a_moment_ago) => {}
     }
+}
+
+async fn submit(
+    cx: &RequestContext,
+    client: Option<&Asker>,
+    topics: Vec<NewTopic>,
+) -> Result<Reply, ApiError> {
+    let command = Command::CreateTopics { topics, validate_only: false };
+    let (controller, deadline) = (&cx.broker.controller, Instant::now() + WAIT);
+    let reply = match client {
+        Some(client) => controller.submit_as(client, command, deadline).await,
+        None => controller.submit(command, deadline).await,
+    };
+    reply.map_err(|error| error.to_api_error())
+}
+
+/// Sends a CreateTopics request as if the client had, so that the controller charges the quota of its principal and client id.
+async fn forward(cx: &RequestContext, topics: Vec<NewTopic>) -> Result<Reply, ApiError> {
+    let request = create_request(&topics, false, WAIT.as_millis() as i32);
+    let as_client =
+        RequestContext { api_key: CreateTopicsRequest::KEY, version: PERMISSIVE_VERSION, ..cx.clone() };
+    let response = forward_part(&as_client, request, Instant::now()).await;
+    cx.throttle_for(Duration::from_millis(response.throttle_time_ms.try_into().unwrap_or(0)));
+    if response.topics.iter().all(|topic| topic.error_code == ErrorCode::RequestTimedOut.code()) {
+        return Err(ErrorCode::RequestTimedOut.into());
+    }
+    Ok(create_reply(response))
 }
 
 /// What the log adds to a refusal: the setting to blame where too few brokers are there, which groups and transactions wait for

@@ -110,6 +110,39 @@ fn a_node_that_is_no_super_user_needs_only_kafkas_acls() {
 }
 
 #[test]
+fn the_controller_charges_the_quota_of_the_client_id() {
+    runtime(1).block_on(async {
+        let cluster = Cluster::start(1, &["num.partitions=3"]).await;
+        let mut admin = cluster.connect(ADMIN).await;
+        let entity = alter_client_quotas_request::EntityData::default()
+            .with_entity_type(text("client-id"))
+            .with_entity_name(Some(text(admin.id)));
+        let rate = alter_client_quotas_request::OpData::default()
+            .with_key(text("controller_mutation_rate"))
+            .with_value(0.1);
+        let entry =
+            alter_client_quotas_request::EntryData::default().with_entity(vec![entity]).with_ops(vec![rate]);
+        let altered =
+            admin.call(1, &AlterClientQuotasRequest::default().with_entries(vec![entry])).await.unwrap();
+        assert_eq!(altered.entries[0].error_code, 0);
+
+        // Automatic creation succeeds beyond the quota. Each request has a new connection, which is not muted yet.
+        for topic in ["a", "b"] {
+            let wanted = metadata_request::MetadataRequestTopic::default().with_name(Some(name(topic)));
+            let response =
+                call(&cluster, ADMIN, 13, MetadataRequest::default().with_topics(Some(vec![wanted]))).await;
+            assert!(
+                response.throttle_time_ms > 0 && cluster.image().topics().get(topic).is_some(),
+                "{response:?}"
+            );
+        }
+        let response = admin.call(7, &create_topics(&["c"])).await.unwrap();
+        assert_eq!(response.topics[0].error_code, ErrorCode::ThrottlingQuotaExceeded.code());
+        assert!(response.throttle_time_ms > 0);
+    });
+}
+
+#[test]
 fn a_request_waits_for_the_next_controller() {
     runtime(1).block_on(async {
         let mut cluster = Cluster::start(3, &[]).await;
