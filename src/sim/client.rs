@@ -39,6 +39,7 @@ impl Client {
     /// Connects to `host`:`port`.
     pub async fn connect_to(net: &dyn Net, host: &str, port: u16) -> io::Result<Client> {
         let conn = net.connect(host, port).await?;
+        let conn = timeout(ANSWER, net.secure(conn, host)).await??.conn;
         Ok(Client {
             host: host.to_owned(),
             id: "sim",

@@ -11,6 +11,7 @@ mod files;
 mod internal_corruption;
 mod latency;
 mod metadata_disk;
+mod security;
 mod voter_change;
 
 use std::cell::OnceCell;
@@ -24,6 +25,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use self::security::SecurityPlan;
 use super::client::Client;
 use super::clock::SimClock;
 use super::cluster_options::{
@@ -148,9 +150,11 @@ impl Cluster {
         let cluster_id = uuid_to_base64(rng.kafka_uuid());
         let images = Images::default();
         let (plan, monitor) = (FaultPlan::from_seed(options.base.seed), Monitor::new(model));
+        let security = SecurityPlan::of(options);
         let member = |id: NodeId| {
             let mut machine = Machine::in_cluster(options, id, &cluster_id, &net, rng.split());
             plan.iter().for_each(|plan| episodes::configure(&mut machine, options, plan));
+            security.iter().for_each(|security| security.configure(&mut machine));
             machine.disk.set_block_bytes(BLOCK_BYTES);
             machine.clock.jump(options.skews[id as usize - 1]);
             let (model, images) = (model.clone(), images.clone());
@@ -159,7 +163,11 @@ impl Cluster {
             Member { id, machine, may_fail: false, log_dirs, is_mixed, model, images, monitor, is_monitored }
         };
         let members = (1..=options.nodes).map(member).collect();
-        let (clients, admin) = (net.host("client"), net.host("admin"));
+        let (mut clients, mut admin) = (net.host("client"), net.host("admin"));
+        if let Some(plan) = security {
+            clients = plan.logged_in(&clients, security::WORKLOAD);
+            admin = plan.logged_in(&admin, security::OPERATOR);
+        }
         let (options, model, tasks) = (options.clone(), model.clone(), Tasks::simulated());
         Cluster { options, plan, monitor, tasks, model, clients, admin, images, members }
     }
@@ -169,6 +177,9 @@ impl Cluster {
             Box::pin(self.bootstrap(&plan)).await?;
         }
         self.start_all().await?;
+        if let Some(security) = SecurityPlan::of(&self.options) {
+            Box::pin(self.secure(security)).await?;
+        }
         let brokers = self.members.iter().filter(|member| self.options.is_broker(member.id));
         let places: Vec<Place> = brokers.map(|member| (host_name(member.id), PORT)).collect();
         let mut clients = Clients::start(&self.clients, places, &self.model, &self.options.base);

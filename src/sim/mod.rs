@@ -57,6 +57,10 @@ mod old_metadata;
 mod scenario;
 
 #[cfg(test)]
+#[path = "secured_test.rs"]
+mod secured;
+
+#[cfg(test)]
 #[path = "slow_cluster_test.rs"]
 mod slow_cluster;
 

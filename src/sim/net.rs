@@ -28,7 +28,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
-use crate::env::net::{BoxFuture, Conn, Listener, Net};
+use crate::client::connector::SaslLogin;
+use crate::env::net::{BoxFuture, Conn, Listener, Net, SecuredConn};
 use crate::types::Rng;
 
 /// The most bytes under way in one direction of a connection.
@@ -49,6 +50,8 @@ type Place = (HostId, u16);
 pub struct SimNet {
     state: Arc<Mutex<State>>,
     own: HostId,
+    /// What simulated clients that connect through this value log in with.
+    login: Option<Arc<SaslLogin>>,
 }
 
 struct State {
@@ -169,7 +172,7 @@ impl SimNet {
             latencies: BTreeMap::new(),
             blocked_ports: BTreeSet::new(),
         };
-        SimNet { state: Arc::new(Mutex::new(state)), own: 0 }
+        SimNet { state: Arc::new(Mutex::new(state)), own: 0, login: None }
     }
 
     /// The same network, as another host sees it, which is known to all by its name from now on.
@@ -177,7 +180,12 @@ impl SimNet {
         let mut state = self.state.lock();
         let own = HostId::try_from(state.hosts.len()).expect("networks are small");
         state.hosts.push(name.to_owned());
-        SimNet { state: Arc::clone(&self.state), own }
+        SimNet { state: Arc::clone(&self.state), own, login: None }
+    }
+
+    /// The same host with another login for simulated clients.
+    pub(super) fn with_login(&self, login: Option<SaslLogin>) -> SimNet {
+        SimNet { login: login.map(Arc::new), ..self.clone() }
     }
 
     /// Everything of this host ends at once, as seen from peers of a process that died.
@@ -319,6 +327,16 @@ impl Net for SimNet {
         Box::pin(std::future::ready(found))
     }
 
+    fn secure<'a>(&'a self, conn: Box<dyn Conn>, host: &'a str) -> BoxFuture<'a, io::Result<SecuredConn>> {
+        Box::pin(async move {
+            let session_lifetime = match &self.login {
+                Some(login) => login.run(&*conn, host).await?,
+                None => None,
+            };
+            Ok(SecuredConn { conn, session_lifetime })
+        })
+    }
+
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Conn>>> {
         Box::pin(async move {
             let to = self.state.lock().find(host, self.own).ok_or(io::ErrorKind::NotFound)?;
@@ -336,7 +354,7 @@ impl Net for SimNet {
             state.links.push(Arc::downgrade(&link));
             drop(state);
             let conn = |end, own| SimConn {
-                net: SimNet { state: Arc::clone(&self.state), own },
+                net: SimNet { state: Arc::clone(&self.state), own, login: None },
                 link: Arc::clone(&link),
                 end,
                 arrival: Mutex::new(None),

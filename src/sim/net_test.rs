@@ -84,7 +84,7 @@ async fn of_a_host_without_power_nothing_is_heard_until_it_is_back() {
 #[tokio::test(start_paused = true)]
 async fn the_death_of_one_process_leaves_other_hosts_connected() {
     let (a, b, from, at, _listener) = connected().await;
-    let c = SimNet { state: Arc::clone(&a.state), own: 0 }.host("c");
+    let c = SimNet { state: Arc::clone(&a.state), own: 0, login: None }.host("c");
     c.reset();
     send(&*from, b"here").await;
     assert_eq!(read(&*at, 4).await.unwrap(), b"here");

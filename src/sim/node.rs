@@ -153,7 +153,8 @@ impl Machine {
         let env = Env {
             clock: self.clock.clone(),
             disk,
-            net: Arc::new(self.net.clone()),
+            // A node must log in by itself.
+            net: Arc::new(self.net.with_login(None)),
             seeds: Seeds::from_seed(self.rng.next_u64()),
             tasks: Tasks::simulated_late(self.rng.split(), self.disk_delay_ms_max),
         };

@@ -231,6 +231,12 @@ fn plant_seeds(name: &str) -> std::io::Result<()> {
                 seeds.push(bytes[HEADER_BYTES..].to_vec());
             }
         }
+        "jaas" => seeds.push(b"KafkaServer { /* c */ a.B required k=\"v\\101${p}\" l=w; // d\n};".to_vec()),
+        "sasl_messages" => {
+            seeds.push(b"a\0a\0b".to_vec());
+            seeds.push(b"n,a=a,n=a,r=x,tokenauth=false\nc=biws,r=x,p=AAAA".to_vec());
+            seeds.push(b"r=x,s=AAAA,i=4096\nv=AAAA".to_vec());
+        }
         // The others find their way from nothing.
         _ => {}
     }
