@@ -20,7 +20,7 @@ pub(super) struct Trie<V: Value> {
 #[derive(Clone)]
 struct Node<V: Value> {
     /// The part of the key between the parent and this node.
-    label: SmallVec<[u8; 16]>,
+    label: SmallVec<[u8; 32]>,
     /// Sorted by the first byte of their labels.
     children: Vec<(u8, Arc<Node<V>>)>,
     value: V,
