@@ -64,6 +64,11 @@ impl RequestContext {
             .sum()
     }
 
+    /// Records in the audit log what this request has changed.
+    pub(super) fn audit_changes(&self, targets: impl IntoIterator<Item: std::fmt::Display>) {
+        self.security().audit.changes(self.authorization_context(), targets);
+    }
+
     fn assert_listed(&self, operation: Operation, kind: ResourceType) {
         debug_assert!(
             AccessRule::of(self.api_key).lists(operation, kind),
@@ -78,13 +83,16 @@ impl RequestContext {
 
     fn ask(&self, question: impl FnOnce(&Authorizer, AuthorizationContext<'_>) -> bool) -> bool {
         let Some(authorizer) = &self.security().authorizer else { return true };
-        let context = AuthorizationContext {
+        question(authorizer, self.authorization_context())
+    }
+
+    fn authorization_context(&self) -> AuthorizationContext<'_> {
+        AuthorizationContext {
             principal: self.principal(),
             address: self.connection.peer.ip().to_canonical(),
             api_key: self.api_key,
             listener: &self.connection.listener.name,
             client_id: &self.client_id,
-        };
-        question(authorizer, context)
+        }
     }
 }

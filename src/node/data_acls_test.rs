@@ -471,23 +471,27 @@ fn denials_are_logged_as_in_kafka_and_rate_limited() {
 }
 
 #[test]
-fn a_graceful_shutdown_writes_the_audit_log() {
-    on_a_node_with(
-        &[SECURED, &["audit.log.path=/logs/audit.log"]].concat(),
-        |mut machine, _admin| async move {
-            produced(&mut connect(&machine, ALICE).await, 9, &produce("t", 1, records(1))).await;
-            machine.stop().await.expect("a graceful shutdown");
-            let log = crate::env::disk::read_file(&machine.disk, "/logs/audit.log".as_ref(), 1 << 20)
-                .expect("the audit log");
-            let events = String::from_utf8(log).expect("UTF-8");
-            let events =
-                events.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).expect("JSON"));
-            let events: Vec<_> =
-                events.map(|it| format!("{} {} {}", it["principal"], it["request"], it["result"])).collect();
-            assert_eq!(
-                events,
-                [r#""User:ANONYMOUS" "CreateTopics" "allowed""#, r#""User:alice" "Produce" "denied""#]
-            );
-        },
-    );
+fn the_audit_log_has_changes_and_denials_after_a_graceful_shutdown() {
+    let settings = [SECURED, &["audit.log.path=/logs/audit.log"]].concat();
+    on_a_node_with(&settings, |mut machine, mut admin| async move {
+        allow(&mut admin, "alice", Read, Topic("t")).await;
+        produced(&mut connect(&machine, ALICE).await, 9, &produce("t", 1, records(1))).await;
+        machine.stop().await.expect("a graceful shutdown");
+        let log = crate::env::disk::read_file(&machine.disk, "/logs/audit.log".as_ref(), 1 << 20);
+        let log = String::from_utf8(log.expect("the audit log")).expect("UTF-8");
+        let summary = |line| {
+            let event: serde_json::Value = serde_json::from_str(line).expect("JSON");
+            let fields = ["principal", "request", "result", "target"];
+            fields.iter().filter_map(|field| event[field].as_str()).collect::<Vec<_>>().join(" ")
+        };
+        let expected = [
+            "User:ANONYMOUS CreateTopics allowed",
+            "User:ANONYMOUS CreateTopics t",
+            "User:ANONYMOUS CreateAcls allowed",
+            "User:ANONYMOUS CreateAcls StandardAcl[resourceType=TOPIC, resourceName=t, patternType=LITERAL, \
+             principal=User:alice, host=*, operation=READ, permissionType=ALLOW]",
+            "User:alice Produce denied",
+        ];
+        assert_eq!(log.lines().map(summary).collect::<Vec<_>>(), expected);
+    });
 }

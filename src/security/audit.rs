@@ -4,6 +4,7 @@
 
 mod writer;
 
+use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 
 use self::writer::{AuditWriter, Priority, Rotation};
 use super::acl::{JavaAddress, Operation};
-use super::authorizer::Decision;
+use super::authorizer::{AuthorizationContext, Decision};
 use super::{Principal, SecurityConfigError};
 use crate::config::Layers;
 use crate::env::{Env, Tasks};
@@ -81,6 +82,23 @@ impl AuditLog {
         });
     }
 
+    /// Records what a request has changed. A right on the cluster, or none at all, allows many changes, so the authorization
+    /// event does not name their targets. A target must not contain a secret.
+    pub(crate) fn changes(
+        &self,
+        context: AuthorizationContext<'_>,
+        targets: impl IntoIterator<Item: Display>,
+    ) {
+        let Some(writer) = &self.writer else { return };
+        for target in targets {
+            writer.record(Priority::High, || {
+                let mut line = request_event("change", context);
+                line["target"] = shortened(&target.to_string());
+                line
+            });
+        }
+    }
+
     /// Writes the queued events. Blocks.
     pub(crate) fn flush(&self) {
         if let Some(writer) = &self.writer {
@@ -100,20 +118,13 @@ impl AuditLog {
             return;
         };
         writer.record(priority, || {
-            let context = decision.context;
-            json!({
-                "event": "authorization",
-                "result": if is_allowed { "allowed" } else { "denied" },
-                "listener": context.listener,
-                "host": JavaAddress(context.address).to_string(),
-                "principal": shortened(context.principal.text()),
-                "client_id": shortened(context.client_id),
-                "request": decision.api_name(),
-                "operation": decision.operation.name(),
-                "resource_type": decision.kind.name(),
-                "resource_name": decision.name.map(shortened),
-                "rule": decision.rule.to_string(),
-            })
+            let mut line = request_event("authorization", decision.context);
+            line["result"] = if is_allowed { "allowed" } else { "denied" }.into();
+            line["operation"] = decision.operation.name().into();
+            line["resource_type"] = decision.kind.name().into();
+            line["resource_name"] = decision.name.map(shortened).into();
+            line["rule"] = decision.rule.to_string().into();
+            line
         });
     }
 
@@ -121,6 +132,17 @@ impl AuditLog {
     pub(super) fn tasks(&self) -> Option<&Tasks> {
         self.tasks.as_ref()
     }
+}
+
+fn request_event(event: &str, context: AuthorizationContext<'_>) -> Value {
+    json!({
+        "event": event,
+        "listener": context.listener,
+        "host": JavaAddress(context.address).to_string(),
+        "principal": shortened(context.principal.text()),
+        "client_id": shortened(context.client_id),
+        "request": context.api_name(),
+    })
 }
 
 fn is_administrative(decision: &Decision<'_>) -> bool {

@@ -13,6 +13,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 use self::logger::AuthorizerLogger;
+pub(crate) use self::logger::StandardAcl;
 use super::acl::{AclIndex, Match, Operation, Resource, ResourceType};
 use super::audit::AuditLog;
 use super::{Principal, SecurityConfigError};
@@ -33,6 +34,12 @@ pub(crate) struct AuthorizationContext<'a> {
     pub(crate) api_key: i16,
     pub(crate) listener: &'a str,
     pub(crate) client_id: &'a str,
+}
+
+impl AuthorizationContext<'_> {
+    pub(super) fn api_name(&self) -> &'static str {
+        crate::wire::versions::known(self.api_key).map_or("Unknown", |api| api.name)
+    }
 }
 
 /// Whether a decision is worth logging.
@@ -83,10 +90,6 @@ impl Decision<'_> {
             Purpose::Filter => self.rule.allows(),
             Purpose::Report => false,
         }
-    }
-
-    pub(super) fn api_name(&self) -> &'static str {
-        crate::wire::versions::known(self.context.api_key).map_or("Unknown", |api| api.name)
     }
 }
 

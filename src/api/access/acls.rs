@@ -21,6 +21,7 @@ use crate::schema::api::{
 };
 use crate::schema::text;
 use crate::security::acl::Operation;
+use crate::security::authorizer::StandardAcl;
 use crate::types::ErrorCode;
 
 /// Key 29.
@@ -126,7 +127,10 @@ async fn create(
         permission_type: creation.permission_type,
     };
     let new: Vec<Acl> = creations.iter().map(acl).collect();
-    submit(cx, move |facts| acls::create(facts, &new)).await
+    let outcomes = submit(cx, move |facts| acls::create(facts, &new)).await?;
+    let created = creations.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_ok());
+    cx.audit_changes(created.map(|(creation, _)| StandardAcl(&acl(creation)).to_string()));
+    Ok(outcomes)
 }
 
 /// Key 31.
@@ -159,7 +163,9 @@ async fn delete(cx: &RequestContext, filters: &[DeleteAclsFilter]) -> Result<Vec
         permission_type: filter.permission_type,
     };
     let filters: Vec<AclFilter> = filters.iter().map(filter).collect();
-    submit(cx, move |facts| acls::delete(facts, &filters)).await
+    let outcomes = submit(cx, move |facts| acls::delete(facts, &filters)).await?;
+    cx.audit_changes(outcomes.iter().flatten().flatten().map(|acl| StandardAcl(acl)));
+    Ok(outcomes)
 }
 
 fn filter_result(outcome: &FilterResult) -> DeleteAclsFilterResult {

@@ -154,7 +154,14 @@ async fn alter(cx: &RequestContext, request: &AlterClientQuotasRequest) -> Resul
     };
     let alterations: Vec<QuotaAlteration> = request.entries.iter().map(alteration).collect();
     let validate_only = request.validate_only;
-    submit(cx, move |facts| quotas::alter(facts, &alterations, validate_only)).await
+    let results = submit(cx, move |facts| quotas::alter(facts, &alterations, validate_only)).await?;
+    let altered = results.iter().filter(|(_, outcome)| outcome.is_ok() && !validate_only);
+    cx.audit_changes(altered.map(|(entity, _)| {
+        let parts =
+            entity.iter().map(|(kind, name)| format!("{kind}={}", name.as_deref().unwrap_or("<default>")));
+        parts.collect::<Vec<_>>().join(",")
+    }));
+    Ok(results)
 }
 
 fn entity_of(entry: &alter_client_quotas_request::EntryData) -> QuotaEntity {

@@ -99,6 +99,7 @@ async fn create(
         "Created delegation token {id} for owner {:?}, requested by {requester:?}",
         excerpt(&token.owner)
     );
+    cx.audit_changes([&id]);
     let hmac = Bytes::copy_from_slice(&key.hmac(&id));
     Ok((id, token, hmac))
 }
@@ -203,7 +204,10 @@ async fn change_expiry(
     .await?;
     let id = find_by_hmac(cx, key, hmac).await.ok_or(ErrorCode::DelegationTokenNotFound)?;
     let caller = Arc::clone(cx.principal().text());
-    submit(cx, move |facts| decide(facts, &id, &caller, period_ms)).await
+    let changed = Arc::clone(&id);
+    submit(cx, move |facts| decide(facts, &id, &caller, period_ms))
+        .await
+        .inspect(|_| cx.audit_changes([changed]))
 }
 
 /// The search runs here so that it cannot delay the controller's queue.

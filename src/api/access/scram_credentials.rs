@@ -156,5 +156,7 @@ async fn alter(
         });
         alterations.push(ScramAlteration { user: new.name.to_string(), mechanism: new.mechanism, upsertion });
     }
-    submit(cx, move |facts| scram::alter(facts, &alterations)).await
+    let results = submit(cx, move |facts| scram::alter(facts, &alterations)).await?;
+    cx.audit_changes(results.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(user, _)| user));
+    Ok(results)
 }

@@ -69,6 +69,8 @@ impl Api for CreateTopics {
                 Err(error) => answers.extend(names.into_iter().map(|name| failed(wire_name(&name), &error))),
             }
         }
+        let created = answers.iter().filter(|answer| answer.error_code == 0 && !request.validate_only);
+        cx.audit_changes(created.map(|answer| answer.name.as_str()));
         let duplicate = invalid_request("Duplicate topic name.");
         let twice = asked.into_iter().filter(|(_, times)| *times > 1);
         answers.extend(twice.map(|(name, _)| failed(name, &duplicate)));

@@ -53,6 +53,9 @@ impl Api for DeleteTopics {
                 Ok(other) => all_failed(to_delete, &unexpected(&other)),
                 Err(error) => all_failed(to_delete, &error),
             };
+            cx.audit_changes(
+                outcomes.iter().filter_map(|(_, outcome)| outcome.as_ref().ok()).map(|(name, _)| &**name),
+            );
             answers.extend(outcomes.into_iter().map(deleted));
         }
         // The order must depend only on what the response shows, or it would reveal which topics exist.

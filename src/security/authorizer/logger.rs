@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::{Decision, Rule};
 use crate::env::Tasks;
+use crate::metadata::acls::Acl;
 use crate::security::acl::{JavaAddress, Operation, PatternType, Permission, ResourceType};
 
 const TARGET: &str = "kafka.authorizer.logger";
@@ -121,7 +122,7 @@ impl fmt::Display for Decision<'_> {
             self.kind.title(),
             if self.name.is_some() { "LITERAL" } else { "ANY" },
             Escaped(self.name.unwrap_or("*")),
-            self.api_name(),
+            self.context.api_name(),
             self.rule
         )
     }
@@ -129,25 +130,35 @@ impl fmt::Display for Decision<'_> {
 
 impl fmt::Display for Rule<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const UNKNOWN: &str = "UNKNOWN";
         match self {
             Rule::SuperUser => out.write_str("SuperUser"),
             Rule::NotLoaded => out.write_str("NotLoaded"),
             Rule::DefaultAllow => out.write_str("DefaultAllow"),
             Rule::DefaultDeny => out.write_str("DefaultDeny"),
-            Rule::AllowAcl(acl) | Rule::DenyAcl(acl) => write!(
-                out,
-                "MatchingAcl(acl=StandardAcl[resourceType={}, resourceName={}, patternType={}, principal={}, \
-                 host={}, operation={}, permissionType={}])",
-                ResourceType::from_code(acl.resource_type).map_or(UNKNOWN, ResourceType::name),
-                Escaped(&acl.resource_name),
-                PatternType::from_code(acl.pattern_type).map_or(UNKNOWN, PatternType::name),
-                Escaped(&acl.principal),
-                Escaped(&acl.host),
-                Operation::from_code(acl.operation).map_or(UNKNOWN, Operation::name),
-                Permission::from_code(acl.permission_type).map_or(UNKNOWN, Permission::name),
-            ),
+            Rule::AllowAcl(acl) | Rule::DenyAcl(acl) => write!(out, "MatchingAcl(acl={})", StandardAcl(acl)),
         }
+    }
+}
+
+/// Displays an ACL as Kafka does.
+pub(crate) struct StandardAcl<'a>(pub(crate) &'a Acl);
+
+impl fmt::Display for StandardAcl<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const UNKNOWN: &str = "UNKNOWN";
+        let StandardAcl(acl) = self;
+        write!(
+            out,
+            "StandardAcl[resourceType={}, resourceName={}, patternType={}, principal={}, host={}, \
+             operation={}, permissionType={}]",
+            ResourceType::from_code(acl.resource_type).map_or(UNKNOWN, ResourceType::name),
+            Escaped(&acl.resource_name),
+            PatternType::from_code(acl.pattern_type).map_or(UNKNOWN, PatternType::name),
+            Escaped(&acl.principal),
+            Escaped(&acl.host),
+            Operation::from_code(acl.operation).map_or(UNKNOWN, Operation::name),
+            Permission::from_code(acl.permission_type).map_or(UNKNOWN, Permission::name),
+        )
     }
 }
 
