@@ -14,7 +14,8 @@ use crate::wire::versions::known;
 /// What the requests name.
 #[derive(Clone)]
 pub(super) struct Targets {
-    /// The topic is `<prefix>-topic`, and so on for the group, the transactional id and the user.
+    pub(super) topic: &'static str,
+    /// The group is `<prefix>-group`, and so on for the transactional id and the user.
     pub(super) prefix: &'static str,
     pub(super) topic_id: Uuid,
     pub(super) cluster_id: String,
@@ -169,7 +170,7 @@ impl Generator<'_> {
             ("host" | "host_filter", _) => "*".to_owned(),
             ("cluster_id", _) => self.targets.cluster_id.clone(),
             ("member_id", Variant::Topic) => String::new(),
-            _ => named("topic"),
+            _ => self.targets.topic.to_owned(),
         }
     }
 

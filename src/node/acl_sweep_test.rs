@@ -24,9 +24,6 @@ use crate::types::{ErrorCode, Offset};
 const SECRET: &str = "secret";
 /// A prefix of the same length that no resource has.
 const ABSENT: &str = "absent";
-/// The APIs that return no authorization error here: they filter their response, need no ACL, or need an authenticated connection.
-const NEVER_DENIED: [i16; 9] = [16, 17, 18, 36, 38, 39, 40, 41, 66];
-const DESCRIBE_CLUSTER: i16 = 60;
 /// Long enough for what a request may have started in the background, and shorter than the open transaction's timeout.
 const SETTLE: Duration = Duration::from_secs(2);
 
@@ -53,6 +50,20 @@ struct Call {
     is_controller: bool,
     key: i16,
     version: i16,
+}
+
+impl Call {
+    /// False if the API filters its response, needs no ACL, or needs an authenticated connection before any ACL.
+    fn reports_denial(self) -> bool {
+        match self.key {
+            16..=18 | 36 | 38..=41 | 66 => false,
+            // DescribeLogDirs had no error code of its own.
+            35 => self.version >= 3,
+            // DescribeCluster.
+            60 => self.is_controller,
+            _ => true,
+        }
+    }
 }
 
 fn every_call() -> impl DoubleEndedIterator<Item = Call> {
@@ -118,6 +129,7 @@ async fn create_resources(node: &Node, admin: &mut Client) -> Targets {
     make_topic(admin, "secret-topic").await;
     let (image, node_id) = (node.broker.image(), node.broker.config.node_id);
     let targets = Targets {
+        topic: "secret-topic",
         prefix: SECRET,
         topic_id: image.topics().id_of("secret-topic").0,
         cluster_id: node.broker.cluster_id.to_string(),
@@ -150,7 +162,7 @@ fn a_principal_without_acls_changes_and_learns_nothing() {
     on_a_node_with(SECURED, |machine, mut admin| async move {
         let node = machine.node().expect("the node runs");
         let existing = create_resources(node, &mut admin).await;
-        let missing = Targets { prefix: ABSENT, ..existing.clone() };
+        let missing = Targets { topic: "absent-topic", prefix: ABSENT, ..existing.clone() };
         let (mut before, mut findings) = (state(node), Vec::new());
         for call @ Call { is_controller, key, version } in every_call() {
             let mut is_denied = false;
@@ -173,7 +185,7 @@ fn a_principal_without_acls_changes_and_learns_nothing() {
                     ));
                 }
             }
-            if !is_denied && !NEVER_DENIED.contains(&key) && (key != DESCRIBE_CLUSTER || is_controller) {
+            if !is_denied && call.reports_denial() {
                 findings.push(format!("{call:?} is never denied"));
             }
             let after = state(node);
@@ -185,6 +197,37 @@ fn a_principal_without_acls_changes_and_learns_nothing() {
         sleep(SETTLE).await;
         assert!(findings.is_empty(), "{}", findings.join("\n"));
         assert_eq!(state(node), before);
+    });
+}
+
+/// Groups and transactions refer to topics, and must not be a way to reach them.
+#[test]
+fn all_rights_on_groups_and_transactions_give_none_on_topics() {
+    on_a_node_with(SECURED, |machine, mut admin| async move {
+        let node = machine.node().expect("the node runs");
+        let existing = create_resources(node, &mut admin).await;
+        let missing = Targets { topic: "absent-topic", ..existing.clone() };
+        for resource in [Resource::Group("*"), Resource::TransactionalId("*")] {
+            allow(&mut admin, "member", Operation::All, resource).await;
+        }
+        let topics = || {
+            let logs = state(node).logs.into_iter().filter(|(name, _)| !name.starts_with("__"));
+            logs.collect::<Vec<_>>()
+        };
+        let before = topics();
+        for targets in [&missing, &existing] {
+            for call @ Call { is_controller, key, version } in every_call() {
+                for variant in VARIANTS {
+                    let frame = request(targets, key, version, variant);
+                    let response = send(node, "member", is_controller, frame).await.unwrap_or_default();
+                    let is_revealed =
+                        targets.topic != existing.topic && contains(&response, existing.topic.as_bytes());
+                    assert!(!is_revealed, "{call:?} {variant:?} reveals the topic");
+                }
+            }
+        }
+        sleep(SETTLE).await;
+        assert_eq!(topics(), before);
     });
 }
 
@@ -225,6 +268,9 @@ fn all_rights_on_topics_groups_and_transactions_give_none_on_the_cluster() {
         let of_cluster =
             of_cluster.into_iter().chain(80..=87).chain([94]).chain(PRIVATE.iter().map(|entry| entry.key));
         assert_eq!(of_cluster.filter(|key| !denied.contains(key)).collect::<Vec<_>>(), [0_i16; 0]);
-        assert!([0, 8, 19, 20, 21, 22, 37, 44].iter().all(|key| effective.contains(key)), "{effective:?}");
+        assert!(
+            [0, 19, 20, 21, 22, 26, 28, 37, 44, 47].iter().all(|key| effective.contains(key)),
+            "{effective:?}"
+        );
     });
 }
