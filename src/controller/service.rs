@@ -242,12 +242,11 @@ struct Active {
 }
 
 impl Active {
-    /// Applies a decision's records to the working copy and adds them to the next entry. `origin` names the command in the log.
+    /// Applies a decision's records to the working copy and adds them to the next entry.
     fn stage(
         &mut self,
         records: Vec<MetadataRecord>,
         pending: &mut Vec<MetadataRecord>,
-        origin: &dyn std::fmt::Debug,
     ) -> Result<(), ControllerError> {
         if self.live.rests() && !records.is_empty() {
             // Brokers lead on without hearing of it.
@@ -258,7 +257,8 @@ impl Active {
         let mut delta = MetadataDelta::default();
         for record in &records {
             if let Err(e) = after.apply(record, &mut delta) {
-                tracing::error!(?origin, "a decision that does not apply: {e}");
+                // The command is left out, because it may hold passwords.
+                tracing::error!(?record, "a decision that does not apply: {e}");
                 return Err(ApiError::from(ErrorCode::UnknownServerError).into());
             }
         }
@@ -643,7 +643,7 @@ impl Controller {
             rules: &self.config.rules,
         };
         let decision = decide::decide(&facts, command, &mut self.rng)?;
-        active.stage(decision.records, pending, command)?;
+        active.stage(decision.records, pending)?;
         let (now, own) = (self.monotonic_ms(), self.own_broker());
         active.live.note(command, &decision.reply, &active.image, now, own);
         Ok(decision.reply)
@@ -668,7 +668,7 @@ impl Controller {
             rng: &mut self.rng,
             entropy,
         })?;
-        active.stage(records, pending, &"access command")?;
+        active.stage(records, pending)?;
         Ok(Reply::Done)
     }
 
