@@ -296,7 +296,12 @@ impl Connection {
             return Err(Ending::Closed);
         }
         self.half_closed = Some(HalfClosed::new());
-        self.check_client()
+        if self.waits_only_for_mute() { Ok(()) } else { self.check_client() }
+    }
+
+    /// The client is not checked in this state: a producer with acks=0 may leave before its last requests begin.
+    fn waits_only_for_mute(&self) -> bool {
+        self.mute.is_some() && self.is_drained()
     }
 
     /// Fails if the half-closed client turns out to be gone.
@@ -507,7 +512,9 @@ impl Connection {
         {
             return Poll::Ready(readable.map(|()| Event::Readable).map_err(Ending::from));
         }
-        if self.half_closed.as_mut().is_some_and(|it| it.poll_check_due(cx).is_ready()) {
+        if !self.waits_only_for_mute()
+            && self.half_closed.as_mut().is_some_and(|it| it.poll_check_due(cx).is_ready())
+        {
             return Poll::Ready(Ok(Event::CheckClient));
         }
         // There is nothing to do: the turn is over.
