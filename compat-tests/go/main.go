@@ -5,6 +5,9 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -16,6 +19,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/oauth"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
 const count = 1000
@@ -66,6 +72,47 @@ func franz(opts ...kgo.Opt) *kgo.Client {
 	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(bootstrap)}, opts...)...)
 	must(err)
 	return client
+}
+
+// Logs in with the settings on standard input, produces a record, and prints the size of the topic's first record.
+func franzLogin() {
+	var login struct {
+		Mechanism, User, Password, JWT, CA, Identity string
+		IsToken                                      bool
+	}
+	must(json.NewDecoder(os.Stdin).Decode(&login))
+	opts := []kgo.Opt{kgo.DefaultProduceTopic(name), kgo.ConsumeTopics(name), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())}
+	salted := scram.Auth{User: login.User, Pass: login.Password, IsToken: login.IsToken}
+	switch login.Mechanism {
+	case "PLAIN":
+		opts = append(opts, kgo.SASL(plain.Auth{User: login.User, Pass: login.Password}.AsMechanism()))
+	case "SCRAM-SHA-256":
+		opts = append(opts, kgo.SASL(salted.AsSha256Mechanism()))
+	case "SCRAM-SHA-512":
+		opts = append(opts, kgo.SASL(salted.AsSha512Mechanism()))
+	case "OAUTHBEARER":
+		opts = append(opts, kgo.SASL(oauth.Auth{Token: login.JWT}.AsMechanism()))
+	}
+	if login.CA != "" {
+		ca, err := os.ReadFile(login.CA)
+		must(err)
+		config := &tls.Config{RootCAs: x509.NewCertPool()}
+		config.RootCAs.AppendCertsFromPEM(ca)
+		if login.Identity != "" {
+			identity, err := tls.LoadX509KeyPair(login.Identity, login.Identity)
+			must(err)
+			config.Certificates = []tls.Certificate{identity}
+		}
+		opts = append(opts, kgo.DialTLSConfig(config))
+	}
+	client := franz(opts...)
+	defer client.Close()
+	// A producer retries a failed login until its deadline, whereas Ping returns the error.
+	must(client.Ping(ctx))
+	must(client.ProduceSync(ctx, kgo.StringRecord("franz-go")).FirstErr())
+	fetches := client.PollRecords(ctx, 1)
+	must(fetches.Err())
+	fmt.Println(len(fetches.Records()[0].Value))
 }
 
 func franzProduce() {
@@ -301,7 +348,7 @@ func kafkaGoReaderFirst() {
 }
 
 func main() {
-	checks := map[string]func(){"franz-produce": franzProduce, "franz-group": franzGroup, "franz-admin": franzAdmin, "franz-txn": franzTxn, "sarama": saramaAll, "kafka-go": kafkaGo, "kafka-go-reader-first": kafkaGoReaderFirst}
+	checks := map[string]func(){"franz-produce": franzProduce, "franz-group": franzGroup, "franz-admin": franzAdmin, "franz-txn": franzTxn, "franz-login": franzLogin, "sarama": saramaAll, "kafka-go": kafkaGo, "kafka-go-reader-first": kafkaGoReaderFirst}
 	if len(os.Args) != 4 || checks[os.Args[3]] == nil {
 		fmt.Fprintln(os.Stderr, "go-client BOOTSTRAP NAME CHECK")
 		os.Exit(2)

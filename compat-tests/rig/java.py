@@ -25,6 +25,7 @@ MAINS = {
     "kafka-broker-api-versions": "org.apache.kafka.tools.BrokerApiVersionsCommand",
     "kafka-dump-log": "org.apache.kafka.tools.DumpLogSegments",
     "kafka-metadata-quorum": "org.apache.kafka.tools.MetadataQuorumCommand",
+    "kafka-delegation-tokens": "org.apache.kafka.tools.DelegationTokenCommand",
     "kafka-features": "org.apache.kafka.tools.FeatureCommand",
     "kafka-cluster": "org.apache.kafka.tools.ClusterTool",
     "kafka-transactions": "org.apache.kafka.tools.TransactionsCommand",
@@ -45,11 +46,11 @@ Done = namedtuple("Done", "code out err")
 
 
 class Tools:
-    def __init__(self):
-        self.process = None
+    def __init__(self, *jvm_options):
+        self.process, self.jvm_options = None, jvm_options
 
     def _start(self):
-        command = places.java_program("Tools", "-Xmx512M")
+        command = places.java_program("Tools", "-Xmx512M", *self.jvm_options)
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
         self.answers = queue.Queue(maxsize=16)
         process, answers = self.process, self.answers
