@@ -16,6 +16,8 @@ const PROBE_AFTER: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long input is discarded after the last response.
 const LINGER: Duration = Duration::from_secs(5);
+/// How long the output stays open after a SASL error.
+const REJECTION_GRACE: Duration = Duration::from_millis(500);
 
 /// Watches a connection whose input has ended while a request is in progress.
 ///
@@ -59,6 +61,16 @@ fn discard_input(conn: &dyn Conn) -> io::Result<bool> {
         Err(e) if is_transient(&e) => Ok(true),
         Err(e) => Err(e),
     }
+}
+
+/// Waits briefly for the client to react to a SASL error. kafka-python discards a response that it reads together with the end of
+/// the stream, and would report a lost connection instead of the wrong password.
+pub(super) async fn let_client_read_rejection(conn: &dyn Conn) {
+    let deadline = Instant::now() + REJECTION_GRACE;
+    while Instant::now() < deadline
+        && let Ok(Ok(())) = timeout_at(deadline, poll_fn(|cx| conn.poll_read_ready(cx))).await
+        && conn.try_read(&mut [0]).is_err_and(|e| is_transient(&e))
+    {}
 }
 
 /// Ends the output and waits for the client to close. Closing a socket with unread input resets the connection, which destroys the

@@ -324,10 +324,17 @@ impl Connection {
             return;
         }
         let stop = self.settings.stopping.token();
+        let (conn, is_unauthenticated) = (&*self.conn, self.handshake.is_some());
+        let linger = async {
+            if is_unauthenticated {
+                closing::let_client_read_rejection(conn).await;
+            }
+            closing::linger(conn).await;
+        };
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
-            () = closing::linger(&*self.conn) => {}
+            () = linger => {}
         }
     }
 
