@@ -266,6 +266,20 @@ fn configs_are_authorized_per_resource() {
     });
 }
 
+/// CVE-2025-27819.
+#[test]
+fn alter_configs_rejects_unknown_login_modules() {
+    const KEY: &str = "listener.name.alice.plain.sasl.jaas.config";
+    runtime(1).block_on(async {
+        let cluster = Cluster::start(0, &[]).await;
+        let admin = &mut cluster.connect(ADMIN).await;
+        let jndi = (4, "9", KEY, "com.sun.security.auth.module.JndiLoginModule required;");
+        assert_eq!(alter(admin, &[jndi]).await, [INVALID_REQUEST]);
+        let plain = (4, "9", KEY, "org.apache.kafka.common.security.plain.PlainLoginModule required;");
+        assert_eq!(alter(admin, &[plain]).await, [0]);
+    });
+}
+
 #[test]
 fn describe_configs_returns_no_secret() {
     let keys = [

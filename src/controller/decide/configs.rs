@@ -221,9 +221,23 @@ pub(super) fn validate(facts: &Facts<'_>, resource: &ConfigResource, values: &Pr
         Resource::Broker | Resource::AllBrokers => {
             alter::validate_broker_keys(kind, &current, values)?;
             check_cordons(facts, &current, values)?;
+            check_jaas(&current, values)?;
         }
         Resource::Topic | Resource::Group | Resource::ClientMetrics => {
             alter::validate(&facts.layers(), kind, &current, values)?;
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a changed `sasl.jaas.config` that is malformed or names an unknown login module, such as the JNDI one.
+fn check_jaas(current: &Props, values: &Props) -> Result<(), ApiError> {
+    for (key, value) in values.iter().filter(|(key, _)| key.ends_with("sasl.jaas.config")) {
+        // A config provider's reference is resolved on the broker.
+        if current.get(key) != Some(value) && !value.trim_start().starts_with("${") {
+            let invalid =
+                |why| ApiError::new(ErrorCode::InvalidRequest, format!("Invalid sasl.jaas.config: {why}"));
+            crate::security::sasl::jaas::check_property(value).map_err(invalid)?;
         }
     }
     Ok(())
