@@ -31,7 +31,7 @@ def java_program(main, heap, *options):
 
 
 def java_classpath():
-    return JAVA_CLASSPATH.read_text().strip() if JAVA_CLASSPATH.exists() else None
+    return os.environ.get("OTTLA_JAVA_CLASSPATH") or (JAVA_CLASSPATH.read_text().strip() if JAVA_CLASSPATH.exists() else None)
 
 
 def missing(what):

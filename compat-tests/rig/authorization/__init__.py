@@ -1,0 +1,1 @@
+"""The principals, the cluster state and the requests of test_authorization.py."""
