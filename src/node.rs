@@ -574,6 +574,10 @@ mod acl_sweep;
 mod data_acls;
 
 #[cfg(test)]
+#[path = "node/access_apis_test.rs"]
+mod access_apis;
+
+#[cfg(test)]
 #[path = "node/decompression_test.rs"]
 mod decompression;
 

@@ -12,7 +12,9 @@ use crate::controller::command::ApiError;
 use crate::metadata::acls::Acl;
 use crate::metadata::versions::CIDR_ACLS;
 use crate::schema::metadata::{AccessControlEntryRecord, RemoveAccessControlEntryRecord};
-use crate::security::acl::{Operation, PatternType, Permission, Resource, ResourceType, check_host};
+use crate::security::acl::{
+    HostKind, Operation, PatternType, Permission, Resource, ResourceType, check_host,
+};
 use crate::types::ErrorCode;
 
 /// How many ACLs the filters of one DeleteAcls may examine together. The controller serves no heartbeat meanwhile.
@@ -85,11 +87,11 @@ fn validate(acl: &Acl, metadata_version: i16) -> Result<(), ApiError> {
             excerpt(&acl.principal)
         )));
     }
-    if acl.host.contains('/') && metadata_version < CIDR_ACLS {
+    if check_host(&acl.host).map_err(invalid_request)? == HostKind::Cidr && metadata_version < CIDR_ACLS {
         let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
         return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
     }
-    check_host(&acl.host).map(|_kind| ()).map_err(invalid_request)
+    Ok(())
 }
 
 /// Returns a result for each filter. A request that exceeds a limit deletes nothing.

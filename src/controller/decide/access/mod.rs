@@ -67,3 +67,7 @@ pub(crate) fn excerpt(text: &str) -> &str {
     const CHARS_MAX: usize = 256;
     text.char_indices().nth(CHARS_MAX).map_or(text, |(end, _)| &text[..end])
 }
+
+#[cfg(test)]
+#[path = "access_test.rs"]
+mod tests;
