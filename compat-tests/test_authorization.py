@@ -23,7 +23,6 @@ FIXTURE = pathlib.Path(__file__).parent / "fixtures" / "authorization.txt"
 ON_CONTROLLER = " on the controller"
 # Concurrent requests of these APIs would compete for a session, an epoch or the verification of a producer.
 ONE_AT_A_TIME = ("ShareFetch", "ShareAcknowledge", "AlterShareGroupOffsets", "DeleteShareGroupOffsets", "TxnOffsetCommit")
-LOG = open("/tmp/groups-k/times", "w")  # TEMP
 
 # Requests that ottla does not serve; docs/reference/apis.md gives the reasons.
 NOT_SERVED = {f"{api}{ON_CONTROLLER}" for api in ("Vote", "BeginQuorumEpoch", "EndQuorumEpoch")} | {"GetTelemetrySubscriptions", "PushTelemetry"}
@@ -49,14 +48,12 @@ class Listener:
         request = messages.encode_request(case.api, version, case.body)
         topic_names = {topic_id: name for name, topic_id in state.topic_ids.items()}
         connections = [self.connections[user] for user in users]
-        import time; began = time.time(); print(self.title(case), version, end=" ", file=LOG, flush=True)  # TEMP
         if case.api in ONE_AT_A_TIME:
             frames = [[connection.exchange(one) for one in (before, request) if one][-1] for connection in connections]
         else:
             for connection in connections:
                 connection.send(request)
             frames = [connection.receive() for connection in connections]
-        print(f"{time.time() - began:.2f}", file=LOG, flush=True)  # TEMP
         results = {frame: outcomes.outcome(messages.decode_response(case.api, version, frame), topic_names, case.denials_only) if frame else "closed"
                    for frame in set(frames)}
         return {user: results[frame] for user, frame in zip(users, frames, strict=True)}

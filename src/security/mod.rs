@@ -1,7 +1,6 @@
 //! TLS, SASL, authorization and quotas, configured as in Kafka.
 //!
 //! This layer knows no request. `api` asks it for decisions, `server` and `client` for handshakes, and `node` keeps it current.
-#![allow(dead_code)] // SKELETON
 
 pub(crate) mod acl;
 pub(crate) mod audit;
