@@ -40,6 +40,8 @@ def missing(what):
         return "no JDK or no Maven: the Java tools are not installed"
     if what == "kcat" and not shutil.which("kcat"):
         return "kcat is not installed (apt-get install kcat)"
+    if what == "kerberos" and not all(map(shutil.which, ("krb5kdc", "kadmin.local", "kinit"))):
+        return "MIT Kerberos is not installed (apt-get install krb5-kdc krb5-admin-server krb5-user libsasl2-modules-gssapi-mit)"
     if what == "go" and not GO_CLIENT.exists():
         return "no Go: the Go client is not built"
     if what in ("network", "disks"):

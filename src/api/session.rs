@@ -51,7 +51,8 @@ enum Phase {
 
 /// A successful step of an authentication.
 pub(super) struct Progress {
-    pub(super) response: Bytes,
+    /// `None` if the mechanism has nothing to send, not even an empty message.
+    pub(super) response: Option<Bytes>,
     /// 0 if the session has no limit, or has not begun.
     pub(super) session_lifetime_ms: Ms,
 }
@@ -175,7 +176,7 @@ impl Session {
         let (response, principal, credential_expires_at) = match step {
             ServerStep::Challenge(response) => {
                 state.phase = Phase::Authenticating { exchange: Ok(exchange), is_raw };
-                return Ok(Progress { response, session_lifetime_ms: 0 });
+                return Ok(Progress { response: Some(response), session_lifetime_ms: 0 });
             }
             ServerStep::Authenticated { response, principal, expires_at } => {
                 (response, principal, expires_at)
@@ -196,6 +197,7 @@ impl Session {
             lifetime_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms.unsigned_abs())));
         state.phase = Phase::Authenticated { expires_at };
         record_authentication(connection, &state.mechanism, Ok(&principal));
+        let response = exchange.confirms_success().then_some(response);
         Ok(Progress { response, session_lifetime_ms: lifetime_ms.unwrap_or(0) })
     }
 }

@@ -81,6 +81,11 @@ pub(super) fn run_node(env: &Env, setup: &Setup) -> Result<ExitCode, CliError> {
     for warning in setup.warnings.iter().chain(&wrong_clock) {
         tracing::warn!("{warning}");
     }
+    #[cfg(feature = "gssapi")]
+    if let Some(path) = setup.layers.system_property("java.security.krb5.conf") {
+        // SAFETY: The runtimes are built below, so no other thread reads the environment yet.
+        unsafe { crate::env::gss::use_config_file(path) };
+    }
     open_files::allow_all();
     crate::env::release_unused_histogram_tables();
     let no_threads = |e: io::Error| CliError::Other(format!("cannot start threads: {e}"));

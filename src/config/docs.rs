@@ -30,8 +30,8 @@ An invalid value stops the start with a message that says what is allowed. An un
 A node with TLS, SASL or an authorizer is stricter. It does not start with a Java plug-in that it cannot load, or with a key that looks like a
 misspelt security setting, such as `ssl.client.auht` or a listener prefix in upper case.
 
-Kafka does not have `acks.all.durability` ([durability](durability.md)), `broker.lease.ms` ([leases](../architecture/leases.md)), `audit.log.*` ([audit log](acls.md#the-audit-log)) or
-`conformance.listener.principals`.
+Kafka does not have `acks.all.durability` ([durability](durability.md)), `broker.lease.ms` ([leases](../architecture/leases.md)),
+`audit.log.*` ([audit log](acls.md#the-audit-log)), `connection.authentication.timeout.ms` or `conformance.listener.principals`.
 
 *Update* is Kafka's dynamic update mode: `read-only` needs a restart, and `per-broker` and `cluster-wide` settings can be changed with
 `kafka-configs.sh`.

@@ -7,6 +7,8 @@ mod allocator;
 mod backend;
 pub mod clock;
 pub mod disk;
+#[cfg(feature = "gssapi")]
+pub(crate) mod gss;
 mod names;
 pub mod net;
 pub mod open_files;

@@ -10,6 +10,7 @@ use super::test_node::{make_topic, name, on_a_node, on_a_node_with, produce, rec
 use crate::sim::client::Client;
 use crate::sim::node::PORT;
 use crate::types::{ErrorCode, Ms, Offset};
+use crate::wire::batch::{CHECKSUMMED_FROM, HEADER_BYTES, LOG_OVERHEAD_BYTES, checksum};
 use crate::wire::compress::{Codec, Compression};
 use crate::wire::records::BatchBuilder;
 
@@ -47,6 +48,38 @@ fn the_only_size_limit_is_max_decompressed_message_bytes() {
         assert_eq!(outcome(&mut client, "t", megabytes(144)).await, (ErrorCode::MessageTooLarge.code(), -1));
         let found = client.call(7, &offset_at(NOW + 135)).await.unwrap();
         assert_eq!(found.topics[0].partitions[0].offset, 135);
+    });
+}
+
+/// CVE-2023-34455.
+#[test]
+fn a_false_length_is_an_error_in_every_codec() {
+    const HUGE: [u8; 4] = [0xff, 0xff, 0xff, 0x7f];
+    let snappy_stream = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
+    let payloads = [
+        // An empty member whose trailer claims 2 GiB.
+        (Codec::Gzip, [&b"\x1f\x8b\x08\0\0\0\0\0\0\x03\x03\0\0\0\0\0"[..], &HUGE].concat()),
+        // A chunk of 2 GiB, then a chunk that claims to expand to 2 GiB.
+        (Codec::Snappy, [&snappy_stream[..], b"\x7f\xff\xff\xff\0"].concat()),
+        (Codec::Snappy, [&snappy_stream[..], b"\0\0\0\x06\xff\xff\xff\xff\x07\0"].concat()),
+        // A block of 2 GiB.
+        (Codec::Lz4, [&b"\x04\x22\x4d\x18\x60\x40\x82"[..], &HUGE, &[0]].concat()),
+        // A single segment of 2 GiB with one empty block.
+        (Codec::Zstd, [&b"\x28\xb5\x2f\xfd\xa0"[..], &HUGE, &[1, 0, 0]].concat()),
+    ];
+    on_a_node(|_machine, mut client| async move {
+        for (codec, payload) in payloads {
+            let mut honest = BatchBuilder::new(0).compression(Compression::new(codec));
+            honest.append(NOW, None, Some(b"value"));
+            let mut forged = [&honest.finish()[..HEADER_BYTES], &payload].concat();
+            let length = u32::try_from(forged.len() - LOG_OVERHEAD_BYTES).unwrap();
+            forged[8..LOG_OVERHEAD_BYTES].copy_from_slice(&length.to_be_bytes());
+            let crc = checksum(&forged);
+            forged[CHECKSUMMED_FROM - 4..CHECKSUMMED_FROM].copy_from_slice(&crc.to_be_bytes());
+            let (error, offset) = outcome(&mut client, "t", forged).await;
+            assert!(error > 0 && offset == -1, "{codec:?}: {error}");
+        }
+        assert_eq!(outcome(&mut client, "t", megabytes(1)).await, (0, 0));
     });
 }
 

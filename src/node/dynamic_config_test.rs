@@ -159,10 +159,8 @@ fn seen(node: &Node, shows: Shows) -> String {
 fn the_table_has_every_key_that_may_change() {
     let live = |p: &&&crate::config::Property| p.update != Update::ReadOnly && p.ignored.is_none();
     let mut keys: Vec<&str> = broker::properties().iter().filter(live).map(|p| p.name).collect();
-    // TLS settings, which need a listener prefix, and the connection rate have tests of their own. SASL settings are warned of.
-    keys.retain(|key| {
-        !key.starts_with("ssl.") && !key.starts_with("sasl.") && *key != "max.connection.creation.rate"
-    });
+    // TLS settings, which need a listener prefix, have tests of their own. A change of a SASL setting only logs a warning.
+    keys.retain(|key| !key.starts_with("ssl.") && !key.starts_with("sasl."));
     let known: Vec<&str> = TABLE.iter().map(|(key, ..)| *key).collect();
     assert_eq!(known, keys);
 }

@@ -80,7 +80,7 @@ impl Api for SaslAuthenticate {
         match session.step(&cx.broker, &cx.connection, &request.auth_bytes).await {
             Ok(progress) => SaslAuthenticateResponse::default()
                 .with_error_message(None)
-                .with_auth_bytes(progress.response)
+                .with_auth_bytes(progress.response.unwrap_or_default())
                 .with_session_lifetime_ms(if cx.version >= 1 { progress.session_lifetime_ms } else { 0 }),
             Err(message) => failed(ErrorCode::SaslAuthenticationFailed, &message),
         }
@@ -102,9 +102,10 @@ pub(in crate::api) fn begin_raw_message(
         let Ok(progress) = connection.session.as_ref()?.step(&broker, &connection, &message).await else {
             return Some(Response::nothing().and_close());
         };
-        let mut frame = BytesMut::with_capacity(4 + progress.response.len());
-        frame.put_u32(u32::try_from(progress.response.len()).ok()?);
-        frame.put_slice(&progress.response);
+        let Some(response) = progress.response else { return Some(Response::nothing()) };
+        let mut frame = BytesMut::with_capacity(4 + response.len());
+        frame.put_u32(u32::try_from(response.len()).ok()?);
+        frame.put_slice(&response);
         Some(Response::from_bytes(frame.freeze()))
     });
     Answer::Later { answer, wait: Wait::Alone }

@@ -35,10 +35,11 @@ pub(crate) const FUZZER: &str = "C++ compiler for the fuzzer";
 
 /// Installs everything. -> what is missing
 pub(crate) fn all() -> Vec<Missing> {
-    let steps: [(&'static str, Step); 7] = [
+    let steps: [(&'static str, Step); 8] = [
         (FUZZER, || need(&["c++"], &["g++"])),
         ("Python clients", venv),
         ("kcat", kcat),
+        ("Kerberos", kerberos),
         ("Java clients and tools", java),
         ("Go clients", go),
         ("Node client", node),
@@ -134,6 +135,12 @@ fn networks_and_disks() -> Result<(), String> {
 
 fn kcat() -> Result<(), String> {
     need(&["kcat"], &["kcat"])
+}
+
+/// MIT's KDC and tools, and the plug-in with which kcat logs in over GSSAPI.
+fn kerberos() -> Result<(), String> {
+    let packages = ["krb5-kdc", "krb5-admin-server", "krb5-user", "libsasl2-modules-gssapi-mit"];
+    need(&["krb5kdc", "kadmin.local", "kinit"], &packages)
 }
 
 /// Apache Kafka, through Maven. -> its class path

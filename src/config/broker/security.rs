@@ -2,7 +2,7 @@
 
 use crate::config::property::properties;
 
-const KERBEROS: &str = "Kerberos is not supported";
+const KERBEROS: &str = "MIT Kerberos obtains and renews tickets from the keytab";
 const JAVA_TLS: &str = "it configures the JVM's security providers";
 /// The reason of the keys that [`super::security_check`] restricts to Kafka's built-in behaviour.
 pub(super) const PLUGIN: &str =
@@ -51,10 +51,10 @@ properties! {
     "sasl.kerberos.kinit.cmd", String, Is("/usr/bin/kinit"), Any, PerBroker, ignored: KERBEROS;
     /// Minimum time between two ticket refreshes.
     "sasl.kerberos.min.time.before.relogin", Long, Is("60000"), Any, PerBroker, ignored: KERBEROS;
-    /// Rules that make a user name of a Kerberos principal.
-    "sasl.kerberos.principal.to.local.rules", List, Is("DEFAULT"), Any, PerBroker, ignored: KERBEROS;
-    /// The broker's Kerberos service name.
-    "sasl.kerberos.service.name", String, Null, Any, PerBroker, ignored: KERBEROS;
+    /// Rules that map a Kerberos principal to a user name. Read from the file at start; a dynamic value has no effect.
+    "sasl.kerberos.principal.to.local.rules", List, Is("DEFAULT"), Any, PerBroker;
+    /// First part of the nodes' Kerberos principals. Read from the file at start; a dynamic value has no effect.
+    "sasl.kerberos.service.name", String, Null, Any, PerBroker;
     /// Random share that is added to the renewal time.
     "sasl.kerberos.ticket.renew.jitter", Double, Is("0.05"), Any, PerBroker, ignored: KERBEROS;
     /// Share of a ticket's life after which it is renewed.

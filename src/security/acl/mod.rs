@@ -6,7 +6,7 @@ mod index;
 mod trie;
 
 pub(crate) use codes::{Operation, PatternType, Permission, ResourceType};
-pub(crate) use host::{JavaAddress, check_host};
+pub(crate) use host::{HostKind, JavaAddress, check_host};
 pub(crate) use index::{AclIndex, Match};
 
 /// What an operation acts on.

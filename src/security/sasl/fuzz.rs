@@ -16,10 +16,14 @@ use crate::env::{Env, Seeds};
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::schema::metadata::{MetadataRecord, UserScramCredentialRecord};
 
-/// Any text is a JAAS configuration or an error, and any value survives quoting.
+/// Any text is a JAAS configuration or an error, and any value survives quoting. No Kerberos rule or name panics.
 pub fn jaas(data: &[u8]) {
     let text = jaas::decode(data);
     drop((syntax::parse_file(&text), jaas::check_property(&text), syntax::expand(&text, |_| Some("x"))));
+    #[cfg(feature = "gssapi")]
+    if let Some((rule, name)) = text.split_once('\n') {
+        drop(super::gssapi::ShortNameRules::parse(&[rule]).map(|rules| rules.apply(name, "REALM")));
+    }
     let escaped = text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('\r', "\\r");
     let modules = syntax::parse_property(&format!("M required k=\"{escaped}\";")).expect("it is quoted");
     assert_eq!(modules[0].options["k"], text);

@@ -46,6 +46,11 @@ pub(crate) trait ServerMechanism: Send + Sync {
 /// One authentication of one client.
 pub(crate) trait ServerExchange: Send {
     fn step<'a>(&'a mut self, message: &'a [u8]) -> BoxFuture<'a, Result<ServerStep, AuthenticationError>>;
+
+    /// Whether the client waits for a response to its last message even after SaslHandshake v0.
+    fn confirms_success(&self) -> bool {
+        true
+    }
 }
 
 pub(crate) enum ServerStep {

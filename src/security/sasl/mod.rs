@@ -5,6 +5,8 @@
 
 #[doc(hidden)]
 pub mod fuzz;
+#[cfg(feature = "gssapi")]
+mod gssapi;
 pub(crate) mod jaas;
 pub(crate) mod mechanism;
 mod plain;
@@ -62,6 +64,8 @@ impl SaslServer {
                 Mechanism::OAuthBearer => {
                     oauth::server(env, &config, &login.options(ModuleKind::OAuthBearer)?).await?
                 }
+                #[cfg(feature = "gssapi")]
+                Mechanism::Gssapi => gssapi::server(env, &config, &login).await?,
             };
             let max_reauth_ms = config.parse("connections.max.reauth.ms")?.filter(|ms: &i64| *ms > 0);
             enabled.push(EnabledMechanism { name: mechanism.name(), server, max_reauth_ms });
@@ -111,6 +115,8 @@ pub(crate) async fn client(
         Mechanism::OAuthBearer => {
             oauth::client(env, &config, &login.options(ModuleKind::OAuthBearer)?).await?
         }
+        #[cfg(feature = "gssapi")]
+        Mechanism::Gssapi => gssapi::client(env, &config, &login).await?,
     })
 }
 

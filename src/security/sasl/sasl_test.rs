@@ -276,11 +276,30 @@ async fn custom_classes_stop_the_start_by_name() {
     assert!(start(&with("sasl.server.callback.handler.class", &oauth)).await.is_ok());
 }
 
+#[cfg(feature = "gssapi")]
 #[tokio::test]
-async fn gssapi_is_rejected_with_the_key_to_set() {
-    assert!(start_error(&listener(&[])).await.contains("the default, GSSAPI (Kerberos), is not supported"));
+async fn gssapi_settings_that_cannot_work_stop_the_start() {
+    const KEY: &str = "listener.name.client.gssapi.sasl.jaas.config";
+    const RULES: &str = "sasl.kerberos.principal.to.local.rules";
+    let error = start_error(&listener(&[])).await;
+    assert!(error.contains("Krb5LoginModule") && error.contains(ENABLED), "{error}");
+    let module = |options: &str| format!("com.sun.security.auth.module.Krb5LoginModule required {options};");
+    for (options, expected) in
+        [("useTicketCache=true principal=\"k/h\"", "keyTab"), ("useKeyTab=true keyTab=\"/k\"", "principal")]
+    {
+        let error = start(&listener(&[(KEY, &module(options))])).await.err().unwrap();
+        assert!(error.key == KEY && error.why.contains(expected), "{error}");
+    }
+    let complete = module("useKeyTab=true keyTab=\"/k\" principal=\"k/h\" serviceName=\"a\"");
+    assert_eq!(start(&listener(&[(KEY, &complete), (RULES, "RULE:x")])).await.err().unwrap().key, RULES);
+    let conflicting = listener(&[(KEY, &complete), ("sasl.kerberos.service.name", "b")]);
+    assert!(client(&Env::os(), &conflicting, "GSSAPI").await.err().unwrap().why.contains("Conflicting"));
+}
+
+#[tokio::test]
+async fn an_unknown_mechanism_is_rejected_with_the_key_to_set() {
     for (mechanisms, expected) in
-        [("SCRAM-SHA-256,GSSAPI", "GSSAPI"), ("plain", "\"plain\""), ("", "no mechanism")]
+        [("SCRAM-SHA-256,NTLM", "NTLM"), ("plain", "\"plain\""), ("", "no mechanism")]
     {
         let key = "listener.name.client.sasl.enabled.mechanisms";
         let error = start(&listener(&[(key, mechanisms)])).await.err().unwrap();
@@ -290,7 +309,7 @@ async fn gssapi_is_rejected_with_the_key_to_set() {
         [("CLIENT", "sasl.mechanism.controller.protocol"), ("OTHER", "sasl.mechanism.inter.broker.protocol")]
     {
         let config = listener(&[("controller.listener.names", controllers)]);
-        assert_eq!(client(&Env::os(), &config, "GSSAPI").await.err().unwrap().key, key);
+        assert_eq!(client(&Env::os(), &config, "NTLM").await.err().unwrap().key, key);
     }
 }
 

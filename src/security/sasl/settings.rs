@@ -5,7 +5,7 @@ use super::scram::ScramHash;
 use crate::security::{ListenerConfig, SecurityConfigError};
 
 const ENABLED_MECHANISMS: &str = "sasl.enabled.mechanisms";
-const SUPPORTED: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER";
+const SUPPORTED: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI";
 const KAFKA_PACKAGE: &str = "org.apache.kafka.common.security.";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -13,14 +13,18 @@ pub(super) enum Mechanism {
     Plain,
     Scram(ScramHash),
     OAuthBearer,
+    #[cfg(feature = "gssapi")]
+    Gssapi,
 }
 
 impl Mechanism {
-    const ALL: [Mechanism; 4] = [
+    const ALL: &[Mechanism] = &[
         Mechanism::Plain,
         Mechanism::Scram(ScramHash::Sha256),
         Mechanism::Scram(ScramHash::Sha512),
         Mechanism::OAuthBearer,
+        #[cfg(feature = "gssapi")]
+        Mechanism::Gssapi,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -28,21 +32,25 @@ impl Mechanism {
             Mechanism::Plain => "PLAIN",
             Mechanism::Scram(hash) => hash.mechanism_name(),
             Mechanism::OAuthBearer => "OAUTHBEARER",
+            #[cfg(feature = "gssapi")]
+            Mechanism::Gssapi => "GSSAPI",
         }
     }
 
     /// The mechanism that `key` names.
     fn parse(config: &ListenerConfig, key: &str, name: &str) -> Result<Mechanism, SecurityConfigError> {
-        Mechanism::ALL.into_iter().find(|mechanism| mechanism.name() == name).ok_or_else(|| {
-            let cause = match (name, config.explicit(key)) {
-                ("GSSAPI", None) => "the default, GSSAPI (Kerberos), is not supported".to_owned(),
-                ("GSSAPI", Some(_)) => "GSSAPI (Kerberos) is not supported".to_owned(),
-                _ => format!("the SASL mechanism {} is not supported", quoted(name)),
+        let listener = config.listener();
+        let known = Mechanism::ALL.iter().copied().find(|mechanism| mechanism.name() == name);
+        known.ok_or_else(|| {
+            let why = if name == "GSSAPI" {
+                format!(
+                    "listener {listener} uses GSSAPI, which is also the default, but this build lacks the cargo feature gssapi"
+                )
+            } else {
+                let name = quoted(name);
+                format!("the SASL mechanism {name} is not supported. Listener {listener} uses SASL: set {key} to {SUPPORTED}")
             };
-            config.error(
-                key,
-                format!("{cause}. Listener {} uses SASL: set {key} to {SUPPORTED}", config.listener()),
-            )
+            config.error(key, why)
         })
     }
 }
@@ -92,6 +100,8 @@ pub(super) fn check_classes(
     let server_handler = match mechanism {
         Mechanism::Plain => "plain.internals.PlainServerCallbackHandler",
         Mechanism::Scram(_) => "scram.internals.ScramServerCallbackHandler",
+        #[cfg(feature = "gssapi")]
+        Mechanism::Gssapi => "authenticator.SaslServerCallbackHandler",
         // The OAuth module checks its own classes.
         Mechanism::OAuthBearer => return Ok(()),
     };
@@ -107,9 +117,9 @@ pub(super) fn check_classes(
             continue;
         };
         // One of Kafka's classes without a mechanism prefix is meant for another mechanism, usually OAUTHBEARER.
-        let is_supported = class
-            .strip_prefix(KAFKA_PACKAGE)
-            .is_some_and(|name| name == default || !full_key.contains(&mechanism_infix));
+        let is_supported = class.strip_prefix(KAFKA_PACKAGE).is_some_and(|name| {
+            name == default || name.starts_with("kerberos.") || !full_key.contains(&mechanism_infix)
+        });
         if !is_supported {
             let why = format!(
                 "the Java class {} cannot be loaded. Remove the setting to use the built-in {} implementation",

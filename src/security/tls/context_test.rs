@@ -365,3 +365,10 @@ fn an_expired_certificate_can_be_replaced_between_nodes() {
     *clock.0.lock() = 1_700_000_000_000;
     assert_eq!(server.reload(&config(&[node("server")])), Ok(true));
 }
+
+fn load_truststore(
+    env: &Env,
+    config: &ListenerConfig,
+) -> Result<Option<Vec<rustls::pki_types::CertificateDer<'static>>>, SecurityConfigError> {
+    super::source::Source::truststore(env, config)?.map(|source| source.trusted()).transpose()
+}

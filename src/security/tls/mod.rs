@@ -27,7 +27,6 @@ use tokio::sync::Semaphore;
 
 use self::certificate::Certificate;
 use self::configs::{Configs, Inputs};
-pub(crate) use self::source::load_truststore;
 pub(crate) use self::store::decode_private_key;
 use self::stream::ScratchPool;
 use super::{ListenerConfig, Principal, SecurityConfigError};
@@ -165,15 +164,6 @@ fn log_warnings(config: &ListenerConfig, configs: &Configs) {
     for warning in &configs.warnings {
         tracing::warn!("TLS on listener {}: {warning}", config.listener());
     }
-}
-
-/// Runs a client's handshake with settings that are not a listener's, as for HTTPS.
-pub(crate) async fn connect_with(
-    config: Arc<rustls::ClientConfig>,
-    conn: Box<dyn Conn>,
-    host: &str,
-) -> io::Result<Box<dyn Conn>> {
-    handshake::connect(config, conn, host, &Arc::default()).await
 }
 
 #[cfg(test)]

@@ -1,15 +1,7 @@
 //! `ssl.principal.mapping.rules`: maps the subject of a client's certificate to a user name.
-//!
-//! The rules are Java regular expressions and replacements. They are translated where the `regex` crate would read them differently,
-//! and rejected where it has no equivalent.
-
-use regex::{Captures, Regex, RegexBuilder};
 
 use crate::config::property::one_line;
-
-const COMPILED_BYTES_MAX: usize = 1 << 20;
-/// Bounds the work and the memory of a rule that matches at every position of a long name.
-const NAME_BYTES_MAX: usize = 32 << 10;
+use crate::security::java_regex::{Substitution, WholeMatch};
 
 pub(super) struct PrincipalRules(Vec<Rule>);
 
@@ -17,16 +9,10 @@ enum Rule {
     /// The name is used unchanged.
     Default,
     Replace {
-        whole: Regex,
-        pattern: Regex,
-        replacement: Vec<Piece>,
+        whole: WholeMatch,
+        substitution: Substitution,
         change_case: Option<fn(&str) -> String>,
     },
-}
-
-enum Piece {
-    Literal(char),
-    Group(usize),
 }
 
 impl PrincipalRules {
@@ -47,11 +33,11 @@ impl PrincipalRules {
     /// The result of the first rule that matches the whole name.
     pub(super) fn apply(&self, name: &str) -> Option<String> {
         for rule in &self.0 {
-            let Rule::Replace { whole, pattern, replacement, change_case } = rule else {
+            let Rule::Replace { whole, substitution, change_case } = rule else {
                 return Some(name.to_owned());
             };
             if whole.is_match(name) {
-                let mapped = replace_all(pattern, name, replacement)?;
+                let mapped = substitution.replace(name, usize::MAX)?;
                 return Some(change_case.map(|change| change(&mapped)).unwrap_or(mapped));
             }
         }
@@ -73,10 +59,8 @@ fn parse_rule(rest: &mut &str) -> Result<Rule, String> {
             _ => None,
         };
         *rest = &after[usize::from(change_case.is_some())..];
-        let source = translate(source)?;
-        let pattern = compile(&source)?;
-        let replacement = parse_replacement(replacement, &pattern)?;
-        Rule::Replace { whole: compile(&format!(r"\A(?:{source})\z"))?, pattern, replacement, change_case }
+        let substitution = Substitution::new(source, replacement)?;
+        Rule::Replace { whole: WholeMatch::new(source)?, substitution, change_case }
     };
     if rest.trim_start().chars().next().is_some_and(|next| next != ',') {
         return Err(FORM.to_owned());
@@ -94,129 +78,6 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
             _ => {}
         }
     }
-}
-
-fn compile(source: &str) -> Result<Regex, String> {
-    RegexBuilder::new(source).crlf(true).size_limit(COMPILED_BYTES_MAX).build().map_err(|error| {
-        let error = error.to_string();
-        format!(
-            "unsupported regular expression: {}",
-            error.lines().last().unwrap_or_default().trim_start_matches("error: ")
-        )
-    })
-}
-
-/// Java's predefined classes are ASCII, and it has `\Q…\E` and no `\<`.
-fn translate(java: &str) -> Result<String, String> {
-    const POSIX: [&str; 13] = [
-        "Lower", "Upper", "ASCII", "Alpha", "Digit", "Alnum", "Punct", "Graph", "Print", "Blank", "Cntrl",
-        "XDigit", "Space",
-    ];
-    let (mut out, mut chars, mut class_depth) = (String::new(), java.chars(), 0_usize);
-    while let Some(c) = chars.next() {
-        if c != '\\' {
-            match c {
-                '[' => class_depth += 1,
-                ']' => class_depth = class_depth.saturating_sub(1),
-                '*' | '+' | '?' if class_depth == 0 && chars.as_str().starts_with('+') => {
-                    return Err("possessive quantifiers are not supported".to_owned());
-                }
-                _ => {}
-            }
-            out.push(c);
-            continue;
-        }
-        let escaped = chars.next().ok_or("the pattern ends with a backslash")?;
-        let rest = chars.as_str();
-        let posix = rest
-            .strip_prefix('{')
-            .and_then(|rest| rest.split_once('}'))
-            .filter(|(name, _)| POSIX.contains(name));
-        let class = match (escaped.to_ascii_lowercase(), posix) {
-            ('d', _) => "digit",
-            ('s', _) => "space",
-            ('w', _) => "word",
-            ('p', Some((name, after))) => {
-                chars = after.chars();
-                name
-            }
-            _ => {
-                match escaped {
-                    'Q' => {
-                        let (quoted, after) = rest.split_once(r"\E").unwrap_or((rest, ""));
-                        out.push_str(&regex::escape(quoted));
-                        chars = after.chars();
-                    }
-                    '<' | '>' => out.push(escaped),
-                    _ => out.extend(['\\', escaped]),
-                }
-                continue;
-            }
-        };
-        let negation = if escaped.is_ascii_uppercase() { "^" } else { "" };
-        out.push_str(&format!("[[:{negation}{}:]]", class.to_ascii_lowercase()));
-    }
-    Ok(out)
-}
-
-/// `$12` is group 12 if there is one, or else group 1 and a digit. Kafka keeps a reference to a missing group as text.
-fn parse_replacement(text: &str, pattern: &Regex) -> Result<Vec<Piece>, String> {
-    let (mut pieces, mut chars) = (Vec::new(), text.chars());
-    while let Some(c) = chars.next() {
-        let rest = chars.as_str();
-        pieces.push(match c {
-            '\\' => Piece::Literal(chars.next().unwrap_or('\\')),
-            '$' if rest.starts_with('{') => {
-                let (name, after) = rest[1..].split_once('}').ok_or("the replacement has an unclosed ${")?;
-                chars = after.chars();
-                let group = pattern.capture_names().position(|group| group == Some(name));
-                Piece::Group(group.ok_or("the replacement names a group that the pattern does not have")?)
-            }
-            '$' => {
-                let digits = rest.bytes().take_while(u8::is_ascii_digit).take(9).count();
-                if digits == 0 {
-                    return Err(
-                        r"a $ in the replacement must be followed by a group, or written as \$".to_owned()
-                    );
-                }
-                let mut groups =
-                    (1..=digits).rev().filter_map(|len| Some((len, rest[..len].parse::<usize>().ok()?)));
-                groups.find(|(_, group)| *group < pattern.captures_len()).map_or(
-                    Piece::Literal('$'),
-                    |(len, group)| {
-                        chars = rest[len..].chars();
-                        Piece::Group(group)
-                    },
-                )
-            }
-            c => Piece::Literal(c),
-        });
-    }
-    Ok(pieces)
-}
-
-/// Java's `replaceAll`. Unlike the `regex` crate it also replaces an empty match that directly follows another match.
-fn replace_all(pattern: &Regex, name: &str, replacement: &[Piece]) -> Option<String> {
-    let (mut out, mut copied, mut from) = (String::new(), 0, 0);
-    while let Some(captures) = (from <= name.len()).then(|| pattern.captures_at(name, from)).flatten() {
-        let found = captures.get_match();
-        out.push_str(&name[copied..found.start()]);
-        expand(&captures, replacement, &mut out)?;
-        copied = found.end();
-        from = copied
-            + if found.is_empty() { name[copied..].chars().next().map_or(1, char::len_utf8) } else { 0 };
-    }
-    Some(out + &name[copied..])
-}
-
-fn expand(captures: &Captures<'_>, replacement: &[Piece], out: &mut String) -> Option<()> {
-    replacement.iter().try_for_each(|piece| {
-        match piece {
-            Piece::Literal(c) => out.push(*c),
-            Piece::Group(group) => out.push_str(captures.get(*group).map_or("", |group| group.as_str())),
-        }
-        (out.len() <= NAME_BYTES_MAX).then_some(())
-    })
 }
 
 #[cfg(test)]

@@ -108,11 +108,3 @@ impl<'a> Source<'a> {
         self.config.error(self.key, format!("failed to load {what}: {why}"))
     }
 }
-
-/// The certificates of the configured trust store. `None` if there is none, which means the system's.
-pub(crate) fn load_truststore(
-    env: &Env,
-    config: &ListenerConfig,
-) -> Result<Option<Vec<CertificateDer<'static>>>, SecurityConfigError> {
-    Source::truststore(env, config)?.map(|source| source.trusted()).transpose()
-}

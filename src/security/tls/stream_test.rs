@@ -82,6 +82,31 @@ async fn a_flush_blocks_until_the_peer_has_taken_everything() {
     assert_eq!(tokio::join!(flush, read(&*client, 1 << 16)).1.unwrap().len(), sent);
 }
 
+/// CVE-2026-35554: the connections of a listener encrypt in the same pooled buffer.
+#[tokio::test]
+async fn a_blocked_or_abandoned_write_shares_no_bytes_with_another_connection() {
+    let (clients, listener) = (context(&[trusting("ca.pem")], CLIENT), context(&[node("server")], SERVER));
+    let mut connections = Vec::new();
+    for byte in 1..=3 {
+        let (near, far) = sockets().await;
+        let (client, server) = tokio::join!(clients.connect(near, "localhost"), listener.accept(far));
+        let (server, mut sent) = (server.unwrap().0, 0);
+        while let Ok(written) = server.try_write(&[IoSlice::new(&[byte; 100_000])], false) {
+            sent += written;
+        }
+        connections.push((client.unwrap(), server, vec![byte; sent]));
+    }
+    drop(connections.remove(1));
+    for (client, server, sent) in connections {
+        let flush = async move {
+            while server.try_flush().is_err() {
+                poll_fn(|cx| server.poll_write_ready(cx)).await.unwrap();
+            }
+        };
+        assert!(!sent.is_empty() && tokio::join!(flush, read(&*client, 1 << 16)).1.unwrap() == sent);
+    }
+}
+
 /// A client that is driven by hand, to send what ottla's own never does.
 async fn raw_client() -> (rustls::ClientConnection, Box<dyn Conn>, Box<dyn Conn>) {
     let config = Arc::clone(&context(&[trusting("ca.pem")], CLIENT).configs.load().client);

@@ -25,7 +25,6 @@ pub(super) enum ModuleKind {
     Plain,
     Scram,
     OAuthBearer,
-    /// It may share a section with other modules, and has no effect because GSSAPI cannot be enabled.
     Kerberos,
 }
 
@@ -51,8 +50,8 @@ impl LoginModule {
         let class = entry.class.trim();
         let Some(kind) = kinds.into_iter().find(|kind| kind.class() == class) else {
             return Err(format!(
-                "line {}: the login module {} is not supported. Use Kafka's PlainLoginModule, ScramLoginModule or \
-                 OAuthBearerLoginModule with its full class name",
+                "line {}: the login module {} is not supported. Use PlainLoginModule, ScramLoginModule, \
+                 OAuthBearerLoginModule or Krb5LoginModule with its full class name",
                 entry.line,
                 quoted(class)
             ));
@@ -174,6 +173,12 @@ impl LoginContext {
                 kind.class()
             ))
         })
+    }
+
+    /// An error about the options of a login module.
+    #[cfg(feature = "gssapi")]
+    pub(super) fn invalid(&self, why: &str) -> SecurityConfigError {
+        SecurityConfigError::new(&self.key, format!("{}: {why}", self.origin))
     }
 
     fn missing(&self, what: &str) -> SecurityConfigError {
