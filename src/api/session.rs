@@ -80,11 +80,6 @@ impl Session {
         matches!(self.state.lock().phase, Phase::Authenticating { .. })
     }
 
-    /// Valid between requests, when no step is running.
-    pub(super) fn has_failed(&self) -> bool {
-        matches!(self.state.lock().phase, Phase::Closed)
-    }
-
     /// Returns why the connection must be closed instead of serving a request of this API.
     pub(super) fn admit(&self, api_key: i16, api_name: &str) -> Result<(), String> {
         let mut state = self.state.lock();
@@ -100,6 +95,11 @@ impl Session {
                 };
             }
             Phase::Handshaking => api_key == ApiVersions::KEY || api_key == SaslHandshake::KEY,
+            // As in Kafka, these two get ILLEGAL_SASL_STATE before the connection is closed.
+            Phase::Authenticating { .. } if api_key == ApiVersions::KEY || api_key == SaslHandshake::KEY => {
+                state.phase = Phase::Closed;
+                true
+            }
             Phase::Authenticating { .. } => api_key == SaslAuthenticate::KEY,
             Phase::Closed => false,
         };
@@ -207,6 +207,12 @@ impl State {
         matches!(self.phase, Phase::Authenticated { expires_at: Some(_) })
             && self.reauthentication_began.is_none_or(|at| at.elapsed() >= REAUTHENTICATION_INTERVAL_MIN)
     }
+}
+
+/// True if the connection must be closed after the response to the current request.
+pub(super) fn has_failed(connection: &ConnectionInfo) -> bool {
+    // No step is running between requests, so a closed session is a failed one.
+    connection.session.as_ref().is_some_and(|session| matches!(session.state.lock().phase, Phase::Closed))
 }
 
 fn failure(message: String) -> AuthenticationError {

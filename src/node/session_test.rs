@@ -203,6 +203,24 @@ fn the_frame_limit_of_the_login_ends_with_it() {
 }
 
 #[test]
+fn a_login_request_out_of_order_gets_an_error_and_ends_the_connection() {
+    on_a_sasl_node(&[], |machine| async move {
+        for repeats_handshake in [false, true] {
+            let mut client = connect(&machine).await;
+            client.call(1, &handshake("PLAIN")).await.unwrap();
+            let error = if repeats_handshake {
+                client.call(1, &handshake("PLAIN")).await.unwrap().error_code
+            } else {
+                client.call(0, &ApiVersionsRequest::default()).await.unwrap().error_code
+            };
+            assert_eq!(error, ErrorCode::IllegalSaslState.code());
+            let login = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from_static(ALICE));
+            assert!(client.call(2, &login).await.is_err());
+        }
+    });
+}
+
+#[test]
 fn a_stalled_login_is_closed_and_an_authenticated_connection_is_not() {
     on_a_sasl_node(&["connection.authentication.timeout.ms=5000"], |machine| async move {
         let mut client = connect(&machine).await;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
-use crate::api::session::fail_authentication;
+use crate::api::session::{fail_authentication, has_failed};
 use crate::api::{Answer, Api, Broker, ConnectionInfo, On, RequestContext, Response, Wait};
 use crate::config::property::one_line;
 use crate::schema::api::{
@@ -85,10 +85,6 @@ impl Api for SaslAuthenticate {
             Err(message) => failed(ErrorCode::SaslAuthenticationFailed, &message),
         }
     }
-}
-
-fn has_failed(connection: &ConnectionInfo) -> bool {
-    connection.session.as_ref().is_some_and(|session| session.has_failed())
 }
 
 /// Takes a message that follows SaslHandshake v0. That framing cannot report a failure, so one only closes the connection.

@@ -1,5 +1,6 @@
 //! ApiVersions: what is served, and which features are in force (KIP-35, KIP-511, KIP-584).
 
+use crate::api::session;
 use crate::api::{Answer, Api, On, RequestContext, Response, registry};
 use crate::controller::decide::features::kraft_version;
 use crate::metadata::supported::KRAFT_VERSION;
@@ -24,7 +25,14 @@ impl Api for ApiVersions {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=5;
     const ON: On = On::Both;
 
+    fn sends_away(cx: &RequestContext) -> bool {
+        session::has_failed(&cx.connection)
+    }
+
     async fn handle(cx: &RequestContext, request: ApiVersionsRequest) -> ApiVersionsResponse {
+        if session::has_failed(&cx.connection) {
+            return failed(ErrorCode::IllegalSaslState);
+        }
         if cx.version >= 3 {
             if !is_software_word(&request.client_software_name)
                 || !is_software_word(&request.client_software_version)

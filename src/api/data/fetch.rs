@@ -477,13 +477,14 @@ impl ReadableTopics<'_> {
 
 /// The response to a client that fetches as a node without CLUSTER_ACTION. No partition and no session is touched.
 fn not_a_node(cx: &RequestContext, request: &FetchRequest) -> Response {
-    let (request_error, partition_error) = if cx.connection.listener.is_controller {
-        (ErrorCode::ClusterAuthorizationFailed, ErrorCode::ClusterAuthorizationFailed)
-    } else if request.session_epoch > 0 {
+    let failed = |error| fetch_response::encode(cx, error, 0, Vec::new(), &[]);
+    let (request_error, partition_error) = match cx.connection.listener.is_controller {
+        // Kafka repeats a request's error for each partition only in the versions without topic ids.
+        true if cx.version >= TOPIC_ID_FROM => return failed(ErrorCode::ClusterAuthorizationFailed),
+        true => (ErrorCode::ClusterAuthorizationFailed, ErrorCode::ClusterAuthorizationFailed),
         // An incremental fetch may name no partition. The full fetch that follows this error gets the denial.
-        return fetch_response::encode(cx, ErrorCode::FetchSessionIdNotFound, 0, Vec::new(), &[]);
-    } else {
-        (ErrorCode::None, ErrorCode::TopicAuthorizationFailed)
+        false if request.session_epoch > 0 => return failed(ErrorCode::FetchSessionIdNotFound),
+        false => (ErrorCode::None, ErrorCode::TopicAuthorizationFailed),
     };
     let topics = request.topics.iter().map(|topic| TopicAnswer {
         topic: &topic.topic,
