@@ -182,13 +182,18 @@ impl Library {
         if major & ffi::ERROR_BITS == 0 {
             return Ok(major);
         }
-        // The minor status is Kerberos's own and more specific. Its details are thread-local, so it is described at once.
-        let (status, kind) = if minor == 0 { (major, ffi::MAJOR_CODE) } else { (minor, ffi::MINOR_CODE) };
+        // The minor status is Kerberos's own and more specific, unless it stands for zero. Its details are thread-local.
+        let detail =
+            (minor != 0).then(|| self.describe(minor, ffi::MINOR_CODE)).filter(|text| text != "Success");
+        Err(GssError(detail.unwrap_or_else(|| self.describe(major, ffi::MAJOR_CODE))))
+    }
+
+    fn describe(&self, status: u32, kind: c_int) -> String {
         // SAFETY: All pointers are valid for the call, and the mechanism is optional.
         let (_, text) = self.with_output(|text| unsafe {
             (self.0.gss_display_status)(&mut 0, status, kind, null(), &mut 0, text)
         });
-        Err(GssError(String::from_utf8_lossy(&text).trim_end_matches('\0').to_owned()))
+        String::from_utf8_lossy(&text).trim_end_matches('\0').to_owned()
     }
 
     fn call_for_bytes(
