@@ -181,7 +181,7 @@ fn a_regular_expression_matches_only_topics_that_the_subscriber_may_describe() {
 }
 
 #[test]
-fn a_shared_regular_expression_matches_only_topics_that_every_subscriber_may_describe() {
+fn a_shared_regular_expression_is_resolved_for_the_subscriber_that_starts_the_resolution() {
     on_a_node_with(SECURED, |machine, mut admin| async move {
         for topic in ["logs-a", "logs-b"] {
             make_topic(&mut admin, topic).await;
@@ -191,8 +191,10 @@ fn a_shared_regular_expression_matches_only_topics_that_every_subscriber_may_des
         let mut alice = RegexMember::new(&machine, ALICE).await;
         await_assignment(&machine, &mut [&mut alice], &["logs-a", "logs-b"]).await;
         let mut bob = RegexMember::new(&machine, BOB).await;
-        await_assignment(&machine, &mut [&mut bob, &mut alice], &["logs-b"]).await;
-        // Bob's session expires.
+        await_assignment(&machine, &mut [&mut bob, &mut alice], &["logs-a", "logs-b"]).await;
+        // Alice's session expires, and then Bob's.
+        await_assignment(&machine, &mut [&mut bob], &["logs-b"]).await;
+        let mut alice = RegexMember::new(&machine, ALICE).await;
         await_assignment(&machine, &mut [&mut alice], &["logs-a", "logs-b"]).await;
     });
 }

@@ -39,6 +39,13 @@ pub(super) async fn server(
     Ok(Arc::new(server::OAuthServer::new(env, config, options).await?))
 }
 
+/// True for Kafka's development setup, in which a listener accepts unsigned tokens. The arguments are those of [`server`].
+pub(super) fn is_unsecured(config: &ListenerConfig, options: &JaasOptions) -> bool {
+    config.text(key_cache::JWKS_URL).is_none()
+        && config.text("sasl.server.callback.handler.class").is_none()
+        && options.keys().any(|option| option.starts_with("unsecured"))
+}
+
 /// The login of this node. The arguments are those of [`server`].
 pub(super) async fn client(
     env: &Env,

@@ -297,6 +297,21 @@ async fn gssapi_settings_that_cannot_work_stop_the_start() {
 }
 
 #[tokio::test]
+async fn oauthbearer_for_unsigned_tokens_is_never_offered() {
+    const KEY: &str = "listener.name.client.oauthbearer.sasl.jaas.config";
+    let module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
+    let (unsigned, incomplete) =
+        (format!("{module} unsecuredLoginStringClaim_sub=admin;"), format!("{module};"));
+    let server = start(&listener(&[(ENABLED, "OAUTHBEARER,SCRAM-SHA-256"), (KEY, &unsigned)])).await.unwrap();
+    assert_eq!(server.mechanisms(), ["SCRAM-SHA-256"]);
+    assert!(server.begin("OAUTHBEARER").is_none());
+    for (mechanisms, jaas) in [("OAUTHBEARER", &unsigned), ("OAUTHBEARER,SCRAM-SHA-256", &incomplete)] {
+        let error = start(&listener(&[(ENABLED, mechanisms), (KEY, jaas)])).await.err().unwrap();
+        assert_eq!(error.key, "sasl.oauthbearer.jwks.endpoint.url");
+    }
+}
+
+#[tokio::test]
 async fn an_unknown_mechanism_is_rejected_with_the_key_to_set() {
     for (mechanisms, expected) in
         [("SCRAM-SHA-256,NTLM", "NTLM"), ("plain", "\"plain\""), ("", "no mechanism")]

@@ -1,6 +1,7 @@
 //! The principals on whose behalf regular expressions are resolved.
 //!
-//! All subscribers of an expression share one list of topics, so a topic is on it only if each of them may describe it.
+//! All subscribers of an expression share one list of topics. As in Kafka, it holds those that the subscriber whose heartbeat
+//! started the resolution may describe. Unlike in Kafka, a member never resolves an expression that it does not subscribe to.
 //! Principals are not stored in the log. A new coordinator learns them from heartbeats, and leaves an expression as it was
 //! resolved until one of its subscribers has sent a heartbeat.
 
@@ -58,7 +59,7 @@ pub(in super::super) struct Subscribers {
 #[derive(Default, Debug)]
 struct GroupSubscribers {
     members: BTreeMap<MemberId, (Arc<str>, TopicAccess)>,
-    /// True if `members` changed since the last resolution started.
+    /// True if a member left or an expression got its first known subscriber since the last resolution started.
     has_changed: bool,
 }
 
@@ -74,8 +75,8 @@ impl Subscribers {
         let group = self.groups.entry(group.clone()).or_default();
         let known = group.members.get(member);
         if known.is_none_or(|(known, access)| known != regex || access.client != sender.client) {
+            group.has_changed |= group.members.values().all(|(known, _)| known != regex);
             group.members.insert(member.clone(), (regex.clone(), sender.clone()));
-            group.has_changed = true;
         }
     }
 
@@ -94,28 +95,27 @@ impl Subscribers {
         self.groups.get(group).is_some_and(|group| group.has_changed)
     }
 
-    /// Returns the expressions that can be resolved now, each with the distinct clients that must be allowed to describe a match.
+    /// Returns the expressions that can be resolved now, each with the client that must be allowed to describe a match.
     pub(super) fn start_resolution(
         &mut self,
         id: &str,
         group: &ConsumerGroup,
-    ) -> Vec<(Arc<str>, Vec<TopicAccess>)> {
-        if self.sender.is_none() {
-            return group.regex_subscribers().keys().map(|regex| (regex.clone(), Vec::new())).collect();
-        }
+    ) -> Vec<(Arc<str>, Option<TopicAccess>)> {
+        let Some(sender) = &self.sender else {
+            return group.regex_subscribers().keys().map(|regex| (regex.clone(), None)).collect();
+        };
         let Some(known) = self.groups.get_mut(id) else { return Vec::new() };
         known.has_changed = false;
         // A heartbeat whose records could not be appended leaves an entry that the group does not confirm.
         known.members.retain(|id, (regex, _)| {
             group.member(id).is_some_and(|member| member.subscription.regex.as_ref() == Some(regex))
         });
-        let mut clients: BTreeMap<&Arc<str>, BTreeMap<&Client, &TopicAccess>> = BTreeMap::new();
+        let mut chosen: BTreeMap<&Arc<str>, &TopicAccess> = BTreeMap::new();
         for (regex, access) in known.members.values() {
-            clients.entry(regex).or_default().insert(&access.client, access);
+            if access.client == sender.client || !chosen.contains_key(regex) {
+                chosen.insert(regex, access);
+            }
         }
-        clients
-            .into_iter()
-            .map(|(regex, all)| (regex.clone(), all.into_values().cloned().collect()))
-            .collect()
+        chosen.into_iter().map(|(regex, access)| (regex.clone(), Some(access.clone()))).collect()
     }
 }

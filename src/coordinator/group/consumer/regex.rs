@@ -24,10 +24,10 @@ pub struct Resolution {
 
 /// Finds out what matches. Takes time in proportion to all names with all expressions, which other groups must not wait
 /// for.
-pub(super) fn resolve(regexes: Vec<(Arc<str>, Vec<TopicAccess>)>, image: &MetadataImage) -> Resolution {
-    let one = |(regex, subscribers): (Arc<str>, Vec<TopicAccess>)| {
+pub(super) fn resolve(regexes: Vec<(Arc<str>, Option<TopicAccess>)>, image: &MetadataImage) -> Resolution {
+    let one = |(regex, subscriber): (Arc<str>, Option<TopicAccess>)| {
         let mut topics = matching(&regex, image);
-        topics.retain(|topic| subscribers.iter().all(|subscriber| subscriber.may_describe(topic)));
+        topics.retain(|topic| subscriber.as_ref().is_none_or(|subscriber| subscriber.may_describe(topic)));
         (regex, topics)
     };
     Resolution { topics: regexes.into_iter().map(one).collect(), version: image.offset() }
