@@ -219,7 +219,13 @@ async fn register(
         };
         // An earlier incarnation is forgotten when its session ends; a controller comes when a majority of them is up.
         let passes = match &failed {
-            ControllerError::Refused(e) => e.code == ErrorCode::DuplicateBrokerRegistration,
+            // A controller that has not loaded its ACLs yet denies every principal that is not a super user.
+            ControllerError::Refused(e) => {
+                matches!(
+                    e.code,
+                    ErrorCode::DuplicateBrokerRegistration | ErrorCode::ClusterAuthorizationFailed
+                )
+            }
             ControllerError::NotController(_) | ControllerError::TimedOut | ControllerError::Busy => true,
         };
         let failed = explained(failed, registration, &controller.setbacks());
@@ -254,6 +260,9 @@ fn explained(failed: ControllerError, registration: &BrokerRegistration, setback
         }
         ErrorCode::DuplicateBrokerRegistration => {
             format!("another broker that is up has the node.id {}", registration.id)
+        }
+        ErrorCode::ClusterAuthorizationFailed => {
+            "this node's principal lacks CLUSTER_ACTION on the cluster; add it to super.users on the controllers".to_owned()
         }
         ErrorCode::UnsupportedVersion => {
             "the cluster has feature levels that this release has not; start a newer one".to_owned()

@@ -54,6 +54,24 @@ pub(super) fn with_and_without_forwarding(test: impl AsyncFn(Cluster)) {
     }
 }
 
+impl Member {
+    async fn start(net: &SimNet, id: NodeId, properties: Vec<String>) -> Member {
+        let host = net.host(&format!("node-{id}"));
+        let env = Env {
+            clock: Arc::new(SimClock::new()),
+            disk: Arc::new(SimDisk::new()),
+            net: Arc::new(host.clone()),
+            seeds: Seeds::from_seed(id as u64),
+            tasks: Tasks::simulated(),
+        };
+        let cluster_id = Some("4L6g3nShT-eMCtK--X86sw".to_owned());
+        let arguments = StartArgs { overrides: properties, cluster_id, ..StartArgs::default() };
+        let setup = prepare(&env, &arguments, &Environment::new()).expect("a valid configuration");
+        let node = Node::start(&env, &setup).await.expect("the node starts");
+        Member { env, net: host, node }
+    }
+}
+
 impl Cluster {
     /// Starts the broker and this many dedicated controllers, numbered from 1. Without any, the broker is the controller too.
     pub(super) async fn start(controllers: NodeId, overrides: &[&str]) -> Cluster {
@@ -80,21 +98,8 @@ impl Cluster {
                 format!("controller.quorum.voters={}", voter_list.join(",")),
             ];
             properties.extend(COMMON.iter().chain(overrides).map(|&property| property.to_owned()));
-            let host = net.host(&format!("node-{id}"));
-            let env = Env {
-                clock: Arc::new(SimClock::new()),
-                disk: Arc::new(SimDisk::new()),
-                net: Arc::new(host.clone()),
-                seeds: Seeds::from_seed(id as u64),
-                tasks: Tasks::simulated(),
-            };
-            let cluster_id = Some("4L6g3nShT-eMCtK--X86sw".to_owned());
-            let arguments = StartArgs { overrides: properties, cluster_id, ..StartArgs::default() };
-            starting.push(async move {
-                let setup = prepare(&env, &arguments, &Environment::new()).expect("a valid configuration");
-                let node = Node::start(&env, &setup).await.expect("the node starts");
-                (id, Member { env, net: host, node })
-            });
+            let net = net.clone();
+            starting.push(async move { (id, Member::start(&net, id, properties).await) });
         }
         let members = futures_util::future::join_all(starting).await.into_iter().collect();
         Cluster { clients: net.host("client"), members }
@@ -177,4 +182,26 @@ pub(super) fn create_topics(names: &[&str]) -> CreateTopicsRequest {
         CreatableTopic::default().with_name(name(topic)).with_num_partitions(1).with_replication_factor(1)
     });
     CreateTopicsRequest::default().with_topics(topics.collect()).with_timeout_ms(30_000)
+}
+
+#[test]
+fn a_broker_without_cluster_action_registers_once_it_is_granted() {
+    runtime(1).block_on(async {
+        let cluster = Cluster::start(0, &[]).await;
+        let own = [
+            "node.id=2".to_owned(),
+            "process.roles=broker".to_owned(),
+            format!("listeners=ADMIN://node-2:{ADMIN}"),
+            format!("advertised.listeners=ADMIN://node-2:{ADMIN}"),
+            format!("controller.quorum.voters={BROKER}@node-{BROKER}:{ALICE_ON_CONTROLLER}"),
+        ];
+        let properties = COMMON.iter().map(|&property| property.to_owned()).chain(own).collect();
+        let grant = async {
+            tokio::time::sleep(Duration::from_secs(20)).await;
+            assert_eq!(cluster.image().brokers().len(), 1);
+            cluster.allow(&[(Operation::ClusterAction, Resource::Cluster)]).await;
+        };
+        let (_member, ()) = tokio::join!(Member::start(&cluster.clients, 2, properties), grant);
+        assert_eq!(cluster.image().brokers().len(), 2);
+    });
 }
