@@ -185,7 +185,8 @@ def test_certificates_are_replaced_by_file_and_by_alter_configs(new_broker, tmp_
             return connection.getpeercert(binary_form=True) == ssl.PEM_cert_to_DER_cert((FIXTURES / certificate).read_text())
 
     def alter(**settings):
-        entries = [ConfigEntry(f"listener.name.ssl.ssl.keystore.{key}", str(value), incremental_operation=AlterConfigOpType.SET) for key, value in settings.items()]
+        entries = [ConfigEntry(f"listener.name.ssl.ssl.keystore.{key}", str(value), incremental_operation=AlterConfigOpType.SET)
+                   for key, value in settings.items()]
         [done] = admin.incremental_alter_configs([ConfigResource("broker", "1", incremental_configs=entries)]).values()
         done.result(60)
 

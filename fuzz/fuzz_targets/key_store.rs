@@ -1,6 +1,7 @@
 //! Any bytes are a key store, a trust store or an error, within bounded time and memory.
 
 #![no_main]
+#![allow(clippy::disallowed_types)] // `fuzz_target!` writes its debug output to a file.
 
 use libfuzzer_sys::fuzz_target;
 use ottla::security::tls::fuzzing::read_store;

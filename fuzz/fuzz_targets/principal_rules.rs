@@ -1,6 +1,7 @@
 //! Any bytes are formatted as an X.500 name or rejected, and any mapping rules are applied or rejected.
 
 #![no_main]
+#![allow(clippy::disallowed_types)] // `fuzz_target!` writes its debug output to a file.
 
 use libfuzzer_sys::fuzz_target;
 use ottla::security::tls::fuzzing::{format_name, map_principal};

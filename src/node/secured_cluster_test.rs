@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use super::Node;
 use super::test_node::name;
-use crate::cli::Environment;
-use crate::cli::start::{StartArgs, prepare};
 use crate::env::{Env, Seeds, Tasks};
 use crate::metadata::MetadataImage;
 use crate::schema::api::create_acls_request::AclCreation;
@@ -19,6 +17,7 @@ use crate::sim::client::Client;
 use crate::sim::clock::SimClock;
 use crate::sim::disk::SimDisk;
 use crate::sim::net::SimNet;
+use crate::sim::node::start_unformatted;
 use crate::sim::runner::runtime;
 use crate::types::{NodeId, Rng};
 
@@ -64,10 +63,7 @@ impl Member {
             seeds: Seeds::from_seed(id as u64),
             tasks: Tasks::simulated(),
         };
-        let cluster_id = Some("4L6g3nShT-eMCtK--X86sw".to_owned());
-        let arguments = StartArgs { overrides: properties, cluster_id, ..StartArgs::default() };
-        let setup = prepare(&env, &arguments, &Environment::new()).expect("a valid configuration");
-        let node = Node::start(&env, &setup).await.expect("the node starts");
+        let node = start_unformatted(&env, properties).await;
         Member { env, net: host, node }
     }
 }

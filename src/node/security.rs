@@ -215,7 +215,7 @@ pub(super) async fn load_acls_on_controller(
     let has_caught_up = |image: &MetadataImage| {
         let is_registered = image.controllers().get(node_id).is_some_and(|it| it.incarnation == incarnation);
         let cannot_register =
-            image.brokers().len() > 0 && image.features().metadata_version() < CONTROLLER_REGISTRATION;
+            !image.brokers().is_empty() && image.features().metadata_version() < CONTROLLER_REGISTRATION;
         is_registered || cannot_register
     };
     let mut image = publisher.image();

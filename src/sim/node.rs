@@ -333,6 +333,15 @@ fn format_with(
     format(env, &setup.config, &adapt(FormatOptions::new(&setup.cluster_id)), &mut |_| {})
 }
 
+/// Starts a node on an empty disk with exactly these properties, for tests whose listeners differ from a [`Machine`]'s.
+#[cfg(test)]
+pub(crate) async fn start_unformatted(env: &Env, overrides: Vec<String>) -> Node {
+    let cluster_id = Some("4L6g3nShT-eMCtK--X86sw".to_owned());
+    let arguments = StartArgs { overrides, cluster_id, ..StartArgs::default() };
+    let setup = prepare(env, &arguments, &Environment::new()).expect("a valid configuration");
+    Node::start(env, &setup).await.expect("the node starts")
+}
+
 /// True if a node has said that it could not do something for want of room on its disk.
 pub fn is_for_want_of_room(why: &str) -> bool {
     let of_system = io::Error::from(io::ErrorKind::StorageFull).to_string();

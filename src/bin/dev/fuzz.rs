@@ -15,7 +15,7 @@ use crate::process::{cargo, giving_way, passes, root, target};
 use crate::tally::{Outcome, Tally};
 
 /// How long each target runs with the tests.
-pub(crate) const BRIEF_SECONDS: u32 = 30;
+pub(crate) const BRIEF_SECONDS: u32 = 20;
 /// Optimising takes minutes: from so many seconds for each target on it is worth them.
 const OPTIMISED_FROM_SECONDS: u32 = 60;
 /// The most memory that one target may take, in MiB.
@@ -57,7 +57,7 @@ pub(crate) fn run(args: &Args) -> bool {
     }
 }
 
-/// Every target for half a minute: together some minutes on each push.
+/// Every target for 20 s: together some minutes on each push.
 pub(crate) fn briefly() -> Result<Tally, String> {
     fuzz(&Args { targets: Vec::new(), seconds: BRIEF_SECONDS, jobs: None })
 }

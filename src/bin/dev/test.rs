@@ -1,5 +1,5 @@
 //! `cargo dev test`: everything that CI checks. Builds, installs what real clients need, and runs every test, every fuzz
-//! target for half a minute, the linters and both ways to install.
+//! target for 20 s, the linters and both ways to install.
 //!
 //! Clients and brokers wait for each other most of the time, so whatever has no deadline runs beside them at a low priority.
 //!

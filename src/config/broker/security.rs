@@ -40,7 +40,7 @@ properties! {
         Is("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"), Any,
         PerBroker,
         ignored: PLUGIN;
-    /// Class that responses a SASL client's questions.
+    /// Callback handler class of a SASL client.
     "sasl.client.callback.handler.class", Class, Null, Any, ReadOnly,
         ignored: PLUGIN;
     /// SASL mechanisms that are offered. Read from the file at start; a dynamic value has no effect.
@@ -127,8 +127,8 @@ properties! {
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", Long, Is("10000"), Any, ReadOnly;
     /// How long fetching keys backs off after the first failure.
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", Long, Is("100"), Any, ReadOnly;
-    /// `https:`, `http:` or `file:` URL of the provider's JSON Web Key Set. It must be on the [allow-
-    /// list](oauth.md#allow-lists).
+    /// `https:`, `http:` or `file:` URL of the provider's JSON Web Key Set. It must be on the
+    /// [allow-list](oauth.md#allow-lists).
     "sasl.oauthbearer.jwks.endpoint.url", String, Null, Any, ReadOnly;
     /// How this node obtains its token. Only Kafka's own classes are accepted.
     "sasl.oauthbearer.jwt.retriever.class", Class,
@@ -142,8 +142,8 @@ properties! {
     "sasl.oauthbearer.scope.claim.name", String, Is("scope"), Any, ReadOnly;
     /// Claim that holds a token's user.
     "sasl.oauthbearer.sub.claim.name", String, Is("sub"), Any, ReadOnly;
-    /// URL of the provider's token endpoint, or `file:` URL of a token. It must be on the [allow-list](oauth.md#allow-
-    /// lists).
+    /// URL of the provider's token endpoint, or `file:` URL of a token. It must be on the
+    /// [allow-list](oauth.md#allow-lists).
     "sasl.oauthbearer.token.endpoint.url", String, Null, Any, ReadOnly;
     /// Handler that checks clients' credentials. Only Kafka's own classes are accepted.
     "sasl.server.callback.handler.class", Class, Null, Any, ReadOnly;

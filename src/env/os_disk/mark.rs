@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     fn marked() -> (File, IntactMark<Linux>) {
-        let (file, mark) = (tempfile::tempfile_in("/dev/shm").unwrap(), IntactMark::new());
+        let (file, mark) = (tempfile::tempfile_in("/dev/shm").expect("a file in memory"), IntactMark::new());
         mark.set(&file, true);
         (file, mark)
     }
