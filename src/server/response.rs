@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use crate::api::{Part, Response};
 use crate::env::{Conn, Tasks};
+use crate::security::tls::PLAINTEXT_OFFSET;
 use crate::storage::FileSlice;
 
 /// How many slices one write gathers at most.
@@ -282,14 +283,14 @@ impl Outbox {
     /// Turns the next piece of the file at the front into bytes.
     fn copy_file(&mut self, len: u64) -> io::Result<usize> {
         let Some(Part::File(slice)) = self.parts.front_mut() else { return Ok(0) };
-        let mut piece = vec![0; (len as usize).min(COPY_BYTES)];
-        let read = slice.file.read_at(slice.position, &mut piece)?;
+        let mut piece = vec![0; PLAINTEXT_OFFSET + (len as usize).min(COPY_BYTES)];
+        let read = slice.file.read_at(slice.position, &mut piece[PLAINTEXT_OFFSET..])?;
         if read == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        piece.truncate(read);
+        piece.truncate(PLAINTEXT_OFFSET + read);
         self.take_from_file(read);
-        self.parts.push_front(Part::Bytes(Bytes::from(piece)));
+        self.parts.push_front(Part::Bytes(Bytes::from(piece).slice(PLAINTEXT_OFFSET..)));
         Ok(0)
     }
 

@@ -28,6 +28,7 @@ use tokio::sync::Semaphore;
 use self::certificate::Certificate;
 use self::configs::{Configs, Inputs};
 pub(crate) use self::store::decode_private_key;
+pub(crate) use self::stream::PLAINTEXT_OFFSET;
 use self::stream::ScratchPool;
 use super::{ListenerConfig, Principal, SecurityConfigError};
 use crate::config::property::one_line;

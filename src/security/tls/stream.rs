@@ -26,8 +26,11 @@ const FRAGMENT_BYTES: usize = 16 << 10;
 const RECORD_BYTES_MAX: usize = 5 + FRAGMENT_BYTES + 2048;
 /// The most plaintext that one write accepts, and so about the most that a connection holds for a peer that does not read.
 const WRITE_BYTES_MAX: usize = 256 << 10;
+/// How far into its allocation plaintext should start. rustls copies it to 5 bytes past a page boundary, and on AMD Zen 3 a copy is 25 times
+/// slower if its destination lies 1 to 31 bytes further into a page than its source. The same holds for the copy of the record.
+pub(crate) const PLAINTEXT_OFFSET: usize = 64;
 /// Holds the records of one write with their headers and tags, and one fragment that is being gathered.
-const SCRATCH_BYTES: usize = WRITE_BYTES_MAX + 4096 + FRAGMENT_BYTES;
+const SCRATCH_BYTES: usize = PLAINTEXT_OFFSET + WRITE_BYTES_MAX + 4096 + FRAGMENT_BYTES;
 /// The most undecrypted input: a handshake message of rustls's maximum size and the start of a record.
 const INPUT_BYTES_MAX: usize = (64 << 10) + RECORD_BYTES_MAX;
 /// Stops a peer that provokes protocol responses and never reads them.
@@ -243,7 +246,7 @@ impl<S: Side> Session<S> {
         parts: &[IoSlice<'_>],
         more_follows: bool,
     ) -> io::Result<usize> {
-        let (fragment, records) = scratch.split_at_mut(FRAGMENT_BYTES);
+        let (fragment, records) = scratch[PLAINTEXT_OFFSET..].split_at_mut(FRAGMENT_BYTES);
         let total: usize = parts.iter().map(|part| part.len()).sum();
         let accepted = total.min(WRITE_BYTES_MAX);
         let (mut left, mut gathered, mut len) = (accepted, 0, 0);
