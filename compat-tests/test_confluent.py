@@ -334,7 +334,7 @@ def test_admin_records_and_offsets(admin, broker, topic):
         producer.produce(t, b"x", timestamp=1_700_000_000_000 + (n if n != 70 else 1000))
     assert producer.flush(90) == 0
     tp = TopicPartition(t, 0)
-    assert admin.delete_records([TopicPartition(t, 0, 40)])[TopicPartition(t, 0, 40)].result(90).low_watermark == 40
+    assert answered(lambda: admin.delete_records([TopicPartition(t, 0, 40)])[TopicPartition(t, 0, 40)].result(90)).low_watermark == 40
     with pytest.raises(KafkaException) as e:
         admin.delete_records([TopicPartition(t, 0, 4000)])[TopicPartition(t, 0, 4000)].result(90)
     assert e.value.args[0].code() == KafkaError.OFFSET_OUT_OF_RANGE

@@ -95,7 +95,7 @@ def test_mirror_maker_takes_a_topic_and_a_group_along(new_broker):
     fill(here, "orders", [b"%d" % n for n in range(400)], partitions=2)
     admin = admin_at(here.bootstrap)
     first = TopicPartition("orders", 0, 50)  # so that offsets differ there
-    admin.delete_records([first])[first].result(90)
+    answered(lambda: admin.delete_records([first])[first].result(90))
     consumer = Consumer({"bootstrap.servers": here.bootstrap, "group.id": "billing"})
     answered(lambda: consumer.commit(offsets=[TopicPartition("orders", p, 200) for p in range(2)], asynchronous=False))
     consumer.close()

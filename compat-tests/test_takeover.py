@@ -102,7 +102,7 @@ def test_goes_on_with_the_others_directory(first, second, ends):
     for topic, codec in CODECS.items():
         handed.produce(topic, range(RECORDS), **({"compression.type": codec} if codec else {}))
     handed.produce("cut", range(30))
-    assert admin.delete_records([TopicPartition("cut", 0, 4)])[TopicPartition("cut", 0)].result(90).low_watermark == 4
+    assert answered(lambda: admin.delete_records([TopicPartition("cut", 0, 4)])[TopicPartition("cut", 0)].result(90)).low_watermark == 4
     expected = {p: list(range(p, RECORDS, PARTITIONS)) for p in range(PARTITIONS)}
     commit(handed, "by-hand", [(11, "m0"), (22, ""), (33, "m2")])
     read_by_members(handed, "members", 500)
