@@ -41,6 +41,9 @@ pub mod security;
 
 pub mod client;
 
+#[cfg(not(fuzzing))]
+pub(crate) mod admin;
+
 pub mod quorum;
 
 pub mod controller;

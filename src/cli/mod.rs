@@ -3,11 +3,13 @@
 //! Commands parse, call one thing, and print one line when it fails. A command that formats or inspects storage takes
 //! the options of Kafka's storage tool.
 
+mod commands;
 mod dev_cluster;
 mod docker_secrets;
 pub mod docker_start;
 pub mod format;
 mod info;
+mod kafka_tools;
 pub mod logging;
 mod mend;
 pub mod releases;
@@ -96,7 +98,11 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let environment: Environment = std::env::vars_os()
         .filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)))
         .collect();
-    let cli = match Cli::try_parse_from(by_other_names(args)) {
+    let args = by_other_names(args);
+    if let Some(tool) = args.first().and_then(|program| kafka_tools::find(Path::new(program))) {
+        return tool(&Env::os(), &environment, args);
+    }
+    let cli = match Cli::try_parse_from(args) {
         Ok(cli) => cli,
         Err(mut error) => {
             // An unquoted space in --add-scram or --override turns the rest of it into an argument of its own, which clap would repeat.

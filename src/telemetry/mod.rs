@@ -5,5 +5,6 @@
 pub(crate) mod lines;
 pub mod log_level;
 mod repeats;
+pub(crate) mod text;
 
 pub use repeats::Repeats;

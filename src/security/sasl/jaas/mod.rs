@@ -222,3 +222,23 @@ fn expanded(mut entry: ModuleEntry, layers: &Layers) -> Result<ModuleEntry, Stri
     }
     Ok(entry)
 }
+
+/// Writes a login module as the value of `sasl.jaas.config`.
+pub(crate) fn property_text<'a>(
+    class: &str,
+    options: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> String {
+    let quote =
+        |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"));
+    let options: Vec<String> =
+        options.into_iter().map(|(key, value)| format!("{key}={}", quote(value))).collect();
+    format!("{class} required {};", options.join(" "))
+}
+
+/// The first module of the `KafkaClient` section of a JAAS file, as the value of `sasl.jaas.config`.
+pub(crate) fn client_property(disk: &dyn crate::env::Disk, path: &str) -> Result<Option<String>, String> {
+    let content = disk::read_file(disk, path.as_ref(), FILE_BYTES_MAX).map_err(|e| e.to_string())?;
+    let file = syntax::parse_file(&crate::config::encoding::decode(&content)).map_err(|e| e.to_string())?;
+    let module = file.get("KafkaClient").and_then(|modules| modules.first());
+    Ok(module.map(|it| property_text(&it.class, it.options.iter().map(|(key, value)| (&**key, &**value)))))
+}

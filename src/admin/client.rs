@@ -1,0 +1,252 @@
+//! Connections to brokers, version negotiation and retries.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use kafka_protocol::protocol::{Request, StrBytes};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Address, AdminError, ClientSettings, KafkaError};
+use crate::client::connector::Connector;
+use crate::client::{CallError, Connection, ConnectionSettings};
+use crate::config::endpoint::SecurityProtocol;
+use crate::env::{Env, Net as _};
+use crate::schema::api::{ApiVersionsRequest, ApiVersionsResponse};
+use crate::types::NodeId;
+use crate::wire::versions;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Lets a broker report its own timeout before the client gives up on the connection.
+const RESPONSE_MARGIN: Duration = Duration::from_secs(5);
+/// Long enough for a failover, and short enough for a person who waits for the error.
+const UNREACHABLE_RETRY_MAX: Duration = Duration::from_secs(5);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+/// Where a request goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Target {
+    /// A bootstrap server. Brokers forward admin requests to the controller.
+    Any,
+    /// The advertised address of this broker.
+    Broker(NodeId),
+}
+
+/// An open connection, with what the node supports.
+pub(crate) struct Link {
+    connection: Connection,
+    replace_at: Option<Instant>,
+    pub(crate) address: Address,
+    pub(crate) api_versions: ApiVersionsResponse,
+}
+
+/// A client for one command. A broker serves the requests of a connection in turn, so work that runs beside long fetches needs a
+/// client of its own.
+pub(crate) struct AdminClient {
+    env: Env,
+    connector: Connector,
+    protocol: SecurityProtocol,
+    client_id: Arc<str>,
+    bootstrap: Vec<Address>,
+    timeout: Duration,
+    links: Mutex<BTreeMap<Target, Arc<Link>>>,
+    /// The advertised addresses from the last metadata.
+    pub(super) brokers: Mutex<BTreeMap<NodeId, Address>>,
+}
+
+impl AdminClient {
+    /// Connects to a bootstrap server.
+    pub(crate) async fn connect(env: &Env, settings: &ClientSettings) -> Result<AdminClient, AdminError> {
+        let client = AdminClient {
+            env: env.clone(),
+            connector: settings.connector(env).await?,
+            protocol: settings.protocol()?,
+            client_id: settings.get("client.id").unwrap_or("ottla-cli").into(),
+            bootstrap: settings.bootstrap()?,
+            timeout: settings.timeout()?,
+            links: Mutex::default(),
+            brokers: Mutex::default(),
+        };
+        client.link(Target::Any).await?;
+        Ok(client)
+    }
+
+    /// The timeout of one operation, for the `timeout_ms` fields of requests.
+    pub(crate) fn timeout_ms(&self) -> i32 {
+        i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX)
+    }
+
+    /// Sends `request` in the newest of `versions` that the node supports. It is not retried.
+    pub(crate) async fn call<R: Request>(
+        &self,
+        target: Target,
+        versions: RangeInclusive<i16>,
+        request: &R,
+    ) -> Result<R::Response, AdminError> {
+        let version = self.version::<R>(target, versions).await?;
+        let link = self.link(target).await?;
+        let response =
+            link.connection.call(version, request, Instant::now() + self.timeout + RESPONSE_MARGIN).await;
+        response.map_err(|error| match (error, api_name(R::KEY), &link.address) {
+            (CallError::Encode(why), api, address) => {
+                AdminError::Other(format!("{address} supports {api} only up to version {version}, which cannot carry this request: {why}"))
+            }
+            (CallError::Lost(why), api, address) if matches!(self.protocol, SecurityProtocol::Plaintext | SecurityProtocol::Ssl) => {
+                AdminError::Disconnected(format!(
+                    "{address} closed the connection during {api} ({why}). If its listener uses SASL, pass the client settings with \
+                     --command-config"
+                ))
+            }
+            (error, api, address) => AdminError::Disconnected(format!("{api} at {address} failed: {error}")),
+        })
+    }
+
+    /// The version that [`AdminClient::call`] uses, for requests whose fields depend on it.
+    pub(crate) async fn version<R: Request>(
+        &self,
+        target: Target,
+        versions: RangeInclusive<i16>,
+    ) -> Result<i16, AdminError> {
+        let link = self.link(target).await?;
+        let supported = link.api_versions.api_keys.iter().find(|api| api.api_key == R::KEY);
+        let newest = supported
+            .map(|api| (api.max_version.min(*versions.end()), api.min_version.max(*versions.start())));
+        newest.filter(|(newest, oldest)| newest >= oldest).map(|(newest, _)| newest).ok_or_else(|| {
+            let why =
+                format!("{} does not support {} in versions {versions:?}", link.address, api_name(R::KEY));
+            KafkaError::new(crate::types::ErrorCode::UnsupportedVersion, why).into()
+        })
+    }
+
+    /// Repeats `attempt` while it fails with a retriable error, until the timeout. It must be safe to repeat, and must look leaders and
+    /// coordinators up itself.
+    pub(crate) async fn retrying<T>(
+        &self,
+        mut attempt: impl AsyncFnMut() -> Result<T, AdminError>,
+    ) -> Result<T, AdminError> {
+        let (started, mut backoff) = (Instant::now(), Duration::from_millis(10));
+        loop {
+            let result = attempt().await;
+            let patience = match &result {
+                Err(AdminError::Unreachable(_) | AdminError::Disconnected(_)) => {
+                    self.timeout.min(UNREACHABLE_RETRY_MAX)
+                }
+                Err(error) if error.is_retriable() => self.timeout,
+                _ => return result,
+            };
+            if started.elapsed() + backoff >= patience {
+                return result;
+            }
+            sleep(backoff).await;
+            backoff = BACKOFF_MAX.min(2 * backoff);
+        }
+    }
+
+    /// The connection to `target`, which is opened if there is none.
+    pub(crate) async fn link(&self, target: Target) -> Result<Arc<Link>, AdminError> {
+        let is_usable = |link: &&Arc<Link>| {
+            !link.connection.is_closed() && link.replace_at.is_none_or(|at| Instant::now() < at)
+        };
+        if let Some(link) = self.links.lock().get(&target).filter(is_usable) {
+            return Ok(Arc::clone(link));
+        }
+        let link = Arc::new(match target {
+            Target::Any => self.open_bootstrap().await?,
+            Target::Broker(id) => self.open_broker(id).await?,
+        });
+        self.links.lock().insert(target, Arc::clone(&link));
+        Ok(link)
+    }
+
+    /// Tries all bootstrap servers at once. Later on, any known broker will do.
+    async fn open_bootstrap(&self) -> Result<Link, AdminError> {
+        let known: Vec<Address> = self.brokers.lock().values().cloned().collect();
+        let mut failures = Vec::new();
+        for addresses in [&self.bootstrap, &known] {
+            let mut attempts: FuturesUnordered<_> =
+                addresses.iter().map(async |it| (it, self.open(it).await)).collect();
+            while let Some((address, opened)) = attempts.next().await {
+                match opened {
+                    Ok(link) => return Ok(link),
+                    Err(AdminError::Unreachable(why)) => failures.push(format!("{address} ({why})")),
+                    Err(other) => return Err(other),
+                }
+            }
+        }
+        failures.sort();
+        failures.dedup();
+        Err(AdminError::Unreachable(format!(
+            "Cannot connect to {}. Start a node with `ottla start`, or name another one with --bootstrap-server",
+            failures.join(", ")
+        )))
+    }
+
+    async fn open_broker(&self, id: NodeId) -> Result<Link, AdminError> {
+        if !self.brokers.lock().contains_key(&id) {
+            Box::pin(self.metadata(Some(&[]))).await?;
+        }
+        let offline = || {
+            AdminError::Unreachable(format!(
+                "Broker {id} is offline or does not exist. Check `ottla cluster health`"
+            ))
+        };
+        let address = self.brokers.lock().get(&id).cloned().ok_or_else(offline)?;
+        self.open(&address).await.map_err(|error| {
+            let AdminError::Unreachable(why) = error else { return error };
+            self.brokers.lock().remove(&id);
+            let bootstrap = self.links.lock().get(&Target::Any).map_or_else(String::new, |link| format!(" {}", link.address));
+            AdminError::Unreachable(format!(
+                "The bootstrap server{bootstrap} responded, but broker {id} advertises {address}, which is unreachable from here \
+                 ({why}). If the broker is running, set its advertised.listeners to an address that this machine can reach"
+            ))
+        })
+    }
+
+    async fn open(&self, address: &Address) -> Result<Link, AdminError> {
+        let limit = self.timeout.min(CONNECT_TIMEOUT);
+        let timed_out = |_| AdminError::Unreachable(format!("no response within {} ms", limit.as_millis()));
+        timeout(limit, self.handshake(address, Instant::now() + 2 * limit)).await.map_err(timed_out)?
+    }
+
+    async fn handshake(&self, address: &Address, deadline: Instant) -> Result<Link, AdminError> {
+        let conn = self.connector.connect(&address.host, address.port).await;
+        let conn = conn.map_err(|error| AdminError::Unreachable(error.to_string()))?;
+        let mismatch = |why: String| {
+            AdminError::Other(format!(
+                "{address} accepted the connection, but the handshake failed ({why}). Check that this is a Kafka listener, and that \
+                 the client settings (--command-config) match its security protocol; this client uses {}",
+                self.protocol.name()
+            ))
+        };
+        let secured =
+            self.connector.secure(conn, &address.host).await.map_err(|error| match error.kind() {
+                io::ErrorKind::PermissionDenied => AdminError::Other(format!(
+                    "Authentication with {address} failed: {error}. Check sasl.mechanism and the credentials"
+                )),
+                _ => mismatch(error.to_string()),
+            })?;
+        let settings =
+            ConnectionSettings { client_id: Arc::clone(&self.client_id), ..ConnectionSettings::default() };
+        let connection = Connection::new(secured.conn, &self.env.tasks, settings);
+        let request = ApiVersionsRequest {
+            client_software_name: StrBytes::from_static_str("ottla"),
+            client_software_version: StrBytes::from_static_str(env!("CARGO_PKG_VERSION")),
+            ..ApiVersionsRequest::default()
+        };
+        // Every broker since Kafka 2.4 supports version 3.
+        let api_versions =
+            connection.call(3, &request, deadline).await.map_err(|error| mismatch(error.to_string()))?;
+        KafkaError::check(api_versions.error_code, None)?;
+        let replace_at = secured.session_lifetime.map(|lifetime| Instant::now() + lifetime * 3 / 4);
+        Ok(Link { connection, replace_at, address: address.clone(), api_versions })
+    }
+}
+
+fn api_name(key: i16) -> &'static str {
+    versions::known(key).map_or("the request", |api| api.name)
+}

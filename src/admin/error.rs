@@ -1,0 +1,101 @@
+//! Errors of the command-line client. Each names the cause and, where there is one, the next step.
+
+use crate::types::ErrorCode;
+
+/// An error that a broker returned for a request or for one of its items.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct KafkaError {
+    pub(crate) code: ErrorCode,
+    pub(crate) message: Option<String>,
+}
+
+impl KafkaError {
+    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> KafkaError {
+        KafkaError { code, message: Some(message.into()) }
+    }
+
+    /// Turns the error fields of a response into a result.
+    pub(crate) fn check(code: i16, message: Option<&str>) -> Result<(), KafkaError> {
+        let message = message.filter(|text| !text.is_empty()).map(str::to_owned);
+        if code == 0 { Ok(()) } else { Err(KafkaError { code: ErrorCode::from_answer(code), message }) }
+    }
+
+    fn next_step(&self) -> Option<&'static str> {
+        Some(match self.code {
+            ErrorCode::UnknownTopicOrPartition => "List the topics with `ottla topics list`",
+            ErrorCode::GroupIdNotFound => "List the groups with `ottla groups list`",
+            ErrorCode::NonEmptyGroup | ErrorCode::GroupSubscribedToTopic => {
+                "Stop the group's consumers first"
+            }
+            ErrorCode::SecurityDisabled => "Set authorizer.class.name on every node to use ACLs",
+            ErrorCode::NotEnoughReplicas
+            | ErrorCode::NotEnoughReplicasAfterAppend
+            | ErrorCode::LeaderNotAvailable
+            | ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::NotController
+            | ErrorCode::RequestTimedOut => "Check the cluster with `ottla cluster health`",
+            code if code.name().ends_with("AUTHORIZATION_FAILED") => {
+                "An administrator can grant the permission with `ottla acls add`"
+            }
+            _ => return None,
+        })
+    }
+}
+
+impl From<ErrorCode> for KafkaError {
+    fn from(code: ErrorCode) -> KafkaError {
+        KafkaError { code, message: None }
+    }
+}
+
+impl std::fmt::Display for KafkaError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.code.name())?;
+        if let Some(message) = &self.message {
+            write!(f, ": {}", message.trim_end_matches('.'))?;
+        }
+        self.next_step().map_or(Ok(()), |step| write!(f, ". {step}"))
+    }
+}
+
+impl std::error::Error for KafkaError {}
+
+/// Why a command failed as a whole.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum AdminError {
+    #[error(transparent)]
+    Kafka(#[from] KafkaError),
+    /// No connection could be opened, so nothing was sent.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The connection failed after the request was sent, so the request may have been carried out.
+    #[error("{0}")]
+    Disconnected(String),
+    /// The arguments or the client settings are wrong. The exit status is 2.
+    #[error("{0}")]
+    Usage(String),
+    #[error("{0}")]
+    Other(String),
+}
+
+impl AdminError {
+    /// True if the same request may succeed later, or at another broker.
+    pub(crate) fn is_retriable(&self) -> bool {
+        match self {
+            AdminError::Kafka(error) => error.code.is_retriable() && !is_missing(error.code),
+            AdminError::Unreachable(_) | AdminError::Disconnected(_) => true,
+            AdminError::Usage(_) | AdminError::Other(_) => false,
+        }
+    }
+}
+
+/// Kafka calls these retriable, but for a person at a terminal they mean a wrong name.
+fn is_missing(code: ErrorCode) -> bool {
+    matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)
+}
+
+impl From<ErrorCode> for AdminError {
+    fn from(code: ErrorCode) -> AdminError {
+        AdminError::Kafka(code.into())
+    }
+}

@@ -1,0 +1,102 @@
+//! Where a command finds its cluster: flags, a client properties file, a named profile, or the environment.
+
+use std::path::PathBuf;
+
+use crate::admin::{AdminError, ClientSettings};
+use crate::cli::{Environment, read_properties};
+use crate::config::{Props, system_properties};
+use crate::env::Env;
+
+const DEFAULT_PROFILE: &str = "default";
+
+#[derive(clap::Args, Clone, Default)]
+pub(in crate::cli) struct ConnectionArgs {
+    /// Brokers to connect to, separated by commas; also $OTTLA_BOOTSTRAP_SERVER [default: localhost:9092]
+    #[arg(short = 'b', long, global = true, value_name = "HOST:PORT")]
+    pub(in crate::cli) bootstrap_server: Option<String>,
+    /// A client properties file with TLS and SASL settings
+    #[arg(long, global = true, value_name = "FILE", conflicts_with = "profile")]
+    pub(in crate::cli) command_config: Option<PathBuf>,
+    /// Read the client properties from ~/.config/ottla/NAME.properties; also $OTTLA_PROFILE
+    #[arg(long, global = true, value_name = "NAME")]
+    pub(in crate::cli) profile: Option<String>,
+    /// A client property, which overrides the file
+    #[arg(short = 'X', long, global = true, value_name = "KEY=VALUE")]
+    pub(in crate::cli) command_property: Vec<String>,
+    /// How long an operation may take [default: 30000]
+    #[arg(long, global = true, value_name = "MS")]
+    pub(in crate::cli) api_timeout_ms: Option<u32>,
+    /// Kafka's tools know neither profiles nor ottla's variables.
+    #[arg(skip)]
+    pub(in crate::cli) ignores_environment: bool,
+}
+
+impl ConnectionArgs {
+    pub(in crate::cli) fn settings(
+        &self,
+        env: &Env,
+        environment: &Environment,
+    ) -> Result<ClientSettings, AdminError> {
+        let mut overrides = Props::new();
+        for text in &self.command_property {
+            let invalid = || {
+                AdminError::Usage(format!(
+                    "Invalid client property {}: use KEY=VALUE",
+                    crate::cli::without_value(text)
+                ))
+            };
+            let (key, value) = text.split_once('=').ok_or_else(invalid)?;
+            overrides.insert(key.trim().to_owned(), value.to_owned());
+        }
+        overrides
+            .extend(self.bootstrap_server.clone().map(|servers| ("bootstrap.servers".to_owned(), servers)));
+        overrides.extend(self.api_timeout_ms.map(|ms| ("default.api.timeout.ms".to_owned(), ms.to_string())));
+        let path = self.file(env, environment)?;
+        let mut props = read_properties(env, path.as_deref(), overrides, environment)
+            .map_err(|error| AdminError::Usage(error.to_string()))?;
+        // A file that is named on the command line takes precedence over the environment.
+        let is_named =
+            self.bootstrap_server.is_some() || self.command_config.is_some() || self.profile.is_some();
+        if let Some(servers) = self.variable(environment, "OTTLA_BOOTSTRAP_SERVER")
+            && !(is_named && props.contains_key("bootstrap.servers"))
+        {
+            props.insert("bootstrap.servers".to_owned(), servers.to_owned());
+        }
+        let system_properties =
+            system_properties::parse(environment.get("KAFKA_OPTS").map_or("", String::as_str));
+        Ok(ClientSettings { props, system_properties })
+    }
+
+    fn variable<'a>(&self, environment: &'a Environment, name: &str) -> Option<&'a str> {
+        environment
+            .get(name)
+            .map(String::as_str)
+            .filter(|value| !value.is_empty() && !self.ignores_environment)
+    }
+
+    fn file(&self, env: &Env, environment: &Environment) -> Result<Option<PathBuf>, AdminError> {
+        if self.command_config.is_some() {
+            return Ok(self.command_config.clone());
+        }
+        let home = || Some(PathBuf::from(self.variable(environment, "HOME")?).join(".config"));
+        let dir = self.variable(environment, "XDG_CONFIG_HOME").map(PathBuf::from).or_else(home);
+        let named = self.profile.as_deref().or(self.variable(environment, "OTTLA_PROFILE"));
+        let path =
+            dir.map(|dir| dir.join("ottla").join(format!("{}.properties", named.unwrap_or(DEFAULT_PROFILE))));
+        match (named, path) {
+            (Some(_), Some(path)) if env.disk.exists(&path) => Ok(Some(path)),
+            (Some(name), path) => Err(AdminError::Usage(format!(
+                "The profile {name} does not exist. Put its client properties into {}",
+                path.unwrap_or_else(|| "$XDG_CONFIG_HOME/ottla".into()).display()
+            ))),
+            // The credentials of the default profile must not be sent to another cluster.
+            (None, _)
+                if self.bootstrap_server.is_some()
+                    || self.variable(environment, "OTTLA_BOOTSTRAP_SERVER").is_some() =>
+            {
+                Ok(None)
+            }
+            (None, path) => Ok(path.filter(|path| env.disk.exists(path))),
+        }
+    }
+}

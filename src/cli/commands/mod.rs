@@ -1,0 +1,62 @@
+//! The commands that talk to a cluster or inspect its logs. Each has a file, and the operations themselves are in [`crate::admin`].
+
+pub(super) mod connection;
+pub(super) mod output;
+
+use std::process::ExitCode;
+
+use self::connection::ConnectionArgs;
+use self::output::Output;
+use super::Environment;
+use crate::admin::{AdminClient, AdminError, ClientSettings};
+use crate::env::Env;
+
+/// The options of every command that talks to a cluster.
+#[derive(clap::Args, Clone, Default)]
+#[command(next_help_heading = "Connection and output")]
+pub(super) struct CommonArgs {
+    #[command(flatten)]
+    pub(super) connection: ConnectionArgs,
+    /// Print JSON instead of tables
+    #[arg(long, global = true)]
+    pub(super) json: bool,
+}
+
+/// What a command works with.
+pub(super) struct Context<'a> {
+    pub(super) env: &'a Env,
+    pub(super) environment: &'a Environment,
+    pub(super) connection: &'a ConnectionArgs,
+    pub(super) out: &'a Output,
+}
+
+impl Context<'_> {
+    pub(super) fn settings(&self) -> Result<ClientSettings, AdminError> {
+        self.connection.settings(self.env, self.environment)
+    }
+
+    pub(super) async fn connect(&self) -> Result<AdminClient, AdminError> {
+        AdminClient::connect(self.env, &self.settings()?).await
+    }
+}
+
+/// Runs a command, reports its error, and returns the exit status.
+pub(super) fn run(
+    env: &Env,
+    environment: &Environment,
+    common: &CommonArgs,
+    command: impl AsyncFnOnce(&Context<'_>) -> Result<(), AdminError>,
+) -> ExitCode {
+    let out = Output::new(common.json);
+    let context = Context { env, environment, connection: &common.connection, out: &out };
+    let result = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => {
+            let result = runtime.block_on(command(&context));
+            // A name lookup or a read of stdin may still be blocked.
+            runtime.shutdown_background();
+            result
+        }
+        Err(error) => Err(AdminError::Other(format!("Cannot start the runtime: {error}"))),
+    };
+    out.finish(result)
+}
