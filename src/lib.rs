@@ -59,6 +59,12 @@ pub mod api;
 pub mod server;
 
 #[cfg(not(fuzzing))]
+pub(crate) mod monitoring;
+
+#[cfg(not(fuzzing))]
+pub(crate) mod http;
+
+#[cfg(not(fuzzing))]
 pub mod node;
 
 #[cfg(not(fuzzing))]

@@ -14,6 +14,7 @@ mod leadership;
 mod listeners;
 mod log_dirs;
 mod maintenance;
+mod monitoring;
 mod quorum_part;
 mod security;
 mod share_upkeep;
@@ -38,6 +39,7 @@ use broker_life::{BrokerLife, Circumstances};
 use isr_changes::IsrChanges;
 use listeners::{Bound, Reception};
 use log_dirs::Assignments;
+use monitoring::Monitoring;
 
 use crate::api::groups::UnmadeTopics;
 use crate::api::topics::JustFenced;
@@ -55,6 +57,7 @@ use crate::env::disk::LockGuard;
 use crate::metadata::checkpoint_file::BOOTSTRAP_FILE;
 use crate::metadata::supported;
 use crate::metadata::{self, FeatureRange, MetadataImage};
+use crate::monitoring::NodeState;
 use crate::quorum::{Publisher, Quorum, QuorumError, Subscriber, Subscriptions};
 use crate::replica::{
     CleanerSettings, FetcherSettings, FollowerIdentity, PartitionSettings, ReplicaManager, ShardedSessions,
@@ -119,6 +122,7 @@ pub struct Node {
     quorum: Quorum,
     logs: Arc<LogManager>,
     reception: Reception,
+    monitoring: Monitoring,
     /// Where clients reach it, with the ports that were really bound.
     endpoints: Vec<Endpoint>,
     /// Those of its parts to its metadata.
@@ -149,6 +153,7 @@ impl Node {
         let subscriptions = publisher.subscriptions();
         let security::Secured { security, to_brokers, to_controllers } =
             Box::pin(security::start(env, setup, &publisher)).await?;
+        let monitoring = Monitoring::start(env, setup, &security).await?;
         let vital = to_controllers.vital();
         let quorum = quorum_part::take_part(&vital, setup, &features, publisher.clone()).await?;
         let pool = pool(&to_brokers, &config);
@@ -199,7 +204,11 @@ impl Node {
         broker.txn_verifier.coordinate_here(in_process(&broker));
         security::follow_key_stores(env, &security, &changes);
         let limits = dynamic_config::connection_limits(env, changes, &config).await;
-        let reception = Reception::new(env, &broker, Arc::clone(&security), limits);
+        let mut reception = Reception::new(env, &broker, Arc::clone(&security), limits);
+        if let Some(monitor) = &monitoring.0 {
+            monitor.attach(env, &broker);
+            reception.stats = Some(Arc::clone(&monitor.requests));
+        }
         reception.open_vital(to_controller);
         voter_life::begin(&vital, setup, &quorum)?;
         if config.is_controller {
@@ -243,6 +252,7 @@ impl Node {
                 tracing::warn!("{warning}");
             }
             replicas.settle_doubles(&publisher.image())?;
+            monitoring.set_state(NodeState::Recovery);
             recover_logs(env, &logs, publisher.image(), &layers).await;
             leadership::start(&to_brokers, &broker, begun.epoch);
             come_to_life(&publisher, &broker, begun.epoch, env.seeds.rng());
@@ -252,6 +262,7 @@ impl Node {
             begun.activate().await;
             reception.open(to_broker);
         }
+        monitoring.set_state(NodeState::Running);
         tracing::info!(elapsed = ?began.elapsed(), "node {} serves", config.node_id);
         Ok(Node {
             env: env.clone(),
@@ -260,6 +271,7 @@ impl Node {
             quorum,
             logs,
             reception,
+            monitoring,
             endpoints: advertised,
             _subscriptions: subscriptions,
             _metadata_lock: metadata_lock,
@@ -300,6 +312,11 @@ impl Node {
         }
     }
 
+    /// Logs when the cluster becomes unhealthy and when it recovers. Never returns.
+    pub(crate) async fn log_cluster_health(&self) {
+        crate::monitoring::health::log_changes(&self.broker).await;
+    }
+
     /// Waits until no log directory is in use any more, as Kafka's brokers do to end then.
     async fn log_dirs_failed(&self) {
         while !self.logs.dirs().iter().all(|dir| dir.is_failed()) {
@@ -316,6 +333,7 @@ impl Node {
 
     /// Stops in order: hands over what it leads, takes in nothing new, answers what is under way, writes everything out.
     pub async fn stop(mut self) -> Result<(), StorageError> {
+        self.monitoring.set_state(NodeState::PendingControlledShutdown);
         let has_others = self.has_others();
         // Others may lead on, and must be able to fetch what they lack until they do.
         let hands_over = has_others && self.broker.config.controlled_shutdown_enable;
@@ -337,6 +355,7 @@ impl Node {
             self.quorum.hand_over().await;
         }
         let deadline = Instant::now() + STOP_ANSWERS;
+        self.monitoring.set_state(NodeState::ShuttingDown);
         self.reception.close();
         while !self.reception.is_empty() && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(2)).await;

@@ -10,6 +10,7 @@ mod answer_budget;
 mod authorization;
 mod authorized;
 pub mod auto_create;
+pub(crate) mod client_metrics;
 pub mod cluster;
 mod completion;
 pub mod configs;
@@ -29,6 +30,7 @@ mod response;
 pub(crate) mod session;
 pub mod share;
 mod signs_of_life;
+pub(crate) mod stats;
 #[cfg(test)]
 mod test_image;
 #[cfg(test)]

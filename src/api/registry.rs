@@ -15,6 +15,7 @@ use super::access::{
 };
 use super::access::{SaslAuthenticate, SaslHandshake, begin_raw_message};
 use super::access_rules::AccessRule;
+use super::client_metrics::{GetTelemetrySubscriptions, PushTelemetry};
 use super::cluster::{
     AddRaftVoter, AllocateProducerIds, AlterPartition, AlterReplicaLogDirs, ApiVersions,
     AssignReplicasToDirs, BrokerHeartbeat, BrokerRegistration, ControllerRegistration, DescribeCluster,
@@ -25,14 +26,15 @@ use super::cluster::{
 use super::completion::Observation;
 use super::configs::{AlterConfigs, DescribeConfigs, IncrementalAlterConfigs, ListConfigResources};
 use super::data::{
-    DeleteRecords, DescribeProducers, Fetch, ListOffsets, OffsetForLeaderEpoch, Produce, ReplicaSynced,
+    DeleteRecords, DescribeLag, DescribeProducers, Fetch, ListOffsets, OffsetForLeaderEpoch, Produce,
+    ReplicaSynced,
 };
 use super::groups::{
     ConsumerGroupDescribe, ConsumerGroupHeartbeat, DeleteGroups, DescribeGroups, FindCoordinator, Heartbeat,
     JoinGroup, LeaveGroup, ListGroups, OffsetCommit, OffsetDelete, OffsetFetch, StreamsGroupDescribe,
     StreamsGroupHeartbeat, StreamsGroupTopologyDescriptionUpdate, SyncGroup,
 };
-use super::request::{Broker, ConnectionInfo, ListenerInfo, RequestContext};
+use super::request::{Broker, ConnectionInfo, RequestContext};
 use super::share::{
     AlterShareGroupOffsets, DeleteShareGroupOffsets, DeleteShareGroupState, DescribeShareGroupOffsets,
     InitializeShareGroupState, ReadShareGroupState, ReadShareGroupStateSummary, ShareAcknowledge, ShareFetch,
@@ -63,9 +65,12 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// True if `broker` serves the API on `listener`.
-    pub(super) fn is_served(&self, broker: &Broker, listener: &ListenerInfo) -> bool {
-        listener.serves(self.on) && (self.on != On::InterBroker || listener.is_for_brokers(&broker.config))
+    /// True if `broker` serves the API on `connection`. As in Kafka, client metrics are offered only if something receives them.
+    pub(super) fn is_served(&self, broker: &Broker, connection: &ConnectionInfo) -> bool {
+        let listener = &connection.listener;
+        listener.serves(self.on)
+            && (self.on != On::InterBroker || listener.is_for_brokers(&broker.config))
+            && (connection.stats.is_some() || !CLIENT_METRICS.contains(&self.key))
     }
 }
 
@@ -145,6 +150,8 @@ pub static APIS: &[Entry] = &[
     entry::<ConsumerGroupHeartbeat>(),
     entry::<ConsumerGroupDescribe>(),
     entry::<ControllerRegistration>(),
+    entry::<GetTelemetrySubscriptions>(),
+    entry::<PushTelemetry>(),
     entry::<AssignReplicasToDirs>(),
     entry::<ListConfigResources>(),
     entry::<DescribeTopicPartitions>(),
@@ -176,13 +183,15 @@ pub static PRIVATE: &[Entry] = &[
     entry::<RaftSnapshot>(),
     entry::<RaftTransferLeader>(),
     entry::<ReplicaSynced>(),
+    entry::<DescribeLag>(),
 ];
 
 /// Every other API of Kafka, and why it is not served.
-pub static NOT_SERVED: &[(&[i16], &str)] = &[
-    (&[52, 53, 54], "controllers speak Raft among themselves, not KRaft's calls"),
-    (&[71, 72], "client metrics are not collected yet"),
-];
+pub static NOT_SERVED: &[(&[i16], &str)] =
+    &[(&[52, 53, 54], "controllers speak Raft among themselves, not KRaft's calls")];
+
+/// The APIs of KIP-714.
+pub(crate) const CLIENT_METRICS: [i16; 2] = [GetTelemetrySubscriptions::KEY, PushTelemetry::KEY];
 
 /// What clients ask of the leader of a partition alone.
 const TO_LEADERS: [i16; 5] =
@@ -243,8 +252,7 @@ fn dispatch(
     mut body: Bytes,
 ) -> Begun {
     let (key, version) = (cx.api_key, cx.version);
-    let served =
-        find(key).or_else(|| find_private(key)).filter(|entry| entry.is_served(broker, &connection.listener));
+    let served = find(key).or_else(|| find_private(key)).filter(|entry| entry.is_served(broker, connection));
     let Some(entry) = served else {
         return close(format!("{name} is not served on {} ({})", connection.listener.name, client(&cx)));
     };

@@ -19,6 +19,7 @@ use super::producer_ids::ProducerIdStock;
 use super::rate_limit::RateLimit;
 use super::session::Session;
 use super::signs_of_life::SignOfLife;
+use super::stats::{ConnectionStats, RequestKind};
 use super::throttle::Throttling;
 use super::topics::JustFenced;
 use super::transactions::{MarkerSenders, TxnVerifier};
@@ -97,6 +98,10 @@ pub struct ConnectionInfo {
     anonymous: Principal,
     /// The effects of client quotas.
     pub(crate) throttling: Throttling,
+    /// `None` on a node without an HTTP listener.
+    pub(crate) stats: Option<Arc<ConnectionStats>>,
+    /// True if the last fetch came from another node.
+    pub(super) fetches_as_follower: AtomicBool,
     /// Produces that its client has to repeat.
     pub(super) refused_batches: Mutex<RefusedBatches>,
     /// Bytes decompressed on a socket thread since the connection last yielded for that reason.
@@ -137,6 +142,8 @@ impl ConnectionInfo {
             is_forwarded: false,
             has_share_sessions: AtomicBool::new(false),
             throttling: Throttling::default(),
+            stats: None,
+            fetches_as_follower: AtomicBool::new(false),
             refused_batches: Mutex::default(),
             decompressed_bytes: AtomicUsize::new(0),
             is_joining_group: AtomicBool::new(false),
@@ -154,6 +161,14 @@ impl ConnectionInfo {
         connection.session = None;
         connection.is_forwarded = true;
         connection
+    }
+
+    pub(super) fn is_follower(&self) -> bool {
+        self.fetches_as_follower.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn fetch_kind(&self) -> RequestKind {
+        if self.is_follower() { RequestKind::FETCH_FOLLOWER } else { RequestKind::FETCH_CONSUMER }
     }
 
     pub(crate) fn principal(&self) -> &Principal {

@@ -10,7 +10,7 @@ use super::RequestContext;
 use super::large_requests::Share;
 use crate::schema::responses;
 use crate::storage::FileSlice;
-use crate::wire::{guard, versions};
+use crate::wire::{error_codes, guard, versions};
 
 const THROTTLE_FIELD: &str = "throttle_time_ms";
 
@@ -91,8 +91,20 @@ impl Response {
         self.parts.iter().map(size).sum()
     }
 
+    /// True for [`Response::nothing`].
+    pub(crate) fn is_empty(&self) -> bool {
+        self.parts.is_empty()
+    }
+
     pub(super) fn error_code(&self, api_key: i16, version: i16) -> Option<i16> {
         self.field(api_key, version, "error_code").map(|(_, value)| i16::from_be_bytes(value))
+    }
+
+    /// Calls `visit` with the error codes of the response and of its topics, partitions and other items.
+    pub(crate) fn for_each_error_code(&self, api_key: i16, version: i16, mut visit: impl FnMut(i16)) {
+        if let Some((_, body)) = self.body(api_key, version) {
+            error_codes::for_each(api_key, version, body, &mut visit);
+        }
     }
 
     /// Zero if this version has no such field.
@@ -113,11 +125,17 @@ impl Response {
 
     /// The position and the bytes of a field. Only the first part is searched: no such field follows records.
     fn field<const N: usize>(&self, api_key: i16, version: i16, name: &str) -> Option<(usize, [u8; N])> {
+        let (start, body) = self.body(api_key, version)?;
+        let at = guard::field_offset(responses::layout(api_key)?, version, body, name)?;
+        Some((start + at, *body.get(at..)?.first_chunk()?))
+    }
+
+    /// The position and the bytes of the first part after the header.
+    fn body(&self, api_key: i16, version: i16) -> Option<(usize, &[u8])> {
         let Some(Part::Bytes(frame)) = self.parts.first() else { return None };
         // The length, the correlation id and, in a flexible header, the count of its tagged fields, which is always 0.
-        let body = 8 + usize::from(versions::known(api_key)?.response_header_version(version) >= 1);
-        let at = body + guard::field_offset(responses::layout(api_key)?, version, frame.get(body..)?, name)?;
-        Some((at, *frame.get(at..)?.first_chunk()?))
+        let start = 8 + usize::from(versions::known(api_key)?.response_header_version(version) >= 1);
+        Some((start, frame.get(start..)?))
     }
 }
 

@@ -32,6 +32,8 @@ const NODES_MAX: u16 = 9;
 const CONTROLLERS_MAX: u16 = 5;
 /// The setting that says how many nodes a cluster was made with, and at which ports.
 const VOTERS: &str = "controller.quorum.voters";
+/// The HTTP port of the first node.
+const HTTP_PORT: u16 = 9404;
 /// Lines of the nodes that wait to be printed.
 const LINES_MAX: usize = 256;
 
@@ -171,7 +173,10 @@ fn properties(args: &DevClusterArgs, member: &Member) -> Props {
     let data = absolute.to_string_lossy().into_owned();
     let (id, voters) = (member.id.to_string(), voters.join(","));
     let advertised = format!("PLAINTEXT://localhost:{}", member.port);
+    let http = format!("127.0.0.1:{}", HTTP_PORT + member.id - 1);
     let all = [
+        ("http.listener", http.as_str()),
+        ("http.listener.fallback", "true"),
         ("process.roles", if is_controller { "broker,controller" } else { "broker" }),
         ("node.id", &id),
         ("listeners", &listeners),

@@ -136,6 +136,7 @@ async fn serve(env: &Env, setup: &Setup) -> Result<ExitCode, CliError> {
         _ = terminate.recv() => None,
         _ = interrupt.recv() => None,
         why = node.failed() => Some(why),
+        () = node.log_cluster_health() => None,
     };
     if let Some(why) = failure {
         return Err(CliError::Other(format!("the node cannot go on: {why}")));
@@ -269,6 +270,8 @@ fn developer_defaults(port: u16, data_dir: &Path) -> Result<Props, CliError> {
         ("controller.quorum.voters", voters.as_str()),
         // `log.dirs` would win over a `log.dir` that somebody states.
         ("log.dir", dir.as_str()),
+        ("http.listener", "127.0.0.1:9404"),
+        ("http.listener.fallback", "true"),
         ("acks.all.durability", "replicated"),
         ("group.initial.rebalance.delay.ms", "0"),
         ("offsets.topic.num.partitions", "4"),

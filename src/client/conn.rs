@@ -20,6 +20,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::CallError;
 use crate::env::{Conn, ReadBuffer, Signal, Tasks};
+use crate::telemetry::Counter;
 use crate::wire::frame;
 use crate::wire::guard;
 use crate::wire::header::{decode_response, encode_request};
@@ -57,6 +58,15 @@ impl Default for ConnectionSettings {
     fn default() -> Self {
         ConnectionSettings { client_id: "ottla".into(), reconnect_max: RECONNECT_MAX }
     }
+}
+
+/// The requests that a pool has sent, and their responses.
+#[derive(Default)]
+pub(crate) struct CallTotals {
+    pub(crate) requests: Counter,
+    pub(crate) request_bytes: Counter,
+    pub(crate) responses: Counter,
+    pub(crate) response_bytes: Counter,
 }
 
 /// A connection. Clones share it; it is closed when the last one is dropped.
@@ -154,9 +164,21 @@ impl Connection {
         request: &R,
         deadline: Instant,
     ) -> Result<R::Response, CallError> {
+        self.call_counted(version, request, deadline, &CallTotals::default()).await
+    }
+
+    pub(super) async fn call_counted<R: Request>(
+        &self,
+        version: i16,
+        request: &R,
+        deadline: Instant,
+        totals: &CallTotals,
+    ) -> Result<R::Response, CallError> {
         let shared = &*self.shared;
         let id = shared.next_id.fetch_add(1, Ordering::Relaxed) & i32::MAX;
         let frame = self.encode(version, id, request)?;
+        totals.requests.add(1);
+        totals.request_bytes.add(frame.len() as u64);
         let mut guard = Unanswered(Some(shared));
         let (answer, answered) = oneshot::channel();
         let exchange = async {
@@ -172,6 +194,8 @@ impl Connection {
                 return Err(CallError::TimedOut);
             }
         };
+        totals.responses.add(1);
+        totals.response_bytes.add(frame.len() as u64 + 4);
         let response = self.decode::<R>(version, frame).map_err(|why| {
             shared.close(|| why.clone());
             CallError::Malformed(why)

@@ -20,6 +20,7 @@ mod to_controller;
 use thiserror::Error;
 
 pub use backoff::Backoff;
+pub(crate) use conn::CallTotals;
 pub use conn::{ANSWER_BYTES_MAX, Connection, ConnectionSettings};
 pub use pool::{Peer, Pool};
 pub use probe::is_gone;

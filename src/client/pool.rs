@@ -48,6 +48,7 @@ struct Shared {
     settings: ConnectionSettings,
     rng: Mutex<Rng>,
     slots: Mutex<BTreeMap<Peer, Arc<Slot>>>,
+    totals: Arc<super::CallTotals>,
 }
 
 struct Slot {
@@ -77,8 +78,13 @@ impl Pool {
             settings,
             rng: Mutex::new(env.seeds.rng()),
             slots: Mutex::default(),
+            totals: Arc::default(),
         };
         Pool { shared: Arc::new(shared) }
+    }
+
+    pub(crate) fn totals(&self) -> Arc<super::CallTotals> {
+        Arc::clone(&self.shared.totals)
     }
 
     /// Sends `request` to `peer` in `version` and waits for the answer, until `deadline`; connects first where there is
@@ -134,7 +140,7 @@ impl Pool {
         request: &R,
         deadline: Instant,
     ) -> Result<R::Response, CallError> {
-        let mut call = pin!(connection.call(version, request, deadline));
+        let mut call = pin!(connection.call_counted(version, request, deadline, &self.shared.totals));
         tokio::select! {
             biased;
             response = &mut call => response,

@@ -2,18 +2,16 @@
 
 use super::property::{ConfigError, Property, Value, one_line, properties};
 
-const TELEMETRY: &str = "client telemetry is not implemented";
-
 properties! {
     /// Every key of the resource type CLIENT_METRICS, ordered by name.
     pub CLIENT_METRICS_PROPERTIES;
 
     /// How often clients push, from 100 to 3600000.
-    "interval.ms", Int, Is("300000"), Any, ClusterWide, ignored: TELEMETRY;
+    "interval.ms", Int, Is("300000"), Any, ClusterWide;
     /// Which clients push, as `selector=pattern` separated by commas; empty for every client.
-    "match", List, Is(""), Any, ClusterWide, ignored: TELEMETRY;
+    "match", List, Is(""), Any, ClusterWide;
     /// What clients push, as prefixes of metric names; `*` for everything.
-    "metrics", List, Is(""), Any, ClusterWide, ignored: TELEMETRY;
+    "metrics", List, Is(""), Any, ClusterWide;
 }
 
 /// What clients can be chosen by.

@@ -31,7 +31,8 @@ A node with TLS, SASL or an authorizer is stricter. It does not start with a Jav
 misspelt security setting, such as `ssl.client.auht` or a listener prefix in upper case.
 
 Kafka does not have `acks.all.durability` ([durability](durability.md)), `broker.lease.ms` ([leases](../architecture/leases.md)),
-`audit.log.*` ([audit log](acls.md#the-audit-log)), `connection.authentication.timeout.ms` or `conformance.listener.principals`.
+`audit.log.*` ([audit log](acls.md#the-audit-log)), `http.*`, `metrics.consumer.lag.*` and `metrics.kafka.exporter.enable`
+([monitoring](../guides/monitoring.md)), `connection.authentication.timeout.ms` or `conformance.listener.principals`.
 
 *Update* is Kafka's dynamic update mode: `read-only` needs a restart, and `per-broker` and `cluster-wide` settings can be changed with
 `kafka-configs.sh`.

@@ -16,6 +16,7 @@ pub(crate) mod encoding;
 pub mod endpoint;
 pub mod file;
 pub mod group;
+pub(crate) mod http;
 pub mod layers;
 pub mod property;
 mod providers;

@@ -162,6 +162,24 @@ impl ActiveController {
         forwarded.await.map(|(response, _offset)| Some(response))
     }
 
+    /// [`ActiveController::forward`] for a read that this node makes for itself.
+    pub(crate) async fn call_as_node<R: Request>(
+        &self,
+        version: i16,
+        request: &R,
+        deadline: Instant,
+    ) -> Result<Option<R::Response>, ControllerError> {
+        let Some(remote) = self.remote.as_ref().filter(|_| !self.is_local()) else { return Ok(None) };
+        remote::forward(remote, None, version, request, true, deadline)
+            .await
+            .map(|(response, _offset)| Some(response))
+    }
+
+    /// `None` on a node without the controller role.
+    pub(crate) fn stats(&self) -> Option<&super::ControllerStats> {
+        self.local.as_ref().map(|local| &*local.stats)
+    }
+
     /// False on a node that is the whole cluster.
     pub(crate) fn has_remote(&self) -> bool {
         self.remote.is_some()

@@ -26,6 +26,7 @@ use super::AccessCommand;
 use super::command::{ApiError, Command, Reply};
 use super::decide::access::{AccessFacts, tokens};
 use super::decide::{self, BYTES_PER_COMMAND_MAX, Facts, Rules, elr};
+use super::events::{self, ControllerStats};
 use super::gone;
 use super::liveness::{LEASE_ALONE_MS, Liveness};
 use super::outage::Outage;
@@ -89,6 +90,13 @@ type Answer = oneshot::Sender<Result<Reply, ControllerError>>;
 struct Waiting {
     command: Queued,
     answer: Answer,
+    queued_at: Instant,
+}
+
+impl Waiting {
+    fn new(command: Queued, answer: Answer) -> Waiting {
+        Waiting { command, answer, queued_at: Instant::now() }
+    }
 }
 
 enum Queued {
@@ -106,6 +114,7 @@ pub struct ControllerHandle {
     all_heard: Duration,
     /// See [`ControllerHandle::old_leases_ended`]; `None` until this controller has been active.
     old_leases_end: watch::Receiver<Option<Instant>>,
+    pub(super) stats: Arc<ControllerStats>,
 }
 
 impl ControllerHandle {
@@ -153,7 +162,7 @@ impl ControllerHandle {
 
     async fn enqueue(&self, command: Queued, deadline: Instant) -> Result<Reply, ControllerError> {
         let (answer, answered) = oneshot::channel();
-        match self.queue.try_send(Waiting { command, answer }) {
+        match self.queue.try_send(Waiting::new(command, answer)) {
             Ok(()) => {}
             Err(mpsc::error::TrySendError::Full(_)) => return Err(ControllerError::Busy),
             Err(mpsc::error::TrySendError::Closed(_)) => return Err(ControllerError::NotController(None)),
@@ -189,7 +198,10 @@ pub fn start(env: &Env, quorum: Quorum, config: ControllerConfig) -> ControllerH
     let (queue, commands) = mpsc::channel(QUEUE_MAX);
     let rests = Arc::new(AtomicBool::new(false));
     let (tells_end, old_leases_end) = watch::channel(None);
+    let stats = Arc::<ControllerStats>::default();
+    events::follow(quorum.publisher(), Arc::clone(&stats));
     let controller = Controller {
+        stats: Arc::clone(&stats),
         env: env.clone(),
         outage: Outage::at_start(2 * millis(config.session_timeout_ms)),
         queue: queue.downgrade(),
@@ -205,7 +217,7 @@ pub fn start(env: &Env, quorum: Quorum, config: ControllerConfig) -> ControllerH
     };
     let all_heard = controller.session_timeout() / FIRST_SESSION;
     env.tasks.spawn("controller", controller.run());
-    ControllerHandle { queue, rests, all_heard, old_leases_end }
+    ControllerHandle { queue, rests, all_heard, old_leases_end, stats }
 }
 
 struct Controller {
@@ -224,6 +236,7 @@ struct Controller {
     rests: Arc<AtomicBool>,
     /// See [`ControllerHandle::old_leases_ended`].
     old_leases_end: watch::Sender<Option<Instant>>,
+    stats: Arc<ControllerStats>,
 }
 
 /// What holds while this node leads: the image as it will be, and who is alive.
@@ -247,6 +260,7 @@ impl Active {
         &mut self,
         records: Vec<MetadataRecord>,
         pending: &mut Vec<MetadataRecord>,
+        stats: &ControllerStats,
     ) -> Result<(), ControllerError> {
         if self.live.rests() && !records.is_empty() {
             // Brokers lead on without hearing of it.
@@ -257,6 +271,7 @@ impl Active {
         let mut delta = MetadataDelta::default();
         for record in &records {
             if let Err(e) = after.apply(record, &mut delta) {
+                stats.metadata_errors.add(1);
                 // The command is left out, because it may hold passwords.
                 tracing::error!(?record, "a decision that does not apply: {e}");
                 return Err(ApiError::from(ErrorCode::UnknownServerError).into());
@@ -295,7 +310,9 @@ impl Controller {
             let ended = match leads {
                 Some(epoch) => match self.activate(epoch).await {
                     Ok(mut active) => {
+                        self.stats.is_active.store(true, Ordering::Release);
                         let ended = self.lead(&mut active).await;
+                        self.stats.is_active.store(false, Ordering::Release);
                         self.note_outage(active.certain_at);
                         ended
                     }
@@ -429,7 +446,7 @@ impl Controller {
                     tracing::info!("broker {id} is gone");
                     let command = Queued::Cluster(Command::FenceBroker { broker: id, epoch });
                     // Where there is no room its session ends all the same.
-                    let _ = queue.try_send(Waiting { command, answer: oneshot::channel().0 });
+                    let _ = queue.try_send(Waiting::new(command, oneshot::channel().0));
                 }
             });
         }
@@ -546,7 +563,7 @@ impl Controller {
             tracing::info!(broker, epoch, "fencing a broker that was not heard, or whose metadata are old");
             active.live.forget(broker);
             let command = Queued::Cluster(Command::FenceBroker { broker, epoch });
-            batch.push(Waiting { command, answer: oneshot::channel().0 });
+            batch.push(Waiting::new(command, oneshot::channel().0));
         }
         batch.is_empty() || self.serve(active, batch).await
     }
@@ -560,7 +577,7 @@ impl Controller {
                 continue;
             }
             let (answer, mut answered) = oneshot::channel();
-            let waiting = Waiting { command: Queued::Cluster(round.what.clone()), answer };
+            let waiting = Waiting::new(Queued::Cluster(round.what.clone()), answer);
             if !self.serve(active, vec![waiting]).await {
                 return false;
             }
@@ -588,7 +605,7 @@ impl Controller {
         }
         let (command, mut removed) = AccessCommand::new(|facts| tokens::remove_expired(facts));
         let (answer, mut committed) = oneshot::channel();
-        if !self.serve(active, vec![Waiting { command: Queued::Access(command), answer }]).await {
+        if !self.serve(active, vec![Waiting::new(Queued::Access(command), answer)]).await {
             return false;
         }
         match (committed.try_recv(), removed.try_recv()) {
@@ -606,12 +623,14 @@ impl Controller {
         let mut answers: Vec<(Answer, Result<Reply, ControllerError>)> = Vec::new();
         let mut bytes = 0;
         let mut commands = batch.into_iter();
-        while let Some(Waiting { command, answer: waiting }) = commands.next() {
-            let before = pending.len();
+        while let Some(Waiting { command, answer: waiting, queued_at }) = commands.next() {
+            let (before, started) = (pending.len(), Instant::now());
             let result = match command {
                 Queued::Cluster(command) => self.decide_one(active, &command, &mut pending),
                 Queued::Access(command) => self.decide_access(active, command, &mut pending),
             };
+            self.stats.queue_time.lock().record(started - queued_at);
+            self.stats.processing_time.lock().record(started.elapsed());
             answers.push((waiting, result));
             bytes += decide::encoded_size(&pending[before..]);
             if pending.len() < RECORDS_PER_ENTRY_MAX && bytes < BYTES_PER_ENTRY_MAX {
@@ -643,7 +662,7 @@ impl Controller {
             rules: &self.config.rules,
         };
         let decision = decide::decide(&facts, command, &mut self.rng)?;
-        active.stage(decision.records, pending)?;
+        active.stage(decision.records, pending, &self.stats)?;
         let (now, own) = (self.monotonic_ms(), self.own_broker());
         active.live.note(command, &decision.reply, &active.image, now, own);
         Ok(decision.reply)
@@ -668,7 +687,7 @@ impl Controller {
             rng: &mut self.rng,
             entropy,
         })?;
-        active.stage(records, pending)?;
+        active.stage(records, pending, &self.stats)?;
         Ok(Reply::Done)
     }
 
@@ -684,7 +703,10 @@ impl Controller {
             // Nothing is written, so nothing else shows whether another has been elected.
             (!self.quorum.leads_for_certain()).then_some(ProposeError::NotLeader(None))
         } else {
-            match self.quorum.propose(active.epoch, &records).await {
+            let started = Instant::now();
+            let proposed = self.quorum.propose(active.epoch, &records).await;
+            self.stats.commit_time.lock().record(started.elapsed());
+            match proposed {
                 Ok(offset) if offset == active.image.offset() => {
                     self.check_working_copy(active);
                     None

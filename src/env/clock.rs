@@ -45,12 +45,15 @@ impl Clock for OsClock {
         // On macOS this clock includes sleep. The standard library uses CLOCK_UPTIME_RAW there, which does not.
         #[cfg(not(any(target_os = "linux", target_os = "android")))]
         const CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC;
-        let mut time = std::mem::MaybeUninit::<libc::timespec>::uninit();
-        // SAFETY: the pointer is valid for one `timespec`, which the call has initialized when it returns 0.
-        let time =
-            unsafe { (libc::clock_gettime(CLOCK, time.as_mut_ptr()) == 0).then(|| time.assume_init()) }?;
-        Some(Duration::new(time.tv_sec.try_into().ok()?, time.tv_nsec.try_into().ok()?))
+        read_clock(CLOCK)
     }
+}
+
+pub(super) fn read_clock(clock: libc::clockid_t) -> Option<Duration> {
+    let mut time = std::mem::MaybeUninit::<libc::timespec>::uninit();
+    // SAFETY: the pointer is valid for one `timespec`, which the call has initialized when it returns 0.
+    let time = unsafe { (libc::clock_gettime(clock, time.as_mut_ptr()) == 0).then(|| time.assume_init()) }?;
+    Some(Duration::new(time.tv_sec.try_into().ok()?, time.tv_nsec.try_into().ok()?))
 }
 
 #[cfg(all(test, target_os = "linux"))]

@@ -9,11 +9,13 @@ pub mod clock;
 pub mod disk;
 #[cfg(feature = "gssapi")]
 pub(crate) mod gss;
+pub(crate) mod http_io;
 mod names;
 pub mod net;
 pub mod open_files;
 mod os_disk;
 mod os_net;
+pub(crate) mod process;
 mod read_buffer;
 pub mod rng;
 pub mod signal;

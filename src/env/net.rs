@@ -17,6 +17,14 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 pub trait Net: Send + Sync {
     /// Listens on `host`:`port`. An empty host means every address of this machine, as 0.0.0.0 does; port 0 picks a free one.
     fn listen<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
+    /// [`Net::listen`] that fails immediately if the port is in use, instead of waiting for a previous process to release it.
+    fn listen_at_once<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        self.listen(host, port)
+    }
     /// Connects to `host`:`port`.
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Conn>>>;
     /// The addresses of a name.

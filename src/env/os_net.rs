@@ -53,6 +53,36 @@ impl OsNet {
     pub(super) fn new(backend: IoBackend) -> OsNet {
         OsNet { names: Names::default(), backend }
     }
+
+    async fn listen_on(&self, host: &str, port: u16, is_patient: bool) -> io::Result<Box<dyn Listener>> {
+        // Every address of this machine: one IPv6 socket takes IPv4 as well; without IPv6, IPv4 alone. To Java 0.0.0.0 means the same.
+        let is_every = host.is_empty() || host.parse() == Ok(std::net::Ipv4Addr::UNSPECIFIED);
+        let addresses: Vec<SocketAddr> = if is_every {
+            vec![
+                (std::net::Ipv6Addr::UNSPECIFIED, port).into(),
+                (std::net::Ipv4Addr::UNSPECIFIED, port).into(),
+            ]
+        } else {
+            let mut found: Vec<SocketAddr> = tokio::net::lookup_host((host, port)).await?.collect();
+            // Java's order. `localhost` is often both, and whoever asks for 127.0.0.1 finds nobody at ::1.
+            found.sort_by_key(SocketAddr::is_ipv6);
+            found
+        };
+        let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+        for address in addresses {
+            let bound = if is_patient {
+                bind_patiently(address, self.backend).await
+            } else {
+                bind(address, self.backend)
+            };
+            match bound {
+                Ok(listener) => return Ok(Box::new(listener) as Box<dyn Listener>),
+                Err(e) if e.kind() == io::ErrorKind::AddrInUse => return Err(e),
+                Err(e) => failure = e,
+            }
+        }
+        Err(failure)
+    }
 }
 
 struct OsListener {
@@ -74,29 +104,16 @@ impl Net for OsNet {
             if host.eq_ignore_ascii_case("localhost") {
                 return loopback::listen(port, self.backend).await;
             }
-            // Every address of this machine: one IPv6 socket takes IPv4 as well; without IPv6, IPv4 alone. To Java 0.0.0.0 means the same.
-            let is_every = host.is_empty() || host.parse() == Ok(std::net::Ipv4Addr::UNSPECIFIED);
-            let addresses: Vec<SocketAddr> = if is_every {
-                vec![
-                    (std::net::Ipv6Addr::UNSPECIFIED, port).into(),
-                    (std::net::Ipv4Addr::UNSPECIFIED, port).into(),
-                ]
-            } else {
-                let mut found: Vec<SocketAddr> = tokio::net::lookup_host((host, port)).await?.collect();
-                // Java's order. `localhost` is often both, and whoever asks for 127.0.0.1 finds nobody at ::1.
-                found.sort_by_key(SocketAddr::is_ipv6);
-                found
-            };
-            let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-            for address in addresses {
-                match bind_patiently(address, self.backend).await {
-                    Ok(listener) => return Ok(Box::new(listener) as Box<dyn Listener>),
-                    Err(e) if e.kind() == io::ErrorKind::AddrInUse => return Err(e),
-                    Err(e) => failure = e,
-                }
-            }
-            Err(failure)
+            self.listen_on(host, port, true).await
         })
+    }
+
+    fn listen_at_once<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        Box::pin(self.listen_on(host, port, false))
     }
 
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Conn>>> {

@@ -97,6 +97,8 @@ pub(super) struct Reception {
     env: Env,
     broker: Arc<Broker>,
     pub(super) security: Arc<NodeSecurity>,
+    /// `None` on a node without metrics.
+    pub(super) stats: Option<Arc<crate::api::stats::RequestStats>>,
     settings: ConnectionSettings,
     pub(super) limits: Arc<ConnectionLimits>,
     /// Those of the controllers' listeners.
@@ -120,7 +122,15 @@ impl Reception {
             tasks: env.tasks.clone(),
             stopping: Signal::default(),
         };
-        Reception { env: env.clone(), broker: Arc::clone(broker), security, settings, limits, vital_limits }
+        Reception {
+            env: env.clone(),
+            broker: Arc::clone(broker),
+            security,
+            stats: None,
+            settings,
+            limits,
+            vital_limits,
+        }
     }
 
     /// Takes in what comes to `servers` from now on, and what has been waiting.
@@ -150,7 +160,14 @@ impl Reception {
         for server in servers {
             let (broker, limits) = (Arc::clone(&self.broker), Arc::clone(limits));
             let settings = Arc::new(ConnectionSettings { tasks: env.tasks.clone(), ..settings.clone() });
-            server.start_secured(env, broker, settings, limits, Arc::clone(&self.security));
+            server.start_secured(
+                env,
+                broker,
+                settings,
+                limits,
+                Arc::clone(&self.security),
+                self.stats.clone(),
+            );
         }
     }
 

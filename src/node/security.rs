@@ -52,8 +52,16 @@ pub(super) async fn start(env: &Env, setup: &Setup, publisher: &Publisher) -> Re
     {
         if !listeners.contains_key(name) {
             let connects = [controller_listener, broker_listener].contains(&Some(name));
-            listeners.insert(Arc::<str>::from(name), builder.listener(name, connects).await?);
+            let accepts = config.listeners.iter().any(|endpoint| endpoint.listener == name);
+            listeners.insert(
+                Arc::<str>::from(name),
+                builder.listener(name, protocol_of(setup, name), accepts, connects).await?,
+            );
         }
+    }
+    if let Some(http) = super::monitoring::settings(setup)? {
+        let name = crate::http::LISTENER_NAME;
+        listeners.insert(name.into(), builder.listener(name, http.protocol, true, false).await?);
     }
     let to_controllers =
         builder.connector(controller_listener, &listeners, "sasl.mechanism.controller.protocol").await?;
@@ -88,10 +96,14 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
-    async fn listener(&mut self, name: &str, connects: bool) -> Result<ListenerSecurity, NodeError> {
+    async fn listener(
+        &mut self,
+        name: &str,
+        protocol: SecurityProtocol,
+        accepts: bool,
+        connects: bool,
+    ) -> Result<ListenerSecurity, NodeError> {
         let config = ListenerConfig::new(Arc::clone(&self.layers), name);
-        let protocol = protocol_of(self.setup, name);
-        let accepts = self.setup.config.listeners.iter().any(|endpoint| endpoint.listener == name);
         let mut listener = ListenerSecurity::default();
         if matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl) {
             let (env, config) = (self.env.clone(), config.clone());

@@ -63,6 +63,7 @@ const CONNECT_MAX: Duration = Duration::from_millis(500);
 pub(super) struct ObserverPart {
     leader: Mutex<Option<(NodeId, Arc<str>, u16)>>,
     stop: CancellationToken,
+    pub(super) calls: Arc<crate::client::CallTotals>,
 }
 
 impl ObserverPart {
@@ -194,6 +195,7 @@ impl Observer {
         let mut applier = Applier::new(publisher, config.features.clone());
         let bytes_since_snapshot = apply_stored(&*env.disk, &dir, &log, &mut applier)?;
         applier.publish();
+        let calls = pool.totals();
         Ok(Observer {
             env: env.clone(),
             dir,
@@ -203,7 +205,7 @@ impl Observer {
             applier,
             bootstrap,
             next_bootstrap: 0,
-            part: Arc::new(ObserverPart { leader: Mutex::new(None), stop: CancellationToken::new() }),
+            part: Arc::new(ObserverPart { leader: Mutex::new(None), stop: CancellationToken::new(), calls }),
             leadership,
             failure,
             bytes_since_snapshot,

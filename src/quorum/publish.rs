@@ -23,6 +23,7 @@ pub struct Publisher {
     /// Up to where subscribers have seen changes, or are being shown them.
     shown: Arc<AtomicI64>,
     subscribers: Arc<Mutex<Vec<Subscriber>>>,
+    records: Arc<crate::telemetry::Meter>,
 }
 
 /// Ends all subscriptions when it is dropped. Subscribers own what owns the publisher: without this, nothing of a node would be
@@ -51,12 +52,17 @@ impl Publisher {
             offset: Arc::new(watch::Sender::new(-1)),
             shown: Arc::new(AtomicI64::new(-1)),
             subscribers: Arc::default(),
+            records: Arc::default(),
         }
     }
 
     /// The newest image.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.image.load_full()
+    }
+
+    pub(super) fn records_per_second(&self) -> f64 {
+        self.records.per_second()
     }
 
     /// Where the newest image always lies, for readers on hot paths.
@@ -100,7 +106,8 @@ impl Publisher {
     /// delta only moves the offset.
     pub(super) fn publish(&self, delta: &MetadataDelta, image: MetadataImage) {
         let offset = image.offset();
-        self.shown.store(offset, Ordering::Release);
+        let before = self.shown.swap(offset, Ordering::AcqRel);
+        self.records.mark(if delta.is_snapshot { 0 } else { u64::try_from(offset - before).unwrap_or(0) });
         let image = Arc::new(image);
         let mut subscribers = self.subscribers.lock();
         if !delta.is_empty() || delta.is_snapshot {

@@ -164,6 +164,10 @@ impl ReplicaManager {
         self.topic(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?.partition(index)
     }
 
+    pub(crate) fn stats(&self) -> &super::stats::ReplicaStats {
+        &self.shared.stats
+    }
+
     /// The log directories and what is in them.
     pub fn logs(&self) -> &Arc<LogManager> {
         &self.logs

@@ -21,6 +21,7 @@ mod purgatory;
 mod roles;
 mod settings;
 mod shared;
+mod stats;
 #[cfg(test)]
 #[path = "fixture_test.rs"]
 mod test_cluster;
@@ -45,6 +46,7 @@ pub use leading::quiet::SessionNews;
 pub use leading::session_shards::ShardedSessions;
 pub use leading::{fetch_session, leader};
 pub use manager::{ReplicaManager, TopicReplicas};
+pub(crate) use partition::ReplicaStatus;
 pub use partition::{
     Acks, Append, AppendError, Appended, Deleted, FollowerRead, Isolation, OffsetAsker, OffsetAt,
     OffsetQuery, Partition, PartitionRead, Rack, Read, TxnBegin, TxnEnd, Verification,
@@ -52,6 +54,7 @@ pub use partition::{
 pub use purgatory::{FetchWaiter, ProduceWait, ProduceWaitSlot, WaitingFetches};
 pub use roles::SettingsOf;
 pub use settings::PartitionSettings;
+pub(crate) use stats::Traffic;
 pub use throttle::UNLIMITED as UNLIMITED_RATE;
 pub use upkeep::assignments::AssignReplicasToDirs;
 pub use upkeep::cleaner::CleanerSettings;

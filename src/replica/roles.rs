@@ -228,6 +228,7 @@ impl ReplicaManager {
             }
             gone
         };
+        self.shared.stats.remove_topic(id);
         let Some(gone) = gone else { return };
         tracing::info!("topic {name} is deleted");
         self.drop_logs(&gone.name, gone.iter(), ErrorCode::UnknownTopicOrPartition);

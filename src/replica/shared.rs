@@ -14,6 +14,7 @@ use super::leading::alter_partition::IsrChanges;
 use super::leading::lease::Lease;
 use super::leading::predecessors::Predecessors;
 use super::partition::Partition;
+use super::stats::ReplicaStats;
 use super::throttle::Throttles;
 use super::upkeep::assignments::Assignments;
 use super::upkeep::tail_recovery::TailRecoveries;
@@ -57,6 +58,7 @@ pub(super) struct Shared {
     pub(super) verifier: Arc<Lanes>,
     /// Partitions that compare log ends before they lead.
     pub(super) tail_recoveries: TailRecoveries,
+    pub(super) stats: ReplicaStats,
     lag_ms_max: AtomicI64,
     started: Instant,
 }
@@ -80,6 +82,7 @@ impl Shared {
             throttles: Throttles::default(),
             verifier: Lanes::new(tasks.clone(), "verifier", VERIFIER_LANES, Partition::verify_requested),
             tail_recoveries: TailRecoveries::default(),
+            stats: ReplicaStats::new(dirs),
             lag_ms_max: AtomicI64::new(LAG_MS_MAX),
             started: Instant::now(),
         })

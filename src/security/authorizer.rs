@@ -38,7 +38,8 @@ pub(crate) struct AuthorizationContext<'a> {
 
 impl AuthorizationContext<'_> {
     pub(super) fn api_name(&self) -> &'static str {
-        crate::wire::versions::known(self.api_key).map_or("Unknown", |api| api.name)
+        // Only HTTP requests have no API key.
+        crate::wire::versions::known(self.api_key).map_or("HTTP", |api| api.name)
     }
 }
 

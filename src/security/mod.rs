@@ -6,7 +6,7 @@ pub(crate) mod acl;
 pub(crate) mod audit;
 pub mod authorizer;
 pub(crate) mod config;
-mod java_regex;
+pub(crate) mod java_regex;
 mod node_security;
 pub mod oauth;
 mod principal;

@@ -26,6 +26,7 @@ use super::handshake::{self, Handshake};
 use super::limits::Place;
 use super::memory::{RequestMemory, RequestPermit};
 use super::response::{Outbox, Progress};
+use super::timing::{RequestTimes, Timing};
 use crate::api::data::{Fetch, Produce};
 use crate::api::share::ShareFetch;
 use crate::api::{
@@ -69,6 +70,7 @@ struct Waiting {
 struct RequestInfo {
     api_key: i16,
     bytes: usize,
+    times: RequestTimes,
 }
 
 /// A produce that has batches left to append. It follows all that are [`Waiting`].
@@ -120,6 +122,8 @@ struct Connection {
     has_responded: bool,
     /// Set until the client of a SASL listener has authenticated.
     handshake: Option<Handshake>,
+    /// `None` on a node without metrics.
+    timing: Option<Box<Timing>>,
 }
 
 /// Serves a connection until either end closes it, its place is needed or the node stops.
@@ -154,6 +158,7 @@ pub(super) async fn serve_secured(
     let mut connection = Connection {
         conn,
         broker,
+        timing: Timing::new(&info),
         info,
         handshake: handshake.filter(|_| sasl_bytes_max.is_some()),
         inbox: ReadBuffer::of_client(sasl_bytes_max.unwrap_or(settings.request_bytes_max)),
@@ -212,7 +217,9 @@ impl Connection {
                 ));
             }
             if !self.outbox.is_empty() {
-                match self.outbox.write(&*self.conn)? {
+                let progress = self.outbox.write(&*self.conn)?;
+                self.time(|timing| timing.wrote(matches!(progress, Progress::Done)));
+                match progress {
                     // What waited for its turn may begin now.
                     Progress::Done if self.may_begin() => continue,
                     Progress::Done | Progress::Blocked => {}
@@ -239,6 +246,7 @@ impl Connection {
             if self.turn >= TURN_BYTES && self.may_begin() {
                 self.turn = 0;
                 self.settings.tasks.give_way().await;
+                self.time(Timing::read_clock);
                 continue;
             }
             let event = if self.wants_to_read() && !self.settings.memory.has_room() {
@@ -254,16 +262,22 @@ impl Connection {
             };
             match event {
                 // Written at once; or the client has taken something of a long answer.
-                Event::Answered | Event::Appended | Event::Writable => self.place.touch(),
+                Event::Answered | Event::Appended | Event::Writable => self.touch(),
                 Event::CheckClient => self.check_client()?,
-                Event::Unmuted => self.mute = None,
+                Event::Unmuted => {
+                    self.mute = None;
+                    self.time(Timing::read_clock);
+                }
                 Event::Readable => {
                     let conn = &*self.conn;
                     let watched = self.watches_client();
                     let read = if watched { self.inbox.read_ahead(conn) } else { self.inbox.read(conn) };
                     match read {
                         Ok(0) => self.end_of_input()?,
-                        Ok(_) => self.place.touch(),
+                        Ok(_) => {
+                            self.touch();
+                            self.time(Timing::received);
+                        }
                         Err(e) if is_transient(&e) => {}
                         Err(e) => return Err(e.into()),
                     }
@@ -275,6 +289,21 @@ impl Connection {
                     self.info.fetch_waiter.end_wait();
                 }
             }
+        }
+    }
+
+    #[inline]
+    fn time(&mut self, step: impl FnOnce(&mut Timing)) {
+        if let Some(timing) = &mut self.timing {
+            step(timing);
+        }
+    }
+
+    /// Notes activity. The metrics share its clock read.
+    fn touch(&mut self) {
+        self.place.touch();
+        if let Some(timing) = &mut self.timing {
+            timing.set_clock(self.place.last_active());
         }
     }
 
@@ -362,11 +391,17 @@ impl Connection {
                 // An earlier fetch was told to stop waiting. A JoinGroup would take that for the shutdown of the node.
                 self.info.fetch_waiter.arm(i64::MAX);
             }
-            let api_key = frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key));
-            let request = RequestInfo { api_key, bytes: frame.len() };
+            let [api_key, version] = [0, 2].map(|at| {
+                frame.get(at..).and_then(<[u8]>::first_chunk).map_or(-1, |it| i16::from_be_bytes(*it))
+            });
+            let mut request = RequestInfo { api_key, bytes: frame.len(), times: RequestTimes::default() };
             self.turn += request.bytes;
             let memory = self.settings.memory.take(request.bytes);
-            match registry::start(&self.broker, &self.info, frame) {
+            let begun = registry::start(&self.broker, &self.info, frame);
+            if let Some(timing) = &mut self.timing {
+                request.times = timing.begun(&self.info, api_key, version);
+            }
+            match begun {
                 Begun::Answer(answer) => self.enqueue(answer, request, memory),
                 Begun::Appending(answer) => self.appending = Some(Appending { answer, request, memory }),
             }
@@ -385,7 +420,7 @@ impl Connection {
     /// Puts the outcome of a request behind those of the earlier ones.
     fn enqueue(&mut self, answer: Answer, request: RequestInfo, memory: Option<RequestPermit>) {
         match answer {
-            Answer::Ready(response) if self.waiting.is_empty() => self.send(response),
+            Answer::Ready(response) if self.waiting.is_empty() => self.send(response, request),
             Answer::Ready(response) => {
                 let answer = Box::pin(std::future::ready(Some(response)));
                 self.waiting.push_back(Waiting { answer, wait: Wait::Overlaps, request, _memory: None });
@@ -396,13 +431,14 @@ impl Connection {
                 let memory = memory.filter(|_| wait == Wait::Alone && request.api_key != Produce::KEY);
                 self.waiting.push_back(Waiting { answer, wait, request, _memory: memory });
             }
-            Answer::Nothing => {}
+            Answer::Nothing => self.time(|timing| timing.responded(request.times, request.api_key, None)),
             Answer::Close(why) => self.refuse(&why),
         }
     }
 
     /// Puts an answer behind those that are on their way.
-    fn send(&mut self, response: Response) {
+    fn send(&mut self, response: Response, request: RequestInfo) {
+        self.time(|timing| timing.responded(request.times, request.api_key, Some(&response)));
         self.stopping |= response.is_last();
         self.has_responded = true;
         self.turn += self.outbox.push(response);
@@ -468,13 +504,16 @@ impl Connection {
     /// lets several produces through. True if it took any.
     fn take_answers(&mut self, cx: &mut Context<'_>) -> bool {
         let mut has_any = false;
-        while let Some(first) = self.waiting.front_mut()
-            && let Poll::Ready(response) = first.answer.as_mut().poll(cx)
-        {
+        while let Some(first) = self.waiting.front_mut() {
+            let polled = first.answer.as_mut().poll(cx);
+            if let Some(timing) = &mut self.timing {
+                timing.polled(&mut first.request.times, polled.is_ready() && !has_any);
+            }
+            let (Poll::Ready(response), request) = (polled, first.request) else { break };
             self.waiting.pop_front();
             has_any = true;
             match response {
-                Some(response) => self.send(response),
+                Some(response) => self.send(response, request),
                 None => self.abandon_requests("the broker could not answer"),
             }
         }
@@ -490,8 +529,9 @@ impl Connection {
             return Poll::Ready(Ok(Event::Answered));
         }
         if let Some(Poll::Ready(answer)) = self.appending.as_mut().map(|it| it.answer.as_mut().poll(cx))
-            && let Some(Appending { request, memory, .. }) = self.appending.take()
+            && let Some(Appending { mut request, memory, .. }) = self.appending.take()
         {
+            self.time(|timing| timing.appended(&mut request.times));
             self.enqueue(answer, request, memory);
             return Poll::Ready(Ok(Event::Appended));
         }

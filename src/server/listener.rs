@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::connection::{ConnectionSettings, serve_secured};
 use super::handshake::HandshakeLimits;
 use super::limits::{ConnectionLimits, Entrance};
+use crate::api::stats::{ConnectionStats, RequestStats};
 use crate::api::{Broker, ConnectionInfo, ListenerInfo, RateLimit, connection_ended, registry};
 use crate::config::BrokerConfig;
 use crate::env::{Env, Listener};
@@ -66,10 +67,10 @@ impl Server {
         settings: Arc<ConnectionSettings>,
         limits: Arc<ConnectionLimits>,
     ) {
-        self.start_secured(env, broker, settings, limits, Arc::default());
+        self.start_secured(env, broker, settings, limits, Arc::default(), None);
     }
 
-    /// [`Server::start`] with the node's TLS, SASL, ACLs and quotas.
+    /// [`Server::start`] with the node's TLS, SASL, ACLs, quotas and metrics.
     pub(crate) fn start_secured(
         self,
         env: &Env,
@@ -77,6 +78,7 @@ impl Server {
         settings: Arc<ConnectionSettings>,
         limits: Arc<ConnectionLimits>,
         security: Arc<NodeSecurity>,
+        stats: Option<Arc<RequestStats>>,
     ) {
         let handshakes = HandshakeLimits::new(&broker);
         let (tasks, net) = (env.tasks.clone(), Arc::clone(&env.net));
@@ -138,8 +140,9 @@ impl Server {
                     () = stop.cancelled() => return,
                     admitted = limits.admit(&entrance, peer.ip()) => admitted,
                 };
-                let info =
-                    Arc::new(ConnectionInfo::secured(Arc::clone(&self.info), peer, Arc::clone(&security)));
+                let mut info = ConnectionInfo::secured(Arc::clone(&self.info), peer, Arc::clone(&security));
+                info.stats = stats.as_ref().map(|stats| Arc::new(ConnectionStats::new(stats, &self.info.name)));
+                let info = Arc::new(info);
                 let Some(permit) = admitted else {
                     let why = "its address has as many as max.connections.per.ip allows";
                     registry::log_refusal(&broker, &info, why);

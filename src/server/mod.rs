@@ -10,6 +10,7 @@ mod limits;
 mod listener;
 mod memory;
 mod response;
+mod timing;
 
 pub use connection::{ConnectionSettings, serve};
 pub use limits::{ConnectionLimits, ConnectionPermit, Entrance, Most, Place};

@@ -6,6 +6,7 @@
 pub mod batch;
 pub mod compress;
 pub mod control;
+pub(crate) mod error_codes;
 pub mod frame;
 pub mod guard;
 pub mod header;

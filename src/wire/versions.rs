@@ -76,6 +76,7 @@ pub const PRIVATE_APIS: &[ApiVersion] = &[
     private(10_002, "RaftSnapshot"),
     private(10_003, "RaftTransferLeader"),
     private(10_010, "ReplicaSynced"),
+    private(10_011, "DescribeLag"),
 ];
 
 macro_rules! apis {

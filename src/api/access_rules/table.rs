@@ -6,7 +6,7 @@ use super::Denial::{self, Each, Next, Omitted, Other, Whole};
 use super::{AccessRule, Check};
 use crate::api::Response;
 use crate::schema::api;
-use crate::schema::messages::{raft, replica_synced};
+use crate::schema::messages::{describe_lag, raft, replica_synced};
 use crate::security::acl::Operation::{
     self, Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
     DescribeTokens, IdempotentWrite, Read, Write,
@@ -272,6 +272,8 @@ pub(super) const RULES: &[AccessRule] = &[
         ],
     ),
     nodes_only!(api::ControllerRegistrationRequest),
+    rule(api::GetTelemetrySubscriptionsRequest::KEY, &[]),
+    rule(api::PushTelemetryRequest::KEY, &[]),
     nodes_only!(api::AssignReplicasToDirsRequest),
     rule(api::ListConfigResourcesRequest::KEY, &[check(DescribeConfigs, Cluster, Whole)]),
     rule(
@@ -337,4 +339,5 @@ pub(super) const RULES: &[AccessRule] = &[
     nodes_only!(raft::RaftSnapshotRequest),
     nodes_only!(raft::RaftTransferLeaderRequest),
     nodes_only!(replica_synced::ReplicaSyncedRequest),
+    nodes_only!(describe_lag::DescribeLagRequest),
 ];

@@ -41,7 +41,9 @@ impl Api for ApiVersions {
             }
             // The request's memory must not live as long as the connection.
             let (name, version) = (&request.client_software_name, &request.client_software_version);
-            *cx.connection.software.lock() = Some((shortened(name), shortened(version)));
+            let (name, version) = (shortened(name), shortened(version));
+            cx.connection.stats.iter().for_each(|stats| stats.set_software(&name, &version));
+            *cx.connection.software.lock() = Some((name, version));
         }
         if cx.version >= IDENTITY_FROM && !is_addressed_to_us(cx, &request) {
             return failed(ErrorCode::RebootstrapRequired);
@@ -94,7 +96,7 @@ impl ApiVersions {
 }
 
 fn served(cx: &RequestContext) -> Vec<ApiVersion> {
-    let here = registry::APIS.iter().filter(|entry| entry.is_served(&cx.broker, &cx.connection.listener));
+    let here = registry::APIS.iter().filter(|entry| entry.is_served(&cx.broker, &cx.connection));
     here.map(|entry| {
         let served = Versions::new(*entry.versions.start(), *entry.versions.end());
         let advertised = versions::api(entry.key).map_or(served, |api| api.advertised(served));

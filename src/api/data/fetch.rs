@@ -9,6 +9,7 @@ use kafka_protocol::protocol::{Decodable, StrBytes};
 use tokio::time::Instant;
 
 use super::access::check_topic;
+use super::fetch_outcome;
 use super::fetch_response::{self, NODE_ENDPOINTS_FROM, NodeEndpoint, TopicAnswer};
 use crate::api::{Answer, On, RequestContext, Response, Served, Wait};
 use crate::env::net::BoxFuture;
@@ -43,6 +44,7 @@ impl Served for Fetch {
             Err(e) => return Answer::Close(format!("the fetch cannot be read: {e:#}")),
         };
         let is_from_node = cx.connection.listener.is_controller || follower(cx.version, &request).is_some();
+        cx.connection.fetches_as_follower.store(is_from_node, std::sync::atomic::Ordering::Relaxed);
         if is_from_node && !cx.authorize(Operation::ClusterAction, Resource::Cluster) {
             return Answer::Ready(not_a_node(&cx, &request));
         }
@@ -563,6 +565,10 @@ fn answer(cx: &RequestContext, plan: &Plan, pass: &Pass, reads: Reads) -> Respon
     if !cx.admit_fetch(reads.bytes as u64) {
         return throttled(cx, plan);
     }
+    fetch_outcome::record(
+        cx,
+        pass.targets.iter().map(|target| target.found.as_deref().ok()).zip(&reads.reads),
+    );
     let mut topics: Vec<TopicAnswer<'_>> = Vec::new();
     let mut leaders_differ = false;
     let (id, only_news) = match plan {

@@ -2,17 +2,21 @@
 
 mod access;
 mod delete_records;
+mod describe_lag;
 mod describe_producers;
 mod fetch;
+mod fetch_outcome;
 mod fetch_response;
 mod list_offsets;
 mod offset_for_leader_epoch;
 mod produce;
+mod produce_outcome;
 mod refused_batches;
 mod replica_synced;
 
 pub(super) use access::RejectedTopics;
 pub use delete_records::DeleteRecords;
+pub(crate) use describe_lag::{DescribeLag, describe_lag};
 pub use describe_producers::DescribeProducers;
 pub use fetch::Fetch;
 pub use list_offsets::ListOffsets;

@@ -15,6 +15,7 @@ use kafka_protocol::protocol::{Decodable, StrBytes};
 use tokio::time::{Instant, timeout_at};
 
 use super::access::{RejectedTopics, authorize_produce};
+use super::produce_outcome;
 use super::refused_batches::Turn;
 use crate::api::internal_topics::is_internal;
 use crate::api::transactions::{Looked, Verified, verify_produce};
@@ -247,7 +248,7 @@ impl Appending {
         let acks = request.acks;
         let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).max(ACKS_WAIT_MIN);
         if acks == 0 {
-            return unacknowledged(&response);
+            return unacknowledged(&cx, &response);
         }
         let wait = wait.into_wait();
         if wait.is_none() {
@@ -269,6 +270,7 @@ impl Appending {
             if has_other_leaders(&cx, &response) {
                 tell_leaders(&cx, &mut response, begun + NEXT_LEADER_MAX).await;
             }
+            produce_outcome::record(&cx, &response);
             Response::encode(&cx, &response)
         });
         Answer::Later { answer, wait: Wait::Overlaps }
@@ -315,6 +317,7 @@ fn let_go_of_request(cx: &mut RequestContext, response: &mut ProduceResponse) {
 }
 
 fn ready(cx: &RequestContext, response: &ProduceResponse) -> Answer {
+    produce_outcome::record(cx, response);
     match Response::encode(cx, response) {
         Some(response) => Answer::Ready(response),
         None => Answer::Close("the answer to a produce cannot be encoded".to_owned()),
@@ -338,7 +341,7 @@ fn refuse(cx: &RequestContext, request: &ProduceRequest, error: ErrorCode) -> An
         answers.partition_responses = topic.partition_data.iter().map(|data| failed(data.index)).collect();
         response.responses.push(answers);
     }
-    if request.acks == 0 { unacknowledged(&response) } else { ready(cx, &response) }
+    if request.acks == 0 { unacknowledged(cx, &response) } else { ready(cx, &response) }
 }
 
 /// Acknowledges nothing of acks=1 if this broker may have been stopped since it appended for longer than it may act as a leader:
@@ -366,7 +369,8 @@ fn withhold_without_lease(cx: &RequestContext, acks: i16, response: &mut Produce
 }
 
 /// A client that wants no answer learns of errors by the end of its connection, as Kafka does it.
-fn unacknowledged(response: &ProduceResponse) -> Answer {
+fn unacknowledged(cx: &RequestContext, response: &ProduceResponse) -> Answer {
+    produce_outcome::record(cx, response);
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     match partitions.find(|partition| partition.error_code != 0) {
         None => Answer::Nothing,

@@ -48,6 +48,9 @@ impl PartitionAnswer {
 
 /// Writes the whole answer; `answers` are in order.
 pub(super) fn encode(cx: &RequestContext, top: &TopAnswer, answers: Vec<PartitionAnswer>) -> Response {
+    if cx.connection.stats.is_some() {
+        answers.iter().for_each(|answer| count_bytes_out(cx, answer));
+    }
     let room = 64 + answers.len() * PARTITION_BYTES;
     let mut writer = Writer {
         cx,
@@ -57,6 +60,18 @@ pub(super) fn encode(cx: &RequestContext, top: &TopAnswer, answers: Vec<Partitio
     };
     writer.message(top, answers);
     writer.written.finish(writer.buffer)
+}
+
+fn count_bytes_out(
+    cx: &RequestContext,
+    PartitionAnswer { at: (topic, index), records, .. }: &PartitionAnswer,
+) {
+    if let Some(records) = records
+        && let Some(Ok(partition)) =
+            cx.broker.replicas.topic_by_id(*topic).map(|topic| topic.partition(*index))
+    {
+        partition.traffic().add(crate::replica::Traffic::BytesOut, records.len.into());
+    }
 }
 
 struct Writer<'a> {

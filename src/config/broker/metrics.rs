@@ -4,7 +4,7 @@ use super::security::PLUGIN;
 use crate::config::property::properties;
 
 const BUCKETS: &str = "replication throttles are token buckets, which have no windows";
-const METRICS: &str = "metrics are not implemented";
+const METRICS: &str = "metrics are served on http.listener";
 
 properties! {
     /// Metrics, telemetry, quota windows.
@@ -21,6 +21,13 @@ properties! {
     "controller.quota.window.num", Int, Is("11"), AtLeast(1), ReadOnly;
     /// Length of such a window.
     "controller.quota.window.size.seconds", Int, Is("1"), AtLeast(1), ReadOnly;
+    /// HOST:PORT for `/metrics` and the health checks. Empty for no HTTP listener.
+    "http.listener", String, Is(""), Any, ReadOnly;
+    /// Whether the HTTP listener takes a free port if its own is in use, instead of failing the start.
+    "http.listener.fallback", Boolean, Is("false"), Any, ReadOnly;
+    /// TLS and authentication on the HTTP listener, which reads its `ssl.*` and `sasl.*` settings with the prefix `listener.name.http.`.
+    "http.security.protocol", String, Is("PLAINTEXT"),
+        OneOfIgnoringCase(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), ReadOnly;
     /// How often metrics reporters run.
     "kafka.metrics.polling.interval.secs", Int, Is("10"), AtLeast(1), ReadOnly, ignored: METRICS;
     /// Classes that report the older metrics.
@@ -28,6 +35,12 @@ properties! {
     /// Classes that report metrics.
     "metric.reporters", List, Is("org.apache.kafka.common.metrics.JmxReporter"), Any, ClusterWide,
         ignored: METRICS;
+    /// How often a group coordinator computes the lag of its groups.
+    "metrics.consumer.lag.interval.ms", Int, Is("5000"), AtLeast(100), ClusterWide;
+    /// The most combinations of group and partition that one coordinator reports lag for.
+    "metrics.consumer.lag.max.series", Int, Is("100000"), AtLeast(0), ClusterWide;
+    /// Whether `/metrics` has the series of kafka_exporter. Disable it if you keep running that exporter.
+    "metrics.kafka.exporter.enable", Boolean, Is("true"), Any, ClusterWide;
     /// Windows that a rate is calculated over.
     "metrics.num.samples", Int, Is("2"), AtLeast(1), ReadOnly, ignored: METRICS;
     /// Which metrics are recorded.
@@ -43,6 +56,5 @@ properties! {
     /// Length of such a window.
     "replication.quota.window.size.seconds", Int, Is("1"), AtLeast(1), ReadOnly, ignored: BUCKETS;
     /// Maximum bytes of one push of a client's metrics.
-    "telemetry.max.bytes", Int, Is("1048576"), AtLeast(1), ReadOnly,
-        ignored: "client telemetry is not implemented";
+    "telemetry.max.bytes", Int, Is("1048576"), AtLeast(1), ReadOnly;
 }

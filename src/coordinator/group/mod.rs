@@ -22,6 +22,7 @@ pub mod shard;
 pub mod share;
 pub mod state;
 pub mod streams;
+pub(crate) mod summary;
 mod timers;
 
 pub use command::{Command, Reply};

@@ -73,7 +73,12 @@ impl Soft {
     }
 
     /// Calls `with` on a classic group as it is now.
-    fn peek<R>(&self, hard: &Hard, id: &GroupId, with: impl FnOnce(Option<&ClassicGroup>) -> R) -> R {
+    pub(super) fn peek<R>(
+        &self,
+        hard: &Hard,
+        id: &GroupId,
+        with: impl FnOnce(Option<&ClassicGroup>) -> R,
+    ) -> R {
         match (self.groups.get(id), hard.classic(id)) {
             (Some(group), _) => with(Some(group)),
             (None, Some(metadata)) => with(Some(&ClassicGroup::from_metadata(id.clone(), metadata))),
@@ -595,7 +600,7 @@ fn handle_delete_offsets(
     Ok(answer)
 }
 
-fn handle_list(hard: &Hard, soft: &Soft, list: &ListGroups) -> Vec<ListedGroup> {
+pub(super) fn handle_list(hard: &Hard, soft: &Soft, list: &ListGroups) -> Vec<ListedGroup> {
     let filter = describe::Filter::new(list);
     let listed = hard.groups.iter().map(|(id, group)| match group {
         Group::Consumer(group) => Some(describe::list_consumer(id, group)),

@@ -49,6 +49,8 @@ pub(super) enum Envelope<S: Shard> {
     Command { command: S::Command, verification: Verification, to: ReplyTo<S::Reply> },
     /// A command, and a change to the soft state that is applied immediately before it.
     Prepared { command: S::Command, prepare: Prepare<S>, to: ReplyTo<S::Reply> },
+    /// A read of the state that no client sees, so it does not wait for replication.
+    Inspect(Box<dyn FnOnce(&S::Hard, &S::Soft) + Send>),
     /// The end of a transaction in the shard's partition.
     EndTxn { end: TxnEnd, to: ReplyTo<()> },
 }
@@ -182,6 +184,18 @@ impl<S: Shard> Coordinator<S> {
         let (to, reply) = oneshot::channel();
         self.send(partition, None, Envelope::Prepared { command, prepare, to }).await?;
         reply.await.unwrap_or(Err(Refused::NotCoordinator))
+    }
+
+    /// Calls `read` with the state of a shard. Returns `None` unless the shard is loaded here.
+    pub(crate) async fn inspect<R: Send + 'static>(
+        &self,
+        partition: PartitionIndex,
+        read: fn(&S::Hard, &S::Soft) -> R,
+    ) -> Option<R> {
+        let (to, result) = oneshot::channel();
+        let envelope = Envelope::Inspect(Box::new(move |hard, soft| drop(to.send(read(hard, soft)))));
+        self.send(partition, None, envelope).await.ok()?;
+        result.await.ok()
     }
 
     /// As [`Coordinator::request`], for what all shards are asked: `None` if the partition is another broker's now, which answers for it.

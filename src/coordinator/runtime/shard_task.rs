@@ -248,7 +248,7 @@ impl<S: Shard> ShardTask<S> {
             Envelope::Command { command, .. } | Envelope::Prepared { command, .. } => {
                 S::shares_append(&self.hard, command)
             }
-            Envelope::EndTxn { .. } => false,
+            Envelope::EndTxn { .. } | Envelope::Inspect(_) => false,
         }
     }
 
@@ -260,6 +260,10 @@ impl<S: Shard> ShardTask<S> {
             Envelope::Prepared { command, prepare, to } => {
                 prepare(&mut self.soft);
                 (command, Verification::default(), to)
+            }
+            Envelope::Inspect(read) => {
+                read(&self.hard, &self.soft);
+                return true;
             }
             Envelope::EndTxn { end, to } => return self.end_transaction(&end, to),
         };

@@ -119,6 +119,7 @@ struct Assigned {
 struct Inbox {
     changes: Mutex<BTreeMap<Key, Change>>,
     wake: Notify,
+    fetches: crate::telemetry::Meter,
 }
 
 enum Change {
@@ -524,6 +525,7 @@ impl Fetcher {
                 return;
             }
         };
+        self.inbox.fetches.mark(1);
         if !self.session.answered(answer.error, answer.session_id) {
             let of_session = matches!(
                 answer.error,
@@ -799,6 +801,18 @@ impl ReplicaManager {
     #[cfg(test)]
     pub(crate) fn fetchers(&self) -> u32 {
         self.fetchers.get().map_or(0, |fetchers| fetchers.state.lock().slots)
+    }
+
+    /// The fetches per second of the slowest fetcher that has partitions, or 0 if none has any.
+    pub(crate) fn min_fetch_rate(&self) -> f64 {
+        let Some(state) = self.fetchers.get().map(|fetchers| fetchers.state.lock()) else { return 0.0 };
+        let busy: std::collections::BTreeSet<_> =
+            state.followed.values().map(|it| (it.leader, it.slot)).collect();
+        busy.iter()
+            .filter_map(|key| state.inboxes.get(key))
+            .map(|it| it.fetches.per_second())
+            .reduce(f64::min)
+            .unwrap_or(0.0)
     }
 
     /// Tells partitions that are led here of syncs at a follower: the handling of ReplicaSynced. Partitions that are not here

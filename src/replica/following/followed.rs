@@ -74,7 +74,10 @@ impl Partition {
         let mut has_room = true;
         if !records.is_empty() {
             match state.log().append_as_follower(records, now) {
-                Ok(_appended) => state.unread.came(records.len() as i64),
+                Ok(_appended) => {
+                    state.unread.came(records.len() as i64);
+                    self.traffic().add(crate::replica::Traffic::ReplicationBytesIn, records.len() as u64);
+                }
                 Err(storage::AppendError::Fault(fault)) => match self.failed(&mut state, &fault) {
                     // What the leader has deleted goes here too, and may make some.
                     FollowError::NoRoom => has_room = false,
@@ -252,6 +255,7 @@ impl State {
     ) -> Result<(), StorageError> {
         let (start, end) = (self.log().log_start_offset(), self.log().log_end_offset());
         let to = high_watermark.min(end);
+        self.follower_lag = u32::try_from(high_watermark - to).unwrap_or(u32::MAX);
         // Consumers may be reading here (KIP-392).
         self.advance_high_watermark(to, None);
         let log_start = log_start.min(self.high_watermark);

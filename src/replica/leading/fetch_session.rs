@@ -262,6 +262,10 @@ impl Sessions {
         Sessions { places_max, sessions: BTreeMap::new(), by_use: BTreeSet::new(), rng, shard, shards }
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.sessions.len()
+    }
+
     /// The session `id`, if it still has its place.
     pub fn get_mut(&mut self, id: i32) -> Option<&mut Session> {
         self.sessions.get_mut(&id)

@@ -29,6 +29,10 @@ impl ShardedSessions {
         ShardedSessions { shards: (0..count).map(shard).collect(), next: AtomicUsize::new(0) }
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.shards.iter().map(|shard| shard.lock().count()).sum()
+    }
+
     /// The shard for a request that names session `id`; with 0 it names none, and may begin one in any shard.
     pub fn of(&self, id: i32) -> &Mutex<Sessions> {
         let at = match id {

@@ -9,6 +9,7 @@ use crate::config::topic::Durability;
 use crate::replica::leading::quiet::Stir;
 use crate::replica::purgatory::ProduceWaitSlot;
 use crate::replica::settings::PartitionSettings;
+use crate::replica::stats::Traffic;
 use crate::storage::producer_state::VerificationGuard;
 use crate::storage::validate::{AppendOrigin, AppendPlan, ValidateError, validate};
 use crate::storage::{self, AppendBy, AppendInfo};
@@ -167,6 +168,11 @@ impl Partition {
         wait: &mut ProduceWaitSlot,
     ) -> Appended {
         let end = info.last_offset + 1;
+        self.traffic.add(Traffic::ProduceRequests, 1);
+        if !info.duplicate {
+            self.traffic.add(Traffic::BytesIn, info.bytes);
+            self.traffic.add(Traffic::MessagesIn, (end - info.first_offset).unsigned_abs());
+        }
         state.unread.came(info.bytes as i64);
         state.stir(Stir::Records(info.bytes as i64));
         state.follower_fetches.arrived(info.bytes as i64);

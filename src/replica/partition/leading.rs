@@ -23,7 +23,14 @@ impl Partition {
         if registration.leader_epoch < known {
             return;
         }
-        state.registration = Some(Arc::clone(registration));
+        if let Some(before) = state.registration.replace(Arc::clone(registration))
+            && registration.leader == self.shared.node_id
+        {
+            // The metadata also shows the shrinks that the controller makes when it fences a broker.
+            let stats = &self.shared.stats;
+            stats.isr_shrinks.add(before.isr.iter().any(|id| !registration.isr.contains(id)).into());
+            stats.isr_expands.add(registration.isr.iter().any(|id| !before.isr.contains(id)).into());
+        }
         if registration.leader != self.shared.node_id {
             let (leader, epoch) = (registration.leader, registration.leader_epoch);
             state.role = Role::NotLeader { leader, epoch };

@@ -13,11 +13,13 @@ mod high_watermark;
 mod leading;
 mod queries;
 mod read;
+mod status;
 mod sync;
 mod transactions;
 mod validation;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -30,6 +32,7 @@ use super::leading::quiet::{Quiet, Stir};
 use super::purgatory::{FetchWaiter, WaitingFetches, WaitingProduces};
 use super::settings::PartitionSettings;
 use super::shared::Shared;
+use super::stats::TopicTraffic;
 use super::upkeep::damage::Damage;
 use super::upkeep::moves::Move;
 use crate::config::topic::Durability;
@@ -46,6 +49,7 @@ use sync::SyncState;
 pub use append::{Acks, Append, AppendError, Appended, Verification};
 pub use queries::{Deleted, OffsetAsker, OffsetAt, OffsetQuery};
 pub use read::{FollowerRead, Isolation, PartitionRead, Rack, Read};
+pub(crate) use status::ReplicaStatus;
 pub use transactions::{TxnBegin, TxnEnd};
 
 /// How long the end of a sync is waited for when the log is to be closed. A disk that hangs longer has failed.
@@ -64,6 +68,9 @@ pub struct Partition {
     starts: Notify,
     /// Tells whoever closes the log that a sync of it has ended.
     sync_ended: Condvar,
+    traffic: Arc<TopicTraffic>,
+    /// The size of the log while it is not open; -1 until a scrape has needed it.
+    unopened_bytes: AtomicI64,
     pub(super) state: Mutex<State>,
 }
 
@@ -98,6 +105,8 @@ pub(super) struct State {
     pub(super) sync_notices: Option<Arc<SyncNotices>>,
     /// The epoch in which the leader last found this log to be the beginning of its own; -1 if the log was cut since.
     pub(super) fits_in: LeaderEpoch,
+    /// How many offsets the log was behind the leader's high watermark at the last fetch.
+    pub(super) follower_lag: u32,
     /// The log's way to another log directory.
     pub(super) moving: Option<Arc<Move>>,
 }
@@ -156,11 +165,14 @@ impl Partition {
             sync: SyncState::Idle,
             sync_notices: None,
             fits_in: -1,
+            follower_lag: 0,
             moving: None,
         };
         let settings = ArcSwap::from_pointee(settings);
         let (starts, state) = (Notify::new(), Mutex::new(state));
         Arc::new(Partition {
+            traffic: shared.stats.topic(topic_id, &topic),
+            unopened_bytes: AtomicI64::new(-1),
             shared,
             topic,
             topic_id,

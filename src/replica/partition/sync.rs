@@ -25,7 +25,17 @@ impl Partition {
     /// Syncs what is appended, and lets through what has waited for it. Blocks; the syncer calls it.
     pub(in crate::replica) fn sync(self: &Arc<Self>) {
         let job = self.begin_sync();
-        self.end_sync(job.map(SyncJob::run));
+        self.end_sync(job.map(|job| self.run_timed(job)));
+    }
+
+    fn run_timed(&self, job: SyncJob) -> SyncDone {
+        let started = tokio::time::Instant::now();
+        let done = job.run();
+        let duration = started.elapsed();
+        if let Some(fsyncs) = self.shared.stats.fsyncs.get(self.log_dir.load().path()) {
+            fsyncs.lock().record(duration);
+        }
+        done
     }
 
     pub(in crate::replica) fn begin_sync(&self) -> Option<SyncJob> {

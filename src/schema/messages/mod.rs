@@ -15,6 +15,7 @@ pub mod broker_heartbeat_response;
 pub mod default_principal_data;
 pub mod delete_groups_request;
 pub mod delete_groups_response;
+pub mod describe_lag;
 pub mod describe_log_dirs_request;
 pub mod describe_log_dirs_response;
 pub mod describe_share_group_offsets_request;

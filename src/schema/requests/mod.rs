@@ -116,6 +116,7 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10002 => &messages::raft::RaftSnapshotRequest::LAYOUT,
         10003 => &messages::raft::RaftTransferLeaderRequest::LAYOUT,
         10010 => &messages::replica_synced::ReplicaSyncedRequest::LAYOUT,
+        10011 => &messages::describe_lag::DescribeLagRequest::LAYOUT,
         _ => return None,
     })
 }

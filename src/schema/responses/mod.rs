@@ -115,6 +115,7 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10002 => &messages::raft::RaftSnapshotResponse::LAYOUT,
         10003 => &messages::raft::RaftTransferLeaderResponse::LAYOUT,
         10010 => &messages::replica_synced::ReplicaSyncedResponse::LAYOUT,
+        10011 => &messages::describe_lag::DescribeLagResponse::LAYOUT,
         _ => return None,
     })
 }

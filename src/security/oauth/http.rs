@@ -3,23 +3,21 @@
 //! Redirects are not followed and proxy variables are ignored, so a request reaches only the host on the allow-list.
 
 use std::fmt;
-use std::io::{self, IoSlice};
-use std::pin::Pin;
+use std::io;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
 use hyper::http::request::Builder;
-use hyper::rt::ReadBufCursor;
 use hyper::{Request, StatusCode, Uri};
 use tokio::time::timeout;
 
 use super::endpoint::{CONTENT_BYTES_MAX, FetchError};
 use super::non_negative;
 use crate::config::{Layers, Props};
+use crate::env::http_io::HttpIo;
 use crate::env::{Conn, Env, Net};
 use crate::security::sasl::mechanism::JaasOptions;
 use crate::security::tls::{TlsContext, TlsUsage};
@@ -174,7 +172,7 @@ fn transient(error: impl fmt::Display) -> FetchError {
 async fn exchange(conn: Box<dyn Conn>, request: Request<Full<Bytes>>) -> Result<Bytes, FetchError> {
     let mut builder = hyper::client::conn::http1::Builder::new();
     builder.max_buf_size(HEAD_BYTES_MAX).title_case_headers(true);
-    let (mut sender, connection) = builder.handshake(Transport(conn)).await.map_err(transient)?;
+    let (mut sender, connection) = builder.handshake(HttpIo(conn)).await.map_err(transient)?;
     let response = async {
         let response = sender.send_request(request).await.map_err(transient)?;
         check_status(response.status())?;
@@ -207,58 +205,5 @@ fn check_status(status: StatusCode) -> Result<(), FetchError> {
         300..=399 => Err(FetchError::Permanent(format!("{why}, and redirects are not followed"))),
         408 | 429 | 500.. => Err(FetchError::Transient(why)),
         _ => Err(FetchError::Permanent(why)),
-    }
-}
-
-/// A [`Conn`] with hyper's I/O traits.
-struct Transport(Box<dyn Conn>);
-
-impl Transport {
-    fn poll_output<T>(
-        &self,
-        cx: &mut Context<'_>,
-        write: impl Fn(&dyn Conn) -> io::Result<T>,
-    ) -> Poll<io::Result<T>> {
-        loop {
-            match write(&*self.0) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    ready!(self.0.poll_write_ready(cx))?
-                }
-                result => return Poll::Ready(result),
-            }
-        }
-    }
-}
-
-impl hyper::rt::Read for Transport {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        mut buf: ReadBufCursor<'_>,
-    ) -> Poll<io::Result<()>> {
-        let mut chunk = [0; 8192];
-        let length = buf.remaining().min(chunk.len());
-        loop {
-            ready!(self.0.poll_read_ready(cx))?;
-            match self.0.try_read(&mut chunk[..length]) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                result => return Poll::Ready(result.map(|read| buf.put_slice(&chunk[..read]))),
-            }
-        }
-    }
-}
-
-impl hyper::rt::Write for Transport {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        self.poll_output(cx, |conn| conn.try_write(&[IoSlice::new(buf)], false))
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.poll_output(cx, |conn| conn.try_flush())
-    }
-
-    /// Dropping the connection closes it.
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
     }
 }

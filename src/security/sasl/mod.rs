@@ -3,6 +3,7 @@
 //! This module turns a listener's settings into mechanisms. The mechanisms exchange opaque messages: SaslHandshake, SaslAuthenticate,
 //! re-authentication and the failure delay belong to the connection.
 
+mod credentials;
 #[doc(hidden)]
 pub mod fuzz;
 #[cfg(feature = "gssapi")]

@@ -89,6 +89,11 @@ impl<'a> Certificate<'a> {
         self.0.subject().iter_common_name().last()?.as_str().ok()
     }
 
+    /// The end of the validity, as a Unix time in seconds.
+    pub(super) fn expiry(&self) -> i64 {
+        self.0.validity().not_after.timestamp()
+    }
+
     pub(super) fn check_validity(&self, time: UnixTime) -> Result<(), CertificateError> {
         let unix = |time: ASN1Time| {
             UnixTime::since_unix_epoch(std::time::Duration::from_secs(

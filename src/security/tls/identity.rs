@@ -42,6 +42,21 @@ impl Identities {
         self.0.is_empty()
     }
 
+    /// The earliest expiry of each subject in the certificate chains.
+    pub(super) fn expiries(&self) -> std::collections::BTreeMap<String, i64> {
+        let certificates = self
+            .0
+            .iter()
+            .flat_map(|identity| &identity.key.cert)
+            .filter_map(|der| Certificate::parse(der).ok());
+        let mut expiries = std::collections::BTreeMap::new();
+        for certificate in certificates {
+            let earliest = expiries.entry(certificate.subject().unwrap_or_default()).or_insert(i64::MAX);
+            *earliest = certificate.expiry().min(*earliest);
+        }
+        expiries
+    }
+
     /// Why peers may reject these certificates. They are served anyway, because Java and OpenSSL accept more than rustls does.
     pub(super) fn warnings(&self, now: UnixTime) -> Vec<String> {
         let warning = |identity: &Identity| {

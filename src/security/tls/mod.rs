@@ -111,6 +111,11 @@ impl TlsContext {
         handshake::connect(config, conn, host, &self.scratch).await
     }
 
+    /// When the certificates in use expire, by subject, as Unix times in seconds.
+    pub(crate) fn certificate_expiries(&self) -> std::collections::BTreeMap<String, i64> {
+        self.configs.load().identities.expiries()
+    }
+
     /// Checks that [`TlsContext::reload`] would accept `config`, and changes nothing. Blocks.
     pub(crate) fn validate(&self, config: &ListenerConfig) -> Result<(), SecurityConfigError> {
         self.replacement(config).map(drop)

@@ -269,6 +269,11 @@ impl Log {
         Ok(self.segments.bytes())
     }
 
+    /// [`Log::size`] if that does not have to open the log.
+    pub(crate) fn size_if_known(&self) -> Option<u64> {
+        if self.loaded { Some(self.segments.bytes()) } else { (self.end == 0).then_some(0) }
+    }
+
     /// Number of segments; 0 if nothing was ever appended.
     pub fn segment_count(&mut self) -> Result<usize, StorageError> {
         self.ready()?;

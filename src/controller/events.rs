@@ -1,0 +1,220 @@
+//! Logs what the active controller commits, one line for each event, and counts what its metrics need.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::config::{broker, client_metrics, group, topic};
+use crate::metadata::configs::{ConfigResource, ResourceType};
+use crate::metadata::{MetadataDelta, MetadataImage, NO_LEADER};
+use crate::quorum::Publisher;
+use crate::telemetry::text::{counted, id_list, shortened};
+use crate::telemetry::{Counter, Histogram};
+use crate::types::{NodeId, uuid_to_base64};
+
+/// The most topics, resources or unclean elections of one commit that get a line each.
+const LINES_MAX: usize = 10;
+
+/// The measurements of this node's controller.
+#[derive(Default)]
+pub(crate) struct ControllerStats {
+    /// True from the end of the activation, so records of earlier controllers are neither logged nor counted.
+    pub(super) is_active: AtomicBool,
+    pub(crate) queue_time: Mutex<Histogram>,
+    pub(crate) processing_time: Mutex<Histogram>,
+    pub(crate) commit_time: Mutex<Histogram>,
+    pub(crate) unclean_elections: Counter,
+    pub(crate) metadata_errors: Counter,
+}
+
+impl ControllerStats {
+    pub(crate) fn is_active(&self) -> bool {
+        self.is_active.load(Ordering::Acquire)
+    }
+}
+
+pub(super) fn follow(publisher: &Publisher, stats: Arc<ControllerStats>) {
+    publisher.subscribe(Box::new(move |delta, image| {
+        if stats.is_active() && !delta.is_snapshot {
+            delta.brokers.iter().for_each(|id| log_broker(&delta.before, image, *id));
+            log_topics(delta, image);
+            log_configs(delta, image);
+            log_partitions(delta, image, &stats);
+        }
+    }));
+}
+
+fn log_broker(before: &MetadataImage, after: &MetadataImage, id: NodeId) {
+    let (old, Some(new)) = (before.brokers().get(id), after.brokers().get(id)) else {
+        return tracing::info!("Unregistered broker {id}");
+    };
+    let Some(old) = old.filter(|old| old.epoch == new.epoch) else {
+        let endpoints: Vec<_> =
+            new.endpoints.iter().map(|it| format!("{}://{}:{}", it.listener, it.host, it.port)).collect();
+        return tracing::info!("Registered broker {id} with epoch {} at {}", new.epoch, endpoints.join(", "));
+    };
+    match (old.fenced, new.fenced) {
+        (true, false) => tracing::info!("Unfenced broker {id}"),
+        (false, true) if new.in_controlled_shutdown => {
+            tracing::info!("Broker {id} completed its controlled shutdown")
+        }
+        (false, true) => {
+            tracing::warn!("Fenced broker {id}: it leads no partition and is in no ISR until it returns")
+        }
+        _ if new.in_controlled_shutdown && !old.in_controlled_shutdown => {
+            tracing::info!("Broker {id} is in controlled shutdown");
+        }
+        _ => {}
+    }
+}
+
+fn log_topics(delta: &MetadataDelta, image: &MetadataImage) {
+    for topic in delta.topics_created.keys().filter_map(|id| image.topics().get_by_id(*id)).take(LINES_MAX) {
+        let (name, id) = (&topic.name, uuid_to_base64(topic.id.0));
+        let partitions = counted(topic.partitions.len(), "partition");
+        let replicas = topic.partition(0).map_or(0, |partition| partition.replicas.len());
+        tracing::info!("Created topic {name} with id {id}, {partitions} and replication factor {replicas}");
+    }
+    for (id, name) in delta.topics_deleted.iter().take(LINES_MAX) {
+        tracing::info!("Deleted topic {name} with id {}", uuid_to_base64(id.0));
+    }
+    for (verb, count) in [("Created", delta.topics_created.len()), ("Deleted", delta.topics_deleted.len())] {
+        if count > LINES_MAX {
+            tracing::info!("{verb} {}", counted(count - LINES_MAX, "more topic"));
+        }
+    }
+}
+
+fn log_configs(delta: &MetadataDelta, image: &MetadataImage) {
+    let exists =
+        |it: &&ConfigResource| it.kind != ResourceType::Topic || image.topics().get(&it.name).is_some();
+    for resource in delta.configs.iter().filter(exists).take(LINES_MAX) {
+        let (old, new) = (delta.before.configs().of(resource), image.configs().of(resource));
+        let set = new.iter().filter(|(key, value)| old.get(*key) != Some(*value));
+        let set = set.map(|(key, value)| format!("{key}={}", shown(resource.kind, key, value)));
+        let deleted = old.keys().filter(|key| !new.contains_key(*key)).map(|key| format!("{key} deleted"));
+        let changes: Vec<String> = set.chain(deleted).collect();
+        let subject = match (resource.kind, shortened(&resource.name, 255)) {
+            (ResourceType::Topic, name) => format!("topic {name}"),
+            (ResourceType::Broker, name) if name.is_empty() => "all brokers".to_owned(),
+            (ResourceType::Broker | ResourceType::BrokerLogger, name) => format!("broker {name}"),
+            (ResourceType::Group, name) => format!("group {name}"),
+            (ResourceType::ClientMetrics, name) => format!("client metrics subscription {name}"),
+            (ResourceType::Unknown(_), name) => format!("resource {name}"),
+        };
+        if !changes.is_empty() {
+            tracing::info!(
+                "Changed the configuration of {subject}: {}",
+                shortened(&changes.join(", "), 2000)
+            );
+        }
+    }
+}
+
+/// The value of a setting for the log. An unknown key may be a secret.
+fn shown(kind: ResourceType, key: &str, value: &str) -> String {
+    let property = match kind {
+        ResourceType::Topic => topic::property(key),
+        ResourceType::Broker => broker::property(key).or_else(|| Some(broker::split_listener_prefix(key)?.1)),
+        ResourceType::Group => group::property(key),
+        ResourceType::ClientMetrics => client_metrics::property(key),
+        ResourceType::BrokerLogger | ResourceType::Unknown(_) => None,
+    };
+    if property.is_none_or(|it| it.is_sensitive()) {
+        "[hidden]".to_owned()
+    } else {
+        shortened(value, 200).into()
+    }
+}
+
+/// The partitions of one commit that changed in one way.
+#[derive(Default)]
+struct Changes {
+    count: usize,
+    first: String,
+}
+
+impl Changes {
+    fn add_if(&mut self, applies: bool, describe: impl FnOnce() -> String) {
+        if applies && self.count == 0 {
+            self.first = describe();
+        }
+        self.count += usize::from(applies);
+    }
+
+    fn summary(&self) -> Option<String> {
+        match self.count {
+            0 => None,
+            1 => Some(self.first.clone()),
+            count => Some(format!("{count} partitions, such as {}", self.first)),
+        }
+    }
+}
+
+fn log_partitions(delta: &MetadataDelta, image: &MetadataImage, stats: &ControllerStats) {
+    let [mut added, mut elected, mut offline, mut shrunk, mut expanded, mut started, mut ended] =
+        <[Changes; 7]>::default();
+    let mut unclean = 0;
+    for (id, indexes) in &delta.partitions {
+        let (Some(was), Some(is)) = (delta.before.topics().get_by_id(*id), image.topics().get_by_id(*id))
+        else {
+            continue;
+        };
+        for (index, new) in indexes.iter().filter_map(|index| Some((*index, is.partition(*index)?))) {
+            let name = || format!("{}-{index}", is.name);
+            let Some(old) = was.partition(index) else {
+                added.add_if(true, name);
+                continue;
+            };
+            let change = |old: &[NodeId], new: &[NodeId]| {
+                format!("{} from {} to {}", name(), id_list(old), id_list(new))
+            };
+            let has_new_leader = new.leader != old.leader && new.leader != NO_LEADER;
+            elected.add_if(has_new_leader, || {
+                format!("{} (broker {}, epoch {})", name(), new.leader, new.leader_epoch)
+            });
+            offline.add_if(new.leader == NO_LEADER && old.leader != NO_LEADER, name);
+            shrunk.add_if(new.isr.len() < old.isr.len() && !old.is_reassigning(), || {
+                change(&old.isr, &new.isr)
+            });
+            expanded.add_if(new.isr.len() > old.isr.len(), || change(&old.isr, &new.isr));
+            started.add_if(new.is_reassigning() && !old.is_reassigning(), || {
+                change(&old.replicas, &new.replicas)
+            });
+            ended.add_if(old.is_reassigning() && !new.is_reassigning(), || {
+                format!("{} on {}", name(), id_list(&new.replicas))
+            });
+            if has_new_leader
+                && !old.isr.contains(&new.leader)
+                && !old.elr.contains(&new.leader)
+                && new.recovering
+            {
+                stats.unclean_elections.add(1);
+                unclean += 1;
+                if unclean <= LINES_MAX {
+                    let (name, leader) = (name(), new.leader);
+                    tracing::warn!(
+                        "Unclean leader election for {name}: broker {leader} was not in the ISR, so records may be lost"
+                    );
+                }
+            }
+        }
+    }
+    if let Some(partitions) = offline.summary() {
+        tracing::warn!("No leader is available for {partitions}");
+    }
+    let routine = [
+        ("Added", added),
+        ("Elected a new leader for", elected),
+        ("Shrank the ISR of", shrunk),
+        ("Expanded the ISR of", expanded),
+        ("Started the reassignment of", started),
+        ("Ended the reassignment of", ended),
+    ];
+    let lines: Vec<_> =
+        routine.iter().filter_map(|(verb, it)| Some(format!("{verb} {}", it.summary()?))).collect();
+    if !lines.is_empty() {
+        tracing::info!("{}", lines.join(". "));
+    }
+}

@@ -1,0 +1,13 @@
+//! The HTTP listener of a node, with `/metrics` and the health checks.
+//!
+//! [`listener`] accepts connections and bounds them, [`access`] authenticates and authorizes requests with the node's own mechanisms and
+//! ACLs, and [`routes`] serves them.
+
+mod access;
+mod listener;
+mod routes;
+
+pub(crate) use listener::HttpListener;
+
+/// The name under which the listener has its settings, as in `listener.name.http.ssl.client.auth`. Kafka listeners have upper-case names.
+pub(crate) const LISTENER_NAME: &str = "http";

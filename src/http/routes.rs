@@ -1,0 +1,107 @@
+//! The HTTP routes. They are part of the product's interface: a route or a JSON field may be added, but not removed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::{from_fn_with_state, map_response};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use bytes::Bytes;
+use serde_json::json;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+use super::access::{Access, require_describe_cluster};
+use crate::env::Env;
+use crate::monitoring::health::{Reason, Verdict};
+use crate::monitoring::{Encoding, Monitor};
+use crate::telemetry::text::json_line;
+
+const INDEX: &str = "/metrics\n/health/live\n/health/ready\n/health/cluster\n/health/safe-to-stop\n";
+/// The bytes of scrape responses that may wait for slow clients. One larger response may wait alone.
+const UNSENT_BYTES_MAX: usize = 64 << 20;
+const SCRAPE_WAIT: Duration = Duration::from_secs(20);
+
+#[derive(Clone)]
+struct Shared {
+    monitor: Arc<Monitor>,
+    unsent_bytes: Arc<Semaphore>,
+    /// Held from the start of a scrape until its response is within the budget.
+    scrape_turn: Arc<Semaphore>,
+}
+
+pub(super) fn router(env: &Env, monitor: &Arc<Monitor>) -> Router {
+    let access = Access::new(Arc::clone(&monitor.security), env.seeds.clone());
+    let (unsent_bytes, scrape_turn) =
+        (Arc::new(Semaphore::new(UNSENT_BYTES_MAX)), Arc::new(Semaphore::new(1)));
+    Router::new()
+        .route("/metrics", get(metrics))
+        .route(
+            "/health/cluster",
+            get(async |State(it): State<Shared>| health(&it.monitor.cluster_health().await)),
+        )
+        .route(
+            "/health/safe-to-stop",
+            get(async |State(it): State<Shared>| health(&it.monitor.safe_to_stop().await)),
+        )
+        .route_layer(from_fn_with_state(access, require_describe_cluster))
+        // Probes carry no credentials, and these routes reveal only the state of the process.
+        .route("/health/live", get(async || health(&Verdict::default())))
+        .route("/health/ready", get(async |State(it): State<Shared>| health(&it.monitor.readiness())))
+        .route("/", get(async || INDEX))
+        .fallback(async || (StatusCode::NOT_FOUND, format!("Not found. The routes are:\n{INDEX}")))
+        .layer(map_response(add_common_headers))
+        .with_state(Shared { monitor: Arc::clone(monitor), unsent_bytes, scrape_turn })
+}
+
+async fn add_common_headers(mut response: Response) -> Response {
+    response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+fn health(verdict: &Verdict) -> Response {
+    let list = |reasons: &[Reason]| {
+        reasons.iter().map(|it| json!({ "code": it.code, "message": it.message })).collect::<Vec<_>>()
+    };
+    let is_ok = verdict.reasons.is_empty();
+    let body = json!({ "ok": is_ok, "reasons": list(&verdict.reasons), "warnings": list(&verdict.warnings) });
+    let status = if is_ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (status, [(header::CONTENT_TYPE, "application/json")], json_line(&body) + "\n").into_response()
+}
+
+/// A response body that counts against [`UNSENT_BYTES_MAX`] until it is written.
+struct Unsent {
+    body: Vec<u8>,
+    _budget: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
+}
+
+async fn metrics(State(shared): State<Shared>, headers: HeaderMap) -> Response {
+    let accepted = headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
+    let is_gzip =
+        accepted.flat_map(|list| list.split(',')).any(|name| name.trim().eq_ignore_ascii_case("gzip"));
+    let scrape = async {
+        let _turn = shared.scrape_turn.acquire().await.ok()?;
+        let body = shared.monitor.scrape(if is_gzip { Encoding::Gzip } else { Encoding::Identity }).await?;
+        let bytes = body.len().min(UNSENT_BYTES_MAX) as u32;
+        Some(Unsent { _budget: Arc::clone(&shared.unsent_bytes).acquire_many_owned(bytes).await.ok()?, body })
+    };
+    match timeout(SCRAPE_WAIT, scrape).await {
+        Ok(Some(body)) => {
+            let content_type = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+            (content_type, is_gzip.then_some([(header::CONTENT_ENCODING, "gzip")]), Bytes::from_owner(body))
+                .into_response()
+        }
+        Ok(None) => (StatusCode::SERVICE_UNAVAILABLE, "The node is starting or stopping\n").into_response(),
+        Err(_) => (StatusCode::SERVICE_UNAVAILABLE, "Other scrapes are still in progress\n").into_response(),
+    }
+}

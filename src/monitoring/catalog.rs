@@ -1,0 +1,343 @@
+//! Every metric, declared once. `docs/reference/metrics.md` is generated from this file.
+//!
+//! The `kafka_` names are those that Strimzi's JMX exporter rules and kafka_exporter produce, so existing dashboards and alerts apply.
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Kind {
+    Counter,
+    Gauge,
+    Histogram,
+    /// For Kafka's names that Prometheus reserves for summaries, and for its counters without `_total`.
+    Untyped,
+}
+
+pub(super) struct Metric {
+    pub(super) name: &'static str,
+    pub(super) kind: Kind,
+    pub(super) labels: &'static [&'static str],
+    pub(super) help: &'static str,
+}
+
+macro_rules! metrics {
+    ($($title:literal $intro:literal { $(#[doc = $help:literal] $id:ident: $kind:ident $name:literal [$($label:ident),*];)* })*) => {
+        $($(pub(super) const $id: &Metric =
+            &Metric { name: $name, kind: Kind::$kind, labels: &[$(stringify!($label)),*], help: $help };)*)*
+
+        /// The title, the introduction and the metrics of each section of the reference page.
+        #[cfg(test)]
+        const SECTIONS: &[(&str, &str, &[&Metric])] = &[$(($title, $intro, &[$($id),*])),*];
+    };
+}
+
+metrics! {
+    "Topics" "Each series exists once for each topic, and once without the label as the broker's total." {
+        /// Bytes appended as the leader.
+        BYTES_IN: Counter "kafka_server_brokertopicmetrics_bytesin_total" [topic];
+        /// Bytes of records sent to consumers.
+        BYTES_OUT: Counter "kafka_server_brokertopicmetrics_bytesout_total" [topic];
+        /// Records appended as the leader.
+        MESSAGES_IN: Counter "kafka_server_brokertopicmetrics_messagesin_total" [topic];
+        /// Partition appends that were requested.
+        PRODUCE_REQUESTS: Counter "kafka_server_brokertopicmetrics_totalproducerequests_total" [topic];
+        /// Partition reads that were requested.
+        FETCH_REQUESTS: Counter "kafka_server_brokertopicmetrics_totalfetchrequests_total" [topic];
+        /// Partition appends that failed, except for stale client metadata.
+        FAILED_PRODUCE_REQUESTS: Counter "kafka_server_brokertopicmetrics_failedproducerequests_total" [topic];
+        /// Partition reads that failed with a storage error.
+        FAILED_FETCH_REQUESTS: Counter "kafka_server_brokertopicmetrics_failedfetchrequests_total" [topic];
+        /// Bytes appended as a follower.
+        REPLICATION_BYTES_IN: Counter "kafka_server_brokertopicmetrics_replicationbytesin_total" [topic];
+        /// Bytes of records sent to followers.
+        REPLICATION_BYTES_OUT: Counter "kafka_server_brokertopicmetrics_replicationbytesout_total" [topic];
+        /// Always 0, as in Kafka 4: there is one message format.
+        PRODUCE_CONVERSIONS: Counter "kafka_server_brokertopicmetrics_producemessageconversions_total" [];
+        /// Always 0, as in Kafka 4: there is one message format.
+        FETCH_CONVERSIONS: Counter "kafka_server_brokertopicmetrics_fetchmessageconversions_total" [];
+    }
+    "Replicas" "As in Kafka, the `kafka_cluster_partition_` series are 0 on followers." {
+        /// Partitions that this broker leads.
+        LEADER_COUNT: Gauge "kafka_server_replicamanager_leadercount" [];
+        /// Replicas on this broker.
+        PARTITION_COUNT: Gauge "kafka_server_replicamanager_partitioncount" [];
+        /// Partitions led here whose ISR is smaller than the replication factor.
+        UNDER_REPLICATED: Gauge "kafka_server_replicamanager_underreplicatedpartitions" [];
+        /// Partitions led here whose ISR is smaller than min.insync.replicas.
+        UNDER_MIN_ISR: Gauge "kafka_server_replicamanager_underminisrpartitioncount" [];
+        /// Partitions led here whose ISR has exactly min.insync.replicas members.
+        AT_MIN_ISR: Gauge "kafka_server_replicamanager_atminisrpartitioncount" [];
+        /// ISR shrinks of partitions led here.
+        ISR_SHRINKS: Counter "kafka_server_replicamanager_isrshrinks_total" [];
+        /// ISR expansions of partitions led here.
+        ISR_EXPANDS: Counter "kafka_server_replicamanager_isrexpands_total" [];
+        /// The most offsets by which a follower on this broker is behind its leader's high watermark.
+        FETCHER_MAX_LAG: Gauge "kafka_server_replicafetchermanager_maxlag" [clientId];
+        /// Fetches per second of the slowest replica fetcher.
+        FETCHER_MIN_RATE: Gauge "kafka_server_replicafetchermanager_minfetchrate" [clientId];
+        /// Incremental fetch sessions.
+        FETCH_SESSIONS: Gauge "kafka_server_fetchsessioncache_numincrementalfetchsessions" [];
+        /// 1 if the ISR is smaller than min.insync.replicas.
+        PARTITION_UNDER_MIN_ISR: Gauge "kafka_cluster_partition_underminisr" [topic, partition];
+        /// 1 if the ISR has exactly min.insync.replicas members.
+        PARTITION_AT_MIN_ISR: Gauge "kafka_cluster_partition_atminisr" [topic, partition];
+        /// 1 if the ISR is smaller than the replication factor.
+        PARTITION_UNDER_REPLICATED: Gauge "kafka_cluster_partition_underreplicated" [topic, partition];
+        /// The replication factor.
+        PARTITION_REPLICAS: Gauge "kafka_cluster_partition_replicascount" [topic, partition];
+        /// Bytes in the replica's segments.
+        LOG_SIZE: Gauge "kafka_log_log_size" [topic, partition];
+        /// The log start offset.
+        LOG_START_OFFSET: Gauge "kafka_log_log_logstartoffset" [topic, partition];
+        /// The log end offset.
+        LOG_END_OFFSET: Gauge "kafka_log_log_logendoffset" [topic, partition];
+    }
+    "Disks" "" {
+        /// Log directories that have failed.
+        OFFLINE_LOG_DIRS: Gauge "kafka_log_logmanager_offlinelogdirectorycount" [];
+        /// Free space for a log or metadata directory.
+        DISK_FREE: Gauge "ottla_disk_free_bytes" [directory];
+        /// The size of the file system of a log or metadata directory.
+        DISK_SIZE: Gauge "ottla_disk_size_bytes" [directory];
+        /// The time to sync a partition's log.
+        FSYNC_DURATION: Histogram "ottla_fsync_duration_seconds" [directory];
+        /// Bytes that the process has read from storage.
+        DISK_READ: Untyped "kafka_server_kafkaserver_linux_disk_read_bytes" [];
+        /// Bytes that the process has written to storage.
+        DISK_WRITE: Untyped "kafka_server_kafkaserver_linux_disk_write_bytes" [];
+    }
+    "Requests" "`request` is an API name, `FetchConsumer` or `FetchFollower`. Quantiles and idle fractions cover the last one to two minutes." {
+        /// Completed requests.
+        REQUESTS: Counter "kafka_network_requestmetrics_requests_total" [request, version];
+        /// Error codes in responses, including NONE.
+        REQUEST_ERRORS: Counter "kafka_network_requestmetrics_errors_total" [request, error];
+        /// The time from the arrival of a request until its response is written.
+        REQUEST_DURATION: Histogram "ottla_request_duration_seconds" [request];
+        /// Milliseconds from the arrival of a request until its handler starts.
+        REQUEST_QUEUE_TIME: Untyped "kafka_network_requestmetrics_requestqueuetimems" [request, quantile];
+        /// Requests measured.
+        REQUEST_QUEUE_COUNT: Untyped "kafka_network_requestmetrics_requestqueuetimems_count" [request];
+        /// Milliseconds that the handler runs before it first waits.
+        LOCAL_TIME: Untyped "kafka_network_requestmetrics_localtimems" [request, quantile];
+        /// Requests measured.
+        LOCAL_COUNT: Untyped "kafka_network_requestmetrics_localtimems_count" [request];
+        /// Milliseconds that a request waits for replicas, the disk, records or another node.
+        REMOTE_TIME: Untyped "kafka_network_requestmetrics_remotetimems" [request, quantile];
+        /// Requests measured.
+        REMOTE_COUNT: Untyped "kafka_network_requestmetrics_remotetimems_count" [request];
+        /// Milliseconds that a response waits to be written.
+        RESPONSE_QUEUE_TIME: Untyped "kafka_network_requestmetrics_responsequeuetimems" [request, quantile];
+        /// Requests measured.
+        RESPONSE_QUEUE_COUNT: Untyped "kafka_network_requestmetrics_responsequeuetimems_count" [request];
+        /// Milliseconds to write a response.
+        RESPONSE_SEND_TIME: Untyped "kafka_network_requestmetrics_responsesendtimems" [request, quantile];
+        /// Requests measured.
+        RESPONSE_SEND_COUNT: Untyped "kafka_network_requestmetrics_responsesendtimems_count" [request];
+        /// Milliseconds from the arrival of a request until its response is written.
+        TOTAL_TIME: Untyped "kafka_network_requestmetrics_totaltimems" [request, quantile];
+        /// Requests measured.
+        TOTAL_COUNT: Untyped "kafka_network_requestmetrics_totaltimems_count" [request];
+        /// Connections and other tasks that are ready and wait for a thread.
+        REQUEST_QUEUE_SIZE: Gauge "kafka_network_requestchannel_requestqueuesize" [];
+        /// Responses that wait for their sockets.
+        RESPONSE_QUEUE_SIZE: Gauge "kafka_network_requestchannel_responsequeuesize" [];
+        /// The fraction of time that the request threads are idle, from 0 to 1.
+        HANDLER_IDLE: Gauge "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent" [];
+        /// The same fraction, because the same threads serve the network.
+        NETWORK_IDLE: Gauge "kafka_network_socketserver_networkprocessoravgidle_percent" [];
+        /// Open connections. networkProcessor is always 0.
+        CONNECTIONS: Untyped "kafka_server_socket_server_metrics_connection_count" [listener, networkProcessor];
+        /// Open connections by client software.
+        CONNECTIONS_SOFTWARE: Gauge "kafka_server_socket_server_metrics_connections_software" [listener, networkProcessor, clientSoftwareName, clientSoftwareVersion];
+    }
+    "Controller" "Every controller reports these. The cluster's counts are 0 on standby controllers, so they can be summed." {
+        /// 1 on the active controller.
+        ACTIVE_CONTROLLER: Gauge "kafka_controller_kafkacontroller_activecontrollercount" [];
+        /// Partitions without a leader.
+        OFFLINE_PARTITIONS: Gauge "kafka_controller_kafkacontroller_offlinepartitionscount" [];
+        /// Partitions whose leader is not the preferred replica.
+        PREFERRED_IMBALANCE: Gauge "kafka_controller_kafkacontroller_preferredreplicaimbalancecount" [];
+        /// Topics in the cluster.
+        GLOBAL_TOPICS: Gauge "kafka_controller_kafkacontroller_globaltopiccount" [];
+        /// Partitions in the cluster.
+        GLOBAL_PARTITIONS: Gauge "kafka_controller_kafkacontroller_globalpartitioncount" [];
+        /// Brokers that are not fenced.
+        ACTIVE_BROKERS: Gauge "kafka_controller_kafkacontroller_activebrokercount" [];
+        /// Brokers that are registered and fenced.
+        FENCED_BROKERS: Gauge "kafka_controller_kafkacontroller_fencedbrokercount" [];
+        /// Milliseconds since this standby controller last received a request from the leader.
+        LAST_APPLIED_LAG: Gauge "kafka_controller_kafkacontroller_lastappliedrecordlagms" [];
+        /// Decisions of this controller that could not be applied.
+        METADATA_ERRORS: Gauge "kafka_controller_kafkacontroller_metadataerrorcount" [];
+        /// Milliseconds that an event waits in the controller's queue.
+        EVENT_QUEUE_TIME: Untyped "kafka_controller_controllereventmanager_eventqueuetimems" [quantile];
+        /// Milliseconds to process an event, without the commit.
+        EVENT_PROCESSING_TIME: Untyped "kafka_controller_controllereventmanager_eventqueueprocessingtimems" [quantile];
+        /// Unclean leader elections by this controller.
+        UNCLEAN_ELECTIONS: Counter "kafka_controller_controllerstats_uncleanleaderelections_total" [];
+    }
+    "Metadata quorum" "The gauges have both spellings that are in use." {
+        /// The leader's id, or -1.
+        RAFT_LEADER: Gauge "kafka_server_raftmetrics_current_leader" [];
+        /// The leader's id, or -1.
+        RAFT_LEADER_ALIAS: Gauge "kafka_server_raft_metrics_current_leader" [];
+        /// The quorum epoch.
+        RAFT_EPOCH: Gauge "kafka_server_raftmetrics_current_epoch" [];
+        /// The quorum epoch.
+        RAFT_EPOCH_ALIAS: Gauge "kafka_server_raft_metrics_current_epoch" [];
+        /// The controller that this one voted for, or -1.
+        RAFT_VOTE: Gauge "kafka_server_raftmetrics_current_vote" [];
+        /// The controller that this one voted for, or -1.
+        RAFT_VOTE_ALIAS: Gauge "kafka_server_raft_metrics_current_vote" [];
+        /// The offset after the last applied record.
+        RAFT_HIGH_WATERMARK: Gauge "kafka_server_raftmetrics_high_watermark" [];
+        /// The offset after the last applied record.
+        RAFT_HIGH_WATERMARK_ALIAS: Gauge "kafka_server_raft_metrics_high_watermark" [];
+        /// The log end offset of the metadata log.
+        RAFT_LOG_END: Gauge "kafka_server_raftmetrics_log_end_offset" [];
+        /// The log end offset of the metadata log.
+        RAFT_LOG_END_ALIAS: Gauge "kafka_server_raft_metrics_log_end_offset" [];
+        /// The mean milliseconds to commit a batch as the leader.
+        RAFT_COMMIT_LATENCY: Gauge "kafka_server_raftmetrics_commit_latency_avg" [];
+        /// The mean milliseconds to commit a batch as the leader.
+        RAFT_COMMIT_LATENCY_ALIAS: Gauge "kafka_server_raft_metrics_commit_latency_avg" [];
+        /// Records per second that this node commits as the leader.
+        RAFT_APPEND_RATE: Gauge "kafka_server_raftmetrics_append_records_rate" [];
+        /// Records per second that this node commits as the leader.
+        RAFT_APPEND_RATE_ALIAS: Gauge "kafka_server_raft_metrics_append_records_rate" [];
+        /// Records per second that this node receives from the leader.
+        RAFT_FETCH_RATE: Gauge "kafka_server_raftmetrics_fetch_records_rate" [];
+        /// Records per second that this node receives from the leader.
+        RAFT_FETCH_RATE_ALIAS: Gauge "kafka_server_raft_metrics_fetch_records_rate" [];
+        /// 1, with the state as the label.
+        RAFT_STATE: Gauge "kafka_server_raftmetrics_current_state" [current_state];
+        /// Bytes of responses to this node's quorum requests.
+        RAFT_BYTES_IN: Counter "kafka_server_raftchannelmetrics_incoming_byte_total" [];
+        /// Bytes of this node's quorum requests.
+        RAFT_BYTES_OUT: Counter "kafka_server_raftchannelmetrics_outgoing_byte_total" [];
+        /// Quorum requests sent.
+        RAFT_REQUESTS: Counter "kafka_server_raftchannelmetrics_request_total" [];
+        /// Quorum responses received.
+        RAFT_RESPONSES: Counter "kafka_server_raftchannelmetrics_response_total" [];
+    }
+    "Groups" "A group's coordinator reports it." {
+        /// Classic groups.
+        GROUPS: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroups" [];
+        /// Classic groups in the state Stable.
+        GROUPS_STABLE: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupsstable" [];
+        /// Classic groups in the state Empty.
+        GROUPS_EMPTY: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupsempty" [];
+        /// Classic groups in the state Dead.
+        GROUPS_DEAD: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupsdead" [];
+        /// Classic groups in the state PreparingRebalance.
+        GROUPS_PREPARING: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupspreparingrebalance" [];
+        /// Classic groups in the state CompletingRebalance.
+        GROUPS_COMPLETING: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupscompletingrebalance" [];
+        /// Groups of every protocol.
+        GROUPS_BY_TYPE: Gauge "ottla_groups" [protocol, state];
+        /// The age of the batch with the first unconsumed record, or 0 if there is none.
+        GROUP_LAG_SECONDS: Gauge "ottla_consumergroup_lag_seconds" [consumergroup, topic, partition];
+        /// Committed offsets without series, because of metrics.consumer.lag.max.series.
+        OMITTED_OFFSETS: Gauge "ottla_consumergroup_omitted_offsets" [];
+    }
+    "kafka_exporter" "Each series comes from one node: the active controller, the partition leader or the group coordinator. `metrics.kafka.exporter.enable=false` omits them." {
+        /// Brokers that are not fenced.
+        BROKERS: Gauge "kafka_brokers" [];
+        /// 1 for each of those brokers.
+        BROKER_INFO: Gauge "kafka_broker_info" [id, address];
+        /// The number of partitions.
+        TOPIC_PARTITIONS: Gauge "kafka_topic_partitions" [topic];
+        /// The leader's id, or -1.
+        TOPIC_LEADER: Gauge "kafka_topic_partition_leader" [topic, partition];
+        /// The number of replicas.
+        TOPIC_REPLICAS: Gauge "kafka_topic_partition_replicas" [topic, partition];
+        /// The size of the ISR.
+        TOPIC_ISR: Gauge "kafka_topic_partition_in_sync_replica" [topic, partition];
+        /// 1 if the preferred replica is the leader.
+        TOPIC_PREFERRED: Gauge "kafka_topic_partition_leader_is_preferred" [topic, partition];
+        /// 1 if the ISR is smaller than the replication factor.
+        TOPIC_UNDER_REPLICATED: Gauge "kafka_topic_partition_under_replicated_partition" [topic, partition];
+        /// The high watermark.
+        TOPIC_CURRENT_OFFSET: Gauge "kafka_topic_partition_current_offset" [topic, partition];
+        /// The log start offset.
+        TOPIC_OLDEST_OFFSET: Gauge "kafka_topic_partition_oldest_offset" [topic, partition];
+        /// The committed offset, or -1.
+        GROUP_OFFSET: Gauge "kafka_consumergroup_current_offset" [consumergroup, topic, partition];
+        /// The high watermark minus the committed offset, or -1 without a commit.
+        GROUP_LAG: Gauge "kafka_consumergroup_lag" [consumergroup, topic, partition];
+        /// The sum of the committed offsets.
+        GROUP_OFFSET_SUM: Untyped "kafka_consumergroup_current_offset_sum" [consumergroup, topic];
+        /// The sum of the lags.
+        GROUP_LAG_SUM: Untyped "kafka_consumergroup_lag_sum" [consumergroup, topic];
+        /// The number of members.
+        GROUP_MEMBERS: Gauge "kafka_consumergroup_members" [consumergroup];
+    }
+    "Client metrics" "What clients push (KIP-714). `name` is the client's metric name, and `attributes` has its labels as `key=value` pairs." {
+        /// The last value of a client's gauge.
+        CLIENT_VALUE: Gauge "ottla_client_value" [client_id, client_instance_id, name, attributes];
+        /// The sum of the pushes of a client's counter.
+        CLIENT_TOTAL: Counter "ottla_client_events_total" [client_id, client_instance_id, name, attributes];
+        /// Client instances that have asked for their subscription.
+        CLIENT_INSTANCES: Gauge "ottla_client_instances" [];
+        /// Pushed data points that exceeded a limit.
+        CLIENT_DROPPED: Counter "ottla_client_dropped_points_total" [];
+    }
+    "Node" "" {
+        /// 1 starting, 2 recovery, 3 running, 6 controlled shutdown, 7 shutting down.
+        BROKER_STATE: Gauge "kafka_server_kafkaserver_brokerstate" [];
+        /// 1, with the version as the label.
+        BUILD_INFO: Gauge "ottla_build_info" [version];
+        /// When a certificate in a listener's key store expires, as a Unix time.
+        CERTIFICATE_EXPIRY: Gauge "ottla_certificate_expiry_timestamp_seconds" [listener, subject];
+        /// CPU time.
+        PROCESS_CPU: Counter "process_cpu_seconds_total" [];
+        /// Resident memory.
+        PROCESS_MEMORY: Gauge "process_resident_memory_bytes" [];
+        /// Open file descriptors.
+        PROCESS_FILES: Gauge "process_open_fds" [];
+        /// The limit on open file descriptors.
+        PROCESS_FILES_MAX: Gauge "process_max_fds" [];
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn page() -> String {
+        let mut page = "# Metrics\n\n<!-- Generated from src/monitoring/catalog.rs by `cargo dev regen`. -->\n\n\
+            `/metrics` serves these series. [Monitoring](../guides/monitoring.md) explains the setup and the limits.\n"
+            .to_owned();
+        for (title, intro, metrics) in SECTIONS {
+            page += &format!("\n## {title}\n\n{intro}\n\n").replace("\n\n\n\n", "\n\n");
+            page += "| Name | Type | Labels | Meaning |\n|---|---|---|---|\n";
+            for Metric { name, kind, labels, help } in *metrics {
+                let kind = format!("{kind:?}").to_lowercase();
+                page += &format!("| `{name}` | {kind} | {} |{help} |\n", labels.join(", "));
+            }
+        }
+        page
+    }
+
+    #[test]
+    #[allow(clippy::disallowed_methods)] // The page is not a node's storage.
+    fn the_metrics_page_is_fresh() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/metrics.md");
+        if std::env::var_os("UPDATE_EXPECT").is_some() {
+            std::fs::write(path, page()).unwrap();
+        }
+        assert!(std::fs::read_to_string(path).unwrap() == page(), "run `cargo dev regen`");
+    }
+
+    #[test]
+    fn names_are_unique_and_only_counters_end_in_total() {
+        let mut names = std::collections::BTreeSet::new();
+        for metric in SECTIONS.iter().flat_map(|(_, _, metrics)| *metrics) {
+            assert!(names.insert(metric.name), "{} is declared twice", metric.name);
+            assert_eq!(
+                metric.name.ends_with("_total"),
+                matches!(metric.kind, Kind::Counter),
+                "{}",
+                metric.name
+            );
+        }
+    }
+}

@@ -1,0 +1,21 @@
+//! Turns a snapshot into series, one file for each part of the node.
+
+mod controller;
+mod groups;
+mod node;
+mod replicas;
+mod requests;
+
+use super::exposition::Exposition;
+use super::snapshot::Snapshot;
+
+pub(super) fn all(snapshot: &Snapshot, out: &mut Exposition<'_>) -> std::fmt::Result {
+    node::write(snapshot, out)?;
+    requests::write(snapshot, out)?;
+    controller::write(snapshot, out)?;
+    if snapshot.broker.config.is_broker {
+        replicas::write(snapshot, out)?;
+        groups::write(snapshot, out)?;
+    }
+    Ok(())
+}

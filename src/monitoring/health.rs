@@ -1,0 +1,275 @@
+//! The health checks: whether this node is ready, whether the cluster is healthy, and whether this node may stop.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{Monitor, NodeState};
+use crate::api::Broker;
+use crate::config::Layers;
+use crate::metadata::configs::ConfigResource;
+use crate::metadata::{MetadataImage, NO_LEADER, Partition};
+use crate::schema::api::DescribeQuorumRequest;
+use crate::schema::api::describe_quorum_request::{PartitionData, TopicData};
+use crate::schema::text;
+use crate::telemetry::text::{counted, id_list};
+use crate::types::{Ms, NodeId};
+
+/// The most partitions that a reason names.
+const EXAMPLES_MAX: usize = 5;
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+/// A voter that has had the whole metadata log within this time counts towards the majority.
+const CAUGHT_UP_MS_MAX: Ms = 2000;
+const WATCH_INTERVAL: Duration = Duration::from_secs(5);
+const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Why a check fails.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Reason {
+    /// A stable name for scripts.
+    pub(crate) code: &'static str,
+    pub(crate) message: String,
+}
+
+fn reason(code: &'static str, message: impl Into<String>) -> Reason {
+    Reason { code, message: message.into() }
+}
+
+/// The result of a check. It passes if there are no reasons.
+#[derive(Default)]
+pub(crate) struct Verdict {
+    pub(crate) reasons: Vec<Reason>,
+    /// Consequences that waiting would not avoid.
+    pub(crate) warnings: Vec<Reason>,
+}
+
+impl From<Vec<Reason>> for Verdict {
+    fn from(reasons: Vec<Reason>) -> Verdict {
+        Verdict { reasons, warnings: Vec::new() }
+    }
+}
+
+impl Monitor {
+    /// Depends only on this node's own state, so an outage elsewhere cannot take it out of a load balancer.
+    pub(crate) fn readiness(&self) -> Verdict {
+        let reason = match self.state() {
+            NodeState::Running => return Verdict::default(),
+            NodeState::Starting => reason("starting", "The node is starting and does not accept clients yet"),
+            NodeState::Recovery => reason("recovering", "The node is recovering its logs"),
+            NodeState::PendingControlledShutdown | NodeState::ShuttingDown => {
+                reason("stopping", "The node is shutting down")
+            }
+        };
+        vec![reason].into()
+    }
+
+    pub(crate) async fn cluster_health(&self) -> Verdict {
+        match self.broker().filter(|_| self.state() != NodeState::Starting) {
+            Some(broker) => cluster_problems(broker).await.into(),
+            None => {
+                vec![reason("starting", "This node has not caught up with the cluster metadata yet")].into()
+            }
+        }
+    }
+
+    pub(crate) async fn safe_to_stop(&self) -> Verdict {
+        let Some(broker) = self.broker() else { return self.readiness() };
+        let (me, image, layers) = (broker.config.node_id, broker.image(), broker.layers.load_full());
+        let checked = broker.tasks.run_blocking(move || partitions_without(&image, &layers, me)).await;
+        let mut verdict = checked.unwrap_or_else(|| self.readiness());
+        match voters(broker).await {
+            // Without a controller, no other broker can take over this one's partitions.
+            None => verdict.reasons.push(no_controller()),
+            Some(voters) => check_quorum_without(&voters, me, &mut verdict),
+        }
+        verdict
+    }
+}
+
+fn no_controller() -> Reason {
+    reason("no_active_controller", "No active controller responds to this node")
+}
+
+pub(super) fn is_under_replicated(partition: &Partition) -> bool {
+    partition.isr.len() + partition.adding.len() < partition.replicas.len()
+}
+
+/// The partitions that have one problem.
+#[derive(Default)]
+struct Affected {
+    count: usize,
+    examples: Vec<String>,
+}
+
+impl Affected {
+    fn reason(&self, code: &'static str, label: &str) -> Option<Reason> {
+        let more = if self.count > self.examples.len() { ", ..." } else { "" };
+        let (count, examples) = (counted(self.count, "partition"), self.examples.join(", "));
+        (self.count > 0).then(|| reason(code, format!("{label}: {count} ({examples}{more})")))
+    }
+}
+
+/// Sorts the partitions into `N` classes. `classify` also gets the effective `min.insync.replicas`.
+fn classify<const N: usize>(
+    image: &MetadataImage,
+    layers: &Layers,
+    classify: impl Fn(&Partition, usize) -> [bool; N],
+) -> [Affected; N] {
+    const KEY: &str = "min.insync.replicas";
+    let default = usize::try_from(layers.number(KEY)).unwrap_or(1);
+    let mut classes = std::array::from_fn(|_| Affected::default());
+    for topic in image.topics().iter() {
+        let own = image.configs().of(&ConfigResource::topic(Arc::clone(&topic.name))).get(KEY);
+        let min_isr = own.and_then(|value| value.trim().parse().ok()).unwrap_or(default);
+        for (index, partition) in topic.iter() {
+            let applies = classify(partition, min_isr.min(partition.replicas.len()));
+            for (class, _) in classes.iter_mut().zip(applies).filter(|(_, applies)| *applies) {
+                class.count += 1;
+                class
+                    .examples
+                    .extend((class.count <= EXAMPLES_MAX).then(|| format!("{}-{index}", topic.name)));
+            }
+        }
+    }
+    classes
+}
+
+fn metadata_problems(image: &MetadataImage, layers: &Layers) -> Vec<Reason> {
+    let fenced: Vec<NodeId> =
+        image.brokers().iter().filter(|broker| broker.fenced).map(|broker| broker.id).collect();
+    let [offline, under_min_isr, under_replicated] = classify(image, layers, |partition, min_isr| {
+        let has_leader = partition.leader != NO_LEADER;
+        [
+            !has_leader,
+            has_leader && partition.isr.len() < min_isr,
+            has_leader && is_under_replicated(partition),
+        ]
+    });
+    let reasons = [
+        (!fenced.is_empty()).then(|| reason("brokers_down", format!("Brokers down: {}", id_list(&fenced)))),
+        offline.reason("offline_partitions", "Offline"),
+        under_min_isr.reason("under_min_isr_partitions", "Below min.insync.replicas"),
+        under_replicated.reason("under_replicated_partitions", "Under-replicated"),
+    ];
+    reasons.into_iter().flatten().collect()
+}
+
+/// The problems that this node sees without asking another.
+async fn cluster_problems(broker: &Broker) -> Vec<Reason> {
+    let has_heartbeats = broker.config.is_controller || broker.replicas.lease().check().is_ok();
+    let has_controller = broker.quorum.status().leader.is_some() && has_heartbeats;
+    let mut reasons: Vec<Reason> = (!has_controller).then(no_controller).into_iter().collect();
+    let (image, layers) = (broker.image(), broker.layers.load_full());
+    reasons.extend(
+        broker.tasks.run_blocking(move || metadata_problems(&image, &layers)).await.unwrap_or_default(),
+    );
+    for dir in broker.replicas.logs().dirs() {
+        let (path, node) = (dir.path().display(), broker.config.node_id);
+        if dir.is_failed() {
+            reasons.push(reason(
+                "log_directory_offline",
+                format!("Log directory {path} of node {node} is offline"),
+            ));
+        } else if dir.is_full() {
+            reasons
+                .push(reason("log_directory_full", format!("Log directory {path} of node {node} is full")));
+        }
+    }
+    reasons
+}
+
+/// Checks what happens to the partitions if `me` leaves every ISR.
+fn partitions_without(image: &MetadataImage, layers: &Layers, me: NodeId) -> Verdict {
+    let [avoidable, unavoidable] = classify(image, layers, |partition, min_isr| {
+        let is_needed = partition.isr.contains(&me) && partition.isr.len() <= min_isr;
+        let has_spare_replica = partition.replicas.len() > min_isr;
+        [is_needed && has_spare_replica, is_needed && !has_spare_replica]
+    });
+    Verdict {
+        reasons: avoidable.reason("min_isr", "Would fall below min.insync.replicas").into_iter().collect(),
+        warnings: unavoidable
+            .reason("no_spare_replica", "Need every replica, so any restart interrupts them")
+            .into_iter()
+            .collect(),
+    }
+}
+
+/// Returns each voter and whether it is caught up, according to the active controller.
+async fn voters(broker: &Broker) -> Option<Vec<(NodeId, bool)>> {
+    let topic = TopicData::default().with_topic_name(text("__cluster_metadata").into());
+    let request = DescribeQuorumRequest::default()
+        .with_topics(vec![topic.with_partitions(vec![PartitionData::default()])]);
+    let response = broker.controller.call_as_node(1, &request, Instant::now() + QUORUM_TIMEOUT).await.ok()?;
+    let (leader, now, voters): (_, _, Vec<_>) = match response {
+        None => {
+            let voters =
+                broker.quorum.describe().voters.into_iter().map(|it| (it.id, it.heard.last_caught_up));
+            (broker.quorum.status().leader?, broker.clock.now(), voters.collect())
+        }
+        Some(response) => {
+            let quorum = response.topics.first()?.partitions.first().filter(|it| it.error_code == 0)?;
+            let voters =
+                quorum.current_voters.iter().map(|it| (it.replica_id.0, it.last_caught_up_timestamp));
+            // The leader reports its own entry with its current time, so this node's clock does not matter.
+            (quorum.leader_id.0, voters.clone().map(|(_, at)| at).max()?, voters.collect())
+        }
+    };
+    Some(voters.into_iter().map(|(id, at)| (id, id == leader || now - at <= CAUGHT_UP_MS_MAX)).collect())
+}
+
+fn check_quorum_without(voters: &[(NodeId, bool)], me: NodeId, verdict: &mut Verdict) {
+    let majority = voters.len() / 2 + 1;
+    let others: Vec<NodeId> =
+        voters.iter().filter(|(id, is_caught_up)| *id != me && *is_caught_up).map(|(id, _)| *id).collect();
+    if others.len() >= majority || !voters.iter().any(|(id, _)| *id == me) {
+        return;
+    }
+    let (count, others) = (voters.len(), id_list(&others));
+    let message = format!(
+        "The controller quorum needs {majority} of {count} voters, and the others that are caught up are {others}"
+    );
+    if count > majority {
+        verdict.reasons.push(reason("controller_quorum", message));
+    } else {
+        verdict.warnings.push(reason("no_spare_controller", message));
+    }
+}
+
+/// Logs problems of the cluster that last for two checks, repeats them every minute, and logs their end. Never returns.
+pub(crate) async fn log_changes(broker: &Broker) {
+    let (mut was_unhealthy, mut logged) = (false, None::<(Vec<&str>, Instant)>);
+    loop {
+        tokio::time::sleep(WATCH_INTERVAL).await;
+        let reasons = cluster_problems(broker).await;
+        let codes: Vec<&str> = reasons.iter().map(|reason| reason.code).collect();
+        let is_due =
+            logged.as_ref().is_none_or(|(last, at)| *last != codes || at.elapsed() >= REMINDER_INTERVAL);
+        if reasons.is_empty() && logged.take().is_some() {
+            tracing::info!("The cluster is healthy again");
+        } else if !reasons.is_empty() && was_unhealthy && is_due {
+            let messages: Vec<&str> = reasons.iter().map(|reason| reason.message.as_str()).collect();
+            tracing::warn!("The cluster is unhealthy. {}", messages.join(". "));
+            logged = Some((codes, Instant::now()));
+        }
+        was_unhealthy = !reasons.is_empty();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_voter_may_stop_if_the_others_are_a_majority_or_never_can_be() {
+        let check = |voters: &[(NodeId, bool)], me| {
+            let mut verdict = Verdict::default();
+            check_quorum_without(voters, me, &mut verdict);
+            (verdict.reasons.len(), verdict.warnings.len())
+        };
+        let one_down = [(1, true), (2, true), (3, false)];
+        assert_eq!(check(&[(1, true), (2, true), (3, true)], 1), (0, 0));
+        assert_eq!([1, 3, 4].map(|me| check(&one_down, me)), [(1, 0), (0, 0), (0, 0)]);
+        assert_eq!(check(&[(1, true)], 1), (0, 1));
+    }
+}

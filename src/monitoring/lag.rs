@@ -1,0 +1,217 @@
+//! Computes the lag of the groups that this broker coordinates.
+//!
+//! Each round reads the committed offsets and then asks the partition leaders for their high watermarks. A partition whose leader does not
+//! respond keeps its last known high watermark, so a lag alert does not clear because a broker is down.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+
+use crate::api::Broker;
+use crate::api::data::describe_lag;
+use crate::coordinator::group::state::GroupId;
+use crate::coordinator::group::summary::{GroupSummary, summarize};
+use crate::metadata::{MetadataImage, Topic};
+use crate::schema::messages::describe_lag::{DescribeLagRequest, LagQuery, LagResult};
+use crate::types::{Ms, NodeId, Offset, PartitionIndex, TopicId, TopicName};
+
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timestamps are read from the disk, so they are only looked up this long after a scrape.
+const SCRAPED_LATELY: Duration = Duration::from_secs(600);
+
+/// The groups of this broker after the last round.
+#[derive(Default)]
+pub(super) struct GroupsReport {
+    /// The number of groups by protocol and state.
+    pub(super) counts: BTreeMap<(&'static str, &'static str), usize>,
+    pub(super) groups: Vec<GroupLag>,
+    pub(super) omitted_offsets: usize,
+}
+
+pub(super) struct GroupLag {
+    pub(super) id: GroupId,
+    pub(super) members: usize,
+    pub(super) topics: Vec<(TopicName, Vec<PartitionLag>)>,
+}
+
+pub(super) struct PartitionLag {
+    pub(super) index: PartitionIndex,
+    /// -1 if the group has no offset for this partition of a topic that it reads.
+    pub(super) committed: Offset,
+    pub(super) records: Option<i64>,
+    pub(super) seconds: Option<f64>,
+}
+
+/// What a leader has reported about a partition.
+#[derive(Default)]
+struct Known {
+    high_watermark: Option<Offset>,
+    /// The timestamp of the first record at or after each committed offset. `None` if there is no such record.
+    timestamps: BTreeMap<Offset, Option<Ms>>,
+}
+
+type PartitionKey = (TopicId, PartitionIndex);
+
+#[derive(Default)]
+pub(super) struct Lag {
+    report: Mutex<Arc<GroupsReport>>,
+    last_scrape: Mutex<Option<Instant>>,
+}
+
+impl Lag {
+    pub(super) fn report(&self) -> Arc<GroupsReport> {
+        *self.last_scrape.lock() = Some(Instant::now());
+        Arc::clone(&self.report.lock())
+    }
+
+    pub(super) async fn run(&self, broker: &Broker) {
+        let number = |key| broker.layers.load().number(key).unsigned_abs();
+        let mut known = BTreeMap::new();
+        loop {
+            tokio::time::sleep(Duration::from_millis(number("metrics.consumer.lag.interval.ms"))).await;
+            let (image, mut report) = (broker.image(), GroupsReport::default());
+            let mut capacity =
+                usize::try_from(number("metrics.consumer.lag.max.series")).unwrap_or(usize::MAX);
+            for partition in broker.groups.partitions() {
+                // A shard that is loading, or has moved away, has no series here.
+                for summary in broker.groups.inspect(partition, summarize).await.unwrap_or_default() {
+                    report.add(&image, summary, &mut capacity);
+                }
+            }
+            let wants_timestamps = self.last_scrape.lock().is_some_and(|at| at.elapsed() < SCRAPED_LATELY);
+            known =
+                refresh(broker, &image, committed_offsets(&image, &report), known, wants_timestamps).await;
+            report.fill_in(&image, &known, broker.clock.now());
+            *self.report.lock() = Arc::new(report);
+        }
+    }
+}
+
+impl GroupsReport {
+    /// Counts a group, and lists it if its series fit into `capacity`.
+    fn add(&mut self, image: &MetadataImage, summary: GroupSummary, capacity: &mut usize) {
+        *self.counts.entry((summary.group.kind, summary.group.state)).or_default() += 1;
+        let existing = || {
+            summary.offsets.iter().filter_map(|(name, offsets)| Some((image.topics().get(name)?, offsets)))
+        };
+        let Some(left) =
+            capacity.checked_sub(1 + existing().map(|(topic, _)| topic.partitions.len()).sum::<usize>())
+        else {
+            self.omitted_offsets += existing().map(|(_, offsets)| offsets.len()).sum::<usize>();
+            return;
+        };
+        *capacity = left;
+        let topic_lag = |(topic, offsets): (&Arc<Topic>, &Vec<(PartitionIndex, Offset)>)| {
+            let committed = |index| {
+                offsets.binary_search_by_key(&index, |(at, _)| *at).map_or(-1, |at| offsets[at].1.max(-1))
+            };
+            let lag = |(index, _)| PartitionLag {
+                index,
+                committed: committed(index),
+                records: None,
+                seconds: None,
+            };
+            (Arc::clone(&topic.name), topic.iter().map(lag).collect())
+        };
+        let topics = existing().map(topic_lag).collect();
+        self.groups.push(GroupLag { id: summary.group.id, members: summary.members, topics });
+    }
+
+    fn fill_in(&mut self, image: &MetadataImage, known: &BTreeMap<PartitionKey, Known>, now: Ms) {
+        for (topic, partitions) in self.groups.iter_mut().flat_map(|group| &mut group.topics) {
+            let topic_id = image.topics().id_of(topic);
+            for lag in partitions {
+                let Some(known) = known.get(&(topic_id, lag.index)).filter(|_| lag.committed >= 0) else {
+                    lag.records = Some(-1);
+                    continue;
+                };
+                lag.records = known.high_watermark.map(|end| (end - lag.committed).max(0));
+                let age = |first: &Option<Ms>| {
+                    first.map_or(0, |first| now.saturating_sub(first).max(0)) as f64 / 1e3
+                };
+                lag.seconds = if lag.records == Some(0) {
+                    Some(0.0)
+                } else {
+                    known.timestamps.get(&lag.committed).map(age)
+                };
+            }
+        }
+    }
+}
+
+fn committed_offsets(
+    image: &MetadataImage,
+    report: &GroupsReport,
+) -> BTreeMap<PartitionKey, BTreeSet<Offset>> {
+    let mut offsets = BTreeMap::<_, BTreeSet<_>>::new();
+    for (topic, partitions) in report.groups.iter().flat_map(|group| &group.topics) {
+        let topic_id = image.topics().id_of(topic);
+        for lag in partitions.iter().filter(|lag| lag.committed >= 0) {
+            offsets.entry((topic_id, lag.index)).or_default().insert(lag.committed);
+        }
+    }
+    offsets
+}
+
+/// Asks all leaders at once. The result has only the partitions and offsets of `committed`.
+async fn refresh(
+    broker: &Broker,
+    image: &MetadataImage,
+    committed: BTreeMap<PartitionKey, BTreeSet<Offset>>,
+    mut previous: BTreeMap<PartitionKey, Known>,
+    wants_timestamps: bool,
+) -> BTreeMap<PartitionKey, Known> {
+    let (mut known, mut requests) = (BTreeMap::new(), BTreeMap::<NodeId, DescribeLagRequest>::new());
+    for ((topic_id, partition), offsets) in committed {
+        let mut entry = previous.remove(&(topic_id, partition)).unwrap_or_default();
+        entry.timestamps.retain(|offset, _| offsets.contains(offset));
+        // A record's timestamp does not change, so a group that is stuck costs no further reads. Offsets that were never looked up come
+        // first, because a leader limits the lookups of one request.
+        let never_seen = offsets.iter().filter(|offset| !entry.timestamps.contains_key(offset));
+        let without_record =
+            entry.timestamps.iter().filter(|(_, first)| first.is_none()).map(|(offset, _)| offset);
+        let offsets = never_seen.chain(without_record).filter(|_| wants_timestamps).copied().collect();
+        let leader = image
+            .topics()
+            .get_by_id(topic_id)
+            .and_then(|topic| topic.partition(partition))
+            .map(|it| it.leader);
+        if let Some(leader) = leader.filter(|leader| *leader >= 0) {
+            requests.entry(leader).or_default().partitions.push(LagQuery {
+                topic_id: topic_id.0,
+                partition,
+                offsets,
+            });
+        }
+        known.insert((topic_id, partition), entry);
+    }
+    let results = join_all(requests.iter().map(|(leader, request)| ask(broker, *leader, request))).await;
+    for (request, results) in requests.values().zip(results) {
+        for (query, result) in
+            request.partitions.iter().zip(results).filter(|(_, result)| result.high_watermark >= 0)
+        {
+            let entry = known.entry((TopicId(query.topic_id), query.partition)).or_default();
+            entry.high_watermark = Some(result.high_watermark);
+            let timestamps =
+                result.timestamps.into_iter().map(|timestamp| Some(timestamp).filter(|it| *it >= 0));
+            entry.timestamps.extend(query.offsets.iter().copied().zip(timestamps));
+        }
+    }
+    known
+}
+
+async fn ask(broker: &Broker, leader: NodeId, request: &DescribeLagRequest) -> Vec<LagResult> {
+    let response = if leader == broker.config.node_id {
+        timeout(LEADER_TIMEOUT, describe_lag(broker, request.clone())).await.ok()
+    } else {
+        let response = broker.brokers.call(leader, "lag", 0, request, Instant::now() + LEADER_TIMEOUT).await;
+        response
+            .inspect_err(|error| tracing::debug!("DescribeLag request to broker {leader} failed: {error}"))
+            .ok()
+    };
+    response.map(|response| response.partitions).unwrap_or_default()
+}

@@ -1,0 +1,102 @@
+//! Metrics and health checks.
+//!
+//! The layers below only count. A scrape copies their state into a [`Snapshot`](snapshot::Snapshot), and [`collect`] turns that into the
+//! series that [`catalog`] declares. Whatever needs the disk or another node is measured in the background, so a scrape never waits for it.
+
+mod catalog;
+mod collect;
+mod disks;
+mod exposition;
+pub(crate) mod health;
+mod lag;
+mod snapshot;
+mod window;
+
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+
+use self::disks::Disks;
+pub(crate) use self::exposition::Encoding;
+use self::lag::Lag;
+use self::snapshot::Snapshot;
+use self::window::Window;
+use crate::api::Broker;
+use crate::api::stats::RequestStats;
+use crate::env::Env;
+use crate::security::NodeSecurity;
+
+/// Kafka's broker states, with the numbers of its `BrokerState` metric.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum NodeState {
+    Starting = 1,
+    Recovery = 2,
+    Running = 3,
+    PendingControlledShutdown = 6,
+    ShuttingDown = 7,
+}
+
+/// The source of a node's metrics and health.
+pub(crate) struct Monitor {
+    pub(crate) security: Arc<NodeSecurity>,
+    pub(crate) requests: Arc<RequestStats>,
+    state: Mutex<NodeState>,
+    /// Set once the log directories are open.
+    broker: OnceLock<Arc<Broker>>,
+    disks: Disks,
+    lag: Lag,
+    window: Mutex<Window>,
+    /// Held during a scrape, which takes a thread and memory in proportion to the partitions.
+    scraping: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Monitor {
+    pub(crate) fn new(env: &Env, security: Arc<NodeSecurity>) -> Arc<Monitor> {
+        Arc::new(Monitor {
+            security,
+            requests: Arc::new(RequestStats::new(env.seeds.rng())),
+            state: Mutex::new(NodeState::Starting),
+            broker: OnceLock::new(),
+            disks: Disks::default(),
+            lag: Lag::default(),
+            window: Mutex::new(Window::new()),
+            scraping: Arc::default(),
+        })
+    }
+
+    /// Starts the background measurements of `broker`.
+    pub(crate) fn attach(self: &Arc<Self>, env: &Env, broker: &Arc<Broker>) {
+        let broker = self.broker.get_or_init(|| Arc::clone(broker));
+        self.disks.start(env, broker);
+        if broker.config.is_broker {
+            let (monitor, broker) = (Arc::clone(self), Arc::clone(broker));
+            env.tasks.spawn("consumer lag", async move { monitor.lag.run(&broker).await });
+        }
+    }
+
+    pub(crate) fn broker(&self) -> Option<&Arc<Broker>> {
+        self.broker.get()
+    }
+
+    pub(crate) fn state(&self) -> NodeState {
+        *self.state.lock()
+    }
+
+    pub(crate) fn set_state(&self, state: NodeState) {
+        *self.state.lock() = state;
+    }
+
+    /// Returns all series in Prometheus's text format, or `None` while the node is starting or stopping.
+    pub(crate) async fn scrape(self: &Arc<Self>, encoding: Encoding) -> Option<Vec<u8>> {
+        let (monitor, broker) = (Arc::clone(self), Arc::clone(self.broker.get()?));
+        // The thread keeps the turn, because it goes on if the client disconnects.
+        let turn = Arc::clone(&self.scraping).lock_owned().await;
+        let load = crate::env::process::RuntimeLoad::measure();
+        let tasks = broker.tasks.clone();
+        let render = move || {
+            let _turn = turn;
+            exposition::render(Snapshot::take(&monitor, broker, load), encoding)
+        };
+        tasks.run_blocking(render).await.flatten()
+    }
+}

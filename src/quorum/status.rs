@@ -1,0 +1,68 @@
+//! This node's view of the quorum, for metrics and health checks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver as _;
+
+use super::{Part, Quorum};
+use crate::client::CallTotals;
+use crate::types::{LeaderEpoch, NodeId, Offset};
+
+pub(crate) struct QuorumStatus {
+    /// Kafka's name of the Raft state.
+    pub(crate) state: &'static str,
+    /// `None` if no leader is known, or the known one has stopped responding.
+    pub(crate) leader: Option<NodeId>,
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) vote: Option<NodeId>,
+    pub(crate) high_watermark: Offset,
+    pub(crate) log_end_offset: Offset,
+    /// On a follower, the time since the last request from the leader.
+    pub(crate) silence: Duration,
+    pub(crate) records_per_second: f64,
+    pub(crate) calls: Arc<CallTotals>,
+}
+
+impl Quorum {
+    pub(crate) fn status(&self) -> QuorumStatus {
+        let leadership = self.leadership.borrow().clone();
+        let high_watermark = self.image().offset() + 1;
+        let observer = |calls| QuorumStatus {
+            state: "observer",
+            leader: leadership.leader,
+            epoch: leadership.epoch,
+            vote: None,
+            high_watermark,
+            log_end_offset: high_watermark,
+            silence: Duration::ZERO,
+            records_per_second: self.publisher.records_per_second(),
+            calls,
+        };
+        let part = match &self.part {
+            Part::Voter(part) => part,
+            Part::Observer(part) => return observer(Arc::clone(&part.calls)),
+        };
+        let (state, vote) = {
+            let metrics = part.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            (metrics.state, metrics.vote.leader_id.voted_for.0)
+        };
+        let silence = if leadership.is_me { Duration::ZERO } else { part.silence.lasts() };
+        let is_live =
+            if leadership.is_me { self.leads_for_certain() } else { silence < 2 * part.leader_lease };
+        let leader = leadership.leader.filter(|_| is_live);
+        let state = match state {
+            ServerState::Leader if is_live => "leader",
+            ServerState::Follower if leader.is_some() => "follower",
+            ServerState::Candidate => "candidate",
+            ServerState::Learner => "observer",
+            ServerState::Leader | ServerState::Shutdown => "resigned",
+            ServerState::Follower => "unattached",
+        };
+        let (vote, log_end_offset) =
+            (Some(vote).filter(|_| leadership.epoch > 0), part.log.with_log(|log| log.end_offset()));
+        QuorumStatus { state, leader, vote, log_end_offset, silence, ..observer(part.links.pool.totals()) }
+    }
+}

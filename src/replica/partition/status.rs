@@ -1,0 +1,99 @@
+//! The state of a partition for metrics.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::{Isolation, Partition, Role};
+use crate::env::disk::read_exact_at;
+use crate::replica::stats::TopicTraffic;
+use crate::storage::WaitsFor;
+use crate::types::{Ms, Offset};
+use crate::wire::batch::{BatchHeader, HEADER_BYTES};
+
+/// A hung disk can hold a partition's lock forever, and metrics must still be served then.
+const LOCK_WAIT: Duration = Duration::from_millis(50);
+/// The most transaction markers that are skipped in search of a record.
+const MARKERS_MAX: usize = 16;
+
+/// A replica at one moment.
+#[derive(Clone, Copy)]
+pub(crate) struct ReplicaStatus {
+    pub(crate) log_start_offset: Offset,
+    pub(crate) log_end_offset: Offset,
+    pub(crate) high_watermark: Offset,
+    /// `None` for a log that is not open, until [`Partition::measure_unopened_log`] has run.
+    pub(crate) bytes: Option<u64>,
+    pub(crate) is_leader: bool,
+    /// The size of the ISR on the leader, and 0 on a follower.
+    pub(crate) isr_size: u16,
+    /// The number of replicas, without those that a reassignment is adding.
+    pub(crate) replication_factor: u16,
+    /// `min.insync.replicas`, capped at the replication factor.
+    pub(crate) min_isr: u16,
+    /// How far a follower is behind the leader's high watermark.
+    pub(crate) follower_lag: u32,
+}
+
+impl Partition {
+    pub(crate) fn traffic(&self) -> &TopicTraffic {
+        &self.traffic
+    }
+
+    /// Returns `None` if the replica is gone or its lock is stuck. Does not read the disk.
+    pub(crate) fn status(&self) -> Option<ReplicaStatus> {
+        let state = self.state.try_lock().or_else(|| self.state.try_lock_for(LOCK_WAIT))?;
+        let log = state.log.as_ref()?;
+        let small = |count: usize| u16::try_from(count).unwrap_or(u16::MAX);
+        let replicas =
+            state.registration.as_ref().map_or(0, |it| it.replicas.len().saturating_sub(it.adding.len()));
+        let isr_size = if let Role::Leader(leader) = &state.role { Some(leader.isr().len()) } else { None };
+        let unopened_bytes = || u64::try_from(self.unopened_bytes.load(Ordering::Relaxed)).ok();
+        Some(ReplicaStatus {
+            log_start_offset: log.log_start_offset(),
+            log_end_offset: log.log_end_offset(),
+            high_watermark: state.high_watermark,
+            bytes: log.size_if_known().or_else(unopened_bytes),
+            is_leader: isr_size.is_some(),
+            isr_size: small(isr_size.unwrap_or(0)),
+            replication_factor: small(replicas),
+            min_isr: small(self.settings.load().min_insync_replicas.min(replicas)),
+            follower_lag: if isr_size.is_some() { 0 } else { state.follower_lag },
+        })
+    }
+
+    /// Adds up the segment files of a log without opening it, which would cost memory and file descriptors. Blocks.
+    pub(crate) fn measure_unopened_log(&self) {
+        let dir = self.log_dir.load();
+        let (disk, path) = (dir.disk(), dir.path_of(&self.name()));
+        let segments =
+            disk.list(&path).unwrap_or_default().into_iter().filter(|file| file.name.ends_with(".log"));
+        let bytes: u64 =
+            segments.filter_map(|file| disk.metadata(&path.join(file.name)).ok()).map(|it| it.len).sum();
+        self.unopened_bytes.store(i64::try_from(bytes).unwrap_or(i64::MAX), Ordering::Relaxed);
+    }
+
+    /// The timestamp of the first batch of records at or after `offset`. `None` if only transaction markers follow, or if the batch
+    /// cannot be read. Blocks.
+    pub(crate) fn first_timestamp_from(&self, mut offset: Offset) -> Option<Ms> {
+        for _ in 0..MARKERS_MAX {
+            self.warm(offset, Isolation::ReadUncommitted);
+            let slice = {
+                let mut state = self.lock();
+                let upto = state.high_watermark;
+                let log = state.log_if_any()?;
+                let from = Some(offset.max(log.log_start_offset())).filter(|from| *from < upto)?;
+                log.read_with(from, 1, upto, true, WaitsFor::Disk).ok()?.slice?
+            };
+            let mut bytes = [0; HEADER_BYTES];
+            read_exact_at(&*slice.file, slice.position, &mut bytes).ok()?;
+            let header = BatchHeader::of(&bytes);
+            if !header.is_control() {
+                let has_no_first = header.is_log_append_time() || header.has_delete_horizon();
+                let timestamp = if has_no_first { header.max_timestamp() } else { header.base_timestamp() };
+                return Some(timestamp).filter(|timestamp| *timestamp >= 0);
+            }
+            offset = header.next_offset();
+        }
+        None
+    }
+}

@@ -1,0 +1,89 @@
+//! What a broker counts about its replicas.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::storage::dir::LogDir;
+use crate::telemetry::{Counter, Histogram};
+use crate::types::{TopicId, TopicName};
+
+/// One of the counters that each topic has.
+#[derive(Clone, Copy)]
+pub(crate) enum Traffic {
+    BytesIn,
+    MessagesIn,
+    ProduceRequests,
+    FailedProduceRequests,
+    BytesOut,
+    ReplicationBytesIn,
+    ReplicationBytesOut,
+    FetchRequests,
+    FailedFetchRequests,
+}
+
+const TRAFFIC_KINDS: usize = Traffic::FailedFetchRequests as usize + 1;
+
+/// The values of all [`Traffic`] counters.
+pub(crate) type TrafficTotals = [u64; TRAFFIC_KINDS];
+
+/// The traffic of one topic on this broker. Its partitions share it, so a reassignment does not lower a counter.
+#[derive(Default)]
+pub(crate) struct TopicTraffic([Counter; TRAFFIC_KINDS]);
+
+impl TopicTraffic {
+    #[inline]
+    pub(crate) fn add(&self, kind: Traffic, count: u64) {
+        self.0[kind as usize].add(count);
+    }
+
+    fn totals(&self) -> TrafficTotals {
+        std::array::from_fn(|kind| self.0[kind].get())
+    }
+}
+
+pub(crate) struct ReplicaStats {
+    topics: Mutex<BTreeMap<TopicId, (TopicName, Arc<TopicTraffic>)>>,
+    /// Counts for the broker's totals only: deleted topics, and names that clients made up.
+    pub(crate) other_topics: TopicTraffic,
+    pub(crate) isr_shrinks: Counter,
+    pub(crate) isr_expands: Counter,
+    /// By log directory.
+    pub(crate) fsyncs: BTreeMap<PathBuf, Mutex<Histogram>>,
+}
+
+impl ReplicaStats {
+    pub(super) fn new(dirs: &[Arc<LogDir>]) -> ReplicaStats {
+        ReplicaStats {
+            topics: Mutex::default(),
+            other_topics: TopicTraffic::default(),
+            isr_shrinks: Counter::default(),
+            isr_expands: Counter::default(),
+            fsyncs: dirs.iter().map(|dir| (dir.path().to_owned(), Mutex::default())).collect(),
+        }
+    }
+
+    pub(super) fn topic(&self, id: TopicId, name: &TopicName) -> Arc<TopicTraffic> {
+        Arc::clone(&self.topics.lock().entry(id).or_insert_with(|| (Arc::clone(name), Arc::default())).1)
+    }
+
+    pub(super) fn remove_topic(&self, id: TopicId) {
+        let mut topics = self.topics.lock();
+        let Some((_, traffic)) = topics.remove(&id) else { return };
+        self.other_topics.0.iter().zip(traffic.totals()).for_each(|(sum, count)| sum.add(count));
+    }
+
+    /// Returns the broker's totals, and those of each topic.
+    pub(crate) fn traffic(&self) -> (TrafficTotals, Vec<(TopicName, TrafficTotals)>) {
+        let topics = self.topics.lock();
+        let each: Vec<_> =
+            topics.values().map(|(name, traffic)| (Arc::clone(name), traffic.totals())).collect();
+        let mut all = self.other_topics.totals();
+        for (_, totals) in &each {
+            all.iter_mut().zip(totals).for_each(|(sum, count)| *sum += count);
+        }
+        (all, each)
+    }
+}
