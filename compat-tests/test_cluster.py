@@ -363,7 +363,7 @@ def test_one_command_runs_a_cluster_whose_nodes_can_be_killed_and_started_again(
         create_topics(cluster, name, replicas=3)
         fill(cluster, name, ["a"])
         os.kill(int(re.search(r"node 2 +pid (\d+)", cluster.since_start())[1]), signal.SIGKILL)
-        until("it is said", lambda: "node 2 has ended" in cluster.since_start())
+        until("it is said", lambda: "node 2 exited" in cluster.since_start())
         fill(cluster, name, ["b"])
         node.start([str(places.OTTLA), "start", "--config", str(cluster.dir / "nodes" / "node-2.properties")])
         admin = AdminClient({"bootstrap.servers": cluster.bootstrap})

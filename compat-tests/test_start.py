@@ -55,7 +55,7 @@ def test_port_of_a_process_that_is_about_to_end(new_broker):
         taken.bind(("127.0.0.1", one.port))
         taken.listen()
         one.launch()
-        until("the port is waited for", lambda: "the port is in use" in one.since_start())
+        until("the port is waited for", lambda: "is already in use" in one.since_start())
     until("the broker is ready", lambda: READY in one.since_start())
 
 
@@ -146,7 +146,7 @@ def test_with_no_configuration(new_broker):
 def test_a_port_that_the_system_chooses_is_told(new_broker):
     one = new_broker("any-port", start=False)
     one.launch([str(places.OTTLA), "start", "--data-dir", str(one.data), "--port", "0"])
-    told = until("it says where it is", lambda: re.search(r"sent to PLAINTEXT://localhost:([1-9]\d*)", one.since_start()))
+    told = until("it says where it is", lambda: re.search(r"Advertised listeners: PLAINTEXT://localhost:([1-9]\d*)", one.since_start()))
     one.port = int(told[1])
     until("it accepts connections there", one.accepts)
     assert one.stop()[0] == 0

@@ -3,6 +3,7 @@
 #   docker compose -f docker/compose.yaml up --build
 #
 # Clients in containers of the same network use node-1:19092, node-2:19092 and node-3:19092.
+# `--profile monitoring` adds Prometheus with alert rules on localhost:9090, and Grafana with a dashboard on localhost:3000.
 
 # Compose would name it after this directory, as it does whatever else lies in a directory `docker`.
 name: ottla
@@ -59,6 +60,19 @@ services:
       KAFKA_NODE_ID: 3
       KAFKA_LISTENERS: INTERNAL://:19092,CONTROLLER://:19093,EXTERNAL://:9096
       KAFKA_ADVERTISED_LISTENERS: INTERNAL://node-3:19092,EXTERNAL://localhost:9096
+  prometheus:
+    profiles: [monitoring]
+    image: prom/prometheus:v3.5.0
+    ports: ["127.0.0.1:9090:9090"]
+    volumes: ["./monitoring:/etc/prometheus:ro"]
+  grafana:
+    profiles: [monitoring]
+    image: grafana/grafana:12.1.0
+    ports: ["127.0.0.1:3000:3000"]
+    volumes: ["./monitoring/grafana:/etc/grafana/provisioning:ro"]
+    environment:
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/provisioning/dashboards/ottla.json
 
 volumes:
   node-1:

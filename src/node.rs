@@ -79,6 +79,8 @@ const STOP_SIGNING_OFF: Duration = Duration::from_secs(1);
 const STOP_LEADING: Duration = Duration::from_secs(15);
 /// How often it is looked whether a log directory is still in use.
 const LOG_DIRS_CHECK: Duration = Duration::from_secs(1);
+/// How often recovery logs its progress.
+const RECOVERY_LINE_INTERVAL: Duration = Duration::from_secs(2);
 /// How many lines a second the log may take for clients that are refused.
 const REFUSALS_PER_SECOND: u32 = 5;
 
@@ -103,7 +105,7 @@ pub enum NodeError {
     #[error("{BOOTSTRAP_FILE} cannot be read: {0}")]
     Bootstrap(String),
     /// `controller.quorum.bootstrap.servers`.
-    #[error("Invalid value {0} for configuration controller.quorum.bootstrap.servers: it is host:port")]
+    #[error("Invalid value {0} for configuration controller.quorum.bootstrap.servers: use host:port")]
     BootstrapServer(String),
     /// The controller did not take the broker in.
     #[error("the broker cannot register: {0}")]
@@ -158,7 +160,7 @@ impl Node {
         let quorum = quorum_part::take_part(&vital, setup, &features, publisher.clone()).await?;
         let pool = pool(&to_brokers, &config);
         let controller = quorum_part::way_to_controller(&vital, setup, &quorum, &features)?;
-        tracing::debug!(elapsed = ?began.elapsed(), "this node takes part in the metadata quorum");
+        tracing::debug!("Joined the metadata quorum after {} ms", began.elapsed().as_millis());
 
         let layers = Arc::new(ArcSwap::from_pointee(setup.layers.clone()));
         // From here on the layers have what the metadata log says of this broker.
@@ -263,7 +265,7 @@ impl Node {
             reception.open(to_broker);
         }
         monitoring.set_state(NodeState::Running);
-        tracing::info!(elapsed = ?began.elapsed(), "node {} serves", config.node_id);
+        tracing::info!("Node {} started in {} ms", config.node_id, began.elapsed().as_millis());
         Ok(Node {
             env: env.clone(),
             broker,
@@ -306,9 +308,9 @@ impl Node {
         tokio::select! {
             biased;
             why = self.quorum.failed() => why,
-            () = self.broker.controller.ended_here() => "the controller has ended".to_owned(),
+            () = self.broker.controller.ended_here() => "the controller has stopped unexpectedly".to_owned(),
             () = self.log_dirs_failed() => "all log directories have failed".to_owned(),
-            () = self.dirs_untold() => "the controller could not be told of a failed log directory".to_owned(),
+            () = self.dirs_untold() => "a failed log directory could not be reported to the controller within log.dir.failure.timeout.ms".to_owned(),
         }
     }
 
@@ -509,8 +511,14 @@ async fn recover_logs(
         let settings: PartitionSettings = settings_of(&image, topic);
         settings.log
     };
-    let progress = |progress: RecoveryProgress| {
-        tracing::debug!("recovered {} of {} logs", progress.done, progress.total);
+    tracing::info!("Recovering logs after an unclean shutdown");
+    let (started, last_line) = (Instant::now(), parking_lot::Mutex::new(Instant::now()));
+    let progress = move |RecoveryProgress { done, total }| {
+        let mut last_line = last_line.lock();
+        if done == total || last_line.elapsed() >= RECOVERY_LINE_INTERVAL {
+            *last_line = Instant::now();
+            tracing::info!("Recovered {done} of {total} logs in {} ms", started.elapsed().as_millis());
+        }
     };
     let threads = usize::try_from(layers.load().number("num.recovery.threads.per.data.dir")).unwrap_or(1);
     logs.recover(&env.tasks, threads, Arc::new(config_of), Arc::new(progress)).await;

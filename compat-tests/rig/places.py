@@ -17,6 +17,7 @@ JAVA_CLASSPATH = COMPAT / "java.classpath"
 JAVA_CLASSES = COMPAT / "java-classes"
 GO_CLIENT = COMPAT / "go-client"
 NODE_MODULES = COMPAT / "node" / "node_modules"
+PROMETHEUS = COMPAT / "prometheus" / "usr" / "bin"
 
 
 def java():
@@ -42,6 +43,8 @@ def missing(what):
         return "kcat is not installed (apt-get install kcat)"
     if what == "kerberos" and not all(map(shutil.which, ("krb5kdc", "kadmin.local", "kinit"))):
         return "MIT Kerberos is not installed (apt-get install krb5-kdc krb5-admin-server krb5-user libsasl2-modules-gssapi-mit)"
+    if what == "prometheus" and not (PROMETHEUS / "promtool").exists():
+        return "Debian's Prometheus is not installed"
     if what == "go" and not GO_CLIENT.exists():
         return "no Go: the Go client is not built"
     if what in ("network", "disks"):

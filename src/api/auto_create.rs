@@ -59,7 +59,7 @@ async fn create_missing<'a>(
             for (name, outcome) in outcomes {
                 match outcome {
                     Ok(created) => {
-                        tracing::info!(topic = name, "topic created on first use");
+                        tracing::info!("Auto-created topic {name}");
                         if client.is_some() && !is_forwarded {
                             // A remote controller reports -1 to a client without DESCRIBE_CONFIGS.
                             charge_auto_creation(cx, created.partitions.max(0));
@@ -75,17 +75,17 @@ async fn create_missing<'a>(
                             }
                             code => remedy(&name, code),
                         };
-                        tracing::warn!(topic = name, "a topic was not created on first use: {error}{remedy}");
+                        tracing::warn!("Failed to auto-create topic {name}: {error}{remedy}");
                     }
                     Err(_said_a_moment_ago) => {}
                 }
             }
         }
-        Ok(other) => tracing::error!(reply = ?other, "the controller answered another command than was sent"),
-        Err(error) if cx.broker.repeats.is_due("no answer to CreateTopics") => {
+        Ok(other) => tracing::error!(reply = ?other, "Unexpected reply from the controller to CreateTopics"),
+        Err(error) if cx.broker.repeats.is_due("no response to CreateTopics") => {
             // A request may name very many.
             let (first, topics) = (missing.first(), missing.len());
-            tracing::warn!(?first, topics, "topics were not created on first use: {error}");
+            tracing::warn!(?first, "Failed to auto-create {topics} topics: {error}");
         }
         Err(_said_a_moment_ago) => {}
     }

@@ -79,6 +79,6 @@ pub(super) async fn submit_for_node(cx: &RequestContext, command: Command) -> Re
 /// The answer to a reply that does not belong to its command.
 pub(super) fn unexpected(reply: &Reply) -> ApiError {
     debug_assert!(false, "the controller answered another command: {reply:?}");
-    tracing::error!(?reply, "the controller answered another command than was sent");
+    tracing::error!(?reply, "Unexpected reply from the controller");
     ErrorCode::UnknownServerError.into()
 }

@@ -140,7 +140,7 @@ pub(super) async fn answer<A: Api>(mut cx: RequestContext, mut body: Bytes) -> O
         false => large_requests.turn(cost).await,
     };
     let request = A::Request::decode(&mut body, cx.version);
-    let request = request.inspect_err(|e| tracing::debug!("a large request cannot be read: {e:#}")).ok()?;
+    let request = request.inspect_err(|e| tracing::debug!("Cannot decode a large request: {e:#}")).ok()?;
     drop(body);
     Some(super::answer::<A>(&cx, request).await?.counted(share))
 }

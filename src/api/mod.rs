@@ -127,7 +127,7 @@ impl<A: Api> Served for A {
         let again = A::DESCRIBES.then(|| body.clone());
         let request = match A::Request::decode(&mut body, cx.version) {
             Ok(request) => request,
-            Err(e) => return Answer::Close(format!("the request cannot be read: {e:#}")),
+            Err(e) => return Answer::Close(format!("cannot decode the request: {e:#}")),
         };
         let answer: FutureResponse = match again {
             None => Box::pin(async move { answer::<A>(&cx, request).await }),
@@ -183,7 +183,7 @@ impl Answer {
             Answer::Later { answer, .. } => answer.await,
             Answer::Nothing => Some(Response::nothing()),
             Answer::Close(why) => {
-                tracing::debug!("a request is not answered: {why}");
+                tracing::debug!("Closing a connection without a response: {why}");
                 None
             }
         }

@@ -36,11 +36,11 @@ impl ProducerIdStock {
         match broker.controller.submit(Command::AllocateProducerIds { broker: id, epoch }, deadline).await {
             Ok(Reply::ProducerIds { first, count }) => *block = first..first + ProducerId::from(count),
             Ok(other) => {
-                tracing::error!(reply = ?other, "the controller answered something else than producer ids");
+                tracing::error!(reply = ?other, "Unexpected reply from the controller to AllocateProducerIds");
                 return Err(ErrorCode::UnknownServerError);
             }
             Err(e) => {
-                tracing::warn!("the controller gives no producer ids: {e}");
+                tracing::warn!("Failed to allocate producer ids: {e}");
                 return Err(ErrorCode::CoordinatorLoadInProgress);
             }
         }

@@ -226,7 +226,7 @@ pub(crate) fn start(broker: &Arc<Broker>, connection: &Arc<ConnectionInfo>, fram
     let mut body = frame;
     let header = match RequestHeader::decode(&mut body) {
         Ok(header) => header,
-        Err(e) => return close(format!("the request's header cannot be read: {e}")),
+        Err(e) => return close(format!("cannot decode the request header: {e}")),
     };
     let (key, name) = (header.api.key, header.api.name);
     if let Some(Err(why)) = connection.session.as_ref().map(|session| session.admit(key, name)) {
@@ -311,7 +311,7 @@ fn client(cx: &RequestContext) -> String {
 /// nonsense can send much of it.
 pub fn log_refusal(broker: &Broker, connection: &ConnectionInfo, why: &str) {
     if broker.refusals.allow() {
-        tracing::warn!(peer = %connection.peer, listener = %connection.listener.name, "connection closed: {why}");
+        tracing::warn!(peer = %connection.peer, listener = %connection.listener.name, "Closing connection: {why}");
     }
 }
 

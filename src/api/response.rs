@@ -71,7 +71,7 @@ impl Response {
     pub fn encode<R: Encodable + HeaderVersion>(cx: &RequestContext, body: &R) -> Option<Response> {
         let mut frame = begin_frame(cx, R::header_version(cx.version), 128);
         if let Err(e) = body.encode(&mut frame, cx.version) {
-            tracing::error!(api = cx.api_key, version = cx.version, "an answer cannot be encoded: {e:#}");
+            tracing::error!(api = cx.api_key, version = cx.version, "Cannot encode a response: {e:#}");
             return None;
         }
         let length = (frame.len() - 4) as i32;

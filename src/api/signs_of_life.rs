@@ -58,9 +58,9 @@ async fn fence_if_gone(broker: Arc<Broker>, net: Arc<dyn Net>, id: NodeId, epoch
     if !gone.await {
         return;
     }
-    tracing::info!("broker {id} is gone");
+    tracing::info!("Broker {id} closed its connection and refuses new ones; fencing it");
     let fence = Command::FenceBroker { broker: id, epoch };
     if let Err(e) = broker.controller.submit(fence, Instant::now() + FENCE_WAIT).await {
-        tracing::debug!("broker {id} is not fenced yet: {e}");
+        tracing::debug!("Failed to fence broker {id}: {e}");
     }
 }

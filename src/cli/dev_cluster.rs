@@ -40,25 +40,25 @@ const LINES_MAX: usize = 256;
 /// What may be said to `ottla dev-cluster`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct DevClusterArgs {
-    /// How many nodes
+    /// The number of nodes
     #[arg(short, long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     nodes: u16,
-    /// Port of the first node for clients; the others have those after it, then come those of the controllers
+    /// The client port of the first node; the other nodes and the controllers use the following ports
     #[arg(short, long, default_value_t = 9092)]
     port: u16,
-    /// Directory of the cluster, with the files and the data of its nodes
+    /// The directory for the configuration and the data of all nodes
     #[arg(short, long, value_name = "DIR", default_value = "ottla-cluster")]
     data_dir: PathBuf,
-    /// A key and its value, for every node; only where the node has no file yet
+    /// A setting for every node that has no configuration file yet
     #[arg(short, long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
     /// Use TLS, SCRAM and ACLs: create a CA, certificates and an admin user, and print the client settings
     #[arg(long)]
     secure: bool,
-    /// Write the files of the nodes and start nothing
+    /// Write the configuration files without starting the nodes
     #[arg(long)]
     prepare: bool,
-    /// What to log, such as debug or info,ottla::storage=trace; also $OTTLA_LOG
+    /// The log filter, such as debug or info,ottla::storage=trace; also $OTTLA_LOG
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
 }
@@ -96,8 +96,10 @@ fn prepare(env: &Env, args: &DevClusterArgs) -> Result<Vec<Member>, CliError> {
     let ports = args.nodes * if args.secure { 3 } else { 2 };
     let last = args.port.checked_add(ports - 1);
     if args.port == 0 || last.is_none() {
-        let why =
-            format!("Invalid value {} for option --port: {ports} ports are needed from it on", args.port);
+        let why = format!(
+            "Invalid value {} for option --port: the cluster needs {ports} consecutive ports",
+            args.port
+        );
         return Err(CliError::Other(why));
     }
     let dir = &args.data_dir;
@@ -109,7 +111,7 @@ fn prepare(env: &Env, args: &DevClusterArgs) -> Result<Vec<Member>, CliError> {
             data: dir.join(format!("node-{id}")),
         })
         .collect();
-    env.disk.create_dir_all(dir).map_err(|e| DirectoryError::io("Cannot make", dir, e))?;
+    env.disk.create_dir_all(dir).map_err(|e| DirectoryError::io("Cannot create", dir, e))?;
     let credentials = Credentials::in_dir(dir);
     let is_secure = credentials.exist(env);
     if is_secure != args.secure && members.iter().any(|member| env.disk.exists(&member.config)) {
@@ -133,7 +135,7 @@ fn prepare(env: &Env, args: &DevClusterArgs) -> Result<Vec<Member>, CliError> {
                 file::read(&*env.disk, &member.config).map_err(|error| CliError::Other(error.to_string()))?;
             if there.get(VOTERS) != props.get(VOTERS) {
                 let why = format!(
-                    "{} has a cluster with another --nodes or --port: say the same as before, or name another --data-dir",
+                    "The cluster in {} was created with another --nodes or --port: pass the same values, or use another --data-dir",
                     dir.display()
                 );
                 return Err(CliError::Other(why));
@@ -173,7 +175,9 @@ fn properties(args: &DevClusterArgs, member: &Member) -> Props {
     let data = absolute.to_string_lossy().into_owned();
     let (id, voters) = (member.id.to_string(), voters.join(","));
     let advertised = format!("PLAINTEXT://localhost:{}", member.port);
-    let http = format!("127.0.0.1:{}", HTTP_PORT + member.id - 1);
+    // An HTTP listener must not take a port that another node is about to bind.
+    let overlaps = args.port < HTTP_PORT + nodes && HTTP_PORT.saturating_sub(args.port) < 3 * nodes;
+    let http = format!("127.0.0.1:{}", if overlaps { 0 } else { HTTP_PORT + member.id - 1 });
     let all = [
         ("http.listener", http.as_str()),
         ("http.listener.fallback", "true"),
@@ -251,8 +255,8 @@ async fn supervise(
                 }
             };
             let ended = match ended {
-                Ok(status) => format!("node {id} has ended: {status}"),
-                Err(e) => format!("node {id} is lost: {e}"),
+                Ok(status) => format!("node {id} exited: {status}"),
+                Err(e) => format!("cannot wait for node {id}: {e}"),
             };
             drop(lines.send((id, ended.into())).await);
         });

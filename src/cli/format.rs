@@ -35,31 +35,31 @@ const SCRAM_LEVEL: i16 = 11;
 /// The options of Kafka's storage tool.
 #[derive(Args)]
 pub struct FormatArgs {
-    /// The cluster's id
+    /// The cluster id
     #[arg(short = 't', long, value_name = "ID")]
     cluster_id: String,
     /// The server.properties to use
     #[arg(short, long, value_name = "FILE")]
     config: PathBuf,
-    /// Level a feature begins with
+    /// The initial level of a feature
     #[arg(short, long, value_name = "NAME=LEVEL")]
     feature: Vec<String>,
-    /// Kafka's release whose feature levels to begin with
+    /// The Kafka release whose feature levels to start with
     #[arg(short, long, value_name = "VERSION")]
     release_version: Option<String>,
     /// SCRAM user, as SCRAM-SHA-256=[name=alice,password=secret]
     #[arg(short = 'S', long, value_name = "CREDENTIAL")]
     add_scram: Vec<String>,
-    /// This controller alone is the quorum; others may join
+    /// Make this controller the only initial voter; others can join later
     #[arg(short, long, conflicts_with_all = ["initial_controllers", "no_initial_controllers"])]
     standalone: bool,
     /// The quorum's first voters, as id@host:port:directory-id,…
     #[arg(short = 'I', long, value_name = "VOTERS", conflicts_with = "no_initial_controllers")]
     initial_controllers: Option<String>,
-    /// This controller joins a quorum that exists
+    /// Format a controller that joins an existing quorum
     #[arg(short = 'N', long)]
     no_initial_controllers: bool,
-    /// Leave formatted directories alone instead of refusing
+    /// Skip directories that are already formatted instead of failing
     #[arg(short = 'g', long)]
     ignore_formatted: bool,
 }
@@ -149,7 +149,7 @@ fn leave_failed_out(disk: &dyn Disk, config: &mut BrokerConfig, say: &mut dyn Fn
     let metadata_dir = config.metadata_log_dir.clone();
     config.log_dirs.retain(|dir| match Ensemble::default().add(disk, dir) {
         Err(fault @ DirectoryError::Io { .. }) if *dir != metadata_dir => {
-            say(format!("{fault}. This log directory is left out."));
+            say(format!("{fault}. Skipping this log directory."));
             false
         }
         Ok(()) | Err(_) => true,
@@ -323,7 +323,7 @@ fn check_kraft_version(options: &FormatOptions, dynamic: bool) -> Result<(), Str
         0 if dynamic => "if KIP-853 configuration is present",
         1 if !dynamic => "unless KIP-853 configuration is present",
         0 | 1 => return Ok(()),
-        _ => "which this version does not know",
+        _ => "which this release does not support",
     };
     Err(format!(
         "Cannot set {KRAFT_VERSION} to {level} {problem}. Try removing the --feature flag for {KRAFT_VERSION}."
@@ -380,16 +380,16 @@ fn parse_initial(list: &str, listener: &str) -> Result<Vec<VotersVoter>, String>
             (!host.is_empty()).then(|| Some(voter(id, listener, host, port.parse().ok()?, directory)))?
         };
         let one = parse().ok_or_else(|| {
-            format!("Failed to parse controller {}: each is id@hostname:port:directory-id", one_line(entry))
+            format!("Failed to parse controller {}: use id@hostname:port:directory-id", one_line(entry))
         })?;
         if voters.iter().any(|v| v.voter_id == one.voter_id || v.voter_directory_id == one.voter_directory_id)
         {
-            return Err(format!("{} has an id or directory that another controller has", one_line(entry)));
+            return Err(format!("{} has the same id or directory id as another controller", one_line(entry)));
         }
         voters.push(one);
     }
     if voters.is_empty() {
-        return Err("No initial controllers were given: each is id@hostname:port:directory-id".to_owned());
+        return Err("No initial controllers were given: use id@hostname:port:directory-id".to_owned());
     }
     // Kafka keeps voters by id.
     voters.sort_by_key(|v| v.voter_id);

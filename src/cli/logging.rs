@@ -1,23 +1,30 @@
-//! Log lines on stdout, in the form of Kafka's: `[2026-11-20 15:29:32,123] INFO message (module)`.
+//! Sets up the log on stdout. Times are UTC.
 //!
-//! The level comes from `--log`, else `OTTLA_LOG`, else what Kafka's images take (`KAFKA_LOG4J_ROOT_LOGLEVEL`), else it
-//! is `info`. A filter names modules as in `info,ottla::storage=debug`. Times are UTC.
+//! The filter comes from `--log`, `OTTLA_LOG` or `KAFKA_LOG4J_ROOT_LOGLEVEL`, in this order, and defaults to `info`. It can name modules, as
+//! in `info,ottla::storage=debug`. `KAFKA_LOG4J_LOGGERS` and `kafka-configs` set the levels of [loggers](log_level) on top of it.
 
-use std::fmt;
+mod format;
+mod limit;
+mod output;
+
+use std::io::Write as _;
 use std::sync::Arc;
 
+use clap::ValueEnum as _;
 use tracing::level_filters::LevelFilter;
-use tracing::{Event, Subscriber};
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
-use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, reload};
 
+pub(super) use self::format::LogFormat;
+use self::output::LogOutput;
 use super::Environment;
 use crate::env::Clock;
-use crate::telemetry::log_level;
+use crate::telemetry::log_level::{self, Level};
 use crate::types::Ms;
 
+/// The variable behind `--log-format`.
+pub(super) const FORMAT_VARIABLE: &str = "OTTLA_LOG_FORMAT";
 /// What a filter may name without a level.
 const MODULES: [&str; 2] = ["ottla", "openraft"];
 
@@ -56,34 +63,6 @@ pub(crate) fn civil(ms: Ms) -> Civil {
     }
 }
 
-struct KafkaLines {
-    clock: Arc<dyn Clock>,
-}
-
-impl<S, N> FormatEvent<S, N> for KafkaLines
-where
-    S: Subscriber + for<'a> LookupSpan<'a>,
-    N: for<'a> FormatFields<'a> + 'static,
-{
-    fn format_event(&self, cx: &FmtContext<'_, S, N>, mut w: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        let t = civil(self.clock.now());
-        write!(
-            w,
-            "[{:04}-{:02}-{:02} {:02}:{:02}:{:02},{:03}] {} ",
-            t.year,
-            t.month,
-            t.day,
-            t.hour,
-            t.minute,
-            t.second,
-            t.millisecond,
-            event.metadata().level()
-        )?;
-        cx.field_format().format_fields(w.by_ref(), event)?;
-        writeln!(w, " ({})", event.metadata().target())
-    }
-}
-
 /// The filter that flag and environment ask for. One that is empty asks for nothing.
 fn filter_text(flag: Option<&str>, environment: &Environment) -> String {
     let kafka = environment.get("KAFKA_LOG4J_ROOT_LOGLEVEL").map(|level| kafka_level(level));
@@ -117,32 +96,85 @@ fn with_quiet_raft(text: &str) -> String {
     if text.contains("openraft") { text.to_owned() } else { format!("openraft=error,{text}") }
 }
 
-/// Begins to write log lines to stdout, at a level that can change later. Does nothing if somebody did before.
+/// Starts writing log lines to stdout. Does nothing if the process already has a log.
 ///
 /// # Errors
 ///
-/// One line, if the filter is none.
+/// Returns a message if the filter or the format is invalid.
 pub fn init(flag: Option<&str>, environment: &Environment, clock: Arc<dyn Clock>) -> Result<(), String> {
     let text = filter_text(flag, environment);
     if let Some(word) = no_level(&text) {
         let allowed = "off, error, warn, info, debug, trace, or MODULE=LEVEL";
-        return Err(format!("Invalid log filter {text}: {word} is no level; it is {allowed}"));
+        return Err(format!("Invalid log filter {text}: {word} is not a level; use {allowed}"));
     }
     let text = with_quiet_raft(&text);
     let filter = EnvFilter::try_new(&text).map_err(|error| format!("Invalid log filter {text}: {error}"))?;
-    // A line that cannot be written is lost. It would go to stderr, and end the task that logs if that takes nothing either:
-    // the disk of both is full, or their reader has gone.
-    let lines = tracing_subscriber::fmt().log_internal_errors(false).event_format(KafkaLines { clock });
-    let lines = lines.with_env_filter(filter).with_filter_reloading();
-    let handle = lines.reload_handle();
-    if lines.try_init().is_ok() {
-        log_level::set_with(move |level| {
-            let filter =
-                EnvFilter::try_new(with_quiet_raft(&level.to_string())).map_err(|e| e.to_string())?;
-            handle.reload(filter).map_err(|e| e.to_string())
-        });
+    let (filter, handle) = reload::Layer::new(filter);
+    // A line that cannot be written is dropped: the disk is full or the reader has gone, and neither may stop the node.
+    let write = Box::new(|line: &str| drop(std::io::stdout().write_all(line.as_bytes())));
+    let output = LogOutput::new(format(environment)?, clock, write);
+    if tracing_subscriber::registry().with(filter).with(output).try_init().is_err() {
+        return Ok(());
     }
-    Ok(())
+    let root_of = |directive: &str| {
+        directive.trim().parse::<LevelFilter>().ok().filter(|_| !directive.trim().is_empty())
+    };
+    let root = text.split(',').filter_map(root_of).next_back().unwrap_or(LevelFilter::OFF);
+    let modules: Vec<String> =
+        text.split(',').filter(|it| root_of(it).is_none()).map(str::to_owned).collect();
+    let apply = move |root: LevelFilter, targets: &[(&str, LevelFilter)]| {
+        let targets = targets.iter().map(|(target, level)| format!("{target}={level}"));
+        let directives: Vec<String> =
+            [root.to_string()].into_iter().chain(modules.iter().cloned()).chain(targets).collect();
+        let filter = EnvFilter::try_new(directives.join(",")).map_err(|error| error.to_string())?;
+        handle.reload(filter).map_err(|error| error.to_string())
+    };
+    log_level::register(root, Box::new(apply));
+    log_level::change(&kafka_loggers(environment))
+}
+
+pub(super) fn format(environment: &Environment) -> Result<LogFormat, String> {
+    match environment.get(FORMAT_VARIABLE).map(|name| name.trim()) {
+        None | Some("") => Ok(LogFormat::Text),
+        Some(name) => LogFormat::from_str(name, true)
+            .map_err(|_| format!("Invalid {FORMAT_VARIABLE} {name:?}: use text or json")),
+    }
+}
+
+/// The levels in `KAFKA_LOG4J_LOGGERS`. Compose files name many Java classes that have no counterpart, so unknown loggers are skipped.
+fn kafka_loggers(environment: &Environment) -> Vec<(&'static str, Option<Level>)> {
+    let entries = environment.get("KAFKA_LOG4J_LOGGERS").map_or("", |list| list.trim_matches('"')).split(',');
+    let entry = |(name, level): (&str, &str)| {
+        let level = Level::from_name(&kafka_level(level.trim()).replace("off", "error").to_ascii_uppercase());
+        Some((log_level::logger(name.trim())?, level))
+    };
+    entries.filter_map(|text| text.split_once('=')).filter_map(entry).collect()
+}
+
+/// Calls `with` on the log of this process, if [`init`] has set it up.
+fn with_output<T>(with: impl Fn(&LogOutput) -> T) -> Option<T> {
+    tracing::dispatcher::get_default(|dispatch| dispatch.downcast_ref::<LogOutput>().map(&with))
+}
+
+/// Prints the start-up banner. In a JSON log it becomes one event.
+pub(super) fn banner(text: &str) {
+    match with_output(|output| output.format) {
+        Some(LogFormat::Json) => tracing::info!("{}", text.split_whitespace().collect::<Vec<_>>().join(" ")),
+        _ => super::say(text),
+    }
+}
+
+/// Writes the summaries of suppressed lines when they are due, also if nothing else is logged. Never returns.
+pub(super) async fn flush_periodically() {
+    loop {
+        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+        with_output(|output| output.flush(false));
+    }
+}
+
+/// Writes the remaining summaries before the process exits.
+pub(super) fn flush() {
+    with_output(|output| output.flush(true));
 }
 
 #[cfg(test)]
@@ -187,7 +219,7 @@ mod tests {
             assert_eq!(no_level(text), wrong, "{text}");
         }
         let refused = init(Some("warning"), &Environment::new(), crate::env::Env::os().clock);
-        assert!(refused.is_err_and(|why| why.contains("warning is no level; it is off, error, warn")));
+        assert!(refused.is_err_and(|why| why.contains("warning is not a level; use off, error, warn")));
     }
 
     /// It ends what a process writes to, so it runs in one of its own: this test again, told so by a variable.

@@ -1,4 +1,4 @@
-//! `ottla mend`: looks for damage in the logs of a stopped node, and mends it if told to.
+//! `ottla repair`: looks for damage in the logs of a stopped node, and mends it if told to.
 //!
 //! Only the last log that has its records is mended. A mended log looks whole, so its node would be in sync again without the records that
 //! are gone, and might lead. One that is left as it is gets them back from the replicas that have them.
@@ -25,19 +25,19 @@ use crate::quorum::stored_image;
 use crate::storage::{Examined, StoppedDir, StorageError};
 use crate::types::{NodeId, TopicId, TopicPartition};
 
-/// What may be said to `ottla mend`.
+/// What may be said to `ottla repair`.
 #[derive(Args)]
 pub(super) struct MendArgs {
-    /// The server.properties of the node, which must not run
+    /// The server.properties of the node, which must be stopped
     #[arg(short, long, value_name = "FILE")]
     config: PathBuf,
     /// Only this partition, such as orders-0
     #[arg(short, long, value_name = "TOPIC-PARTITION")]
     partition: Option<String>,
-    /// Mend what is damaged and no other replica has; nothing is changed otherwise
+    /// Repair corrupt logs that have no other replica; without this, nothing is changed
     #[arg(short, long)]
     write: bool,
-    /// Have this controller go on alone: the others have lost the metadata for good
+    /// Make this controller the only voter, after the others have permanently lost their metadata
     #[arg(long, conflicts_with = "partition")]
     sole_controller: bool,
 }
@@ -65,7 +65,7 @@ pub(super) fn run(
             }
             Err(locked @ StorageError::Locked { .. }) => return Err(other(&locked)),
             Err(fault) => {
-                say(format!("a log directory is left out: {fault}"));
+                say(format!("Skipping a log directory: {fault}"));
                 are_all = false;
             }
         }
@@ -94,12 +94,15 @@ pub(super) fn run(
     }
     match &args.partition {
         Some(partition) if logs == 0 => {
-            return Err(CliError::Other(format!("there is no log of {}", one_line(partition))));
+            return Err(CliError::Other(format!(
+                "No log of {} exists in the log directories",
+                one_line(partition)
+            )));
         }
-        _ => say(format!("{damaged} of {logs} logs are damaged")),
+        _ => say(format!("{damaged} of {logs} logs are corrupt")),
     }
     if damaged > 0 && !args.write {
-        say("Nothing was changed. --write mends what no other replica has.".to_owned());
+        say("Nothing was changed. Pass --write to repair the logs that have no other replica.".to_owned());
     }
     Ok(if damaged == 0 && are_all { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -126,19 +129,23 @@ impl Known {
         };
         let Some(topic) = topic else { return Err("its topic is not in this node's metadata") };
         let Some(partition) = topic.partition(tp.partition).filter(|p| p.is_on(self.me)) else {
-            return Err("by this node's metadata it has no such partition");
+            return Err("this node's metadata assigns it no such partition");
         };
         let is_other = |node: &NodeId| *node != self.me && *node != NO_LEADER;
         let mut trusted = partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);
         if is_other(&partition.leader) || trusted.any(is_other) {
-            return Err("other replicas have its records, and mend it once the node is started");
+            return Err("other replicas have its records, and restore it when the node starts");
         }
         if !self.is_named && partition.replicas.len() > 1 {
-            return Err("other replicas may have its records, or have led since; -p mends it all the same");
+            return Err(
+                "other replicas may have its records or a newer leader epoch; name it with -p to repair it anyway",
+            );
         }
         // Its own topic may have been deleted, and this one made, while the node was away.
         if !self.is_named && found.has_lost_id {
-            return Err("it may be of an earlier topic of that name; -p gives it to the one that there is");
+            return Err(
+                "it may belong to an earlier topic with that name; name it with -p to assign it to the current topic",
+            );
         }
         Ok(topic.id)
     }
@@ -156,24 +163,26 @@ fn look_through(
     let mut say = |what: String| say(format!("{}: {what}", path.display()));
     let found = dir.examine(tp)?;
     if found.is_whole() {
-        say("no damage".to_owned());
+        say("no corruption".to_owned());
         return Ok(true);
     }
     if found.has_lost_id {
-        say("does not say any more which topic it is of".to_owned());
+        say("has lost its topic id".to_owned());
     }
     found.damage.iter().for_each(|damage| say(damage.to_string()));
     let Some(known) = known else { return Ok(false) };
     let topic = match known.topic_to_mend(tp, &found) {
         Ok(topic) => topic,
         Err(why) => {
-            say(format!("left as it is: {why}"));
+            say(format!("not repaired: {why}"));
             return Ok(false);
         }
     };
     if let Some(copy) = known.copies.get(tp) {
         let copy = copy.display();
-        say(format!("left as it is: its copy {copy} may have what is damaged here; move that away first"));
+        say(format!(
+            "not repaired: its future replica {copy} may have the records that are corrupt here; move that directory away first"
+        ));
         return Ok(false);
     }
     if found.has_lost_id {
@@ -182,7 +191,7 @@ fn look_through(
     if !found.damage.is_empty()
         && let Some(aside) = dir.mend(tp, &found.damage, unique)?
     {
-        say(format!("what cannot be read is in {} now", aside.display()));
+        say(format!("the corrupt bytes are saved in {}", aside.display()));
     }
     say("mended".to_owned());
     Ok(true)
@@ -241,7 +250,7 @@ mod tests {
         let copy = other.join(format!("alpha-0.{}-future", Uuid::from_u128(1).simple()));
         env.disk.create_dir_all(&copy).unwrap();
         let said = mend(true, Some("alpha-0"));
-        assert!(said.contains(&format!("left as it is: its copy {}", copy.display())), "{said}");
+        assert!(said.contains(&format!("not repaired: its future replica {}", copy.display())), "{said}");
         assert_eq!(read_partition_metadata(&*env.disk, &log).unwrap(), None);
 
         // That directory is left out from here on.
@@ -254,7 +263,7 @@ mod tests {
             let id = read_partition_metadata(&*env.disk, &log).unwrap();
             assert_eq!(id.is_some(), partition.is_some(), "{said}");
         }
-        assert!(mend(false, None).ends_with("0 of 1 logs are damaged"));
+        assert!(mend(false, None).ends_with("0 of 1 logs are corrupt"));
     }
 
     #[test]

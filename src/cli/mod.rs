@@ -46,22 +46,35 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run a node; without options a single one on localhost:9092
-    Start(start::StartArgs),
-    /// Run a cluster of several nodes on this machine, for trying and testing
+    /// Run a node; without options, a single node on localhost:9092
+    Start {
+        #[command(flatten)]
+        args: start::StartArgs,
+        #[command(flatten)]
+        log: LogFormatArg,
+    },
+    /// Run a cluster on this machine for development and tests
     DevCluster(dev_cluster::DevClusterArgs),
-    /// Run a node in a container, from KAFKA_… variables, as Kafka's image does
+    /// Run a node from KAFKA_… variables, as Kafka's container images do
     DockerStart(docker_start::DockerStartArgs),
     /// Format storage directories, as kafka-storage does
     Format(format::FormatArgs),
-    /// Say whose the storage directories are
+    /// Show the cluster and node ids of the storage directories
     Info(ConfigArg),
-    /// Look for damage in the logs of a stopped node, and mend it
+    /// Check the logs of a stopped node for corruption, and repair them
+    #[command(name = "repair", alias = "mend")]
     Mend(mend::MendArgs),
-    /// Print a fresh id, for a cluster or a directory
+    /// Print a random id for a cluster or a directory
     RandomUuid,
     /// Print the version
     Version,
+}
+
+#[derive(Args)]
+struct LogFormatArg {
+    /// The format of log lines; also $OTTLA_LOG_FORMAT [default: text]
+    #[arg(long, value_name = "FORMAT")]
+    log_format: Option<logging::LogFormat>,
 }
 
 #[derive(Args)]
@@ -95,7 +108,7 @@ pub enum CliError {
 
 /// Runs the command that `args` state (the program's name first) in the real world.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let environment: Environment = std::env::vars_os()
+    let mut environment: Environment = std::env::vars_os()
         .filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)))
         .collect();
     let args = by_other_names(args);
@@ -125,7 +138,12 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         }
     };
     let done = match cli.command {
-        Command::Start(args) => start::run(&env, &args, &environment),
+        Command::Start { args, log } => {
+            if let Some(format) = log.log_format {
+                environment.insert(logging::FORMAT_VARIABLE.to_owned(), format!("{format:?}"));
+            }
+            start::run(&env, &args, &environment)
+        }
         Command::DevCluster(args) => dev_cluster::run(&env, &args),
         Command::DockerStart(args) => docker_start::run(&env, &args, &environment),
         Command::Format(args) => format::run(&env, &args, &environment, &mut |line| println!("{line}")),
@@ -141,7 +159,11 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         }
     };
     done.unwrap_or_else(|error| {
-        eprintln!("ottla: {}", error.to_string().replace('\n', " "));
+        let message = error.to_string().replace('\n', " ");
+        if logging::format(&environment) == Ok(logging::LogFormat::Json) {
+            tracing::error!("{message}");
+        }
+        eprintln!("ottla: {}", crate::telemetry::text::escaped(&message));
         ExitCode::FAILURE
     })
 }
@@ -166,7 +188,7 @@ fn overrides(texts: &[String]) -> Result<Props, CliError> {
     let mut overrides = Props::new();
     for text in texts {
         let (key, value) = text.split_once('=').ok_or_else(|| {
-            let why = format!("Invalid value {} for option --override: it is KEY=VALUE", without_value(text));
+            let why = format!("Invalid value {} for option --override: use KEY=VALUE", without_value(text));
             CliError::Other(why)
         })?;
         overrides.insert(key.trim().to_owned(), value.to_owned());
@@ -239,7 +261,7 @@ pub(crate) fn warnings(props: &Props) -> Vec<String> {
                     }
                 } else if let Some(why) = found(broker::REMOVED) {
                     warnings.push(format!(
-                        "Configuration {shown} is of an older Kafka and has no effect: {why}."
+                        "Configuration {shown} belongs to an older Kafka release and has no effect: {why}."
                     ));
                 } else if file::is_stray_pem_line(key) {
                     let advice = "end each line of a PEM value but the last with a backslash";

@@ -1,4 +1,4 @@
-//! `ottla mend --sole-controller`: the last controller that has the metadata goes on alone.
+//! `ottla repair --sole-controller`: the last controller that has the metadata goes on alone.
 //!
 //! Where a majority of the controllers has lost its disks nobody is elected any more, and nobody can tell that from a majority that is
 //! away. Only an operator knows that the others do not come back.
@@ -24,31 +24,35 @@ pub fn go_on_alone(
     let (me, dir) = (config.node_id, &config.metadata_log_dir);
     let refused = |why: &str| CliError::Other(format!("{}: {why}", dir.display()));
     if !config.is_controller {
-        return Err(refused("this node is no controller"));
+        return Err(refused("This node does not have the controller role"));
     }
     let meta = MetaProperties::read(&*env.disk, dir)?;
-    let meta = meta.filter(|meta| meta.node_id == me).ok_or_else(|| refused("this is not of this node"))?;
+    let meta = meta
+        .filter(|meta| meta.node_id == me)
+        .ok_or_else(|| refused("the directory belongs to another node"))?;
     let _lock = env.disk.lock(&dir.join(LOCK_FILE)).map_err(|source| match source.kind() {
         io::ErrorKind::WouldBlock => DirectoryError::InUse(dir.clone()),
         _ => DirectoryError::io("Cannot lock", dir, source),
     })?;
     let other = |error: &dyn std::fmt::Display| CliError::Other(error.to_string());
     let stopped = StoppedController::open(Arc::clone(&env.disk), dir, me).map_err(|e| other(&e))?;
-    let stopped =
-        stopped.ok_or_else(|| refused("there are no metadata that a controller could go on with"))?;
+    let stopped = stopped
+        .ok_or_else(|| refused("the metadata log is empty, so this controller cannot continue alone"))?;
 
     let (image, written) = (stopped.image(), stopped.last_written().map_err(|e| other(&e))?);
     let written = written.map(|at| format!(", written {}", java_date(at))).unwrap_or_default();
     let (offset, epoch, topics) = (image.offset(), image.epoch(), image.topics().len());
     say(format!("Found metadata up to offset {offset} of epoch {epoch}{written}, with {topics} topics."));
-    say("Whatever only other controllers know is lost if this one goes on alone.".to_owned());
+    say("Records that only the other controllers have are lost if this one continues alone.".to_owned());
     if !write {
-        say("Nothing was changed. --write makes it the only controller.".to_owned());
+        say("Nothing was changed. Pass --write to make it the only controller.".to_owned());
         return Ok(());
     }
     let voter = Voter { directory: meta.directory_id.unwrap_or_default(), endpoints: vec![place(config)] };
     stopped.go_on_alone(voter, env.clock.now()).map_err(|e| other(&e))?;
-    say(format!("Controller {me} is the only one now. Others join it without the metadata that they had."));
+    say(format!(
+        "Controller {me} is now the only voter. Other controllers must join it with empty metadata directories."
+    ));
     Ok(())
 }
 
@@ -100,7 +104,7 @@ mod tests {
             (image.epoch(), partition)
         };
 
-        assert!(mend(true).unwrap_err().contains("not of this node"));
+        assert!(mend(true).unwrap_err().contains("belongs to another node"));
         let directory_id = Some(Uuid::from_u128(4711));
         let meta = MetaProperties { cluster_id: "cluster".to_owned(), node_id: 1, directory_id };
         meta.write(&*env.disk, data, "").unwrap();

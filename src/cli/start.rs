@@ -45,25 +45,25 @@ const SPARE_THREADS: usize = 2;
 /// with what it has woken, since no thread keeps the task that is next for itself.
 const VITAL_THREADS: usize = 2;
 
-/// What may be said to `ottla start`.
+/// The options of `ottla start`.
 #[derive(Args, Clone, Debug, Default)]
 pub struct StartArgs {
-    /// Kafka's server.properties
+    /// A Kafka server.properties file
     #[arg(short, long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// A key and its value; wins over the file
+    /// A setting, which overrides the file
     #[arg(short, long = "override", value_name = "KEY=VALUE")]
     pub overrides: Vec<String>,
-    /// Directory for the data, in place of log.dirs
+    /// The data directory, instead of log.dirs
     #[arg(short, long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Port for clients, the next one is for the controller; only without --config
+    /// The client port; the controller uses the next one. Not with --config
     #[arg(short, long, conflicts_with = "config")]
     pub port: Option<u16>,
-    /// Id of the cluster, where the directories are not formatted yet; also $CLUSTER_ID
+    /// The cluster id for directories that are not formatted yet; also $CLUSTER_ID
     #[arg(short = 't', long, value_name = "ID")]
     pub cluster_id: Option<String>,
-    /// What to log, such as debug or info,ottla::storage=trace; also $OTTLA_LOG
+    /// The log filter, such as debug or info,ottla::storage=trace; also $OTTLA_LOG
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,
 }
@@ -106,6 +106,7 @@ pub(super) fn run_node(env: &Env, setup: &Setup) -> Result<ExitCode, CliError> {
     let threads = Threads { main: runtime.handle().clone(), vital: vital.handle().clone() };
     let env = Env { tasks: Tasks::os_on(threads), ..env.clone() };
     let outcome = runtime.block_on(serve(&env, setup));
+    super::logging::flush();
     // What still blocks (a removal of files, say) must not hold up the end.
     runtime.shutdown_timeout(STOP_PATIENCE);
     vital.shutdown_timeout(STOP_PATIENCE);
@@ -118,7 +119,7 @@ async fn serve(env: &Env, setup: &Setup) -> Result<ExitCode, CliError> {
     let signal = |kind| signal(kind).map_err(|e| CliError::Other(format!("cannot wait for signals: {e}")));
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    super::say(&setup.banner());
+    super::logging::banner(&setup.banner());
     let node = tokio::select! {
         biased;
         _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
@@ -128,7 +129,7 @@ async fn serve(env: &Env, setup: &Setup) -> Result<ExitCode, CliError> {
     if setup.config.advertised_listeners.iter().any(|endpoint| endpoint.port == 0) {
         // The banner could not know it yet.
         let addresses: Vec<String> = node.endpoints().iter().map(ToString::to_string).collect();
-        tracing::info!("clients are sent to {}", addresses.join(", "));
+        tracing::info!("Advertised listeners: {}", addresses.join(", "));
     }
     tracing::info!("{READY_LINE}");
     let failure = tokio::select! {
@@ -137,14 +138,18 @@ async fn serve(env: &Env, setup: &Setup) -> Result<ExitCode, CliError> {
         _ = interrupt.recv() => None,
         why = node.failed() => Some(why),
         () = node.log_cluster_health() => None,
+        () = super::logging::flush_periodically() => None,
     };
     if let Some(why) = failure {
-        return Err(CliError::Other(format!("the node cannot go on: {why}")));
+        return Err(CliError::Other(format!("Shutting down after a fatal error: {why}")));
     }
-    tracing::info!("stopping");
+    tracing::info!("Shutting down");
     match node.stop().await {
-        Ok(()) => Ok(ExitCode::SUCCESS),
-        Err(fault) => Err(CliError::Other(format!("the node did not stop in order: {fault}"))),
+        Ok(()) => {
+            tracing::info!("Shutdown complete");
+            Ok(ExitCode::SUCCESS)
+        }
+        Err(fault) => Err(CliError::Other(format!("Graceful shutdown failed: {fault}"))),
     }
 }
 
@@ -203,7 +208,7 @@ fn properties(env: &Env, args: &StartArgs, environment: &Environment) -> Result<
         let dir =
             dir.to_str().filter(|dir| !dir.contains(',') && !dir.trim().is_empty()).ok_or_else(|| {
                 CliError::Other(format!(
-                    "Invalid value {} for option --data-dir: a name in UTF-8 without commas is allowed",
+                    "Invalid value {} for option --data-dir: use a UTF-8 path without commas",
                     dir.display()
                 ))
             })?;
@@ -300,8 +305,7 @@ fn wrong_clock(env: &Env, dir: &Path) -> Option<String> {
     let now = env.clock.now();
     (now < last - CLOCK_BEHIND_MS_MAX).then(|| {
         format!(
-            "The clock says {}, but {} was written to at {}: one of them is wrong. Records of clients whose clocks are right may \
-             be refused.",
+            "The system time is {}, but {} was last modified at {}. Check the clock: records with correct timestamps may be rejected.",
             java_date(now),
             dir.display(),
             java_date(last)
@@ -322,13 +326,14 @@ fn advertise_own_name(env: &Env, config: &mut BrokerConfig) -> Result<Option<Str
     }
     let name = env.net.own_name();
     if name.is_none() && !is_single {
-        let why = "This machine's own name has no address, by which other nodes could find it. Set advertised.listeners.";
+        let why = "This machine's host name does not resolve, so other nodes cannot reach it. Set advertised.listeners.";
         return Err(CliError::Other(why.to_owned()));
     }
     for endpoint in nameless {
         endpoint.host = Some(name.clone().unwrap_or_else(|| "localhost".to_owned()));
     }
-    let why = "This machine's own name has no address: clients and other nodes are told localhost. Set advertised.listeners.";
+    let why =
+        "This machine's host name does not resolve, so localhost is advertised. Set advertised.listeners.";
     Ok(name.is_none().then(|| why.to_owned()))
 }
 
@@ -406,8 +411,7 @@ fn check_metadata_log(disk: &dyn Disk, config: &BrokerConfig, ensemble: &Ensembl
         let entries = disk.list(dir).map_err(|source| DirectoryError::io("Cannot list", dir, source))?;
         if entries.iter().any(|e| e.is_dir && !e.name.starts_with('.') && e.name != "lost+found") {
             return Err(CliError::Other(format!(
-                "{} has logs of this cluster, but its metadata log is not in {}: is a disk missing, or a directory in log.dirs? Move the \
-                 logs away to begin an empty cluster",
+                "{} has logs of this cluster, but its metadata log is not in {}. Check for a missing disk or a missing entry in log.dirs. To start an empty cluster, move the logs away",
                 dir.display(),
                 place.display()
             )));
@@ -435,7 +439,7 @@ fn leave_failed_out(
             Err(CliError::Directory(fault @ DirectoryError::Io { .. }))
                 if dir != config.metadata_log_dir && config.log_dirs.len() > 1 =>
             {
-                tracing::error!("log directory is not used: {fault}");
+                tracing::error!("Log directory is offline: {fault}");
                 config.log_dirs.retain(|other| *other != dir);
                 failed.push(dir);
             }
@@ -459,7 +463,7 @@ fn format_usable(
         let Some(dir) = dir.filter(|dir| *dir != config.metadata_log_dir && config.log_dirs.len() > 1) else {
             return Err(error);
         };
-        tracing::error!("log directory is not used: {error}");
+        tracing::error!("Log directory is offline: {error}");
         config.log_dirs.retain(|other| other != dir);
         failed.push(dir.to_owned());
     }

@@ -201,7 +201,7 @@ fn what_is_wrong_is_said_in_one_line() {
     let missing = StartArgs { config: Some(machine.path("none")), ..StartArgs::default() };
     assert!(machine.prepare(&missing).expect_err("no file").contains("Cannot read"));
     let args = StartArgs { overrides: vec!["x".to_owned()], ..StartArgs::default() };
-    assert!(machine.prepare(&args).expect_err("no value").contains("--override: it is KEY=VALUE"));
+    assert!(machine.prepare(&args).expect_err("no value").contains("--override: use KEY=VALUE"));
     let args = StartArgs { port: Some(65535), ..StartArgs::default() };
     assert!(machine.prepare(&args).expect_err("no port").contains("--port"));
 }
@@ -363,7 +363,7 @@ fn a_clock_that_nobody_has_set_is_noticed() {
     assert_eq!(wrong_clock(&machine.env, &dir), None);
     machine.env.clock = Arc::new(JustBooted);
     let warning = wrong_clock(&machine.env, &dir).expect("a warning");
-    assert!(warning.starts_with("The clock says Thu Jan 01 00:00:05 UTC 1970, but "), "{warning}");
+    assert!(warning.starts_with("The system time is Thu Jan 01 00:00:05 UTC 1970, but "), "{warning}");
 }
 
 #[test]
@@ -411,7 +411,7 @@ fn no_empty_cluster_begins_beside_the_logs_of_one_that_is_there() {
     // The metadata is in the first directory, and another one takes that place.
     machine.write("data/t-0/00000000000000000000.log", "");
     let error = machine.with_config(&dirs("new", "data")).expect_err("without its metadata");
-    assert!(error.contains("is a disk missing") && !error.contains('\n'), "{error}");
+    assert!(error.contains("Check for a missing disk") && !error.contains('\n'), "{error}");
     machine.write("data/__cluster_metadata-0/00000000000000000000.log", "");
     let error = machine.with_config(&dirs("new", "data")).expect_err("its metadata is elsewhere");
     assert!(error.contains("unexpected metadata location"), "{error}");

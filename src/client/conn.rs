@@ -92,7 +92,7 @@ impl Shared {
     }
 
     fn lost(&self) -> CallError {
-        CallError::Lost(self.why.lock().clone().unwrap_or_else(|| "the node is going down".to_owned()))
+        CallError::Lost(self.why.lock().clone().unwrap_or_else(|| "the node is shutting down".to_owned()))
     }
 }
 
@@ -108,7 +108,7 @@ struct Unanswered<'a>(Option<&'a Shared>);
 impl Drop for Unanswered<'_> {
     fn drop(&mut self) {
         if let Some(shared) = self.0 {
-            shared.close(|| "a call was given up".to_owned());
+            shared.close(|| "a request was cancelled".to_owned());
         }
     }
 }
@@ -190,7 +190,7 @@ impl Connection {
         let frame = match timeout_at(deadline, exchange).await {
             Ok(exchanged) => exchanged?,
             Err(_) => {
-                shared.close(|| "a call was not answered in time".to_owned());
+                shared.close(|| "a request timed out".to_owned());
                 return Err(CallError::TimedOut);
             }
         };
@@ -259,7 +259,7 @@ impl Carrier {
             });
             let outcome = match event.await {
                 Ok(Event::Closed) => return,
-                Ok(Event::Request(None)) => Err("nobody calls any more".to_owned()),
+                Ok(Event::Request(None)) => Err("the connection is no longer in use".to_owned()),
                 Ok(Event::Request(Some(request))) => {
                     self.outbox.push_back(request.frame);
                     self.unanswered.push_back((request.id, request.answer));
@@ -321,7 +321,7 @@ impl Carrier {
 
     fn read(&mut self) -> Result<(), String> {
         match self.inbox.read(&*self.conn) {
-            Ok(0) => return Err("the other side has closed it".to_owned()),
+            Ok(0) => return Err("closed by the peer".to_owned()),
             Ok(_) => _ = self.shared.reads.fetch_add(1, Ordering::Relaxed),
             Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
                 return Ok(());
@@ -334,8 +334,8 @@ impl Carrier {
                 (Some((expected, waiting)), Some(id)) if expected == id => {
                     drop(waiting.send(answer)); // Whoever gave up has closed the connection.
                 }
-                (Some(_), _) => return Err("an answer to another request came".to_owned()),
-                (None, _) => return Err("an answer came that nobody asked for".to_owned()),
+                (Some(_), _) => return Err("a response has the wrong correlation id".to_owned()),
+                (None, _) => return Err("a response arrived without a request".to_owned()),
             }
         }
         Ok(())

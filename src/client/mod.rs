@@ -34,15 +34,15 @@ pub enum CallError {
     #[error("no connection: {0}")]
     Unreachable(String),
     /// No answer came in time. The request may have been carried out.
-    #[error("no answer in time")]
+    #[error("the request timed out")]
     TimedOut,
     /// The connection ended. The request may have been carried out.
-    #[error("the connection ended: {0}")]
+    #[error("disconnected: {0}")]
     Lost(String),
     /// The answer cannot be read. The request may have been carried out.
-    #[error("the answer cannot be read: {0}")]
+    #[error("cannot decode the response: {0}")]
     Malformed(String),
     /// The request cannot be written, a bug of whoever made it. Nothing was sent.
-    #[error("the request cannot be written: {0}")]
+    #[error("cannot encode the request: {0}")]
     Encode(String),
 }

@@ -36,7 +36,7 @@ pub(super) async fn connect(net: &dyn Net, host: &str, port: u16) -> io::Result<
             () = sleep_until(began + ATTEMPT_EVERY) => {}
         }
     }
-    Err(io::Error::new(io::ErrorKind::TimedOut, "no connection in time"))
+    Err(io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out"))
 }
 
 /// Returns when the path of `connection` has been down and is up again, and the connection still delivers nothing.

@@ -128,7 +128,8 @@ impl Pool {
         deadline: Instant,
     ) -> Result<Connection, CallError> {
         let connected = timeout_at(deadline, self.connection(peer, deadline)).await;
-        connected.unwrap_or_else(|_| Err(CallError::Unreachable("no connection in time".to_owned())))
+        connected
+            .unwrap_or_else(|_| Err(CallError::Unreachable("the connection attempt timed out".to_owned())))
     }
 
     /// Makes a call on a connection to `peer`. The call fails early if a network partition has left the connection in TCP backoff.

@@ -242,7 +242,7 @@ fn check_broker_keys(resource: Resource, current: &Props, next: &Props) -> Resul
                 return Err(ConfigError::Conflict(format!("requirement failed: {why}")));
             }
             if property.name == "max.connections" && value == Value::Number(0) {
-                let why = "nobody could connect to take it back".to_owned();
+                let why = "no client could connect to revert it".to_owned();
                 return Err(ConfigError::Value { key: key.clone(), value: one_line(text), why });
             }
         }

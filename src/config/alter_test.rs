@@ -68,7 +68,7 @@ fn brokers_are_refused_with_invalid_request() {
     for key in ["max.connections", "listener.name.plaintext.max.connections"] {
         let (code, message) = refused(Resource::AllBrokers, &[(key, "0")]);
         assert_eq!(code, ErrorCode::InvalidRequest);
-        assert!(message.ends_with("nobody could connect to take it back"), "{message}");
+        assert!(message.ends_with("no client could connect to revert it"), "{message}");
     }
     // The combination counts too.
     assert!(

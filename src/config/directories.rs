@@ -93,7 +93,9 @@ impl MetaProperties {
             // Kafka gives the directories of a broker their ids when it leaves ZooKeeper.
             None | Some("0") if props.contains_key("directory.id") => "broker.id",
             None | Some("0") => {
-                return bad("version is 0, which is a ZooKeeper broker's; 1 is needed".to_owned());
+                return bad(
+                    "version is 0, which belongs to a ZooKeeper broker; version 1 is required".to_owned()
+                );
             }
             Some(other) => return bad(format!("version is {}; 1 is needed", one_line(other))),
         };
@@ -102,13 +104,13 @@ impl MetaProperties {
         };
         let node_id = match get(id_key).map(str::parse) {
             Some(Ok(id)) if id >= 0 => id,
-            _ => return bad(format!("{id_key} was not found, or is no number from 0 up")),
+            _ => return bad(format!("{id_key} was not found, or is not a non-negative number")),
         };
         let directory_id = match get("directory.id") {
             None => None,
             Some(text) => match uuid_from_base64(text) {
                 Some(id) if id.as_u128() >= RESERVED_IDS => Some(id),
-                _ => return bad(format!("directory.id {} is not the id of a directory", one_line(text))),
+                _ => return bad(format!("directory.id {} is not a valid directory id", one_line(text))),
             },
         };
         Ok(MetaProperties { cluster_id: cluster_id.to_owned(), node_id, directory_id })
@@ -161,10 +163,10 @@ impl Ensemble {
         match disk.metadata(dir) {
             Ok(found) if !found.is_dir => {
                 let is_file = io::ErrorKind::NotADirectory.into();
-                return Err(DirectoryError::io("Cannot look at", dir, is_file));
+                return Err(DirectoryError::io("Cannot read", dir, is_file));
             }
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(DirectoryError::io("Cannot look at", dir, error));
+                return Err(DirectoryError::io("Cannot read", dir, error));
             }
             Ok(_) | Err(_) => {}
         }

@@ -77,9 +77,9 @@ fn files_that_say_too_little_are_refused() {
         ("version=1\ncluster.id=a\nnode.id=x", "node.id was not found"),
         (
             "version=1\ncluster.id=a\nnode.id=1\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAA",
-            "not the id of a directory",
+            "not a valid directory id",
         ),
-        ("version=1\ncluster.id=a\nnode.id=1\ndirectory.id=x", "not the id of a directory"),
+        ("version=1\ncluster.id=a\nnode.id=1\ndirectory.id=x", "not a valid directory id"),
     ] {
         replace_file(&*dirs.env.disk, &path.join(META_PROPERTIES), content.as_bytes()).expect("written");
         let error = dirs.load(std::slice::from_ref(&path), None).expect_err(expected);

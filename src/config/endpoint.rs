@@ -196,8 +196,7 @@ fn protocol_map(
             return Err(bad(KEY, &entry, "each entry is NAME:PROTOCOL".to_owned()));
         };
         let Some(protocol) = SecurityProtocol::from_name(protocol.trim()) else {
-            let why =
-                "Invalid security protocol; it is PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL".to_owned();
+            let why = "Invalid security protocol; use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL".to_owned();
             return Err(bad(KEY, &entry, why));
         };
         map.insert(name.trim().to_ascii_uppercase(), protocol);

@@ -46,9 +46,9 @@ impl Setup {
         let dirs: Vec<String> =
             self.log_directories.iter().map(|dir| dir.path.display().to_string()).collect();
         let durability = match self.config.acks_all_durability {
-            Durability::Fsync => "fsync: acks=all is answered once it is on stable storage",
+            Durability::Fsync => "fsync: acks=all is acknowledged once the records are on stable storage",
             Durability::Replicated => {
-                "replicated: acks=all is answered from memory, as in Kafka; power loss may take the last seconds"
+                "replicated: acks=all is acknowledged from memory, as in Kafka; a power loss can lose the last seconds"
             }
         };
         let version = env!("CARGO_PKG_VERSION");

@@ -205,7 +205,7 @@ impl ActiveController {
     pub(crate) async fn until_shown(&self, offset: Option<crate::types::Offset>, deadline: Instant) {
         let Some(offset) = offset else { return };
         if timeout_at(deadline, self.publisher.wait_for(offset)).await.is_err() {
-            tracing::debug!(offset, "the answer goes out before the metadata log has come here");
+            tracing::debug!("Responding before this node has applied metadata offset {offset}");
         }
     }
 }

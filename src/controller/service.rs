@@ -61,13 +61,13 @@ const RETRY_AFTER: Duration = Duration::from_millis(20);
 pub enum ControllerError {
     /// Another node is the active controller, as far as this one knows, or none is. For NOT_CONTROLLER. The command may
     /// have been done all the same if it was being written when leadership was lost.
-    #[error("the active controller is elsewhere, or there is none")]
+    #[error("no active controller was found")]
     NotController(Option<NodeId>),
     /// No answer came in time. It may still be done.
-    #[error("the controller did not answer in time")]
+    #[error("the request to the controller timed out")]
     TimedOut,
     /// Too many commands wait.
-    #[error("too many commands are waiting for the controller")]
+    #[error("the controller's event queue is full")]
     Busy,
     /// The command was refused.
     #[error(transparent)]
@@ -273,7 +273,10 @@ impl Active {
             if let Err(e) = after.apply(record, &mut delta) {
                 stats.metadata_errors.add(1);
                 // The command is left out, because it may hold passwords.
-                tracing::error!(?record, "a decision that does not apply: {e}");
+                tracing::error!(
+                    ?record,
+                    "Cannot apply a metadata record that this controller generated: {e}"
+                );
                 return Err(ApiError::from(ErrorCode::UnknownServerError).into());
             }
         }
@@ -320,7 +323,7 @@ impl Controller {
                     Err(other) => {
                         // One that is cut off tries again for as long as it is.
                         if said.replace(epoch) != Some(epoch) {
-                            tracing::info!(epoch, "the controller does not become active: {other}");
+                            tracing::info!("Cannot become the active controller in epoch {epoch}: {other}");
                         }
                         tokio::time::sleep(RETRY_AFTER).await;
                         self.note_outage(Instant::now());
@@ -330,7 +333,7 @@ impl Controller {
                 None => self.refuse_until_leading().await,
             };
             if let Err(why) = ended {
-                tracing::info!("the controller ends: {why}");
+                tracing::info!("The controller has stopped: {why}");
                 return;
             }
         }
@@ -363,7 +366,7 @@ impl Controller {
                     answer(waiting.answer, Err(ControllerError::NotController(leader)));
                     Ok(())
                 }
-                None => Err("nobody can ask it any more".to_owned()),
+                None => Err("its event queue is closed".to_owned()),
             },
         }
     }
@@ -379,7 +382,7 @@ impl Controller {
         if is_new && !self.config.bootstrap.is_empty() {
             let mut records = self.config.bootstrap.clone();
             records.extend(elr::first_record(&records, &self.config.rules.layers));
-            tracing::info!(records = records.len(), "writing the first records of a new cluster");
+            tracing::info!("Writing {} bootstrap records of a new cluster", records.len());
             self.quorum.propose(epoch, &records).await?;
             image = MetadataImage::clone(&self.quorum.image());
         }
@@ -400,7 +403,7 @@ impl Controller {
             self.old_leases_end.send_replace(Some(self.started + lasted));
         }
         self.look_after_brokers(&image);
-        tracing::info!(epoch, offset = image.offset(), "the controller is active");
+        tracing::info!("Became the active controller in epoch {epoch} at metadata offset {}", image.offset());
         self.outage.end();
         let tick = (self.session_timeout() / TICKS_PER_SESSION).max(Duration::from_millis(1));
         let stalls = Stalls::new(Arc::clone(&self.env.clock), tick);
@@ -443,7 +446,7 @@ impl Controller {
                 if gone.await
                     && let Some(queue) = queue.upgrade()
                 {
-                    tracing::info!("broker {id} is gone");
+                    tracing::info!("Broker {id} refuses connections; fencing it");
                     let command = Queued::Cluster(Command::FenceBroker { broker: id, epoch });
                     // Where there is no room its session ends all the same.
                     let _ = queue.try_send(Waiting::new(command, oneshot::channel().0));
@@ -500,7 +503,7 @@ impl Controller {
                 }
                 taken = self.commands.recv_many(&mut batch, COMMANDS_PER_ENTRY_MAX) => {
                     if taken == 0 {
-                        return Err("nobody can ask it any more".to_owned());
+                        return Err("its event queue is closed".to_owned());
                     }
                     let now = self.monotonic_ms();
                     heard_by = self.commands.is_empty().then_some(now);
@@ -560,7 +563,9 @@ impl Controller {
         let expired = heard_by.map(|at| self.expired(active, at)).unwrap_or_default();
         let mut batch = Vec::with_capacity(expired.len());
         for (broker, epoch) in expired {
-            tracing::info!(broker, epoch, "fencing a broker that was not heard, or whose metadata are old");
+            tracing::info!(
+                "Fencing broker {broker} (epoch {epoch}): its session expired, or its metadata is too far behind"
+            );
             active.live.forget(broker);
             let command = Queued::Cluster(Command::FenceBroker { broker, epoch });
             batch.push(Waiting::new(command, oneshot::channel().0));
@@ -715,9 +720,8 @@ impl Controller {
                     // Something else was written between: a change of the voters. The records are committed, but offsets
                     // that were promised (epochs of brokers) are not those of the log.
                     tracing::debug!(
-                        offset,
-                        expected = active.image.offset(),
-                        "records lie elsewhere than expected"
+                        "Records were committed at offset {offset} instead of {}",
+                        active.image.offset()
                     );
                     active.image = MetadataImage::clone(&self.quorum.image());
                     None
@@ -750,7 +754,7 @@ impl Controller {
                 true
             }
             Some(why) => {
-                tracing::info!(epoch = active.epoch, "the controller is not active any more: {why}");
+                tracing::info!("No longer the active controller of epoch {}: {why}", active.epoch);
                 false
             }
         }
@@ -783,7 +787,7 @@ fn millis(ms: Ms) -> Duration {
 /// Answers, if anybody still waits.
 fn answer(waiting: Answer, result: Result<Reply, ControllerError>) {
     if waiting.send(result).is_err() {
-        tracing::trace!("the one who asked is gone");
+        tracing::trace!("Dropping a reply that no request waits for");
     }
 }
 

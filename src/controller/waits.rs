@@ -12,8 +12,7 @@ pub(super) fn leaderless(image: &MetadataImage) -> Option<String> {
         (partition.leader == NO_LEADER).then(|| trusted.copied().collect())
     })?;
     Some(format!(
-        "{waiting} have no leader. Start those brokers, see in their logs what keeps them, or hold an unclean \
-         election, which may lose records."
+        "No leader is available for {waiting}. Start those brokers and check their logs, or run an unclean leader election, which may lose records."
     ))
 }
 
@@ -23,7 +22,7 @@ pub(super) fn reassigned(image: &MetadataImage) -> Option<String> {
         let stays = |id: &&NodeId| !partition.removing.contains(id) && !partition.isr.contains(id);
         partition.is_reassigning().then(|| partition.replicas.iter().filter(stays).copied().collect())
     })?;
-    Some(format!("{waiting} are being reassigned."))
+    Some(format!("Reassignment is in progress for {waiting}."))
 }
 
 /// The partitions of which `awaited` says something, in words: how many, one of them, and the brokers that they wait for.
@@ -38,7 +37,7 @@ fn waiting(image: &MetadataImage, awaited: impl Fn(&Partition) -> Option<Vec<Nod
         }
     }
     let brokers: Vec<String> = brokers.iter().map(ToString::to_string).collect();
-    Some(format!("{count} partitions ({} is one) that wait for brokers [{}]", first?, brokers.join(", ")))
+    Some(format!("{count} partitions, such as {}, which wait for brokers [{}]", first?, brokers.join(", ")))
 }
 
 #[cfg(test)]
@@ -77,8 +76,8 @@ mod tests {
             partition(3, 1, &[1, 2], &[3]),
         ]);
         let said = leaderless(&image).unwrap_or_default();
-        assert!(said.starts_with("2 partitions (orders-1 is one) that wait for brokers [2, 3]"), "{said}");
+        assert!(said.starts_with("No leader is available for 2 partitions, such as orders-1, which wait for brokers [2, 3]"), "{said}");
         let said = reassigned(&image).unwrap_or_default();
-        assert!(said.starts_with("1 partitions (orders-3 is one) that wait for brokers [3]"), "{said}");
+        assert!(said.starts_with("Reassignment is in progress for 1 partitions, such as orders-3, which wait for brokers [3]"), "{said}");
     }
 }

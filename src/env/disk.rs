@@ -169,7 +169,7 @@ pub fn read_file(disk: &dyn Disk, path: &Path, limit: u64) -> io::Result<Vec<u8>
     let file = disk.open(path, OpenMode::Read)?;
     let len = file.len()?;
     if len > limit {
-        let why = format!("{} has {len} bytes, more than the {limit} it may have", path.display());
+        let why = format!("{} has {len} bytes, which exceeds the limit of {limit}", path.display());
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
     let mut content = vec![0; len as usize];

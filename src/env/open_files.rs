@@ -21,7 +21,7 @@ pub fn allow_all() {
         _ => Err(e),
     });
     if let Err(e) = allowed {
-        tracing::warn!(allowed = ?limit.current, "the process may not have more files open: {e}");
+        tracing::warn!(limit = ?limit.current, "Cannot raise the limit on open files: {e}");
     }
 }
 

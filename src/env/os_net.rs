@@ -68,7 +68,7 @@ impl OsNet {
             found.sort_by_key(SocketAddr::is_ipv6);
             found
         };
-        let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+        let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve");
         for address in addresses {
             let bound = if is_patient {
                 bind_patiently(address, self.backend).await
@@ -183,7 +183,7 @@ where
             Err(_) => {}
         }
     }
-    Err(failure.unwrap_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the name has no address")))
+    Err(failure.unwrap_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve")))
 }
 
 /// A connection that this node has made.
@@ -205,7 +205,10 @@ async fn bind_patiently(address: SocketAddr, backend: IoBackend) -> io::Result<O
         match bind(address, backend) {
             Err(e) if e.kind() == io::ErrorKind::AddrInUse && tokio::time::Instant::now() < deadline => {
                 if !has_said {
-                    tracing::warn!(%address, "the port is in use; waiting for it for {} s", PORT_PATIENCE.as_secs());
+                    tracing::warn!(
+                        "Address {address} is already in use; retrying for {} s",
+                        PORT_PATIENCE.as_secs()
+                    );
                     has_said = true;
                 }
                 tokio::time::sleep(PORT_RETRY).await;

@@ -31,7 +31,7 @@ const PARTITION_INDEX_MAX: PartitionIndex = 10_000_000;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ApplyError {
     /// The name or the id is taken.
-    #[error("topic {name} with id {id} is there already, by its name or its id")]
+    #[error("a topic with the name {name} or the id {id} already exists")]
     DuplicateTopic {
         /// The record's name.
         name: String,
@@ -63,7 +63,7 @@ pub enum ApplyError {
         index: PartitionIndex,
     },
     /// No such broker, or not in this epoch.
-    #[error("a {record} names broker {id} in epoch {epoch}, which is not registered so")]
+    #[error("a {record} names broker {id} with epoch {epoch}, which does not match its registration")]
     UnknownBroker {
         /// Kind of record.
         record: &'static str,
@@ -73,7 +73,7 @@ pub enum ApplyError {
         epoch: BrokerEpoch,
     },
     /// No such thing.
-    #[error("a {record} names {what}, which is not there")]
+    #[error("a {record} names {what}, which does not exist")]
     Unknown {
         /// Kind of record.
         record: &'static str,

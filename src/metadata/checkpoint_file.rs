@@ -74,7 +74,7 @@ pub enum CheckpointError {
         what: &'static str,
     },
     /// The end is missing.
-    #[error("the snapshot footer is missing: the file was cut off")]
+    #[error("the snapshot footer is missing: the file is truncated")]
     NoFooter,
 }
 
@@ -91,10 +91,10 @@ impl Checkpoint {
             let offset = header.base_offset();
             let order = |what| CheckpointError::Order { offset, what };
             if ended {
-                return Err(order("something follows the snapshot footer"));
+                return Err(order("data follows the snapshot footer"));
             }
             if offset != next_offset {
-                return Err(order("offsets must follow each other from 0 on"));
+                return Err(order("offsets must be consecutive from 0"));
             }
             let records =
                 Records::of(&batch).ok_or_else(|| order("batches of a checkpoint are not compressed"))?;
@@ -128,7 +128,7 @@ impl Checkpoint {
                             checkpoint.voters =
                                 Some(VotersRecord::decode(&mut value, CONTROL_VERSION).map_err(schema)?);
                         }
-                        _ => return Err(order("a control record that does not belong here")),
+                        _ => return Err(order("an unexpected control record")),
                     },
                     _ => return Err(order("a control record has an unknown key")),
                 }

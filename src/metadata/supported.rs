@@ -50,6 +50,6 @@ pub fn features() -> Vec<FeatureRange> {
 pub fn beyond(features: &[FeatureRange], name: &str, level: i16) -> Option<String> {
     let known = features.iter().find(|feature| &*feature.name == name).map_or(0, |feature| feature.max);
     (level > known).then(|| {
-        format!("{name} is at level {level}, and this release knows none above {known}: start a newer one")
+        format!("{name} is at level {level}, but this release supports at most {known}: upgrade this node")
     })
 }

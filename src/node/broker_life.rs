@@ -135,8 +135,11 @@ impl BrokerLife {
 
     /// Asks to be let go, and waits until the broker leads nothing that another could lead, or `deadline` has come.
     pub(super) async fn leave(&mut self, deadline: Instant) {
+        let limit = deadline.saturating_duration_since(Instant::now()).as_secs_f64();
         if timeout_at(deadline, self.come_true(Wish::Away)).await.is_err() {
-            tracing::warn!("the controller did not let the broker go in time");
+            tracing::warn!(
+                "Controlled shutdown timed out after {limit:.0} s; partitions that are still led here fail over once the broker is fenced"
+            );
         }
     }
 
@@ -189,7 +192,7 @@ async fn register_dirs(
         if image.features().metadata_version() >= LOG_DIRS
             && let Err(e) = register(&controller, &registration, Instant::now() + REGISTRATION_ATTEMPT).await
         {
-            tracing::warn!("the controller does not know this broker's log directories yet: {e}");
+            tracing::warn!("Failed to register this broker's log directories: {e}. Retrying");
             sleep(REGISTRATION_ATTEMPT).await;
             continue;
         }
@@ -234,7 +237,7 @@ async fn register(
         }
         if silent_until.is_some_and(|end| Instant::now() >= end) {
             silent_until = None;
-            tracing::warn!("the broker is not registered yet, and goes on trying: {failed}");
+            tracing::warn!("Broker {} is not registered yet: {failed}. Retrying", registration.id);
         }
         sleep(pause).await;
         pause = (pause * 2).min(ASK_AGAIN_MAX);
@@ -252,20 +255,20 @@ fn explained(failed: ControllerError, registration: &BrokerRegistration, setback
     };
     let why = match code {
         ErrorCode::NotController => {
-            format!("no active controller was found; it takes a majority of them{setbacks}")
+            format!("no active controller was found; a majority of the controllers must be running{setbacks}")
         }
         ErrorCode::RequestTimedOut => format!("{}{setbacks}", ControllerError::TimedOut),
         ErrorCode::InconsistentClusterId => {
-            format!("the controllers are of another cluster than {}", registration.cluster_id)
+            format!("the controllers belong to a different cluster than {}", registration.cluster_id)
         }
         ErrorCode::DuplicateBrokerRegistration => {
-            format!("another broker that is up has the node.id {}", registration.id)
+            format!("another running broker has node.id {}", registration.id)
         }
         ErrorCode::ClusterAuthorizationFailed => {
             "this node's principal lacks CLUSTER_ACTION on the cluster; add it to super.users on the controllers".to_owned()
         }
         ErrorCode::UnsupportedVersion => {
-            "the cluster has feature levels that this release has not; start a newer one".to_owned()
+            "the cluster has feature levels that this release does not support; upgrade this node".to_owned()
         }
         _other => return failed,
     };
@@ -337,7 +340,7 @@ impl Heart {
                 Ok(granted) => {
                     self.dirs.told(&dirs);
                     if !answered {
-                        tracing::info!("the active controller hears this broker again");
+                        tracing::info!("Heartbeats to the active controller succeed again");
                     }
                     answered = true;
                     granted
@@ -346,7 +349,7 @@ impl Heart {
                     // One that was let go has nothing more to say, and may well have been the controller itself.
                     if answered && !self.says.borrow().may_stop {
                         let setbacks = self.around.controller.setbacks();
-                        tracing::warn!("the active controller does not hear this broker: {e}{setbacks}");
+                        tracing::warn!("Heartbeat to the active controller failed: {e}{setbacks}");
                     }
                     answered = false;
                     false
@@ -568,7 +571,7 @@ mod tests {
             (ControllerError::TimedOut, "in time (a:1: refused)"),
             (ApiError::from(ErrorCode::InconsistentClusterId).into(), "another cluster than a-cluster"),
             (ApiError::from(ErrorCode::DuplicateBrokerRegistration).into(), "has the node.id 7"),
-            (ApiError::from(ErrorCode::UnsupportedVersion).into(), "start a newer one"),
+            (ApiError::from(ErrorCode::UnsupportedVersion).into(), "upgrade this node"),
             (ApiError::new(ErrorCode::InconsistentClusterId, "its own words").into(), "its own words"),
         ] {
             let said = explained(failed, &registration, " (a:1: refused)").to_string();

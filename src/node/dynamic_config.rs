@@ -64,7 +64,8 @@ fn overruled(before: &Layers, now: &Layers) -> Option<String> {
     let key = "min.insync.replicas";
     let (in_file, (counts, source)) = (now.file_value(key)?.trim(), now.lookup(key)?);
     let is_new = source == Source::DynamicDefaultBroker && before.lookup(key) != now.lookup(key);
-    let why = "has no effect in the file: kafka-configs.sh changes it for all brokers, which have";
+    let why =
+        "has no effect in the file: change it for all brokers with kafka-configs.sh. The cluster's value is";
     (is_new && counts.trim() != in_file).then(|| format!("Configuration {key}={in_file} {why} {counts}."))
 }
 
@@ -142,7 +143,7 @@ pub(super) async fn connection_limits(
                     let now = most(&env_of_task, &config).await;
                     followed.iter().for_each(|limits| limits.set(now.clone()));
                 }
-                Err(e) => tracing::warn!("the limits of connections stay as they are: {e}"),
+                Err(e) => tracing::warn!("Keeping the previous connection limits: {e}"),
             }
         }
     });
@@ -157,7 +158,7 @@ async fn most(env: &Env, config: &BrokerConfig) -> Most {
             Ok(addresses) => {
                 per_ip_overrides.extend(addresses.into_iter().map(|address| (address.to_canonical(), max)));
             }
-            Err(e) => tracing::warn!("max.connections.per.ip.overrides: {host}: {e}"),
+            Err(e) => tracing::warn!("Ignoring host {host} in max.connections.per.ip.overrides: {e}"),
         }
     }
     Most {

@@ -75,6 +75,6 @@ fn the_log_says_once_a_minute_which_topics_of_a_streams_group_cannot_be_made() {
             client.call(0, &joins).await.expect("an answer");
             sleep(Duration::from_secs(1)).await;
         }
-        assert_eq!(lines.with("a topic was not created for a streams group").len(), 1);
+        assert_eq!(lines.with("Failed to create internal topic").len(), 1);
     });
 }

@@ -85,8 +85,7 @@ pub(super) fn shared_place(image: &MetadataImage, me: NodeId) -> Option<String> 
         let mut theirs = other.endpoints.iter();
         let shared = theirs.find(|e| own.endpoints.iter().any(|o| (&o.host, o.port) == (&e.host, e.port)))?;
         Some(format!(
-            "Broker {} says too that it is at {}:{}, and only one of the two is found there. Give each an \
-             address of its own in advertised.listeners, or unregister the other one if it is gone.",
+            "Broker {} advertises the same address as this broker, {}:{}. Give each broker its own address in advertised.listeners, or unregister the other broker if it no longer exists.",
             other.id, shared.host, shared.port
         ))
     })

@@ -182,7 +182,10 @@ pub(super) async fn register_controller(
             Err(e) => {
                 is_said = true;
                 let setbacks = controller.setbacks();
-                tracing::warn!("this controller is not registered yet, and goes on trying: {e}{setbacks}");
+                tracing::warn!(
+                    "Controller {} is not registered yet: {e}{setbacks}. Retrying",
+                    registration.id
+                );
             }
         }
         tokio::time::sleep(REGISTRATION_PAUSE).await;

@@ -60,7 +60,9 @@ async fn prune(broker: &Broker, partition: PartitionIndex) {
     match broker.tasks.run_blocking(move || of.delete_records(before)).await {
         Some(Ok(_)) | None => {}
         Some(Err(error)) => {
-            tracing::debug!(partition, before, %error, "old share states are not deleted yet");
+            tracing::debug!(
+                "Failed to delete the records of __share_group_state-{partition} before offset {before}: {error}"
+            );
         }
     }
 }

@@ -97,8 +97,8 @@ fn a_single_node_that_stops_does_not_miss_its_controller() {
     on_a_node(|mut machine, _client| async move {
         let lines = Lines::take();
         machine.stop().await.unwrap();
-        assert_eq!(lines.with("the controller ends").len(), 1);
-        assert!(lines.with("does not hear this broker").is_empty());
+        assert_eq!(lines.with("The controller has stopped").len(), 1);
+        assert!(lines.with("Heartbeat to the active controller failed").is_empty());
     });
 }
 
@@ -113,7 +113,7 @@ fn a_single_node_signs_off_also_where_a_client_takes_no_answers() {
         let (lines, began) = (Lines::take(), Instant::now());
         machine.stop().await.unwrap();
         assert!(began.elapsed() > Duration::from_secs(3), "else this shows nothing");
-        assert!(lines.with("did not let the broker go").is_empty());
+        assert!(lines.with("Controlled shutdown timed out").is_empty());
     });
 }
 
@@ -157,7 +157,7 @@ fn a_controller_that_is_cut_off_does_not_fill_the_log() {
         }
         let lines = Lines::take();
         sleep(Duration::from_secs(20)).await;
-        let said = lines.with("does not become active");
+        let said = lines.with("Cannot become the active controller");
         assert!(said.len() < 5, "{said:?}");
         for machine in &mut cluster.machines {
             machine.kill().await;

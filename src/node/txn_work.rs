@@ -145,7 +145,7 @@ impl Worker {
                     let work = match work {
                         Ok(Reply::Work(work)) => work,
                         Ok(other) => {
-                            tracing::error!(?other, "a coordinator gives something else than work");
+                            tracing::error!(?other, "Unexpected reply from the transaction coordinator");
                             Vec::new()
                         }
                         Err(_refused) => break,
@@ -188,12 +188,7 @@ impl Worker {
         if ahead.is_empty() || stop.is_cancelled() {
             return Ok(());
         }
-        tracing::warn!(
-            transactional_id = &*markers.id,
-            producer = ?markers.producer,
-            partitions = ?ahead,
-            "partitions know later transactions of a producer than its coordinator"
-        );
+        tracing::warn!(producer = ?markers.producer, "Partitions {ahead:?} have a newer producer epoch for transactional id {} than its coordinator", markers.id);
         let producer = Producer { epoch: EPOCH_MAX, ..markers.producer };
         let (version, partitions) = (TransactionVersion::V0, Arc::new(ahead));
         let last = Markers { producer, committed: false, version, partitions, ..markers };
@@ -229,7 +224,7 @@ impl Worker {
                 transactional_id = &*markers.id,
                 committed = markers.committed,
                 ?written,
-                "markers"
+                "Wrote transaction markers"
             );
             pending::remove(&mut left, &written);
             pending::remove(&mut left, &ahead);
@@ -257,9 +252,17 @@ fn log_failure(markers: &Markers, topic: &TopicName, partition: PartitionIndex, 
     let id = &*markers.id;
     match error {
         ErrorCode::TransactionCoordinatorFenced => {
-            tracing::warn!(transactional_id = id, ?topic, partition, %error, "a marker is refused");
+            tracing::warn!(
+                ?topic,
+                partition,
+                "The leader rejected a transaction marker of transactional id {id}: {error}"
+            );
         }
-        _ => tracing::debug!(transactional_id = id, ?topic, partition, %error, "a marker is not written yet"),
+        _ => tracing::debug!(
+            ?topic,
+            partition,
+            "Failed to write a transaction marker of transactional id {id}: {error}. Retrying"
+        ),
     }
 }
 
@@ -318,7 +321,9 @@ impl MarkerChannels {
         {
             match &*answered {
                 Ok(response) => return outcome(response, producer, &partitions),
-                Err(why) => tracing::debug!(node, why, "markers are not written yet"),
+                Err(why) => {
+                    tracing::debug!("WriteTxnMarkers request to broker {node} failed: {why}. Retrying")
+                }
             }
         }
         every(&partitions, |_, _| ErrorCode::NetworkException)

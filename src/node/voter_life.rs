@@ -127,7 +127,9 @@ impl VoterLife {
                              ClusterAction and, for auto-join, Alter on the cluster"
                         );
                     }
-                    Err(why) => tracing::debug!("this controller's vote is not looked after yet: {why}"),
+                    Err(why) => {
+                        tracing::debug!("Failed to update this controller's voter registration: {why}")
+                    }
                 }
             }
             if is_written_down && self.joins != Joins::Always {
@@ -144,20 +146,24 @@ impl VoterLife {
             Some(known) if known.is_nil() || known == self.directory => {
                 if told.listeners != self.listeners.iter().cloned().collect() {
                     self.update(told.epoch).await?;
-                    tracing::info!("the voters know where this controller listens now");
+                    tracing::info!("Updated this controller's endpoints in the voter set");
                 }
             }
             // Somebody else adds it, with the listeners that it has then.
             _ if self.joins == Joins::Never => {
-                tracing::info!("this controller has no vote until kafka-metadata-quorum adds it");
+                tracing::info!(
+                    "This controller is an observer until `kafka-metadata-quorum add-controller` makes it a voter"
+                );
             }
             lost => {
                 if let Some(lost) = lost {
                     self.remove(lost).await?;
-                    tracing::info!("the voter that this controller was with another directory is taken out");
+                    tracing::info!(
+                        "Removed the voter with this controller's id and its previous directory id"
+                    );
                 }
                 self.add().await?;
-                tracing::info!("this controller has joined the voters");
+                tracing::info!("This controller has joined the voter set");
             }
         }
         Ok(())
@@ -179,7 +185,7 @@ impl VoterLife {
         let answered = self.to.call(DESCRIBE_QUORUM, &request, TERMS, elsewhere, deadline).await;
         let response = answered.map_err(|e| e.to_string())?;
         check(response.error_code)?;
-        let partition = partition(&response).ok_or("the answer has no partition")?;
+        let partition = partition(&response).ok_or("the response has no partition")?;
         check(partition.error_code)?;
         let voter = partition.current_voters.iter().find(|voter| voter.replica_id.0 == self.id);
         let node = response.nodes.iter().find(|node| node.node_id.0 == self.id);

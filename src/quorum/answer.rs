@@ -146,7 +146,7 @@ impl Quorum {
             let here = part.log.with_log(|log| log.has(previous).then(|| log.end_of_entry(previous.index())));
             if here.flatten().is_some_and(|end| base_offset(&first.payload) != Some(end)) {
                 tracing::error!(
-                    "the leader's log has other offsets than the log here behind entry {previous}"
+                    "The metadata log differs from the leader's in its offsets after entry {previous}"
                 );
                 return Err(ErrorCode::InvalidRequest);
             }
@@ -192,7 +192,7 @@ impl Quorum {
         let mut content: Content = match parsed {
             Some(Ok(content)) => content,
             Some(Err(why)) => {
-                tracing::error!("a snapshot from the leader cannot be read: {why}");
+                tracing::error!("Cannot read the metadata snapshot from the leader: {why}");
                 return Err(ErrorCode::InvalidRequest);
             }
             None => return Err(ErrorCode::UnknownServerError),
@@ -248,7 +248,7 @@ impl VoterPart {
     /// Answers metadata that make no sense here, as those of a newer release may not, and says why: without them this node stays behind.
     fn refuse(&self, sender: NodeId, why: &BadMessage) -> ErrorCode {
         if self.repeats.is_due("refused") {
-            tracing::error!("the metadata that controller {sender} sends cannot be read: {why}");
+            tracing::error!("Cannot read the metadata records from controller {sender}: {why}");
         }
         ErrorCode::InvalidRequest
     }
@@ -259,7 +259,7 @@ impl VoterPart {
             tracing::warn!(
                 "Not voting for controller {candidate}: the metadata log in {} is empty or truncated, so this controller cannot tell \
                  whether the candidate has every committed record. It votes once controllers {awaited:?} respond or a leader is \
-                 elected without it. If they are lost for good, run `ottla mend --sole-controller` on controller {candidate}",
+                 elected without it. If they are lost for good, run `ottla repair --sole-controller` on controller {candidate}",
                 self.dir.display()
             );
         }

@@ -90,7 +90,7 @@ impl Applier {
                     (self.image, self.delta) = *before;
                     Ok(())
                 }
-                None => Err("a transaction is given up that has not begun".to_owned()),
+                None => Err("a transaction is aborted that has not begun".to_owned()),
             },
             _ => self.image.apply(&record, &mut self.delta).map_err(|e| e.to_string()),
         }
@@ -129,7 +129,7 @@ impl Applier {
 pub(super) fn read_record(value: &Bytes) -> Result<MetadataRecord, String> {
     MetadataRecord::decode(value.clone()).map_err(|e| match e {
         DecodeError::Version(..) | DecodeError::UnknownType(..) => {
-            format!("{e} in this release: start a newer one")
+            format!("{e} in this release: upgrade this node")
         }
         _ => e.to_string(),
     })
@@ -181,7 +181,7 @@ mod tests {
             let mut applier = Applier::new(Publisher::new(), features());
             apply(&mut applier, Bytes::from_static(value)).unwrap_err()
         };
-        let newer = "in this release: start a newer one";
+        let newer = "in this release: upgrade this node";
         // The version of the frame, the type, its version.
         let kind = refused(&[1, 99, 0, 0]);
         assert!(kind.ends_with(&format!("metadata record type 99 is not known {newer}")), "{kind}");

@@ -35,7 +35,7 @@ const TAG_JOINT: u32 = 10_000;
 pub(super) enum BatchContentError {
     #[error("a compressed batch")]
     Compressed,
-    #[error("{0} records between offsets that have room for {1}")]
+    #[error("{0} records in an offset range of {1}")]
     Gaps(i32, i64),
     #[error("a record that cannot be read: {0}")]
     Record(#[from] RecordError),
@@ -45,9 +45,9 @@ pub(super) enum BatchContentError {
     NoType,
     #[error("a control record that cannot be read: {0}")]
     Control(#[from] DecodeError),
-    #[error("a set of voters that makes no sense")]
+    #[error("an invalid voter set")]
     Voters,
-    #[error("{0} {1}, which only a newer release knows")]
+    #[error("{0} {1}, which requires a newer release")]
     Newer(&'static str, i16),
 }
 

@@ -1229,7 +1229,7 @@ fn nodes_say_once_why_they_take_nothing_of_the_metadata_that_they_are_sent() {
             let answer = cluster.quorum(1).raft_append_entries(request).await;
             assert_eq!(answer.error_code, ErrorCode::InvalidRequest.code());
         }
-        assert_eq!(lines.with("sends cannot be read").len(), 1);
+        assert_eq!(lines.with("Cannot read the metadata records").len(), 1);
 
         cluster.quorum(leader).snapshot().await.unwrap();
         let deadline = Instant::now() + PATIENCE;
@@ -1242,7 +1242,7 @@ fn nodes_say_once_why_they_take_nothing_of_the_metadata_that_they_are_sent() {
         assert!(disk.rot(&newest.path(&dir), 100, 0));
         cluster.observe(7, 7777).await;
         sleep(Duration::from_secs(30)).await;
-        assert_eq!(lines.with("sends cannot be read").len(), 2);
+        assert_eq!(lines.with("Cannot read the metadata records").len(), 2);
     });
 }
 

@@ -245,7 +245,7 @@ impl LogStore {
         let place = self.jobs.reserve().await.map_err(|_| going_down())?;
         let call = move |shared: &Shared| {
             if let Err(e) = in_files(&mut shared.files.lock()) {
-                tracing::error!("the metadata log cannot be shortened: {e}");
+                tracing::error!("Failed to delete old segments of the metadata log: {e}");
             }
         };
         let mut log = self.shared.log.lock();
@@ -261,7 +261,7 @@ pub(super) fn is_before_leaders(last: Option<LogId>) -> bool {
 }
 
 fn going_down() -> io::Error {
-    io::Error::other("the node is going down")
+    io::Error::other("the node is shutting down")
 }
 
 /// Has the files follow, as long as anybody has the store and the node lives.

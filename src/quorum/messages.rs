@@ -67,7 +67,7 @@ pub(super) fn log_id_from_wire(id: &RaftLogId) -> Result<Option<LogId>, BadMessa
 pub(super) fn vote_request(request: &RaftVoteRequest) -> Result<VoteRequest, BadMessage> {
     let vote = vote_from_wire(&request.vote)?;
     if vote.committed || request.vote.node_id != request.head.sender_id {
-        return bad("somebody asks for a vote for another");
+        return bad("a vote request for another node than its sender");
     }
     let mut asked = VoteRequest::new(vote, log_id_from_wire(&request.last_entry)?);
     asked.leadership_transfer = request.leadership_transfer;
@@ -89,7 +89,7 @@ pub(super) fn append_request(request: RaftAppendEntriesRequest) -> Result<Append
 pub(super) fn leaders_vote(vote: &RaftVote, sender: NodeId) -> Result<Vote, BadMessage> {
     let leader = vote_from_wire(vote)?;
     if !leader.committed || vote.node_id != sender {
-        return bad("somebody speaks for another leader");
+        return bad("a leader request from another node than the leader");
     }
     Ok(leader)
 }
@@ -114,7 +114,7 @@ pub(super) fn entries(
         let length = batch.bytes().len();
         let base = header.base_offset();
         if base < 0 || header.last_offset_delta() < 0 || next.is_some_and(|next| next != base) {
-            return bad(format!("a batch at offset {base} where {next:?} comes"));
+            return bad(format!("a batch at offset {base} instead of {next:?}"));
         }
         match u64::try_from(header.partition_leader_epoch()) {
             Ok(epoch) if epoch >= term && epoch <= term_max => term = epoch,
@@ -171,7 +171,7 @@ pub(super) struct SnapshotOf {
 
 pub(super) fn snapshot_request(request: &RaftSnapshotRequest) -> Result<SnapshotOf, BadMessage> {
     let vote = leaders_vote(&request.vote, request.head.sender_id)?;
-    let Some(last) = log_id_from_wire(&request.last_entry)? else { return bad("a snapshot of nothing") };
+    let Some(last) = log_id_from_wire(&request.last_entry)? else { return bad("an empty snapshot") };
     if term_of(&last) > vote.leader_id.term || request.end_offset <= 0 {
         return bad("a snapshot of a later term, or without an end");
     }
@@ -241,7 +241,7 @@ pub fn check_request(key: i16, mut body: Bytes) -> Result<(), String> {
             let request = RaftTransferLeaderRequest::decode(&mut body, 0).map_err(|e| e.to_string())?;
             transfer_request(&request, 1).map(drop).map_err(text)
         }
-        _ => Err(format!("there is no call {key}")),
+        _ => Err(format!("unknown API key {key}")),
     }
 }
 

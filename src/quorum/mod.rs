@@ -210,7 +210,10 @@ impl Quorum {
             if tokio::time::timeout(TRANSFER_MAX, gone).await.is_ok() {
                 return;
             }
-            tracing::info!("controller {next} did not take over in time");
+            tracing::info!(
+                "Controller {next} did not take over the leadership within {} ms",
+                TRANSFER_MAX.as_millis()
+            );
         }
     }
 
@@ -222,11 +225,11 @@ impl Quorum {
         };
         self.hand_over().await;
         if let Err(e) = part.raft.shutdown().await {
-            tracing::warn!("the metadata quorum did not stop in order: {e}");
+            tracing::warn!("The metadata quorum did not shut down cleanly: {e}");
         }
         // What is still on its way to the disk gets there, so that the others need not send it again.
         if let Err(e) = part.log.settled().await {
-            tracing::warn!("the metadata log did not end in order: {e}");
+            tracing::warn!("Failed to flush the metadata log at shutdown: {e}");
         }
     }
 }

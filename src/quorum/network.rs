@@ -311,15 +311,21 @@ impl Peer {
         if error_code != 0 {
             let name = ErrorCode::from_code(error_code).map_or("an unknown error", ErrorCode::name);
             if before != Some(error_code) {
-                tracing::warn!("controller {} at {:?} refuses messages: {name}", self.target, self.place());
+                tracing::warn!(
+                    "Controller {}{} rejects quorum requests with {name}",
+                    self.target,
+                    self.place().map(|at| format!(" ({}:{})", at.host, at.port)).unwrap_or_default()
+                );
             }
-            return Err(unreachable(format!("controller {} answers {name}", self.target)));
+            return Err(unreachable(format!("controller {} returned {name}", self.target)));
         }
         match self.directory() {
             None if follows => self.links.learn(self.target.0, directory),
             None => {}
             Some(known) if known == directory => {}
-            Some(_) => return Err(unreachable(format!("controller {} has another directory", self.target))),
+            Some(_) => {
+                return Err(unreachable(format!("controller {} has a different directory id", self.target)));
+            }
         }
         Ok(())
     }
@@ -341,8 +347,7 @@ impl Peer {
         let (voter, id) = (self.target, one_line(id));
         let place = self.place().map(|at| format!(" at {}:{}", at.host, at.port)).unwrap_or_default();
         tracing::warn!(
-            "no new cluster is begun, since controller {voter}{place} has the metadata of cluster {id}: if this node belongs to \
-             that, start it with empty directories and --cluster-id {id}; if not, controller {voter} has a wrong disk"
+            "Not forming a new cluster: controller {voter}{place} has the metadata of cluster {id}. If this node belongs to that cluster, start it with empty directories and --cluster-id {id}. Otherwise controller {voter} has the wrong disk"
         );
     }
 
@@ -389,14 +394,14 @@ impl Peer {
         option: &RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, RPCError<TypeConfig>> {
         let (meta, content) = (snapshot.meta, snapshot.snapshot.0);
-        let Some(last) = meta.last_log_id else { return Err(unreachable("a snapshot of nothing")) };
+        let Some(last) = meta.last_log_id else { return Err(unreachable("an empty snapshot")) };
         let end_offset = content.image.offset() + 1;
         let (epoch, now) = (term_of(&last) as LeaderEpoch, self.links.clock.now());
         let encoded = self.links.tasks.run_blocking(move || snapshot::to_bytes(&content, epoch, now)).await;
         let bytes = match encoded {
             Some(Ok(bytes)) => Bytes::from(bytes),
             Some(Err(e)) => return Err(unreachable(e)),
-            None => return Err(unreachable("the node is going down")),
+            None => return Err(unreachable("the node is shutting down")),
         };
         let [_, (_, voters)] = super::batches::membership_records(meta.last_membership.membership());
         let mut request = RaftSnapshotRequest {

@@ -129,7 +129,8 @@ pub(super) fn apply_stored(
         Some(id) => {
             let content = snapshot::read(disk, dir, id)?;
             if log.contents.entry_before(id.end).is_none() && id.end > 0 {
-                let why = format!("the snapshot up to offset {} does not meet the metadata log", id.end);
+                let why =
+                    format!("there is a gap between the snapshot at offset {} and the metadata log", id.end);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, why).into());
             }
             applier.install(content.image);
@@ -243,12 +244,14 @@ impl Observer {
                 Err(setback) => setback,
             };
             match setback {
-                Setback::Passing(why) => tracing::debug!("{}:{}: {why}", peer.host, peer.port),
+                Setback::Passing(why) => {
+                    tracing::debug!("Metadata fetch from {}:{} failed: {why}", peer.host, peer.port)
+                }
                 Setback::Unreadable(why) => {
                     if self.repeats.is_due("unreadable") {
                         let (host, port) = (&peer.host, peer.port);
                         tracing::error!(
-                            "the metadata that controller {host}:{port} sends cannot be read: {why}"
+                            "Cannot read the metadata records from controller {host}:{port}: {why}"
                         );
                     }
                 }
@@ -316,7 +319,9 @@ impl Observer {
             return passing(error_name(response.error_code));
         }
         let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
-        let Some(partition) = partitions.next() else { return passing("an answer without the partition") };
+        let Some(partition) = partitions.next() else {
+            return passing("the response lacks the metadata partition");
+        };
         self.learn_leader(&partition.current_leader, &response.node_endpoints);
         if partition.error_code != 0 {
             return passing(error_name(partition.error_code));
@@ -367,7 +372,7 @@ impl Observer {
         let (entries, first) = messages::entries(previous, LeaderEpoch::MAX as u64, records)
             .map_err(|e| Setback::Unreadable(e.to_string()))?;
         if first != Some(end) {
-            return passing(format!("records at {first:?} where {end} was asked for"));
+            return passing(format!("the fetched records start at {first:?} instead of {end}"));
         }
         // They are committed, so nobody need wait for this disk to know them.
         self.apply(&entries, partition.high_watermark)?;
@@ -383,7 +388,7 @@ impl Observer {
             }
             io::Result::Ok(())
         });
-        written.await.unwrap_or_else(|| Err(io::Error::other("the node is going down")))?;
+        written.await.unwrap_or_else(|| Err(io::Error::other("the node is shutting down")))?;
         self.snapshot_if_due().await
     }
 
@@ -425,14 +430,16 @@ impl Observer {
                 return passing(error_name(response.error_code));
             }
             let mut partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
-            let Some(piece) = partitions.next() else { return passing("an answer without the partition") };
+            let Some(piece) = partitions.next() else {
+                return passing("the response lacks the metadata partition");
+            };
             if piece.error_code != 0 {
                 return passing(error_name(piece.error_code));
             }
             let is_next =
                 piece.position == bytes.len() as i64 && (1..=SNAPSHOT_BYTES_MAX).contains(&piece.size);
             if !is_next || piece.unaligned_records.is_empty() {
-                return passing("a piece of a snapshot that does not fit");
+                return passing("a snapshot chunk has an unexpected position or size");
             }
             let index = piece.unknown_tagged_fields.get(&TAG_LAST_INDEX);
             let index = index.and_then(|index| index.first_chunk()).map(|index| u64::from_be_bytes(*index));
@@ -462,7 +469,7 @@ impl Observer {
             snapshot::remove_older(&*disk, &dir, id)?;
             io::Result::Ok(Ok(content))
         });
-        let taken = taken.await.unwrap_or_else(|| Err(io::Error::other("the node is going down")))?;
+        let taken = taken.await.unwrap_or_else(|| Err(io::Error::other("the node is shutting down")))?;
         let content = taken.map_err(Setback::Unreadable)?;
         self.bytes_since_snapshot = 0;
         self.last_snapshot = Instant::now();
@@ -499,7 +506,7 @@ impl Observer {
             }
             snapshot::remove_older(&*disk, &dir, id)
         });
-        written.await.unwrap_or_else(|| Err(io::Error::other("the node is going down")))?;
+        written.await.unwrap_or_else(|| Err(io::Error::other("the node is shutting down")))?;
         self.bytes_since_snapshot = 0;
         self.last_snapshot = Instant::now();
         Ok(())

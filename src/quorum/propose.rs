@@ -91,7 +91,7 @@ impl Quorum {
                 Err(ProposeError::NotLeader(to.leader_id.map(|id| id.0)))
             }
             Ok(Err(e)) => Err(ProposeError::Stopped(e.to_string())),
-            Err(_gone) => Err(ProposeError::Stopped("nobody answers".to_owned())),
+            Err(_gone) => Err(ProposeError::Stopped("the quorum dropped the proposal".to_owned())),
         }
     }
 

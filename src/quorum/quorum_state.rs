@@ -48,7 +48,7 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path, me: NodeId) -> io::Result<Option
         && let Some(directory) = state["votedDirectoryId"].as_str()
         && uuid_from_base64(directory).is_none()
     {
-        return Err(bad("votedDirectoryId is no id"));
+        return Err(bad("votedDirectoryId is not a valid id"));
     }
     Ok(Some(match (leader, voted) {
         (0.., _) => Vote::new_committed(term, RaftId(leader)),

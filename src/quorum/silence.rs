@@ -177,7 +177,7 @@ impl Quorum {
                     now + part.leader_lease / 2
                 } else {
                     if !leads {
-                        tracing::debug!("no leader is heard: asking for an election");
+                        tracing::debug!("The quorum leader has timed out; starting an election");
                         // Where this fails the node is going down.
                         if part.campaign().await.is_err() {
                             return;

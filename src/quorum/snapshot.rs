@@ -74,7 +74,10 @@ pub(super) fn newest_that_meets<H>(
         if meets(&newest) || !goes_on_without {
             return Ok(Some(newest));
         }
-        tracing::warn!("removing a snapshot up to offset {} that was not installed", newest.end);
+        tracing::warn!(
+            "Deleting the metadata snapshot at offset {}, whose installation did not complete",
+            newest.end
+        );
         disk.remove_file(&newest.path(dir))?;
         // If it came back, the log would seem to have been synced up to its end.
         disk.sync_dir(dir)?;

@@ -104,7 +104,7 @@ impl Quorum {
             let (env, config, publisher) = (env.clone(), config.clone(), publisher.clone());
             let tasks = env.tasks.clone();
             let opened = tasks.run_blocking(move || open(&env, &config, publisher)).await;
-            opened.ok_or_else(|| QuorumError::Stopped("the node is going down".to_owned()))??
+            opened.ok_or_else(|| QuorumError::Stopped("the node is shutting down".to_owned()))??
         };
         let pressure = machine.pressure();
         let stopped = |e: &dyn std::fmt::Display| QuorumError::Stopped(e.to_string());
@@ -212,7 +212,8 @@ impl Quorum {
             let open = move || Observer::open(&env, config, pool, places, publisher, leads, fails);
             tasks.run_blocking(open).await
         };
-        let observer = opened.ok_or_else(|| QuorumError::Stopped("the node is going down".to_owned()))??;
+        let observer =
+            opened.ok_or_else(|| QuorumError::Stopped("the node is shutting down".to_owned()))??;
         let part = Part::Observer(observer.part());
         env.tasks.spawn(OBSERVER_TASK, observer.run());
         Ok(Quorum { part, publisher, leadership, failure, config })
@@ -259,7 +260,7 @@ async fn may_lead_alone(links: &Links, bootstrap: &[(String, u16)]) -> bool {
     if !is_complete {
         tracing::warn!(
             "The metadata log is only partly replicated: waiting for the active controller to replicate the rest. If the other \
-             controllers are lost for good, run `ottla mend --sole-controller`"
+             controllers are lost for good, run `ottla repair --sole-controller`"
         );
     }
     is_complete

@@ -49,7 +49,7 @@ impl Shared {
     ) -> io::Result<()> {
         let shared = Arc::clone(self);
         let ended = self.tasks.run_blocking(move || call(&shared)).await;
-        ended.unwrap_or_else(|| Err(io::Error::other("the node is going down")))
+        ended.unwrap_or_else(|| Err(io::Error::other("the node is shutting down")))
     }
 }
 
@@ -108,7 +108,7 @@ impl StateMachine {
                 let start = machine.shared.log.with_log(|log| log.start_offset());
                 if start > 0 {
                     let why = format!(
-                        "the metadata log begins at offset {start} and no snapshot holds what was before"
+                        "the metadata log starts at offset {start}, and no snapshot covers the earlier records"
                     );
                     return Err(io::Error::new(io::ErrorKind::InvalidData, why));
                 }
@@ -126,7 +126,7 @@ impl StateMachine {
         });
         let last = last.map_err(|(start, end)| {
             let why = format!(
-                "the snapshot {} does not meet the metadata log, which has offsets from {start} to {end}",
+                "there is a gap between the snapshot {} and the metadata log, which has offsets {start} to {end}",
                 id.path(&self.shared.dir).display()
             );
             io::Error::new(io::ErrorKind::InvalidData, why)
@@ -302,7 +302,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             Builder { shared: self.shared.clone(), meta: self.meta.clone(), content: self.content.clone() };
         match builder.store(false).await {
             Err(e) if is_full(&e) => {
-                tracing::warn!("no snapshot of the metadata is written, for want of room: {e}");
+                tracing::warn!(
+                    "Cannot write a metadata snapshot: {e}. Free disk space in the metadata log directory"
+                );
                 // openraft drops no entries for a snapshot of nothing.
                 Ok(Snapshot { meta: SnapshotMeta::default(), snapshot: SnapshotHandle(self.content.clone()) })
             }

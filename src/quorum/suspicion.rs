@@ -38,7 +38,7 @@ impl Quorum {
         if believed.leader != Some(node) || !is_gone(&*part.net, &host, port).await {
             return;
         }
-        tracing::info!("controller {node}, which leads, is gone");
+        tracing::info!("The quorum leader {node} refuses connections; starting an election");
         let (before, _) = part.turns(|id| id != node);
         tokio::time::sleep(TURN * before).await;
         // Whoever was before this one may lead by now.
@@ -51,14 +51,14 @@ impl Quorum {
         }
         let request = TransferLeaderRequest::new(vote, RaftId(self.config.node_id), None);
         if let Err(e) = part.raft.handle_transfer_leader(request).await {
-            tracing::debug!("no election: {e}");
+            tracing::debug!("Failed to start an election: {e}");
         }
         // Another one may have asked in the same epoch, and in vain: it lacked something.
         tokio::time::sleep(TURN).await;
         if self.leadership.borrow().leader.is_none_or(|leader| leader == node)
             && let Err(e) = part.campaign().await
         {
-            tracing::debug!("no election: {e}");
+            tracing::debug!("Failed to start an election: {e}");
         }
     }
 }

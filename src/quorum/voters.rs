@@ -88,7 +88,9 @@ impl Quorum {
                 // Its own time: what was asked for is over, and who will not vote is not to be sent entries for ever.
                 let soon = Instant::now() + NAMING_PAUSE;
                 if let Err(e) = part.change(ChangeMembers::RemoveNodes(ids), soon).await {
-                    tracing::warn!("controller {id} was not added, and is still sent the log: {e}");
+                    tracing::warn!(
+                        "Controller {id} was not added as a voter, and still receives the metadata log: {e}"
+                    );
                 }
             }
             return Err(error);
@@ -221,7 +223,7 @@ impl Quorum {
                 }
                 let change = ChangeMembers::SetNodes(unnamed);
                 if let Err(e) = part.raft.change_membership(change, true).await {
-                    tracing::debug!("directories of voters are not written down yet: {e}");
+                    tracing::debug!("Failed to record the directory ids of the voters: {e}");
                     // The next answer of any of them is another occasion; who comes first need not be the last.
                     tokio::time::sleep(NAMING_PAUSE).await;
                     part.links.learned.notify_one();

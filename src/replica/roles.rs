@@ -42,6 +42,31 @@ impl ReplicaManager {
             }
         }
         self.update_settings(image, delta);
+        self.log_role_changes(image, delta);
+    }
+
+    /// Logs one line for all partitions whose leadership this broker gains or loses.
+    fn log_role_changes(&self, image: &MetadataImage, delta: &MetadataDelta) {
+        let (mut gained, mut lost) = (0, 0);
+        for (id, changed) in &delta.partitions {
+            // The controller logs the creation of a topic.
+            let [Some(before), Some(after)] = [&delta.before, image].map(|it| it.topics().get_by_id(*id))
+            else {
+                continue;
+            };
+            for index in changed {
+                let [led, leads] = [before, after]
+                    .map(|it| it.partition(*index).is_some_and(|it| it.leader == self.node_id));
+                gained += usize::from(leads && !led);
+                lost += usize::from(led && !leads);
+            }
+        }
+        if gained + lost > 0 {
+            let (gained, offset) = (crate::telemetry::text::counted(gained, "partition"), image.offset());
+            tracing::info!(
+                "Became the leader of {gained} and stopped leading {lost} at metadata offset {offset}"
+            );
+        }
     }
 
     /// Costs what has changed, however many partitions the topic has.
@@ -89,8 +114,13 @@ impl ReplicaManager {
             topics.by_id.insert(topic.id, Arc::clone(&replicas));
             topics.by_name.insert(Arc::clone(&topic.name), replicas);
         }
-        for partition in &left {
-            tracing::info!("{}-{} has left this broker", topic.name, partition.index());
+        if let Some(first) = left.first() {
+            tracing::info!(
+                "Deleting {} reassigned replicas of topic {}, such as {}",
+                left.len(),
+                topic.name,
+                first.name()
+            );
         }
         self.drop_logs(&topic.name, left.iter(), ErrorCode::NotLeaderOrFollower);
     }
@@ -107,7 +137,9 @@ impl ReplicaManager {
         let needed = needed_dir(registration, self.node_id);
         // Were it made anew, the others would take it for what they all have lost. Kafka's brokers refuse it as well.
         if !is_new_here && let Some(fault) = self.logs.may_be_out_of_reach(&name, needed) {
-            tracing::error!("{name} is offline: a log directory that may have it cannot be used: {fault}");
+            tracing::error!(
+                "Partition {name} is offline on this broker: its log may be in a failed log directory: {fault}"
+            );
             return Slot::Offline;
         }
         if !may_be_fetched_again(registration, self.node_id)
@@ -115,8 +147,7 @@ impl ReplicaManager {
             && let Some(copy) = self.logs.only_copy(&name, topic.id, dir)
         {
             tracing::error!(
-                "{name} is offline: it was about to leave a log directory that is not here any more. Bring that back, or begin \
-                 with the copy, which may lack what was written last: stop this broker and rename {} to {name}",
+                "Partition {name} is offline on this broker: it was being moved out of a log directory that is now missing. Restore that directory. To use the incomplete copy instead, stop the broker and rename {} to {name}",
                 copy.display()
             );
             return Slot::Damaged;
@@ -148,7 +179,7 @@ impl ReplicaManager {
                 Slot::Here(partition)
             }
             Err(fault) => {
-                tracing::error!("{name} is offline: {fault}");
+                tracing::error!("Partition {name} is offline on this broker: {fault}");
                 if matches!(fault, StorageError::Corrupt { .. }) { Slot::Damaged } else { Slot::Offline }
             }
         }
@@ -209,7 +240,7 @@ impl ReplicaManager {
         let count = self.logs.set_strays_aside(is_here, || self.rng.lock().uuid());
         if count > 0 {
             tracing::warn!(
-                "{count} logs are of no topic here and were set aside; remove them if they are not needed"
+                "Found {count} stray logs that belong to no topic of this broker, and renamed them. Delete them if they are not needed"
             );
         }
     }
@@ -230,7 +261,7 @@ impl ReplicaManager {
         };
         self.shared.stats.remove_topic(id);
         let Some(gone) = gone else { return };
-        tracing::info!("topic {name} is deleted");
+        tracing::debug!("Deleting the replicas of deleted topic {name}");
         self.drop_logs(&gone.name, gone.iter(), ErrorCode::UnknownTopicOrPartition);
     }
 
@@ -251,7 +282,9 @@ impl ReplicaManager {
             let Some(log) = partition.give_up_log(error) else { continue };
             match self.logs.retire(log, self.rng.lock().uuid()) {
                 Ok(log) => retired.extend(log),
-                Err(fault) => tracing::error!("{topic}-{} cannot be deleted: {fault}", partition.index()),
+                Err(fault) => {
+                    tracing::error!("Failed to delete the log of {topic}-{}: {fault}", partition.index())
+                }
             }
         }
         if retired.is_empty() {
@@ -262,7 +295,7 @@ impl ReplicaManager {
         self.env.tasks.spawn("delete logs", async move {
             let delete = move || {
                 if let Err(fault) = logs.delete(retired, now) {
-                    tracing::error!("logs of {topic} cannot be deleted: {fault}");
+                    tracing::error!("Failed to delete the logs of topic {topic}: {fault}");
                 }
             };
             tasks.run_blocking(delete).await;

@@ -179,11 +179,15 @@ pub(super) async fn serve_secured(
     if let Err(ending) = connection.run().await {
         let client = &connection.info;
         match ending {
-            Ending::Closed => tracing::debug!(peer = %client.peer, "connection closed"),
-            Ending::Idle => tracing::debug!(peer = %client.peer, "connection closed: idle"),
-            Ending::Excess => tracing::debug!(peer = %client.peer, "connection closed: too many"),
+            Ending::Closed => tracing::debug!(peer = %client.peer, "Connection closed by the client"),
+            Ending::Idle => {
+                tracing::debug!(peer = %client.peer, "Closing connection: connections.max.idle.ms expired")
+            }
+            Ending::Excess => {
+                tracing::debug!(peer = %client.peer, "Closing connection: max.connections is exceeded")
+            }
             Ending::Unauthenticated(why) => registry::log_refusal(&connection.broker, client, why),
-            Ending::Socket(e) => tracing::debug!(peer = %client.peer, "connection lost: {e}"),
+            Ending::Socket(e) => tracing::debug!(peer = %client.peer, "Connection failed: {e}"),
         }
     }
 }
@@ -514,7 +518,7 @@ impl Connection {
             has_any = true;
             match response {
                 Some(response) => self.send(response, request),
-                None => self.abandon_requests("the broker could not answer"),
+                None => self.abandon_requests("the broker failed to create a response"),
             }
         }
         if self.waiting.is_empty() {

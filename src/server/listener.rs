@@ -105,7 +105,7 @@ impl Server {
                     Ok(ready) => ready,
                     Err(e) => {
                         if complaints.allow() {
-                            tracing::warn!("cannot accept a connection on {}: {e}", self.info.name);
+                            tracing::warn!("Failed to accept a connection on listener {}: {e}", self.info.name);
                         }
                         tokio::time::sleep(ACCEPT_BACKOFF).await;
                         continue;
@@ -144,7 +144,7 @@ impl Server {
                 info.stats = stats.as_ref().map(|stats| Arc::new(ConnectionStats::new(stats, &self.info.name)));
                 let info = Arc::new(info);
                 let Some(permit) = admitted else {
-                    let why = "its address has as many as max.connections.per.ip allows";
+                    let why = "its address has reached max.connections.per.ip";
                     registry::log_refusal(&broker, &info, why);
                     continue;
                 };

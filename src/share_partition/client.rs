@@ -164,7 +164,7 @@ impl StateClient {
             let request = wire::ends_request(&image, &asked);
             match self.pool.call(&peer, wire::ENDS_VERSION, &request, deadline).await {
                 Ok(response) => ends.extend(wire::ends(&image, response)),
-                Err(error) => tracing::debug!(leader, %error, "a leader cannot be asked where its logs end"),
+                Err(error) => tracing::debug!("ListOffsets request to broker {leader} failed: {error}"),
             }
         }
         ends
@@ -293,7 +293,7 @@ impl StateClient {
             match timeout(LOOK, call.as_mut()).await {
                 Ok(Ok(response)) => return Ok(Q::of_response(response)),
                 Ok(Err(error)) => {
-                    tracing::debug!(leader, %error, "a share coordinator cannot be asked");
+                    tracing::debug!("Request to the share coordinator on broker {leader} failed: {error}");
                     return Err(ErrorCode::CoordinatorNotAvailable);
                 }
                 // It hangs, or its machine has lost its power. There is time left to ask whoever has taken over.

@@ -79,7 +79,7 @@ pub enum DeadLetterError {
     #[error("{0}")]
     Config(String),
     /// The queue does not take them.
-    #[error("the queue cannot be written to: {0}")]
+    #[error("cannot write to the dead-letter queue: {0}")]
     Write(ErrorCode),
 }
 
@@ -98,7 +98,8 @@ impl DeadLetters {
         letter: &DeadLetter,
     ) -> Result<Offset, DeadLetterError> {
         let queue = settings.dead_letter_topic.as_ref();
-        let queue = queue.ok_or_else(|| DeadLetterError::Config("the group has no queue".to_owned()))?;
+        let queue =
+            queue.ok_or_else(|| DeadLetterError::Config("the group has no dead-letter queue".to_owned()))?;
         let queue_topic = self.queue(queue).await?;
         let source = letter::From { topic: partition.topic(), partition: key.partition, group: &key.group };
         let bytes_max = usize::try_from(self.config_of(queue).max_message_bytes).unwrap_or(0);
@@ -130,7 +131,7 @@ impl DeadLetters {
             (prefix, layers.boolean("errors.deadletterqueue.auto.create.topics.enable"))
         };
         if name.starts_with("__") {
-            return bad("its name is one of an internal topic");
+            return bad("it is an internal topic");
         }
         if !name.starts_with(&prefix) {
             return bad(&format!("its name does not begin with {prefix}"));
@@ -167,7 +168,7 @@ impl DeadLetters {
         match (self.image.load().topics().get(name), refused) {
             (Some(topic), _) => Ok(Arc::clone(topic)),
             (None, Some(error)) => Err(not_made(name, &error)),
-            (None, None) => bad("it was not made"),
+            (None, None) => bad("it was not created"),
         }
     }
 
@@ -258,7 +259,7 @@ impl DeadLetters {
 fn not_made(name: &str, error: &ApiError) -> DeadLetterError {
     match error.code.is_retriable() {
         true => DeadLetterError::Write(error.code),
-        false => DeadLetterError::Config(format!("the dead-letter queue {name} cannot be made: {error}")),
+        false => DeadLetterError::Config(format!("cannot create the dead-letter queue {name}: {error}")),
     }
 }
 
@@ -314,7 +315,7 @@ fn copy_records(
         Ok(last) => Some((copied, last.unwrap_or(*wanted.end()))),
         Err(StreamError::Compress(CompressError::TooLarge { .. })) => None,
         Err(e) => {
-            tracing::warn!(from = wanted.start(), "dead letters go without their records: {e}");
+            tracing::warn!("Writing dead letters without their records from offset {}: {e}", wanted.start());
             Some((copied, *wanted.end()))
         }
     }

@@ -149,7 +149,7 @@ impl FetchFrom {
         let batches = match tell_apart(slice, enough, aborted) {
             Ok(batches) => batches,
             Err(e) => {
-                tracing::error!(key = %self.share.key(), "records cannot be read: {e}");
+                tracing::error!("Failed to read the records of share partition {}: {e}", self.share.key());
                 return (Vec::new(), None, false);
             }
         };

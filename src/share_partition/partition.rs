@@ -251,13 +251,18 @@ impl SharePartition {
             Ok(state) => {
                 let mut inner = self.inner.lock();
                 if matches!(inner.phase, Phase::Loading) {
-                    tracing::debug!(key = %self.key, start = state.start(), end = state.end(), "share state loaded");
+                    tracing::debug!(
+                        "Loaded share partition {} with offsets {} to {}",
+                        self.key,
+                        state.start(),
+                        state.end()
+                    );
                     inner.phase = Phase::Active(state);
                     inner.waiters.wake_all();
                 }
             }
             Err(error) => {
-                tracing::info!(key = %self.key, %error, "share state cannot be loaded");
+                tracing::info!("Failed to load share partition {}: {error}", self.key);
                 if self.is_awaited() {
                     // Members will come again at once, and have it loaded anew.
                     tokio::time::sleep(LOAD_AGAIN).await;
@@ -275,7 +280,7 @@ impl SharePartition {
         let found = loop {
             match of.states.read(&self.key, leader_epoch).await {
                 Err(error) if !is_final(error) && self.is_awaited() => {
-                    tracing::debug!(key = %self.key, %error, "share state is not there yet");
+                    tracing::debug!("Share partition {} is not initialized yet: {error}", self.key);
                     tokio::time::sleep(LOAD_AGAIN).await;
                 }
                 found => break found.map_err(of_coordinator)?,
@@ -285,7 +290,7 @@ impl SharePartition {
         let start = if is_new { self.first_offset(of).await? } else { found.start_offset };
         let state = ShareState::load(found.state_epoch, leader_epoch, start, &found.batches);
         let mut state = state.map_err(|bad| {
-            tracing::error!(key = %self.key, "{bad}");
+            tracing::error!("Cannot load share partition {}: {bad}", self.key);
             ErrorCode::UnknownServerError
         })?;
         if is_new {
@@ -378,7 +383,7 @@ impl SharePartition {
 
     fn wrote(&self, outcome: Result<(), ErrorCode>) {
         if let Err(error) = outcome {
-            tracing::info!(key = %self.key, %error, "share state cannot be kept");
+            tracing::info!("Failed to write the state of share partition {}: {error}", self.key);
         }
         {
             let mut inner = self.inner.lock();
@@ -427,7 +432,7 @@ impl SharePartition {
                     Err(error) => {
                         tries += 1;
                         let Some(pause) = rest_after(tries, &error) else {
-                            tracing::error!(key = %me.key, letter = ?rest, "dead letters are lost: {error}");
+                            tracing::error!(letter = ?rest, "Dropping dead letters of share partition {}: {error}", me.key);
                             break;
                         };
                         // Others have their turn meanwhile, or a queue that is away would keep the group waiting for each.

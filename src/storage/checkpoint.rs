@@ -61,7 +61,7 @@ pub(super) fn malformed(path: &Path, why: impl Into<String>) -> StorageError {
 pub(super) fn entry_lines(text: &str) -> Result<Vec<&str>, String> {
     // Of a line that was cut off the rest may pass for whole.
     if !text.ends_with('\n') {
-        return Err("the last line has no end".to_owned());
+        return Err("the last line is truncated".to_owned());
     }
     let mut lines = text.lines();
     match lines.next().map(str::trim) {
@@ -96,7 +96,7 @@ pub(super) fn read_recovery_points(disk: &dyn Disk, dir: &Path) -> Result<Option
 fn if_whole(read: Result<Offsets, StorageError>) -> Result<Option<Offsets>, StorageError> {
     match read {
         Err(StorageError::Corrupt { path, why, .. }) => {
-            tracing::warn!(file = %path.display(), why, "checkpoint is not used");
+            tracing::warn!("Ignoring the invalid checkpoint file {}: {why}", path.display());
             Ok(None)
         }
         other => other.map(Some),
@@ -145,7 +145,7 @@ fn parse_offsets(path: &Path, text: &str) -> Result<Offsets, StorageError> {
             let is_sane = done && partition >= 0 && (0..=OFFSET_MAX).contains(&offset);
             is_sane.then(|| (TopicPartition::new(topic, partition), offset))
         })();
-        let (partition, offset) = entry.ok_or_else(|| malformed(path, format!("the line {line:?}")))?;
+        let (partition, offset) = entry.ok_or_else(|| malformed(path, format!("invalid line {line:?}")))?;
         offsets.insert(partition, offset);
     }
     Ok(offsets)
@@ -186,7 +186,7 @@ pub fn read_partition_metadata(disk: &dyn Disk, dir: &Path) -> Result<Option<Top
         match line.split_once(':') {
             Some(("version", value)) => version = Some(value.trim()),
             Some(("topic_id", value)) => id = uuid_from_base64(value.trim()),
-            _ => return Err(malformed(&path, format!("the line {line:?}"))),
+            _ => return Err(malformed(&path, format!("invalid line {line:?}"))),
         }
     }
     match (version, id) {

@@ -10,7 +10,7 @@ use crate::types::Offset;
 pub enum StorageError {
     /// No room on the file system, or the quota is used up. Nothing was changed; the same call may work
     /// later.
-    #[error("no room on the disk for {path}")]
+    #[error("No space left on device: {path}")]
     Full {
         /// The file that was written.
         path: PathBuf,
@@ -46,8 +46,7 @@ pub enum StorageError {
     },
     /// Two log directories have a log of the same partition, and it is not known which one counts.
     #[error(
-        "{one} and {other} are logs of the same partition, and the cluster's metadata do not say which one counts. Move the \
-         older one out of its log directory: it is on the disk that was away"
+        "{one} and {other} are logs of the same partition, and the cluster metadata does not identify the current one. Move the older log, on the disk that was offline, out of its log directory"
     )]
     Twice {
         /// One of them.
@@ -62,7 +61,7 @@ pub enum StorageError {
         path: PathBuf,
     },
     /// An earlier fault put this log or its directory out of use.
-    #[error("{path} is offline after an earlier fault")]
+    #[error("{path} is offline after an earlier storage error")]
     Offline {
         /// The log directory or the partition's.
         path: PathBuf,

@@ -136,7 +136,7 @@ impl LeaderEpochs {
     pub fn from_text(text: &str) -> Result<LeaderEpochs, String> {
         let mut epochs = LeaderEpochs::new();
         for line in entry_lines(text)? {
-            let entry = parse_entry(line).ok_or_else(|| format!("the line {line:?}"))?;
+            let entry = parse_entry(line).ok_or_else(|| format!("invalid line {line:?}"))?;
             epochs.assign(entry.epoch, entry.start_offset);
         }
         Ok(epochs)

@@ -220,7 +220,7 @@ pub enum ReplayError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// Its length is not that of its entries.
-    #[error("the snapshot's length of {0} bytes is not that of its entries")]
+    #[error("the snapshot's length of {0} bytes does not match its entries")]
     Length(usize),
     /// Another format.
     #[error("the snapshot has version {0}")]

@@ -134,7 +134,7 @@ pub enum ValidateError {
     #[error("record format {0} is not 2")]
     OldFormat(i8),
     /// The length or the format in the header makes no sense.
-    #[error("the header makes no sense: {0}")]
+    #[error("invalid batch header: {0}")]
     Header(BatchError),
     /// The checksum differs.
     #[error("the batch is corrupt: {0}")]
@@ -143,7 +143,7 @@ pub enum ValidateError {
     #[error("the batch begins at offset {0}, not at 0")]
     BaseOffset(Offset),
     /// The batch is larger than the topic allows, as it came or recompressed.
-    #[error("the batch has {bytes} bytes, more than {max}")]
+    #[error("the batch has {bytes} bytes, which exceeds max.message.bytes ({max})")]
     TooLarge {
         /// Bytes of the batch.
         bytes: usize,
@@ -154,7 +154,7 @@ pub enum ValidateError {
     #[error("the records decompress to more than {0} bytes")]
     DecompressedTooLarge(usize),
     /// A codec that does not exist.
-    #[error("no codec has the number {0}")]
+    #[error("unknown compression type {0}")]
     UnknownCodec(u8),
     /// Count and last offset delta do not belong together, or are not above zero.
     #[error("{count} records with a last offset delta of {last_offset_delta}")]
@@ -794,7 +794,7 @@ pub enum StoredError {
     #[error("{0}")]
     Batch(#[from] BatchError),
     /// Fields of the header contradict each other.
-    #[error("the header at offset {0} makes no sense")]
+    #[error("invalid batch header at offset {0}")]
     Header(Offset),
     /// Offsets do not grow.
     #[error("offset {found} where at least {expected} should be")]

@@ -1,22 +1,54 @@
-//! The level of this process's log, which may change while it runs (KIP-412).
+//! The levels of this process's log, which can change while it runs (KIP-412).
 //!
-//! Whoever sets the log up says how to change it, with [`set_with`]; until then it cannot be.
+//! There is the root logger, and one logger for each part of the node. Kafka's common logger names are accepted for the matching parts.
 
+use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
+use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 
-/// How to make the log show a level and what is worse.
-type Change = Box<dyn Fn(LevelFilter) -> Result<(), String> + Send + Sync>;
+pub(crate) const ROOT: &str = "root";
 
-static CHANGE: OnceLock<Change> = OnceLock::new();
+/// The name of each logger, and the targets of its events.
+const LOGGERS: &[(&str, &[&str])] = &[
+    ("kafka", &["ottla"]),
+    ("kafka.authorizer.logger", &["kafka.authorizer.logger"]),
+    ("kafka.controller", &["ottla::controller"]),
+    ("kafka.coordinator.group", &["ottla::coordinator::group"]),
+    ("kafka.coordinator.transaction", &["ottla::coordinator::txn", "ottla::node::txn_work"]),
+    ("kafka.log", &["ottla::storage"]),
+    ("kafka.log.LogCleaner", &["ottla::storage::cleaner", "ottla::replica::upkeep::cleaner"]),
+    ("kafka.network", &["ottla::server"]),
+    ("kafka.request.logger", &["kafka.request.logger"]),
+    ("kafka.server.KafkaApis", &["ottla::api"]),
+    ("kafka.server.ReplicaFetcherThread", &["ottla::replica::following"]),
+    ("kafka.server.ReplicaManager", &["ottla::replica"]),
+    ("kafka.server.share", &["ottla::share_partition", "ottla::coordinator::share"]),
+    ("org.apache.kafka.common.security", &["ottla::security"]),
+    ("org.apache.kafka.controller", &["ottla::controller"]),
+    ("org.apache.kafka.coordinator.group", &["ottla::coordinator::group"]),
+    ("org.apache.kafka.raft", &["ottla::quorum"]),
+    ("state.change.logger", &["ottla::replica::roles", "ottla::replica::partition::leading"]),
+];
+
+/// Applies the root level and the levels of single targets.
+type Apply = Box<dyn Fn(LevelFilter, &[(&str, LevelFilter)]) -> Result<(), String> + Send + Sync>;
+
+struct Levels {
+    apply: Apply,
+    /// By logger name. The root is always present.
+    set: Mutex<BTreeMap<&'static str, LevelFilter>>,
+}
+
+static LEVELS: OnceLock<Levels> = OnceLock::new();
 
 /// A level under the name that Kafka's operators know.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Level(LevelFilter);
 
 impl Level {
-    /// The level of this name, in capitals. `FATAL` is not told from `ERROR`.
+    /// The level of this name, in capitals. `FATAL` is the same as `ERROR`.
     pub fn from_name(name: &str) -> Option<Level> {
         let filter = match name {
             "TRACE" => LevelFilter::TRACE,
@@ -42,26 +74,70 @@ impl Level {
     }
 }
 
-/// Says how the level is changed. Only the first to say so is heard: a process has one log.
+/// Registers the function that changes the root level. Only the first registration counts, because a process has one log.
 pub fn set_with(change: impl Fn(LevelFilter) -> Result<(), String> + Send + Sync + 'static) {
-    let _heard_before = CHANGE.set(Box::new(change));
+    register(LevelFilter::current(), Box::new(move |root, _| change(root)));
 }
 
-/// The level that is in force.
+/// [`set_with`] for a log that also has a level for each target.
+pub(crate) fn register(root: LevelFilter, apply: Apply) {
+    let _is_first = LEVELS.set(Levels { apply, set: Mutex::new([(ROOT, root)].into()) });
+}
+
+/// The level of the root logger.
 pub fn current() -> Level {
-    Level(LevelFilter::current())
+    Level(
+        LEVELS
+            .get()
+            .and_then(|levels| levels.set.lock().get(ROOT).copied())
+            .unwrap_or_else(LevelFilter::current),
+    )
 }
 
-/// Changes the level, until it is changed again or the process ends.
+/// Changes the level of the root logger until the process ends.
 ///
 /// # Errors
 ///
-/// In words for people, if the log was set up without a way to change it or that failed.
+/// Returns a message if the log has a fixed level or the change fails.
 pub fn set(level: Level) -> Result<(), String> {
-    match CHANGE.get() {
-        Some(change) => change(level.0),
-        None => Err("the log of this process has a fixed level".to_owned()),
+    change(&[(ROOT, Some(level))])
+}
+
+/// The registered spelling of a logger's name.
+pub(crate) fn logger(name: &str) -> Option<&'static str> {
+    LOGGERS.iter().map(|(known, _)| *known).chain([ROOT]).find(|known| *known == name)
+}
+
+/// Every logger with its level, which is inherited unless it is set.
+pub(crate) fn all() -> Vec<(&'static str, Level)> {
+    let (root, set) = (current(), LEVELS.get().map(|levels| levels.set.lock().clone()).unwrap_or_default());
+    let by_target = targets(&set);
+    let level = |target: &str| {
+        let inherited = by_target.iter().filter(|(parent, _)| target.starts_with(parent));
+        inherited.max_by_key(|(parent, _)| parent.len()).map_or(root, |(_, level)| Level(*level))
+    };
+    LOGGERS.iter().map(|(name, targets)| (*name, level(targets[0]))).chain([(ROOT, root)]).collect()
+}
+
+fn targets(set: &BTreeMap<&'static str, LevelFilter>) -> Vec<(&'static str, LevelFilter)> {
+    let levels = LOGGERS.iter().filter_map(|(name, targets)| Some((*targets, *set.get(name)?)));
+    levels.flat_map(|(targets, level)| targets.iter().map(move |target| (*target, level))).collect()
+}
+
+/// Sets the levels of several loggers at once. `None` makes a logger inherit its level again.
+pub(crate) fn change(changes: &[(&'static str, Option<Level>)]) -> Result<(), String> {
+    let levels = LEVELS.get().ok_or("the log of this process has a fixed level")?;
+    let mut set = levels.set.lock();
+    let mut changed = set.clone();
+    for (name, level) in changes {
+        match level {
+            Some(level) => changed.insert(name, level.0),
+            None => changed.remove(name),
+        };
     }
+    (levels.apply)(changed.get(ROOT).copied().unwrap_or(LevelFilter::INFO), &targets(&changed))?;
+    *set = changed;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -129,7 +129,7 @@ impl Compression {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CompressError {
     /// More comes out than the caller allows.
-    #[error("more than {limit} bytes come out of the compressed records")]
+    #[error("the records decompress to more than {limit} bytes")]
     TooLarge {
         /// The caller's limit in bytes.
         limit: usize,

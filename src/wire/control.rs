@@ -72,7 +72,7 @@ pub enum ControlError {
     #[error("a control record without key or value")]
     Missing,
     /// Fewer bytes than its fields need.
-    #[error("a control record is cut off")]
+    #[error("a control record is truncated")]
     Truncated,
     /// A version below zero.
     #[error("version {0} of a control record")]

@@ -14,10 +14,10 @@ const TLS_FRONT: [u8; 2] = [0x16, 3];
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The length is negative.
-    #[error("a frame of {0} bytes")]
+    #[error("invalid request size {0}")]
     Negative(i32),
     /// The frame is larger than `socket.request.max.bytes` or the limit that the caller set.
-    #[error("a frame of {size} bytes, where {limit} are the most")]
+    #[error("invalid request size {size}: the limit is {limit}")]
     TooLarge {
         /// Bytes that the frame claims.
         size: usize,
@@ -25,7 +25,9 @@ pub enum FrameError {
         limit: usize,
     },
     /// The other end begins a TLS connection, which would be a frame of some 370 MB.
-    #[error("a TLS handshake, which is not served; the client's security.protocol must be PLAINTEXT")]
+    #[error(
+        "the client sent a TLS handshake, but this listener does not use TLS; check the client's security.protocol"
+    )]
     Tls,
 }
 

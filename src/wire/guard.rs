@@ -80,7 +80,7 @@ pub enum GuardError {
     #[error("the message would take too much memory")]
     Memory,
     /// The request names so much that its answer would take more memory than one may, whatever is said in it.
-    #[error("the answer would take too much memory")]
+    #[error("the response would take too much memory")]
     Answer,
     /// More tagged fields, or more bytes in them, than one message may have.
     #[error("too many tagged fields")]

@@ -24,7 +24,7 @@ pub enum HeaderError {
     #[error("there is no API with the key {0}")]
     UnknownApi(i16),
     /// A length in the header is not possible.
-    #[error("a length in the header is not possible")]
+    #[error("invalid length in the header")]
     Length,
 }
 

@@ -17,7 +17,7 @@ use crate::wire::compress::{self, Codec, Compression};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// A field goes on behind the end of the record or of the batch.
-    #[error("a record is cut off")]
+    #[error("a record is truncated")]
     Truncated,
     /// A varint with more bytes than its type can have.
     #[error("a variable-length number is too long")]
@@ -26,7 +26,7 @@ pub enum RecordError {
     #[error("a length or count of {0} in a record")]
     NegativeLength(i32),
     /// The record's fields do not end where its length says.
-    #[error("a record has {0} bytes behind its last field")]
+    #[error("a record has {0} bytes after its last field")]
     TrailingBytes(usize),
     /// Bytes follow the last of the records that the header counts.
     #[error("{0} bytes follow the last record")]

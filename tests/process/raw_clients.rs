@@ -50,7 +50,7 @@ impl Node {
             .spawn()
             .unwrap();
         let mut node = Node { process, log: BufReader::new(output).lines(), port: 0, _data: data };
-        let line = node.log_line("clients are sent to PLAINTEXT");
+        let line = node.log_line("Advertised listeners: PLAINTEXT");
         let (_, rest) = line.split_once("localhost:").unwrap();
         node.port = rest.split(|c: char| !c.is_ascii_digit()).next().unwrap().parse().unwrap();
         node.log_line(READY_LINE);
@@ -280,7 +280,7 @@ fn the_log_names_the_request_and_the_client_of_an_unsupported_version() {
     request[7] = 1;
     client.0.write_all(&request).unwrap();
     client.assert_closed();
-    let line = node.log_line("connection closed");
+    let line = node.log_line("Closing connection");
     assert!(
         line.contains(r#"version 1 of OffsetCommit (API key 8) from client id "raw": versions 2 to "#),
         "{line}"

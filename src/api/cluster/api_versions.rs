@@ -90,7 +90,7 @@ impl ApiVersions {
         let response = ApiVersionsResponse { api_keys: vec![range], ..failed(ErrorCode::UnsupportedVersion) };
         match Response::encode(&cx, &response) {
             Some(response) => Answer::Ready(response),
-            None => Answer::Close("the answer to ApiVersions cannot be encoded".to_owned()),
+            None => Answer::Close("cannot encode the ApiVersions response".to_owned()),
         }
     }
 }

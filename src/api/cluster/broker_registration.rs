@@ -22,7 +22,7 @@ impl Api for BrokerRegistration {
             Ok(epoch) => BrokerRegistrationResponse::default().with_broker_epoch(epoch),
             Err(error) => {
                 // The answer has no words.
-                tracing::debug!(broker = id, "a broker was not registered: {error}");
+                tracing::debug!("Rejected the registration of broker {id}: {error}");
                 BrokerRegistrationResponse::default().with_error_code(error.code.code())
             }
         }

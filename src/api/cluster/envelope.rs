@@ -95,7 +95,7 @@ async fn answer_of(answer: Answer) -> Result<Bytes, ErrorCode> {
         Answer::Later { answer, wait: _ } => answer.await,
         Answer::Nothing => return Err(ErrorCode::InvalidRequest),
         Answer::Close(why) => {
-            tracing::debug!("a request that was passed on cannot be answered: {why}");
+            tracing::debug!("Cannot respond to a forwarded request: {why}");
             return Err(ErrorCode::UnsupportedVersion);
         }
     };

@@ -26,7 +26,7 @@ impl Api for UpdateRaftVoter {
             Ok(()) => 0,
             // The answer has no words.
             Err(error) => {
-                tracing::info!("a voter was not updated: {error}");
+                tracing::info!("Rejected an UpdateRaftVoter request: {error}");
                 error.code.code()
             }
         };

@@ -39,7 +39,7 @@ impl Api for DescribeConfigs {
             request.resources.iter().find(|r| ResourceType::from_code(r.resource_type).is_none())
         {
             // Kafka refuses the whole request for one kind that it does not know.
-            tracing::debug!(kind = other.resource_type, "configurations of an unknown kind were asked for");
+            tracing::debug!("DescribeConfigs names the unknown resource type {}", other.resource_type);
             return refuse_all(request.resources);
         }
         let image = cx.broker.image();

@@ -1,27 +1,23 @@
-//! Loggers of a broker as a configuration (KIP-412). There is one, `root`: the level of everything.
-//!
-//! Levels are not kept: a restart goes back to what the node was started with.
+//! The loggers of a node as a configuration resource (KIP-412). A restart resets their levels.
 
 use crate::api::errors::invalid_request;
 use crate::config::{Entry, Source};
 use crate::controller::command::{ApiError, ConfigChange, ConfigOp};
-use crate::telemetry::log_level::{self, Level};
+use crate::telemetry::log_level::{self, Level, ROOT};
 use crate::types::ErrorCode;
-
-/// The name of the logger above all others, as log4j 2 has it.
-const ROOT: &str = "root";
 
 /// DescribeConfigs of the loggers.
 pub(super) fn entries() -> Vec<Entry> {
-    vec![Entry {
-        name: ROOT.to_owned(),
-        value: Some(log_level::current().name().to_owned()),
+    let entry = |(name, level): (&str, Level)| Entry {
+        name: name.to_owned(),
+        value: Some(level.name().to_owned()),
         source: Source::DynamicBrokerLogger,
         read_only: false,
         sensitive: false,
         synonyms: Vec::new(),
         property: None,
-    }]
+    };
+    log_level::all().into_iter().map(entry).collect()
 }
 
 /// Changes levels, all or none.
@@ -34,13 +30,12 @@ pub(super) fn alter(changes: &[ConfigChange], validate_only: bool) -> Result<(),
             return Err(invalid_request(why));
         }
     }
-    let mut wanted = None;
+    let mut wanted = Vec::new();
     for ConfigChange { name, op, value } in changes {
+        let logger = log_level::logger(name)
+            .ok_or_else(|| invalid_config(format!("Logger {name} does not exist!")))?;
         match op {
             ConfigOp::Append | ConfigOp::Subtract => {}
-            ConfigOp::Set | ConfigOp::Delete if name != ROOT => {
-                return Err(invalid_config(format!("Logger {name} does not exist!")));
-            }
             ConfigOp::Set => {
                 let value = value.as_deref().unwrap_or_default();
                 let level = Level::from_name(value).ok_or_else(|| {
@@ -50,19 +45,27 @@ pub(super) fn alter(changes: &[ConfigChange], validate_only: bool) -> Result<(),
                          levels are {levels}"
                     ))
                 })?;
-                wanted = Some(level);
+                wanted.push((logger, Some(level)));
             }
+            ConfigOp::Delete if logger != ROOT => wanted.push((logger, None)),
             ConfigOp::Delete => {
                 let why = format!("Removing the log level of the {ROOT} logger is not allowed");
                 return Err(invalid_request(why));
             }
         }
     }
-    match wanted {
-        Some(level) if !validate_only => log_level::set(level)
-            .map_err(|why| invalid_request(format!("The log level cannot be changed: {why}"))),
-        _ => Ok(()),
+    if validate_only {
+        return Ok(());
     }
+    log_level::change(&wanted)
+        .map_err(|why| invalid_request(format!("The log level cannot be changed: {why}")))?;
+    for (logger, level) in wanted {
+        tracing::info!(
+            "Changed the level of logger {logger} to {}",
+            level.map_or("that of its parent", Level::name)
+        );
+    }
+    Ok(())
 }
 
 fn invalid_config(message: String) -> ApiError {

@@ -41,7 +41,7 @@ impl Served for Fetch {
     fn begin(mut cx: RequestContext, mut body: Bytes) -> Answer {
         let request = match FetchRequest::decode(&mut body, cx.version) {
             Ok(request) => request,
-            Err(e) => return Answer::Close(format!("the fetch cannot be read: {e:#}")),
+            Err(e) => return Answer::Close(format!("cannot decode the Fetch request: {e:#}")),
         };
         let is_from_node = cx.connection.listener.is_controller || follower(cx.version, &request).is_some();
         cx.connection.fetches_as_follower.store(is_from_node, std::sync::atomic::Ordering::Relaxed);

@@ -64,7 +64,7 @@ impl Produce {
     pub(in crate::api) fn start(cx: RequestContext, mut body: Bytes) -> Begun {
         let request = match ProduceRequest::decode(&mut body, cx.version) {
             Ok(request) => request,
-            Err(e) => return Answer::Close(format!("the produce cannot be read: {e:#}")).into(),
+            Err(e) => return Answer::Close(format!("cannot decode the Produce request: {e:#}")).into(),
         };
         let rejected = match authorize_produce(&cx, &request) {
             Ok(rejected) => rejected,
@@ -320,7 +320,7 @@ fn ready(cx: &RequestContext, response: &ProduceResponse) -> Answer {
     produce_outcome::record(cx, response);
     match Response::encode(cx, response) {
         Some(response) => Answer::Ready(response),
-        None => Answer::Close("the answer to a produce cannot be encoded".to_owned()),
+        None => Answer::Close("cannot encode the Produce response".to_owned()),
     }
 }
 
@@ -374,9 +374,10 @@ fn unacknowledged(cx: &RequestContext, response: &ProduceResponse) -> Answer {
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     match partitions.find(|partition| partition.error_code != 0) {
         None => Answer::Nothing,
-        Some(failed) => {
-            Answer::Close(format!("a produce with acks=0 failed with error {}", failed.error_code))
-        }
+        Some(failed) => Answer::Close(format!(
+            "a Produce request with acks=0 failed with {}",
+            ErrorCode::from_answer(failed.error_code).name()
+        )),
     }
 }
 

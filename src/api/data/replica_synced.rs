@@ -50,7 +50,7 @@ async fn give_way(cx: &RequestContext, offset: Offset) {
     let known = cx.broker.quorum.publisher().wait_for(offset);
     if timeout(METADATA_WAIT, known).await.is_err() {
         tracing::warn!(
-            "others lead some of what this broker leads, and it does not hear what: it leads nothing"
+            "Stepping down as leader of all partitions: a new leader was elected at metadata offset {offset}, which this broker has not received. Check its connection to the controllers"
         );
         cx.broker.replicas.give_way(offset);
     }

@@ -116,7 +116,7 @@ async fn ask_about<T>(
 
 /// A reply of another kind than the command's cannot be; if it is, the client hears of an error of ours.
 pub(super) fn mismatched(reply: &Reply) -> ErrorCode {
-    tracing::error!(?reply, "the coordinator answered another command than was sent");
+    tracing::error!(?reply, "Unexpected reply from the group coordinator");
     ErrorCode::UnknownServerError
 }
 

@@ -263,7 +263,7 @@ async fn create(cx: &RequestContext, missing: Vec<InternalTopic>) -> Vec<String>
     };
     let failed = outcomes.into_iter().filter_map(|(name, outcome)| match outcome {
         Ok(_) => {
-            tracing::info!(topic = name, "topic created for a streams group");
+            tracing::info!("Created internal topic {name} for a streams group");
             None
         }
         // Another member was faster.
@@ -271,7 +271,7 @@ async fn create(cx: &RequestContext, missing: Vec<InternalTopic>) -> Vec<String>
         Err(error) => {
             // Members ask again every few seconds, and for thousands of topics perhaps.
             if cx.broker.repeats.is_due(&name) {
-                tracing::warn!(topic = name, "a topic was not created for a streams group: {error}");
+                tracing::warn!("Failed to create internal topic {name} for a streams group: {error}");
             }
             Some(format!("{name} ({error})"))
         }

@@ -40,7 +40,7 @@ impl Served for ShareFetch {
     fn begin(cx: RequestContext, mut body: Bytes) -> Answer {
         let request = match ShareFetchRequest::decode(&mut body, cx.version) {
             Ok(request) => request,
-            Err(e) => return Answer::Close(format!("the share fetch cannot be read: {e:#}")),
+            Err(e) => return Answer::Close(format!("cannot decode the ShareFetch request: {e:#}")),
         };
         let answer = Box::pin(async move { Some(run(&cx, request).await) });
         Answer::Later { answer, wait: Wait::Parked }

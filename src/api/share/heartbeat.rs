@@ -125,7 +125,9 @@ async fn initialize(cx: &RequestContext, of: Of<Initialize>) {
         match outcome {
             Ok(()) => begun.push((topic, index)),
             Err(error) => {
-                tracing::warn!(%group, %topic, index, %error, "positions of a share group cannot begin yet")
+                tracing::warn!(
+                    "Failed to initialize the state of share group {group} for {topic}-{index}: {error}. Retrying"
+                )
             }
         }
     }
@@ -133,7 +135,9 @@ async fn initialize(cx: &RequestContext, of: Of<Initialize>) {
         return;
     }
     if let Err(refused) = ask(cx, &group, Command::ShareInitialized(Arc::clone(&group), begun)).await {
-        tracing::warn!(%group, "a share group cannot be told of its positions yet: {refused}");
+        tracing::warn!(
+            "Failed to record the initialized partitions of share group {group}: {refused}. Retrying"
+        );
     }
 }
 

@@ -74,6 +74,6 @@ fn answerable(cx: &RequestContext, error: ErrorCode, fenced_from: i16) -> ErrorC
 
 /// A reply of another kind than the command's cannot be; if it is, the client hears of an error of ours.
 fn mismatched(reply: &Reply) -> ErrorCode {
-    tracing::error!(?reply, "the coordinator answered another command than was sent");
+    tracing::error!(?reply, "Unexpected reply from the transaction coordinator");
     ErrorCode::UnknownServerError
 }

@@ -229,7 +229,7 @@ impl Shared {
             match ask(coordinator, LANES[lane], request).await {
                 Ok(response) => answer(asked, &response),
                 Err(why) => {
-                    tracing::debug!(coordinator, %why, "a coordinator of transactions does not answer");
+                    tracing::debug!("AddPartitionsToTxn request to coordinator {coordinator} failed: {why}");
                     asked.into_values().for_each(|asked| asked.answer_all(ErrorCode::NetworkException));
                 }
             }
@@ -280,7 +280,7 @@ fn answer(mut asked: Waiting, response: &AddPartitionsToTxnResponse) {
             ErrorCode::ClusterAuthorizationFailed => ErrorCode::InvalidTxnState,
             other => other,
         };
-        tracing::warn!(%error, "a coordinator of transactions refuses to answer");
+        tracing::warn!("A transaction coordinator rejected the verification of a transaction: {error}");
         asked.into_values().for_each(|asked| asked.answer_all(error));
         return;
     }
@@ -329,7 +329,7 @@ pub fn in_process(broker: &Arc<Broker>) -> AskCoordinator {
     Arc::new(move |_node, _lane, request| {
         let broker = broker.upgrade();
         Box::pin(async move {
-            let gone = || CallError::Lost("the node is going down".to_owned());
+            let gone = || CallError::Lost("the node is shutting down".to_owned());
             let broker = broker.ok_or_else(gone)?;
             let one = |transaction| add_partitions(&broker, transaction, TransactionVersion::V2);
             let results = join_all(request.transactions.iter().map(one)).await;

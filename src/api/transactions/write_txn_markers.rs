@@ -105,7 +105,10 @@ impl MarkerSenders {
         *last = this.max(*last);
         let is_late = this < *last;
         if is_late {
-            tracing::info!(broker = sender.id, number, "markers of transactions that came late are refused");
+            tracing::info!(
+                "Rejected delayed transaction markers from broker {} (request {number})",
+                sender.id
+            );
         }
         is_late
     }

@@ -35,11 +35,12 @@ pub(crate) const FUZZER: &str = "C++ compiler for the fuzzer";
 
 /// Installs everything. -> what is missing
 pub(crate) fn all() -> Vec<Missing> {
-    let steps: [(&'static str, Step); 8] = [
+    let steps: [(&'static str, Step); _] = [
         (FUZZER, || need(&["c++"], &["g++"])),
         ("Python clients", venv),
         ("kcat", kcat),
         ("Kerberos", kerberos),
+        ("Prometheus", prometheus),
         ("Java clients and tools", java),
         ("Go clients", go),
         ("Node client", node),
@@ -141,6 +142,18 @@ fn kcat() -> Result<(), String> {
 fn kerberos() -> Result<(), String> {
     let packages = ["krb5-kdc", "krb5-admin-server", "krb5-user", "libsasl2-modules-gssapi-mit"];
     need(&["krb5kdc", "kadmin.local", "kinit"], &packages)
+}
+
+/// Unpacks Debian's package instead of installing it, which would start a service that listens on every address.
+fn prometheus() -> Result<(), String> {
+    let dir = compat().join("prometheus");
+    once("prometheus", &[], &dir.join("usr/bin/promtool"), || {
+        std::fs::create_dir_all(&dir).map_err(|e| e.to_string())?;
+        let script = "{ apt-get download -qq prometheus || { apt-get update -qq && apt-get download -qq prometheus; }; } \
+                      && dpkg-deb -x prometheus_*.deb . && rm prometheus_*.deb";
+        let dir = dir.to_string_lossy();
+        quietly(command("sh", &["-c", &format!("cd \"$0\" && {script}"), &dir])).map(|_| ())
+    })
 }
 
 /// Apache Kafka, through Maven. -> its class path

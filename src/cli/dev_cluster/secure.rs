@@ -97,6 +97,7 @@ impl Credentials {
         let settings = [
             ("listener.security.protocol.map", "SASL_SSL:SASL_SSL,INTERNAL:SSL,CONTROLLER:SSL"),
             ("inter.broker.listener.name", "INTERNAL"),
+            ("http.security.protocol", "SASL_SSL"),
             ("ssl.keystore.type", "PEM"),
             ("ssl.keystore.location", &self.path(&keystore(member))),
             ("ssl.truststore.type", "PEM"),

@@ -519,11 +519,10 @@ fn check_kraft(layers: &Layers) -> Result<(), ConfigError> {
     }
     let hint = match layers.file_value("zookeeper.connect") {
         Some(_) => {
-            " This is a file for ZooKeeper, which Kafka 4 does without: set process.roles, controller.listener.names, \
-             controller.quorum.voters and a listener for controllers, as in Kafka's newer server.properties."
+            " This file is for ZooKeeper mode, which is not supported. For KRaft, set process.roles, controller.listener.names, controller.quorum.voters and a controller listener."
         }
         None => {
-            " It is broker, controller, or broker,controller. Without --config, ottla starts as a single node."
+            " Use broker, controller, or broker,controller. Without --config, ottla starts as a single node."
         }
     };
     Err(ConfigError::Missing { key: "process.roles".to_owned(), hint: hint.to_owned() })
@@ -570,7 +569,7 @@ fn check_ranges(v: &Values, topic: &TopicConfig) -> Result<(), ConfigError> {
     }
     if let Some(selector) = v.opt_text("replica.selector.class").filter(|class| class != RACK_AWARE_SELECTOR)
     {
-        let why = "is a Java class; only the rack-aware selector of Kafka is there";
+        let why = "is a Java class; only Kafka's RackAwareReplicaSelector is built in";
         return bad("replica.selector.class", selector, why);
     }
     let queued = long("queued.max.request.bytes");
@@ -590,7 +589,7 @@ fn check_ranges(v: &Values, topic: &TopicConfig) -> Result<(), ConfigError> {
     }
     for key in ["offsets.topic.compression.codec", "share.coordinator.state.topic.compression.codec"] {
         if !(0..=4).contains(&int(key)) {
-            let why = "it is 0 for none, 1 for gzip, 2 for snappy, 3 for lz4 or 4 for zstd";
+            let why = "use 0 for none, 1 for gzip, 2 for snappy, 3 for lz4 or 4 for zstd";
             return bad(key, int(key).to_string(), why);
         }
     }

@@ -46,7 +46,7 @@ fn what_does_not_go_together_is_refused() {
                 ("controller.listener.names", "-"),
                 ("zookeeper.connect", "localhost:2181"),
             ],
-            "This is a file for ZooKeeper",
+            "This file is for ZooKeeper",
         ),
         (&[("process.roles", "foo")], "String must be one of: broker, controller"),
         (&[("process.roles", "broker")], "the node id 1 must not be included in the set of voters"),

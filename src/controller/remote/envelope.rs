@@ -97,7 +97,7 @@ pub fn unwrap<R: Request>(
     }
     let offset = offset_of(&envelope);
     let unreadable = |why: String| {
-        tracing::warn!(api = R::KEY, "the controller's answer cannot be read: {why}");
+        tracing::warn!(api = R::KEY, "Cannot decode the controller's response: {why}");
         ControllerError::TimedOut
     };
     let mut body = envelope.response_data.unwrap_or_default();

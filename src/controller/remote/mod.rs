@@ -208,15 +208,15 @@ async fn send_envelope(
 fn of_call(error: CallError) -> ControllerError {
     match error {
         CallError::Unreachable(why) => {
-            tracing::debug!("the active controller was not found: {why}");
+            tracing::debug!("Cannot find the active controller: {why}");
             ControllerError::NotController(None)
         }
         CallError::TimedOut | CallError::Lost(_) | CallError::Malformed(_) => {
-            tracing::debug!("no answer of the active controller: {error}");
+            tracing::debug!("Request to the active controller failed: {error}");
             ControllerError::TimedOut
         }
         CallError::Encode(why) => {
-            tracing::error!("a request to the controller cannot be written: {why}");
+            tracing::error!("Cannot encode a request to the controller: {why}");
             ApiError::from(ErrorCode::UnknownServerError).into()
         }
     }

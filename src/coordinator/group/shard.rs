@@ -134,7 +134,7 @@ impl Soft {
         let mut step = Step { timers: &mut self.timers, cx, out };
         step.touch_all(&mut group);
         if rebalance {
-            step.prepare_rebalance(&mut group, "the last member of the newer protocol has left");
+            step.prepare_rebalance(&mut group, "the last member with the consumer protocol has left");
         }
         self.put(*group);
     }
@@ -384,7 +384,10 @@ impl Shard for GroupShard {
             let mut step = Step { timers: &mut soft.timers, cx: &mut *cx, out: &mut out };
             step.touch_all(&mut group);
             if metadata.leader.is_none() || group.members().len() > step.cx.config.max_size {
-                step.prepare_rebalance(&mut group, "it has no leader, or more members than group.max.size");
+                step.prepare_rebalance(
+                    &mut group,
+                    "the loaded group has no leader or exceeds group.max.size",
+                );
             }
             soft.put(group);
         }
@@ -437,7 +440,7 @@ impl Shard for GroupShard {
                 Some(Group::Share(group)) => {
                     soft.watches.forget(&mut soft.timers, id, member);
                     if group.members.contains_key(member) {
-                        tracing::info!(group = %id, %member, "a member of a share group is silent for too long");
+                        tracing::info!("Removing member {member} from share group {id}: its session expired");
                         out.records.extend(share::heartbeat::remove(id, group, member, cx.cluster));
                     }
                 }

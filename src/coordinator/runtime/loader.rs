@@ -43,7 +43,7 @@ pub enum LoadError {
         what: String,
     },
     /// What is read does not lead on.
-    #[error("no batch at {at}, though the log goes on to {end}")]
+    #[error("no batch at offset {at}, although the log ends at {end}")]
     Gap {
         /// Where none was found.
         at: Offset,
@@ -95,7 +95,9 @@ pub async fn load<S: Shard>(
                 // The front of the log was deleted meanwhile.
             } else if chunk.is_empty() {
                 // Compaction, or a power loss before the sync, may have left no batch up to the end.
-                tracing::warn!(at, end, "a log of a coordinator has nothing up to its end");
+                tracing::warn!(
+                    "A coordinator's log has no records between offset {at} and its end offset {end}"
+                );
                 break;
             } else {
                 return Err(LoadError::Gap { at, end });
@@ -123,7 +125,7 @@ fn replay_batch<S: Shard>(
             Bytes::from(out)
         }
         None => {
-            let what = format!("no codec has the number {}", header.compression());
+            let what = format!("unknown compression type {}", header.compression());
             return Err(LoadError::Newer { at, what });
         }
     };
@@ -150,7 +152,7 @@ fn replay_batch<S: Shard>(
                 if loaded.ignored <= WARNINGS_MAX as u64 {
                     let kind =
                         key.as_ref().and_then(|key| key.first_chunk()).map(|kind| i16::from_be_bytes(*kind));
-                    tracing::warn!(offset, kind, "left a record alone that is of an unknown type");
+                    tracing::warn!(kind, "Ignoring a coordinator record of unknown type at offset {offset}");
                 }
             }
             Err(error @ Unreadable::Decode(DecodeError::Version(_, 0..))) => {
@@ -159,7 +161,7 @@ fn replay_batch<S: Shard>(
             Err(error) => {
                 loaded.unreadable += 1;
                 if loaded.unreadable <= WARNINGS_MAX as u64 {
-                    tracing::warn!(offset, %error, "skipped a record that cannot be read");
+                    tracing::warn!("Skipping an unreadable coordinator record at offset {offset}: {error}");
                 }
             }
         }

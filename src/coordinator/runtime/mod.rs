@@ -72,7 +72,7 @@ pub trait PartitionLog: Send + Sync {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
     /// Another broker leads, or a newer epoch of this one.
-    #[error("the partition is not led here any more")]
+    #[error("this broker no longer leads the partition")]
     NotLeader,
     /// Fewer replicas in sync than `min.insync.replicas`.
     #[error("fewer replicas are in sync than min.insync.replicas")]
@@ -81,13 +81,13 @@ pub enum AppendError {
     #[error("the batch is too large")]
     TooLarge,
     /// The disk is full. It may have room again.
-    #[error("no room on the disk")]
+    #[error("no space left on device")]
     Full,
     /// The producer may not write this, or the coordinator may not end its transaction; Kafka's error.
-    #[error("the producer may not write this: {0}")]
+    #[error("the producer's write was rejected with {0}")]
     Producer(ErrorCode),
     /// The log does not take this batch, and is led on: it may take another.
-    #[error("the log does not take the batch: {0}")]
+    #[error("the log rejected the batch: {0}")]
     Refused(String),
     /// The disk failed.
     #[error("storage failed: {0}")]
@@ -98,7 +98,7 @@ pub enum AppendError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// Another broker leads.
-    #[error("the partition is not led here any more")]
+    #[error("this broker no longer leads the partition")]
     NotLeader,
     /// The disk failed.
     #[error("storage failed: {0}")]
@@ -118,13 +118,13 @@ pub enum Refused {
     #[error("the coordinator cannot write now")]
     NotAvailable,
     /// What was written has not been replicated in time. It may be yet.
-    #[error("the replicas have not confirmed the write in time")]
+    #[error("replication of the write timed out")]
     TimedOut,
     /// The records are too large for the topic.
     #[error("the records are too large")]
     TooLarge,
     /// The producer of a transaction may not write this, or the coordinator may not end its transaction.
-    #[error("the producer may not write this: {0}")]
+    #[error("the producer's write was rejected with {0}")]
     Producer(ErrorCode),
 }
 

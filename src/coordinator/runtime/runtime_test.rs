@@ -324,11 +324,11 @@ async fn the_log_says_why_a_group_rebalances() {
     elected(&groups, Arc::new(MemoryLog::new(0))).await;
     let lines = Lines::take();
     let Ok(Reply::Join(joined)) = groups.request(0, join()).await else { panic!("joins") };
-    assert_eq!(lines.with(&format!("a group rebalances: {} has joined", joined.member)).len(), 1);
-    assert!(lines.with("a member is out").is_empty());
+    assert_eq!(lines.with(&format!("(reason: {} has joined", joined.member)).len(), 1);
+    assert!(lines.with("Removing member").is_empty());
     tokio::time::sleep(Duration::from_secs(11)).await;
-    assert_eq!(lines.with("it sent no heartbeat in time").len(), 1);
-    assert_eq!(lines.with("a group rebalances: a member is out").len(), 1);
+    assert_eq!(lines.with(") expired").len(), 1);
+    assert_eq!(lines.with("(reason: a member was removed").len(), 1);
 }
 
 /// Requests all at once, or each when the one before is answered. Gives back what was answered and what the log says.

@@ -144,7 +144,15 @@ impl<S: Shard> ShardTask<S> {
             let error = match loaded {
                 Ok(loaded) => {
                     let ms = self.began.elapsed().as_millis() as u64;
-                    tracing::info!(coordinator = name, partition, ?loaded, ms, "loaded a partition");
+                    // A failover loads dozens of partitions, most of them at once.
+                    if ms >= 1000 {
+                        tracing::info!(
+                            "Loaded partition {partition} of the {name} up to offset {} in {ms} ms",
+                            loaded.end
+                        );
+                    } else {
+                        tracing::debug!(?loaded, "Loaded partition {partition} of the {name} in {ms} ms");
+                    }
                     self.hard = hard;
                     self.written = loaded.end;
                     return true;
@@ -152,7 +160,7 @@ impl<S: Shard> ShardTask<S> {
                 Err(loader::LoadError::Read(super::ReadError::NotLeader)) => return false,
                 Err(error) => error,
             };
-            tracing::error!(coordinator = name, partition, %error, "a partition cannot be loaded; trying again");
+            tracing::error!("Failed to load partition {partition} of the {name}: {error}. Retrying");
             let is_newer = matches!(error, loader::LoadError::Newer { .. });
             let rest = if is_newer { NEWER_REST } else { self.of.settings.load_retry };
             tokio::select! {
@@ -300,7 +308,10 @@ impl<S: Shard> ShardTask<S> {
             }
             Err(error) => {
                 let (coordinator, partition) = (self.of.settings.name, self.partition);
-                tracing::warn!(coordinator, partition, ?end, %error, "cannot end a transaction");
+                tracing::warn!(
+                    ?end,
+                    "Failed to write a transaction marker to partition {partition} of the {coordinator}: {error}"
+                );
                 let why = Refused::from(error);
                 let _ = to.send(Err(why));
                 why != Refused::NotCoordinator
@@ -399,7 +410,11 @@ impl<S: Shard> ShardTask<S> {
         let (now, max_bytes) = (self.of.clock.now(), self.log.max_batch_bytes());
         let packed = append::pack(&records, &together, producer, now, settings.compression, max_bytes);
         let packed = packed.map_err(|error| {
-            tracing::error!(coordinator = settings.name, partition = self.partition, %error, "unwritable record");
+            tracing::error!(
+                "Cannot encode a record for partition {} of the {}: {error}",
+                self.partition,
+                settings.name
+            );
             Refused::TooLarge
         })?;
         let mut records = records.into_iter();
@@ -408,7 +423,7 @@ impl<S: Shard> ShardTask<S> {
                 // Whoever asks is refused, and asks again.
                 if self.of.repeats.is_due(&error.to_string()) {
                     let (coordinator, partition) = (settings.name, self.partition);
-                    tracing::warn!(coordinator, partition, %error, "cannot append");
+                    tracing::warn!("Failed to append to partition {partition} of the {coordinator}: {error}");
                 }
                 Refused::from(error)
             })?;

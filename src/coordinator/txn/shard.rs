@@ -412,7 +412,9 @@ impl Turn<'_, '_> {
             let Some(transaction) = hard.get(&id) else { continue };
             match transitions::fence(self.now(&id, transaction), self.cluster_version()) {
                 Step::Put(next) => {
-                    tracing::info!(transactional_id = &*id, "a transaction takes too long and is aborted");
+                    tracing::info!(
+                        "Aborting the transaction of transactional id {id}: transaction.timeout.ms expired"
+                    );
                     self.put(&id, next);
                 }
                 // It is aborted the next time.

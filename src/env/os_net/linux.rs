@@ -28,7 +28,7 @@ pub(super) fn restore_pacing(stream: &TcpStream, peer: SocketAddr, usual: &str) 
     if !peer.ip().to_canonical().is_loopback()
         && let Err(e) = set_tcp_congestion(stream, usual)
     {
-        tracing::debug!(%peer, "the congestion control stays {UNPACED}: {e}");
+        tracing::debug!("Cannot change the congestion control from {UNPACED} for {peer}: {e}");
     }
 }
 

@@ -42,7 +42,7 @@ pub(super) fn batch_of(
     now: Ms,
     leader: (NodeId, &BTreeMap<NodeId, Voter>),
 ) -> Result<Bytes, String> {
-    let Ok(epoch) = LeaderEpoch::try_from(term) else { return Err(format!("no epoch can be {term}")) };
+    let Ok(epoch) = LeaderEpoch::try_from(term) else { return Err(format!("invalid epoch {term}")) };
     let Some(batch) = &payload.batch else {
         // The first entry of all is written by every voter by itself, and must be the same everywhere.
         let now = if term == 0 { 0 } else { now };
@@ -52,7 +52,7 @@ pub(super) fn batch_of(
     if found == Some((base, epoch)) {
         return Ok(batch.clone());
     }
-    Err(format!("the leader's batch is {found:?} where offset {base} of epoch {epoch} comes"))
+    Err(format!("the leader's batch is {found:?}, but offset {base} of epoch {epoch} is expected"))
 }
 
 impl MetadataLog {

@@ -59,9 +59,7 @@ pub enum MetadataLogError {
         source: io::Error,
     },
     /// Bytes that are not what was written.
-    #[error(
-        "{path} is damaged at byte {position}: {what}; refusing to go on, restore it from another controller"
-    )]
+    #[error("{path} is corrupt at byte {position}: {what}. Restore the metadata log from another controller")]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -71,7 +69,7 @@ pub enum MetadataLogError {
         what: String,
     },
     /// What this release does not know. Nothing of it is lost as long as nobody takes it for damage.
-    #[error("{path} has {what}: it is whole, and the newer release has to go on with it")]
+    #[error("{path} has {what}. The file is intact: start this node with the newer release")]
     Newer {
         /// The file.
         path: PathBuf,

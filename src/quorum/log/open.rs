@@ -138,7 +138,7 @@ impl MetadataLog {
                 break;
             }
             if header.base_offset() != next {
-                return Err(damaged(position, format!("offset {} where {next} comes", header.base_offset())));
+                return Err(damaged(position, format!("offset {} instead of {next}", header.base_offset())));
             }
             let payload = batches::decode(&batch, &whole).map_err(|e| match e {
                 BatchContentError::Newer(..) => {

@@ -34,7 +34,7 @@ impl MetadataLog {
         };
         let batch = Batch::first_of(&whole).map_err(|e| damaged(e.to_string()))?;
         if batch.header().base_offset() != slot.base {
-            return Err(damaged("another batch than was written there".to_owned()));
+            return Err(damaged("the batch differs from the one that was written".to_owned()));
         }
         let content = batches::decode(&batch, &whole).map_err(|e| damaged(e.to_string()))?;
         Ok(EntryPayload { content, batch: Some(whole) })

@@ -24,7 +24,7 @@ impl MetadataLog {
         };
         let version = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
         if version != b"0" && !version.is_empty() && version.iter().all(u8::is_ascii_digit) {
-            let what = format!("version {}, which only a newer release knows", version.escape_ascii());
+            let what = format!("version {}, which requires a newer release", version.escape_ascii());
             return Err(MetadataLogError::Newer { path, what });
         }
         let parse = || {
@@ -44,7 +44,7 @@ impl MetadataLog {
         match parse() {
             Some(start) => Ok(Some(start)),
             None => {
-                let what = "it is not a version and then offset, index and term".to_owned();
+                let what = "expected a version, an offset, an index and a term".to_owned();
                 Err(MetadataLogError::Damaged { path, position: 0, what })
             }
         }

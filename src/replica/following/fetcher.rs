@@ -257,7 +257,7 @@ async fn tell_synced(endpoint: Arc<dyn LeaderEndpoint>, notices: Arc<SyncNotices
         let (synced, end_wait) = notices.take().await;
         if end_wait && let Err(why) = endpoint.end_wait().await {
             // The wait ends by itself before long.
-            tracing::debug!("a leader was not told to end a wait: {why}");
+            tracing::debug!("Failed to end the wait of a follower fetch: {why}");
         }
         let told: Vec<SyncedPartition> = synced
             .into_iter()
@@ -275,7 +275,7 @@ async fn tell_synced(endpoint: Arc<dyn LeaderEndpoint>, notices: Arc<SyncNotices
             && let Err(why) = endpoint.synced(&told).await
         {
             // The next fetch says it too.
-            tracing::debug!("a leader was not told of syncs: {why}");
+            tracing::debug!("Failed to report synced offsets to the leader: {why}");
         }
     }
 }
@@ -403,7 +403,7 @@ impl Fetcher {
             Ok(view) => view,
             Err(why) => {
                 self.drop_out(key);
-                tracing::debug!("{} is not followed in epoch {epoch}: {why:?}", partition.name());
+                tracing::debug!("Cannot follow {} in epoch {epoch}: {why:?}", partition.name());
                 if matches!(why, FollowError::NoRoom) {
                     self.without_room.insert(key, (partition, epoch));
                 }
@@ -519,7 +519,7 @@ impl Fetcher {
         let answer = match self.answer_to(&request).await {
             Ok(answer) => answer,
             Err(why) => {
-                tracing::debug!(leader = self.leader, "a fetch failed: {why}");
+                tracing::debug!("Fetch from broker {} failed: {why}", self.leader);
                 self.session.lost();
                 self.unreachable(&why.to_string());
                 return;
@@ -533,7 +533,7 @@ impl Fetcher {
                     | ErrorCode::InvalidFetchSessionEpoch
                     | ErrorCode::FetchSessionTopicIdError
             );
-            tracing::debug!(leader = self.leader, "a fetch was refused: {}", answer.error);
+            tracing::debug!("Broker {} rejected a fetch with {}", self.leader, answer.error);
             if !of_session || request.session_epoch == 0 {
                 self.unreachable(answer.error.name());
             }
@@ -579,8 +579,7 @@ impl Fetcher {
         let silent_since = *self.silent_since.get_or_insert(now);
         if now - silent_since >= SILENT_MS_MAX && self.repeats.is_due("silent") {
             tracing::warn!(
-                "{} partitions are not copied from broker {}, which leads them: {why}. Brokers find each \
-                 other by advertised.listeners",
+                "Cannot replicate {} partitions from their leader, broker {}: {why}. Check that it is running and that its advertised.listeners is reachable",
                 self.followed.len(),
                 self.leader
             );
@@ -600,7 +599,7 @@ impl Fetcher {
         self.unsettled.insert(key);
         let told = Fetched { error: fetched.error, diverging: fetched.diverging };
         if told.error.is_err() {
-            tracing::debug!("{} cannot be fetched: {}", partition.name(), told.error);
+            tracing::debug!("Fetch of {} failed with {}", partition.name(), told.error);
         }
         let log_end = partition.log_offsets().1;
         let own_end_of = |epoch| partition.own_end_of(epoch);
@@ -683,7 +682,10 @@ impl Fetcher {
             Err(FollowError::Refused(why)) => {
                 let name = partition.name().to_string();
                 if self.repeats.is_due(&name) {
-                    tracing::warn!("{name} cannot take what its leader {} sent: {why}", self.leader);
+                    tracing::warn!(
+                        "Cannot append the records of {name} from its leader, broker {}: {why}",
+                        self.leader
+                    );
                 }
                 self.try_again(key, now);
             }
@@ -716,7 +718,7 @@ impl Fetcher {
         let mut answers = match self.endpoint.bounds(&asked).await {
             Ok(answers) => answers.into_iter(),
             Err(why) => {
-                tracing::debug!(leader = self.leader, "no answer: {why}");
+                tracing::debug!("Request to broker {} failed: {why}", self.leader);
                 Vec::new().into_iter()
             }
         };
@@ -786,7 +788,7 @@ impl ReplicaManager {
             state: Mutex::new(state),
         };
         if self.fetchers.set(Arc::new(fetchers)).is_err() {
-            tracing::error!("the fetchers have been started before");
+            tracing::error!("The replica fetchers were started twice");
         }
     }
 

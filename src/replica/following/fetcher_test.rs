@@ -81,7 +81,7 @@ async fn the_log_says_from_whom_nothing_can_be_fetched_if_that_lasts() {
     cluster.state.lock().cut_off.push(3);
     for (seconds, said) in [(5, 0), (30, 1)] {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
-        assert_eq!(lines.with("not copied from broker 1").len(), said, "{seconds} s later");
+        assert_eq!(lines.with("from their leader, broker 1").len(), said, "{seconds} s later");
     }
     cluster.state.lock().cut_off.clear();
     cluster.stop().await;

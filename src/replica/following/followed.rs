@@ -173,7 +173,7 @@ impl Partition {
         let (start, end) = (state.log().log_start_offset(), state.log().log_end_offset());
         if end < state.high_watermark {
             tracing::warn!(
-                "{} loses what was acknowledged: the leader of epoch {epoch} ends below the high watermark {}, at {end}",
+                "Truncating {} to offset {end}, below its high watermark {}, to match the leader of epoch {epoch}: acknowledged records are lost",
                 self.name(),
                 state.high_watermark
             );

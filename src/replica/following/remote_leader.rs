@@ -128,7 +128,7 @@ pub fn ask_to_give_way(brokers: ToBrokers, me: FollowerIdentity) -> AskToGiveWay
             let deadline = Instant::now() + GIVE_WAY_MAX;
             let answered = brokers.call(broker, ASK_LANE, SYNCED_VERSION, &request, deadline).await;
             if let Err(why) = &answered {
-                tracing::debug!("broker {broker} does not say whether it leads on: {why}");
+                tracing::debug!("Broker {broker} has not confirmed that it stepped down: {why}");
             }
             match answered {
                 // A broker that did not authorize the request may still be leading.

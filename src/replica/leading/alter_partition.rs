@@ -109,7 +109,7 @@ async fn send(
     let answers = match controller.alter(&wanted).await {
         Ok(answers) => answers,
         Err(error) => {
-            tracing::info!("the controller does not take changes of in-sync replicas: {error}");
+            tracing::info!("AlterPartition request to the controller failed: {error}");
             Vec::new()
         }
     };

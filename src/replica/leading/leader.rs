@@ -136,12 +136,14 @@ impl Follower {
     fn in_words(&self, leader_end: Offset, now: Ms) -> String {
         let node = self.node;
         if self.log_end == UNKNOWN {
-            return format!("{node} has not fetched since this broker leads");
+            return format!("replica {node} has not fetched since this broker became the leader");
         }
         let lacks = leader_end - self.log_end;
         let unsynced = self.synced.map_or(0, |synced| (self.log_end - synced).max(0));
         let ms = now - self.caught_up_at;
-        format!("{node} lacks {lacks} offsets, has {unsynced} not on its disk, and had all {ms} ms ago")
+        format!(
+            "replica {node} is {lacks} offsets behind, has {unsynced} unsynced, and was last caught up {ms} ms ago"
+        )
     }
 
     fn note_synced(&mut self, leader_end: Offset, now: Ms) {

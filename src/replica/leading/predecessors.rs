@@ -283,7 +283,7 @@ impl ReplicaManager {
     pub fn start_replacing(&self, ask: AskToGiveWay, lease_max: Duration) {
         let shared = Arc::clone(&self.shared);
         if shared.predecessors.lease_max.set(lease_max).is_err() {
-            tracing::error!("brokers are asked to give way already");
+            tracing::error!("The leader handover was started twice");
             return;
         }
         self.env.tasks.spawn("leaders before", async move {

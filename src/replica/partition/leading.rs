@@ -8,6 +8,7 @@ use crate::config::topic::Durability;
 use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::leading::leader::{AfterAnswer, Altered, FollowerFetch, Leader, Proposal};
 use crate::replica::leading::quiet::Stir;
+use crate::telemetry::text::id_list;
 use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
 
 impl Partition {
@@ -162,7 +163,7 @@ impl Partition {
         let Role::Leader(leader) = &mut state.role else { return };
         let (brokers, own) = (self.shared.brokers.load(), self.shared.own_epoch());
         if let Some(proposal) = leader.propose_expand(node, high_watermark, &rules, &brokers, own) {
-            tracing::info!("{}: {node} is to join the in-sync replicas", self.name());
+            tracing::debug!("Proposing to add replica {node} to the ISR of {}", self.name());
             self.shared.isr_changes.add(Arc::clone(self), proposal);
         }
     }
@@ -195,7 +196,12 @@ impl Partition {
         let (end, own, now) = (log.log_end_offset(), self.shared.own_epoch(), self.shared.now());
         if let Some(proposal) = leader.propose_shrink(end, &rules, own, now) {
             let behind = leader.left_out(&proposal, end, now);
-            tracing::info!("{} goes on without who does not keep up: {behind}", self.name());
+            tracing::info!(
+                "Shrinking ISR of {} from {} to {}: {behind}",
+                self.name(),
+                id_list(leader.isr()),
+                id_list(proposal.isr.iter().map(|(node, _)| node))
+            );
             self.shared.isr_changes.add(Arc::clone(self), proposal);
         }
         self.lead_no_longer_if_damaged(&mut state);
@@ -219,7 +225,7 @@ impl Partition {
         let after = leader.on_answer(proposal, answer.as_ref().map_err(|error| *error));
         match after {
             AfterAnswer::Settled => {
-                tracing::info!("{}: in-sync replicas are {:?}", self.name(), leader.isr());
+                tracing::debug!("The ISR of {} is now {}", self.name(), id_list(leader.isr()));
                 state.stir(Stir::Soon);
                 let rules = self.rules(&self.settings.load());
                 self.advance(&mut state, &rules);
@@ -227,7 +233,10 @@ impl Partition {
             AfterAnswer::Replaced => {
                 // The metadata may take their time, and the next leader may go on without this broker.
                 let epoch = leader.epoch() + 1;
-                tracing::info!("{}: another leads in epoch {epoch}", self.name());
+                tracing::info!(
+                    "Stepping down as leader of {}: the controller reports leader epoch {epoch}",
+                    self.name()
+                );
                 state.role = Role::NotLeader { leader: NO_LEADER, epoch };
                 state.leads_no_more();
             }

@@ -264,7 +264,7 @@ impl Partition {
     }
 
     pub(super) fn went_offline(&self, state: &mut State, fault: &StorageError) {
-        tracing::error!("{} goes offline: {fault}", self.name());
+        tracing::error!("Partition {} is offline on this broker: {fault}", self.name());
         // Where only what is on the disk is at fault another replica may lead, and this one be repaired.
         if !state.damage.is_known() {
             state.role = Role::Offline;
@@ -281,7 +281,7 @@ impl Partition {
 
 /// What a fault of the disk is to a client.
 pub(super) fn fault_code(fault: StorageError) -> ErrorCode {
-    tracing::error!("a log cannot be read: {fault}");
+    tracing::error!("Failed to read a log: {fault}");
     ErrorCode::KafkaStorageError
 }
 

@@ -283,7 +283,7 @@ impl Partition {
         let Some(log) = state.log_if_any() else { return };
         if let Some(Err(fault)) = made.map(|made| log.index_made(made)) {
             // Whoever reads on is told that the log is out of use.
-            tracing::error!("{}: {fault}", self.name());
+            tracing::error!("Failed to rebuild an index of {}: {fault}", self.name());
         }
         state.fetches.wake_all();
         state.follower_fetches.wake_all();

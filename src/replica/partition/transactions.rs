@@ -107,7 +107,7 @@ impl Partition {
             Some(Ok(())) => true,
             Some(Err(fault)) => {
                 // Whoever reads on is told that the log is out of use.
-                tracing::error!("{}: {fault}", self.name());
+                tracing::error!("Failed to rebuild the transaction index of {}: {fault}", self.name());
                 false
             }
         };

@@ -143,7 +143,7 @@ impl ReplicaManager {
                         pause = RETRY_AFTER;
                     }
                     Err(error) => {
-                        tracing::info!("the controller does not hear where replicas lie: {error}");
+                        tracing::info!("AssignReplicasToDirs request to the controller failed: {error}");
                         tokio::time::sleep(pause).await;
                         pause = (pause * 2).min(RETRY_AFTER_MAX);
                     }
@@ -221,13 +221,11 @@ impl ReplicaManager {
         if dir != known && !registered.may_lead && registration.leader == NO_LEADER {
             let name = name();
             tracing::error!(
-                "{name} has no leader: the log directory {known} that this broker had it in is not here any more. \
-                 Bring it back, or hold an unclean election to begin with what is left"
+                "Partition {name} has no leader: its log directory {known} is missing on this broker. Restore the directory, or run an unclean leader election, which may lose records"
             );
             if let Some(copy) = self.logs.copy_left(&name) {
                 tracing::error!(
-                    "{name} was about to move, and an unclean election begins without the copy. \
-                     To begin with the copy, stop this broker and rename {} to {name}",
+                    "Partition {name} was being moved between log directories, and an unclean election starts without the copy. To use the copy, stop the broker and rename {} to {name}",
                     copy.display()
                 );
             }

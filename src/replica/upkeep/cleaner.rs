@@ -151,7 +151,7 @@ impl Cleaner {
         let is_news = outcome.is_err() && failures == 0;
         let (pause, failures) = match outcome {
             Ok(End::Done(before, after)) => {
-                tracing::info!(partition = %name, before, after, "compacted");
+                tracing::info!("Compacted {name} from {before} to {after} bytes");
                 state.resting.remove(name);
                 return false;
             }
@@ -159,11 +159,9 @@ impl Cleaner {
             Ok(End::Void) => (backoff, failures),
             Err(fault) => {
                 if is_news {
-                    tracing::error!(
-                        "{name} cannot be compacted, which is tried again from time to time: {fault}"
-                    );
+                    tracing::error!("Failed to compact {name}: {fault}. Retrying periodically");
                 } else {
-                    tracing::debug!("{name} still cannot be compacted: {fault}");
+                    tracing::debug!("Failed to compact {name} again: {fault}");
                 }
                 (REST_MIN.saturating_mul(1 << failures.min(10)).min(REST_MAX), failures + 1)
             }
@@ -293,7 +291,7 @@ impl Partition {
         match log.dirty(high_watermark, now) {
             Ok(found) => found.filter(|dirty| dirty.is_due(&log.config().compaction)),
             Err(fault) => {
-                tracing::error!("{}: {fault}", self.name());
+                tracing::error!("Failed to complete the compaction of {}: {fault}", self.name());
                 None
             }
         }

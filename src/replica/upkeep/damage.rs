@@ -95,7 +95,7 @@ impl Partition {
         if state.registration.as_ref().is_some_and(|known| known.replicas.len() == 1) {
             tracing::error!(
                 "The only replica of {name} is corrupt at or after offset {at}. Fetches of corrupt batches fail with \
-                 KAFKA_STORAGE_ERROR. Stop the broker and run `ottla mend` to remove them"
+                 KAFKA_STORAGE_ERROR. Stop the broker and run `ottla repair` to remove them"
             );
         } else {
             tracing::error!(
@@ -119,7 +119,10 @@ impl Partition {
             && state.damage.is_known()
             && let Some(proposal) = leader.propose_leave(self.shared.own_epoch())
         {
-            tracing::warn!("{} asks to be led by another broker", self.name());
+            tracing::warn!(
+                "Leaving the ISR of {} because this replica is corrupt, so that another broker leads",
+                self.name()
+            );
             self.shared.isr_changes.add(Arc::clone(self), proposal);
         }
     }
@@ -185,7 +188,10 @@ impl Partition {
             self.went_offline(&mut state, &fault);
             return Err(FollowError::Disk);
         }
-        tracing::warn!("{} was cut at {from}, to be fetched again from there on", self.name());
+        tracing::warn!(
+            "Truncated the corrupt replica of {} to offset {from}; fetching the rest from the leader",
+            self.name()
+        );
         state.damage = Damage::default();
         let (start, end) = (state.log().log_start_offset(), state.log().log_end_offset());
         state.high_watermark = state.high_watermark.clamp(start, end.max(start));

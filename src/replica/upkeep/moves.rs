@@ -236,7 +236,10 @@ impl Partition {
         let deleted =
             retired.transpose().and_then(|old| logs.delete(old.into_iter().flatten().collect(), now));
         if let Err(fault) = outcome.and(deleted) {
-            tracing::error!("{} has moved, but: {fault}", self.name());
+            tracing::error!(
+                "Moved {} to its new log directory, but the cleanup failed: {fault}",
+                self.name()
+            );
         }
         Ok(Came::IntoPlace)
     }
@@ -272,7 +275,7 @@ impl ReplicaManager {
             let is_called_off = partition.lock().log_on(&moving).is_none();
             if is_called_off {
                 if let Err(fault) = partition.discard_copy(&moving, &self.logs) {
-                    tracing::error!("the copy of {} cannot be removed: {fault}", partition.name());
+                    tracing::error!("Failed to delete the future replica of {}: {fault}", partition.name());
                 }
             } else if let Some(copy) = moving.copy.lock().take() {
                 copy.leave_copy();
@@ -322,7 +325,10 @@ impl ReplicaManager {
             && let Some(to) = self.logs.take_future(&partition.name(), partition.topic_id())
             && let Err(error) = self.move_to(partition, &to)
         {
-            tracing::error!("{} does not go on moving: {error}", partition.name());
+            tracing::error!(
+                "Cannot resume the move of {} between log directories: {error}",
+                partition.name()
+            );
         }
     }
 
@@ -386,16 +392,16 @@ struct Mover {
 impl Mover {
     async fn run(self) {
         let (name, to) = (self.partition.name(), self.moving.to.path().display());
-        tracing::info!("{name} moves to {to}");
+        tracing::info!("Moving {name} to log directory {to}");
         let arrived = tokio::select! {
             biased;
             () = self.moving.is_over.notified() => Ok(Came::Nowhere),
             arrived = self.arrive() => arrived,
         };
         match &arrived {
-            Ok(Came::IntoPlace) => tracing::info!("{name} has moved to {to}"),
-            Ok(_) => tracing::info!("{name} does not move to {to} any more"),
-            Err(error) => tracing::error!("{name} cannot move to {to}: {error}"),
+            Ok(Came::IntoPlace) => tracing::info!("Moved {name} to log directory {to}"),
+            Ok(_) => tracing::info!("Cancelled the move of {name} to log directory {to}"),
+            Err(error) => tracing::error!("Failed to move {name} to log directory {to}: {error}"),
         }
         if matches!(arrived, Err(MoveError::Copy(_))) {
             let from = self.moving.copied_to.load(Ordering::Relaxed);
@@ -489,7 +495,7 @@ impl Mover {
         }
         let discarded = self.run_blocking(|partition, moving, logs, _| partition.discard_copy(moving, logs));
         if let Some(Err(fault)) = discarded.await {
-            tracing::error!("the copy of {} cannot be removed: {fault}", self.partition.name());
+            tracing::error!("Failed to delete the future replica of {}: {fault}", self.partition.name());
         }
     }
 

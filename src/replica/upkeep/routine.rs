@@ -64,7 +64,7 @@ impl ReplicaManager {
             written.remove(dir.path());
             match self.logs.write_high_watermarks(&dir, &offsets) {
                 Ok(()) => drop(written.insert(dir.path().to_owned(), (offsets, now))),
-                Err(fault) => tracing::error!("high watermarks cannot be written down: {fault}"),
+                Err(fault) => tracing::error!("Failed to checkpoint the high watermarks: {fault}"),
             }
         }
     }
@@ -89,7 +89,7 @@ impl ReplicaManager {
         let partitions = topics.iter().flat_map(|topic| topic.iter());
         let logs = partitions.filter_map(|partition| partition.give_up_log_to_close());
         if let Err(fault) = self.logs.close_logs(logs) {
-            tracing::error!("not every log was closed in order: {fault}");
+            tracing::error!("Failed to close the logs cleanly, so the next start recovers them: {fault}");
         }
     }
 
@@ -143,7 +143,7 @@ impl Partition {
         let Some(log) = state.log_if_any() else { return };
         let start = log.log_start_offset();
         if let Err(fault) = act(log) {
-            tracing::error!("{}: {fault}", self.name());
+            tracing::error!("Log maintenance of {} failed: {fault}", self.name());
         }
         if log.log_start_offset() != start {
             if let Some(notices) = &state.sync_notices {

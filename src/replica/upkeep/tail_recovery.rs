@@ -213,8 +213,9 @@ impl TailRecovery {
             let Some(fetched) = fetched.filter(|fetched| fetched.diverging.is_none()) else { return false };
             let append = |state: &mut State| {
                 let appended = state.log().append_as_follower(&fetched.records, self.env.clock.now());
-                let bytes =
-                    appended.inspect_err(|error| tracing::warn!("{}: {error}", self.partition.name()));
+                let bytes = appended.inspect_err(|error| {
+                    tracing::warn!("Failed to restore the end of {}: {error}", self.partition.name())
+                });
                 let bytes = bytes.unwrap_or(0);
                 state.unread.came(bytes as i64);
                 bytes > 0 && state.take_over(fetched.high_watermark, 0).is_ok()

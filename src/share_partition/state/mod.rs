@@ -61,7 +61,7 @@ pub struct DeadLetter {
 
 /// A state that makes no sense.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the share partition's state makes no sense")]
+#[error("the state of the share partition is invalid")]
 pub struct BadState;
 
 /// See the module.

@@ -255,7 +255,10 @@ impl Cleaning {
         (self.source, self.output, self.ready) = (None, None, None);
         if let Err(error) = self.place.tidy() {
             // The next pass does it, or the next start.
-            tracing::debug!(log = %self.place.path.display(), %error, "files of a compaction are left");
+            tracing::debug!(
+                "Failed to delete the temporary files of a compaction in {}: {error}",
+                self.place.path.display()
+            );
         }
     }
 
@@ -315,7 +318,11 @@ impl Cleaning {
     fn begin_writing(&mut self) {
         let end = self.filter.mapped_to();
         let count = self.segments.partition_point(|segment| segment.base < end);
-        tracing::debug!(log = %self.place.path.display(), keys = self.filter.keys(), end, "compacting");
+        tracing::debug!(
+            "Compacting {} up to offset {end} with {} keys",
+            self.place.path.display(),
+            self.filter.keys()
+        );
         self.groups = plan::groups(&self.segments[..count], self.config.segment_bytes).into();
         self.filter.restart();
         (self.stage, self.at, self.source) = (Stage::Writing, 0, None);

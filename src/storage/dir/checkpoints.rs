@@ -214,7 +214,10 @@ impl LogDir {
             table.unsynced.keys().chain(&table.faulty).next().cloned()
         };
         if let Some(tp) = unfinished {
-            tracing::warn!(dir = %self.path.display(), partition = %tp, "stopped without a clean-shutdown mark");
+            tracing::warn!(
+                "Not marking {} as cleanly shut down: {tp} is not synced, so the next start recovers it",
+                self.path.display()
+            );
             return Ok(());
         }
         self.watch(checkpoint::write_clean_shutdown(&*self.disk, &self.path, broker_epoch))?;

@@ -47,7 +47,10 @@ impl LogDir {
     /// Takes the directory out of use: no log in it accepts or serves anything any more.
     pub fn fail(&self, why: &StorageError) {
         if !self.failed.swap(true, Ordering::AcqRel) {
-            tracing::error!(dir = %self.path.display(), error = %why, "log directory failed and is not used any more");
+            tracing::error!(
+                "Log directory {} has failed and is offline: {why}. Repair or replace the disk and restart the broker",
+                self.path.display()
+            );
             self.news.changed.notify_one();
         }
     }
@@ -59,7 +62,11 @@ impl LogDir {
 
     pub(in crate::storage) fn set_cordoned(&self, cordoned: bool) {
         if self.cordoned.swap(cordoned, Ordering::AcqRel) != cordoned {
-            tracing::info!(dir = %self.path.display(), cordoned, "log directory");
+            tracing::info!(
+                "Log directory {} is {}",
+                self.path.display(),
+                if cordoned { "cordoned" } else { "no longer cordoned" }
+            );
             self.news.changed.notify_one();
         }
     }
@@ -72,7 +79,10 @@ impl LogDir {
     /// A write has found no room.
     pub(in crate::storage) fn note_full(&self) {
         if self.full_for.swap(1, Ordering::AcqRel) == 0 {
-            tracing::warn!(dir = %self.path.display(), "log directory has no room");
+            tracing::warn!(
+                "No space left on device: {}. Writes resume when space is free",
+                self.path.display()
+            );
             self.news.room_changes.fetch_add(1, Ordering::AcqRel);
         }
     }
@@ -92,7 +102,7 @@ impl LogDir {
         // A write that has found it full meanwhile is newer.
         let is_newest = self.full_for.compare_exchange(looks, next, Ordering::AcqRel, Ordering::Acquire);
         if has_room && is_newest.is_ok() {
-            tracing::info!(dir = %self.path.display(), "log directory has room again");
+            tracing::info!("Log directory {} has free space again", self.path.display());
             self.news.room_changes.fetch_add(1, Ordering::AcqRel);
         }
     }

@@ -61,7 +61,7 @@ impl TxnIndexJob {
         let files = files!(self);
         let base = self.base();
         let path = files.path(base, TXN_INDEX);
-        tracing::info!(file = %path.display(), "making a list of aborted transactions anew");
+        tracing::info!("Rebuilding the transaction index {}", path.display());
         // What is known of the producers before the segment tells where its transactions began.
         let mut producers = newest_snapshot(files, base)?.unwrap_or_default();
         let mut list = Vec::new();

@@ -64,7 +64,7 @@ pub enum AppendError {
     #[error(transparent)]
     Producer(#[from] ProducerError),
     /// The batch is larger than a segment.
-    #[error("a batch of {bytes} bytes does not fit into a segment of {max}")]
+    #[error("a batch of {bytes} bytes exceeds segment.bytes ({max})")]
     TooLarge {
         /// Bytes of the batch.
         bytes: u64,

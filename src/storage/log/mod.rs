@@ -323,7 +323,7 @@ impl Log {
 
     fn fail(&mut self, error: &StorageError) {
         if !self.failed {
-            tracing::error!(partition = %self.tp, %error, "log is offline");
+            tracing::error!("The log of {} is offline: {error}", self.tp);
         }
         self.failed = true;
         self.dir.note_fault(&self.tp);

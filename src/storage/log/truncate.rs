@@ -22,7 +22,7 @@ impl Log {
         {
             return self.truncate_fully_and_start_at(offset);
         }
-        tracing::info!(partition = %self.tp, from = self.end, to = offset, "truncating");
+        tracing::info!("Truncating {} from offset {} to {offset}", self.tp, self.end);
         let truncated = self.truncate_segments(offset);
         self.after(truncated)
     }
@@ -103,7 +103,11 @@ impl Log {
     /// Removes everything; the next record gets `offset`. Blocks for the disk.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), StorageError> {
         self.ready()?;
-        tracing::info!(partition = %self.tp, from = self.end, at = offset, "starting over");
+        tracing::info!(
+            "Truncating {} fully, from end offset {} to start at offset {offset}",
+            self.tp,
+            self.end
+        );
         let done = self.start_over(offset);
         self.after(done)
     }
@@ -113,7 +117,7 @@ impl Log {
         if self.dir.is_failed() {
             return Err(self.dir.offline());
         }
-        tracing::warn!(partition = %self.tp, at = offset, "starting over in place of a corrupt log");
+        tracing::warn!("Truncating the corrupt log of {} fully, to start at offset {offset}", self.tp);
         let done = self.remove_unknown().and_then(|()| self.start_over(offset));
         self.after(done)?;
         self.dir.note_cut(&self.tp, offset);

@@ -35,7 +35,7 @@ impl Manager {
                     None => {}
                 },
                 Err(fault) => {
-                    tracing::error!("{} cannot be closed in order: {fault}", log.partition());
+                    tracing::error!("Failed to close the log of {}: {fault}", log.partition());
                     keep_first(&mut outcome, Err(fault));
                 }
             }
@@ -88,7 +88,7 @@ fn sync_all(dir: &LogDir, jobs: &[(Log, SyncJob)]) -> Result<bool, StorageError>
     };
     let synced = all();
     if let Err(fault) = &synced {
-        tracing::error!(dir = %dir.path().display(), "the logs cannot be closed in order: {fault}");
+        tracing::error!("Failed to close the logs in {}: {fault}", dir.path().display());
         dir.fail(fault);
     }
     synced

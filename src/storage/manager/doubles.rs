@@ -48,7 +48,9 @@ impl Manager {
                 match take_name(&other, &tp, unique()) {
                     Ok(to) => {
                         let (from, to) = (from.display(), to.display());
-                        tracing::warn!("{from} is an old log, the replica is elsewhere now; renamed to {to}");
+                        tracing::warn!(
+                            "Renamed the outdated log {from} to {to}: the replica is in another log directory"
+                        );
                         renamed.push(other.dir);
                     }
                     // A new log of that name would be made in the midst of it.

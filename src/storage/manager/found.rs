@@ -46,7 +46,7 @@ impl Manager {
                     return Err(error);
                 }
                 Err(error) => {
-                    tracing::error!(dir = %path.display(), %error, "log directory cannot be used");
+                    tracing::error!("Log directory {} is offline: {error}", path.display());
                     // Logs of it that were taken in before that are out of reach, too.
                     let is_open = |dir: &Arc<LogDir>| manager.dirs.iter().any(|open| Arc::ptr_eq(open, dir));
                     state.found.retain(|_, log| is_open(&log.dir));
@@ -126,8 +126,12 @@ impl Manager {
                     other.doom(Ms::MIN, unfinished);
                 }
             }
-            DirKind::Stray => tracing::warn!(dir = %path.display(), "leaving a stray log alone"),
-            DirKind::Unknown => tracing::warn!(dir = %path.display(), "leaving an unknown directory alone"),
+            DirKind::Stray => {
+                tracing::warn!("Ignoring the stray log {}. Delete it if it is not needed", path.display())
+            }
+            DirKind::Unknown => {
+                tracing::warn!("Ignoring the directory {}, which is not a partition's log", path.display())
+            }
             DirKind::Log(tp) => {
                 let point = points.get(&tp).copied();
                 let start = starts.get(&tp).copied();
@@ -179,7 +183,9 @@ fn add_log(state: &mut State, tp: TopicPartition, entry: Entry, name: &str) -> R
         (id, other_id) => {
             let (id, other_id) = (id.unwrap_or(TopicId::NIL), other_id.unwrap_or(TopicId::NIL));
             let (here, there) = (path.display(), other_path.display());
-            tracing::warn!("{here} and {there} are of topics of one name, {id} and {other_id}");
+            tracing::warn!(
+                "The logs {here} and {there} belong to different topics with the same name (ids {id} and {other_id})"
+            );
             state.namesakes.push((tp, id, entry));
         }
     }

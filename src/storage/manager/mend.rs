@@ -1,4 +1,4 @@
-//! What an operator can have done to a log that is damaged and that no other replica has: `ottla mend`, while no node runs.
+//! What an operator can have done to a log that is damaged and that no other replica has: `ottla repair`, while no node runs.
 //!
 //! By itself a node leaves such a log as it is. Here what can be read stays, also behind the damage. What cannot be read makes way for
 //! batches without records, such as compaction leaves: so its offsets are not given to other records, and no start takes the place for a

@@ -294,7 +294,7 @@ fn without_id(tp: &TopicPartition, entry: &Entry, path: &Path) -> StorageError {
     entry.dir.note_found(tp, entry.recovery_point, entry.start.unwrap_or(0));
     entry.dir.note_fault(tp);
     let why =
-        format!("it does not say any more whose records these are, durable up to {}", entry.recovery_point);
+        format!("the topic id is missing, but records were durable up to offset {}", entry.recovery_point);
     StorageError::Corrupt { path: path.join(checkpoint::PARTITION_METADATA), position: 0, why }
 }
 

@@ -76,9 +76,14 @@ impl Manager {
                     continue;
                 }
                 Ok(false) => {
-                    tracing::warn!(dir = %path.display(), "leaving the copy of a log alone that is not here");
+                    tracing::warn!(
+                        "Ignoring the future replica {}: its source log is not on this broker",
+                        path.display()
+                    );
                 }
-                Err(error) => tracing::error!("copy in {} cannot be set aside: {error}", path.display()),
+                Err(error) => {
+                    tracing::error!("Failed to rename the stray future replica {}: {error}", path.display())
+                }
             }
             self.state.lock().futures.insert(tp, (dir, path));
         }
@@ -111,7 +116,11 @@ impl Manager {
         // Without an id nothing in it was ever durable.
         let is_needed = id.is_some() && id != log_id;
         let to = rename_dir(dir, path, tp, unique(), if is_needed { "stray" } else { "delete" })?;
-        tracing::warn!("copy in {} is of no topic here and renamed to {}", path.display(), to.display());
+        tracing::warn!(
+            "Renamed the stray future replica {} to {}: it belongs to no topic of this broker",
+            path.display(),
+            to.display()
+        );
         if !is_needed {
             dir.doom(Ms::MIN, to);
         }
@@ -153,6 +162,9 @@ pub(super) fn set_moved_aside(old: &Entry, tp: &TopicPartition) -> Result<(), St
     };
     let unique = (0..).map(Uuid::from_u128).find(is_free).unwrap_or_default();
     let path = rename_dir(dir, &from, tp, unique, "stray")?;
-    tracing::warn!("{tp} has moved away, and its old log is renamed to {}", path.display());
+    tracing::warn!(
+        "Renamed the old log of {tp} to {}: the replica has moved to another log directory",
+        path.display()
+    );
     sync_names(dir)
 }

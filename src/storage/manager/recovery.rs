@@ -60,7 +60,7 @@ impl Manager {
                         let Some(tp) = queue.lock().pop_front() else { return };
                         manager.recover_one(&tp, config_of(&tp.topic));
                         let done = done.fetch_add(1, Ordering::Relaxed) + 1;
-                        tracing::info!(partition = %tp, done, total, "recovered log");
+                        tracing::debug!("Recovered the log of {tp} ({done} of {total})");
                         progress(RecoveryProgress { done, total });
                     };
                     // A node that dies meanwhile needs no answer.

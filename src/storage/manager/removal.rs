@@ -79,7 +79,7 @@ impl Manager {
             Some((dir, to)) => {
                 let (from, to) = (dir.path_of(tp), to.display());
                 tracing::warn!(
-                    "log in {} is of another topic, or of none, and renamed to {to}",
+                    "Renamed the stray log {} to {to}: its topic id is missing or belongs to another topic",
                     from.display()
                 );
                 sync_names(&dir)
@@ -113,11 +113,13 @@ impl Manager {
                 Ok(None) => {}
                 Ok(Some((id, to))) => {
                     let (from, to, id) = (path.display(), to.display(), id.unwrap_or(TopicId::NIL));
-                    tracing::warn!("log in {from} is of no topic here (id {id}) and renamed to {to}");
+                    tracing::warn!(
+                        "Renamed the stray log {from} to {to}: topic id {id} has no replica on this broker"
+                    );
                     count += 1;
                     renamed.push(dir);
                 }
-                Err(error) => tracing::error!("log in {} cannot be set aside: {error}", path.display()),
+                Err(error) => tracing::error!("Failed to rename the stray log {}: {error}", path.display()),
             }
         }
         let namesakes = std::mem::take(&mut self.state.lock().namesakes);
@@ -131,13 +133,15 @@ impl Manager {
                 Ok(to) => {
                     let (from, to) = (entry.dir.path_of(&tp), to.display());
                     tracing::warn!(
-                        "log in {} is of no topic here (id {id}) and renamed to {to}",
+                        "Renamed the stray log {} to {to}: topic id {id} has no replica on this broker",
                         from.display()
                     );
                     count += 1;
                     renamed.push(entry.dir);
                 }
-                Err(error) => tracing::error!("{tp} of topic {id} cannot be set aside: {error}"),
+                Err(error) => {
+                    tracing::error!("Failed to rename the stray log of {tp} with topic id {id}: {error}")
+                }
             }
         }
         sync_renamed(renamed);

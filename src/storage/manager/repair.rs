@@ -74,7 +74,9 @@ fn cut(
         return Ok(0);
     };
     let from = recovery_point.min(base);
-    tracing::warn!(partition = %tp, base, position, why, "cutting a log at a damaged place, to fetch the rest again");
+    tracing::warn!(
+        "Truncating {tp} at byte {position} of segment {base}, which is corrupt ({why}); fetching the rest from the leader"
+    );
     dir.note_cut(tp, from);
     dir.write_cleaned()?;
     dir.write_recovery_points()?;

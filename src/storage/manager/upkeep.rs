@@ -107,7 +107,7 @@ impl Manager {
                         all.entry(tp).and_modify(|known| *known = offset.min(*known)).or_insert(offset);
                     }
                 }
-                Err(error) => tracing::warn!(%error, "high watermarks are not known"),
+                Err(error) => tracing::warn!("Cannot read the high watermark checkpoint: {error}"),
             }
         }
         all

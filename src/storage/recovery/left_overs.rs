@@ -37,7 +37,7 @@ pub(super) fn clear(files: Files<'_>, start: Offset) -> Result<Vec<Segment>, Sto
             Some((base, INDEX | TIME_INDEX | TXN_INDEX)) => {
                 let log_name = format!("{base:020}.{LOG}");
                 if names.binary_search(&log_name).is_err() {
-                    tracing::warn!(file = %path.display(), "removing an index without a log");
+                    tracing::warn!("Deleting the orphaned index {}", path.display());
                     disk.remove_file(&path).at(&path)?;
                 }
             }

@@ -72,7 +72,11 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
         });
     }
     if clean && log.end != recovery_point && recovery_point > 0 {
-        tracing::warn!(partition = %log.tp, end = log.end, recovery_point, "log is longer than its checkpoint says");
+        tracing::warn!(
+            "The log of {} ends at offset {}, beyond its recovery point {recovery_point}, although the shutdown was clean",
+            log.tp,
+            log.end
+        );
     }
     if !had_epochs && log.end > log.start {
         rebuild_epochs(log)?;
@@ -154,7 +158,7 @@ pub(super) fn read_epochs(files: Files<'_>) -> Result<LeaderEpochs, StorageError
     });
     match read {
         Err(StorageError::Corrupt { why, .. }) => {
-            tracing::warn!(file = %path.display(), why, "leader epochs are taken from the log instead");
+            tracing::warn!("Rebuilding the leader epoch checkpoint {} from the log: {why}", path.display());
             Ok(LeaderEpochs::new())
         }
         read => read,

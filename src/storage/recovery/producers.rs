@@ -64,7 +64,11 @@ pub(in crate::storage) fn replay(log: &mut Log, walked: &Walked) -> Result<(), S
                 match written.and_then(|file| file.sync().at(&files.path(at, SNAPSHOT))) {
                     // Without it the log can be used all the same, until the segments before this one are removed.
                     Err(error) if error.is_full() => {
-                        tracing::warn!(partition = %log.tp, at = segment.base, %error, "no snapshot of producers");
+                        tracing::warn!(
+                            "Failed to write a producer snapshot of {} at offset {}: {error}",
+                            log.tp,
+                            segment.base
+                        );
                         files.remove(segment.base, SNAPSHOT)?;
                     }
                     other => other?,
@@ -130,7 +134,7 @@ pub(in crate::storage) fn read_snapshot(
     match ProducerState::from_bytes(&bytes, at) {
         Ok(found) => Ok(Some(found)),
         Err(error) => {
-            tracing::warn!(file = %path.display(), %error, "snapshot is not used");
+            tracing::warn!("Ignoring the invalid producer snapshot {}: {error}", path.display());
             Ok(None)
         }
     }
@@ -170,7 +174,10 @@ fn recall_batches(files: Files<'_>, segments: &mut Segments, interval: u32, stat
                 end.get_or_insert(tail);
             }
             Err(error) => {
-                tracing::warn!(log = %files.dir.display(), %error, "retries of older batches will not be known");
+                tracing::warn!(
+                    "Cannot rebuild the producer state of {}: {error}. Retries of older batches are not detected as duplicates",
+                    files.dir.display()
+                );
                 return;
             }
         }
@@ -231,7 +238,7 @@ pub(in crate::storage) fn replay_segment(
         let (Some(at), Some(header)) =
             (plausible(raw, segment.base, position, segment.size), BatchHeader::new(raw))
         else {
-            return Err(corrupt("no batch begins where one should".to_owned()));
+            return Err(corrupt("no valid batch starts at the expected position".to_owned()));
         };
         if at.last_offset >= offsets.end {
             break;

@@ -122,7 +122,11 @@ pub(super) fn recover(
             && segment.base > recovery_point.max(log.start)
             && (!log.config.cleanup.compact || is_lost());
         if gap || segment.base < end {
-            tracing::warn!(partition = %log.tp, base = segment.base, end, "removing segments behind a gap");
+            tracing::warn!(
+                "Deleting the segments of {} from offset {}: the preceding segment ends at offset {end}",
+                log.tp,
+                segment.base
+            );
             gone.push(segment);
             gone.extend(rest);
             break;
@@ -202,7 +206,11 @@ fn cut_behind_end(
             Ok(_) if next_is_empty => return Ok(true),
             Ok(_) | Err(_) => {
                 let bytes = segment.size - position;
-                tracing::warn!(partition = %log.tp, base = segment.base, position, bytes, "cutting a write that failed");
+                tracing::warn!(
+                    "Truncating {bytes} bytes of a failed write from {} at byte {position} of segment {}",
+                    log.tp,
+                    segment.base
+                );
                 file.set_len(u64::from(position)).at(&path)?;
                 (segment.size, segment.unsynced) = (position, true);
             }
@@ -278,11 +286,14 @@ fn recover_segment(
         if end == limit || valid.is_some_and(|batch| batch.base_offset >= limit) {
             if end < recovery_point {
                 let (path, position) = (files.path(base, LOG), u64::from(position));
-                let why = format!("a batch of the next segment lies where offset {end} was durable");
+                let why = format!("a batch of the next segment overlaps the durable offset {end}");
                 return Err(StorageError::Corrupt { path, position, why });
             }
             let bytes = size - position;
-            tracing::warn!(partition = %log.tp, base, position, bytes, "cutting a write that failed");
+            tracing::warn!(
+                "Truncating {bytes} bytes of a failed write from {} at byte {position} of segment {base}",
+                log.tp
+            );
             file.set_len(u64::from(position)).at(&files.path(base, LOG))?;
             break Recovered { end, cut: false, is_intact };
         }
@@ -315,7 +326,11 @@ fn recover_segment(
                     _ => Broken { position, end },
                 };
                 judge(recovery_point, files, base, &file, size, broken, later)?;
-                tracing::warn!(partition = %log.tp, base, position, bytes = size - position, "cutting a torn tail");
+                tracing::warn!(
+                    "Truncating {} bytes of an incomplete write from {} at byte {position} of segment {base}",
+                    size - position,
+                    log.tp
+                );
                 truncated::mark(files, &mut log.was_truncated)?;
                 truncated::keep_aside(files, base, u64::from(position))?;
                 file.set_len(u64::from(position)).at(&files.path(base, LOG))?;
@@ -386,7 +401,7 @@ pub(in crate::storage) fn judge(
     {
         return Ok(());
     }
-    Err(corrupt("a damaged batch is followed by valid ones"))
+    Err(corrupt("a corrupt batch is followed by valid ones"))
 }
 
 /// Where a valid batch begins that can follow the broken place. Reads a little at a time: a segment that Kafka has preallocated ends

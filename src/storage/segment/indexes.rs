@@ -181,7 +181,7 @@ impl Segment {
         unfinished: Files<'_>,
         interval: u32,
     ) -> Result<(), StorageError> {
-        tracing::info!(segment = %files.path(self.base, LOG).display(), "rebuilding indexes");
+        tracing::info!("Rebuilding the indexes of {}", files.path(self.base, LOG).display());
         let mut walk = self.walk(files, 0)?;
         (self.indexes, self.size) = (Some(Box::new(Indexes::empty(self.base))), 0);
         while let Some(batch) = walk.next(files, self.base)? {

@@ -111,7 +111,7 @@ impl Walk {
             None => Err(StorageError::Corrupt {
                 path: files.path(base, LOG),
                 position: u64::from(self.position),
-                why: "no batch begins where one should".to_owned(),
+                why: "no valid batch starts at the expected position".to_owned(),
             }),
         }
     }

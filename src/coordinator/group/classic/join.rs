@@ -164,7 +164,7 @@ impl Step<'_, '_> {
         match group.state() {
             // In the sync phase the leader may be assigning to the old id already.
             State::Stable | State::CompletingRebalance => {
-                self.prepare_rebalance(group, &format!("{id} takes the place of {old}"));
+                self.prepare_rebalance(group, &format!("member {id} replaces static member {old}"));
             }
             State::PreparingRebalance | State::Empty => self.complete_join_if_all_came(group),
         }

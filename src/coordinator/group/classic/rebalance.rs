@@ -115,7 +115,11 @@ impl Step<'_, '_> {
 
     /// Begins a round: members have to join again. The log says `why`.
     pub(in super::super) fn prepare_rebalance(&mut self, group: &mut ClassicGroup, why: &str) {
-        tracing::info!(group = %group.id, generation = group.generation, "a group rebalances: {why}");
+        tracing::info!(
+            "Preparing to rebalance group {} with old generation {} (reason: {why})",
+            group.id,
+            group.generation
+        );
         if group.is(State::CompletingRebalance) {
             // Who waits for this generation's assignment will not get it.
             self.refuse_syncs(group, ErrorCode::RebalanceInProgress);
@@ -182,11 +186,9 @@ impl Step<'_, '_> {
             .collect();
         if let Some(first) = missing.first() {
             tracing::info!(
-                group = %group.id,
-                members = missing.len(),
-                %first,
-                "members are out that did not join again in time: what they do between two polls may take \
-                 longer than max.poll.interval.ms"
+                "Removing {} members from group {}, such as {first}: they did not rejoin within the rebalance timeout. Their processing may exceed max.poll.interval.ms",
+                missing.len(),
+                group.id
             );
         }
         for id in &missing {
@@ -229,7 +231,7 @@ impl Step<'_, '_> {
             return;
         }
         let silent = std::mem::take(&mut group.pending_syncs);
-        let why = format!("{} members did not ask in time for what they are assigned", silent.len());
+        let why = format!("{} members did not send SyncGroup within the rebalance timeout", silent.len());
         for id in silent {
             self.remove_member(group, &id, ErrorCode::UnknownMemberId);
         }
@@ -265,14 +267,14 @@ impl Step<'_, '_> {
         }
         let session_timeout_ms = member.session_timeout_ms;
         tracing::info!(
-            group = %group.id,
-            member = %id,
-            session_timeout_ms,
-            "a member is out: it sent no heartbeat in time"
+            "Removing member {id} from group {}: session.timeout.ms ({session_timeout_ms}) expired",
+            group.id
         );
         self.remove_member(group, id, ErrorCode::UnknownMemberId);
         match group.state() {
-            State::Stable | State::CompletingRebalance => self.prepare_rebalance(group, "a member is out"),
+            State::Stable | State::CompletingRebalance => {
+                self.prepare_rebalance(group, "a member was removed")
+            }
             State::PreparingRebalance => self.complete_join_if_all_came_at_all(group),
             State::Empty => {}
         }

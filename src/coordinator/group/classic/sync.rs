@@ -53,13 +53,13 @@ impl Step<'_, '_> {
         let record = GroupRecord::Group { group: group.id.clone(), metadata: Some(metadata) };
         if !self.is_writable(&record) {
             self.refuse_syncs(group, ErrorCode::UnknownServerError);
-            self.prepare_rebalance(group, "its leader assigns more than fits in a record");
+            self.prepare_rebalance(group, "the assignment exceeds the maximum record size");
             return;
         }
         self.out.records.push(record);
         group.enter(State::Stable, self.cx.now);
         let (generation, members) = (group.generation, group.members().len());
-        tracing::info!(group = %group.id, generation, members, "a group is stable");
+        tracing::info!("Stabilized group {} generation {generation} with {members} members", group.id);
         let mut waiting = Vec::new();
         for member in group.members_mut() {
             member.assignment = assignments.get(&member.id).cloned().unwrap_or_default();

@@ -172,7 +172,7 @@ impl Turn<'_, '_> {
         if watch == Watch::Rebalance && found.current.state != MemberState::UnrevokedPartitions {
             return After::Consumer;
         }
-        tracing::info!(group = %id, %member, "a member of a consumer group is out: {}", watch.missed());
+        tracing::info!("Removing member {member} from consumer group {id}: {}", watch.missed());
         self.fence(id, group, std::slice::from_ref(member))
     }
 
@@ -209,7 +209,9 @@ impl Turn<'_, '_> {
             let resolved = ResolvedRegex { topics: found.clone(), version, timestamp: self.cx.now };
             let resolved = record(id, Change::Regex(regex.clone(), Some(resolved)));
             if !resolved.fits(self.cx.max_batch_bytes) {
-                tracing::warn!(group = %id, %regex, "an expression matches too many topics for a record");
+                tracing::warn!(
+                    "The subscription {regex} of group {id} matches more topics than one record can hold. Use a narrower pattern"
+                );
                 topics.extend(known.into_iter().flat_map(|known| known.topics.iter().cloned()));
                 continue;
             }

@@ -24,13 +24,12 @@ impl Watch {
     /// What a member has not done that is out of time, for the log.
     pub fn missed(self) -> &'static str {
         match self {
-            Watch::Session => "it sent no heartbeat in time",
+            Watch::Session => "its session timeout expired",
             Watch::Rebalance => {
-                "it did not give up in time what others are to have; what it does between two polls may take \
-                 longer than max.poll.interval.ms"
+                "it did not revoke its partitions within the rebalance timeout; its processing may exceed max.poll.interval.ms"
             }
-            Watch::Join => "it did not join again in time",
-            Watch::Sync => "it did not ask in time for what it is assigned",
+            Watch::Join => "it did not rejoin within the rebalance timeout",
+            Watch::Sync => "it did not send SyncGroup within the rebalance timeout",
         }
     }
 }

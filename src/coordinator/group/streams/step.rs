@@ -194,7 +194,7 @@ pub(in super::super) fn start(
             live.topics = Some(topics);
         }
         // The next heartbeat says so.
-        Err(refusal) => tracing::warn!(group = %id, ?refusal, "a streams group cannot begin"),
+        Err(refusal) => tracing::warn!(?refusal, "Cannot initialize the topology of streams group {id}"),
     }
     step.records
 }

@@ -111,7 +111,7 @@ impl Turn<'_, '_> {
         if watch == Watch::Rebalance && found.current.state != MemberState::UnrevokedPartitions {
             return;
         }
-        tracing::info!(group = %id, %member, "a member of a streams group is out: {}", watch.missed());
+        tracing::info!("Removing member {member} from streams group {id}: {}", watch.missed());
         self.out.records.extend(step::remove(id, group, member, self.cx));
         self.gone(id, member, group.members().len() == 1);
     }

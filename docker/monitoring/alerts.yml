@@ -1,0 +1,85 @@
+# Alert rules for one cluster that is scraped as the job "ottla".
+groups:
+  - name: ottla
+    rules:
+      - alert: NodeDown
+        expr: up{job="ottla"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.instance }} does not respond to scrapes"
+          description: "Start the node, or check its log."
+      - alert: NoActiveController
+        expr: (sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) or 0 * count by (job) (up{job="ottla"})) != 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster has {{ $value }} active controllers"
+          description: "See docs/runbooks/no-active-controller.md."
+      - alert: OfflinePartitions
+        expr: sum by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions have no leader"
+          description: "See docs/runbooks/partition-offline.md."
+      - alert: UnderMinIsrPartitions
+        expr: sum by (job) (kafka_server_replicamanager_underminisrpartitioncount) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions reject writes with acks=all"
+          description: "Run ottla cluster health to find the missing replicas."
+      - alert: UnderReplicatedPartitions
+        expr: sum by (job) (kafka_server_replicamanager_underreplicatedpartitions) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions are under-replicated"
+          description: "Run ottla cluster health to find the missing replicas."
+      - alert: UncleanLeaderElection
+        expr: increase(kafka_controller_controllerstats_uncleanleaderelections_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "An unclean leader election may have lost records"
+          description: "The active controller's log names the partitions."
+      - alert: OfflineLogDirectory
+        expr: kafka_log_logmanager_offlinelogdirectorycount > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A log directory of {{ $labels.instance }} has failed"
+          description: "See docs/runbooks/disk-failed.md."
+      - alert: DiskAlmostFull
+        expr: ottla_disk_free_bytes / ottla_disk_size_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.directory }} on {{ $labels.instance }} has less than 10% free"
+          description: "See docs/runbooks/disk-full.md."
+      - alert: SlowFsync
+        expr: histogram_quantile(0.99, rate(ottla_fsync_duration_seconds_bucket[5m])) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Syncs of {{ $labels.directory }} on {{ $labels.instance }} are slow"
+          description: "See docs/runbooks/disk-hangs.md."
+      - alert: ConsumerLag
+        expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag) > 1000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind on {{ $labels.topic }}"
+          description: "Run ottla groups describe to see its members."
+      - alert: ConsumerLagSeconds
+        expr: max by (job, consumergroup, topic) (ottla_consumergroup_lag_seconds) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.consumergroup }} is {{ $value | humanizeDuration }} behind on {{ $labels.topic }}"
+          description: "Run ottla groups describe to see its members."
+      - alert: CertificateExpiresSoon
+        expr: ottla_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate {{ $labels.subject }} on {{ $labels.instance }} expires within 14 days"
+          description: "Replace the key store file. The node reloads it without a restart."
