@@ -124,7 +124,7 @@ def test_the_size_of_a_log_is_reported_after_a_restart(new_broker, name):
 @pytest.mark.java
 def test_java_and_librdkafka_push_their_metrics(node, tools, name):
     create_topics(node, name)
-    subscription = f"metrics=org.apache.kafka.producer.,interval.ms=200,match=client_id={name}-.*"
+    subscription = f"metrics=org.apache.kafka.producer.,interval.ms=200,match=[client_id={name}-.*]"
     tools.ok("kafka-configs", "--bootstrap-server", node.bootstrap, "--alter", "--client-metrics", name, "--add-config", subscription)
     producers = [Producer({"bootstrap.servers": node.bootstrap, "client.id": client_id}) for client_id in (f"{name}-rd", "unmatched")]
     for producer in producers:

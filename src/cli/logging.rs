@@ -91,9 +91,14 @@ fn kafka_level(level: &str) -> &'static str {
     }
 }
 
-/// The Raft engine's own account of itself is for those who ask for it.
+/// Only the errors of the Raft library are logged unless the filter names it. Its `raft_inner` module reports each message that arrives
+/// after a graceful shutdown as an error; the node logs the cause of any other stop itself.
 fn with_quiet_raft(text: &str) -> String {
-    if text.contains("openraft") { text.to_owned() } else { format!("openraft=error,{text}") }
+    if text.contains("openraft") {
+        text.to_owned()
+    } else {
+        format!("openraft=error,openraft::raft::raft_inner=off,{text}")
+    }
 }
 
 /// Starts writing log lines to stdout. Does nothing if the process already has a log.
@@ -220,6 +225,16 @@ mod tests {
         }
         let refused = init(Some("warning"), &Environment::new(), crate::env::Env::os().clock);
         assert!(refused.is_err_and(|why| why.contains("warning is not a level; use off, error, warn")));
+    }
+
+    #[test]
+    fn a_raft_message_after_shutdown_is_no_error() {
+        let _other = tracing::Dispatch::new(tracing_subscriber::registry());
+        let subscriber = tracing_subscriber::registry().with(EnvFilter::new(with_quiet_raft("info")));
+        tracing::subscriber::with_default(subscriber, || {
+            assert!(!tracing::enabled!(target: "openraft::raft::raft_inner", tracing::Level::ERROR));
+            assert!(tracing::enabled!(target: "openraft::core", tracing::Level::ERROR));
+        });
     }
 
     /// It ends what a process writes to, so it runs in one of its own: this test again, told so by a variable.

@@ -76,8 +76,18 @@ mod tests {
             partition(3, 1, &[1, 2], &[3]),
         ]);
         let said = leaderless(&image).unwrap_or_default();
-        assert!(said.starts_with("No leader is available for 2 partitions, such as orders-1, which wait for brokers [2, 3]"), "{said}");
+        assert!(
+            said.starts_with(
+                "No leader is available for 2 partitions, such as orders-1, which wait for brokers [2, 3]"
+            ),
+            "{said}"
+        );
         let said = reassigned(&image).unwrap_or_default();
-        assert!(said.starts_with("Reassignment is in progress for 1 partitions, such as orders-3, which wait for brokers [3]"), "{said}");
+        assert!(
+            said.starts_with(
+                "Reassignment is in progress for 1 partitions, such as orders-3, which wait for brokers [3]"
+            ),
+            "{said}"
+        );
     }
 }

@@ -67,9 +67,10 @@ fn cause(partition: &Arc<Partition>, error: ErrorCode, response: &PartitionProdu
                 partition.settings().min_insync_replicas
             )
         }
-        (ErrorCode::RequestTimedOut, _) => {
-            format!(": the ISR {} did not acknowledge the records in time", isr())
-        }
+        (ErrorCode::RequestTimedOut, _) => match partition.isr() {
+            Some(isr) => format!(": the ISR {} did not acknowledge the records in time", id_list(&isr)),
+            None => ": this broker lost the leadership before the records were acknowledged".to_owned(),
+        },
         (ErrorCode::InvalidProducerEpoch | ErrorCode::ProducerFenced, message) => {
             let detail = message.as_ref().map(|message| format!(" ({})", &**message)).unwrap_or_default();
             format!(": the producer is fenced by a newer instance, or its transaction timed out{detail}")

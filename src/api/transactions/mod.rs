@@ -47,7 +47,21 @@ pub(super) fn partition_of(broker: &Broker, id: &str) -> Result<PartitionIndex, 
 /// Asks the shard that keeps `id`, if it is on this broker.
 async fn ask(broker: &Broker, id: &str, command: Command) -> Result<Reply, ErrorCode> {
     let partition = partition_of(broker, id).map_err(Refused::error_code)?;
-    broker.transactions.request(partition, command).await.map_err(Refused::error_code)
+    let reply = broker.transactions.request(partition, command).await.map_err(Refused::error_code)?;
+    const FENCED: ErrorCode = ErrorCode::ProducerFenced;
+    if let Reply::InitProducerId(Err(FENCED))
+    | Reply::Added(Err(FENCED))
+    | Reply::Verified(Err(FENCED))
+    | Reply::Ended(Err(FENCED)) = reply
+    {
+        let id = crate::telemetry::text::shortened(id, 200);
+        if broker.repeats.is_due(&format!("fenced {id}")) {
+            tracing::warn!(
+                "Rejected a producer of transactional id {id} with PRODUCER_FENCED: it is fenced by a newer instance, or its transaction timed out"
+            );
+        }
+    }
+    Ok(reply)
 }
 
 /// Fails with `TRANSACTIONAL_ID_AUTHORIZATION_FAILED` unless the operation is allowed.
