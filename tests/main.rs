@@ -3,6 +3,4 @@
 
 mod coordinator;
 mod process;
-#[cfg(feature = "sim")]
-mod sim;
 mod wire;

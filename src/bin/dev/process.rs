@@ -122,9 +122,16 @@ pub(crate) fn build_release() -> bool {
     passes(cargo(&["build", "--release", "--features", "dev", "--bins"]))
 }
 
-/// Like [`build_release`], with the profile that compatibility tests and instruction counts use.
+/// Runs the simulator's integration tests with the optimised profile, in which they take a seventh of the time.
+pub(crate) fn optimised_simulator() -> Command {
+    cargo(&["test", "--profile", "test-release", "--all-features", "--test", "simulator"])
+}
+
+/// Builds those tests. Cargo builds both binaries with them, which the compatibility tests and instruction counts use.
 pub(crate) fn build_for_tests() -> bool {
-    passes(cargo(&["build", "--profile", "test-release", "--features", "dev", "--bins"]))
+    let mut build = optimised_simulator();
+    build.arg("--no-run");
+    passes(build)
 }
 
 /// Returns the path of a program that [`build_for_tests`] builds.

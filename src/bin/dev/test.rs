@@ -11,7 +11,9 @@ use std::process::Command;
 use std::time::Instant;
 
 use crate::install::{self, Missing};
-use crate::process::{build_for_tests, built_for_tests, cargo, found, passes, passes_aside, passes_reading};
+use crate::process::{
+    build_for_tests, built_for_tests, cargo, found, optimised_simulator, passes, passes_aside, passes_reading,
+};
 use crate::tally::{Outcome, Tally};
 use crate::{check_install, fuzz, lint};
 
@@ -56,7 +58,7 @@ pub(crate) fn run(args: &Args) -> bool {
         rust.merge(real_time_tests());
     }
     if args.rust_only {
-        rust.merge(rust_tests(passes_reading, &[SIMULATED]));
+        rust.merge(simulated_tests(passes_reading));
     }
     let can_fuzz = !missing.iter().any(|Missing { what, .. }| *what == install::FUZZER);
     let beside = everything.then(|| {
@@ -120,19 +122,31 @@ fn real_time_tests() -> Tally {
     ];
     let runnable = conditional.iter().filter(|(_, can_run)| *can_run).map(|(filter, _)| *filter);
     let skips = runnable.clone().chain([SIMULATED]).flat_map(|filter| ["--skip", filter]);
-    let mut tally = rust_tests(passes_reading, &skips.collect::<Vec<_>>());
+    let mut tally = rust_tests(passes_reading, unoptimised(), &skips.collect::<Vec<_>>());
     let chosen: Vec<&str> = ["--include-ignored"].into_iter().chain(runnable).collect();
     if chosen.len() > 1 {
-        tally.merge(rust_tests(passes_reading, &chosen));
+        tally.merge(rust_tests(passes_reading, unoptimised(), &chosen));
     }
     tally
 }
 
-/// Those of the Rust tests that the words for the test harness choose.
-fn rust_tests(run: fn(Command, &mut dyn FnMut(&str)) -> bool, chosen: &[&str]) -> Tally {
+fn unoptimised() -> Command {
+    cargo(&["test", "--all-features"])
+}
+
+/// The simulator's integration tests, and the unit tests on simulated time.
+fn simulated_tests(run: fn(Command, &mut dyn FnMut(&str)) -> bool) -> Tally {
+    let mut unit_tests = unoptimised();
+    unit_tests.arg("--lib");
+    let mut tally = rust_tests(run, optimised_simulator(), &[SIMULATED]);
+    tally.merge(rust_tests(run, unit_tests, &[SIMULATED]));
+    tally
+}
+
+/// Those of `tests` that the arguments for the test harness choose.
+fn rust_tests(run: fn(Command, &mut dyn FnMut(&str)) -> bool, mut tests: Command, chosen: &[&str]) -> Tally {
     let mut tally = Tally::default();
-    let mut tests = cargo(&["test", "--all-features", "--no-fail-fast", "--"]);
-    tests.args(chosen);
+    tests.args(["--no-fail-fast", "--"]).args(chosen);
     if let Some(classpath) = install::java_messages() {
         tests.env("OTTLA_JAVA_MESSAGES_CP", classpath);
     }
@@ -145,7 +159,7 @@ fn rust_tests(run: fn(Command, &mut dyn FnMut(&str)) -> bool, chosen: &[&str]) -
 
 /// Runs the simulated clusters, and the fuzz targets unless nothing here can build them. Returns a tally for each.
 fn simulate_and_fuzz(fuzzers: Option<Result<PathBuf, String>>) -> (Tally, Tally) {
-    let simulated = rust_tests(passes_aside, &[SIMULATED]);
+    let simulated = simulated_tests(passes_aside);
     let mut fuzzed = Tally::default();
     match fuzzers.map(|built| built.and_then(|_| fuzz::briefly())) {
         Some(Ok(tally)) => fuzzed = tally,
