@@ -691,3 +691,7 @@ mod turns;
 #[cfg(test)]
 #[path = "node/session_test.rs"]
 mod session;
+
+#[cfg(test)]
+#[path = "node/monitoring_test.rs"]
+mod monitoring_test;

@@ -70,7 +70,8 @@ fn every_call() -> impl DoubleEndedIterator<Item = Call> {
     [false, true].into_iter().flat_map(|is_controller| {
         let served =
             APIS.iter().chain(PRIVATE).filter(move |entry| listener(is_controller, "").serves(entry.on));
-        served.flat_map(move |entry| {
+        // The APIs of client metrics need no rights, and this node has no receiver for them.
+        served.filter(|entry| !registry::CLIENT_METRICS.contains(&entry.key)).flat_map(move |entry| {
             entry.versions.clone().map(move |version| Call { is_controller, key: entry.key, version })
         })
     })
