@@ -1,46 +1,36 @@
-//! `ottla docker-start`: a node as Kafka's container image starts one, from `KAFKA_…` variables.
+//! `ottla docker-start`: runs a node that is configured like `apache/kafka`, `confluentinc/cp-kafka` or `bitnami/kafka`.
 //!
-//! The same as `/etc/kafka/docker/run` in Kafka's image, and done when the program is called by that name. Settings come from,
-//! the later wins: `/mnt/shared/config/server.properties` if it is mounted; the environment, where `KAFKA_NODE_ID` means
-//! `node.id` (`__` stands for `_` and `___` for `-`); `KEY=VALUE` arguments, which are variables too. If none of them says which node of
-//! which cluster this is, the rest is as in the image's own single node on localhost:9092. Directories are formatted at the first start,
-//! for `CLUSTER_ID`.
+//! Properties come from the image's defaults, a mounted `server.properties`, `KAFKA_…` variables and `KEY=VALUE` arguments. Later
+//! sources override earlier ones. New directories are formatted at the first start.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Args;
 
-use super::{CliError, Environment, docker_secrets, read_properties, start};
-use crate::config::{Props, Setup};
-use crate::env::Env;
+use super::docker_variables::non_blank;
+use super::docker_volumes::{Backing, Mounts, choose_log_dir};
+use super::format::java_date;
+use super::start::{self, Announcement, Bootstrap};
+use super::{CliError, Environment, docker_bitnami, docker_secrets, docker_variables, read_properties};
+use crate::config::directories::MetaProperties;
+use crate::config::endpoint::split_host_port;
+use crate::config::property::split_list;
+use crate::config::{Props, Setup, file};
+use crate::env::disk::replace_secret_file;
+use crate::env::{Disk, Env};
 
-/// What the image is asked for by name.
+/// The command of `apache/kafka`. Called by this name, the binary runs `docker-start`.
 pub(super) const CALLED: &str = "/etc/kafka/docker/run";
-/// Where a configuration may be mounted.
+/// Where `apache/kafka` takes a mounted configuration file from.
 const MOUNTED: &str = "/mnt/shared/config/server.properties";
-/// The cluster that a node belongs to if nothing is said, as in Kafka's image.
+/// The default cluster ID of `apache/kafka`.
 const CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
-/// Beginnings of variables that state settings; the first that fits counts. The longer one is that of another known image.
-const PREFIXES: [&str; 2] = ["KAFKA_CFG_", "KAFKA_"];
-/// Variables that are for the image's scripts and for Java.
-const NO_SETTINGS: [&str; 12] = [
-    "KAFKA_VERSION",
-    "KAFKA_HEAP_OPTS",
-    "KAFKA_LOG4J_OPTS",
-    "KAFKA_OPTS",
-    "KAFKA_JMX_OPTS",
-    "KAFKA_JVM_PERFORMANCE_OPTS",
-    "KAFKA_GC_LOG_OPTS",
-    "KAFKA_LOG4J_ROOT_LOGLEVEL",
-    "KAFKA_LOG4J_LOGGERS",
-    "KAFKA_TOOLS_LOG4J_LOGLEVEL",
-    "KAFKA_JMX_HOSTNAME",
-    "KAFKA_KRAFT_CLUSTER_ID",
-];
-/// Settings of a node that somebody has configured: one of them at least.
-const WHOSE_NODE: [&str; 6] = [
+/// The image sets this variable to the default of `http.listener`. Outside the image, `docker-start` opens no HTTP port by default.
+const IMAGE_HTTP_LISTENER: &str = "OTTLA_IMAGE_HTTP_LISTENER";
+/// A node with none of these properties is a single node on localhost:9092.
+const IDENTITY_KEYS: [&str; 6] = [
     "process.roles",
     "node.id",
     "broker.id",
@@ -48,9 +38,7 @@ const WHOSE_NODE: [&str; 6] = [
     "controller.quorum.bootstrap.servers",
     "zookeeper.connect",
 ];
-/// What the image does if nothing is stated. In Kafka's image none of it counts beside anything that is, and a container that is
-/// only told its advertised.listeners does not start.
-const DEFAULTS: [(&str, &str); 16] = [
+const SINGLE_NODE: [(&str, &str); 7] = [
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
     ("controller.quorum.voters", "1@localhost:9093"),
@@ -58,8 +46,9 @@ const DEFAULTS: [(&str, &str); 16] = [
     ("advertised.listeners", "PLAINTEXT://localhost:9092"),
     ("inter.broker.listener.name", "PLAINTEXT"),
     ("controller.listener.names", "CONTROLLER"),
-    // `log.dirs` would win over a `log.dir` that somebody states.
-    ("log.dir", "/tmp/kraft-combined-logs"),
+];
+/// The values of Kafka's packaged `server.properties`. They apply to the single node, and to every node in Bitnami's image.
+const PACKAGED: [(&str, &str); 8] = [
     ("num.partitions", "1"),
     ("num.recovery.threads.per.data.dir", "2"),
     ("offsets.topic.replication.factor", "1"),
@@ -70,15 +59,15 @@ const DEFAULTS: [(&str, &str); 16] = [
     ("log.retention.hours", "168"),
 ];
 
-/// What may be said to `ottla docker-start`.
+/// The arguments of `ottla docker-start`.
 #[derive(Args, Clone, Debug, Default)]
 pub struct DockerStartArgs {
-    /// Variables that win over the environment, as KAFKA_NODE_ID=2
+    /// Variables that override the environment, such as KAFKA_NODE_ID=2
     #[arg(value_name = "KEY=VALUE")]
     pub variables: Vec<String>,
 }
 
-/// Runs a node until it is told to stop.
+/// Runs a node until it receives a signal to stop.
 pub(super) fn run(
     env: &Env,
     args: &DockerStartArgs,
@@ -86,284 +75,227 @@ pub(super) fn run(
 ) -> Result<ExitCode, CliError> {
     let environment = with_arguments(args, environment)?;
     super::logging::init(None, &environment, Arc::clone(&env.clock)).map_err(CliError::Other)?;
-    start::run_node(env, &prepare(env, &environment, Path::new(MOUNTED))?)
+    let config = ContainerConfig::new(env, &environment, &config_file(&*env.disk, &environment)?)?;
+    config.write_client_files(env);
+    let may_be_ephemeral = config.chose_log_dir || environment.contains_key(IMAGE_HTTP_LISTENER);
+    let setup = config.into_setup(env, &environment)?;
+    let mounts = Mounts::read(&*env.disk);
+    let is_ephemeral = setup.log_directories.iter().any(|dir| mounts.backing(&dir.path) != Backing::Volume);
+    let announcement = Announcement {
+        is_ephemeral: may_be_ephemeral && is_ephemeral,
+        // Testcontainers for Python waits for the first line in KRaft mode, and for the second otherwise.
+        ready_lines: vec![
+            "Kafka Server started".to_owned(),
+            format!("[KafkaServer id={}] started", setup.config.node_id),
+        ],
+    };
+    start::run_node(env, &setup, &announcement)
+}
+
+/// `ottla docker-configure`: writes the properties that `docker-start` would use to `path`.
+pub(super) fn configure(env: &Env, path: &Path, environment: &Environment) -> Result<ExitCode, CliError> {
+    super::logging::init(None, environment, Arc::clone(&env.clock)).map_err(CliError::Other)?;
+    let config = ContainerConfig::new(env, environment, &config_file(&*env.disk, environment)?)?;
+    for warning in &config.warnings {
+        tracing::warn!("{warning}");
+    }
+    write_properties(env, path, &config.props)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prepares a node from the environment and from the configuration file at `mounted`, if that exists.
+pub fn prepare(env: &Env, environment: &Environment, mounted: &Path) -> Result<Setup, CliError> {
+    ContainerConfig::new(env, environment, mounted)?.into_setup(env, environment)
 }
 
 fn with_arguments(args: &DockerStartArgs, environment: &Environment) -> Result<Environment, CliError> {
     let mut environment = environment.clone();
     for text in &args.variables {
         let (key, value) = text.split_once('=').ok_or_else(|| {
-            CliError::Other(format!("Invalid argument {}: it is KEY=VALUE", super::without_value(text)))
+            CliError::Other(format!("Invalid argument {}: expected KEY=VALUE", super::without_value(text)))
         })?;
         environment.insert(key.to_owned(), value.to_owned());
     }
     Ok(environment)
 }
 
-/// Everything a node needs, from the environment and from the file that may be mounted at `mounted`.
-pub fn prepare(env: &Env, environment: &Environment, mounted: &Path) -> Result<Setup, CliError> {
-    let mut stated = stated(environment)?;
-    docker_secrets::expand(&*env.disk, Path::new(docker_secrets::DIRECTORY), &mut stated)?;
-    let file = env.disk.metadata(mounted).is_ok().then_some(mounted);
-    let is_configured = file.is_some() || WHOSE_NODE.iter().any(|key| stated.contains_key(*key));
-    let mut all = match is_configured {
-        true => Props::new(),
-        false => DEFAULTS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
-    };
-    let stated = read_properties(env, file, stated, environment)?;
-    all.extend(stated.clone());
-    if !is_configured {
-        start::advertise_here(&mut all, &stated);
+/// Returns the path of the configuration file, which exists only if one is mounted.
+fn config_file(disk: &dyn Disk, environment: &Environment) -> Result<PathBuf, CliError> {
+    if let Some(path) = non_blank(environment, "OTTLA_CONFIG_FILE").map(PathBuf::from) {
+        return match disk.metadata(&path) {
+            Ok(_) => Ok(path),
+            Err(error) => {
+                Err(CliError::Other(format!("Cannot read OTTLA_CONFIG_FILE {}: {error}", path.display())))
+            }
+        };
     }
-    complete(&mut all);
-    let cluster_id = ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
-    let cluster_id = cluster_id.iter().filter_map(|name| environment.get(*name)).map(|id| id.trim());
-    let cluster_id = cluster_id.into_iter().find(|id| !id.is_empty()).unwrap_or(CLUSTER_ID);
-    start::assemble(env, all.clone(), &all, Some(cluster_id), environment)
+    let bitnami = docker_bitnami::CONFIG_DIRS.map(|dir| Path::new(dir).join("server.properties"));
+    let mut paths = [PathBuf::from(MOUNTED)].into_iter().chain(bitnami);
+    Ok(paths.find(|path| disk.exists(path)).unwrap_or_else(|| MOUNTED.into()))
 }
 
-/// The settings that the environment states.
-fn stated(environment: &Environment) -> Result<Props, CliError> {
-    let mut stated = Props::new();
-    // The environment is ordered, and so KAFKA_CFG_X comes before KAFKA_X, which wins.
-    let variables = environment.iter().filter(|(name, _)| !NO_SETTINGS.contains(&name.as_str()));
-    for (name, value) in variables {
-        if let Some(rest) = PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix)) {
-            stated.insert(key_of(rest), value.clone());
+fn write_properties(env: &Env, path: &Path, props: &Props) -> Result<(), CliError> {
+    let text = file::write(props, "Generated from the container's environment", &java_date(env.clock.now()));
+    replace_secret_file(&*env.disk, path, text.as_bytes())
+        .map_err(|error| CliError::Other(format!("Cannot write {}: {error}", path.display())))
+}
+
+/// A container's configuration, with the image's defaults applied.
+struct ContainerConfig {
+    props: Props,
+    security: docker_bitnami::Security,
+    /// True if the configuration names no log directory.
+    chose_log_dir: bool,
+    warnings: Vec<String>,
+}
+
+impl ContainerConfig {
+    fn new(env: &Env, environment: &Environment, mounted: &Path) -> Result<ContainerConfig, CliError> {
+        let disk = &*env.disk;
+        let mut variables = docker_variables::properties(environment)?;
+        docker_secrets::expand(disk, Path::new(docker_secrets::DIRECTORY), &mut variables)?;
+        let file = disk.exists(mounted).then_some(mounted);
+        let is_single_node = file.is_none() && !IDENTITY_KEYS.iter().any(|key| variables.contains_key(*key));
+        let is_bitnami = docker_bitnami::is_used(environment);
+        let explicit = read_properties(env, file, variables, environment)?;
+        let (mut props, mut warnings) = (explicit.clone(), Vec::new());
+        if is_single_node {
+            set_defaults(&mut props, SINGLE_NODE.into_iter().chain(PACKAGED));
+            start::advertise_here(&mut props, &explicit);
+        } else if is_bitnami && file.is_none() {
+            set_bitnami_defaults(&mut props, &mut warnings);
+        }
+        derive_listeners(&mut props);
+        derive_voters(&mut props);
+        let security = match is_bitnami {
+            true => docker_bitnami::Inputs { disk, environment, props: &props }.security()?,
+            false => docker_bitnami::Security::default(),
+        };
+        set_defaults(&mut props, security.server.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+        if let Some(address) = non_blank(environment, IMAGE_HTTP_LISTENER) {
+            // Containers that share a network namespace compete for the port.
+            set_defaults(&mut props, [("http.listener", address), ("http.listener.fallback", "true")]);
+        }
+        let chose_log_dir = !props.contains_key("log.dirs") && !props.contains_key("log.dir");
+        if chose_log_dir {
+            let fallback = if is_single_node { "/tmp/kraft-combined-logs" } else { "/tmp/kafka-logs" };
+            let dir = choose_log_dir(disk, &Mounts::read(disk), fallback, &mut warnings);
+            props.insert("log.dir".to_owned(), dir);
+        }
+        Ok(ContainerConfig { props, security, chose_log_dir, warnings })
+    }
+
+    /// Writes the client properties that Bitnami's image provides, unless they are mounted.
+    fn write_client_files(&self, env: &Env) {
+        let [_, dir] = docker_bitnami::CONFIG_DIRS.map(Path::new);
+        let is_placeholder = |path: &PathBuf| env.disk.metadata(path).is_ok_and(|file| file.len == 0);
+        let paths = ["producer.properties", "consumer.properties"].map(|name| dir.join(name));
+        for path in paths.into_iter().filter(|path| !self.security.client.is_empty() && is_placeholder(path))
+        {
+            if let Err(error) = write_properties(env, &path, &self.security.client) {
+                tracing::warn!("{error}");
+            }
         }
     }
-    // The image takes an empty variable for one that is not set, where it looks at them itself.
-    stated.retain(|key, value| !key.ends_with("listeners") || !value.trim().is_empty());
-    let is_controller_only = stated.get("process.roles").is_some_and(|roles| roles.trim() == "controller");
-    if is_controller_only && stated.contains_key("advertised.listeners") {
-        return Err(CliError::Other(
-            "KAFKA_ADVERTISED_LISTENERS is not for a node that is a controller only".to_owned(),
-        ));
-    }
-    Ok(stated)
-}
 
-/// `NODE_ID` is `node.id`; of underscores two stand for one, and three for a hyphen.
-fn key_of(name: &str) -> String {
-    let mut key = String::new();
-    let mut rest = name;
-    while let Some(at) = rest.find('_') {
-        key.push_str(&rest[..at]);
-        rest = &rest[at..];
-        let count = rest.len() - rest.trim_start_matches('_').len();
-        let (separator, taken) = match count {
-            1 => ('.', 1),
-            2 => ('_', 2),
-            _ => ('-', 3),
+    fn into_setup(self, env: &Env, environment: &Environment) -> Result<Setup, CliError> {
+        let variables = ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID", "KAFKA_CLUSTER_ID"];
+        let given = variables.iter().find_map(|name| non_blank(environment, name)).map(str::to_owned);
+        let cluster_id = given.or_else(|| self.stored_cluster_id(&*env.disk));
+        let bootstrap = Bootstrap {
+            cluster_id: Some(cluster_id.as_deref().unwrap_or(CLUSTER_ID)),
+            scram_users: &self.security.scram_users,
+            initial_controllers: non_blank(environment, "KAFKA_INITIAL_CONTROLLERS"),
         };
-        key.push(separator);
-        rest = &rest[taken..];
+        let mut setup = start::assemble(env, self.props.clone(), &self.props, &bootstrap, environment)?;
+        setup.warnings.extend(self.warnings);
+        Ok(setup)
     }
-    key.push_str(rest);
-    key.to_lowercase()
+
+    /// The cluster ID of directories that are already formatted, for example with a random ID by an init script.
+    fn stored_cluster_id(&self, disk: &dyn Disk) -> Option<String> {
+        let log_dirs = self.props.get("log.dirs").or(self.props.get("log.dir"));
+        let dirs =
+            self.props.get("metadata.log.dir").into_iter().chain(log_dirs).flat_map(|dirs| split_list(dirs));
+        dirs.filter_map(|dir| MetaProperties::read(disk, Path::new(&dir)).ok()?)
+            .map(|meta| meta.cluster_id)
+            .next()
+    }
 }
 
-/// Listeners follow from what is advertised, where only that is stated: on every address.
-fn complete(all: &mut Props) {
-    let derived = match (all.get("listeners"), all.get("advertised.listeners")) {
-        (None, Some(advertised)) => advertised.split(',').map(on_every_address).collect::<Vec<_>>().join(","),
-        _ => return,
-    };
-    all.insert("listeners".to_owned(), derived);
+fn set_defaults<'a>(props: &mut Props, defaults: impl IntoIterator<Item = (&'a str, &'a str)>) {
+    for (key, value) in defaults {
+        props.entry(key.to_owned()).or_insert_with(|| value.to_owned());
+    }
 }
 
-/// `PLAINTEXT://broker-1:9092` as `PLAINTEXT://0.0.0.0:9092`.
+fn list(props: &Props, key: &str) -> Vec<String> {
+    props.get(key).map(|text| split_list(text)).unwrap_or_default()
+}
+
+fn has_role(props: &Props, role: &str) -> bool {
+    list(props, "process.roles").iter().any(|own| own == role)
+}
+
+fn set_bitnami_defaults(props: &mut Props, warnings: &mut Vec<String>) {
+    let quorum =
+        [list(props, "controller.quorum.voters"), list(props, "controller.quorum.bootstrap.servers")];
+    let has_peers = quorum.iter().any(|controllers| controllers.len() > 1);
+    if has_peers && has_role(props, "broker") && !props.contains_key("offsets.topic.replication.factor") {
+        warnings.push(
+            "offsets.topic.replication.factor defaults to 1, as in bitnami/kafka, so consumer groups stall while a broker is down. \
+             Set KAFKA_CFG_OFFSETS_TOPIC_REPLICATION_FACTOR before the first group is used."
+                .to_owned(),
+        );
+    }
+    set_defaults(props, PACKAGED.into_iter().chain([("controller.listener.names", "CONTROLLER")]));
+    match (has_role(props, "controller"), has_role(props, "broker")) {
+        (true, true) => set_defaults(props, [("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093")]),
+        (true, false) => set_defaults(props, [("listeners", "CONTROLLER://:9093")]),
+        (false, _) => {}
+    }
+}
+
+/// Listens on every address at the advertised ports if `listeners` is not set.
+fn derive_listeners(props: &mut Props) {
+    if let Some(advertised) = props.get("advertised.listeners") {
+        let derived = advertised.split(',').map(on_every_address).collect::<Vec<_>>().join(",");
+        set_defaults(props, [("listeners", derived.as_str())]);
+    }
+}
+
+/// Turns `PLAINTEXT://broker-1:9092` into `PLAINTEXT://0.0.0.0:9092`.
 fn on_every_address(listener: &str) -> String {
     let parts = listener.split_once("://").and_then(|(name, address)| {
         let (_, port) = address.rsplit_once(':')?;
         Some(format!("{}://0.0.0.0:{port}", name.trim()))
     });
-    // What cannot be read is left for the check of the configuration to name.
+    // The validation of the configuration reports a malformed listener.
     parts.unwrap_or_else(|| listener.to_owned())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn environment(pairs: &[(&str, &str)]) -> Environment {
-        pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
+/// Makes a controller the only voter if no quorum is configured.
+fn derive_voters(props: &mut Props) {
+    let has_quorum = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"]
+        .iter()
+        .any(|key| !list(props, key).is_empty());
+    if has_quorum || !has_role(props, "controller") {
+        return;
     }
-
-    #[test]
-    fn names_of_variables_are_those_of_settings() {
-        for (name, key) in [
-            ("NODE_ID", "node.id"),
-            ("LISTENER_NAME_TC-0_SSL_KEY__PASSWORD", "listener.name.tc-0.ssl.key_password"),
-            ("A___B__C_D", "a-b_c.d"),
-            ("PLAIN", "plain"),
-        ] {
-            assert_eq!(key_of(name), key);
-        }
-        let stated = stated(&environment(&[
-            ("KAFKA_HEAP_OPTS", "-Xmx1G"),
-            ("KAFKA_CFG_NODE_ID", "7"),
-            ("KAFKA_CFG_NUM_PARTITIONS", "3"),
-            ("KAFKA_NODE_ID", "8"),
-            ("PATH", "/bin"),
-        ]));
-        let stated = stated.expect("settings");
-        let expected = [("node.id", "8"), ("num.partitions", "3")];
-        assert_eq!(stated, expected.map(|(k, v)| (k.to_owned(), v.to_owned())).into());
-    }
-
-    #[test]
-    fn a_container_is_what_its_environment_says() {
-        let (env, dir) = (Env::os(), tempfile::tempdir().expect("a directory"));
-        let data = dir.path().join("data").display().to_string();
-        let none = dir.path().join("none");
-        let pairs = [
-            ("KAFKA_NODE_ID", "2"),
-            ("KAFKA_PROCESS_ROLES", "broker,controller"),
-            ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://broker-2:9092"),
-            ("KAFKA_LISTENERS", "PLAINTEXT://:9092,CONTROLLER://:9093"),
-            ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),
-            ("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@broker-1:9093,2@broker-2:9093,3@broker-3:9093"),
-            ("KAFKA_LOG_DIRS", data.as_str()),
-        ];
-        let setup = prepare(&env, &environment(&pairs), &none).expect("a node");
-        assert_eq!((setup.config.node_id, setup.cluster_id.as_str()), (2, CLUSTER_ID));
-        assert!(setup.warnings.is_empty(), "{:?}", setup.warnings);
-        assert_eq!(setup.config.offsets_topic_replication_factor, 3, "the image's own settings do not count");
-        // Started again, and with a file beside the environment, which wins.
-        let mounted = dir.path().join("server.properties");
-        let text = b"num.partitions=5\nnode.id=9\n";
-        crate::env::disk::replace_file(&*env.disk, &mounted, text).expect("written");
-        let again = prepare(&env, &environment(&pairs), &mounted).expect("the same node");
-        assert_eq!((again.config.num_partitions, again.config.node_id), (5, 2));
-        assert_eq!(again.log_directories, setup.log_directories);
-
-        let mut other = environment(&pairs);
-        other.insert("CLUSTER_ID".to_owned(), "AAAAAAAAQACAAAAAAAAAAQ".to_owned());
-        let refused = prepare(&env, &other, &none).map(|_| ()).expect_err("another cluster");
-        assert!(refused.to_string().contains("cluster.id"), "{refused}");
-    }
-
-    #[test]
-    fn a_single_node_is_told_no_more_than_what_is_to_be_different() {
-        let (env, dir) = (Env::os(), tempfile::tempdir().expect("a directory"));
-        let (data, none) = (dir.path().join("data").display().to_string(), dir.path().join("none"));
-        let mut pairs = vec![
-            ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://my-host:19092"),
-            ("KAFKA_LOG_DIRS", data.as_str()),
-        ];
-        let setup = prepare(&env, &environment(&pairs), &none).expect("a node");
-        assert_eq!(setup.config.advertised_listeners[0].to_string(), "PLAINTEXT://my-host:19092");
-        assert_eq!((setup.config.node_id, setup.config.offsets_topic_replication_factor), (1, 1));
-        let listeners =
-            [("KAFKA_LISTENERS", "PLAINTEXT://:19092,CONTROLLER://:9093"), ("KAFKA_LOG_DIRS", data.as_str())];
-        let setup = prepare(&env, &environment(&listeners), &none).expect("a node");
-        assert_eq!(setup.config.advertised_listeners[0].to_string(), "PLAINTEXT://localhost:19092");
-        let other = dir.path().join("other").display().to_string();
-        let setup = prepare(&env, &environment(&[("KAFKA_LOG_DIR", other.as_str())]), &none).expect("a node");
-        // Not below /tmp, which goes with the container.
-        assert_eq!(setup.log_directories[0].path, Path::new(&other));
-        // One of several would be a cluster of its own.
-        pairs.push(("KAFKA_NODE_ID", "2"));
-        let refused = prepare(&env, &environment(&pairs), &none).map(|_| ()).expect_err("half a node");
-        assert!(refused.to_string().contains("process.roles"), "{refused}");
-    }
-
-    #[test]
-    fn variables_may_refer_to_what_stands_elsewhere() {
-        let (env, dir) = (Env::os(), tempfile::tempdir().expect("a directory"));
-        let data = dir.path().join("data").display().to_string();
-        let pairs = [
-            ("KAFKA_CONFIG_PROVIDERS", "env"),
-            (
-                "KAFKA_CONFIG_PROVIDERS_ENV_CLASS",
-                "org.apache.kafka.common.config.provider.EnvVarConfigProvider",
-            ),
-            ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://${env:POD_NAME}:9092"),
-            ("KAFKA_LOG_DIRS", data.as_str()),
-            ("POD_NAME", "broker-1"),
-        ];
-        let setup = prepare(&env, &environment(&pairs), &dir.path().join("none")).expect("a node");
-        assert_eq!(setup.config.advertised_listeners[0].to_string(), "PLAINTEXT://broker-1:9092");
-    }
-
-    /// The nodes of the compose file, each by its environment.
-    fn composed() -> Vec<Environment> {
-        let (mut common, mut nodes) = (Environment::new(), Vec::<Environment>::new());
-        for line in include_str!("../../docker/compose.yaml").lines() {
-            let Some((key, value)) = line.trim().split_once(": ") else { continue };
-            if key == "KAFKA_NODE_ID" {
-                nodes.push(common.clone());
-            }
-            if key == "CLUSTER_ID" || key.starts_with("KAFKA_") {
-                nodes.last_mut().unwrap_or(&mut common).insert(key.to_owned(), value.to_owned());
-            }
-        }
-        nodes
-    }
-
-    #[test]
-    fn the_nodes_of_the_compose_file_are_a_cluster() {
-        let (env, dir) = (Env::os(), tempfile::tempdir().expect("a directory"));
-        let mut ids = Vec::new();
-        for mut node in composed() {
-            let data = dir.path().join(&node["KAFKA_NODE_ID"]).display().to_string();
-            let inside = node.insert("KAFKA_LOG_DIRS".to_owned(), data);
-            assert!(inside.is_some_and(|path| path.starts_with("/var/lib/ottla/")), "it is on the volume");
-            let setup = prepare(&env, &node, &dir.path().join("none")).expect("a node");
-            assert!(setup.warnings.is_empty(), "{:?}", setup.warnings);
-            assert_eq!(setup.cluster_id, node["CLUSTER_ID"]);
-            let config = &setup.config;
-            let voter = config.controller_quorum_voters.iter().find(|voter| voter.id == config.node_id);
-            let listener = config.controller_listeners.first();
-            assert_eq!(voter.map(|voter| voter.port), listener.map(|listener| listener.port));
-            assert_eq!((config.default_replication_factor, config.min_insync_replicas), (3, 2));
-            ids.push(config.node_id);
-        }
-        assert_eq!(ids, [1, 2, 3]);
-    }
-
-    #[test]
-    fn the_image_is_made_once_of_all_that_is_compiled() {
-        let composed = include_str!("../../docker/compose.yaml");
-        assert_eq!(composed.matches("build:").count(), 1, "two services may not export one image");
-        assert!(composed.contains("\nname: ottla\n"), "else it is named after the directory");
-        let compiler = concat!("FROM rust:", env!("CARGO_PKG_RUST_VERSION"), "-alpine ");
-        assert!(include_str!("../../docker/Dockerfile").contains(compiler), "not {compiler}");
-        let let_in: Vec<&str> = include_str!("../../.dockerignore").lines().collect();
-        for path in include_str!("../../Cargo.toml").split("path = \"").skip(1) {
-            let top = path.split(['/', '"']).next().unwrap_or_default();
-            assert!(let_in.contains(&format!("!{top}").as_str()), "{top} is not in .dockerignore");
-        }
-    }
-
-    #[test]
-    fn the_image_has_the_directories_that_volumes_are_mounted_at() {
-        // A new volume belongs to whom the image's directory does, or to root where it has none.
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("docker/rootfs");
-        for dir in ["var/lib/ottla", "var/lib/kafka/data"] {
-            assert!(Env::os().disk.exists(&root.join(dir).join(".keep")), "{dir}");
-        }
-        // OpenShift runs every container as a user of its own, in group 0. So does `docker run --user 2000`.
-        // Any user writes in /tmp, and in a file system that is mounted there: it is root's, and gets the directory's mode.
-        for copied in ["--chown=1000:0 --chmod=775 docker/rootfs/ /", "--chmod=1777 docker/for-all/ /"] {
-            let is_copied = |line: &str| line.strip_prefix("COPY ") == Some(copied);
-            assert!(include_str!("../../docker/Dockerfile").lines().any(is_copied), "{copied}");
-        }
-        assert!(Env::os().disk.exists(&root.with_file_name("for-all/tmp/.keep")));
-    }
-
-    #[test]
-    fn listeners_follow_from_what_is_advertised_and_controllers_advertise_nothing() {
-        let mut all: Props = [("advertised.listeners".to_owned(), "A://[::1]:1, B://b:2".to_owned())].into();
-        complete(&mut all);
-        assert_eq!(all["listeners"], "A://0.0.0.0:1,B://0.0.0.0:2");
-        let pairs = [("KAFKA_PROCESS_ROLES", "controller"), ("KAFKA_ADVERTISED_LISTENERS", "A://a:1")];
-        assert!(stated(&environment(&pairs)).is_err());
-        let empty = [("KAFKA_PROCESS_ROLES", "controller"), ("KAFKA_ADVERTISED_LISTENERS", "")];
-        assert_eq!(stated(&environment(&empty)).expect("settings").len(), 1);
-        let args = DockerStartArgs { variables: vec!["KAFKA_NODE_ID=4".to_owned()] };
-        let with = with_arguments(&args, &environment(&[("KAFKA_NODE_ID", "3")])).expect("variables");
-        assert_eq!(with["KAFKA_NODE_ID"], "4");
-    }
+    let controller_name = list(props, "controller.listener.names").into_iter().next().unwrap_or_default();
+    let voter = list(props, "listeners").iter().find_map(|listener| {
+        let (_, address) =
+            listener.split_once("://").filter(|(name, _)| name.eq_ignore_ascii_case(&controller_name))?;
+        let (host, port) = split_host_port(address)?;
+        let id = props.get("node.id").or(props.get("broker.id"))?.trim();
+        Some(match host.as_deref() {
+            None | Some("0.0.0.0" | "::") => format!("{id}@localhost:{port}"),
+            Some(_) => format!("{id}@{address}"),
+        })
+    });
+    props.extend(voter.map(|voter| ("controller.quorum.voters".to_owned(), voter)));
 }
+
+#[cfg(test)]
+#[path = "docker_start_test.rs"]
+mod tests;

@@ -5,8 +5,11 @@
 
 mod commands;
 mod dev_cluster;
+mod docker_bitnami;
 mod docker_secrets;
 pub mod docker_start;
+mod docker_variables;
+mod docker_volumes;
 pub mod format;
 mod info;
 mod kafka_tools;
@@ -50,8 +53,11 @@ enum Command {
     Start(start::StartArgs),
     /// Run a cluster of several nodes on this machine, for trying and testing
     DevCluster(dev_cluster::DevClusterArgs),
-    /// Run a node in a container, from KAFKA_… variables, as Kafka's image does
+    /// Run a node that is configured by KAFKA_… variables, as in Kafka's container images
     DockerStart(docker_start::DockerStartArgs),
+    /// Write the properties that docker-start would use to a file
+    #[command(hide = true)]
+    DockerConfigure { file: PathBuf },
     /// Format storage directories, as kafka-storage does
     Format(format::FormatArgs),
     /// Say whose the storage directories are
@@ -128,6 +134,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Start(args) => start::run(&env, &args, &environment),
         Command::DevCluster(args) => dev_cluster::run(&env, &args),
         Command::DockerStart(args) => docker_start::run(&env, &args, &environment),
+        Command::DockerConfigure { file } => docker_start::configure(&env, &file, &environment),
         Command::Format(args) => format::run(&env, &args, &environment, &mut |line| println!("{line}")),
         Command::Info(args) => info::run(&env, &args.config, &environment, &mut |line| println!("{line}")),
         Command::Mend(args) => mend::run(&env, &args, &environment, &mut |line| println!("{line}")),

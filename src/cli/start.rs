@@ -72,11 +72,31 @@ pub struct StartArgs {
 pub(super) fn run(env: &Env, args: &StartArgs, environment: &Environment) -> Result<ExitCode, CliError> {
     super::logging::init(args.log.as_deref(), environment, Arc::clone(&env.clock))
         .map_err(CliError::Other)?;
-    run_node(env, &prepare(env, args, environment)?)
+    run_node(env, &prepare(env, args, environment)?, &Announcement::default())
+}
+
+/// What a node in a container prints in addition to, or in place of, the usual lines.
+#[derive(Default)]
+pub(super) struct Announcement {
+    /// The data is removed with the container.
+    pub(super) is_ephemeral: bool,
+    /// Lines that are logged when the node is ready.
+    pub(super) ready_lines: Vec<String>,
+}
+
+/// What new directories are formatted with.
+#[derive(Default)]
+pub(super) struct Bootstrap<'a> {
+    /// Formatted directories must have this ID too.
+    pub(super) cluster_id: Option<&'a str>,
+    /// Arguments of `--add-scram`.
+    pub(super) scram_users: &'a [String],
+    /// The argument of `--initial-controllers`.
+    pub(super) initial_controllers: Option<&'a str>,
 }
 
 /// Runs the node of `setup` until it is told to stop.
-pub(super) fn run_node(env: &Env, setup: &Setup) -> Result<ExitCode, CliError> {
+pub(super) fn run_node(env: &Env, setup: &Setup, announcement: &Announcement) -> Result<ExitCode, CliError> {
     let wrong_clock = wrong_clock(env, &setup.metadata_directory.path);
     for warning in setup.warnings.iter().chain(&wrong_clock) {
         tracing::warn!("{warning}");
@@ -105,7 +125,7 @@ pub(super) fn run_node(env: &Env, setup: &Setup) -> Result<ExitCode, CliError> {
         .map_err(no_threads)?;
     let threads = Threads { main: runtime.handle().clone(), vital: vital.handle().clone() };
     let env = Env { tasks: Tasks::os_on(threads), ..env.clone() };
-    let outcome = runtime.block_on(serve(&env, setup));
+    let outcome = runtime.block_on(serve(&env, setup, announcement));
     // What still blocks (a removal of files, say) must not hold up the end.
     runtime.shutdown_timeout(STOP_PATIENCE);
     vital.shutdown_timeout(STOP_PATIENCE);
@@ -113,12 +133,12 @@ pub(super) fn run_node(env: &Env, setup: &Setup) -> Result<ExitCode, CliError> {
 }
 
 /// Runs the node until it is told to stop, or cannot go on.
-async fn serve(env: &Env, setup: &Setup) -> Result<ExitCode, CliError> {
+async fn serve(env: &Env, setup: &Setup, announcement: &Announcement) -> Result<ExitCode, CliError> {
     // Signals that come from here on are not lost.
     let signal = |kind| signal(kind).map_err(|e| CliError::Other(format!("cannot wait for signals: {e}")));
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    super::say(&setup.banner());
+    super::say(&if announcement.is_ephemeral { setup.ephemeral_banner() } else { setup.banner() });
     let node = tokio::select! {
         biased;
         _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
@@ -131,6 +151,9 @@ async fn serve(env: &Env, setup: &Setup) -> Result<ExitCode, CliError> {
         tracing::info!("clients are sent to {}", addresses.join(", "));
     }
     tracing::info!("{READY_LINE}");
+    for line in &announcement.ready_lines {
+        tracing::info!("{line}");
+    }
     let failure = tokio::select! {
         biased;
         _ = terminate.recv() => None,
@@ -152,7 +175,7 @@ pub fn prepare(env: &Env, args: &StartArgs, environment: &Environment) -> Result
     let (props, stated) = properties(env, args, environment)?;
     let given = args.cluster_id.as_deref().or(environment.get("CLUSTER_ID").map(String::as_str));
     let given = given.map(str::trim).filter(|id| !id.is_empty());
-    assemble(env, props, &stated, given, environment)
+    assemble(env, props, &stated, &Bootstrap { cluster_id: given, ..Bootstrap::default() }, environment)
 }
 
 /// Everything a node needs, from all of its settings, those of them that somebody stated, and its cluster's id if that is
@@ -161,7 +184,7 @@ pub(super) fn assemble(
     env: &Env,
     props: Props,
     stated: &Props,
-    given: Option<&str>,
+    bootstrap: &Bootstrap<'_>,
     environment: &Environment,
 ) -> Result<Setup, CliError> {
     let system = system_properties::parse(environment.get("KAFKA_OPTS").map_or("", String::as_str));
@@ -171,7 +194,7 @@ pub(super) fn assemble(
     let mut warnings = warnings(stated);
     warnings.extend(security_warnings);
     warnings.extend(advertise_own_name(env, &mut config)?);
-    let (ensemble, failed_directories) = open_directories(env, &config, given)?;
+    let (ensemble, failed_directories) = open_directories(env, &config, bootstrap)?;
     let cluster_id = ensemble.cluster_id().unwrap_or_default().to_owned();
     let directory = |path: &Path| -> Result<LogDirectory, CliError> {
         let id = ensemble.formatted.get(path).and_then(|meta| meta.directory_id);
@@ -334,8 +357,9 @@ fn advertise_own_name(env: &Env, config: &mut BrokerConfig) -> Result<Option<Str
 fn open_directories(
     env: &Env,
     config: &BrokerConfig,
-    given: Option<&str>,
+    bootstrap: &Bootstrap<'_>,
 ) -> Result<(Ensemble, Vec<PathBuf>), CliError> {
+    let given = bootstrap.cluster_id;
     let disk = &*env.disk;
     let mut config = config.clone();
     let mut ensemble = Ensemble::default();
@@ -376,8 +400,13 @@ fn open_directories(
         let mut options = FormatOptions::new(cluster_id);
         options.ignore_formatted = true;
         if config.is_controller && config.controller_quorum_voters.is_empty() {
-            options.voters = if config.begins_alone() { Voters::Standalone } else { Voters::Join };
+            options.voters = match bootstrap.initial_controllers {
+                Some(voters) => Voters::Initial(voters.to_owned()),
+                None if config.begins_alone() => Voters::Standalone,
+                None => Voters::Join,
+            };
         }
+        options.scram = bootstrap.scram_users.to_vec();
         failed.extend(format_usable(env, &mut config, &options)?);
         ensemble = Ensemble::load(disk, &config.all_directories(), config.node_id, given)?;
     }

@@ -41,6 +41,15 @@ pub struct Setup {
 impl Setup {
     /// What to say at the start: where clients are sent, where its data is, what acks=all means.
     pub fn banner(&self) -> String {
+        self.banner_with("kept")
+    }
+
+    /// The banner of a node whose data is not on a volume.
+    pub(crate) fn ephemeral_banner(&self) -> String {
+        self.banner_with("lost when the container is removed")
+    }
+
+    fn banner_with(&self, data_note: &str) -> String {
         let addresses: Vec<String> =
             self.config.advertised_listeners.iter().map(ToString::to_string).collect();
         let dirs: Vec<String> =
@@ -58,7 +67,7 @@ impl Setup {
             false => format!("are sent to {} (advertised.listeners)", addresses.join(", ")),
         };
         format!(
-            "ottla {version}, node {} of cluster {}\n  clients    {clients}\n  data       {} (kept)\n  durability {durability}",
+            "ottla {version}, node {} of cluster {}\n  clients    {clients}\n  data       {} ({data_note})\n  durability {durability}",
             self.config.node_id,
             self.cluster_id,
             dirs.join(", ")

@@ -1,5 +1,7 @@
 //! Kafka's command-line tools. Called by one of their names, the binary takes that tool's everyday flags and prints its output.
 
+mod storage;
+
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -20,7 +22,7 @@ pub(super) fn find(program: &Path) -> Option<Tool> {
     TOOLS.iter().find(|(known, _)| *known == name).map(|(_, tool)| *tool)
 }
 
-const TOOLS: &[(&str, Tool)] = &[];
+const TOOLS: &[(&str, Tool)] = &[("kafka-storage", storage::main)];
 
 /// The connection flags of Kafka's admin tools.
 #[derive(clap::Args, Clone, Default)]

@@ -1,0 +1,156 @@
+//! Tests of `ottla docker-start`. `compat-tests/test_image.py` runs the image itself.
+
+use super::*;
+use crate::config::test_props::props as environment;
+
+#[test]
+fn a_container_is_what_its_environment_says() {
+    let (env, dir) = (Env::os(), tempfile::tempdir().expect("a directory"));
+    let data = dir.path().join("data").display().to_string();
+    let none = dir.path().join("none");
+    let pairs = [
+        ("KAFKA_NODE_ID", "2"),
+        ("KAFKA_PROCESS_ROLES", "broker,controller"),
+        ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://broker-2:9092"),
+        ("KAFKA_LISTENERS", "PLAINTEXT://:9092,CONTROLLER://:9093"),
+        ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),
+        ("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@broker-1:9093,2@broker-2:9093,3@broker-3:9093"),
+        ("KAFKA_LOG_DIRS", data.as_str()),
+    ];
+    let setup = prepare(&env, &environment(&pairs), &none).expect("a node");
+    assert_eq!((setup.config.node_id, setup.cluster_id.as_str()), (2, CLUSTER_ID));
+    assert!(setup.warnings.is_empty(), "{:?}", setup.warnings);
+    assert_eq!(setup.config.offsets_topic_replication_factor, 3, "the image's own settings do not count");
+    // Started again, and with a file beside the environment, which wins.
+    let mounted = dir.path().join("server.properties");
+    let text = b"num.partitions=5\nnode.id=9\n";
+    crate::env::disk::replace_file(&*env.disk, &mounted, text).expect("written");
+    let again = prepare(&env, &environment(&pairs), &mounted).expect("the same node");
+    assert_eq!((again.config.num_partitions, again.config.node_id), (5, 2));
+    assert_eq!(again.log_directories, setup.log_directories);
+
+    let mut other = environment(&pairs);
+    other.insert("CLUSTER_ID".to_owned(), "AAAAAAAAQACAAAAAAAAAAQ".to_owned());
+    let refused = prepare(&env, &other, &none).map(|_| ()).expect_err("another cluster");
+    assert!(refused.to_string().contains("cluster.id"), "{refused}");
+}
+
+#[test]
+fn a_single_node_is_told_no_more_than_what_is_to_be_different() {
+    let (env, dir) = (Env::os(), tempfile::tempdir().expect("a directory"));
+    let (data, none) = (dir.path().join("data").display().to_string(), dir.path().join("none"));
+    let mut pairs =
+        vec![("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://my-host:19092"), ("KAFKA_LOG_DIRS", data.as_str())];
+    let setup = prepare(&env, &environment(&pairs), &none).expect("a node");
+    assert_eq!(setup.config.advertised_listeners[0].to_string(), "PLAINTEXT://my-host:19092");
+    assert_eq!((setup.config.node_id, setup.config.offsets_topic_replication_factor), (1, 1));
+    let listeners =
+        [("KAFKA_LISTENERS", "PLAINTEXT://:19092,CONTROLLER://:9093"), ("KAFKA_LOG_DIRS", data.as_str())];
+    let setup = prepare(&env, &environment(&listeners), &none).expect("a node");
+    assert_eq!(setup.config.advertised_listeners[0].to_string(), "PLAINTEXT://localhost:19092");
+    let other = dir.path().join("other").display().to_string();
+    let setup = prepare(&env, &environment(&[("KAFKA_LOG_DIR", other.as_str())]), &none).expect("a node");
+    // Not below /tmp, which goes with the container.
+    assert_eq!(setup.log_directories[0].path, Path::new(&other));
+    // One of several would be a cluster of its own.
+    pairs.push(("KAFKA_NODE_ID", "2"));
+    let refused = prepare(&env, &environment(&pairs), &none).map(|_| ()).expect_err("half a node");
+    assert!(refused.to_string().contains("process.roles"), "{refused}");
+}
+
+#[test]
+fn variables_may_refer_to_what_stands_elsewhere() {
+    let (env, dir) = (Env::os(), tempfile::tempdir().expect("a directory"));
+    let data = dir.path().join("data").display().to_string();
+    let pairs = [
+        ("KAFKA_CONFIG_PROVIDERS", "env"),
+        ("KAFKA_CONFIG_PROVIDERS_ENV_CLASS", "org.apache.kafka.common.config.provider.EnvVarConfigProvider"),
+        ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://${env:POD_NAME}:9092"),
+        ("KAFKA_LOG_DIRS", data.as_str()),
+        ("POD_NAME", "broker-1"),
+    ];
+    let setup = prepare(&env, &environment(&pairs), &dir.path().join("none")).expect("a node");
+    assert_eq!(setup.config.advertised_listeners[0].to_string(), "PLAINTEXT://broker-1:9092");
+}
+
+/// The nodes of the compose file, each by its environment.
+fn composed() -> Vec<Environment> {
+    let (mut common, mut nodes) = (Environment::new(), Vec::<Environment>::new());
+    for line in include_str!("../../docker/compose.yaml").lines() {
+        let Some((key, value)) = line.trim().split_once(": ") else { continue };
+        if key == "KAFKA_NODE_ID" {
+            nodes.push(common.clone());
+        }
+        if key == "CLUSTER_ID" || key.starts_with("KAFKA_") {
+            nodes.last_mut().unwrap_or(&mut common).insert(key.to_owned(), value.to_owned());
+        }
+    }
+    nodes
+}
+
+#[test]
+fn the_nodes_of_the_compose_file_are_a_cluster() {
+    let (env, dir) = (Env::os(), tempfile::tempdir().expect("a directory"));
+    let mut ids = Vec::new();
+    for mut node in composed() {
+        let data = dir.path().join(&node["KAFKA_NODE_ID"]).display().to_string();
+        let inside = node.insert("KAFKA_LOG_DIRS".to_owned(), data);
+        assert!(inside.is_some_and(|path| path.starts_with("/var/lib/ottla/")), "it is on the volume");
+        let setup = prepare(&env, &node, &dir.path().join("none")).expect("a node");
+        assert!(setup.warnings.is_empty(), "{:?}", setup.warnings);
+        assert_eq!(setup.cluster_id, node["CLUSTER_ID"]);
+        let config = &setup.config;
+        let voter = config.controller_quorum_voters.iter().find(|voter| voter.id == config.node_id);
+        let listener = config.controller_listeners.first();
+        assert_eq!(voter.map(|voter| voter.port), listener.map(|listener| listener.port));
+        assert_eq!((config.default_replication_factor, config.min_insync_replicas), (3, 2));
+        ids.push(config.node_id);
+    }
+    assert_eq!(ids, [1, 2, 3]);
+}
+
+#[test]
+fn the_image_is_made_once_of_all_that_is_compiled() {
+    let composed = include_str!("../../docker/compose.yaml");
+    assert_eq!(composed.matches("build:").count(), 1, "two services may not export one image");
+    assert!(composed.contains("\nname: ottla\n"), "else it is named after the directory");
+    let compiler = concat!("FROM rust:", env!("CARGO_PKG_RUST_VERSION"), "-alpine ");
+    assert!(include_str!("../../docker/Dockerfile").contains(compiler), "not {compiler}");
+    let let_in: Vec<&str> = include_str!("../../.dockerignore").lines().collect();
+    for path in include_str!("../../Cargo.toml").split("path = \"").skip(1) {
+        let top = path.split(['/', '"']).next().unwrap_or_default();
+        assert!(let_in.contains(&format!("!{top}").as_str()), "{top} is not in .dockerignore");
+    }
+}
+
+#[test]
+fn listeners_are_derived_from_advertised_listeners() {
+    let mut props = environment(&[("advertised.listeners", "A://[::1]:1, B://b:2")]);
+    derive_listeners(&mut props);
+    assert_eq!(props["listeners"], "A://0.0.0.0:1,B://0.0.0.0:2");
+}
+
+#[test]
+fn arguments_override_the_environment() {
+    let args = DockerStartArgs { variables: vec!["KAFKA_NODE_ID=4".to_owned()] };
+    let merged = with_arguments(&args, &environment(&[("KAFKA_NODE_ID", "3")])).expect("variables");
+    assert_eq!(merged["KAFKA_NODE_ID"], "4");
+}
+
+#[test]
+fn a_bitnami_node_is_its_own_quorum_and_keeps_its_stored_cluster_id() {
+    let (env, dir) = (Env::os(), tempfile::tempdir().expect("a directory"));
+    let (data, none) = (dir.path().join("data").display().to_string(), dir.path().join("none"));
+    let mut variables = environment(&[
+        ("KAFKA_CFG_NODE_ID", "0"),
+        ("KAFKA_CFG_PROCESS_ROLES", "controller,broker"),
+        ("KAFKA_CFG_ADVERTISED_LISTENERS", "PLAINTEXT://kafka:9092"),
+        ("KAFKA_CFG_LOG_DIRS", data.as_str()),
+        ("KAFKA_KRAFT_CLUSTER_ID", "AAAAAAAAQACAAAAAAAAAAQ"),
+    ]);
+    let setup = prepare(&env, &variables, &none).expect("a node");
+    assert!(setup.config.is_alone() && setup.warnings.is_empty(), "{:?}", setup.warnings);
+    assert_eq!(setup.config.offsets_topic_replication_factor, 1);
+    variables.remove("KAFKA_KRAFT_CLUSTER_ID");
+    assert_eq!(prepare(&env, &variables, &none).expect("a node").cluster_id, "AAAAAAAAQACAAAAAAAAAAQ");
+}

@@ -1,0 +1,119 @@
+//! Translates a container's `KAFKA_…` and `KAFKA_CFG_…` variables into configuration properties.
+
+use super::{CliError, Environment, docker_bitnami};
+use crate::config::Props;
+
+/// Variables that configure the JVM or the scripts of other images.
+const IGNORED: [&str; 13] = [
+    "KAFKA_CLUSTER_ID",
+    "KAFKA_DATA_DIRS",
+    "KAFKA_DEBUG",
+    "KAFKA_GC_LOG_OPTS",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_HOME",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_KRAFT_CLUSTER_ID",
+    "KAFKA_OPTS",
+    "KAFKA_PORT",
+    "KAFKA_SERVICE_HOST",
+    "KAFKA_TOOLS_LOG4J_LOGLEVEL",
+    "KAFKA_VERSION",
+];
+/// Prefixes of variables for JMX, Log4j and Confluent's own components, and of those that Kubernetes sets for a service named `kafka`.
+const IGNORED_PREFIXES: [&str; 6] =
+    ["KAFKA_CONFLUENT_", "KAFKA_JMX_", "KAFKA_LOG4J_", "KAFKA_PORT_", "KAFKA_REST_", "KAFKA_SERVICE_PORT"];
+
+/// Returns the properties that the environment sets. `KAFKA_X` overrides `KAFKA_CFG_X`.
+pub(super) fn properties(environment: &Environment) -> Result<Props, CliError> {
+    let (mut props, mut overrides) = (Props::new(), Props::new());
+    for (name, value) in environment.iter().filter(|(name, _)| !is_ignored(name)) {
+        let (layer, key) = if let Some(rest) = name.strip_prefix("KAFKA_CFG_") {
+            (&mut props, docker_bitnami::restore_listener_name(key_of(rest)))
+        } else if let Some(rest) = name.strip_prefix("KAFKA_") {
+            (&mut overrides, key_of(rest))
+        } else {
+            continue;
+        };
+        // The images treat an empty list of listeners as unset.
+        if !key.ends_with("listeners") || !value.trim().is_empty() {
+            layer.insert(key, value.clone());
+        }
+    }
+    props.extend(overrides);
+    let is_controller_only = props.get("process.roles").is_some_and(|roles| roles.trim() == "controller");
+    if is_controller_only && props.contains_key("advertised.listeners") {
+        return Err(CliError::Other(
+            "KAFKA_ADVERTISED_LISTENERS is not supported on a controller-only node. Remove the variable"
+                .to_owned(),
+        ));
+    }
+    Ok(props)
+}
+
+/// Returns the trimmed value of a variable, unless it is unset or blank.
+pub(super) fn non_blank<'a>(environment: &'a Environment, name: &str) -> Option<&'a str> {
+    environment.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
+}
+
+fn is_ignored(name: &str) -> bool {
+    IGNORED.contains(&name)
+        || IGNORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        || docker_bitnami::is_script_variable(name)
+}
+
+/// Maps `NODE_ID` to `node.id`. Two underscores stand for an underscore, and three for a hyphen.
+fn key_of(name: &str) -> String {
+    let with_hyphens = name.to_lowercase().replace("___", "-");
+    with_hyphens.split("__").map(|part| part.replace('_', ".")).collect::<Vec<_>>().join("_")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::test_props::props;
+
+    #[test]
+    fn variable_names_map_to_property_names() {
+        for (name, key) in [
+            ("NODE_ID", "node.id"),
+            ("LISTENER_NAME_TC-0_SSL_KEY__PASSWORD", "listener.name.tc-0.ssl.key_password"),
+            ("A___B__C_D", "a-b_c.d"),
+            ("A____B", "a-.b"),
+            ("PLAIN", "plain"),
+        ] {
+            assert_eq!(key_of(name), key);
+        }
+    }
+
+    #[test]
+    fn the_short_prefix_wins_in_any_alphabetical_order() {
+        let environment = props(&[
+            ("KAFKA_BROKER_RACK", "short"),
+            ("KAFKA_CFG_BROKER_RACK", "long"),
+            ("KAFKA_CFG_NODE_ID", "7"),
+            ("KAFKA_CFG_NUM_PARTITIONS", "3"),
+            ("KAFKA_NODE_ID", "8"),
+        ]);
+        let expected = props(&[("broker.rack", "short"), ("node.id", "8"), ("num.partitions", "3")]);
+        assert_eq!(properties(&environment).expect("properties"), expected);
+    }
+
+    #[test]
+    fn variables_of_scripts_and_the_jvm_are_not_properties() {
+        let names =
+            ["KAFKA_HEAP_OPTS", "KAFKA_JMX_PORT", "KAFKA_CLIENT_PASSWORDS_FILE", "KAFKA_TLS_TYPE", "PATH"];
+        assert_eq!(properties(&props(&names.map(|name| (name, "x")))).expect("properties"), Props::new());
+    }
+
+    #[test]
+    fn a_controller_only_node_rejects_advertised_listeners() {
+        let with = |listeners| {
+            properties(&props(&[
+                ("KAFKA_PROCESS_ROLES", "controller"),
+                ("KAFKA_ADVERTISED_LISTENERS", listeners),
+            ]))
+        };
+        assert!(with("A://a:1").is_err());
+        assert_eq!(with("").expect("properties").len(), 1);
+    }
+}
