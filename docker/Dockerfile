@@ -1,22 +1,28 @@
-# Nothing but one static binary. It is compiled here, so that only Docker is needed; one that is there already is taken by
+# The binary is compiled here, so that the build needs only Docker. To use a static binary that is already built:
 #   docker build -t ottla -f docker/Dockerfile --build-context binary=target/x86_64-unknown-linux-musl/release .
 FROM rust:1.95-alpine AS binary
 RUN apk add --no-cache musl-dev
 WORKDIR /source
 COPY . .
-# What was compiled stays for the next time.
 RUN --mount=type=cache,sharing=locked,target=/source/target \
     --mount=type=cache,sharing=locked,target=/usr/local/cargo/registry \
     cargo build --release --locked && cp target/release/ottla /ottla
 
+FROM debian:bookworm-slim AS rootfs
+RUN apt-get update && apt-get install -y --no-install-recommends bash-static busybox-static
+COPY docker/build-rootfs.sh /docker/
+COPY docker/rootfs/ /docker/rootfs/
+RUN sh /docker/build-rootfs.sh /rootfs
+
+# compat-tests/rig/container.py reads ENV, USER, VOLUME, HEALTHCHECK, ENTRYPOINT and CMD from this stage.
 FROM scratch
-# Directories that its user may write to, and any other in group 0, and the name by which Kafka's image is started.
-COPY --chown=1000:0 --chmod=775 docker/rootfs/ /
-# /tmp is for anybody: `docker run --tmpfs /tmp` takes its mode over, and the new one is root's.
-COPY --chmod=1777 docker/for-all/ /
+COPY --from=rootfs /rootfs/ /
 COPY --from=binary /ottla /usr/bin/ottla
+ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin
+ENV OTTLA_IMAGE_HTTP_LISTENER=:9404
 USER 1000:1000
 VOLUME /var/lib/ottla
-EXPOSE 9092
-ENTRYPOINT ["/usr/bin/ottla"]
+EXPOSE 9092 9404
+HEALTHCHECK --interval=5s --timeout=5s --start-period=5m CMD ["/usr/bin/ottla-healthcheck"]
+ENTRYPOINT ["/usr/bin/ottla-entrypoint"]
 CMD ["docker-start"]

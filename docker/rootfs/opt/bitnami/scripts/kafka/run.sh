@@ -1,0 +1,3 @@
+#!/bin/bash
+# The command of bitnami/kafka.
+exec /usr/bin/ottla docker-start "$@"
