@@ -10,6 +10,7 @@ from .broker import kafka_command
 from .process import DIES_WITH_US
 
 MAINS = {
+    "kafka-storage": "kafka.tools.StorageTool",
     "kafka-topics": "org.apache.kafka.tools.TopicCommand",
     "kafka-configs": "kafka.admin.ConfigCommand",
     "kafka-acls": "org.apache.kafka.tools.AclCommand",

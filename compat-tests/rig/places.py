@@ -2,6 +2,7 @@
 import os
 import pathlib
 import shutil
+import subprocess
 
 from .process import DIES_WITH_US
 
@@ -50,6 +51,14 @@ def missing(what):
         programs = {"network": ("ip", "nsenter"), "disks": ("mkfs.ext4", "mount", "umount")}[what]
         lacking = [p for p in programs if not shutil.which(p)] + [p for p in {"network": ["/dev/net/tun"], "disks": ["/dev/loop-control"]}[what] if not os.path.exists(p)]
         return f"{', '.join(lacking)} missing (apt-get install iproute2 util-linux mount e2fsprogs)" if lacking else None
+    if what == "image":
+        if os.geteuid() != 0:
+            return "only root can create the namespaces of a container"
+        lacking = [p for p in ("busybox", "bash-static", "ip", "nsenter", "unshare", "chroot") if not shutil.which(p)]
+        if lacking:
+            return f"{', '.join(lacking)} missing (apt-get install busybox-static bash-static iproute2 util-linux)"
+        probe = subprocess.run(["unshare", "--net", "--mount", "--pid", "--fork", "ip", "link", "add", "name", "probe", "type", "bridge"], capture_output=True)
+        return f"cannot create namespaces with a bridge: {probe.stderr.decode().strip()}" if probe.returncode else None
     if what == "node" and not (shutil.which("node") and NODE_MODULES.exists()):
         return "no Node: kafkajs is not installed"
     return None

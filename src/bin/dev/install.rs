@@ -35,7 +35,7 @@ pub(crate) const FUZZER: &str = "C++ compiler for the fuzzer";
 
 /// Installs everything. -> what is missing
 pub(crate) fn all() -> Vec<Missing> {
-    let steps: [(&'static str, Step); 8] = [
+    let steps: [(&'static str, Step); 9] = [
         (FUZZER, || need(&["c++"], &["g++"])),
         ("Python clients", venv),
         ("kcat", kcat),
@@ -44,6 +44,7 @@ pub(crate) fn all() -> Vec<Missing> {
         ("Go clients", go),
         ("Node client", node),
         ("networks and disks", networks_and_disks),
+        ("container image", || need(&["busybox", "bash-static"], &["busybox-static", "bash-static"])),
     ];
     println!("--- installing what real clients need, under {}", compat().display());
     let mut missing = Vec::new();

@@ -1,0 +1,230 @@
+"""The container image as a replacement for apache/kafka, confluentinc/cp-kafka and bitnami/kafka. It runs in namespaces: see rig/container.py."""
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from rig import places
+from rig.broker import against
+from rig.compose import Project
+from rig.container import Container, Image, Network
+from rig.identities import CertificateAuthority
+
+pytestmark = [pytest.mark.image, pytest.mark.skipif(against() == "kafka", reason="the image contains ottla")]
+
+READY = "Transitioning from RECOVERY to RUNNING"
+PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+BITNAMI_CLIENT = "/opt/bitnami/kafka/config/producer.properties"
+
+
+@pytest.fixture(scope="module")
+def image():
+    places.RUN.mkdir(parents=True, exist_ok=True)
+    directory = Path(tempfile.mkdtemp(prefix="image-", dir=places.RUN))
+    yield Image(directory / "root")
+    shutil.rmtree(directory)
+
+
+@pytest.fixture
+def network(image):
+    created = Network(image, Path(tempfile.mkdtemp(dir=image.root.parent)))
+    yield created
+    created.close()
+
+
+def produce(container, server, text, config=None):
+    options = ["--producer.config", config] if config else []
+    container.output("kafka-console-producer", "--bootstrap-server", server, "--topic", "orders", *options, stdin=text)
+
+
+def consume(container, server, count, config=None):
+    options = ["--partition", "0", "--offset", "earliest", "--max-messages", str(count), *(["--consumer.config", config] if config else [])]
+    return container.output("kafka-console-consumer", "--bootstrap-server", server, "--topic", "orders", *options)
+
+
+def create_secrets(directory):
+    """Writes a certificate for the host `kafka` under the file names of cp-kafka and Bitnami, with a JAAS file and client properties."""
+    directory.mkdir()
+    authority = CertificateAuthority(directory, "ca")
+    pem = authority.issue("kafka.pem", "kafka", "DNS:kafka")
+    subprocess.run(["openssl", "pkcs12", "-export", "-in", pem, "-out", directory / "kafka.p12", "-passout", "pass:store-secret"], check=True)
+    key, certificate = re.split("(?=-----BEGIN CERTIFICATE)", pem.read_text())
+    for name, content in {
+        "password": "store-secret\n",
+        "jaas.conf": f'KafkaServer {{ {PLAIN} user_alice="alice-secret"; }};\n',
+        "client.properties": "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nssl.truststore.type=PEM\nssl.truststore.location=/etc/kafka/secrets/ca.crt\n"
+                             f'sasl.jaas.config={PLAIN} username="alice" password="alice-secret";\n',
+        "kafka.keystore.key": key,
+        "kafka.keystore.pem": certificate,
+        "kafka.truststore.pem": authority.certificate.read_text(),
+    }.items():
+        (directory / name).write_text(content)
+    for path in directory.iterdir():
+        path.chmod(0o644)
+    return directory
+
+
+@pytest.mark.parametrize("name, client_config", [
+    ("apache-single", None),
+    ("apache-cluster", None),
+    ("confluent-single", "/etc/kafka/secrets/client.properties"),
+    ("confluent-cluster", None),
+    ("bitnami-single", None),
+    ("bitnami-cluster", BITNAMI_CLIENT),
+])
+def test_a_compose_file_comes_up_healthy_and_keeps_its_data(network, name, client_config):
+    if name == "confluent-single":
+        create_secrets(network.directory / "secrets")
+    project = Project(network, Path(__file__).parent / "compose" / f"{name}.yaml")
+    project.up()
+    produce(project.containers["kafka"], "kafka:9092", "first\nsecond\n", client_config)
+    for service, container in project.containers.items():
+        if service != "init":
+            container.wait_until_healthy()
+            assert "(kept)" in container.log() and "no effect" not in container.log(), container.log()
+    project.stop()
+    project.up()
+    assert consume(project.containers["kafka"], "kafka:9092", 2, client_config) == "first\nsecond\n"
+
+
+# The variables, commands and start scripts of the Testcontainers Kafka modules. The scripts advertise the container's own port as the mapped one.
+COMMON = {
+    "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
+    "KAFKA_INTER_BROKER_LISTENER_NAME": "BROKER",
+    "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "1",
+    "KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS": "1",
+    "KAFKA_LOG_FLUSH_INTERVAL_MESSAGES": str(2**63 - 1),
+    "KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS": "0",
+}
+KRAFT = {**COMMON, "KAFKA_NODE_ID": "1", "KAFKA_PROCESS_ROLES": "broker,controller", "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER"}
+JAVA = {**KRAFT, "CLUSTER_ID": "4L6g3nShT-eMCtK--X86sw", "KAFKA_LISTENERS": "PLAINTEXT://:9092,BROKER://:9093,CONTROLLER://:9094"}
+GO_AND_PYTHON = {
+    **KRAFT,
+    "CLUSTER_ID": "MkU3OEVBNTcwNTJENDM2Qk",
+    "KAFKA_BROKER_ID": "1",
+    "KAFKA_LISTENERS": "PLAINTEXT://0.0.0.0:9093,BROKER://0.0.0.0:9092,CONTROLLER://0.0.0.0:9094",
+    "KAFKA_CONTROLLER_QUORUM_VOTERS": "1@localhost:9094",
+}
+PYTHON_ZOOKEEPER = {
+    **COMMON,
+    "KAFKA_BROKER_ID": "1",
+    "KAFKA_LISTENERS": "PLAINTEXT://0.0.0.0:9093,BROKER://0.0.0.0:9092",
+    "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
+}
+SCRIPTS = "/etc/confluent/docker"
+JAVA_EXPORT = "export KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9092,BROKER://kafka:9093"
+DROP_ZOOKEEPER = f"sed -i '/KAFKA_ZOOKEEPER_CONNECT/d' {SCRIPTS}/configure"
+APPEND_FORMAT = f"echo 'kafka-storage format --ignore-formatted -t %s -c /etc/kafka/kafka.properties' >> {SCRIPTS}/configure"
+LAUNCH = [f"{SCRIPTS}/configure", f"{SCRIPTS}/launch"]
+PYTHON_LAUNCH = ["export KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9093,BROKER://$(hostname -i):9092", f". {SCRIPTS}/bash-config", *LAUNCH]
+MODULES = {
+    "java": (JAVA, "/tmp/testcontainers_start.sh", "", [JAVA_EXPORT, "/etc/kafka/docker/run "], READY),
+    "java-confluent": (JAVA, "/tmp/testcontainers_start.sh", "", [JAVA_EXPORT, f"{SCRIPTS}/run "], READY),
+    "go": (GO_AND_PYTHON, "/usr/sbin/testcontainers_start.sh", "bash ", [
+        f"source {SCRIPTS}/bash-config",
+        "export KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9093,BROKER://kafka:9092",
+        DROP_ZOOKEEPER,
+        APPEND_FORMAT % '"$(kafka-storage random-uuid)"',
+        f"echo '' > {SCRIPTS}/ensure",
+        *LAUNCH,
+    ], READY),
+    "python-kraft": (GO_AND_PYTHON, "/tc-start.sh", "sh ", [
+        DROP_ZOOKEEPER,
+        APPEND_FORMAT % GO_AND_PYTHON["CLUSTER_ID"],
+        *PYTHON_LAUNCH,
+    ], "Kafka Server started"),
+    "python-zookeeper": (PYTHON_ZOOKEEPER, "/tc-start.sh", "sh ", [
+        "echo 'clientPort=2181' > zookeeper.properties",
+        "zookeeper-server-start zookeeper.properties &",
+        "export KAFKA_ZOOKEEPER_CONNECT='localhost:2181'",
+        *PYTHON_LAUNCH,
+    ], r"\[KafkaServer id=\d+\] started"),
+}
+
+
+@pytest.mark.parametrize("module", MODULES)
+def test_testcontainers_starts_the_image(network, module):
+    environment, path, shell, lines, ready = MODULES[module]
+    command = ["-c", f"while [ ! -f {path} ]; do sleep 0.1; done; {shell}{path}"]
+    overrides = {"entrypoint": ["sh"], "command": command} if module == "go" else {"command": ["sh", *command]}
+    container = Container(network, environment=environment, **overrides)
+    container.copy_in(path, "\n".join(["#!/bin/bash", *lines]), 0o644 if module.startswith("python") else 0o755)
+    container.wait_for_log(ready)
+    produce(container, "localhost:9092", "hello\n")
+    assert consume(container, "localhost:9092", 1) == "hello\n"
+
+
+def test_the_image_is_smaller_than_60_mb(image):
+    base = sum(os.lstat(Path(directory, name)).st_size for directory, _, names in os.walk(image.root) for name in names)
+    assert base < 6_000_000
+    if places.OTTLA.parent.name == "debug":
+        pytest.skip("the size of the whole image needs an optimized binary")
+    assert base + places.OTTLA.stat().st_size < 60_000_000
+
+
+def test_the_entry_point_runs_ottla_commands_and_programs(network):
+    for command, expected in [(["version"], "ottla "), (["--help"], "docker-start"), (["id", "-un"], "appuser")]:
+        container = Container(network, command=command)
+        assert container.wait() == 0 and expected in container.log(), container.log()
+    container = Container(network, command=["start", "--data-dir", "/var/lib/ottla/data"])
+    container.wait_for_log(READY)
+    container.wait_until_healthy()
+    assert container.exec("nc", "-z", "localhost", "1").returncode == 1
+    assert container.stop() == 0
+
+
+@pytest.mark.parametrize("user, directory", [(None, "/var/lib/ottla/data"), ("2000:2000", "/tmp/kraft-combined-logs")])
+def test_a_node_without_a_volume_warns(network, user, directory):
+    container = Container(network, user=user)
+    container.wait_for_log(READY)
+    assert re.search(f"WARN.*Log directory {directory} .*KAFKA_LOG_DIRS", container.log()), container.log()
+    assert f"{directory} (lost when the container is removed)" in container.log()
+
+
+def test_data_in_the_former_default_directory_wins_over_an_empty_volume(network):
+    old, new = "/tmp/kraft-combined-logs", "/var/lib/kafka/data"
+    volumes = {target: network.image.create_volume(network.directory / name, target) for name, target in [("old", old), ("new", new)]}
+    first = Container(network, environment={"KAFKA_LOG_DIRS": old}, mounts=volumes)
+    first.wait_for_log(READY)
+    assert first.stop() == 0
+    second = Container(network, mounts=volumes)
+    second.wait_for_log(READY)
+    assert f"{old} (kept)" in second.log() and not list(volumes[new].iterdir())
+
+
+def test_the_health_check_fails_while_a_broker_waits_for_its_controller(network):
+    container = Container(network, environment={
+        "KAFKA_NODE_ID": "2",
+        "KAFKA_PROCESS_ROLES": "broker",
+        "KAFKA_CONTROLLER_QUORUM_VOTERS": "1@localhost:9093",
+        "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
+        "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://kafka:9092",
+    })
+    container.wait_until_healthy(["nc", "-z", "localhost", "9404"])
+    check = container.exec(*network.image.healthcheck)
+    assert check.returncode == 1 and "503" in check.stdout, check
+
+
+def test_the_health_check_passes_without_the_http_listener(network):
+    container = Container(network, environment={"KAFKA_HTTP_LISTENER": ""})
+    container.wait_for_log(READY)
+    assert container.exec("nc", "-z", "localhost", "9404").returncode == 1
+    assert container.exec(*network.image.healthcheck).returncode == 0
+
+
+def test_bitnami_tls_variables_require_a_client_certificate(network):
+    container = Container(network, mounts={"/opt/bitnami/kafka/config/certs": create_secrets(network.directory / "certs")}, environment={
+        "KAFKA_CFG_NODE_ID": "0",
+        "KAFKA_CFG_PROCESS_ROLES": "controller,broker",
+        "KAFKA_CFG_LISTENERS": "CLIENT://:9092,CONTROLLER://:9093",
+        "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "CLIENT:SSL,CONTROLLER:PLAINTEXT",
+        "KAFKA_CFG_INTER_BROKER_LISTENER_NAME": "CLIENT",
+        "KAFKA_TLS_TYPE": "PEM",
+    })
+    container.wait_for_log(READY)
+    describe = ["kafka-configs.sh", "--bootstrap-server", "kafka:9092", "--command-config", BITNAMI_CLIENT, "--describe", "--all", "--broker", "0"]
+    assert " ssl.client.auth=required" in container.output(*describe)
