@@ -4,6 +4,7 @@
 //! resource, and returns data instead of printing it.
 
 mod client;
+pub(crate) mod cluster;
 mod error;
 mod routing;
 mod settings;

@@ -1,5 +1,9 @@
 //! Kafka's command-line tools. Called by one of their names, the binary takes that tool's everyday flags and prints its output.
 
+mod broker_api_versions;
+mod cluster;
+mod metadata_quorum;
+
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -20,7 +24,11 @@ pub(super) fn find(program: &Path) -> Option<Tool> {
     TOOLS.iter().find(|(known, _)| *known == name).map(|(_, tool)| *tool)
 }
 
-const TOOLS: &[(&str, Tool)] = &[];
+const TOOLS: &[(&str, Tool)] = &[
+    ("kafka-broker-api-versions", broker_api_versions::run),
+    ("kafka-cluster", cluster::run),
+    ("kafka-metadata-quorum", metadata_quorum::run),
+];
 
 /// The connection flags of Kafka's admin tools.
 #[derive(clap::Args, Clone, Default)]
