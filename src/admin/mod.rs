@@ -3,11 +3,23 @@
 //! [`AdminClient`] connects, negotiates versions and finds leaders and coordinators. Each other module has the operations on one kind of
 //! resource, and returns data instead of printing it.
 
+mod balance_plan;
 mod client;
 pub(crate) mod cluster;
+pub(crate) mod consumer;
 mod error;
+mod fetching;
+mod group_member;
+pub(crate) mod health;
+mod leaders;
+pub(crate) mod partition_states;
+pub(crate) mod producer;
+pub(crate) mod reassignment;
+pub(crate) mod record;
 mod routing;
+pub(crate) mod segment_scan;
 mod settings;
+pub(crate) mod throttles;
 
 pub(crate) use client::{AdminClient, Target};
 pub(crate) use error::{AdminError, KafkaError};

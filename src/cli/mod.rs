@@ -58,6 +58,16 @@ enum Command {
     Info(ConfigArg),
     /// Look for damage in the logs of a stopped node, and mend it
     Mend(mend::MendArgs),
+    /// Write the lines of standard input to a topic
+    Produce(commands::produce::ProduceArgs),
+    /// Print the records of topics
+    Consume(commands::consume::ConsumeArgs),
+    /// Describe, check and balance the cluster
+    Cluster(commands::cluster::ClusterArgs),
+    /// List, start and cancel partition reassignments
+    Reassign(commands::reassign::ReassignArgs),
+    /// Print or verify segment files, offline
+    Log(commands::log::LogArgs),
     /// Print a fresh id, for a cluster or a directory
     RandomUuid,
     /// Print the version
@@ -131,6 +141,11 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Format(args) => format::run(&env, &args, &environment, &mut |line| println!("{line}")),
         Command::Info(args) => info::run(&env, &args.config, &environment, &mut |line| println!("{line}")),
         Command::Mend(args) => mend::run(&env, &args, &environment, &mut |line| println!("{line}")),
+        Command::Produce(args) => Ok(commands::produce::run(&env, &environment, &args)),
+        Command::Consume(args) => Ok(commands::consume::run(&env, &environment, &args)),
+        Command::Cluster(args) => Ok(commands::cluster::run(&env, &environment, &args)),
+        Command::Reassign(args) => Ok(commands::reassign::run(&env, &environment, &args)),
+        Command::Log(args) => Ok(commands::log::run(&env, &environment, &args)),
         Command::RandomUuid => {
             println!("{}", uuid_to_base64(env.seeds.rng().kafka_uuid()));
             Ok(ExitCode::SUCCESS)

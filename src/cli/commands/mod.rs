@@ -1,7 +1,15 @@
 //! The commands that talk to a cluster or inspect its logs. Each has a file, and the operations themselves are in [`crate::admin`].
 
+pub(super) mod cluster;
 pub(super) mod connection;
+pub(super) mod consume;
+mod interrupt;
+pub(super) mod log;
+mod moves;
 pub(super) mod output;
+pub(super) mod produce;
+pub(super) mod reassign;
+mod record_format;
 
 use std::process::ExitCode;
 

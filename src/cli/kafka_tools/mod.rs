@@ -2,6 +2,9 @@
 
 mod broker_api_versions;
 mod cluster;
+mod console;
+mod console_consumer;
+mod console_producer;
 mod metadata_quorum;
 
 use std::ffi::OsString;
@@ -27,6 +30,8 @@ pub(super) fn find(program: &Path) -> Option<Tool> {
 const TOOLS: &[(&str, Tool)] = &[
     ("kafka-broker-api-versions", broker_api_versions::run),
     ("kafka-cluster", cluster::run),
+    ("kafka-console-consumer", console_consumer::run),
+    ("kafka-console-producer", console_producer::run),
     ("kafka-metadata-quorum", metadata_quorum::run),
 ];
 

@@ -1,0 +1,116 @@
+//! The requests with which a consumer reads partitions: ListOffsets and Fetch.
+
+use std::collections::BTreeMap;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+
+use super::group_member::Positions;
+use super::leaders::{Leaders, by_topic, check_partition};
+use super::{AdminClient, AdminError, KafkaError, Target};
+use crate::schema::api::fetch_request::{FetchPartition, FetchTopic};
+use crate::schema::api::fetch_response::PartitionData;
+use crate::schema::api::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use crate::schema::api::{FetchRequest, ListOffsetsRequest};
+use crate::types::{Ms, NodeId, Offset, TopicPartition};
+
+pub(super) const LATEST: Ms = -1;
+pub(super) const EARLIEST: Ms = -2;
+const PARTITION_BYTES: i32 = 1 << 20;
+const RESPONSE_BYTES: i32 = 32 << 20;
+
+/// The first offset of each partition at or after `timestamp`, or -1 if there is none.
+pub(super) async fn list_offsets(
+    client: &AdminClient,
+    partitions: &[TopicPartition],
+    timestamp: Ms,
+    read_committed: bool,
+) -> Result<Positions, AdminError> {
+    if partitions.is_empty() {
+        return Ok(Positions::new());
+    }
+    let topics: Vec<_> =
+        by_topic(partitions.iter().map(|it| (it, ()))).map(|(name, _)| name.to_string()).collect();
+    let offsets = client.retrying(async || {
+        let leaders = Leaders::fetch(client, Some(&topics), false).await?;
+        let (mut by_leader, mut offsets) = (BTreeMap::<NodeId, Vec<_>>::new(), Positions::new());
+        for partition in partitions {
+            let item = ListOffsetsPartition {
+                partition_index: partition.partition,
+                timestamp,
+                ..Default::default()
+            };
+            by_leader.entry(leaders.of(partition)?).or_default().push((partition, item));
+        }
+        for (leader, items) in by_leader {
+            let request = ListOffsetsRequest {
+                replica_id: (-1).into(),
+                isolation_level: read_committed.into(),
+                topics: by_topic(items)
+                    .map(|(name, partitions)| ListOffsetsTopic { name, partitions, ..Default::default() })
+                    .collect(),
+                ..Default::default()
+            };
+            for topic in client.call(Target::Broker(leader), 2..=7, &request).await?.topics {
+                for result in topic.partitions {
+                    let partition = TopicPartition::new(topic.name.as_str(), result.partition_index);
+                    check_partition(&partition, result.error_code, None)?;
+                    offsets.insert(partition, result.offset);
+                }
+            }
+        }
+        Ok(offsets)
+    });
+    offsets.await
+}
+
+/// Fetches from all leaders at once. A leader that fails does not hold up the partitions of the others.
+pub(super) async fn fetch(
+    client: &AdminClient,
+    leaders: &Leaders,
+    positions: &[(&TopicPartition, &Offset)],
+    max_wait_ms: i32,
+    read_committed: bool,
+) -> Vec<Result<(TopicPartition, PartitionData), AdminError>> {
+    let (mut by_leader, mut results) = (BTreeMap::<NodeId, Vec<_>>::new(), Vec::new());
+    for &(partition, offset) in positions {
+        let item = FetchPartition::default()
+            .with_partition(partition.partition)
+            .with_fetch_offset(*offset)
+            .with_partition_max_bytes(PARTITION_BYTES);
+        match leaders.of(partition) {
+            Ok(leader) => by_leader.entry(leader).or_default().push((partition, item)),
+            Err(error) => results.push(Err(error)),
+        }
+    }
+    let mut calls = FuturesUnordered::new();
+    for (leader, items) in by_leader {
+        let request = FetchRequest::default()
+            .with_max_wait_ms(max_wait_ms)
+            .with_min_bytes(1)
+            .with_max_bytes(RESPONSE_BYTES)
+            .with_isolation_level(read_committed.into())
+            .with_topics(
+                by_topic(items)
+                    .map(|(name, items)| FetchTopic::default().with_topic(name).with_partitions(items))
+                    .collect(),
+            );
+        calls.push(async move {
+            let response = client.call(Target::Broker(leader), 10..=12, &request).await?;
+            KafkaError::check(response.error_code, None)?;
+            Ok(response.responses)
+        });
+    }
+    while let Some(topics) = calls.next().await {
+        for topic in topics.map_err(|error| results.push(Err(error))).unwrap_or_default() {
+            let name = topic.topic;
+            results.extend(
+                topic
+                    .partitions
+                    .into_iter()
+                    .map(|data| Ok((TopicPartition::new(name.as_str(), data.partition_index), data))),
+            );
+        }
+    }
+    results
+}

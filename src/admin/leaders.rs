@@ -1,0 +1,99 @@
+//! The partition leaders that a producer or a consumer works with.
+
+use std::collections::BTreeMap;
+
+use super::{AdminClient, AdminError, KafkaError};
+use crate::types::{ErrorCode, NodeId, PartitionIndex, TopicPartition};
+
+/// The leader of every partition of some topics. A partition without a leader has -1.
+#[derive(Default)]
+pub(super) struct Leaders(pub(super) BTreeMap<String, Vec<NodeId>>);
+
+impl Leaders {
+    /// Looks up the named topics, or all topics. A topic that does not exist is left out.
+    pub(super) async fn fetch(
+        client: &AdminClient,
+        topics: Option<&[String]>,
+        may_create: bool,
+    ) -> Result<Leaders, AdminError> {
+        let mut leaders = Leaders::default();
+        for mut topic in client.request_metadata(topics, may_create).await?.topics {
+            let name = topic.name.as_ref().map_or_else(String::new, |name| name.to_string());
+            if topic.error_code != ErrorCode::UnknownTopicOrPartition.code() {
+                KafkaError::check(topic.error_code, Some(&format!("Topic {name}")))?;
+                topic.partitions.sort_by_key(|partition| partition.partition_index);
+                leaders
+                    .0
+                    .insert(name, topic.partitions.iter().map(|partition| partition.leader_id.0).collect());
+            }
+        }
+        Ok(leaders)
+    }
+
+    pub(super) fn of(&self, partition: &TopicPartition) -> Result<NodeId, AdminError> {
+        let leader = self
+            .0
+            .get(&*partition.topic)
+            .and_then(|leaders| leaders.get(usize::try_from(partition.partition).ok()?));
+        let missing = || {
+            KafkaError::new(ErrorCode::LeaderNotAvailable, format!("Partition {partition} has no leader"))
+                .into()
+        };
+        leader.copied().filter(|leader| *leader >= 0).ok_or_else(missing)
+    }
+
+    pub(super) fn partitions(&self, topic: &str) -> impl Iterator<Item = PartitionIndex> + use<> {
+        (0..).take(self.0.get(topic).map_or(0, Vec::len))
+    }
+}
+
+pub(super) fn missing_topic(topic: &str) -> AdminError {
+    KafkaError::new(ErrorCode::UnknownTopicOrPartition, format!("Topic {topic} does not exist")).into()
+}
+
+pub(super) fn missing_partition(topic: &str, partition: PartitionIndex, count: usize) -> AdminError {
+    AdminError::Other(format!(
+        "Topic {topic} has no partition {partition}: its partitions are 0 to {}",
+        count.saturating_sub(1)
+    ))
+}
+
+/// The error of one partition in a response. A broker that has not yet learned of a new partition calls it unknown, so that is retriable.
+pub(super) fn check_partition(
+    partition: &TopicPartition,
+    code: i16,
+    message: Option<&str>,
+) -> Result<(), AdminError> {
+    if code == 0 {
+        return Ok(());
+    }
+    let message = message.map_or_else(
+        || format!("Partition {partition}"),
+        |message| format!("Partition {partition}: {message}"),
+    );
+    Err(match ErrorCode::from_answer(code) {
+        ErrorCode::UnknownTopicOrPartition => KafkaError::new(ErrorCode::NotLeaderOrFollower, message).into(),
+        code => KafkaError::new(code, message).into(),
+    })
+}
+
+/// Makes [`AdminClient::retrying`] wait for the whole timeout after a network error: the controller needs seconds to replace a dead leader.
+pub(super) fn awaiting_failover(error: AdminError) -> AdminError {
+    match error {
+        AdminError::Unreachable(why) | AdminError::Disconnected(why) => {
+            KafkaError::new(ErrorCode::NetworkException, why).into()
+        }
+        other => other,
+    }
+}
+
+/// Groups the items of a request by topic.
+pub(super) fn by_topic<'a, T>(
+    items: impl IntoIterator<Item = (&'a TopicPartition, T)>,
+) -> impl Iterator<Item = (crate::schema::api::TopicName, Vec<T>)> {
+    let mut topics: BTreeMap<&str, Vec<T>> = BTreeMap::new();
+    for (partition, item) in items {
+        topics.entry(&partition.topic).or_default().push(item);
+    }
+    topics.into_iter().map(|(name, items)| (crate::schema::text(name).into(), items))
+}

@@ -1,0 +1,68 @@
+//! The replicas, ISR and log sizes of all partitions.
+
+use std::collections::BTreeMap;
+
+use super::{AdminClient, AdminError, KafkaError, Target};
+use crate::schema::api::describe_log_dirs_response::DescribeLogDirsResult;
+use crate::schema::api::{BrokerId, DescribeLogDirsRequest};
+use crate::types::{NodeId, TopicPartition};
+
+pub(crate) struct PartitionState {
+    /// -1 if the partition is offline.
+    pub(crate) leader: NodeId,
+    pub(crate) replicas: Vec<NodeId>,
+    pub(crate) isr: Vec<NodeId>,
+}
+
+pub(crate) type PartitionStates = BTreeMap<TopicPartition, PartitionState>;
+
+pub(super) fn node_ids(brokers: &[BrokerId]) -> Vec<NodeId> {
+    brokers.iter().map(|broker| broker.0).collect()
+}
+
+pub(crate) async fn partition_states(client: &AdminClient) -> Result<PartitionStates, AdminError> {
+    let mut states = PartitionStates::new();
+    for topic in client.metadata(None).await?.topics {
+        let Some(name) = &topic.name else { continue };
+        for it in &topic.partitions {
+            let state = PartitionState {
+                leader: it.leader_id.0,
+                replicas: node_ids(&it.replica_nodes),
+                isr: node_ids(&it.isr_nodes),
+            };
+            states.insert(TopicPartition::new(name.as_str(), it.partition_index), state);
+        }
+    }
+    Ok(states)
+}
+
+/// The log directories of `broker`, with the sizes of their partitions if `with_partitions` is set.
+pub(super) async fn log_dirs(
+    client: &AdminClient,
+    broker: NodeId,
+    with_partitions: bool,
+) -> Result<Vec<DescribeLogDirsResult>, AdminError> {
+    let request = DescribeLogDirsRequest { topics: (!with_partitions).then(Vec::new), ..Default::default() };
+    let response = client.call(Target::Broker(broker), 1..=4, &request).await?;
+    KafkaError::check(response.error_code, None)?;
+    Ok(response.results)
+}
+
+/// The size of every replica on `brokers`. Sizes serve only as estimates, so a broker that fails is left out.
+pub(crate) async fn replica_sizes(
+    client: &AdminClient,
+    brokers: Vec<NodeId>,
+) -> BTreeMap<(TopicPartition, NodeId), u64> {
+    let mut sizes = BTreeMap::new();
+    for broker in brokers {
+        for topic in log_dirs(client, broker, true).await.iter().flatten().flat_map(|dir| &dir.topics) {
+            for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
+                sizes.insert(
+                    (TopicPartition::new(topic.name.as_str(), it.partition_index), broker),
+                    it.partition_size.max(0) as u64,
+                );
+            }
+        }
+    }
+    sizes
+}

@@ -1,0 +1,73 @@
+//! Records as the commands see them, and their extraction from batches.
+
+use std::sync::Arc;
+
+use crate::types::{Ms, Offset, PartitionIndex};
+use crate::wire::batch::Batch;
+use crate::wire::compress::{self, Codec};
+use crate::wire::records::{Headers, Records};
+
+/// The limit on a batch, compressed or not. It keeps a decompression bomb or a corrupt length from exhausting memory.
+pub(crate) const BATCH_BYTES_MAX: usize = 256 << 20;
+
+pub(crate) type OwnedHeader = (Vec<u8>, Option<Vec<u8>>);
+
+/// A record to produce.
+#[derive(Clone, Default)]
+pub(crate) struct NewRecord {
+    pub(crate) topic: Arc<str>,
+    pub(crate) partition: Option<PartitionIndex>,
+    pub(crate) timestamp: Option<Ms>,
+    pub(crate) key: Option<Vec<u8>>,
+    pub(crate) value: Option<Vec<u8>>,
+    pub(crate) headers: Vec<OwnedHeader>,
+}
+
+impl NewRecord {
+    /// An upper bound on the encoded size.
+    pub(super) fn size(&self) -> usize {
+        let len = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
+        let headers: usize = self.headers.iter().map(|(key, value)| key.len() + len(value) + 10).sum();
+        len(&self.key) + len(&self.value) + headers + 36
+    }
+}
+
+/// A record of a log.
+pub(crate) struct StoredRecord<'a> {
+    pub(crate) offset: Offset,
+    pub(crate) timestamp: Ms,
+    pub(crate) is_log_append_time: bool,
+    pub(crate) key: Option<&'a [u8]>,
+    pub(crate) value: Option<&'a [u8]>,
+    pub(crate) headers: Headers<'a>,
+}
+
+/// Verifies the checksum of `batch` and iterates over its records, which are decompressed into `buffer` if necessary.
+pub(crate) fn records<'a>(
+    batch: &Batch<'a>,
+    buffer: &'a mut Vec<u8>,
+) -> Result<impl Iterator<Item = Result<StoredRecord<'a>, String>> + use<'a>, String> {
+    batch.verify_checksum().map_err(|error| error.to_string())?;
+    let header = batch.header();
+    let codec = Codec::from_number(header.compression())
+        .ok_or_else(|| format!("unknown compression type {}", header.compression()))?;
+    buffer.clear();
+    let payload = compress::plain(codec, batch.payload(), BATCH_BYTES_MAX, buffer)
+        .map_err(|error| error.to_string())?;
+    let is_log_append_time = header.is_log_append_time();
+    Ok(Records::new(payload, header.records_count()).map(move |record| {
+        let record = record.map_err(|error| error.to_string())?;
+        Ok(StoredRecord {
+            offset: record.offset(header.base_offset()),
+            timestamp: if is_log_append_time {
+                header.max_timestamp()
+            } else {
+                record.timestamp(header.base_timestamp())
+            },
+            is_log_append_time,
+            key: record.key,
+            value: record.value,
+            headers: record.headers,
+        })
+    }))
+}

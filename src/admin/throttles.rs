@@ -1,0 +1,149 @@
+//! Replication throttles for a reassignment. The previous settings are recorded, so that they can be restored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::reassignment::Move;
+use super::{AdminClient, AdminError, KafkaError, Target};
+use crate::schema::api::describe_configs_request::DescribeConfigsResource;
+use crate::schema::api::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use crate::schema::api::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use crate::schema::text;
+use crate::types::{ErrorCode, NodeId, TopicName};
+
+/// The values of a resource's leader and follower keys. `None` means that the key is not set.
+type Values = [Option<String>; 2];
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Resource {
+    Topic(TopicName),
+    Broker(NodeId),
+}
+
+impl Resource {
+    /// The target of requests, the resource type and name, and the keys.
+    fn address(&self) -> (Target, i8, String, [&'static str; 2]) {
+        match self {
+            Resource::Topic(name) => (
+                Target::Any,
+                2,
+                name.to_string(),
+                ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"],
+            ),
+            Resource::Broker(id) => (
+                Target::Broker(*id),
+                4,
+                id.to_string(),
+                ["leader.replication.throttled.rate", "follower.replication.throttled.rate"],
+            ),
+        }
+    }
+
+    async fn read(&self, client: &AdminClient) -> Result<Values, AdminError> {
+        let (target, kind, name, keys) = self.address();
+        let resource = DescribeConfigsResource::default()
+            .with_resource_type(kind)
+            .with_resource_name(text(&name))
+            .with_configuration_keys(Some(keys.map(text).into()));
+        let response = client
+            .call(target, 1..=4, &DescribeConfigsRequest::default().with_resources(vec![resource]))
+            .await?;
+        let result = response.results.first().ok_or(ErrorCode::UnknownServerError)?;
+        KafkaError::check(result.error_code, result.error_message.as_deref())?;
+        // Sources 1 and 2 are the dynamic settings of this topic or broker.
+        let own = |key| {
+            result.configs.iter().find(|config| &*config.name == key && matches!(config.config_source, 1 | 2))
+        };
+        Ok(keys.map(|key| own(key).and_then(|config| config.value.as_deref()).map(str::to_owned)))
+    }
+
+    async fn write(&self, client: &AdminClient, values: &Values) -> Result<(), AdminError> {
+        let (target, kind, name, keys) = self.address();
+        let configs = keys.iter().zip(values).map(|(key, value)| {
+            AlterableConfig::default()
+                .with_name(text(key))
+                .with_config_operation(value.is_none().into())
+                .with_value(value.as_deref().map(text))
+        });
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(kind)
+            .with_resource_name(text(&name))
+            .with_configs(configs.collect());
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        let written = client.retrying(async || {
+            let response = client.call(target, 0..=1, &request).await?;
+            let mut results = response
+                .responses
+                .iter()
+                .filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition.code());
+            Ok(results.try_for_each(|it| KafkaError::check(it.error_code, it.error_message.as_deref()))?)
+        });
+        written.await
+    }
+}
+
+/// The settings that [`Throttles::restore`] writes back.
+#[derive(Default)]
+pub(crate) struct Throttles(BTreeMap<Resource, Values>);
+
+impl Throttles {
+    /// Every throttle that is set on `topics` or on an online broker. Restoring them removes them.
+    pub(crate) async fn existing(
+        client: &AdminClient,
+        topics: BTreeSet<TopicName>,
+    ) -> Result<Throttles, AdminError> {
+        let mut throttles = Throttles(
+            client
+                .broker_ids()
+                .await?
+                .into_iter()
+                .map(|id| (Resource::Broker(id), Values::default()))
+                .collect(),
+        );
+        for resource in topics.into_iter().map(Resource::Topic) {
+            if resource.read(client).await? != Values::default() {
+                throttles.0.insert(resource, Values::default());
+            }
+        }
+        Ok(throttles)
+    }
+
+    /// Limits the copying for `moves` to `rate` bytes per second on each broker. [`Throttles::restore`] must follow even after an error.
+    pub(crate) async fn apply(
+        &mut self,
+        client: &AdminClient,
+        moves: &[Move],
+        rate: u64,
+    ) -> Result<(), AdminError> {
+        let (online, mut wanted) = (client.broker_ids().await?, BTreeMap::<Resource, Values>::new());
+        for it in moves.iter().filter(|it| it.adding().next().is_some()) {
+            for (side, brokers) in [it.from.clone(), it.adding().collect()].into_iter().enumerate() {
+                for broker in brokers.into_iter().filter(|broker| online.contains(broker)) {
+                    let list = wanted.entry(Resource::Topic(it.partition.topic.clone())).or_default()[side]
+                        .get_or_insert_default();
+                    *list += &format!(
+                        "{}{}:{broker}",
+                        if list.is_empty() { "" } else { "," },
+                        it.partition.partition
+                    );
+                    wanted.insert(Resource::Broker(broker), [Some(rate.to_string()), Some(rate.to_string())]);
+                }
+            }
+        }
+        for (resource, values) in wanted {
+            self.0.insert(resource.clone(), client.retrying(async || resource.read(client).await).await?);
+            resource.write(client, &values).await?;
+        }
+        Ok(())
+    }
+
+    /// Restores every resource that it can, and returns the first error.
+    pub(crate) async fn restore(self, client: &AdminClient) -> Result<(), AdminError> {
+        let mut result = Ok(());
+        for (resource, values) in &self.0 {
+            result = result.and(resource.write(client, values).await);
+        }
+        result.map_err(|error| {
+            AdminError::Other(format!("Some replication throttles are still set ({error}). Remove them with `ottla reassign cancel --remove-throttles`"))
+        })
+    }
+}

@@ -1,0 +1,160 @@
+//! `ottla cluster`.
+
+use std::process::ExitCode;
+
+use serde_json::json;
+
+use super::moves::{self, MoveOptions, parse_rate};
+use super::output::{Confirmation, Output};
+use super::{CommonArgs, Context};
+use crate::admin::cluster::{self, ClusterNode, EndpointType, QuorumRole};
+use crate::admin::partition_states::partition_states;
+use crate::admin::{AdminClient, AdminError, health, reassignment};
+use crate::cli::Environment;
+use crate::env::Env;
+use crate::types::NodeId;
+
+/// The number of affected items that `health` prints per problem without `--json`.
+const ITEMS_SHOWN: usize = 10;
+
+#[derive(clap::Args)]
+pub(in crate::cli) struct ClusterArgs {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(clap::Subcommand)]
+enum Action {
+    /// Show the brokers and the controllers
+    Describe,
+    /// List the problems of the cluster; the exit status is 1 if there are any
+    Health,
+    /// Spread replicas and leaders evenly over the brokers and racks
+    Balance(MoveArgs),
+    /// Move all replicas off a broker
+    Drain {
+        /// The id of the broker
+        broker: NodeId,
+        #[command(flatten)]
+        args: MoveArgs,
+    },
+}
+
+#[derive(clap::Args)]
+struct MoveArgs {
+    /// The copy rate of each broker in bytes per second; 0 means unlimited
+    #[arg(long, default_value = "50M", value_name = "RATE", value_parser = parse_rate)]
+    throttle: u64,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &ClusterArgs) -> ExitCode {
+    super::run(env, environment, &args.common, async |context| {
+        let client = context.connect().await?;
+        match &args.action {
+            Action::Describe => describe(context.out, &client).await,
+            Action::Health => check_health(context.out, &client).await,
+            Action::Balance(args) => rearrange(context, &client, None, args).await,
+            Action::Drain { broker, args } => rearrange(context, &client, Some(*broker), args).await,
+        }
+    })
+}
+
+async fn describe(out: &Output, client: &AdminClient) -> Result<(), AdminError> {
+    let (cluster, states) =
+        (cluster::describe(client, EndpointType::Broker).await?, partition_states(client).await?);
+    let quorum = cluster::quorum(client)
+        .await
+        .inspect_err(|error| out.note(&format!("Cannot describe the controllers: {error}")))
+        .ok();
+    let voters: Vec<_> = quorum
+        .iter()
+        .flat_map(|quorum| &quorum.replicas)
+        .filter(|it| it.role != QuorumRole::Observer)
+        .collect();
+    let replicas =
+        |node: &ClusterNode| states.values().filter(|state| state.replicas.contains(&node.id)).count();
+    let leaders = |node: &ClusterNode| states.values().filter(|state| state.leader == node.id).count();
+    let brokers = cluster.nodes.iter().map(|it| {
+        json!({
+            "id": it.id, "host": it.address.host, "port": it.address.port, "rack": it.rack, "fenced": it.is_fenced,
+            "replicas": replicas(it), "leaders": leaders(it),
+        })
+    });
+    let controllers =
+        voters.iter().map(|it| json!({ "id": it.id, "endpoints": it.endpoints, "lag": it.lag }));
+    let json = json!({
+        "cluster_id": cluster.id,
+        "active_controller": quorum.as_ref().map(|quorum| quorum.leader),
+        "brokers": brokers.collect::<Vec<_>>(),
+        "controllers": controllers.collect::<Vec<_>>(),
+    });
+    out.result(&json, |out| {
+        out.line(&format!("Cluster {}", cluster.id));
+        out.line("");
+        let rows = cluster.nodes.iter().map(|it| {
+            let (rack, state) =
+                (it.rack.as_deref().unwrap_or("-"), if it.is_fenced { "fenced" } else { "online" });
+            vec![
+                it.id.to_string(),
+                it.address.to_string(),
+                rack.into(),
+                state.into(),
+                replicas(it).to_string(),
+                leaders(it).to_string(),
+            ]
+        });
+        out.table(&["BROKER", "ADDRESS", "RACK", "STATE", "REPLICAS", "LEADERS"], rows);
+        out.line("");
+        let rows = voters.iter().map(|it| {
+            vec![it.id.to_string(), it.endpoints.join(","), it.role.name().to_lowercase(), it.lag.to_string()]
+        });
+        out.table(&["CONTROLLER", "ENDPOINTS", "ROLE", "LAG"], rows);
+    });
+    Ok(())
+}
+
+async fn check_health(out: &Output, client: &AdminClient) -> Result<(), AdminError> {
+    let problems = health::problems(client).await?;
+    if !problems.is_empty() {
+        out.set_failed();
+    }
+    let items: Vec<_> = problems
+        .iter()
+        .map(|it| json!({ "kind": it.kind, "message": it.summary, "items": it.items }))
+        .collect();
+    out.result(&json!({ "healthy": problems.is_empty(), "problems": items }), |out| {
+        out.line(if problems.is_empty() { "The cluster is healthy." } else { "The cluster is unhealthy." });
+        for problem in &problems {
+            let (shown, hidden) = problem.items.split_at(problem.items.len().min(ITEMS_SHOWN));
+            let more = if hidden.is_empty() { String::new() } else { format!(" and {} more", hidden.len()) };
+            out.line(&format!("- {}: {}{more}", problem.summary, shown.join(", ")));
+        }
+    });
+    Ok(())
+}
+
+async fn rearrange(
+    context: &Context<'_>,
+    client: &AdminClient,
+    drained: Option<NodeId>,
+    args: &MoveArgs,
+) -> Result<(), AdminError> {
+    if let Some(partition) = reassignment::list(client).await?.keys().next() {
+        return Err(AdminError::Other(format!(
+            "{partition} is being reassigned. Wait until `ottla reassign list` is empty, or run `ottla reassign cancel`"
+        )));
+    }
+    let nodes = cluster::describe(client, EndpointType::Broker).await?.nodes;
+    let moves = reassignment::plan(&nodes, &partition_states(client).await?, drained)?;
+    let options = MoveOptions {
+        confirmation: args.confirmation,
+        throttle: args.throttle,
+        waits: true,
+        elects_all: drained.is_none(),
+    };
+    moves::execute(context, client, &moves, options).await
+}

@@ -1,0 +1,237 @@
+//! `ottla consume`.
+
+use std::io::{self, BufWriter, IsTerminal as _, Stdout, Write as _};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use super::interrupt::interrupted;
+use super::output::Output;
+use super::{CommonArgs, Context, record_format};
+use crate::admin::AdminError;
+use crate::admin::consumer::{Consumer, ConsumerOptions, RecordSink, Start};
+use crate::admin::record::StoredRecord;
+use crate::cli::Environment;
+use crate::cli::logging::civil;
+use crate::env::Env;
+use crate::telemetry::text::json_line;
+use crate::types::{Ms, PartitionIndex, TopicPartition};
+
+/// A part of a record that is printed on its line.
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(in crate::cli) enum Field {
+    Topic,
+    Timestamp,
+    Partition,
+    Offset,
+    Headers,
+    Key,
+    Value,
+}
+
+#[derive(clap::Args)]
+pub(in crate::cli) struct ConsumeArgs {
+    /// The topics to read
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Read only these partitions
+    #[arg(short, long, value_delimiter = ',', conflicts_with = "group")]
+    partition: Vec<PartitionIndex>,
+    /// Join this consumer group, start at its committed offsets, and commit what is printed
+    #[arg(short, long)]
+    group: Option<String>,
+    /// Start at the first record instead of waiting for new ones
+    #[arg(long, group = "start")]
+    from_beginning: bool,
+    /// Start at this offset; -N starts N offsets before the end
+    #[arg(short, long, group = "start", conflicts_with = "group", allow_negative_numbers = true)]
+    offset: Option<i64>,
+    /// Start at this time: 2026-01-31T08:00:00Z, milliseconds since 1970, or an age such as 15m
+    #[arg(long, group = "start", value_name = "TIME")]
+    since: Option<String>,
+    /// Stop after this many records
+    #[arg(short = 'n', long, value_name = "N")]
+    max_messages: Option<u64>,
+    /// Stop at the current end of the partitions; starts at the beginning by default
+    #[arg(short = 'e', long)]
+    until_end: bool,
+    /// Stop when no record has arrived for this long
+    #[arg(long, value_name = "MS")]
+    timeout_ms: Option<u64>,
+    /// Skip the records of aborted and open transactions
+    #[arg(long)]
+    read_committed: bool,
+    /// The fields of each line, which are separated by tabs
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "value",
+        value_name = "FIELDS",
+        conflicts_with = "json"
+    )]
+    print: Vec<Field>,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &ConsumeArgs) -> ExitCode {
+    super::run(env, environment, &args.common, async |context| consume(context, args).await)
+}
+
+async fn consume(context: &Context<'_>, args: &ConsumeArgs) -> Result<(), AdminError> {
+    let start = match (args.offset, &args.since) {
+        (Some(offset @ 0..), _) => Start::Offset(offset),
+        (Some(offset), _) => Start::BeforeEnd(offset.saturating_neg()),
+        (_, Some(time)) => Start::Time(parse_time(time, context.env.clock.now()).ok_or_else(|| {
+            AdminError::Usage(format!("Invalid time {time}: use 2026-01-31T08:00:00Z, milliseconds since 1970, or an age such as 15m"))
+        })?),
+        _ if args.from_beginning || args.until_end => Start::Beginning,
+        _ => Start::End,
+    };
+    if matches!(start, Start::End) && args.group.is_none() && io::stdout().is_terminal() {
+        context.out.note("Waiting for new records. Pass --from-beginning to read the existing ones.");
+    }
+    let options = ConsumerOptions {
+        topics: args.topics.clone(),
+        partitions: args.partition.clone(),
+        group: args.group.clone(),
+        start,
+        read_committed: args.read_committed,
+        max_records: args.max_messages,
+        until_end: args.until_end,
+        idle_timeout: args.timeout_ms.map(Duration::from_millis),
+        ..ConsumerOptions::default()
+    };
+    print_records(context, &options, LineFormat { fields: args.print.clone(), ..LineFormat::default() })
+        .await
+        .map(drop)
+}
+
+/// Parses an RFC 3339 date or time (UTC unless it has an offset), milliseconds since 1970, or an age.
+fn parse_time(text: &str, now: Ms) -> Option<Ms> {
+    for (unit, ms) in [("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)] {
+        if let Some(count) = text.strip_suffix(unit) {
+            return Some((now - Ms::from(count.parse::<u32>().ok()?) * ms).max(0));
+        }
+    }
+    if let Ok(ms) = text.parse::<u64>() {
+        return ms.try_into().ok();
+    }
+    let pattern =
+        r"^(\d{4})-(\d\d)-(\d\d)(?:[T ](\d\d):(\d\d)(?::(\d\d)(?:\.(\d+))?)?(?:Z|([+-])(\d\d):(\d\d))?)?$";
+    let parts = regex::Regex::new(&pattern.replace(r"\d", "[0-9]")).ok()?.captures(text)?;
+    let part = |index| parts.get(index).map_or("", |it| it.as_str());
+    let [year, month, day, hour, minute, second, zone_hour, zone_minute] =
+        [1, 2, 3, 4, 5, 6, 9, 10].map(|index| part(index).parse::<Ms>().unwrap_or(0));
+    // Years begin in March here, so that the leap day is their last.
+    let (y, m) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
+    let days = y * 365 + y / 4 - y / 100 + y / 400 + (153 * m + 2) / 5 + day - 719_469;
+    let local = (((days * 24 + hour) * 60 + minute) * 60 + second) * 1_000
+        + format!("{:0<3.3}", part(7)).parse::<Ms>().ok()?;
+    let zone = (zone_hour * 60 + zone_minute) * if part(8) == "-" { -60_000 } else { 60_000 };
+    let parsed = civil(local);
+    ([parsed.month, parsed.day, parsed.hour, parsed.minute] == [month, day, hour, minute])
+        .then_some((local - zone).max(0))
+}
+
+/// How a record is printed without `--json`.
+pub(in crate::cli) struct LineFormat {
+    pub(in crate::cli) fields: Vec<Field>,
+    /// Labels the numbers as Kafka's console consumer does.
+    pub(in crate::cli) has_labels: bool,
+    pub(in crate::cli) field_separator: String,
+    pub(in crate::cli) header_separator: String,
+    pub(in crate::cli) line_separator: String,
+    pub(in crate::cli) null_literal: String,
+}
+
+impl Default for LineFormat {
+    fn default() -> LineFormat {
+        LineFormat {
+            fields: Vec::new(),
+            has_labels: false,
+            field_separator: "\t".to_owned(),
+            header_separator: ",".to_owned(),
+            line_separator: "\n".to_owned(),
+            null_literal: "null".to_owned(),
+        }
+    }
+}
+
+/// Prints records until a limit or a signal stops the consumer, and returns their number.
+pub(in crate::cli) async fn print_records(
+    context: &Context<'_>,
+    options: &ConsumerOptions,
+    format: LineFormat,
+) -> Result<u64, AdminError> {
+    let client = context.connect().await?;
+    let stdout = BufWriter::with_capacity(64 << 10, io::stdout());
+    let mut printer =
+        RecordPrinter { out: context.out, is_terminal: io::stdout().is_terminal(), stdout, format };
+    let mut consumer = Consumer::new(&client, options, &mut printer);
+    let interrupted = interrupted()?;
+    let result = tokio::select! {
+        biased;
+        () = interrupted => Ok(()),
+        result = consumer.run() => result,
+    };
+    result.and(consumer.close().await).map(|()| consumer.count())
+}
+
+struct RecordPrinter<'a> {
+    out: &'a Output,
+    stdout: BufWriter<Stdout>,
+    is_terminal: bool,
+    format: LineFormat,
+}
+
+impl RecordSink for RecordPrinter<'_> {
+    fn write(&mut self, partition: &TopicPartition, record: &StoredRecord<'_>) -> io::Result<()> {
+        let RecordPrinter { out, stdout, is_terminal, format } = self;
+        if out.is_json() {
+            let mut json = record_format::to_json(record);
+            (json["topic"], json["partition"]) = ((*partition.topic).into(), partition.partition.into());
+            return writeln!(stdout, "{}", json_line(&json));
+        }
+        let write_bytes = |stdout: &mut BufWriter<Stdout>, bytes: Option<&[u8]>| match bytes {
+            Some(bytes) if *is_terminal => record_format::write_escaped(stdout, bytes),
+            bytes => stdout.write_all(bytes.unwrap_or(format.null_literal.as_bytes())),
+        };
+        let label = |label| if format.has_labels { label } else { "" };
+        for (index, field) in format.fields.iter().enumerate() {
+            if index > 0 {
+                stdout.write_all(format.field_separator.as_bytes())?;
+            }
+            match field {
+                Field::Topic => write_bytes(stdout, Some(partition.topic.as_bytes()))?,
+                Field::Timestamp if record.is_log_append_time => {
+                    write!(stdout, "{}{}", label("LogAppendTime:"), record.timestamp)?
+                }
+                Field::Timestamp => write!(stdout, "{}{}", label("CreateTime:"), record.timestamp)?,
+                Field::Partition => write!(stdout, "{}{}", label("Partition:"), partition.partition)?,
+                Field::Offset => write!(stdout, "{}{}", label("Offset:"), record.offset)?,
+                Field::Headers if record.headers.is_empty() => {
+                    stdout.write_all(label("NO_HEADERS").as_bytes())?
+                }
+                Field::Headers => {
+                    for (index, (key, value)) in record.headers.enumerate() {
+                        stdout.write_all(if index > 0 { format.header_separator.as_bytes() } else { b"" })?;
+                        write_bytes(stdout, Some(key))?;
+                        stdout.write_all(b":")?;
+                        write_bytes(stdout, value)?;
+                    }
+                }
+                Field::Key => write_bytes(stdout, record.key)?,
+                Field::Value => write_bytes(stdout, record.value)?,
+            }
+        }
+        stdout.write_all(format.line_separator.as_bytes())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.stdout.flush()
+    }
+
+    fn warn(&mut self, text: &str) {
+        self.out.note(text);
+    }
+}

@@ -1,0 +1,207 @@
+//! `ottla produce`.
+
+use std::io::{self, IsTerminal as _, Read as _};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use serde_json::json;
+use tokio::sync::mpsc;
+
+use super::{CommonArgs, Context, record_format};
+use crate::admin::AdminError;
+use crate::admin::producer::Producer;
+use crate::admin::record::NewRecord;
+use crate::cli::Environment;
+use crate::env::Env;
+use crate::telemetry::text::counted;
+use crate::types::PartitionIndex;
+use crate::wire::compress::Codec;
+
+const LINE_BYTES_MAX: usize = 64 << 20;
+const READ_BYTES: usize = 64 << 10;
+/// The number of reads that may wait while earlier records are sent.
+const READ_AHEAD: usize = 32;
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Format {
+    /// Each line is a value
+    Lines,
+    /// Each line is a record as `ottla consume --json` prints it
+    Json,
+}
+
+#[derive(clap::Args)]
+pub(in crate::cli) struct ProduceArgs {
+    /// The topic; JSON records may name their own instead
+    topic: Option<String>,
+    /// The format of the input [default: json with --json, otherwise lines]
+    #[arg(long)]
+    format: Option<Format>,
+    /// The key of records that have none
+    #[arg(short, long)]
+    key: Option<String>,
+    /// Split each line into a key and a value at the first SEPARATOR
+    #[arg(short = 'K', long, value_name = "SEPARATOR", conflicts_with = "key", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    key_separator: Option<String>,
+    /// Add a header to every record; without =VALUE its value is null
+    #[arg(short = 'H', long, value_name = "KEY=VALUE")]
+    header: Vec<String>,
+    /// Write every record to this partition
+    #[arg(short, long, value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Option<PartitionIndex>,
+    /// Ignore the partitions of JSON records, and partition by key
+    #[arg(long, conflicts_with = "partition")]
+    repartition: bool,
+    /// none, gzip, snappy, lz4 or zstd
+    #[arg(short = 'z', long, default_value = "none", value_name = "CODEC", value_parser = parse_codec)]
+    compression: Codec,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+pub(in crate::cli) fn parse_codec(name: &str) -> Result<Codec, String> {
+    let codec = if name == "none" { Some(Codec::None) } else { Codec::from_name(name) };
+    codec.ok_or_else(|| format!("unknown codec {name}: use none, gzip, snappy, lz4 or zstd"))
+}
+
+pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &ProduceArgs) -> ExitCode {
+    super::run(env, environment, &args.common, async |context| produce(context, args).await)
+}
+
+async fn produce(context: &Context<'_>, args: &ProduceArgs) -> Result<(), AdminError> {
+    let is_json = args.format.map_or(context.out.is_json(), |format| format == Format::Json);
+    if !is_json && args.topic.is_none() {
+        return Err(AdminError::Usage("Name the topic: ottla produce TOPIC".to_owned()));
+    }
+    if is_json && args.key_separator.is_some() {
+        return Err(AdminError::Usage(
+            "--key-separator does not apply to JSON records. Pass --format lines".to_owned(),
+        ));
+    }
+    let topic: Option<Arc<str>> = args.topic.as_deref().map(Arc::from);
+    let parse = |line: &[u8]| {
+        let mut record = match &args.key_separator {
+            _ if is_json && line.trim_ascii().is_empty() => return Ok(None),
+            _ if is_json => record_format::from_json(line)?,
+            Some(separator) => {
+                let (key, value) = split_once(line, separator)
+                    .ok_or_else(|| format!("the key separator {separator:?} is missing"))?;
+                NewRecord { key: Some(key.to_vec()), value: Some(value.to_vec()), ..NewRecord::default() }
+            }
+            None => NewRecord { value: Some(line.to_vec()), ..NewRecord::default() },
+        };
+        record.topic = topic.clone().unwrap_or(record.topic);
+        if record.topic.is_empty() {
+            return Err("the record has no \"topic\", and the command names none".to_owned());
+        }
+        record.partition = args.partition.or(record.partition.filter(|_| !args.repartition));
+        record.key = record.key.or_else(|| args.key.clone().map(String::into_bytes));
+        for header in &args.header {
+            record.headers.push(header.split_once('=').map_or_else(
+                || (header.as_str().into(), None),
+                |(key, value)| (key.into(), Some(value.into())),
+            ));
+        }
+        Ok(Some(record))
+    };
+    let client = context.connect().await?;
+    let mut producer = Producer::new(context.env, &client, args.compression, -1).await?;
+    if let Some(topic) = &args.topic {
+        producer.partition_count(topic).await?;
+    }
+    if io::stdin().is_terminal() {
+        context.out.note("Type one record per line. Ctrl-D ends the input.");
+    }
+    send_stdin(context, &mut producer, &parse).await?;
+    let count = producer.acknowledged();
+    context.out.result(&json!({ "records": count }), |out| {
+        out.note(&format!("Produced {}", counted(count as usize, "record")))
+    });
+    Ok(())
+}
+
+pub(in crate::cli) fn split_once<'a>(bytes: &'a [u8], separator: &str) -> Option<(&'a [u8], &'a [u8])> {
+    let at = bytes.windows(separator.len().max(1)).position(|window| window == separator.as_bytes())?;
+    Some((&bytes[..at], &bytes[at + separator.len()..]))
+}
+
+/// Turns a line into a record, into nothing, or into the reason why it is invalid.
+pub(in crate::cli) type LineParser<'a> = dyn Fn(&[u8]) -> Result<Option<NewRecord>, String> + 'a;
+
+/// Produces the lines of stdin. Whatever has arrived is sent at once, so batches grow only while the brokers are the bottleneck.
+pub(in crate::cli) async fn send_stdin(
+    context: &Context<'_>,
+    producer: &mut Producer<'_>,
+    parse: &LineParser<'_>,
+) -> Result<(), AdminError> {
+    let (sender, mut receiver) = mpsc::channel(READ_AHEAD);
+    context.env.tasks.start_blocking(move || read_stdin(&sender)).await;
+    let (mut reads, mut line, mut number) = (Vec::new(), Vec::new(), 1_u64);
+    loop {
+        let is_last = receiver.recv_many(&mut reads, READ_AHEAD).await == 0;
+        if is_last && !line.is_empty() {
+            reads.push(Ok(b"\n".to_vec()));
+        }
+        let queued = async {
+            for read in reads.drain(..) {
+                for piece in read
+                    .map_err(|error| format!("cannot read the input: {error}"))?
+                    .split_inclusive(|byte| *byte == b'\n')
+                {
+                    line.extend_from_slice(piece);
+                    if line.len() > LINE_BYTES_MAX {
+                        return Err(format!("it is longer than {} MiB", LINE_BYTES_MAX >> 20));
+                    }
+                    let Some(mut text) = line.strip_suffix(b"\r\n").or(line.strip_suffix(b"\n")) else {
+                        continue;
+                    };
+                    if number == 1 {
+                        if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
+                            return Err(
+                                "the input is UTF-16; convert it with `iconv -f UTF-16 -t UTF-8`".to_owned()
+                            );
+                        }
+                        text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+                    }
+                    if let Some(record) = parse(text)? {
+                        producer.push(record).await.map_err(|error| error.to_string())?;
+                    }
+                    line.clear();
+                    number += 1;
+                }
+            }
+            Ok(())
+        };
+        let queued = queued.await;
+        if let Err(error) = producer.flush().await {
+            context.out.note(&format!(
+                "Acknowledged before the failure: {}",
+                counted(producer.acknowledged() as usize, "record")
+            ));
+            return Err(error);
+        }
+        queued.map_err(|why| {
+            AdminError::Other(format!(
+                "Line {number}: {why}. All lines before it were produced, and none after it"
+            ))
+        })?;
+        if is_last {
+            return Ok(());
+        }
+    }
+}
+
+fn read_stdin(sender: &mpsc::Sender<io::Result<Vec<u8>>>) {
+    let mut buffer = vec![0; READ_BYTES];
+    loop {
+        let read = match io::stdin().read(&mut buffer) {
+            Ok(0) => return,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            read => read.map(|count| buffer[..count].to_vec()),
+        };
+        let has_failed = read.is_err();
+        if sender.blocking_send(read).is_err() || has_failed {
+            return;
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! The text forms of a record: the lossless JSON format, and bytes that are safe for a terminal.
+
+use std::io::{self, Write};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use crate::admin::record::{NewRecord, StoredRecord};
+use crate::telemetry::text::escaped;
+
+fn bytes_to_json(bytes: Option<&[u8]>) -> Value {
+    bytes.map_or(Value::Null, |bytes| {
+        str::from_utf8(bytes).map_or_else(|_| json!({ "base64": STANDARD.encode(bytes) }), Value::from)
+    })
+}
+
+fn bytes_from_json(field: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
+    match (value, value["base64"].as_str()) {
+        (Value::Null, _) => Ok(None),
+        (Value::String(text), _) => Ok(Some(text.clone().into_bytes())),
+        (Value::Object(fields), Some(text)) if fields.len() == 1 => STANDARD
+            .decode(text)
+            .map(Some)
+            .map_err(|error| format!("\"{field}\" is not valid base64 ({error})")),
+        _ => Err(format!("\"{field}\" must be a string, null or {{\"base64\": \"...\"}}")),
+    }
+}
+
+/// The fields of `record`, without its topic and partition.
+pub(super) fn to_json(record: &StoredRecord<'_>) -> Value {
+    let headers = record
+        .headers
+        .map(|(key, value)| json!({ "key": bytes_to_json(Some(key)), "value": bytes_to_json(value) }));
+    json!({
+        "offset": record.offset,
+        "timestamp": record.timestamp,
+        "key": bytes_to_json(record.key),
+        "value": bytes_to_json(record.value),
+        "headers": headers.collect::<Vec<_>>(),
+    })
+}
+
+/// Parses a line of the JSON format. Unknown fields are rejected, so that arbitrary JSON does not turn into tombstones.
+pub(super) fn from_json(line: &[u8]) -> Result<NewRecord, String> {
+    let json: Value =
+        serde_json::from_slice(line).map_err(|error| format!("invalid JSON at column {}", error.column()))?;
+    let fields = json.as_object().filter(|fields| fields.contains_key("value"));
+    let fields = fields.ok_or(
+        "a record is a JSON object with a \"value\"; to send each line as a value, pass --format lines",
+    )?;
+    let mut record = NewRecord::default();
+    for (field, value) in fields {
+        let invalid = |expected| format!("\"{field}\" must be {expected}");
+        match field.as_str() {
+            "offset" => {}
+            "topic" | "partition" | "timestamp" | "headers" if value.is_null() => {}
+            "topic" => record.topic = value.as_str().ok_or_else(|| invalid("a string"))?.into(),
+            "partition" => {
+                record.partition = Some(
+                    value
+                        .as_u64()
+                        .and_then(|it| it.try_into().ok())
+                        .ok_or_else(|| invalid("a partition number"))?,
+                )
+            }
+            "timestamp" => {
+                record.timestamp = Some(
+                    value
+                        .as_i64()
+                        .filter(|ms| *ms >= -1)
+                        .ok_or_else(|| invalid("milliseconds since 1970"))?,
+                )
+            }
+            "key" => record.key = bytes_from_json(field, value)?,
+            "value" => record.value = bytes_from_json(field, value)?,
+            "headers" => {
+                let invalid = || invalid("an array of objects with a \"key\" and a \"value\"");
+                for header in value.as_array().ok_or_else(invalid)? {
+                    let key = bytes_from_json("key", &header["key"])?.ok_or_else(invalid)?;
+                    record
+                        .headers
+                        .push((key, bytes_from_json("value", header.get("value").ok_or_else(invalid)?)?));
+                }
+            }
+            _ => {
+                return Err(format!(
+                    "unknown field \"{field}\"; a record has topic, partition, offset, timestamp, key, value and headers"
+                ));
+            }
+        }
+    }
+    Ok(record)
+}
+
+/// Writes `bytes` with escapes in place of control characters and invalid UTF-8.
+pub(super) fn write_escaped(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
+    bytes
+        .utf8_chunks()
+        .try_for_each(|chunk| write!(out, "{}{}", escaped(chunk.valid()), chunk.invalid().escape_ascii()))
+}
