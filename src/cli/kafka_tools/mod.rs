@@ -1,5 +1,11 @@
 //! Kafka's command-line tools. Called by one of their names, the binary takes that tool's everyday flags and prints its output.
 
+mod broker_api_versions;
+mod cluster;
+mod console;
+mod console_consumer;
+mod console_producer;
+mod metadata_quorum;
 mod storage;
 
 use std::ffi::OsString;
@@ -22,7 +28,14 @@ pub(super) fn find(program: &Path) -> Option<Tool> {
     TOOLS.iter().find(|(known, _)| *known == name).map(|(_, tool)| *tool)
 }
 
-const TOOLS: &[(&str, Tool)] = &[("kafka-storage", storage::main)];
+const TOOLS: &[(&str, Tool)] = &[
+    ("kafka-broker-api-versions", broker_api_versions::run),
+    ("kafka-cluster", cluster::run),
+    ("kafka-console-consumer", console_consumer::run),
+    ("kafka-console-producer", console_producer::run),
+    ("kafka-metadata-quorum", metadata_quorum::run),
+    ("kafka-storage", storage::run),
+];
 
 /// The connection flags of Kafka's admin tools.
 #[derive(clap::Args, Clone, Default)]

@@ -27,7 +27,7 @@ enum StorageCommand {
     RandomUuid,
 }
 
-pub(super) fn main(env: &Env, environment: &Environment, args: Vec<OsString>) -> ExitCode {
+pub(super) fn run(env: &Env, environment: &Environment, args: Vec<OsString>) -> ExitCode {
     let tool: StorageTool = match super::parse(args) {
         Ok(tool) => tool,
         Err(status) => return status,
