@@ -123,26 +123,20 @@ class Container:
             steps.append(["mount", "--bind", str(source), str(inside)])
         # As in Docker, overriding the entry point discards the image's command.
         arguments = [*entrypoint, *(command or [])] if entrypoint is not None else [*image.entrypoint, *(command or image.command)]
-        script = " && ".join(map(shlex.join, [*steps, ["exec", *self._inside(arguments)]]))
-        # The change of user clears the parent-death signal, so a root shell stays as PID 1. The namespace ends with it.
-        script = f"({script}) & echo $! >{shlex.quote(str(directory / 'pid'))}; wait $!"
         self.pid_file = directory / "pid"
+        # The change of user clears the parent-death signal, so a root shell stays as PID 1. The namespace ends with that shell.
+        launch = f"{shlex.join(self._inside(arguments))} & echo $! >{shlex.quote(str(self.pid_file))}; wait $!"
+        script = "\n".join(["set -e", *map(shlex.join, steps), launch])
         unshare = ["unshare", "--mount", "--uts", "--pid", "--fork", "--kill-child"]
         with self.log_file.open("wb") as log:
             self.process = subprocess.Popen([*DIES_WITH_US, *network.host(hostname).enter, *unshare, "sh", "-c", script],
                                             stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         network.containers.append(self)
-        until(f"{hostname} has its mounts", lambda: self.process.poll() is not None or self._is_mounted(max(sources)))
+        until(f"{hostname} has its mounts", lambda: self.process.poll() is not None or self.pid_file.exists())
 
     def _init_pid(self) -> int | None:
         children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().split()
         return int(children[0]) if children else None
-
-    def _is_mounted(self, target: str) -> bool:
-        try:
-            return f" {self.root}{target} " in Path(f"/proc/{self.process.pid}/mountinfo").read_text()
-        except OSError:
-            return False
 
     def _inside(self, command: Sequence[str]) -> list[str]:
         variables = [f"{name}={value}" for name, value in self.environment.items()]
