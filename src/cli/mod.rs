@@ -52,6 +52,20 @@ enum Command {
     DevCluster(dev_cluster::DevClusterArgs),
     /// Run a node in a container, from KAFKA_… variables, as Kafka's image does
     DockerStart(docker_start::DockerStartArgs),
+    /// List, describe, create and delete topics
+    Topics(commands::topics::TopicsArgs),
+    /// Inspect groups and their lag, and reset their offsets
+    Groups(commands::groups::GroupsArgs),
+    /// Show and change the configuration of topics, brokers and groups
+    Configs(commands::configs::ConfigsArgs),
+    /// List, add and remove ACLs
+    Acls(commands::acls::AclsArgs),
+    /// Manage SCRAM users
+    Users(commands::users::UsersArgs),
+    /// List, set and delete client quotas
+    Quotas(commands::quotas::QuotasArgs),
+    /// Inspect and abort transactions
+    Txn(commands::txn::TxnArgs),
     /// Format storage directories, as kafka-storage does
     Format(format::FormatArgs),
     /// Say whose the storage directories are
@@ -128,6 +142,27 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Start(args) => start::run(&env, &args, &environment),
         Command::DevCluster(args) => dev_cluster::run(&env, &args),
         Command::DockerStart(args) => docker_start::run(&env, &args, &environment),
+        Command::Topics(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::topics::run(cx, &args).await
+        })),
+        Command::Groups(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::groups::run(cx, &args).await
+        })),
+        Command::Configs(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::configs::run(cx, &args).await
+        })),
+        Command::Acls(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::acls::run(cx, &args).await
+        })),
+        Command::Users(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::users::run(cx, &args).await
+        })),
+        Command::Quotas(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::quotas::run(cx, &args).await
+        })),
+        Command::Txn(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::txn::run(cx, &args).await
+        })),
         Command::Format(args) => format::run(&env, &args, &environment, &mut |line| println!("{line}")),
         Command::Info(args) => info::run(&env, &args.config, &environment, &mut |line| println!("{line}")),
         Command::Mend(args) => mend::run(&env, &args, &environment, &mut |line| println!("{line}")),

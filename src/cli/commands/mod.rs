@@ -1,7 +1,18 @@
 //! The commands that talk to a cluster or inspect its logs. Each has a file, and the operations themselves are in [`crate::admin`].
 
+pub(super) mod acl_args;
+pub(super) mod acls;
+pub(super) mod configs;
 pub(super) mod connection;
+pub(super) mod groups;
 pub(super) mod output;
+mod password;
+pub(super) mod quotas;
+mod report;
+pub(super) mod topics;
+pub(super) mod txn;
+pub(super) mod users;
+pub(super) mod values;
 
 use std::process::ExitCode;
 

@@ -1,5 +1,11 @@
 //! Kafka's command-line tools. Called by one of their names, the binary takes that tool's everyday flags and prints its output.
 
+mod acls;
+mod configs;
+mod consumer_groups;
+mod startup_wait;
+mod topics;
+
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -20,7 +26,12 @@ pub(super) fn find(program: &Path) -> Option<Tool> {
     TOOLS.iter().find(|(known, _)| *known == name).map(|(_, tool)| *tool)
 }
 
-const TOOLS: &[(&str, Tool)] = &[];
+const TOOLS: &[(&str, Tool)] = &[
+    ("kafka-acls", acls::run),
+    ("kafka-configs", configs::run),
+    ("kafka-consumer-groups", consumer_groups::run),
+    ("kafka-topics", topics::run),
+];
 
 /// The connection flags of Kafka's admin tools.
 #[derive(clap::Args, Clone, Default)]

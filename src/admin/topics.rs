@@ -1,0 +1,264 @@
+//! Creates, describes, grows and deletes topics, and reads and advances the offsets of their partitions.
+
+use std::collections::BTreeMap;
+
+use super::items::{Partition, PartitionResults, at_leaders, has_code, only};
+use super::{AdminClient, AdminError, KafkaError, Target};
+use crate::schema::api::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
+use crate::schema::api::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
+use crate::schema::api::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use crate::schema::api::describe_topic_partitions_request::{Cursor, TopicRequest};
+use crate::schema::api::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use crate::schema::api::{
+    BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
+    DescribeTopicPartitionsRequest, ListOffsetsRequest,
+};
+use crate::schema::text;
+use crate::types::{ErrorCode, NodeId, uuid_to_base64};
+
+/// The ListOffsets timestamp that selects the log start offset.
+pub(crate) const EARLIEST: i64 = -2;
+/// The ListOffsets timestamp, and the DeleteRecords offset, that selects the high watermark.
+pub(crate) const LATEST: i64 = -1;
+
+pub(crate) struct Topic {
+    pub(crate) name: String,
+    pub(crate) id: String,
+    pub(crate) is_internal: bool,
+    pub(crate) partitions: Vec<PartitionState>,
+    pub(crate) error: Option<KafkaError>,
+}
+
+impl Topic {
+    pub(crate) fn replication_factor(&self) -> usize {
+        self.partitions.first().map_or(0, |it| it.replicas.len())
+    }
+}
+
+pub(crate) struct PartitionState {
+    pub(crate) index: i32,
+    pub(crate) leader: Option<NodeId>,
+    pub(crate) replicas: Vec<NodeId>,
+    pub(crate) isr: Vec<NodeId>,
+}
+
+/// A topic to create. The broker's defaults apply to what is not set.
+pub(crate) struct NewTopic {
+    pub(crate) partitions: Option<i32>,
+    pub(crate) replication_factor: Option<i16>,
+    pub(crate) assignment: Vec<Vec<NodeId>>,
+    pub(crate) configs: Vec<(String, String)>,
+}
+
+fn node_ids(brokers: &[BrokerId]) -> Vec<NodeId> {
+    brokers.iter().map(|id| id.0).collect()
+}
+
+fn broker_ids(nodes: &[NodeId]) -> Vec<BrokerId> {
+    nodes.iter().copied().map(BrokerId).collect()
+}
+
+/// The named topics or all of them, ordered by name.
+pub(crate) async fn describe(
+    client: &AdminClient,
+    names: Option<&[String]>,
+) -> Result<Vec<Topic>, AdminError> {
+    let mut topics = Vec::new();
+    for topic in client.metadata(names).await?.topics {
+        let partitions = topic.partitions.iter().map(|it| PartitionState {
+            index: it.partition_index,
+            leader: Some(it.leader_id.0).filter(|id| *id >= 0),
+            replicas: node_ids(&it.replica_nodes),
+            isr: node_ids(&it.isr_nodes),
+        });
+        let mut partitions: Vec<_> = partitions.collect();
+        partitions.sort_by_key(|it| it.index);
+        topics.push(Topic {
+            name: topic.name.map(|name| name.to_string()).unwrap_or_default(),
+            id: uuid_to_base64(topic.topic_id).to_string(),
+            is_internal: topic.is_internal,
+            partitions,
+            error: KafkaError::check(topic.error_code, None).err(),
+        });
+    }
+    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(topics)
+}
+
+/// The partitions of a topic that must exist: those in `indexes`, or all if it is empty.
+pub(crate) async fn partitions(
+    client: &AdminClient,
+    name: &str,
+    indexes: &[i32],
+) -> Result<Vec<Partition>, AdminError> {
+    let topic = only(describe(client, Some(&[name.to_owned()])).await?)?;
+    if let Some(error) = topic.error {
+        return Err(KafkaError::new(error.code, format!("Cannot describe topic {name}")).into());
+    }
+    let all = topic.partitions.iter().map(|it| it.index);
+    if let Some(index) = indexes.iter().find(|index| !all.clone().any(|it| it == **index)) {
+        return Err(KafkaError::new(
+            ErrorCode::UnknownTopicOrPartition,
+            format!("Topic {name} has no partition {index}"),
+        )
+        .into());
+    }
+    Ok(all.filter(|it| indexes.is_empty() || indexes.contains(it)).map(|it| (name.to_owned(), it)).collect())
+}
+
+/// The ELR and the last known ELR of each partition. The map is empty if the broker predates eligible leader replicas.
+pub(crate) async fn eligible_leaders(
+    client: &AdminClient,
+    names: &[String],
+) -> Result<BTreeMap<Partition, [Vec<NodeId>; 2]>, AdminError> {
+    let topics = names.iter().map(|name| TopicRequest::default().with_name(text(name).into())).collect();
+    let mut request = DescribeTopicPartitionsRequest::default().with_topics(topics);
+    let mut found = BTreeMap::new();
+    // A request without topics would describe all of them.
+    while !request.topics.is_empty() {
+        let response = client.call(Target::Any, 0..=0, &request).await;
+        if has_code(&response, ErrorCode::UnsupportedVersion) {
+            break;
+        }
+        let response = response?;
+        for topic in response.topics {
+            let name = topic.name.map(|name| name.to_string()).unwrap_or_default();
+            for it in topic.partitions {
+                let sets = [it.eligible_leader_replicas, it.last_known_elr];
+                found.insert(
+                    (name.clone(), it.partition_index),
+                    sets.map(|set| node_ids(&set.unwrap_or_default())),
+                );
+            }
+        }
+        let Some(next) = response.next_cursor else { break };
+        request.topics.retain(|it| it.name >= next.topic_name);
+        request.cursor = Some(
+            Cursor::default().with_topic_name(next.topic_name).with_partition_index(next.partition_index),
+        );
+    }
+    Ok(found)
+}
+
+pub(crate) async fn create(
+    client: &AdminClient,
+    name: &str,
+    new: &NewTopic,
+    validate_only: bool,
+) -> Result<(), AdminError> {
+    let assignments = new.assignment.iter().zip(0..).map(|(replicas, index)| {
+        CreatableReplicaAssignment::default()
+            .with_partition_index(index)
+            .with_broker_ids(broker_ids(replicas))
+    });
+    let configs = new.configs.iter().map(|(key, value)| {
+        CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
+    });
+    let topic = CreatableTopic::default()
+        .with_name(text(name).into())
+        .with_num_partitions(new.partitions.unwrap_or(-1))
+        .with_replication_factor(new.replication_factor.unwrap_or(-1))
+        .with_assignments(assignments.collect())
+        .with_configs(configs.collect());
+    let request = CreateTopicsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(client.timeout_ms())
+        .with_validate_only(validate_only);
+    let result = only(client.call(Target::Any, 4..=7, &request).await?.topics)?;
+    Ok(KafkaError::check(result.error_code, result.error_message.as_deref())?)
+}
+
+/// Raises the partition count to `count`. `assignment` is empty, or has the replicas of each new partition.
+pub(crate) async fn add_partitions(
+    client: &AdminClient,
+    name: &str,
+    count: i32,
+    assignment: &[Vec<NodeId>],
+    validate_only: bool,
+) -> Result<(), AdminError> {
+    let assignments =
+        assignment.iter().map(|it| CreatePartitionsAssignment::default().with_broker_ids(broker_ids(it)));
+    let topic = CreatePartitionsTopic::default()
+        .with_name(text(name).into())
+        .with_count(count)
+        .with_assignments((!assignment.is_empty()).then(|| assignments.collect()));
+    let request = CreatePartitionsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(client.timeout_ms())
+        .with_validate_only(validate_only);
+    let result = only(client.call(Target::Any, 0..=3, &request).await?.results)?;
+    Ok(KafkaError::check(result.error_code, result.error_message.as_deref())?)
+}
+
+pub(crate) async fn delete(client: &AdminClient, name: &str) -> Result<(), AdminError> {
+    let request = DeleteTopicsRequest::default()
+        .with_topic_names(vec![text(name).into()])
+        .with_timeout_ms(client.timeout_ms());
+    let result = only(client.call(Target::Any, 1..=5, &request).await?.responses)?;
+    Ok(KafkaError::check(result.error_code, result.error_message.as_deref())?)
+}
+
+/// The first offset at or after `timestamp` in each partition, or -1 if there is none.
+pub(crate) async fn offsets_at(
+    client: &AdminClient,
+    partitions: &[Partition],
+    timestamp: i64,
+) -> Result<PartitionResults<i64>, AdminError> {
+    at_leaders(client, partitions, async |leader, topics| {
+        let partition =
+            |partition_index| ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
+        let topics = topics.into_iter().map(|(name, indexes)| ListOffsetsTopic {
+            name: text(&name).into(),
+            partitions: indexes.into_iter().map(partition).collect(),
+            ..Default::default()
+        });
+        let request =
+            ListOffsetsRequest { replica_id: BrokerId(-1), topics: topics.collect(), ..Default::default() };
+        let mut results = PartitionResults::new();
+        for topic in client.call(leader, 1..=7, &request).await?.topics {
+            for it in topic.partitions {
+                results.insert(
+                    (topic.name.to_string(), it.partition_index),
+                    KafkaError::check(it.error_code, None).map(|()| it.offset),
+                );
+            }
+        }
+        Ok(results)
+    })
+    .await
+}
+
+/// Deletes the records before the given offsets, and returns the new log start offsets.
+pub(crate) async fn delete_records(
+    client: &AdminClient,
+    before: &BTreeMap<Partition, i64>,
+) -> Result<PartitionResults<i64>, AdminError> {
+    at_leaders(client, &before.keys().cloned().collect::<Vec<_>>(), async |leader, topics| {
+        let topics = topics.into_iter().map(|(name, indexes)| {
+            let partition = |index| {
+                DeleteRecordsPartition::default()
+                    .with_partition_index(index)
+                    .with_offset(before[&(name.clone(), index)])
+            };
+            DeleteRecordsTopic::default()
+                .with_name(text(&name).into())
+                .with_partitions(indexes.into_iter().map(partition).collect())
+        });
+        let request = DeleteRecordsRequest::default()
+            .with_topics(topics.collect())
+            .with_timeout_ms(client.timeout_ms());
+        let mut results = PartitionResults::new();
+        for topic in client.call(leader, 0..=2, &request).await?.topics {
+            for it in topic.partitions {
+                results.insert(
+                    (topic.name.to_string(), it.partition_index),
+                    KafkaError::check(it.error_code, None).map(|()| it.low_watermark),
+                );
+            }
+        }
+        Ok(results)
+    })
+    .await
+}

@@ -1,0 +1,184 @@
+//! Inspects transactions and producers, and aborts transactions.
+
+use std::collections::BTreeSet;
+
+use super::items::{Partition, PartitionResults, TopicPartitions, at_leaders, has_code, only};
+use super::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
+use crate::schema::api::describe_producers_request::TopicRequest;
+use crate::schema::api::describe_producers_response::ProducerState;
+use crate::schema::api::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use crate::schema::api::{
+    DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest,
+    WriteTxnMarkersRequest,
+};
+use crate::schema::text;
+use crate::types::{ErrorCode, NodeId};
+
+pub(crate) struct TransactionListing {
+    pub(crate) id: String,
+    pub(crate) coordinator: NodeId,
+    pub(crate) producer_id: i64,
+    pub(crate) state: String,
+}
+
+pub(crate) struct Transaction {
+    pub(crate) coordinator: NodeId,
+    pub(crate) producer_id: i64,
+    pub(crate) producer_epoch: i16,
+    pub(crate) state: String,
+    pub(crate) timeout_ms: i32,
+    pub(crate) start_time_ms: Option<i64>,
+    pub(crate) partitions: TopicPartitions,
+}
+
+/// The transactional ids of all coordinators, in order. An empty filter matches everything.
+pub(crate) async fn list(
+    client: &AdminClient,
+    states: &[String],
+    producer_ids: &[i64],
+) -> Result<Vec<TransactionListing>, AdminError> {
+    let request = ListTransactionsRequest::default()
+        .with_state_filters(states.iter().map(|it| text(it)).collect())
+        .with_producer_id_filters(producer_ids.iter().map(|id| (*id).into()).collect());
+    let attempts = client.retrying(async || {
+        let mut listed = Vec::new();
+        for coordinator in client.broker_ids().await? {
+            let response = client.call(Target::Broker(coordinator), 0..=1, &request).await?;
+            KafkaError::check(response.error_code, None)?;
+            if let Some(state) = response.unknown_state_filters.first() {
+                return Err(AdminError::Usage(format!(
+                    "Invalid transaction state {state}: use Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit or CompleteAbort"
+                )));
+            }
+            listed.extend(response.transaction_states.iter().map(|it| TransactionListing {
+                id: it.transactional_id.to_string(),
+                coordinator,
+                producer_id: it.producer_id.0,
+                state: it.transaction_state.to_string(),
+            }));
+        }
+        listed.sort_by(|a, b| a.id.cmp(&b.id));
+        Ok(listed)
+    });
+    attempts.await
+}
+
+pub(crate) async fn describe(client: &AdminClient, id: &str) -> Result<Transaction, AdminError> {
+    let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![text(id).into()]);
+    let attempts = client.retrying(async || {
+        let coordinator = client.coordinator(CoordinatorKind::Transaction, id).await?;
+        let state =
+            only(client.call(Target::Broker(coordinator), 0..=0, &request).await?.transaction_states)?;
+        KafkaError::check(state.error_code, None)?;
+        Ok(Transaction {
+            coordinator,
+            producer_id: state.producer_id.0,
+            producer_epoch: state.producer_epoch,
+            state: state.transaction_state.to_string(),
+            timeout_ms: state.transaction_timeout_ms,
+            start_time_ms: Some(state.transaction_start_time_ms).filter(|ms| *ms >= 0),
+            partitions: state.topics.into_iter().map(|it| (it.topic.to_string(), it.partitions)).collect(),
+        })
+    });
+    attempts.await
+}
+
+/// The idempotent and transactional producers that the leader of each partition knows.
+pub(crate) async fn producers(
+    client: &AdminClient,
+    partitions: &[Partition],
+) -> Result<PartitionResults<Vec<ProducerState>>, AdminError> {
+    at_leaders(client, partitions, async |leader, topics| {
+        let topics = topics.into_iter().map(|(name, indexes)| {
+            TopicRequest::default().with_name(text(&name).into()).with_partition_indexes(indexes)
+        });
+        let mut results = PartitionResults::new();
+        for topic in client
+            .call(leader, 0..=0, &DescribeProducersRequest::default().with_topics(topics.collect()))
+            .await?
+            .topics
+        {
+            for it in topic.partitions {
+                let result = KafkaError::check(it.error_code, it.error_message.as_deref())
+                    .map(|()| it.active_producers);
+                results.insert((topic.name.to_string(), it.partition_index), result);
+            }
+        }
+        Ok(results)
+    })
+    .await
+}
+
+/// The producers with an open transaction that was last written before `before_ms` and that no coordinator will complete (KIP-664).
+pub(crate) async fn find_hanging(
+    client: &AdminClient,
+    partitions: &[Partition],
+    before_ms: i64,
+) -> Result<PartitionResults<Vec<ProducerState>>, AdminError> {
+    let mut found = producers(client, partitions).await?;
+    let mut ids = BTreeSet::new();
+    for producers in found.values_mut().flatten() {
+        producers.retain(|it| it.current_txn_start_offset >= 0 && it.last_timestamp <= before_ms);
+        ids.extend(producers.iter().map(|it| it.producer_id.0));
+    }
+    if ids.is_empty() {
+        return Ok(found);
+    }
+    for listing in list(client, &[], &Vec::from_iter(ids)).await? {
+        let transaction = describe(client, &listing.id).await;
+        if has_code(&transaction, ErrorCode::TransactionalIdNotFound) {
+            continue;
+        }
+        for (topic, indexes) in transaction?.partitions {
+            for index in indexes {
+                if let Some(Ok(producers)) = found.get_mut(&(topic.clone(), index)) {
+                    producers.retain(|it| it.producer_id.0 != listing.producer_id);
+                }
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Writes an abort marker for the open transaction of `producer`, without its coordinator.
+pub(crate) async fn write_abort_marker(
+    client: &AdminClient,
+    partition: &Partition,
+    producer: &ProducerState,
+) -> Result<(), AdminError> {
+    let topic = WritableTxnMarkerTopic {
+        name: text(&partition.0).into(),
+        partition_indexes: vec![partition.1],
+        ..Default::default()
+    };
+    let marker = WritableTxnMarker {
+        producer_id: producer.producer_id,
+        producer_epoch: i16::try_from(producer.producer_epoch).unwrap_or(i16::MAX),
+        transaction_result: false,
+        topics: vec![topic],
+        coordinator_epoch: producer.coordinator_epoch.max(0),
+        ..Default::default()
+    };
+    let request = WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() };
+    let results = at_leaders(client, std::slice::from_ref(partition), async |leader, _| {
+        let result =
+            only(only(only(client.call(leader, 1..=1, &request).await?.markers)?.topics)?.partitions)?;
+        Ok([(partition.clone(), KafkaError::check(result.error_code, None))].into())
+    });
+    Ok(only(results.await?.into_values().collect())??)
+}
+
+/// Fences the producer of a transactional id, which makes the coordinator abort its open transaction.
+pub(crate) async fn fence(client: &AdminClient, id: &str, timeout_ms: i32) -> Result<(), AdminError> {
+    let request = InitProducerIdRequest::default()
+        .with_transactional_id(Some(text(id).into()))
+        .with_transaction_timeout_ms(timeout_ms);
+    let attempts = client.retrying(async || {
+        let coordinator = client.coordinator(CoordinatorKind::Transaction, id).await?;
+        Ok(KafkaError::check(
+            client.call(Target::Broker(coordinator), 0..=4, &request).await?.error_code,
+            None,
+        )?)
+    });
+    attempts.await
+}

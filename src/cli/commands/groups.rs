@@ -1,0 +1,334 @@
+//! `ottla groups`.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::output::{Confirmation, Output};
+use super::report::{cell, elements, in_partition, partition_name};
+use super::values::{self, TopicSelection};
+use super::{CommonArgs, Context};
+use crate::admin::group_offsets::{self, ResetTo};
+use crate::admin::groups::{self, Group, GroupType};
+use crate::admin::items::{Partition, PartitionResults, by_topic, item_error};
+use crate::admin::{AdminClient, AdminError, KafkaError};
+use crate::telemetry::text::counted;
+use crate::types::{ErrorCode, Ms};
+
+#[derive(clap::Args)]
+pub(in crate::cli) struct GroupsArgs {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    pub(in crate::cli) common: CommonArgs,
+}
+
+#[derive(clap::Subcommand)]
+enum Action {
+    /// List groups
+    List {
+        /// Only groups of this type
+        #[arg(long = "type", value_name = "TYPE", value_parser = ["classic", "consumer", "share", "streams"])]
+        group_type: Option<String>,
+        /// Only groups in this state, such as Stable or Empty
+        #[arg(long)]
+        state: Option<String>,
+    },
+    /// Show the members, offsets and lag of groups
+    Describe {
+        /// The groups [default: all]
+        groups: Vec<String>,
+    },
+    /// Move the offsets of a group that has no members
+    #[command(mut_group("ResetArgs", |group| group.required(true)))]
+    ResetOffsets {
+        group: String,
+        /// A topic, or some of its partitions; may be repeated [default: wherever the group has offsets]
+        #[arg(short, long, value_name = "TOPIC[:0,1]", value_parser = values::topic_selection)]
+        topic: Vec<TopicSelection>,
+        #[command(flatten)]
+        to: ResetArgs,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Delete groups that have no members, with their offsets
+    Delete {
+        #[arg(required = true)]
+        groups: Vec<String>,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Delete a group's offsets in topics that it no longer consumes
+    DeleteOffsets {
+        group: String,
+        /// A topic, or some of its partitions; may be repeated
+        #[arg(short, long, required = true, value_name = "TOPIC[:0,1]", value_parser = values::topic_selection)]
+        topic: Vec<TopicSelection>,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
+// The flags are those of kafka-consumer-groups.
+#[derive(clap::Args)]
+#[group(multiple = false)]
+pub(in crate::cli) struct ResetArgs {
+    /// Reset to the oldest record
+    #[arg(long)]
+    to_earliest: bool,
+    /// Reset to the end of the log
+    #[arg(long)]
+    to_latest: bool,
+    /// Reset to this offset
+    #[arg(long, value_name = "OFFSET")]
+    to_offset: Option<i64>,
+    /// Move by this many records; a negative number moves back
+    #[arg(long, value_name = "COUNT", allow_negative_numbers = true)]
+    shift_by: Option<i64>,
+    /// Reset to this time, as in 2026-03-01T14:30:00Z
+    #[arg(long, value_name = "TIME", value_parser = values::datetime)]
+    to_datetime: Option<Ms>,
+    /// Reset to this long ago, as in 15m or PT15M
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    by_duration: Option<Ms>,
+    /// Keep the offsets, but move those outside of the log into it
+    #[arg(long)]
+    to_current: bool,
+}
+
+impl ResetArgs {
+    pub(in crate::cli) fn target(&self, now: Ms) -> Result<ResetTo, AdminError> {
+        let targets = [
+            self.to_earliest.then_some(ResetTo::Earliest),
+            self.to_latest.then_some(ResetTo::Latest),
+            self.to_current.then_some(ResetTo::Current),
+            self.to_offset.map(ResetTo::Offset),
+            self.shift_by.map(ResetTo::Shift),
+            self.to_datetime.or(self.by_duration.map(|ago| now.saturating_sub(ago))).map(ResetTo::Timestamp),
+        ];
+        let missing = "Pass one of --to-earliest, --to-latest, --to-offset, --shift-by, --to-datetime, --by-duration and --to-current";
+        targets.into_iter().flatten().next().ok_or_else(|| AdminError::Usage(missing.to_owned()))
+    }
+}
+
+pub(in crate::cli) async fn run(cx: &Context<'_>, args: &GroupsArgs) -> Result<(), AdminError> {
+    let client = &cx.connect().await?;
+    match &args.action {
+        Action::List { group_type, state } => {
+            let matches = |wanted: &Option<String>, actual: &str| {
+                wanted.as_ref().is_none_or(|it| it.eq_ignore_ascii_case(actual))
+            };
+            let groups = groups::list(client)
+                .await?
+                .into_iter()
+                .filter(|it| matches(group_type, &it.group_type) && matches(state, &it.state));
+            let items = groups.map(|it| {
+                json!({ "group": it.id, "type": it.group_type, "protocol": it.protocol, "state": it.state, "coordinator": it.coordinator, "error": null })
+            });
+            cx.out.listing(
+                "groups",
+                &items.collect::<Vec<_>>(),
+                &["group", "type", "protocol", "state", "coordinator"],
+            );
+            Ok(())
+        }
+        Action::Describe { groups } => describe(cx, client, groups).await,
+        Action::ResetOffsets { group, topic, to, confirmation } => {
+            reset(cx, client, group, topic, to.target(cx.env.clock.now())?, *confirmation).await
+        }
+        Action::Delete { groups, confirmation } => delete(cx, client, groups, *confirmation).await,
+        Action::DeleteOffsets { group, topic, confirmation } => {
+            delete_offsets(cx, client, group, topic, *confirmation).await
+        }
+    }
+}
+
+async fn describe(cx: &Context<'_>, client: &AdminClient, ids: &[String]) -> Result<(), AdminError> {
+    let ids = if ids.is_empty() {
+        groups::list(client).await?.into_iter().map(|it| it.id).collect()
+    } else {
+        ids.to_vec()
+    };
+    let mut items = Vec::new();
+    for id in ids {
+        items.push(group_item(cx.out, client, &id).await.unwrap_or_else(|error| {
+            json!({
+                "group": id, "type": null, "state": null, "assignor": null, "coordinator": null, "lag": null, "members": [], "offsets": [],
+                "error": cx.out.item_error(Some(&item_error(error))),
+            })
+        }));
+    }
+    cx.out.result(&json!({ "groups": items }), |out| {
+        for (n, item) in items.iter().filter(|item| item["error"].is_null()).enumerate() {
+            if n > 0 {
+                out.line("");
+            }
+            out.field_table(vec![item], &["group", "type", "state", "assignor", "coordinator", "lag"]);
+            let members = ["member_id", "instance_id", "client_id", "host", "assignment"];
+            let offsets = ["topic", "partition", "offset", "end_offset", "lag", "member_id"];
+            for (rows, columns) in
+                [(elements(&item["members"]), &members[..]), (elements(&item["offsets"]), &offsets[..])]
+            {
+                if !rows.is_empty() {
+                    out.line("");
+                    out.field_table(rows.iter().collect(), columns);
+                    out.item_errors(rows, columns[0]);
+                }
+            }
+        }
+        out.item_errors(&items, "group");
+    });
+    Ok(())
+}
+
+async fn group_item(out: &Output, client: &AdminClient, id: &str) -> Result<Value, AdminError> {
+    let group = groups::describe(client, id).await?;
+    let positions = group_offsets::positions(client, &group).await?;
+    let members = group.members.iter().map(|it| {
+        json!({ "member_id": it.id, "instance_id": it.instance_id, "client_id": it.client_id, "host": it.host, "assignment": by_topic(&it.assignment) })
+    });
+    let offsets = positions.iter().map(|(partition, it)| {
+        let fields = json!({
+            "offset": it.offset, "end_offset": it.end_offset, "lag": it.lag, "member_id": it.member.map(|it| &it.id),
+            "error": out.item_error(it.error.as_ref()),
+        });
+        in_partition(partition, fields)
+    });
+    Ok(json!({
+        "group": id, "type": group.group_type.name(), "state": group.state, "assignor": group.assignor, "coordinator": group.coordinator,
+        "lag": positions.values().filter_map(|it| it.lag).reduce(i64::saturating_add),
+        "members": members.collect::<Value>(), "offsets": offsets.collect::<Value>(), "error": null,
+    }))
+}
+
+/// The selected partitions, or those in which the group has offsets if nothing is selected.
+pub(in crate::cli) async fn partitions_to_reset(
+    client: &AdminClient,
+    group: &Group,
+    topics: &[TopicSelection],
+) -> Result<Vec<Partition>, AdminError> {
+    if topics.is_empty() {
+        return Ok(group_offsets::committed(client, group).await?.into_keys().collect());
+    }
+    values::selected_partitions(client, topics).await
+}
+
+async fn reset(
+    cx: &Context<'_>,
+    client: &AdminClient,
+    id: &str,
+    topics: &[TopicSelection],
+    to: ResetTo,
+    confirmation: Confirmation,
+) -> Result<(), AdminError> {
+    let group = group_offsets::inactive_group(client, id).await?;
+    let partitions = partitions_to_reset(client, &group, topics).await?;
+    if partitions.is_empty() {
+        return Err(AdminError::Other(format!(
+            "Group {id} has no offsets. Name the topics to reset with --topic"
+        )));
+    }
+    let plan = group_offsets::plan_reset(client, &group, &partitions, to).await?;
+    let offsets: BTreeMap<_, _> = plan
+        .iter()
+        .filter_map(|(partition, (_, new))| Some((partition.clone(), new.clone().ok()?)))
+        .collect();
+    let mut results = PartitionResults::new();
+    if !confirmation.dry_run && !offsets.is_empty() {
+        if !confirmation.yes {
+            for (partition, new) in &offsets {
+                cx.out.note(&format!(
+                    "{}-{}: {} -> {new}",
+                    partition.0,
+                    partition.1,
+                    cell(&json!(plan[partition].0))
+                ));
+            }
+        }
+        cx.out.confirm(
+            confirmation,
+            &format!("Reset the offsets of group {id} in {}?", counted(offsets.len(), "partition")),
+        )?;
+        results = group_offsets::commit(client, &group, &offsets).await?;
+    }
+    let items = plan.iter().map(|(partition, (previous, new))| {
+        let result = new.clone().and(results.remove(partition).unwrap_or(Ok(())));
+        cx.out.item(
+            in_partition(partition, json!({ "previous_offset": previous, "offset": new.as_ref().ok() })),
+            &result,
+        )
+    });
+    let items: Vec<_> = items.collect();
+    cx.out.result(&json!({ "offsets": items, "dry_run": confirmation.dry_run }), |out| {
+        out.item_table(&items, &["topic", "partition", "previous_offset", "offset"]);
+        if confirmation.dry_run {
+            out.note("Dry run: no offset was changed");
+        }
+    });
+    Ok(())
+}
+
+async fn delete(
+    cx: &Context<'_>,
+    client: &AdminClient,
+    ids: &[String],
+    confirmation: Confirmation,
+) -> Result<(), AdminError> {
+    cx.out.confirm(
+        confirmation,
+        &format!("Delete {} with all offsets: {}?", counted(ids.len(), "group"), ids.join(", ")),
+    )?;
+    let mut items = Vec::new();
+    for id in ids {
+        let result = if confirmation.dry_run {
+            groups::describe(client, id).await.and_then(|it| {
+                if it.members.is_empty() { Ok(()) } else { Err(ErrorCode::NonEmptyGroup.into()) }
+            })
+        } else {
+            groups::delete(client, id).await
+        };
+        items.push(cx.out.item(json!({ "group": id }), &result.map_err(item_error)));
+    }
+    cx.out.changes("groups", &items, confirmation.dry_run, ["delete", "Deleted"], &|item| {
+        format!("group {}", cell(&item["group"]))
+    });
+    Ok(())
+}
+
+async fn delete_offsets(
+    cx: &Context<'_>,
+    client: &AdminClient,
+    id: &str,
+    topics: &[TopicSelection],
+    confirmation: Confirmation,
+) -> Result<(), AdminError> {
+    let group = groups::describe(client, id).await?;
+    if group.group_type == GroupType::Share && topics.iter().any(|it| !it.indexes.is_empty()) {
+        return Err(AdminError::Usage(format!(
+            "{id} is a share group, whose offsets are deleted by topic. Omit the partitions"
+        )));
+    }
+    let partitions = values::selected_partitions(client, topics).await?;
+    cx.out.confirm(
+        confirmation,
+        &format!("Delete the offsets of group {id} in {}?", counted(partitions.len(), "partition")),
+    )?;
+    let results = if confirmation.dry_run {
+        let is_consumed =
+            |topic: &str| group.members.iter().flat_map(|it| &it.assignment).any(|it| it.0 == topic);
+        let expected = |topic: &str| {
+            if is_consumed(topic) { Err(KafkaError::from(ErrorCode::GroupSubscribedToTopic)) } else { Ok(()) }
+        };
+        partitions.iter().map(|it| (it.clone(), expected(&it.0))).collect()
+    } else {
+        group_offsets::delete(client, &group, &partitions).await?
+    };
+    let items: Vec<_> = results
+        .iter()
+        .map(|(partition, result)| cx.out.item(in_partition(partition, json!({})), result))
+        .collect();
+    cx.out.changes("offsets", &items, confirmation.dry_run, ["delete", "Deleted"], &|item| {
+        format!("the offset of group {id} in {}", partition_name(item))
+    });
+    Ok(())
+}

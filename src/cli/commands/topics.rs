@@ -1,0 +1,306 @@
+//! `ottla topics`.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::output::Confirmation;
+use super::report::{cell, elements, in_partition, partition_name};
+use super::values::{self, ReplicaAssignment, TopicSelection};
+use super::{CommonArgs, Context};
+use crate::admin::configs::{self, ConfigKind};
+use crate::admin::items::item_error;
+use crate::admin::topics::{self, EARLIEST, LATEST, NewTopic, Topic};
+use crate::admin::{AdminClient, AdminError, KafkaError};
+use crate::telemetry::text::counted;
+use crate::types::{ErrorCode, Ms};
+
+#[derive(clap::Args)]
+pub(in crate::cli) struct TopicsArgs {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    pub(in crate::cli) common: CommonArgs,
+}
+
+#[derive(clap::Subcommand)]
+enum Action {
+    /// List topics
+    List {
+        /// Include internal topics
+        #[arg(long)]
+        internal: bool,
+    },
+    /// Show the partitions, offsets and configuration overrides of topics
+    Describe {
+        /// The topics [default: all but the internal ones]
+        topics: Vec<String>,
+    },
+    /// Create topics
+    Create(CreateArgs),
+    /// Add partitions to a topic. Keys then map to other partitions, and this cannot be undone
+    Alter {
+        topic: String,
+        /// The new total number of partitions
+        #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
+        partitions: i32,
+        /// The brokers of each new partition, as in 1:2,2:3
+        #[arg(long, value_name = "LIST", value_parser = values::replica_assignment)]
+        replica_assignment: Option<ReplicaAssignment>,
+        /// Only validate the request
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Delete topics and all their records
+    Delete {
+        #[arg(required = true)]
+        topics: Vec<String>,
+        /// Skip topics that do not exist
+        #[arg(long)]
+        if_exists: bool,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Delete the oldest records of partitions
+    DeleteRecords(DeleteRecordsArgs),
+}
+
+#[derive(clap::Args)]
+struct CreateArgs {
+    #[arg(required = true)]
+    topics: Vec<String>,
+    /// The number of partitions [default: the broker's num.partitions]
+    #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
+    /// The number of replicas [default: the broker's default.replication.factor]
+    #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// The brokers of each partition, as in 1:2,2:3
+    #[arg(long, value_name = "LIST", value_parser = values::replica_assignment, conflicts_with_all = ["partitions", "replication_factor"])]
+    replica_assignment: Option<ReplicaAssignment>,
+    /// A configuration override; may be repeated
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    config: Vec<String>,
+    /// Skip topics that already exist
+    #[arg(long)]
+    if_not_exists: bool,
+    /// Only validate the request
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(clap::Args)]
+#[command(group = clap::ArgGroup::new("bound").required(true))]
+struct DeleteRecordsArgs {
+    /// A topic, or some of its partitions
+    #[arg(value_name = "TOPIC[:0,1]", value_parser = values::topic_selection)]
+    topic: TopicSelection,
+    /// Delete the records before this offset
+    #[arg(long, group = "bound", value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
+    before_offset: Option<i64>,
+    /// Delete the records before this time, as in 2026-03-01T14:30:00Z
+    #[arg(long, group = "bound", value_name = "TIME", value_parser = values::datetime)]
+    before_datetime: Option<Ms>,
+    /// Delete all records
+    #[arg(long, group = "bound")]
+    all: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+pub(in crate::cli) async fn run(cx: &Context<'_>, args: &TopicsArgs) -> Result<(), AdminError> {
+    let client = &cx.connect().await?;
+    match &args.action {
+        Action::List { internal } => {
+            let topics = topics::describe(client, None).await?;
+            let items: Vec<_> =
+                topics.iter().filter(|it| *internal || !it.is_internal).map(|it| summary(cx, it)).collect();
+            cx.out.listing("topics", &items, &["name", "partition_count", "replication_factor"]);
+        }
+        Action::Describe { topics } => describe(cx, client, topics).await?,
+        Action::Create(args) => create(cx, client, args).await?,
+        Action::Alter { topic, partitions, replica_assignment, dry_run } => {
+            let assignment = replica_assignment.clone().unwrap_or_default().0;
+            let result = topics::add_partitions(client, topic, *partitions, &assignment, *dry_run).await;
+            let item = cx
+                .out
+                .item(json!({ "name": topic, "partition_count": partitions }), &result.map_err(item_error));
+            cx.out.changes("topics", &[item], *dry_run, ["grow", "Grew"], &|_| {
+                format!("topic {topic} to {partitions} partitions")
+            });
+        }
+        Action::Delete { topics, if_exists, confirmation } => {
+            delete(cx, client, topics, *if_exists, *confirmation).await?
+        }
+        Action::DeleteRecords(args) => delete_records(cx, client, args).await?,
+    }
+    Ok(())
+}
+
+fn summary(cx: &Context<'_>, topic: &Topic) -> Value {
+    json!({
+        "name": topic.name, "id": topic.error.is_none().then_some(&topic.id), "internal": topic.is_internal,
+        "partition_count": topic.partitions.len(), "replication_factor": topic.replication_factor(),
+        "error": cx.out.item_error(topic.error.as_ref()),
+    })
+}
+
+fn topic_name(item: &Value) -> String {
+    format!("topic {}", cell(&item["name"]))
+}
+
+async fn describe(cx: &Context<'_>, client: &AdminClient, names: &[String]) -> Result<(), AdminError> {
+    let mut topics = topics::describe(client, Some(names).filter(|names| !names.is_empty())).await?;
+    topics.retain(|it| !names.is_empty() || !it.is_internal);
+    let names: Vec<_> = topics.iter().map(|it| it.name.clone()).collect();
+    let configs = configs::describe(client, ConfigKind::Topic, &names).await?;
+    let led = topics.iter().flat_map(|topic| {
+        topic.partitions.iter().filter(|it| it.leader.is_some()).map(|it| (topic.name.clone(), it.index))
+    });
+    let led: Vec<_> = led.collect();
+    let (starts, ends) =
+        (topics::offsets_at(client, &led, EARLIEST).await?, topics::offsets_at(client, &led, LATEST).await?);
+    let mut items = Vec::new();
+    for (topic, configs) in topics.iter().zip(configs) {
+        let partitions = topic.partitions.iter().map(|it| {
+            let key = (topic.name.clone(), it.index);
+            let [start, end] = [&starts, &ends].map(|offsets| offsets.get(&key).cloned().unwrap_or(Err(ErrorCode::LeaderNotAvailable.into())));
+            let fields = json!({ "leader": it.leader, "replicas": it.replicas, "isr": it.isr, "start_offset": start.as_ref().ok(), "end_offset": end.as_ref().ok() });
+            cx.out.item(in_partition(&key, fields), &start.and(end))
+        });
+        let mut item = summary(cx, topic);
+        item["partitions"] = partitions.collect();
+        // The DescribeConfigs permission is separate from Describe, so a user without it still sees the partitions.
+        let overrides = configs.ok().map(|all| {
+            all.into_iter()
+                .filter(|it| it.is_override)
+                .map(|it| (it.key, it.value))
+                .collect::<BTreeMap<_, _>>()
+        });
+        item["configs"] = json!(overrides);
+        items.push(item);
+    }
+    cx.out.result(&json!({ "topics": items }), |out| {
+        for (n, item) in items.iter().filter(|item| item["error"].is_null()).enumerate() {
+            if n > 0 {
+                out.line("");
+            }
+            out.field_table(vec![item], &["name", "id", "partition_count", "replication_factor", "configs"]);
+            out.line("");
+            let partitions = elements(&item["partitions"]);
+            out.field_table(
+                partitions.iter().collect(),
+                &["partition", "leader", "replicas", "isr", "start_offset", "end_offset"],
+            );
+            out.item_errors(partitions, "topic");
+        }
+        out.item_errors(&items, "name");
+    });
+    Ok(())
+}
+
+async fn create(cx: &Context<'_>, client: &AdminClient, args: &CreateArgs) -> Result<(), AdminError> {
+    let new = NewTopic {
+        partitions: args.partitions,
+        replication_factor: args.replication_factor,
+        assignment: args.replica_assignment.clone().unwrap_or_default().0,
+        configs: values::key_values(&args.config)?,
+    };
+    let mut items = Vec::new();
+    for name in &args.topics {
+        match topics::create(client, name, &new, args.dry_run).await.map_err(item_error) {
+            Err(error) if args.if_not_exists && error.code == ErrorCode::TopicAlreadyExists => {}
+            result => items.push(cx.out.item(json!({ "name": name }), &result)),
+        }
+    }
+    cx.out.changes("topics", &items, args.dry_run, ["create", "Created"], &topic_name);
+    Ok(())
+}
+
+async fn delete(
+    cx: &Context<'_>,
+    client: &AdminClient,
+    names: &[String],
+    if_exists: bool,
+    confirmation: Confirmation,
+) -> Result<(), AdminError> {
+    let mut topics = topics::describe(client, Some(names)).await?;
+    topics.retain(|it| {
+        !(if_exists
+            && it.error.as_ref().is_some_and(|error| error.code == ErrorCode::UnknownTopicOrPartition))
+    });
+    let existing: Vec<_> = topics.iter().filter(|it| it.error.is_none()).map(|it| it.name.as_str()).collect();
+    if !existing.is_empty() {
+        cx.out.confirm(
+            confirmation,
+            &format!(
+                "Delete {} with all records: {}?",
+                counted(existing.len(), "topic"),
+                existing.join(", ")
+            ),
+        )?;
+    }
+    let mut items = Vec::new();
+    for topic in topics {
+        let result = match topic.error {
+            Some(error) => Err(error),
+            None if confirmation.dry_run => Ok(()),
+            None => topics::delete(client, &topic.name).await.map_err(item_error),
+        };
+        items.push(cx.out.item(json!({ "name": topic.name }), &result));
+    }
+    cx.out.changes("topics", &items, confirmation.dry_run, ["delete", "Deleted"], &topic_name);
+    Ok(())
+}
+
+async fn delete_records(
+    cx: &Context<'_>,
+    client: &AdminClient,
+    args: &DeleteRecordsArgs,
+) -> Result<(), AdminError> {
+    let partitions = values::selected_partitions(client, std::slice::from_ref(&args.topic)).await?;
+    let ends = topics::offsets_at(client, &partitions, LATEST).await?;
+    let mut plan = match args.before_datetime {
+        Some(ms) => topics::offsets_at(client, &partitions, ms.max(0)).await?,
+        None => ends.clone(),
+    };
+    for (partition, planned) in &mut plan {
+        *planned = planned.clone().and_then(|found| match (args.before_offset, ends[partition].clone()?) {
+            (Some(offset), end) if offset > end => Err(KafkaError::new(
+                ErrorCode::OffsetOutOfRange,
+                format!("The partition ends at offset {end}"),
+            )),
+            (Some(offset), _) => Ok(offset),
+            (None, end) => Ok(if found < 0 { end } else { found }),
+        });
+    }
+    let before: BTreeMap<_, _> = plan
+        .iter()
+        .filter_map(|(partition, offset)| Some((partition.clone(), offset.clone().ok()?)))
+        .collect();
+    if !before.is_empty() && !args.confirmation.dry_run {
+        cx.out.confirm(
+            args.confirmation,
+            &format!(
+                "Delete records from {} of topic {}?",
+                counted(before.len(), "partition"),
+                args.topic.topic
+            ),
+        )?;
+        plan.extend(topics::delete_records(client, &before).await?);
+    }
+    let items = plan.iter().map(|(partition, start)| {
+        cx.out.item(in_partition(partition, json!({ "start_offset": start.as_ref().ok() })), start)
+    });
+    cx.out.changes(
+        "partitions",
+        &items.collect::<Vec<_>>(),
+        args.confirmation.dry_run,
+        ["delete", "Deleted"],
+        &|item| {
+            let bound = item["start_offset"].as_i64().map(|offset| format!(" before offset {offset}"));
+            format!("the records of {}{}", partition_name(item), bound.unwrap_or_default())
+        },
+    );
+    Ok(())
+}
