@@ -3,23 +3,34 @@
 //! [`AdminClient`] connects, negotiates versions and finds leaders and coordinators. Each other module has the operations on one kind of
 //! resource, and returns data instead of printing it.
 
+pub(crate) mod acls;
 mod balance_plan;
 mod client;
+mod client;
 pub(crate) mod cluster;
+pub(crate) mod configs;
 pub(crate) mod consumer;
+mod error;
 mod error;
 mod fetching;
 mod group_member;
+pub(crate) mod group_offsets;
+pub(crate) mod groups;
 pub(crate) mod health;
+pub(crate) mod items;
 mod leaders;
 pub(crate) mod partition_states;
 pub(crate) mod producer;
+pub(crate) mod quotas;
 pub(crate) mod reassignment;
 pub(crate) mod record;
 mod routing;
 pub(crate) mod segment_scan;
 mod settings;
 pub(crate) mod throttles;
+pub(crate) mod topics;
+pub(crate) mod transactions;
+pub(crate) mod users;
 
 pub(crate) use client::{AdminClient, Target};
 pub(crate) use error::{AdminError, KafkaError};

@@ -1,12 +1,17 @@
 //! Kafka's command-line tools. Called by one of their names, the binary takes that tool's everyday flags and prints its output.
 
+mod acls;
 mod broker_api_versions;
 mod cluster;
+mod configs;
 mod console;
 mod console_consumer;
 mod console_producer;
+mod consumer_groups;
 mod metadata_quorum;
+mod startup_wait;
 mod storage;
+mod topics;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -29,12 +34,16 @@ pub(super) fn find(program: &Path) -> Option<Tool> {
 }
 
 const TOOLS: &[(&str, Tool)] = &[
+    ("kafka-acls", acls::run),
     ("kafka-broker-api-versions", broker_api_versions::run),
     ("kafka-cluster", cluster::run),
+    ("kafka-configs", configs::run),
     ("kafka-console-consumer", console_consumer::run),
     ("kafka-console-producer", console_producer::run),
+    ("kafka-consumer-groups", consumer_groups::run),
     ("kafka-metadata-quorum", metadata_quorum::run),
     ("kafka-storage", storage::run),
+    ("kafka-topics", topics::run),
 ];
 
 /// The connection flags of Kafka's admin tools.
