@@ -173,7 +173,7 @@ def test_the_entry_point_runs_ottla_commands_and_programs(network):
     container = Container(network, command=["start", "--data-dir", "/var/lib/ottla/data"])
     container.wait_for_log(READY)
     container.wait_until_healthy()
-    assert container.exec("nc", "-z", "localhost", "1").returncode == 1
+    assert [container.exec("timeout", "30s", "nc", "-z", "localhost", port).returncode for port in ("9092", "1")] == [0, 1]
     assert container.stop() == 0
 
 

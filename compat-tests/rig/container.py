@@ -140,7 +140,7 @@ class Container:
 
     def _inside(self, command: Sequence[str]) -> list[str]:
         variables = [f"{name}={value}" for name, value in self.environment.items()]
-        return ["chroot", f"--userspec={self.user}", "--groups=", str(self.root), "/usr/bin/env", "-i", *variables, *command]
+        return ["env", "-i", *variables, shutil.which("chroot") or "chroot", f"--userspec={self.user}", "--groups=", str(self.root), *command]
 
     def exec(self, *command: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
         """Runs a command in the container, like `docker exec`."""

@@ -6,11 +6,9 @@
 pub(crate) mod acls;
 mod balance_plan;
 mod client;
-mod client;
 pub(crate) mod cluster;
 pub(crate) mod configs;
 pub(crate) mod consumer;
-mod error;
 mod error;
 mod fetching;
 mod group_member;
