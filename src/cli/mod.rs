@@ -5,8 +5,11 @@
 
 mod commands;
 mod dev_cluster;
+mod docker_bitnami;
 mod docker_secrets;
 pub mod docker_start;
+mod docker_variables;
+mod docker_volumes;
 pub mod format;
 mod info;
 mod kafka_tools;
@@ -57,6 +60,23 @@ enum Command {
     DevCluster(dev_cluster::DevClusterArgs),
     /// Run a node from KAFKA_… variables, as Kafka's container images do
     DockerStart(docker_start::DockerStartArgs),
+    /// Write the properties that docker-start would use to a file
+    #[command(hide = true)]
+    DockerConfigure { file: PathBuf },
+    /// List, describe, create and delete topics
+    Topics(commands::topics::TopicsArgs),
+    /// Inspect groups and their lag, and reset their offsets
+    Groups(commands::groups::GroupsArgs),
+    /// Show and change the configuration of topics, brokers and groups
+    Configs(commands::configs::ConfigsArgs),
+    /// List, add and remove ACLs
+    Acls(commands::acls::AclsArgs),
+    /// Manage SCRAM users
+    Users(commands::users::UsersArgs),
+    /// List, set and delete client quotas
+    Quotas(commands::quotas::QuotasArgs),
+    /// Inspect and abort transactions
+    Txn(commands::txn::TxnArgs),
     /// Format storage directories, as kafka-storage does
     Format(format::FormatArgs),
     /// Show the cluster and node ids of the storage directories
@@ -64,6 +84,16 @@ enum Command {
     /// Check the logs of a stopped node for corruption, and repair them
     #[command(name = "repair", alias = "mend")]
     Mend(mend::MendArgs),
+    /// Write the lines of standard input to a topic
+    Produce(commands::produce::ProduceArgs),
+    /// Print the records of topics
+    Consume(commands::consume::ConsumeArgs),
+    /// Describe, check and balance the cluster
+    Cluster(commands::cluster::ClusterArgs),
+    /// List, start and cancel partition reassignments
+    Reassign(commands::reassign::ReassignArgs),
+    /// Print or verify segment files, offline
+    Log(commands::log::LogArgs),
     /// Print a random id for a cluster or a directory
     RandomUuid,
     /// Print the version
@@ -146,9 +176,36 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         }
         Command::DevCluster(args) => dev_cluster::run(&env, &args),
         Command::DockerStart(args) => docker_start::run(&env, &args, &environment),
+        Command::DockerConfigure { file } => docker_start::configure(&env, &file, &environment),
+        Command::Topics(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::topics::run(cx, &args).await
+        })),
+        Command::Groups(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::groups::run(cx, &args).await
+        })),
+        Command::Configs(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::configs::run(cx, &args).await
+        })),
+        Command::Acls(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::acls::run(cx, &args).await
+        })),
+        Command::Users(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::users::run(cx, &args).await
+        })),
+        Command::Quotas(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::quotas::run(cx, &args).await
+        })),
+        Command::Txn(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::txn::run(cx, &args).await
+        })),
         Command::Format(args) => format::run(&env, &args, &environment, &mut |line| println!("{line}")),
         Command::Info(args) => info::run(&env, &args.config, &environment, &mut |line| println!("{line}")),
         Command::Mend(args) => mend::run(&env, &args, &environment, &mut |line| println!("{line}")),
+        Command::Produce(args) => Ok(commands::produce::run(&env, &environment, &args)),
+        Command::Consume(args) => Ok(commands::consume::run(&env, &environment, &args)),
+        Command::Cluster(args) => Ok(commands::cluster::run(&env, &environment, &args)),
+        Command::Reassign(args) => Ok(commands::reassign::run(&env, &environment, &args)),
+        Command::Log(args) => Ok(commands::log::run(&env, &environment, &args)),
         Command::RandomUuid => {
             println!("{}", uuid_to_base64(env.seeds.rng().kafka_uuid()));
             Ok(ExitCode::SUCCESS)

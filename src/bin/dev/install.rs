@@ -45,6 +45,7 @@ pub(crate) fn all() -> Vec<Missing> {
         ("Go clients", go),
         ("Node client", node),
         ("networks and disks", networks_and_disks),
+        ("container image", || need(&["busybox", "bash-static"], &["busybox-static", "bash-static"])),
     ];
     println!("--- installing what real clients need, under {}", compat().display());
     let mut missing = Vec::new();

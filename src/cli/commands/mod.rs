@@ -1,7 +1,26 @@
 //! The commands that talk to a cluster or inspect its logs. Each has a file, and the operations themselves are in [`crate::admin`].
 
+pub(super) mod acl_args;
+pub(super) mod acls;
+pub(super) mod cluster;
+pub(super) mod configs;
 pub(super) mod connection;
+pub(super) mod consume;
+pub(super) mod groups;
+mod interrupt;
+pub(super) mod log;
+mod moves;
 pub(super) mod output;
+mod password;
+pub(super) mod produce;
+pub(super) mod quotas;
+pub(super) mod reassign;
+mod record_format;
+mod report;
+pub(super) mod topics;
+pub(super) mod txn;
+pub(super) mod users;
+pub(super) mod values;
 
 use std::process::ExitCode;
 
