@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory as _, Parser, Subcommand};
 
 use crate::config::broker::{self, security_check, split_listener_prefix};
 use crate::config::encoding::find_directories;
@@ -94,6 +94,8 @@ enum Command {
     Reassign(commands::reassign::ReassignArgs),
     /// Print or verify segment files, offline
     Log(commands::log::LogArgs),
+    /// Print the completion script of a shell
+    Completions { shell: clap_complete::Shell },
     /// Print a random id for a cluster or a directory
     RandomUuid,
     /// Print the version
@@ -134,6 +136,13 @@ pub enum CliError {
     /// Anything else.
     #[error("{0}")]
     Other(String),
+}
+
+/// The commands and their options, from which `cargo dev dist` generates man pages and completions.
+#[cfg(feature = "dev")]
+#[doc(hidden)]
+pub fn definition() -> clap::Command {
+    Cli::command()
 }
 
 /// Runs the command that `args` state (the program's name first) in the real world.
@@ -206,6 +215,13 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Cluster(args) => Ok(commands::cluster::run(&env, &environment, &args)),
         Command::Reassign(args) => Ok(commands::reassign::run(&env, &environment, &args)),
         Command::Log(args) => Ok(commands::log::run(&env, &environment, &args)),
+        Command::Completions { shell } => {
+            // The generator panics if a write fails, so it writes to memory.
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "ottla", &mut script);
+            say(String::from_utf8_lossy(&script).trim_end());
+            Ok(ExitCode::SUCCESS)
+        }
         Command::RandomUuid => {
             println!("{}", uuid_to_base64(env.seeds.rng().kafka_uuid()));
             Ok(ExitCode::SUCCESS)

@@ -5,6 +5,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use clap_complete::Shell;
+
 use crate::install::{command, need};
 use crate::process::{cargo, passes, quietly, root, target};
 
@@ -119,6 +121,29 @@ impl Staging {
     fn copy(&self, from: &Path, name: &str, mode: u32) -> Fallible<()> {
         self.write(name, &fs::read(from).map_err(|e| format!("{}: {e}", from.display()))?, mode)
     }
+
+    /// Writes the man pages and the shell completions under `share`, where `man` and the shells find them.
+    fn write_manuals(&self, share: &str) -> Fallible<()> {
+        let mut ottla = ottla::cli::definition();
+        ottla.build();
+        let mut commands = vec![&ottla];
+        while let Some(command) = commands.pop() {
+            commands.extend(command.get_subcommands().filter(|command| !command.is_hide_set()));
+            let (page, mut text) = (clap_mangen::Man::new(command.clone()), Vec::new());
+            page.render(&mut text)?;
+            self.write(&format!("{share}/man/man1/{}", page.get_filename()), &text, 0o644)?;
+        }
+        for (shell, path) in [
+            (Shell::Bash, "bash-completion/completions/ottla"),
+            (Shell::Zsh, "zsh/vendor-completions/_ottla"),
+            (Shell::Fish, "fish/vendor_completions.d/ottla.fish"),
+        ] {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut ottla, "ottla", &mut script);
+            self.write(&format!("{share}/{path}"), &script, 0o644)?;
+        }
+        Ok(())
+    }
 }
 
 impl Drop for Staging {
@@ -131,6 +156,7 @@ fn tarball(binary: &Path, out: &Path) -> Fallible<PathBuf> {
     let name = format!("ottla-{VERSION}-{}-linux", architecture_of(binary)?.linux);
     let staging = Staging::new(out.join(&name))?;
     staging.copy(binary, "bin/ottla", 0o755)?;
+    staging.write_manuals("share")?;
     for (from, to, _) in FILES {
         staging.copy(&root().join(from), to, 0o644)?;
     }
@@ -147,6 +173,7 @@ fn debian_package(binary: &Path, out: &Path) -> Fallible<PathBuf> {
     let name = format!("ottla_{version}_{architecture}");
     let staging = Staging::new(out.join(&name))?;
     staging.copy(binary, "usr/bin/ottla", 0o755)?;
+    staging.write_manuals("usr/share")?;
     for (from, _, to) in FILES {
         staging.copy(&root().join(from), to, 0o644)?;
     }
@@ -204,6 +231,10 @@ mod tests {
         let listing = quietly(command("tar", &["-tvzf", &archive.to_string_lossy()])).unwrap();
         assert_listed(&listing, "-rwxr-xr-x 0/0", &format!(" ottla-{VERSION}-aarch64-linux/bin/ottla"));
         assert_listed(&listing, "-rw-r--r-- 0/0", "/config/server.properties");
+        for manual in ["man/man1/ottla.1", "man/man1/ottla-topics-create.1", "zsh/vendor-completions/_ottla"]
+        {
+            assert_listed(&listing, "-rw-r--r-- 0/0", &format!("/share/{manual}"));
+        }
     }
 
     #[test]
