@@ -67,6 +67,7 @@ class Reader:
                 script.write_text(f'#!/bin/sh\nexec {shlex.join(kafka_command("-Xmx256M", main))} "$@"\n')
                 script.chmod(0o755)
         self.env = {"HOME": str(home), "PATH": f"{tools}{os.pathsep}{os.environ['PATH']}"}
+        self.env["OTTLA_BOOTSTRAP_SERVER"] = f"localhost:{self.port}"  # The default, with the substituted port.
 
     def follow(self, example):
         code = re.sub(r"\b909([234])\b", lambda port: str(self.port + int(port[1]) - 2), example.code)
@@ -140,11 +141,16 @@ def test_the_readme_works(reader):
     assert output.endswith("\nhello\n")
 
 
-@pytest.mark.kcat
-@pytest.mark.java
 @pytest.mark.ottla_only("the examples start ottla")
 def test_the_getting_started_guide_works(reader):
     assert READY_LINES["dev-cluster"] in follow(reader, "docs/guides/getting-started.md")
+
+
+@pytest.mark.ottla_only("this is ottla's command line")
+def test_bash_completes_commands_and_options(reader):
+    complete = 'source <(ottla completions bash); COMP_WORDS=({0}); COMP_CWORD={1}; _ottla ottla "${{COMP_WORDS[-1]}}" x; echo "${{COMPREPLY[@]}}"'
+    assert reader.run("sh", complete.format("ottla top", 1)) == "topics\n"
+    assert reader.run("sh", complete.format("ottla topics create --parti", 3)) == "--partitions\n"
 
 
 @pytest.mark.parametrize(
