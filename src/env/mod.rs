@@ -21,6 +21,7 @@ pub mod rng;
 pub mod signal;
 mod stealable;
 pub mod tasks;
+mod thread_yield;
 
 use std::sync::Arc;
 

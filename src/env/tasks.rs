@@ -196,7 +196,7 @@ impl Tasks {
     /// The tasks come first: the one that was woken last, such as a follower's fetch by what a producer sent, can run on no other thread.
     pub async fn give_way(&self) {
         tokio::task::yield_now().await;
-        std::thread::yield_now();
+        super::thread_yield::yield_thread();
     }
 
     /// Runs a call that may block for long (fsync, a read of a cold file, a long computation) where it holds
