@@ -4,6 +4,8 @@
 #[cfg(target_os = "linux")]
 mod linux;
 mod mark;
+#[cfg(target_os = "linux")]
+mod page_cache;
 mod portable;
 
 use std::io::{self, IoSlice};

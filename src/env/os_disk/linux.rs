@@ -4,13 +4,12 @@ use std::ffi::CStr;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::LazyLock;
 
 use rustix::fs::{FallocateFlags, OFlags};
 
-use super::{Platform, Portable};
+use super::{Platform, Portable, page_cache};
 
 /// `F_GET_RW_HINT` and `F_SET_RW_HINT`.
 const GET_WRITE_LIFE: libc::c_int = 1024 + 11;
@@ -23,7 +22,7 @@ const WRITE_LIFE_LONG: u64 = 4;
 const WRITE_LIFE_MEDIUM: u64 = 3;
 
 /// The `statfs` type of tmpfs.
-const TMPFS: u32 = 0x0102_1994;
+pub(super) const TMPFS: u32 = 0x0102_1994;
 /// ext4, XFS, Btrfs, F2FS and tmpfs. The cache of any other file system may be on another machine.
 const LOCAL_FILE_SYSTEMS: [u32; 5] = [0xEF53, 0x5846_5342, 0x9123_683E, 0xF2F5_2010, TMPFS];
 
@@ -104,14 +103,11 @@ impl Platform for Linux {
     }
 
     fn is_resident(file: &File, offset: u64, len: u64) -> bool {
-        // Logs are read in order, so cached pages come in long runs: both ends and the middle are enough to probe.
-        let probe = |at: u64| read_cached(file, at, &mut [0]).is_some();
-        len == 0
-            || (probe(offset) && probe(offset + len - 1) && (len < 128 * 1024 || probe(offset + len / 2)))
+        page_cache::is_resident(file, offset, len)
     }
 
     fn read_resident(file: &File, offset: u64, buf: &mut [u8]) -> bool {
-        read_cached(file, offset, buf) == Some(buf.len())
+        page_cache::read_resident(file, offset, buf)
     }
 
     // `sendfile` to /dev/null reads without copying, and the kernel reads ahead in large pages. `posix_fadvise` uses small
@@ -141,24 +137,7 @@ fn set_write_life(file: &File, life: u64) {
     let _ = unsafe { libc::fcntl(file.as_raw_fd(), SET_WRITE_LIFE, &life) };
 }
 
-/// Reads the cached bytes from `offset` on. Returns `None` if the first of them is not in the page cache.
-fn read_cached(file: &File, offset: u64, buf: &mut [u8]) -> Option<usize> {
-    let iov = libc::iovec { iov_base: buf.as_mut_ptr().cast(), iov_len: buf.len() };
-    // SAFETY: `iov` points to the whole of `buf`, which is writable and outlives the call.
-    let n = unsafe { libc::preadv2(file.as_raw_fd(), &iov, 1, offset as libc::off_t, libc::RWF_NOWAIT) };
-    if let Ok(read) = usize::try_from(n) {
-        return Some(read);
-    }
-    // tmpfs never waits for a disk, but it rejects `RWF_NOWAIT`.
-    let is_unsupported = io::Error::last_os_error().raw_os_error() == Some(libc::EOPNOTSUPP);
-    if is_unsupported && file_system_type(file) == Some(TMPFS) {
-        file.read_at(buf, offset).ok()
-    } else {
-        None
-    }
-}
-
-fn file_system_type(file: &File) -> Option<u32> {
+pub(super) fn file_system_type(file: &File) -> Option<u32> {
     rustix::fs::fstatfs(file).ok().map(|found| found.f_type as u32)
 }
 
