@@ -30,7 +30,9 @@ use window::Window;
 const WINDOW_BYTES: usize = 128 * 1024;
 /// A window that grew beyond this for a large record or block is given back afterwards.
 const WINDOW_BYTES_KEPT: usize = 2 << 20;
-/// The same for the resident part of the ring of a [`LongFrame`].
+/// An lz4 block is first decoded into this much of the window.
+const LZ4_USUAL_BLOCK_BYTES: usize = 3 << 19;
+/// As `WINDOW_BYTES_KEPT`, for the resident part of the ring of a [`LongFrame`].
 const HISTORY_BYTES_KEPT: usize = 5 << 18;
 /// The largest window that a zstd frame may declare, as in Kafka's decoder.
 const ZSTD_WINDOW_BYTES_MAX: usize = 128 << 20;
@@ -628,8 +630,14 @@ impl<'i> Inflate<'_, 'i> {
         let (most, limit) = (max_bytes.min(length * 255), self.limit);
         let allowed = most.min(limit - self.produced);
         let is_last = self.input.starts_with(&LZ4_END_MARK);
-        let room = &mut self.room(allowed)[..allowed];
-        let count = lz4_flex::block::decompress_into(block, room).map_err(|error| match error {
+        // Almost every block fits into a window that is kept. A larger window is mapped and faulted in again for each batch.
+        let usual = allowed.min(LZ4_USUAL_BLOCK_BYTES);
+        let mut result = lz4_flex::block::decompress_into(block, &mut self.room(usual)[..usual]);
+        if usual < allowed && matches!(result, Err(DecompressError::OutputTooSmall { .. })) {
+            result = lz4_flex::block::decompress_into(block, &mut self.room(allowed)[..allowed]);
+        }
+        let room = &self.scratch.window[self.end..];
+        let count = result.map_err(|error| match error {
             DecompressError::OutputTooSmall { .. } if allowed < most => CompressError::TooLarge { limit },
             _ => malformed(Codec::Lz4, "bad block"),
         })?;

@@ -190,3 +190,17 @@ proptest! {
         prop_assert_eq!(ours, snap::raw::Decoder::new().decompress_vec(&block).ok());
     }
 }
+
+#[test]
+fn an_lz4_frame_that_declares_4_mib_blocks_needs_a_large_window_only_for_a_large_block() {
+    use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
+    let window_for = |zeros: usize| {
+        let input = [noise(20_000), vec![0; zeros]].concat();
+        let mut encoder =
+            FrameEncoder::with_frame_info(FrameInfo::new().block_size(BlockSize::Max4MB), Vec::new());
+        encoder.write_all(&input).unwrap();
+        read_bounded(Codec::Lz4, &encoder.finish().unwrap(), &input).unwrap()
+    };
+    assert!(window_for(100_000) <= WINDOW_BYTES_KEPT);
+    assert!(window_for(3 << 20) > 3 << 20);
+}
