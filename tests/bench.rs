@@ -30,7 +30,8 @@ fn run(scenarios: &[&str], port: &str) -> String {
 
 #[test]
 fn a_short_run_of_the_benchmark_passes_its_own_checks() {
-    let scenarios = ["produce-max", "produce-small", "fetch", "offset-commits", "offsets-load"];
+    let scenarios =
+        ["produce-max", "produce-small", "produce-lz4-4m", "fetch", "offset-commits", "offsets-load"];
     let said = run(&scenarios, "28592");
     let checked: Vec<f64> = said
         .lines()

@@ -11,6 +11,7 @@ use ottla::wire::records::BatchBuilder;
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::client::{PRODUCE_VERSION, Topic, frame};
+use super::compressed::{self, Compressor};
 
 /// What the records look like.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +22,8 @@ pub(crate) struct Shape {
     pub(crate) value_bytes: usize,
     /// Different batches for each partition.
     pub(crate) variants: usize,
+    /// Replaces the noise with compressed JSON records of their own size and number.
+    pub(crate) compressor: Option<Compressor>,
 }
 
 /// Bytes around a value in a batch of one record, and more than enough in a batch of many.
@@ -33,6 +36,9 @@ pub(crate) fn now_ms() -> i64 {
 
 /// A batch of the shape, different for each `salt`. -> (batch, records)
 pub(crate) fn batch(shape: &Shape, salt: u64) -> (Vec<u8>, u64) {
+    if let Some(compressor) = shape.compressor {
+        return compressed::batch(compressor, salt);
+    }
     let mut rng = Rng::new(salt);
     let mut builder = BatchBuilder::new(0);
     let mut value = vec![0u8; shape.value_bytes];
@@ -143,7 +149,7 @@ mod tests {
 
     #[test]
     fn batches_are_valid_and_fill_their_size() {
-        let shape = Shape { batch_bytes: 65536, value_bytes: 100, variants: 1 };
+        let shape = Shape { batch_bytes: 65536, value_bytes: 100, variants: 1, compressor: None };
         let (bytes, records) = batch(&shape, 1);
         assert!(bytes.len() <= 65536 && bytes.len() > 65536 - 2 * 110, "{}", bytes.len());
         let parsed = Batch::first_of(&bytes).unwrap();

@@ -6,10 +6,12 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use ottla::wire::compress::Codec;
 use rustix::fs::{Advice, fadvise, fdatasync};
 
 use super::broker::{Broker, Kind, Site};
 use super::client::{Client, Topic, create, offsets_of, until, wait_for};
+use super::compressed::Compressor;
 use super::frames::{Acknowledged, Shape, batch, produce};
 use super::load::produce::{Produced, Until};
 use super::load::{connect, fetch, latency, produce as produce_load, scatter};
@@ -129,6 +131,34 @@ pub(crate) const ALL: &[Scenario] = &[
         run: |cx| produce_at(cx, SINGLE, (64, 1)),
     },
     Scenario {
+        name: "produce-lz4",
+        about: "600 JSON records a batch, compressed with lz4 in blocks of 64 KiB",
+        more: &["msg_s"],
+        less: &["broker_cpu_us_per_req", "ack_p99_ms"],
+        run: |cx| produce_compressed(cx, Compressor::Java(Codec::Lz4)),
+    },
+    Scenario {
+        name: "produce-lz4-4m",
+        about: "600 JSON records a batch, compressed with lz4 frames that declare 4 MiB blocks",
+        more: &["msg_s"],
+        less: &["broker_cpu_us_per_req", "ack_p99_ms"],
+        run: |cx| produce_compressed(cx, Compressor::Lz4LargeBlocks),
+    },
+    Scenario {
+        name: "produce-zstd",
+        about: "600 JSON records a batch, compressed with zstd",
+        more: &["msg_s"],
+        less: &["broker_cpu_us_per_req", "ack_p99_ms"],
+        run: |cx| produce_compressed(cx, Compressor::Java(Codec::Zstd)),
+    },
+    Scenario {
+        name: "produce-snappy",
+        about: "600 JSON records a batch, compressed with snappy",
+        more: &["msg_s"],
+        less: &["broker_cpu_us_per_req", "ack_p99_ms"],
+        run: |cx| produce_compressed(cx, Compressor::Java(Codec::Snappy)),
+    },
+    Scenario {
         name: "latency-2k",
         about: "2,000 one-record requests a second, acks=all, open loop: from schedule to consumer",
         more: &[],
@@ -211,8 +241,8 @@ pub(crate) const ALL: &[Scenario] = &[
 
 const PARTITIONS: i32 = 12;
 const VALUE_BYTES: usize = 100;
-const BATCHES: Shape = Shape { batch_bytes: 65536, value_bytes: VALUE_BYTES, variants: 4 };
-const SINGLE: Shape = Shape { batch_bytes: 0, value_bytes: VALUE_BYTES, variants: 1 };
+const BATCHES: Shape = Shape { batch_bytes: 65536, value_bytes: VALUE_BYTES, variants: 4, compressor: None };
+const SINGLE: Shape = Shape { batch_bytes: 0, value_bytes: VALUE_BYTES, variants: 1, compressor: None };
 
 fn wrong(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
@@ -247,6 +277,10 @@ fn produce_at(cx: &Cx<'_>, shape: Shape, each: (usize, usize)) -> io::Result<Met
         .usage(&done.usage)
         .memory(&broker)?;
     Ok(metrics)
+}
+
+fn produce_compressed(cx: &Cx<'_>, compressor: Compressor) -> io::Result<Metrics> {
+    produce_at(cx, Shape { compressor: Some(compressor), ..BATCHES }, (4, 2))
 }
 
 fn latency_at(cx: &Cx<'_>, rate: f64, group: u64) -> io::Result<Metrics> {

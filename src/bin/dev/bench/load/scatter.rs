@@ -31,7 +31,10 @@ pub(crate) fn run(address: SocketAddr, topics: &[Topic], plan: &Plan) -> io::Res
         let (mut client, topics, plan) = (Client::connect(address)?, topics.to_vec(), *plan);
         threads.push(std::thread::spawn(move || {
             let (mut rng, mut seen) = (Rng::new(connection as u64), Histogram::new());
-            let (one, _) = batch(&Shape { batch_bytes: 0, value_bytes: 100, variants: 1 }, connection as u64);
+            let (one, _) = batch(
+                &Shape { batch_bytes: 0, value_bytes: 100, variants: 1, compressor: None },
+                connection as u64,
+            );
             for request in 0..each {
                 let place = request * plan.connections as u64 + connection as u64;
                 let due = began + Duration::from_secs_f64(place as f64 / plan.rate);
