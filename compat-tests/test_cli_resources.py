@@ -308,6 +308,17 @@ def test_config_lists_and_inherited_values(cli, topic):
         until(expected, lambda expected=expected: fields(cli.items("configs", "describe", "-t", t)[0]["configs"], "value") == [expected])
 
 
+def test_broker_logger(admin):
+    def level():
+        return fields(admin.items("configs", "describe", "--broker-logger", 1, "root")[0]["configs"], "value")
+
+    (before,) = level()
+    assert admin.errors("configs", "set", "--broker-logger", 1, "root=LOUD") == ["INVALID_CONFIG"]
+    admin.run("configs", "set", "--broker-logger", 1, "root=ERROR")
+    assert level() == ["ERROR"]
+    admin.run("configs", "set", "--broker-logger", 1, f"root={before}")
+
+
 def test_acls(admin):
     principal = f"User:{HOSTILE}x"
 
@@ -374,7 +385,8 @@ def test_quotas(admin):
     assert listed() == [] and admin.errors("quotas", "set", *entity, "no_such_rate=1") == ["INVALID_REQUEST"]
     admin.run("quotas", "set", *entity, "producer_byte_rate=1048576", "request_percentage=12.5")
     until("the quotas are set", lambda: listed() == [({"user": None, "client-id": HOSTILE}, {"producer_byte_rate": 1048576, "request_percentage": 12.5})])
-    assert [f"user=<default>,client-id={ESCAPED}", "producer_byte_rate", "1048576"] in [line.split() for line in admin.run("quotas", "list").stdout.splitlines()]
+    rows = [line.split() for line in admin.run("quotas", "list").stdout.splitlines()]
+    assert [f"user=<default>,client-id={ESCAPED}", "producer_byte_rate", "1048576"] in rows
     admin.run("quotas", "delete", *entity, status=2)
     admin.run("quotas", "delete", *entity, "--dry-run")
     admin.run("quotas", "delete", *entity, "request_percentage", "-y")

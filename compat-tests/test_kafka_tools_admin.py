@@ -1,10 +1,14 @@
 """The binary, called as kafka-topics, kafka-configs, kafka-consumer-groups or kafka-acls, compared with those tools."""
 import re
 import subprocess
+from contextlib import closing
 
 import pytest
 from confluent_kafka import Consumer
+from kafka import TopicPartition
+from kafka.admin import KafkaAdminClient
 from rig import places
+from rig.admin import create_topics
 from rig.broker import Broker
 from rig.load import fill
 from rig.wait import until
@@ -76,7 +80,7 @@ def test_configs(compare, node):
             "--alter --topic conf-@ --delete-config flush.ms", "--alter --entity-type brokers --entity-default --add-config log.retention.ms=999999999",
             "--alter --broker 1 --add-config log.retention.bytes=999999999", "--alter --group @ --add-config consumer.session.timeout.ms=50000",
             "--alter --client-metrics @ --add-config interval.ms=5000", "--alter --user @ --add-config producer_byte_rate=10240000,request_percentage=5",
-            "--alter --user @ --add-config SCRAM-SHA-256=[iterations=8192,password=x],SCRAM-SHA-512=[password=y]",
+            "--alter --user @ --add-config SCRAM-SHA-256=[iterations=8192,password=x]", "--alter --user @ --add-config SCRAM-SHA-512=[password=y]",
             "--alter --entity-type users --entity-default --entity-type clients --entity-name @ --add-config consumer_byte_rate=20000000",
             "--alter --ip 10.0.0.1 --add-config connection_creation_rate=7")
     settle(node, "kafka-configs", "--describe --entity-type ips", "=7.0")
@@ -106,9 +110,14 @@ def test_consumer_groups(compare, node):
     fill(node, "events", [b"x"] * 5)
     compare("kafka-consumer-groups", "--reset-offsets --group @ --topic events:0,1 --to-earliest --execute",
             "--reset-offsets --group @ --all-topics --shift-by 2 --execute", "--reset-offsets --group @ --topic events --to-latest --export --dry-run",
-            "--reset-offsets --group @ --all-topics --to-datetime 2001-01-01T00:00:00.000 --dry-run", "--list", "--list --state --type",
+            "--reset-offsets --group @ --topic events:0 --to-datetime 2001-01-01T00:00:00.000 --dry-run", "--list", "--list --state --type",
             "--list --state Stable", "--describe --group @", "--describe --all-groups", "--describe --group @ --members", "--describe --group @ --state",
             "--describe --group missing", "--delete-offsets --group @ --topic events:1", "--describe --group @ --offsets", "--delete --group missing")
+    plan = node.dir / "offsets.csv"
+    plan.write_text("events,0,2\nevents,2,0\n")
+    compare("kafka-consumer-groups", f"--reset-offsets --group @ --from-file {plan} --execute", "--describe --group @")
+    plan.write_text("events,0\n")
+    assert "Line 1" in ours("kafka-consumer-groups", node, f"--reset-offsets --group QO --from-file {plan} --execute").stderr
     consumer = Consumer({"bootstrap.servers": node.bootstrap, "group.id": "QO", "enable.auto.commit": False})
     try:
         consumer.subscribe(["events"])
@@ -138,3 +147,26 @@ def test_init_container_waits_for_the_broker(new_broker):
         assert "Retrying" in tool.stderr.readline()
         broker.start()
         assert tool.communicate(timeout=90)[0] == "Created topic orders.\n" and tool.returncode == 0
+
+
+@pytest.mark.java
+def test_cluster_with_a_stopped_broker(new_cluster, tools):
+    cluster = new_cluster("tool-cluster", controllers=1)
+    first = cluster.node(1)
+    for topic, assignment in [("replicated", [[1, 2, 3], [2, 3, 1], [3, 1, 2]]), ("offline", [[3]]), ("moving", [[1, 2]])]:
+        create_topics(cluster, topic, assignment=assignment)
+    fill(cluster, "replicated", [b"x"] * 6, partitions=3)
+    assert ours("kafka-consumer-groups", first, "--reset-offsets --group g --topic replicated --to-offset 1 --execute").returncode == 0
+    cluster.node(3).stop()
+    with closing(KafkaAdminClient(bootstrap_servers=first.bootstrap)) as admin:
+        admin.alter_partition_reassignments({TopicPartition("moving", 0): [1, 3]})
+    for node in cluster.nodes[:2]:
+        settle(node, "kafka-topics", "--describe --topic moving", "Replicas: 1,3,2")
+        settle(node, "kafka-topics", "--describe --unavailable-partitions", "Leader: none")
+    for flag in ("", "--under-replicated-partitions", "--unavailable-partitions", "--under-min-isr-partitions", "--at-min-isr-partitions"):
+        args = f"--describe --exclude-internal {flag}"
+        expected = tools.ok("kafka-topics", "--bootstrap-server", first.bootstrap, *args.split())
+        assert expected and normalized(ours("kafka-topics", first, args).stdout) == normalized(expected), flag
+    assert [line.split()[3:6] for line in ours("kafka-consumer-groups", first, "--describe --group g").stdout.splitlines()[2:]] == [["1", "2", "1"]] * 3
+    described = subprocess.run([places.OTTLA, "topics", "describe", "-b", cluster.bootstrap], capture_output=True, text=True, timeout=90)
+    assert described.returncode == 1 and "offline-0: LEADER_NOT_AVAILABLE" in described.stderr and "replicated" in described.stdout

@@ -145,22 +145,29 @@ pub(crate) async fn inactive_group(client: &AdminClient, id: &str) -> Result<Gro
 pub(crate) async fn plan_reset(
     client: &AdminClient,
     group: &Group,
-    partitions: &[Partition],
-    to: ResetTo,
+    targets: &BTreeMap<Partition, ResetTo>,
 ) -> Result<BTreeMap<Partition, (Option<i64>, ItemResult<i64>)>, AdminError> {
     let committed = committed(client, group).await?;
+    let partitions = &targets.keys().cloned().collect::<Vec<_>>();
     let starts = topics::offsets_at(client, partitions, EARLIEST).await?;
     let ends = topics::offsets_at(client, partitions, LATEST).await?;
-    let at_time = match to {
-        ResetTo::Timestamp(ms) => topics::offsets_at(client, partitions, ms.max(0)).await?,
-        _ => PartitionResults::new(),
-    };
+    let mut by_time: BTreeMap<i64, Vec<Partition>> = BTreeMap::new();
+    for (partition, to) in targets {
+        if let ResetTo::Timestamp(ms) = to {
+            by_time.entry(*ms).or_default().push(partition.clone());
+        }
+    }
+    let mut at_time = PartitionResults::new();
+    for (ms, partitions) in by_time {
+        // Negative timestamps have special meanings in ListOffsets.
+        at_time.extend(topics::offsets_at(client, &partitions, ms.max(0)).await?);
+    }
     let new_offset = |partition: &Partition, current: Option<i64>| {
         let (start, end) = (starts[partition].clone()?, ends[partition].clone()?);
         let no_offset = || {
             KafkaError::new(ErrorCode::InvalidRequest, "The group has no offset to shift in this partition")
         };
-        let offset = match to {
+        let offset = match targets[partition] {
             ResetTo::Earliest => start,
             ResetTo::Latest => end,
             ResetTo::Current => current.unwrap_or(end),

@@ -13,7 +13,7 @@ use crate::schema::api::describe_topic_partitions_request::{Cursor, TopicRequest
 use crate::schema::api::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::schema::api::{
     BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
-    DescribeTopicPartitionsRequest, ListOffsetsRequest,
+    DescribeTopicPartitionsRequest, ListOffsetsRequest, ListPartitionReassignmentsRequest,
 };
 use crate::schema::text;
 use crate::types::{ErrorCode, NodeId, uuid_to_base64};
@@ -140,6 +140,28 @@ pub(crate) async fn eligible_leaders(
         );
     }
     Ok(found)
+}
+
+/// The replicas that ongoing reassignments add to and remove from partitions. The map is empty if the user may not list them.
+pub(crate) async fn moving_replicas(
+    client: &AdminClient,
+) -> Result<BTreeMap<Partition, [Vec<NodeId>; 2]>, AdminError> {
+    let request =
+        ListPartitionReassignmentsRequest::default().with_topics(None).with_timeout_ms(client.timeout_ms());
+    let response = client.call(Target::Any, 0..=0, &request).await?;
+    if response.error_code != ErrorCode::ClusterAuthorizationFailed.code() {
+        KafkaError::check(response.error_code, response.error_message.as_deref())?;
+    }
+    let mut moving = BTreeMap::new();
+    for topic in &response.topics {
+        for it in &topic.partitions {
+            moving.insert(
+                (topic.name.to_string(), it.partition_index),
+                [node_ids(&it.adding_replicas), node_ids(&it.removing_replicas)],
+            );
+        }
+    }
+    Ok(moving)
 }
 
 pub(crate) async fn create(

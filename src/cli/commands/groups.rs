@@ -228,7 +228,9 @@ async fn reset(
             "Group {id} has no offsets. Name the topics to reset with --topic"
         )));
     }
-    let plan = group_offsets::plan_reset(client, &group, &partitions, to).await?;
+    let plan =
+        group_offsets::plan_reset(client, &group, &partitions.into_iter().map(|it| (it, to)).collect())
+            .await?;
     let offsets: BTreeMap<_, _> = plan
         .iter()
         .filter_map(|(partition, (_, new))| Some((partition.clone(), new.clone().ok()?)))

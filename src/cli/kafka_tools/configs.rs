@@ -283,7 +283,9 @@ async fn alter_client(
     let user = match entities {
         [(EntityType::Users, Some(user))] if !user.is_empty() && credentials.len() == changes.len() => user,
         _ => {
-            return Err(usage("SCRAM credentials are altered for one named user, and separately from quotas"));
+            return Err(usage(
+                "SCRAM credentials are altered for one named user, and separately from quotas",
+            ));
         }
     };
     for (mechanism, value) in credentials {

@@ -2,17 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use super::ToolConnection;
+use crate::admin::group_offsets::ResetTo;
 use crate::admin::groups::{self, Group, GroupListing, GroupType};
-use crate::admin::items::by_topic;
+use crate::admin::items::{Partition, by_topic};
 use crate::admin::{AdminClient, AdminError, KafkaError, group_offsets};
 use crate::cli::Environment;
 use crate::cli::commands::Context;
 use crate::cli::commands::groups::{ResetArgs, partitions_to_reset};
 use crate::cli::commands::values::{self, TopicSelection};
 use crate::env::Env;
+use crate::env::disk::read_file;
 use crate::types::ErrorCode;
 
 /// List, describe and delete consumer groups, and reset their offsets
@@ -49,6 +52,9 @@ struct Args {
     /// All topics in which the group has offsets
     #[arg(long, group = "topics")]
     all_topics: bool,
+    /// Reset to the offsets in a CSV file, as --export prints it
+    #[arg(long, group = "topics", value_name = "FILE", conflicts_with = "ResetArgs")]
+    from_file: Option<PathBuf>,
     /// Describe the offsets, which is the default
     #[arg(long, conflicts_with_all = ["members", "state"])]
     offsets: bool,
@@ -340,7 +346,7 @@ async fn reset(
     args: &Args,
     ids: &[String],
 ) -> Result<(), AdminError> {
-    let to = args.to.target(cx.env.clock.now())?;
+    let now = cx.env.clock.now();
     if !args.execute && !args.dry_run {
         cx.out.note("WARN: No action will be performed as the --execute option is missing.");
     }
@@ -353,8 +359,18 @@ async fn reset(
             }
             group => consumer_group(group?)?,
         };
-        let partitions = partitions_to_reset(client, &group, &args.topic).await?;
-        let plan = group_offsets::plan_reset(client, &group, &partitions, to).await?;
+        let targets = match &args.from_file {
+            Some(path) => read_offsets(cx.env, path, id)?,
+            None => {
+                let to = args.to.target(now)?;
+                partitions_to_reset(client, &group, &args.topic)
+                    .await?
+                    .into_iter()
+                    .map(|it| (it, to))
+                    .collect()
+            }
+        };
+        let plan = group_offsets::plan_reset(client, &group, &targets).await?;
         let offsets = plan
             .into_iter()
             .map(|(partition, (_, new))| Ok((partition, new?)))
@@ -395,6 +411,39 @@ async fn reset(
         table(cx, &[("GROUP", 15), ("TOPIC", 15), ("PARTITION", 10), ("NEW-OFFSET", 0)], &rows);
     }
     Ok(())
+}
+
+/// The offsets for `group` in a file whose lines are `TOPIC,PARTITION,OFFSET`, optionally preceded by `GROUP,`.
+fn read_offsets(env: &Env, path: &Path, group: &str) -> Result<BTreeMap<Partition, ResetTo>, AdminError> {
+    const FILE_BYTES_MAX: u64 = 64 << 20;
+    let bytes = read_file(&*env.disk, path, FILE_BYTES_MAX)
+        .map_err(|error| AdminError::Usage(format!("Cannot read {}: {error}", path.display())))?;
+    let unquoted = |cell: &str| {
+        cell.strip_prefix('"')
+            .and_then(|it| it.strip_suffix('"'))
+            .map_or_else(|| cell.to_owned(), |it| it.replace("\"\"", "\""))
+    };
+    let mut offsets = BTreeMap::new();
+    for (line, number) in
+        String::from_utf8_lossy(&bytes).lines().zip(1..).filter(|(line, _)| !line.trim().is_empty())
+    {
+        // Only the group can contain commas, so the line is split from its end.
+        let mut cells = line.rsplitn(4, ',').map(unquoted);
+        let (offset, index) = (
+            cells.next().and_then(|it| it.trim().parse().ok()),
+            cells.next().and_then(|it| it.trim().parse().ok()),
+        );
+        let (Some(offset), Some(index), Some(topic)) = (offset, index, cells.next()) else {
+            return Err(AdminError::Usage(format!(
+                "Line {number} of {} is invalid: use [GROUP,]TOPIC,PARTITION,OFFSET",
+                path.display()
+            )));
+        };
+        if cells.next().is_none_or(|named| named == group) {
+            offsets.insert((topic, index), ResetTo::Offset(offset));
+        }
+    }
+    Ok(offsets)
 }
 
 async fn delete_offsets(

@@ -200,9 +200,15 @@ async fn describe(
     let names: Vec<_> = topics.iter().map(|it| it.name.clone()).collect();
     let configs = configs::describe(client, ConfigKind::Topic, &names).await?;
     let eligible = topics::eligible_leaders(client, &names).await?;
+    let moving = topics::moving_replicas(client).await?;
     let ids = |ids: &[NodeId]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
     for (topic, configs) in topics.iter().zip(configs) {
         let (configs, name) = (configs?, format!("Topic: {}", topic.name));
+        // A replica that is still being added does not make its partition under-replicated.
+        let replication_factor = |it: &PartitionState| {
+            let adding = moving.get(&(topic.name.clone(), it.index)).map_or(&[][..], |sets| &sets[0]);
+            it.replicas.iter().filter(|id| !adding.contains(id)).count()
+        };
         let overrides = configs.iter().filter(|it| it.source != "DEFAULT_CONFIG");
         let overrides: Vec<_> =
             overrides.map(|it| format!("{}={}", it.key, it.value.as_deref().unwrap_or("null"))).collect();
@@ -211,26 +217,30 @@ async fn describe(
                 &name,
                 &format!("TopicId: {}", topic.id),
                 &format!("PartitionCount: {}", topic.partitions.len()),
-                &format!("ReplicationFactor: {}", topic.replication_factor()),
+                &format!("ReplicationFactor: {}", topic.partitions.first().map_or(0, replication_factor)),
                 &format!("Configs: {}", overrides.join(",")),
             ]);
         }
-        for partition in topic.partitions.iter().filter(|it| args.shows(it, &configs)) {
-            let elr = |set: usize| {
-                eligible
-                    .get(&(topic.name.clone(), partition.index))
-                    .map_or("N/A".to_owned(), |sets| ids(&sets[set]))
-            };
-            cx.out.tabbed(&[
-                "",
-                &name,
-                &format!("Partition: {}", partition.index),
-                &format!("Leader: {}", partition.leader.map_or("none".to_owned(), |id| id.to_string())),
-                &format!("Replicas: {}", ids(&partition.replicas)),
-                &format!("Isr: {}", ids(&partition.isr)),
-                &format!("Elr: {}", elr(0)),
-                &format!("LastKnownElr: {}", elr(1)),
-            ]);
+        for partition in topic.partitions.iter().filter(|it| args.shows(it, replication_factor(it), &configs))
+        {
+            let key = (topic.name.clone(), partition.index);
+            let mut cells = vec![
+                String::new(),
+                name.clone(),
+                format!("Partition: {}", partition.index),
+                format!("Leader: {}", partition.leader.map_or("none".to_owned(), |id| id.to_string())),
+                format!("Replicas: {}", ids(&partition.replicas)),
+                format!("Isr: {}", ids(&partition.isr)),
+            ];
+            if let Some([adding, removing]) = moving.get(&key) {
+                cells.extend([
+                    format!("Adding Replicas: {}", ids(adding)),
+                    format!("Removing Replicas: {}", ids(removing)),
+                ]);
+            }
+            let elr = |set: usize| eligible.get(&key).map_or("N/A".to_owned(), |sets| ids(&sets[set]));
+            cells.extend([format!("Elr: {}", elr(0)), format!("LastKnownElr: {}", elr(1))]);
+            cx.out.tabbed(&cells.iter().map(String::as_str).collect::<Vec<_>>());
         }
     }
     Ok(())
@@ -244,7 +254,7 @@ impl Args {
             || self.at_min_isr_partitions
     }
 
-    fn shows(&self, partition: &PartitionState, configs: &[ConfigEntry]) -> bool {
+    fn shows(&self, partition: &PartitionState, replication_factor: usize, configs: &[ConfigEntry]) -> bool {
         if !self.filters_partitions() {
             return !self.topics_with_overrides;
         }
@@ -254,7 +264,7 @@ impl Args {
             .and_then(|it| it.value.as_ref()?.parse().ok())
             .unwrap_or(1);
         let (isr, is_offline) = (partition.isr.len(), partition.leader.is_none());
-        (self.under_replicated_partitions && isr < partition.replicas.len())
+        (self.under_replicated_partitions && isr < replication_factor)
             || (self.unavailable_partitions && is_offline)
             || (self.under_min_isr_partitions && (is_offline || isr < min_isr))
             || (self.at_min_isr_partitions && isr == min_isr)
