@@ -38,7 +38,7 @@ def ours(tool, broker, args):
 
 def normalized(output):
     """Ignores trailing spaces, and the order of lines and of configurations, which Kafka takes from hash tables."""
-    output = re.sub(r"(?<=Configs: ).*", lambda found: ",".join(sorted(found[0].split(","))), output)
+    output = re.sub(r"(?<=Configs: ).*|(?<= are ).*", lambda found: ",".join(sorted(re.split(", ?", found[0]))), output)
     return sorted(line.rstrip(" ") for line in output.replace(" \t", "\t").split("\n"))
 
 

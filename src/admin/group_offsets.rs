@@ -69,14 +69,9 @@ pub(crate) async fn committed<'a>(
                 .insert((topic.to_owned(), index), Position { offset, lag, error, ..Position::default() });
         };
         if group.group_type == GroupType::Share {
-            let groups =
-                vec![DescribeShareGroupOffsetsRequestGroup { group_id, topics: None, ..Default::default() }];
-            let found = only(
-                client
-                    .call(target, 0..=1, &DescribeShareGroupOffsetsRequest { groups, ..Default::default() })
-                    .await?
-                    .groups,
-            )?;
+            let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id, topics: None }];
+            let found =
+                only(client.call(target, 0..=1, &DescribeShareGroupOffsetsRequest { groups }).await?.groups)?;
             KafkaError::check(found.error_code, found.error_message.as_deref())?;
             for topic in found.topics {
                 topic.partitions.iter().for_each(|it| {

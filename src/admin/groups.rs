@@ -255,7 +255,7 @@ fn classic_assignment(mut bytes: Bytes) -> Option<Vec<Partition>> {
 }
 
 pub(crate) async fn delete(client: &AdminClient, id: &str) -> Result<(), AdminError> {
-    let request = DeleteGroupsRequest { groups_names: vec![text(id).into()], ..Default::default() };
+    let request = DeleteGroupsRequest { groups_names: vec![text(id).into()] };
     let attempts = client.retrying(async || {
         let coordinator = client.coordinator(CoordinatorKind::Group, id).await?;
         let result = only(client.call(Target::Broker(coordinator), 0..=3, &request).await?.results)?;

@@ -234,7 +234,6 @@ pub(crate) async fn offsets_at(
         let topics = topics.into_iter().map(|(name, indexes)| ListOffsetsTopic {
             name: text(&name).into(),
             partitions: indexes.into_iter().map(partition).collect(),
-            ..Default::default()
         });
         let request =
             ListOffsetsRequest { replica_id: BrokerId(-1), topics: topics.collect(), ..Default::default() };

@@ -33,6 +33,7 @@ enum Action {
     Set {
         #[command(flatten)]
         resource: ResourceArgs,
+        /// The values
         #[arg(required = true, value_name = "KEY=VALUE")]
         settings: Vec<String>,
         /// Add the values to lists
@@ -49,6 +50,7 @@ enum Action {
     Delete {
         #[command(flatten)]
         resource: ResourceArgs,
+        /// The keys
         #[arg(required = true)]
         keys: Vec<String>,
         #[command(flatten)]

@@ -42,6 +42,7 @@ enum Action {
     /// Move the offsets of a group that has no members
     #[command(mut_group("ResetArgs", |group| group.required(true)))]
     ResetOffsets {
+        /// The group
         group: String,
         /// A topic, or some of its partitions; may be repeated [default: wherever the group has offsets]
         #[arg(short, long, value_name = "TOPIC[:0,1]", value_parser = values::topic_selection)]
@@ -53,6 +54,7 @@ enum Action {
     },
     /// Delete groups that have no members, with their offsets
     Delete {
+        /// The groups
         #[arg(required = true)]
         groups: Vec<String>,
         #[command(flatten)]
@@ -60,6 +62,7 @@ enum Action {
     },
     /// Delete a group's offsets in topics that it no longer consumes
     DeleteOffsets {
+        /// The group
         group: String,
         /// A topic, or some of its partitions; may be repeated
         #[arg(short, long, required = true, value_name = "TOPIC[:0,1]", value_parser = values::topic_selection)]

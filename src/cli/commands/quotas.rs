@@ -25,6 +25,7 @@ enum Action {
     Set {
         #[command(flatten)]
         entity: EntityArgs,
+        /// The quotas
         #[arg(required = true, value_name = "KEY=VALUE")]
         quotas: Vec<String>,
         /// Only validate the request

@@ -40,6 +40,7 @@ enum Action {
     Create(CreateArgs),
     /// Add partitions to a topic. Keys then map to other partitions, and this cannot be undone
     Alter {
+        /// The topic
         topic: String,
         /// The new total number of partitions
         #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
@@ -53,6 +54,7 @@ enum Action {
     },
     /// Delete topics and all their records
     Delete {
+        /// The topics
         #[arg(required = true)]
         topics: Vec<String>,
         /// Skip topics that do not exist
@@ -67,6 +69,7 @@ enum Action {
 
 #[derive(clap::Args)]
 struct CreateArgs {
+    /// The topics
     #[arg(required = true)]
     topics: Vec<String>,
     /// The number of partitions [default: the broker's num.partitions]

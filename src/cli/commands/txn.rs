@@ -29,11 +29,13 @@ enum Action {
     },
     /// Show the state and the partitions of transactions
     Describe {
+        /// The transactional ids
         #[arg(required = true)]
         transactional_ids: Vec<String>,
     },
     /// List the idempotent and transactional producers of partitions
     Producers {
+        /// The topics, or some of their partitions
         #[arg(required = true, value_name = "TOPIC[:0,1]", value_parser = values::topic_selection)]
         topics: Vec<TopicSelection>,
     },

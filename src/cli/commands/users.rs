@@ -29,6 +29,7 @@ enum Action {
     },
     /// Create a SCRAM user or change its password, which is read from a prompt or from stdin
     Set {
+        /// The user
         user: String,
         /// SCRAM-SHA-256 or SCRAM-SHA-512; may be repeated [default: those that the user has, or SCRAM-SHA-512]
         #[arg(short, long, value_parser = ScramMechanism::parse)]
@@ -42,6 +43,7 @@ enum Action {
     },
     /// Delete the SCRAM credentials of users. Their ACLs and quotas remain
     Delete {
+        /// The users
         #[arg(required = true)]
         users: Vec<String>,
         /// Delete only the credential for this mechanism

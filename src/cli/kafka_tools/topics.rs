@@ -212,7 +212,7 @@ async fn describe(
         let overrides = configs.iter().filter(|it| it.source != "DEFAULT_CONFIG");
         let overrides: Vec<_> =
             overrides.map(|it| format!("{}={}", it.key, it.value.as_deref().unwrap_or("null"))).collect();
-        if !args.filters_partitions() && !(args.topics_with_overrides && overrides.is_empty()) {
+        if !(args.filters_partitions() || (args.topics_with_overrides && overrides.is_empty())) {
             cx.out.tabbed(&[
                 &name,
                 &format!("TopicId: {}", topic.id),
