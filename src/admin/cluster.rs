@@ -1,5 +1,8 @@
 //! The nodes of a cluster and the state of its metadata quorum.
 
+use std::time::Duration;
+
+use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::{Address, AdminClient, AdminError, KafkaError, Target};
@@ -8,6 +11,9 @@ use crate::schema::api::describe_quorum_response::ReplicaState;
 use crate::schema::api::{DescribeClusterRequest, DescribeQuorumRequest, UnregisterBrokerRequest};
 use crate::schema::text;
 use crate::types::{ErrorCode, Ms, NodeId, Offset};
+
+/// Without an active controller, a broker holds a forwarded request for much longer than a status command should take.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The endpoint types of DescribeCluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -107,8 +113,15 @@ pub(crate) async fn quorum(client: &AdminClient) -> Result<Quorum, AdminError> {
     let topic = TopicData::default()
         .with_topic_name(text("__cluster_metadata").into())
         .with_partitions(vec![PartitionData::default()]);
+    let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
+    let timed_out = |_| {
+        AdminError::Disconnected(format!(
+            "No active controller responded within {} s",
+            QUORUM_TIMEOUT.as_secs()
+        ))
+    };
     let response =
-        client.call(Target::Any, 0..=2, &DescribeQuorumRequest::default().with_topics(vec![topic])).await?;
+        timeout(QUORUM_TIMEOUT, client.call(Target::Any, 0..=2, &request)).await.map_err(timed_out)??;
     KafkaError::check(response.error_code, response.error_message.as_deref())?;
     let partition = response
         .topics

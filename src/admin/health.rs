@@ -50,17 +50,16 @@ pub(crate) async fn problems(client: &AdminClient) -> Result<Vec<Problem>, Admin
         Ok(found) => min_isr = found,
         Err(error) => failed.push(format!("min.insync.replicas: {error}")),
     }
-    // This comes last and has its own timeout: without a controller, the forwarded request blocks the connection.
-    match tokio::time::timeout(std::time::Duration::from_secs(5), cluster::quorum(client)).await {
-        Ok(Ok(quorum)) => {
+    // This comes last: without a controller, the forwarded request blocks the connection.
+    match cluster::quorum(client).await {
+        Ok(quorum) => {
             let followers = quorum.replicas.iter().filter(|replica| replica.role == QuorumRole::Follower);
             let behind = followers
                 .filter(|voter| quorum.lag_ms(voter).map_or(voter.lag > 0, |ms| ms > VOTER_LAG_MAX_MS));
             lagging.extend(behind.map(|voter| voter.id.to_string()));
         }
-        Ok(Err(error)) if !error.is_retriable() => failed.push(format!("metadata quorum: {error}")),
-        Ok(Err(error)) => no_controller.push(error.to_string()),
-        Err(_) => no_controller.push("DescribeQuorum timed out after 5 s".to_owned()),
+        Err(error) if !error.is_retriable() => failed.push(format!("metadata quorum: {error}")),
+        Err(error) => no_controller.push(error.to_string()),
     }
     let partitions = |is_affected: &dyn Fn(&PartitionState, usize) -> bool| {
         let affected = states.iter().filter(|(partition, state)| {

@@ -24,12 +24,20 @@ const BATCH_BYTES: usize = 512 << 10;
 /// How long a topic may take to appear after a metadata request has created it.
 const AUTO_CREATE_WAIT: Duration = Duration::from_secs(2);
 
+/// The batch of the first records of a queue.
+#[derive(Clone)]
+struct SentBatch {
+    count: usize,
+    uncompressed_bytes: usize,
+    bytes: Bytes,
+}
+
 #[derive(Default)]
 struct PartitionQueue {
     records: VecDeque<NewRecord>,
     next_sequence: i32,
-    /// The batch of the first records, with their count. A retry must send the same batch, or the broker cannot detect a duplicate.
-    in_flight: Option<(usize, Bytes)>,
+    /// A retry must send the same batch, or the broker cannot detect a duplicate.
+    in_flight: Option<SentBatch>,
 }
 
 pub(crate) struct Producer<'a> {
@@ -160,10 +168,10 @@ impl<'a> Producer<'a> {
         let (client, acks, mut errors) = (self.client, self.acks, Vec::new());
         let mut by_leader: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
         for (partition, queue) in &self.queues {
-            let Some((_, batch)) = &queue.in_flight else { continue };
+            let Some(batch) = &queue.in_flight else { continue };
             let data = PartitionProduceData::default()
                 .with_index(partition.partition)
-                .with_records(Some(batch.clone()));
+                .with_records(Some(batch.bytes.clone()));
             match self.leaders.of(partition) {
                 Ok(leader) => by_leader.entry(leader).or_default().push((partition, data)),
                 Err(error) => errors.push(error),
@@ -225,7 +233,8 @@ impl<'a> Producer<'a> {
                 );
                 count += 1;
             }
-            queue.in_flight = Some((count, batch.finish().into()));
+            queue.in_flight =
+                Some(SentBatch { count, uncompressed_bytes: batch.bytes(), bytes: batch.finish().into() });
         }
     }
 
@@ -236,16 +245,17 @@ impl<'a> Producer<'a> {
         message: Option<&str>,
     ) -> Result<(), AdminError> {
         let Some(queue) = self.queues.get_mut(partition) else { return Ok(()) };
-        let Some((count, batch)) = queue.in_flight.clone() else { return Ok(()) };
+        let Some(SentBatch { count, uncompressed_bytes, bytes }) = queue.in_flight.clone() else {
+            return Ok(());
+        };
         match ErrorCode::from_code(code) {
             Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) if count > 1 => {
-                let bytes: usize = queue.records.iter().take(count).map(NewRecord::size).sum();
-                self.batch_bytes = self.batch_bytes.min(bytes / 2);
+                self.batch_bytes = self.batch_bytes.min(uncompressed_bytes / 2);
             }
             Some(code @ ErrorCode::MessageTooLarge) => {
                 let why = format!(
                     "A record of {} bytes is too large for {partition}. Raise the topic's max.message.bytes",
-                    batch.len()
+                    bytes.len()
                 );
                 return Err(KafkaError::new(code, why).into());
             }

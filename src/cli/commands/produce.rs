@@ -135,7 +135,11 @@ pub(in crate::cli) async fn send_stdin(
     parse: &LineParser<'_>,
 ) -> Result<(), AdminError> {
     let (sender, mut receiver) = mpsc::channel(READ_AHEAD);
-    context.env.tasks.start_blocking(move || read_stdin(&sender)).await;
+    let tasks = context.env.tasks.clone();
+    context
+        .env
+        .tasks
+        .spawn("stdin", async move { _ = tasks.run_blocking(move || read_stdin(&sender)).await });
     let (mut reads, mut line, mut number) = (Vec::new(), Vec::new(), 1_u64);
     loop {
         let is_last = receiver.recv_many(&mut reads, READ_AHEAD).await == 0;
