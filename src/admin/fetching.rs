@@ -47,7 +47,7 @@ pub(super) async fn list_offsets(
                 replica_id: (-1).into(),
                 isolation_level: read_committed.into(),
                 topics: by_topic(items)
-                    .map(|(name, partitions)| ListOffsetsTopic { name, partitions, ..Default::default() })
+                    .map(|(name, partitions)| ListOffsetsTopic { name, partitions })
                     .collect(),
                 ..Default::default()
             };

@@ -166,11 +166,8 @@ impl<'a> GroupMember<'a> {
     pub(super) async fn committed(&mut self, partitions: &[TopicPartition]) -> Result<Positions, AdminError> {
         let (client, group) = (self.client, self.group);
         let topics = by_topic(partitions.iter().map(|it| (it, it.partition)));
-        let topics = topics.map(|(name, partition_indexes)| OffsetFetchRequestTopic {
-            name,
-            partition_indexes,
-            ..Default::default()
-        });
+        let topics =
+            topics.map(|(name, partition_indexes)| OffsetFetchRequestTopic { name, partition_indexes });
         let request = OffsetFetchRequest {
             group_id: text(group).into(),
             topics: Some(topics.collect()),
@@ -265,11 +262,7 @@ async fn assign(
                 .by_ref()
                 .take(count / indexes.len() + usize::from(rank < count % indexes.len()))
                 .collect();
-            let assigned = ConsumerProtocolAssignmentTopicPartition {
-                topic: topic.clone(),
-                partitions,
-                ..Default::default()
-            };
+            let assigned = ConsumerProtocolAssignmentTopicPartition { topic: topic.clone(), partitions };
             assignments[*index].assigned_partitions.push(assigned);
         }
     }

@@ -42,7 +42,7 @@ pub(super) async fn log_dirs(
     broker: NodeId,
     with_partitions: bool,
 ) -> Result<Vec<DescribeLogDirsResult>, AdminError> {
-    let request = DescribeLogDirsRequest { topics: (!with_partitions).then(Vec::new), ..Default::default() };
+    let request = DescribeLogDirsRequest { topics: (!with_partitions).then(Vec::new) };
     let response = client.call(Target::Broker(broker), 1..=4, &request).await?;
     KafkaError::check(response.error_code, None)?;
     Ok(response.results)

@@ -114,10 +114,15 @@ impl Throttles {
         moves: &[Move],
         rate: u64,
     ) -> Result<(), AdminError> {
-        let (online, mut wanted) = (client.broker_ids().await?, BTreeMap::<Resource, Values>::new());
+        let mut wanted = BTreeMap::<Resource, Values>::new();
+        // A dead broker stays in the metadata for a while, and must not block its own drain. The destinations still limit the rate.
+        let mut reachable: BTreeSet<_> = moves.iter().flat_map(Move::adding).collect();
+        for broker in moves.iter().flat_map(|it| &it.from).collect::<BTreeSet<_>>() {
+            reachable.extend(client.link(Target::Broker(*broker)).await.is_ok().then_some(*broker));
+        }
         for it in moves.iter().filter(|it| it.adding().next().is_some()) {
             for (side, brokers) in [it.from.clone(), it.adding().collect()].into_iter().enumerate() {
-                for broker in brokers.into_iter().filter(|broker| online.contains(broker)) {
+                for broker in brokers.into_iter().filter(|broker| reachable.contains(broker)) {
                     let list = wanted.entry(Resource::Topic(it.partition.topic.clone())).or_default()[side]
                         .get_or_insert_default();
                     *list += &format!(
