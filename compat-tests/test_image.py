@@ -86,7 +86,7 @@ def test_a_compose_file_comes_up_healthy_and_keeps_its_data(network, name, clien
         if service != "init":
             container.wait_until_healthy()
             assert "(kept)" in container.log() and "no effect" not in container.log(), container.log()
-    project.stop()
+    project.kill()
     project.up()
     assert consume(project.containers["kafka"], "kafka:9092", 2, client_config) == "first\nsecond\n"
 

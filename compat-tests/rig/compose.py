@@ -38,11 +38,9 @@ class Project:
             else:
                 self._wait_until_healthy(name)
 
-    def stop(self) -> None:
-        """Stops the containers gracefully, in reverse order, and removes them. Named volumes stay."""
-        for container in reversed(self.containers.values()):
-            if container.process.poll() is None:
-                assert container.stop() == 0, container.log()
+    def kill(self) -> None:
+        """Kills the containers and removes them. Named volumes stay."""
+        for container in self.containers.values():
             container.remove()
 
     def _start(self, name: str, service: dict[str, Any]) -> Container:
