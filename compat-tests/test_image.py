@@ -216,15 +216,44 @@ def test_the_health_check_passes_without_the_http_listener(network):
     assert container.exec(*network.image.healthcheck).returncode == 0
 
 
-def test_bitnami_tls_variables_require_a_client_certificate(network):
-    container = Container(network, mounts={"/opt/bitnami/kafka/config/certs": create_secrets(network.directory / "certs")}, environment={
+@pytest.mark.parametrize("kind", ["PEM", "JKS"])
+def test_bitnami_tls_variables_require_a_client_certificate(network, kind):
+    certs, inside = create_secrets(network.directory / "certs"), "/opt/bitnami/kafka/config/certs"
+    # keytool writes PKCS #12 by default, whatever the file is called.
+    shutil.copy(certs / "kafka.p12", certs / "kafka.keystore.jks")
+    trust = ["-nokeys", "-in", certs / "kafka.truststore.pem", "-out", certs / "kafka.truststore.jks", "-passout", "pass:store-secret"]
+    subprocess.run(["openssl", "pkcs12", "-export", *trust], check=True)
+    (certs / "kafka.truststore.jks").chmod(0o644)
+    container = Container(network, mounts={inside: certs}, environment={
         "KAFKA_CFG_NODE_ID": "0",
         "KAFKA_CFG_PROCESS_ROLES": "controller,broker",
         "KAFKA_CFG_LISTENERS": "CLIENT://:9092,CONTROLLER://:9093",
         "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "CLIENT:SSL,CONTROLLER:PLAINTEXT",
         "KAFKA_CFG_INTER_BROKER_LISTENER_NAME": "CLIENT",
-        "KAFKA_TLS_TYPE": "PEM",
+        **({"KAFKA_TLS_TYPE": "PEM"} if kind == "PEM" else {"KAFKA_CERTIFICATE_PASSWORD_FILE": f"{inside}/password"}),
     })
     container.wait_for_log(READY)
     describe = ["kafka-configs.sh", "--bootstrap-server", "kafka:9092", "--command-config", BITNAMI_CLIENT, "--describe", "--all", "--broker", "0"]
     assert " ssl.client.auth=required" in container.output(*describe)
+
+def test_bitnami_initial_controllers_form_a_dynamic_quorum(network):
+    directory_id = "JEXY6aqzQY-32P5TStzaFg"
+    container = Container(network, environment={
+        "KAFKA_CFG_NODE_ID": "0",
+        "KAFKA_CFG_PROCESS_ROLES": "controller,broker",
+        "KAFKA_CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "kafka:9093",
+        "KAFKA_INITIAL_CONTROLLERS": f"0@kafka:9093:{directory_id}",
+    })
+    container.wait_for_log(READY)
+    assert directory_id in container.output("kafka-metadata-quorum.sh", "--bootstrap-server", "kafka:9092", "describe", "--status")
+
+
+def test_kafka_server_start_runs_a_mounted_configuration(network):
+    config = network.directory / "server.properties"
+    config.write_text("process.roles=broker,controller\nnode.id=7\ncontroller.quorum.voters=7@localhost:9093\ncontroller.listener.names=CONTROLLER\n"
+                      "listeners=PLAINTEXT://:9092,CONTROLLER://:9093\nlog.dirs=/var/lib/ottla/data\n")
+    config.chmod(0o644)
+    start = ["/opt/kafka/bin/kafka-server-start.sh", "/server.properties", "--override", "num.partitions=5"]
+    container = Container(network, mounts={"/server.properties": config}, command=start)
+    container.wait_for_log(READY)
+    assert " num.partitions=5" in container.output("kafka-configs", "--bootstrap-server", "kafka:9092", "--describe", "--all", "--broker", "7")
