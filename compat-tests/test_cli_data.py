@@ -14,6 +14,7 @@ from confluent_kafka.admin import ConfigResource
 from rig import places
 from rig.admin import admin_at, committed, create_topics
 from rig.broker import free_port
+from rig.cluster import Cluster
 from rig.wait import until
 
 
@@ -266,3 +267,24 @@ def test_balance_drain_reassign_and_health(new_cluster, tmp_path):
     unregister = ["kafka-cluster", "unregister", "--bootstrap-server", node.bootstrap, "--id", "3"]
     assert subprocess.check_output(unregister, executable=places.OTTLA) == b"Broker 3 is no longer registered.\n"
     until("the cluster is healthy", lambda: result(node, "cluster", "health", status=None)["healthy"])
+
+def test_balance_spreads_over_racks_and_health_reports_an_outage(ends):
+    cluster = ends(Cluster("cli-racks", controllers=1, properties={"broker.session.timeout.ms": 3000, "broker.heartbeat.interval.ms": 300}))
+    for node, rack in zip(cluster.nodes, "aab", strict=True):
+        node.properties["broker.rack"] = rack
+        node.write_config()
+    cluster.start()
+    node = cluster.node(2)
+    create_topics(cluster, "t", assignment=[[1, 2]] * 4)
+    cli(node, "cluster", "balance", "--yes")
+    replicas = [sorted(partition["replicas"]) for partition in result(node, "topics", "describe", "t")["topics"][0]["partitions"]]
+    assert sorted(replicas) == [[1, 3], [1, 3], [2, 3], [2, 3]]
+
+    def problems():
+        return {p["kind"]: p["items"] for p in result(node, "cluster", "health", "--api-timeout-ms", 1500, status=None)["problems"]}
+
+    create_topics(cluster, "alone", assignment=[[3]])
+    cluster.node(3).kill()
+    until("the partition is offline", lambda: problems().get("offline_partitions") == ["alone-0"])
+    cluster.node(1).kill()
+    until("the controller is missed", lambda: "no_active_controller" in problems())

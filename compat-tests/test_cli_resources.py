@@ -440,3 +440,16 @@ def test_hanging_transaction(admin, secured, name):
     assert "no open transaction" in admin.run("txn", "abort", "-t", name, "-p", 0, "--start-offset", 1, "-y", status=1).stderr
     admin.run("txn", "abort", "-t", name, "-p", 0, "--start-offset", 0, "-y")
     until("nothing hangs", lambda: admin.items("txn", "find-hanging", "--older-than", "0s") == [])
+
+def test_records_and_groups_over_tls_and_sasl(admin, secured, name):
+    settings = ["security.protocol=SASL_SSL", "sasl.mechanism=SCRAM-SHA-512", f"ssl.ca.location={secured.ca.certificate}",
+                "sasl.username=shop", "sasl.password=secret"]
+    shop = Cli("-b", f"{secured.host}:{secured.tls_port}", *(word for setting in settings for word in ("-X", setting)))
+    admin.run("topics", "create", name)
+    admin.run("users", "set", "shop", stdin="secret\n")
+    until("the user can log in", lambda: shop.run("topics", "list", status=None).returncode == 0)
+    assert "TOPIC_AUTHORIZATION_FAILED" in shop.run("produce", name, stdin="denied\n", status=1).stderr
+    admin.run("acls", "add", "--allow-principal", "User:shop", "--producer", "--consumer", "--topic", name, "--group", name)
+    until("the ACLs apply", lambda: name in shop.run("topics", "list").stdout)
+    shop.run("produce", name, stdin="allowed\n")
+    assert shop.run("consume", name, "-g", name, "--from-beginning", "-n", 1).stdout == "allowed\n"

@@ -140,13 +140,17 @@ def test_empty_name_does_not_select_the_default_entity(node):
     assert done.returncode == 1 and "--entity-default" in done.stderr
 
 
-def test_init_container_waits_for_the_broker(new_broker):
+@pytest.mark.parametrize("name, args, expected", [
+    ("kafka-topics", "--create --if-not-exists --topic orders", "Created topic orders.\n"),
+    ("kafka-console-producer", "--topic orders", ""),
+])
+def test_init_container_waits_for_the_broker(new_broker, name, args, expected):
     broker = new_broker("tool-wait", start=False)
-    with subprocess.Popen(command("kafka-topics", broker, "--create --if-not-exists --topic orders"), stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-                          text=True) as tool:
+    assert ours("kafka-broker-api-versions", broker, "").returncode == 1
+    with subprocess.Popen(command(name, broker, args), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as tool:
         assert "Retrying" in tool.stderr.readline()
         broker.start()
-        assert tool.communicate(timeout=90)[0] == "Created topic orders.\n" and tool.returncode == 0
+        assert tool.communicate("seed\n", timeout=90)[0] == expected and tool.returncode == 0
 
 
 @pytest.mark.java

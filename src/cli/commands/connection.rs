@@ -29,6 +29,9 @@ pub(in crate::cli) struct ConnectionArgs {
     /// Kafka's tools know neither profiles nor ottla's variables.
     #[arg(skip)]
     pub(in crate::cli) ignores_environment: bool,
+    /// Kafka's tools retry while no bootstrap server is reachable.
+    #[arg(skip)]
+    pub(in crate::cli) waits_for_broker: bool,
 }
 
 impl ConnectionArgs {

@@ -17,6 +17,7 @@ pub(super) mod quotas;
 pub(super) mod reassign;
 mod record_format;
 mod report;
+mod startup_wait;
 pub(super) mod topics;
 pub(super) mod txn;
 pub(super) mod users;
@@ -55,6 +56,9 @@ impl Context<'_> {
     }
 
     pub(super) async fn connect(&self) -> Result<AdminClient, AdminError> {
+        if self.connection.waits_for_broker {
+            return startup_wait::connect(self).await;
+        }
         AdminClient::connect(self.env, &self.settings()?).await
     }
 }

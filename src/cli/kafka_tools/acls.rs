@@ -68,7 +68,7 @@ fn print(cx: &Context<'_>, verb: &str, padding: &str, acls: &[Acl]) {
 }
 
 async fn execute(cx: &Context<'_>, args: &Args) -> Result<(), AdminError> {
-    let client = &super::startup_wait::connect(cx).await?;
+    let client = &cx.connect().await?;
     if args.list {
         let acls = Vec::from_iter(acls::list(client, &args.resources.patterns()).await?);
         if args.principal.is_empty() {

@@ -7,6 +7,7 @@ use super::ToolConnection;
 use crate::admin::{AdminError, Target};
 use crate::cli::Environment;
 use crate::cli::commands::Context;
+use crate::cli::commands::connection::ConnectionArgs;
 use crate::env::Env;
 use crate::schema::api::ApiVersionsResponse;
 use crate::types::ErrorCode;
@@ -25,7 +26,11 @@ struct Args {
 
 pub(super) fn run(env: &Env, environment: &Environment, args: Vec<OsString>) -> ExitCode {
     match super::parse::<Args>(args) {
-        Ok(args) => super::run(env, environment, args.connection, print),
+        Ok(args) => {
+            // Unlike the other tools, this one fails at once, which health checks rely on.
+            let connection = ConnectionArgs { waits_for_broker: false, ..args.connection.into() };
+            super::run(env, environment, connection, print)
+        }
         Err(status) => status,
     }
 }

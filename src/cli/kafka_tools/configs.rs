@@ -134,7 +134,7 @@ pub(super) fn run(env: &Env, environment: &Environment, words: Vec<OsString>) ->
     };
     super::run(env, environment, args.connection.clone(), async |cx| {
         let entities = entities(&args, words)?;
-        let client = &super::startup_wait::connect(cx).await?;
+        let client = &cx.connect().await?;
         match entities[0].0.config_kind() {
             _ if args.alter => alter(cx, client, &args, &entities).await,
             Some(kind) => describe_configs(cx, client, kind, &entities[0], args.all).await,

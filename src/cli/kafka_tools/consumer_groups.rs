@@ -97,7 +97,7 @@ pub(super) fn run(env: &Env, environment: &Environment, args: Vec<OsString>) -> 
 }
 
 async fn execute(cx: &Context<'_>, args: &Args) -> Result<(), AdminError> {
-    let client = &super::startup_wait::connect(cx).await?;
+    let client = &cx.connect().await?;
     if args.list {
         list(cx, args, consumer_groups(client).await?);
         return Ok(());

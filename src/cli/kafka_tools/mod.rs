@@ -9,7 +9,6 @@ mod console_consumer;
 mod console_producer;
 mod consumer_groups;
 mod metadata_quorum;
-mod startup_wait;
 mod storage;
 mod topics;
 
@@ -63,6 +62,7 @@ impl From<ToolConnection> for ConnectionArgs {
             bootstrap_server,
             command_config,
             ignores_environment: true,
+            waits_for_broker: true,
             ..ConnectionArgs::default()
         }
     }

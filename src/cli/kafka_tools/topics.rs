@@ -107,7 +107,7 @@ pub(super) fn run(env: &Env, environment: &Environment, args: Vec<OsString>) -> 
 }
 
 async fn execute(cx: &Context<'_>, args: &Args) -> Result<(), AdminError> {
-    let client = &super::startup_wait::connect(cx).await?;
+    let client = &cx.connect().await?;
     if args.create {
         return create(cx, client, args).await;
     }

@@ -1,11 +1,11 @@
-//! Waits for a broker that is still starting, as Kafka's admin tools do. Init containers rely on it.
+//! Waits for a broker that is still starting, as Kafka's tools do. Init containers rely on it.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::Context;
 use crate::admin::{AdminClient, AdminError};
-use crate::cli::commands::Context;
 
 /// The Java admin client's `default.api.timeout.ms`.
 const DEFAULT_WAIT_MS: u64 = 60_000;
