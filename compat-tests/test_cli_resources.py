@@ -448,7 +448,7 @@ def test_records_and_groups_over_tls_and_sasl(admin, secured, name):
     admin.run("topics", "create", name)
     admin.run("users", "set", "shop", stdin="secret\n")
     until("the user can log in", lambda: shop.run("topics", "list", status=None).returncode == 0)
-    assert "TOPIC_AUTHORIZATION_FAILED" in shop.run("produce", name, stdin="denied\n", status=1).stderr
+    assert "Write permission on its topic" in shop.run("produce", name, stdin="denied\n", status=1).stderr
     admin.run("acls", "add", "--allow-principal", "User:shop", "--producer", "--consumer", "--topic", name, "--group", name)
     until("the ACLs apply", lambda: name in shop.run("topics", "list").stdout)
     shop.run("produce", name, stdin="allowed\n")

@@ -4,6 +4,7 @@ import gzip
 import re
 import socket
 import ssl
+import subprocess
 import time
 
 import pytest
@@ -11,8 +12,9 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
 from rig import places
 from rig.admin import answered, create_topics
-from rig.broker import Broker, free_port
+from rig.broker import Broker, free_port, kafka_command
 from rig.identities import CertificateAuthority, TokenIssuer
+from rig.java import MAINS
 from rig.load import fill
 from rig.logins import JAVA_SECURITY
 from rig.prometheus import enable_http, get, node_get, promtool, samples, scraped
@@ -130,10 +132,14 @@ def test_java_and_librdkafka_push_their_metrics(node, tools, name):
     for producer in producers:
         producer.produce(name, b"x")
         assert producer.flush(60) == 0
-    tools.ok("kafka-producer-perf-test", "--topic", name, "--num-records", 30, "--record-size", 10, "--throughput", 20,
-             "--producer-props", f"bootstrap.servers={node.bootstrap}", f"client.id={name}-java")
+    java = kafka_command("-Xmx128M", MAINS["kafka-console-producer"], "--bootstrap-server", node.bootstrap, "--topic", name,
+                         "--producer-property", f"client.id={name}-java")
     sent = {"client_id": f"{name}-java", "name": "org.apache.kafka.producer.record.send.total"}
-    until("the deltas add up to the records sent", lambda: scraped(node, "ottla_client_events_total", **sent) == [30])
+    # The producer stays open, because Java does not always send the last push when it closes.
+    with subprocess.Popen(java, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, bufsize=0) as console:
+        for total in (10, 20):
+            console.stdin.write(b"x\n" * 10)
+            until("the deltas add up to the records sent", lambda total=total: scraped(node, "ottla_client_events_total", **sent) == [total])
     until("librdkafka has pushed", lambda: scraped(node, "ottla_client_value", client_id=f"{name}-rd"))
     assert scraped(node, "ottla_client_value", client_id="unmatched") == []
 

@@ -161,7 +161,7 @@ def test_testcontainers_starts_the_image(network, module):
 def test_the_image_is_smaller_than_60_mb(image):
     base = sum(os.lstat(Path(directory, name)).st_size for directory, _, names in os.walk(image.root) for name in names)
     assert base < 6_000_000
-    if places.OTTLA.parent.name == "debug":
+    if not places.OTTLA.parent.name.endswith("release"):
         pytest.skip("the size of the whole image needs an optimized binary")
     assert base + places.OTTLA.stat().st_size < 60_000_000
 

@@ -71,7 +71,9 @@ impl<'a> Producer<'a> {
                 .with_transaction_timeout_ms(i32::MAX);
             let init = client.retrying(async || {
                 let response = client.call(Target::Any, 0..=4, &request).await?;
-                KafkaError::check(response.error_code, None)?;
+                let is_denied = response.error_code == ErrorCode::ClusterAuthorizationFailed.code();
+                let why = is_denied.then_some("a producer needs the Write permission on its topic");
+                KafkaError::check(response.error_code, why)?;
                 Ok((response.producer_id.0, response.producer_epoch))
             });
             identity = Some(init.await?);

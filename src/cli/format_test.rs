@@ -129,7 +129,7 @@ fn log_directories_that_cannot_be_read_are_left_out() {
         done.map(|_| said).map_err(|error| error.to_string())
     };
     let said = format(["a", "broken"]).expect("the first can be used");
-    assert!(said[0].contains("broken") && said[0].ends_with("is left out."), "{said:?}");
+    assert!(said[0].contains("broken") && said[0].ends_with("Skipping this log directory."), "{said:?}");
     assert!(said[1].starts_with("Formatting metadata directory "), "{said:?}");
     let said = format(["a", "broken"]).expect("as before the next start");
     assert_eq!(said[1..], ["All of the log directories are already formatted."]);

@@ -257,7 +257,9 @@ mod tests {
         env.disk.remove_dir_all(&other).unwrap();
         for (write, partition) in [(false, None), (true, None), (true, Some("alpha-0"))] {
             let said = mend(write, partition);
-            for part in ["left out", "which topic", "offsets 1 up to 2 cannot be read"] {
+            for part in
+                ["Skipping a log directory", "has lost its topic id", "offsets 1 up to 2 cannot be read"]
+            {
                 assert!(said.contains(part), "{said}");
             }
             let id = read_partition_metadata(&*env.disk, &log).unwrap();

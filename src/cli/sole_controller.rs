@@ -108,7 +108,7 @@ mod tests {
         let directory_id = Some(Uuid::from_u128(4711));
         let meta = MetaProperties { cluster_id: "cluster".to_owned(), node_id: 1, directory_id };
         meta.write(&*env.disk, data, "").unwrap();
-        assert!(mend(true).unwrap_err().contains("no metadata"));
+        assert!(mend(true).unwrap_err().contains("the metadata log is empty"));
 
         replace_file(&*env.disk, &log.join("00000000000000000000.log"), METADATA_LOG).unwrap();
         let running = env.disk.lock(&data.join(LOCK_FILE)).unwrap();

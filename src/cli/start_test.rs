@@ -266,7 +266,7 @@ fn one_of_several_nodes_does_not_tell_the_others_that_it_is_at_localhost() {
     assert!(said.expect("a node").warnings.is_empty());
     let single = Machine { root: tempfile::tempdir().expect("a directory"), ..machine };
     let warnings = single.with_config(listeners).expect("a node").warnings;
-    assert!(warnings.iter().any(|warning| warning.contains("told localhost")), "{warnings:?}");
+    assert!(warnings.iter().any(|warning| warning.contains("localhost is advertised")), "{warnings:?}");
 }
 
 #[test]

@@ -115,7 +115,7 @@ async fn what_is_odd_closes_the_connection() {
         // Another's answer.
         (
             |r| vec![echo(r[0].0 + 1, &r[0].1)],
-            |e| matches!(e, CallError::Lost(why) if why.contains("another")),
+            |e| matches!(e, CallError::Lost(why) if why.contains("wrong correlation id")),
         ),
         // A frame larger than any.
         (|_| vec![Bytes::from_static(&[0x7f, 0, 0, 0])], |e| matches!(e, CallError::Lost(_))),

@@ -504,7 +504,10 @@ mod tests {
             for _ in 0..2 {
                 let began = Instant::now();
                 let why = machine.start().await.unwrap_err();
-                assert!(why.contains("metadata.version is at level") && why.contains("newer"), "{why}");
+                assert!(
+                    why.contains("metadata.version is at level") && why.contains("upgrade this node"),
+                    "{why}"
+                );
                 assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
             }
         });
@@ -567,10 +570,13 @@ mod tests {
             previous_epoch: -1,
         };
         for (failed, expected) in [
-            (ControllerError::NotController(None), "it takes a majority of them (a:1: refused)"),
-            (ControllerError::TimedOut, "in time (a:1: refused)"),
-            (ApiError::from(ErrorCode::InconsistentClusterId).into(), "another cluster than a-cluster"),
-            (ApiError::from(ErrorCode::DuplicateBrokerRegistration).into(), "has the node.id 7"),
+            (
+                ControllerError::NotController(None),
+                "a majority of the controllers must be running (a:1: refused)",
+            ),
+            (ControllerError::TimedOut, "timed out (a:1: refused)"),
+            (ApiError::from(ErrorCode::InconsistentClusterId).into(), "a different cluster than a-cluster"),
+            (ApiError::from(ErrorCode::DuplicateBrokerRegistration).into(), "has node.id 7"),
             (ApiError::from(ErrorCode::UnsupportedVersion).into(), "upgrade this node"),
             (ApiError::new(ErrorCode::InconsistentClusterId, "its own words").into(), "its own words"),
         ] {

@@ -46,6 +46,8 @@ enum Shows {
     ShareGroups,
     /// In what compaction obeys from its next step on.
     Compaction,
+    /// In the next scrape or lag computation, which read it from the layers.
+    Metrics,
     /// It is refused, for listeners do not change while the node runs.
     Refused,
 }
@@ -99,6 +101,9 @@ const TABLE: &[(&str, &str, Shows)] = &[
     ("max.connections.per.ip.overrides", "127.0.0.1:170", Shows::Connections),
     ("max.decompressed.message.bytes", "1000000", Shows::Partition),
     ("message.max.bytes", "200000", Shows::Partition),
+    ("metrics.consumer.lag.interval.ms", "1000", Shows::Metrics),
+    ("metrics.consumer.lag.max.series", "10", Shows::Metrics),
+    ("metrics.kafka.exporter.enable", "false", Shows::Metrics),
     ("min.insync.replicas", "2", Shows::Partition),
     ("num.recovery.threads.per.data.dir", "3", Shows::NextStart),
     ("num.replica.fetchers", "2", Shows::Fetchers),
@@ -151,6 +156,7 @@ fn seen(node: &Node, shows: Shows) -> String {
         | Shows::Elections
         | Shows::ConsumerGroups
         | Shows::ShareGroups
+        | Shows::Metrics
         | Shows::Refused => String::new(),
     }
 }

@@ -161,6 +161,13 @@ fn a_request_that_may_have_been_applied_is_not_retried() {
         let id = admin.send(7, &create_topics(&["t"])).await.unwrap();
         let controller = cluster.active_controller();
         let publisher = cluster.node(controller).broker.quorum.publisher().clone();
+        // The pause keeps the response from leaving between the commit and the kill.
+        let tasks = cluster.node(controller).env.tasks.clone();
+        publisher.subscribe(Box::new(move |_, image| {
+            if image.topics().get("t").is_some() {
+                tasks.pause();
+            }
+        }));
         let mut image = publisher.image();
         while image.topics().get("t").is_none() {
             image = publisher.wait_for(image.offset() + 1).await;

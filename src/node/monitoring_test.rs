@@ -5,7 +5,7 @@ use std::io::{self, IoSlice};
 
 use tokio::time::Instant;
 
-use super::test_node::{make_topic_of, on_a_node, on_a_node_with};
+use super::test_node::{make_topic_of, on_a_node_with};
 use crate::api::registry::CLIENT_METRICS;
 use crate::schema::api::ApiVersionsRequest;
 use crate::sim::client::Client;
@@ -16,7 +16,16 @@ const LISTENER: &[&str] = &["http.listener=127.0.0.1:9404"];
 /// Sends `request`, and returns everything that arrives until the node closes the connection.
 async fn exchange(machine: &Machine, request: &str) -> String {
     let conn = machine.node().unwrap().env.net.connect("127.0.0.1", 9404).await.unwrap();
-    assert_eq!(conn.try_write(&[IoSlice::new(request.as_bytes())], false).unwrap(), request.len());
+    let mut unsent = request.as_bytes();
+    while !unsent.is_empty() {
+        poll_fn(|cx| conn.poll_write_ready(cx)).await.unwrap();
+        match conn.try_write(&[IoSlice::new(unsent)], false) {
+            Ok(count) => unsent = &unsent[count..],
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            // The node has rejected the request before its end.
+            Err(_) => break,
+        }
+    }
     let (mut response, mut chunk) = (Vec::new(), [0; 4096]);
     loop {
         poll_fn(|cx| conn.poll_read_ready(cx)).await.unwrap();
@@ -39,9 +48,9 @@ fn a_scrape_has_the_requests_and_partitions_of_the_node() {
         make_topic_of(&mut client, "orders", 2).await;
         let scrape = exchange(&machine, "GET /metrics HTTP/1.0\r\n\r\n").await;
         for line in [
-            "kafka_network_requestmetrics_errors_total{request=\"CreateTopics\",error=\"NONE\"} 1\n",
+            "kafka_network_requestmetrics_errors_total{request=\"CreateTopics\",error=\"NONE\"} 2\n",
             "kafka_topic_partitions{topic=\"orders\"} 2\n",
-            "kafka_server_replicamanager_leadercount 2\n",
+            "kafka_server_replicamanager_leadercount 3\n",
         ] {
             assert!(scrape.contains(line), "{line}{scrape}");
         }
@@ -61,7 +70,9 @@ fn an_incomplete_request_times_out_and_an_oversized_one_is_rejected() {
 
 #[test]
 fn client_metrics_are_offered_only_with_a_receiver() {
-    on_a_node(|_machine, mut client| async move { assert!(!offers_client_metrics(&mut client).await) });
+    on_a_node_with(&["http.listener="], |_machine, mut client| async move {
+        assert!(!offers_client_metrics(&mut client).await)
+    });
     on_a_node_with(LISTENER, |_machine, mut client| async move {
         assert!(offers_client_metrics(&mut client).await)
     });

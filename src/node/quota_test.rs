@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::test_node::{
     append, long_poll, make_topic, name, on_a_node, on_a_node_with, produce, records, soon,
 };
+use crate::api::stats::{ConnectionStats, RequestStats};
 use crate::api::{Answer, ConnectionInfo, ListenerInfo, Part, registry};
 use crate::coordinator::routing::SHARE_GROUP_STATE;
 use crate::coordinator::share::command::{Initialize, Of};
@@ -307,7 +308,10 @@ async fn over_request_quota(
         principal: "User:ANONYMOUS".into(),
     };
     let security = Arc::new(NodeSecurity { quotas, ..NodeSecurity::default() });
-    Arc::new(ConnectionInfo::secured(Arc::new(listener), ([127, 0, 0, 1], 1).into(), security))
+    let mut connection = ConnectionInfo::secured(Arc::new(listener), ([127, 0, 0, 1], 1).into(), security);
+    let stats = Arc::new(RequestStats::new(crate::types::Rng::new(1)));
+    connection.stats = Some(Arc::new(ConnectionStats::new(&stats, &connection.listener.name)));
+    Arc::new(connection)
 }
 
 #[test]

@@ -159,8 +159,8 @@ mod tests {
     fn nobody_goes_on_with_the_levels_of_a_newer_release_unless_they_are_lowered_again() {
         let newer = METADATA_VERSION_MAX + 1;
         let why = format!(
-            "metadata.version is at level {newer}, and this release knows none above {METADATA_VERSION_MAX}: \
-             start a newer one"
+            "metadata.version is at level {newer}, but this release supports at most {METADATA_VERSION_MAX}: \
+             upgrade this node"
         );
         let mut applier = Applier::new(Publisher::new(), features());
         let mut at = |level: i16| {

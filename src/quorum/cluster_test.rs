@@ -951,7 +951,7 @@ fn voters_with_empty_disks_begin_no_new_cluster_beside_one_that_has_the_log_of_a
             assert!(!cluster.quorum(*id).leadership().borrow().is_me, "{id} leads");
             assert_eq!(cluster.quorum(*id).image().offset(), -1, "{id} takes something");
         }
-        let told = lines.with("--cluster-id cluster;");
+        let told = lines.with("--cluster-id cluster.");
         assert_eq!(told.len(), others.len(), "each says once what to do: {told:?}");
 
         // They do as soon as that log is gone: it was on a disk of elsewhere.

@@ -117,7 +117,7 @@ impl Machine {
             self.output().contains(READY_LINE)
         });
         let output = self.output();
-        let (_, rest) = output.rsplit_once("clients are sent to CLIENTS://127.0.0.1:").unwrap();
+        let (_, rest) = output.rsplit_once("Advertised listeners: CLIENTS://127.0.0.1:").unwrap();
         (node, rest.split(',').next().unwrap().parse().unwrap())
     }
 }

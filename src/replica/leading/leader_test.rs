@@ -127,8 +127,8 @@ fn the_log_can_say_how_far_behind_a_replica_is_that_has_to_leave() {
     let proposal = script.shrink().unwrap();
     assert_eq!(
         script.leader.left_out(&proposal, script.local.log_end, script.now),
-        "2 lacks 3 offsets, has 1 not on its disk, and had all 31000 ms ago; \
-         3 has not fetched since this broker leads"
+        "replica 2 is 3 offsets behind, has 1 unsynced, and was last caught up 31000 ms ago; \
+         replica 3 has not fetched since this broker became the leader"
     );
 }
 

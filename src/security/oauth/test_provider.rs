@@ -206,10 +206,11 @@ impl Conn for MockConn {
 
     fn try_write(&self, parts: &[IoSlice<'_>], _: bool) -> io::Result<usize> {
         let (mut http, mut input) = (self.http.lock(), self.input.lock());
-        http.requests.push(String::from_utf8_lossy(&parts[0]).into_owned());
+        let request: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
+        http.requests.push(String::from_utf8_lossy(&request).into_owned());
         input.0 = http.response.clone().map(io::Cursor::new);
         input.1.take().into_iter().for_each(Waker::wake);
-        Ok(parts[0].len())
+        Ok(request.len())
     }
 
     fn try_send_file(&self, _: BorrowedFd<'_>, _: u64, _: usize) -> io::Result<usize> {
