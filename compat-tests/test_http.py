@@ -175,7 +175,8 @@ def test_tls_passwords_tokens_and_acls_guard_the_metrics(new_broker, tmp_path):
     def bearer(expires_in_seconds):
         return "Bearer " + issuer.issue("token", "alice", expires_in_seconds).read_text()
 
-    assert [fetch(path).status for path in ("/health/live", "/health/ready", "/health/cluster", "/health/safe-to-stop", "/metrics")] == [200, 200, 401, 401, 401]
+    routes = ("/health/live", "/health/ready", "/health/cluster", "/health/safe-to-stop", "/metrics")
+    assert [fetch(path).status for path in routes] == [200, 200, 401, 401, 401]
     assert [fetch("/metrics", it).status for it in (basic("alice:a:1"), basic("carol:c"), bearer(3600))] == [200] * 3
     assert [fetch("/metrics", it).status for it in (basic("alice:marked"), basic("carol:marked"), bearer(-3600), "Basic !", "Digest x")] == [401] * 5
     assert fetch("/metrics", basic("bob:b")).status == 403

@@ -32,7 +32,7 @@ def test_topic_and_configuration_changes_are_logged_without_secrets(broker, topi
             [done] = admin.incremental_alter_configs([ConfigResource(kind, resource, incremental_configs=[entry])]).values()
             done.result(60)
     assert logged([broker], rf"INFO Created topic {name} with id \S+, 3 partitions and replication factor 1")
-    assert logged([broker], rf"INFO Changed the configuration of topic {name}: (\S+( deleted)?)") == [("retention.ms=12345678", ""), ("retention.ms deleted", " deleted")]
+    assert logged([broker], rf"INFO Changed the configuration of topic {name}: (\S+(?: deleted)?)") == ["retention.ms=12345678", "retention.ms deleted"]
     assert logged([broker], r"ssl\.key\.password=(\S+)") == ["[hidden]"]
 
 
