@@ -175,6 +175,10 @@ def test_unreachable_bootstrap_server():
     assert error["code"] == "NETWORK_EXCEPTION" and address in error["message"]
 
 
+def test_a_controller_address_is_named_as_the_mistake(broker):
+    assert "is a controller listener" in Cli("-b", f"{broker.host}:{broker.controller_port}").run("topics", "list", status=1).stderr
+
+
 @pytest.mark.network
 def test_default_bootstrap_server(ends):
     broker = ends(Broker("cli-default", {"listeners": "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093", "controller.quorum.voters": "1@127.0.0.1:9093",

@@ -1,5 +1,7 @@
 //! Finds brokers, partition leaders and coordinators.
 
+use kafka_protocol::protocol::Request as _;
+
 use super::{Address, AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::metadata_request::MetadataRequestTopic;
 use crate::schema::api::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
@@ -29,6 +31,13 @@ impl AdminClient {
         let request = MetadataRequest::default()
             .with_topics(topics.map(|names| names.iter().map(named).collect()))
             .with_allow_auto_topic_creation(may_create);
+        let link = self.link(Target::Any).await?;
+        if !link.api_versions.api_keys.iter().any(|api| api.api_key == MetadataRequest::KEY) {
+            return Err(AdminError::Other(format!(
+                "{} is a controller listener. Pass the address of a broker listener to --bootstrap-server",
+                link.address
+            )));
+        }
         let response = self.call(Target::Any, 4..=12, &request).await?;
         *self.brokers.lock() =
             response.brokers.iter().map(|it| (it.node_id.0, address(&it.host, it.port))).collect();
