@@ -110,7 +110,7 @@ pub(crate) fn need(programs: &[&str], packages: &[&str]) -> Result<(), String> {
     if programs.iter().all(|p| found(p)) { Ok(()) } else { system_packages(packages) }
 }
 
-fn venv() -> Result<(), String> {
+pub(crate) fn venv() -> Result<(), String> {
     python_environment("venv", "compat-tests/requirements.txt")
 }
 

@@ -78,7 +78,13 @@ fn free_port(from: u16) -> io::Result<u16> {
         .ok_or_else(|| io::Error::other(format!("no free port from {from} on")))
 }
 
-/// One broker with one node, broker and controller in one.
+/// A client port and a controller port for each node.
+fn free_port_pairs(mut from: u16, nodes: u16) -> io::Result<Vec<(u16, u16)>> {
+    let mut next = || free_port(from).inspect(|port| from = port + 1);
+    (0..nodes).map(|_| Ok((next()?, next()?))).collect()
+}
+
+/// One node, which is a broker and a controller.
 pub(crate) struct Broker {
     kind: Kind,
     dir: PathBuf,
@@ -90,17 +96,29 @@ pub(crate) struct Broker {
 impl Broker {
     /// An empty directory with its properties, formatted where that is a step of its own; nothing runs yet.
     pub(crate) fn prepare(kind: Kind, site: &Site, properties: &[(&str, &str)]) -> io::Result<Broker> {
-        let dir = site.dir.join(format!("{}-{}", kind.name(), std::process::id()));
+        Broker::prepare_node(kind, site, properties, 1, &free_port_pairs(site.port, 1)?)
+    }
+
+    /// Prepares node `id` of a cluster whose nodes have these client and controller ports.
+    fn prepare_node(
+        kind: Kind,
+        site: &Site,
+        properties: &[(&str, &str)],
+        id: usize,
+        ports: &[(u16, u16)],
+    ) -> io::Result<Broker> {
+        let dir = site.dir.join(format!("{}-{}-{id}", kind.name(), std::process::id()));
         if dir.exists() {
             std::fs::remove_dir_all(&dir)?;
         }
         std::fs::create_dir_all(&dir)?;
-        let port = free_port(site.port)?;
-        let controller = free_port(port + 1)?;
+        let (port, controller) = ports[id - 1];
+        let voters = (1..).zip(ports).map(|(id, (_, controller))| format!("{id}@127.0.0.1:{controller}"));
+        let voters = voters.collect::<Vec<_>>().join(",");
         let mut text = format!(
             "process.roles=broker,controller\n\
-             node.id=1\n\
-             controller.quorum.voters=1@127.0.0.1:{controller}\n\
+             node.id={id}\n\
+             controller.quorum.voters={voters}\n\
              listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
              advertised.listeners=PLAINTEXT://127.0.0.1:{port}\n\
              listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
@@ -137,6 +155,16 @@ impl Broker {
         broker.launch()?;
         broker.wait_answers()?;
         Ok(broker)
+    }
+
+    /// Starts a cluster of combined nodes, and waits until each responds.
+    pub(crate) fn start_cluster(kind: Kind, site: &Site, nodes: u16) -> io::Result<Vec<Broker>> {
+        let ports = free_port_pairs(site.port, nodes)?;
+        let prepare = |id| Broker::prepare_node(kind, site, &[], id, &ports);
+        let mut brokers = (1..=ports.len()).map(prepare).collect::<io::Result<Vec<_>>>()?;
+        brokers.iter_mut().try_for_each(|broker| broker.launch().map(drop))?;
+        brokers.iter_mut().try_for_each(Broker::wait_answers)?;
+        Ok(brokers)
     }
 
     fn config(&self) -> PathBuf {
@@ -178,7 +206,7 @@ impl Broker {
         let mut command = match self.kind {
             Kind::Ottla => {
                 let mut command = Command::new(ottla_binary());
-                command.args(["start", "--config"]);
+                command.args(["start", "--cluster-id", CLUSTER_ID, "--config"]);
                 command
             }
             Kind::Kafka => self.jvm(&JVM, "kafka.Kafka"),

@@ -169,14 +169,14 @@ pub(crate) fn check_parts() -> Outcome {
 fn list() {
     println!("cargo dev bench SCENARIO… [--against kafka] [--runs N]\n");
     for scenario in ALL {
-        println!("{:16} {}", scenario.name, scenario.about);
+        println!("{:18} {}", scenario.name, scenario.about);
     }
-    println!("{:16} instructions that hot parts take, under callgrind", "parts");
+    println!("{:18} instructions that hot parts take, under callgrind", "parts");
     println!(
-        "{:16} measures Kafka and both durability modes, and updates the README and the chart",
+        "{:18} measures Kafka and both durability modes, and updates the README and the chart",
         "headline"
     );
-    println!("{:16} regenerates those tables and the chart from benches/headline.json", "chart");
+    println!("{:18} regenerates those tables and the chart from benches/headline.json", "chart");
 }
 
 /// A load generator must not be the bottleneck: builds this program and the broker for release, and hands

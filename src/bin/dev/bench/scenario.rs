@@ -1,6 +1,7 @@
 //! The scenarios: what is started, what load meets it, which numbers come out. One entry in [`ALL`] each.
 
 mod groups;
+mod librdkafka;
 
 use std::io;
 use std::path::Path;
@@ -121,14 +122,21 @@ pub(crate) const ALL: &[Scenario] = &[
         about: "100-byte records in 64 KiB batches to 12 partitions, acks=all, as fast as it goes",
         more: &["mb_s", "msg_s"],
         less: &["broker_cpu_s_per_gb", "ack_p50_ms", "ack_p99_ms", "ack_p999_ms", "peak_rss_mib"],
-        run: |cx| produce_at(cx, BATCHES, (4, 2)),
+        run: |cx| produce_at(cx, BATCHES, PARTITIONS, (4, 2)),
     },
     Scenario {
         name: "produce-small",
         about: "one 100-byte record a request, 64 connections with one request each in flight",
         more: &["req_s"],
         less: &["broker_cpu_us_per_req", "ack_p50_ms", "ack_p99_ms", "ack_p999_ms"],
-        run: |cx| produce_at(cx, SINGLE, (64, 1)),
+        run: |cx| produce_at(cx, SINGLE, PARTITIONS, (64, 1)),
+    },
+    Scenario {
+        name: "produce-small-1000",
+        about: "as produce-small, with 1,000 active partitions",
+        more: &["req_s"],
+        less: &["broker_cpu_us_per_req", "ack_p50_ms", "ack_p99_ms", "ack_p999_ms"],
+        run: |cx| produce_at(cx, SINGLE, 1000, (64, 1)),
     },
     Scenario {
         name: "produce-lz4",
@@ -230,6 +238,8 @@ pub(crate) const ALL: &[Scenario] = &[
         ],
         run: partitions,
     },
+    librdkafka::ONE_NODE,
+    librdkafka::THREE_NODES,
     groups::OFFSET_COMMITS,
     groups::OFFSETS_LOAD,
     groups::GROUP_MEMORY,
@@ -260,9 +270,9 @@ fn load(
 }
 
 /// `each`: connections, and how many requests each of them has in flight.
-fn produce_at(cx: &Cx<'_>, shape: Shape, each: (usize, usize)) -> io::Result<Metrics> {
+fn produce_at(cx: &Cx<'_>, shape: Shape, partitions: i32, each: (usize, usize)) -> io::Result<Metrics> {
     let broker = cx.start(&[])?;
-    let topic = broker.topic("bench", PARTITIONS, &[])?;
+    let topic = broker.topic("bench", partitions, &[])?;
     let done = load(&broker, &topic, shape, each, cx.seconds(10))?;
     let seconds = done.usage.wall_s;
     let mut metrics = Metrics::default();
@@ -280,7 +290,7 @@ fn produce_at(cx: &Cx<'_>, shape: Shape, each: (usize, usize)) -> io::Result<Met
 }
 
 fn produce_compressed(cx: &Cx<'_>, compressor: Compressor) -> io::Result<Metrics> {
-    produce_at(cx, Shape { compressor: Some(compressor), ..BATCHES }, (4, 2))
+    produce_at(cx, Shape { compressor: Some(compressor), ..BATCHES }, PARTITIONS, (4, 2))
 }
 
 fn latency_at(cx: &Cx<'_>, rate: f64, group: u64) -> io::Result<Metrics> {
