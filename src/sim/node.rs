@@ -345,7 +345,7 @@ pub(crate) async fn start_unformatted(env: &Env, overrides: Vec<String>) -> Node
 /// True if a node has said that it could not do something for want of room on its disk.
 pub fn is_for_want_of_room(why: &str) -> bool {
     let of_system = io::Error::from(io::ErrorKind::StorageFull).to_string();
-    why.contains(&of_system) || why.contains("no room")
+    why.contains(&of_system) || why.contains("No space left on device")
 }
 
 /// The name by which a node of a cluster is known.
