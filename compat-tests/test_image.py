@@ -163,7 +163,10 @@ def test_the_image_is_smaller_than_60_mb(image):
     assert base < 6_000_000
     if not places.OTTLA.parent.name.endswith("release"):
         pytest.skip("the size of the whole image needs an optimized binary")
-    assert base + places.OTTLA.stat().st_size < 60_000_000
+    # The Dockerfile strips the binary. A test build has assertions and no LTO, so it is larger than the image's.
+    stripped = image.root.parent / "stripped"
+    subprocess.run(["strip", "-o", stripped, places.OTTLA], check=True)
+    assert base + stripped.stat().st_size < 60_000_000
 
 
 def test_the_entry_point_runs_ottla_commands_and_programs(network):

@@ -4,6 +4,8 @@ FROM rust:1.95-alpine AS binary
 RUN apk add --no-cache musl-dev
 WORKDIR /source
 COPY . .
+# Symbols are a fifth of the binary. A panic still names its file and line.
+ENV CARGO_PROFILE_RELEASE_STRIP=symbols
 RUN --mount=type=cache,sharing=locked,target=/source/target \
     --mount=type=cache,sharing=locked,target=/usr/local/cargo/registry \
     cargo build --release --locked && cp target/release/ottla /ottla

@@ -3,6 +3,8 @@
 //! A yield normally returns within microseconds, once the other threads block. A process that never blocks keeps the CPU for a whole
 //! time slice instead, and a thread that yields after every request would get almost no CPU time beside it.
 
+#![allow(clippy::disallowed_methods)] // A yield takes real time, also in the simulator.
+
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 

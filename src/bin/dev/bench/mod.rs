@@ -123,6 +123,9 @@ pub(crate) fn run(args: &Args) -> bool {
         list();
         return true;
     }
+    if let Some(times) = args.work {
+        return args.scenarios.get(1).is_some_and(|part| parts::work(part, times));
+    }
     if args.scenarios == ["parts"] && !args.here {
         let mut again = Command::new(built_for_tests("dev"));
         again.args(std::env::args_os().skip(1)).arg("--here");
@@ -130,9 +133,6 @@ pub(crate) fn run(args: &Args) -> bool {
     }
     if cfg!(debug_assertions) && !args.here && args.scenarios != ["chart"] {
         return again_for_release();
-    }
-    if let Some(times) = args.work {
-        return args.scenarios.get(1).is_some_and(|part| parts::work(part, times));
     }
     let done = match args.scenarios.as_slice() {
         [only] if only == "parts" => parts::run(args.check, args.update),

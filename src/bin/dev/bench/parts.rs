@@ -363,6 +363,9 @@ pub(crate) fn run(compare: bool, update: bool) -> io::Result<bool> {
     for part in PARTS {
         let (once, twice) = (count(part, part.times)?, count(part, 2 * part.times)?);
         let each = twice.saturating_sub(once) / part.times;
+        if each == 0 {
+            return Err(bad(format!("{}: the counted process did none of the work", part.name)));
+        }
         counts.insert(part.name.to_owned(), each);
         let before = committed.get(part.name).copied();
         let ratio = before.map(|before| each as f64 / before as f64);
