@@ -155,6 +155,7 @@ async fn serve(env: &Env, setup: &Setup, announcement: &Announcement) -> Result<
         let addresses: Vec<String> = node.endpoints().iter().map(ToString::to_string).collect();
         tracing::info!("Advertised listeners: {}", addresses.join(", "));
     }
+    crate::env::process::release_startup_pages();
     tracing::info!("{READY_LINE}");
     for line in &announcement.ready_lines {
         tracing::info!("{line}");

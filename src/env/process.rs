@@ -71,3 +71,44 @@ impl RuntimeLoad {
         }
     }
 }
+
+/// Unmaps the pages of the executable that the start has touched. The kernel maps large runs of cached pages for each fault, so the
+/// start alone makes most of the file resident. Pages that are needed again are mapped from the page cache.
+#[cfg(target_os = "linux")]
+pub(crate) fn release_startup_pages() {
+    /// A multiple of every page size.
+    const ALIGNMENT: usize = 64 << 10;
+
+    unsafe extern "C" fn release(
+        object: *mut libc::dl_phdr_info,
+        _: usize,
+        _: *mut libc::c_void,
+    ) -> libc::c_int {
+        // SAFETY: the loader passes a valid description of an object, with `dlpi_phnum` program headers.
+        let (base, segments) = unsafe {
+            let object = &*object;
+            (
+                object.dlpi_addr as usize,
+                std::slice::from_raw_parts(object.dlpi_phdr, object.dlpi_phnum.into()),
+            )
+        };
+        for segment in segments.iter().filter(|it| it.p_type == libc::PT_LOAD && it.p_flags & libc::PF_W == 0)
+        {
+            let start = base + segment.p_vaddr as usize;
+            let (from, to) = (
+                start.next_multiple_of(ALIGNMENT),
+                (start + segment.p_filesz as usize) / ALIGNMENT * ALIGNMENT,
+            );
+            // SAFETY: the range is inside a read-only mapping of the file, so every page has the same content when it is mapped again.
+            unsafe { libc::madvise(from as *mut libc::c_void, to.saturating_sub(from), libc::MADV_DONTNEED) };
+        }
+        // The first object is the executable, and a nonzero result ends the iteration.
+        1
+    }
+
+    // SAFETY: the callback does not use the data pointer.
+    unsafe { libc::dl_iterate_phdr(Some(release), std::ptr::null_mut()) };
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn release_startup_pages() {}
