@@ -79,11 +79,14 @@ impl RequestCounts {
         other.errors.iter().for_each(|(error, count)| *self.errors.entry(*error).or_default() += count);
     }
 
-    /// Records a completed request with the microseconds of each phase.
     #[inline]
-    pub(crate) fn record(&mut self, version: i16, phases_us: [u64; PHASES]) {
+    pub(crate) fn count_request(&mut self, version: i16) {
         self.by_version[version as usize % VERSIONS] += 1;
-        self.phases.iter_mut().zip(phases_us).for_each(|(phase, us)| phase.record_micros(us));
+    }
+
+    /// Records the microseconds of each phase of a request that stands for `weight` requests.
+    pub(crate) fn record_times(&mut self, phases_us: [u64; PHASES], weight: u64) {
+        self.phases.iter_mut().zip(phases_us).for_each(|(phase, us)| phase.record_repeated(us, weight));
     }
 
     #[inline]
@@ -234,7 +237,7 @@ mod tests {
     fn fetch_is_the_sum_of_consumer_and_follower_fetches() {
         let stats = Arc::new(RequestStats::new(Rng::new(1)));
         for kind in [RequestKind::FETCH_CONSUMER, RequestKind::FETCH_FOLLOWER] {
-            ConnectionStats::new(&stats, &"A".into()).stripe().of(kind).record(12, [1; PHASES]);
+            ConnectionStats::new(&stats, &"A".into()).stripe().of(kind).count_request(12);
         }
         let names: Vec<_> =
             stats.requests().iter().map(|(kind, it)| (kind.name(), it.by_version[12])).collect();

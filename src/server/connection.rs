@@ -511,7 +511,7 @@ impl Connection {
         while let Some(first) = self.waiting.front_mut() {
             let polled = first.answer.as_mut().poll(cx);
             if let Some(timing) = &mut self.timing {
-                timing.polled(&mut first.request.times, polled.is_ready() && !has_any);
+                timing.polled(&mut first.request.times, polled.is_ready());
             }
             let (Poll::Ready(response), request) = (polled, first.request) else { break };
             self.waiting.pop_front();

@@ -1,6 +1,7 @@
 //! Measures the phases of the requests of one connection.
 //!
-//! A clock read ends one phase and begins the next, and requests that advance together share it.
+//! A clock read ends one phase and begins the next, and requests that advance together share it. Clock reads and histograms
+//! cost about 3% of a small produce, so a connection that produces in quick succession is sampled. Requests are always counted.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,12 +12,38 @@ use crate::api::data::{Fetch, Produce};
 use crate::api::stats::{ConnectionStats, RequestKind};
 use crate::api::{ConnectionInfo, Response, Served};
 
+/// A produce that begins this soon after the previous one may be left out of the histograms.
+const BUSY_INTERVAL_US: u64 = 2000;
+/// One in this many of those is measured, and stands for all of them. A prime does not fall into step with a round of partitions.
+const SAMPLE_ONE_IN: u8 = 11;
+
+/// Chooses the produces of one connection that are measured. The choice precedes the request, so it does not depend on its latency.
+#[derive(Default)]
+struct Sampler {
+    busy_until: u64,
+    skipped: u8,
+}
+
+impl Sampler {
+    /// The number of requests that a produce which begins at `now` stands for.
+    #[inline]
+    fn weight(&mut self, now: u64) -> u8 {
+        if now >= std::mem::replace(&mut self.busy_until, now + BUSY_INTERVAL_US) {
+            return 1;
+        }
+        self.skipped = (self.skipped + 1) % SAMPLE_ONE_IN;
+        if self.skipped == 0 { SAMPLE_ONE_IN } else { 0 }
+    }
+}
+
 /// When a request reached each phase, in microseconds since its connection opened.
 #[derive(Clone, Copy, Default)]
 pub(super) struct RequestTimes {
     /// `None` if the request is not measured.
     kind: Option<RequestKind>,
     version: i16,
+    /// How often the request counts in the histograms. Its times are meaningless if this is 0.
+    weight: u8,
     received: u64,
     begun: u64,
     handled: u64,
@@ -37,13 +64,23 @@ pub(super) struct Timing {
     sending_since: Option<u64>,
     /// This connection's part of the node's count of queued responses.
     queued: usize,
+    sampler: Sampler,
 }
 
 impl Timing {
     pub(super) fn new(info: &ConnectionInfo) -> Option<Box<Timing>> {
         let (stats, opened) = (Arc::clone(info.stats.as_ref()?), Instant::now());
-        let unsent = Vec::new();
-        Some(Box::new(Timing { stats, opened, now: 0, received: 0, unsent, sending_since: None, queued: 0 }))
+        let (unsent, sampler) = (Vec::new(), Sampler::default());
+        Some(Box::new(Timing {
+            stats,
+            opened,
+            now: 0,
+            received: 0,
+            unsent,
+            sending_since: None,
+            queued: 0,
+            sampler,
+        }))
     }
 
     #[inline]
@@ -67,12 +104,16 @@ impl Timing {
     #[inline]
     pub(super) fn begun(&mut self, info: &ConnectionInfo, api_key: i16, version: i16) -> RequestTimes {
         let begun = self.now;
-        self.read_clock();
+        let weight = if api_key == Produce::KEY { self.sampler.weight(begun) } else { 1 };
+        if weight > 0 {
+            self.read_clock();
+        }
         let kind = if api_key == Fetch::KEY { Some(info.fetch_kind()) } else { RequestKind::of_key(api_key) };
         let is_handler_pending = ![Produce::KEY, Fetch::KEY].contains(&api_key);
         RequestTimes {
             kind,
             version,
+            weight,
             received: self.received,
             begun,
             handled: self.now,
@@ -81,10 +122,10 @@ impl Timing {
         }
     }
 
-    /// The handler of `request` has been polled. Responses that are ready together share the clock read of the first.
+    /// The handler of `request` has been polled.
     #[inline]
-    pub(super) fn polled(&mut self, request: &mut RequestTimes, is_first_response: bool) {
-        if is_first_response || request.is_handler_pending {
+    pub(super) fn polled(&mut self, request: &mut RequestTimes, is_ready: bool) {
+        if request.weight > 0 && (is_ready || request.is_handler_pending) {
             self.read_clock();
         }
         if std::mem::take(&mut request.is_handler_pending) {
@@ -123,7 +164,9 @@ impl Timing {
         let sending_since = *self.sending_since.get_or_insert(self.now);
         self.set_queued(if is_done { 0 } else { self.unsent.len() });
         if is_done {
-            self.read_clock();
+            if self.unsent.iter().any(|request| request.weight > 0) {
+                self.read_clock();
+            }
             self.record(&self.unsent, sending_since);
             self.unsent.clear();
             self.sending_since = None;
@@ -134,6 +177,11 @@ impl Timing {
         let mut stripe = self.stats.stripe();
         for it in requests {
             let Some(kind) = it.kind else { continue };
+            let counts = stripe.of(kind);
+            counts.count_request(it.version);
+            if it.weight == 0 {
+                continue;
+            }
             let sending = sending_since.max(it.ready);
             let phases = [
                 (it.received, it.begun),
@@ -143,7 +191,7 @@ impl Timing {
                 (sending, self.now),
                 (it.received, self.now),
             ];
-            stripe.of(kind).record(it.version, phases.map(|(from, to)| to.saturating_sub(from)));
+            counts.record_times(phases.map(|(from, to)| to.saturating_sub(from)), it.weight.into());
         }
     }
 
@@ -159,5 +207,23 @@ impl Timing {
 impl Drop for Timing {
     fn drop(&mut self) {
         self.set_queued(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn weights(interval_us: u64) -> Vec<u8> {
+        let mut sampler = Sampler::default();
+        (0..=1100).map(|request| sampler.weight(request * interval_us)).collect()
+    }
+
+    #[test]
+    fn only_busy_connections_are_sampled_and_their_weights_add_up() {
+        assert!(weights(BUSY_INTERVAL_US).iter().all(|weight| *weight == 1));
+        let busy = weights(500);
+        assert_eq!(busy.iter().filter(|weight| **weight > 0).count(), 101);
+        assert_eq!(busy.iter().map(|weight| usize::from(*weight)).sum::<usize>(), busy.len());
     }
 }

@@ -37,8 +37,13 @@ impl Histogram {
 
     #[inline]
     pub(crate) fn record_micros(&mut self, us: u64) {
-        self.buckets[bucket_of(us)] += 1;
-        self.sum_us = self.sum_us.wrapping_add(us);
+        self.record_repeated(us, 1);
+    }
+
+    #[inline]
+    pub(crate) fn record_repeated(&mut self, us: u64, count: u64) {
+        self.buckets[bucket_of(us)] += count;
+        self.sum_us = self.sum_us.wrapping_add(us.wrapping_mul(count));
     }
 
     pub(crate) fn add(&mut self, other: &Histogram) {

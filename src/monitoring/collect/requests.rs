@@ -52,9 +52,9 @@ fn write_times(Snapshot { now, earlier, .. }: &Snapshot, out: &mut Exposition<'_
             time.quantiles(&[Text(kind.name())], recent.as_ref().unwrap_or(&counts.phases[phase]))?;
         }
         let mut count = out.family(count)?;
-        now.requests
-            .iter()
-            .try_for_each(|(kind, it)| count.sample(&[Text(kind.name())], it.phases[phase].count()))?;
+        now.requests.iter().try_for_each(|(kind, it)| {
+            count.sample(&[Text(kind.name())], it.by_version.iter().sum::<u64>())
+        })?;
     }
     let mut duration = out.family(metric::REQUEST_DURATION)?;
     for (kind, counts) in &now.requests {
