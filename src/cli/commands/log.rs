@@ -117,7 +117,7 @@ fn inspect(context: &Context<'_>, action: &Action) -> Result<(), AdminError> {
             let advice = if problems.is_empty() {
                 ""
             } else {
-                " Stop the node and run `ottla mend` to repair its logs."
+                " Stop the node and run `ottla repair` to repair its logs."
             };
             out.line(&format!(
                 "Checked {} in {}: {}.{advice}",
