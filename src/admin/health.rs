@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::cluster::{self, EndpointType, QuorumRole};
+use super::configs::ConfigKind;
 use super::partition_states::{PartitionState, log_dirs, partition_states};
 use super::{AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::DescribeConfigsRequest;
@@ -108,7 +109,7 @@ async fn min_isr_of(
     const KEY: &str = "min.insync.replicas";
     let resource = |topic| {
         DescribeConfigsResource::default()
-            .with_resource_type(2)
+            .with_resource_type(ConfigKind::Topic as i8)
             .with_resource_name(text(topic))
             .with_configuration_keys(Some(vec![text(KEY)]))
     };

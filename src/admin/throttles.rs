@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::configs::ConfigKind;
 use super::reassignment::Move;
 use super::{AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::describe_configs_request::DescribeConfigsResource;
@@ -25,13 +26,13 @@ impl Resource {
         match self {
             Resource::Topic(name) => (
                 Target::Any,
-                2,
+                ConfigKind::Topic as i8,
                 name.to_string(),
                 ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"],
             ),
             Resource::Broker(id) => (
                 Target::Broker(*id),
-                4,
+                ConfigKind::Broker as i8,
                 id.to_string(),
                 ["leader.replication.throttled.rate", "follower.replication.throttled.rate"],
             ),

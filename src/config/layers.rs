@@ -584,7 +584,7 @@ pub fn text_of(value: &Value) -> Option<String> {
     }
 }
 
-fn java_double(n: f64) -> String {
+pub(crate) fn java_double(n: f64) -> String {
     let plain = n == 0.0 || (1e-3..1e7).contains(&n.abs()) || !n.is_finite();
     if plain {
         return match n {

@@ -32,12 +32,7 @@ fn lower_bound(bucket: usize) -> u64 {
 
 impl Histogram {
     pub(crate) fn record(&mut self, duration: Duration) {
-        self.record_micros(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX));
-    }
-
-    #[inline]
-    pub(crate) fn record_micros(&mut self, us: u64) {
-        self.record_repeated(us, 1);
+        self.record_repeated(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX), 1);
     }
 
     #[inline]
@@ -125,7 +120,7 @@ mod tests {
     #[test]
     fn exported_buckets_count_each_value_once() {
         let mut histogram = Histogram::default();
-        [0, 63, 64, 1000, 100_000_000].into_iter().for_each(|us| histogram.record_micros(us));
+        [0, 63, 64, 1000, 100_000_000].into_iter().for_each(|us| histogram.record_repeated(us, 1));
         let buckets = histogram.exported_buckets();
         assert_eq!(buckets[..2], [(0.000064, 2), (0.000128, 1)]);
         assert_eq!(buckets.iter().map(|(_, count)| count).sum::<u64>(), 4, "the last value is only in +Inf");

@@ -13,6 +13,7 @@ use crate::admin::users::{self, DEFAULT_ITERATIONS, ScramMechanism};
 use crate::admin::{AdminClient, AdminError};
 use crate::cli::Environment;
 use crate::cli::commands::{Context, values};
+use crate::config::layers::java_double;
 use crate::env::Env;
 use crate::types::ErrorCode;
 
@@ -346,15 +347,6 @@ async fn describe_configs(
         }
     }
     Ok(())
-}
-
-/// Formats a number as Java's `Double.toString` does.
-fn java_double(value: f64) -> String {
-    if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
-        return format!("{value:?}");
-    }
-    let text = format!("{value:E}");
-    if text.contains('.') { text } else { text.replace('E', ".0E") }
 }
 
 async fn describe_quotas(
