@@ -11,6 +11,7 @@ use std::ops::ControlFlow;
 
 use super::offset_map::OffsetMap;
 use super::records::{BatchRecords, Buffers, RecordKey};
+use super::superseded::Superseded;
 use super::transactions::Transactions;
 use crate::storage::producer_state::ProducerEntry;
 use crate::storage::segment::AbortedTxn;
@@ -18,6 +19,9 @@ use crate::types::{FastMap, Ms, Offset, ProducerEpoch, ProducerId};
 use crate::wire::batch::{Batch, BatchHeader, without_records};
 use crate::wire::control::{ControlRecord, ControlType};
 use crate::wire::records::Records;
+
+/// Superseded records are tracked for this many offsets per key that the map can hold. That adds 4% to the map's memory.
+const TRACKED_OFFSETS_PER_KEY: u64 = 8;
 
 /// What the log knows a producer by: whatever says so must stay, or a restart would forget where its sequence is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,6 +59,7 @@ enum Left {
 /// See the module. Shown every batch of a log, first those to be mapped, then all from the start.
 pub(super) struct Filter {
     map: OffsetMap,
+    superseded: Superseded,
     /// Every record from where the pass began up to here is in the map, if it has a key.
     mapped_to: Offset,
     transactions: Transactions,
@@ -79,6 +84,7 @@ impl Filter {
         plain_bytes_max: usize,
     ) -> Filter {
         Filter {
+            superseded: Superseded::new(from, map.capacity() as u64 * TRACKED_OFFSETS_PER_KEY),
             map,
             mapped_to: from,
             transactions,
@@ -120,7 +126,7 @@ impl Filter {
                     if let Some(key) = key
                         && offset >= from
                     {
-                        if !self.map.put(key, offset) {
+                        if !self.map.put(key, offset, |older| self.superseded.insert(older)) {
                             return ControlFlow::Break(());
                         }
                         self.mapped_to = offset + 1;
@@ -206,7 +212,10 @@ impl Filter {
     }
 
     fn judge_records(&mut self, batch: &Batch<'_>) -> Left {
-        if batch.header().records_count() == 0 {
+        let header = batch.header();
+        // Only records of batches that were decoded when they were mapped are counted.
+        let superseded = self.superseded.count(header.base_offset(), header.last_offset());
+        if u64::try_from(header.records_count()) == Ok(superseded) {
             return Left::None;
         }
         let mut buffers = std::mem::take(&mut self.buffers);

@@ -27,6 +27,7 @@ mod output;
 pub(in crate::storage) mod plan;
 mod records;
 mod source;
+mod superseded;
 mod transactions;
 
 use std::collections::VecDeque;

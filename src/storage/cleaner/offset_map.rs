@@ -18,6 +18,14 @@ type Slot = [u64; 3];
 #[derive(Clone, Copy)]
 pub(super) struct KeyHash([u64; 2]);
 
+impl KeyHash {
+    pub(super) fn of(key: &[u8]) -> KeyHash {
+        let mut hasher = KeyHasher::default();
+        hasher.update(key);
+        hasher.finish()
+    }
+}
+
 /// Hashes a key that arrives in pieces.
 #[derive(Default)]
 pub(super) struct KeyHasher(Sha256);
@@ -65,16 +73,21 @@ impl OffsetMap {
     }
 
     /// Notes an offset, larger than all before. False if there is no room for another key.
-    pub(super) fn put(&mut self, key: KeyHash, offset: Offset) -> bool {
+    /// `on_superseded` gets the offset that the key had before.
+    pub(super) fn put(&mut self, key: KeyHash, offset: Offset, on_superseded: impl FnOnce(Offset)) -> bool {
         let (at, [a, b]) = self.find(key);
-        if self.slots[at][2] == 0 {
-            if self.len >= self.len_max {
-                return false;
-            }
-            self.len += 1;
+        match self.slots[at][2] {
+            0 if self.len >= self.len_max => return false,
+            0 => self.len += 1,
+            next => on_superseded(next as Offset - 1),
         }
         self.slots[at] = [a, b, offset as u64 + 1];
         true
+    }
+
+    /// How many keys fit.
+    pub(super) fn capacity(&self) -> usize {
+        self.len_max
     }
 
     /// Number of keys.
@@ -118,7 +131,7 @@ mod tests {
     fn the_newest_offset_of_each_key_is_found() {
         let mut map = OffsetMap::new(1 << 20, 0.9, 10_000);
         for offset in 0..30_000i64 {
-            assert!(map.put(hash(&(offset % 10_000).to_be_bytes()), offset));
+            assert!(map.put(hash(&(offset % 10_000).to_be_bytes()), offset, drop));
         }
         assert_eq!(map.len(), 10_000);
         for key in 0..10_000i64 {
@@ -134,9 +147,11 @@ mod tests {
         for (bytes, load_factor) in sizes {
             let mut map = OffsetMap::new(bytes, load_factor, u64::MAX);
             let fitting =
-                (0..1000i64).take_while(|key| map.put(hash(&key.to_be_bytes()), *key)).count() as i64;
+                (0..1000i64).take_while(|key| map.put(hash(&key.to_be_bytes()), *key, drop)).count() as i64;
             assert!((1..100).contains(&fitting), "{fitting}");
-            assert!(map.put(hash(&0i64.to_be_bytes()), 5000) && !map.put(hash(b"one more"), 5001));
+            assert!(
+                map.put(hash(&0i64.to_be_bytes()), 5000, drop) && !map.put(hash(b"one more"), 5001, drop)
+            );
             assert_eq!(map.get(hash(&0i64.to_be_bytes())), Some(5000));
             assert_eq!(map.get(hash(b"one more")), None);
         }

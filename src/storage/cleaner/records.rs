@@ -2,18 +2,23 @@
 
 use std::ops::ControlFlow;
 
+use smallvec::SmallVec;
+
 use super::offset_map::{KeyHash, KeyHasher};
 use crate::types::{Ms, Offset};
 use crate::wire::batch::{Batch, BatchHeader};
 use crate::wire::compress::{Codec, CompressError, Compression, Encoder, Scratch};
 use crate::wire::record_stream::{StreamError, StreamedRecord, for_each_record};
-use crate::wire::records::{BatchBuilder, put_record_head};
+use crate::wire::records::{BatchBuilder, Records, put_record_head};
 
 /// A batch that decompresses to at most this much is decompressed once. A larger one is decompressed again for each scan.
 const PLAIN_BYTES_MAX: usize = 4 << 20;
 /// A rewritten batch may be this much larger than four times the original. The producer may have compressed with a larger window than
 /// the cleaner does, and without a limit the result could be as large as the decompressed records.
 const REWRITE_SLACK_BYTES: usize = 8 << 20;
+
+/// This many keys are hashed before any is looked up, so that the cache misses of their lookups overlap.
+const KEYS_AT_ONCE: usize = 64;
 
 /// What the cleaner needs to know of a record.
 pub(super) struct RecordKey {
@@ -55,20 +60,32 @@ impl<'a> BatchRecords<'a> {
                 Err(_) => return None,
             }
         }
-        let limit = if source.0 == Codec::None { usize::MAX } else { bytes_max };
         let mut before = -1;
-        let inflate = scratch.inflate(source.0, source.1, limit).ok()?;
-        let misplaced = for_each_record(inflate, header.records_count(), |record| {
-            record.check_fields(|_| {})?;
-            let is_next = record.offset_delta > before && record.offset_delta <= header.last_offset_delta();
-            before = record.offset_delta;
-            Ok(if is_next { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
-        });
-        (misplaced == Ok(None)).then_some(BatchRecords { batch: *batch, source, scratch })
+        let mut is_next =
+            |delta: i32| delta > std::mem::replace(&mut before, delta) && delta <= header.last_offset_delta();
+        let is_valid = if source.0 == Codec::None {
+            Records::new(source.1, header.records_count())
+                .all(|record| record.is_ok_and(|r| is_next(r.offset_delta)))
+        } else {
+            let inflate = scratch.inflate(source.0, source.1, bytes_max).ok()?;
+            let misplaced = for_each_record(inflate, header.records_count(), |record| {
+                record.check_fields(|_| {})?;
+                Ok(if is_next(record.offset_delta) {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                })
+            });
+            misplaced == Ok(None)
+        };
+        is_valid.then_some(BatchRecords { batch: *batch, source, scratch })
     }
 
     /// Calls `visit` for each record until it breaks. Returns whether it did, or `None` if the decoder failed.
     pub(super) fn scan(&mut self, mut visit: impl FnMut(RecordKey) -> ControlFlow<()>) -> Option<bool> {
+        if self.source.0 == Codec::None {
+            return Some(self.scan_plain(visit));
+        }
         let base = self.batch.header().base_offset();
         let stopped = self.for_each(|record| {
             let mut hasher = KeyHasher::default();
@@ -78,6 +95,26 @@ impl<'a> BatchRecords<'a> {
             Ok(visit(RecordKey { offset, key, is_tombstone: !fields.has_value }))
         });
         stopped.ok().map(|stopped| stopped.is_some())
+    }
+
+    fn scan_plain(&self, mut visit: impl FnMut(RecordKey) -> ControlFlow<()>) -> bool {
+        let header = self.batch.header();
+        let records = Records::new(self.source.1, header.records_count()).map_while(Result::ok);
+        let mut keys = records.map(|record| RecordKey {
+            offset: record.offset(header.base_offset()),
+            key: record.key.map(KeyHash::of),
+            is_tombstone: record.value.is_none(),
+        });
+        let mut hashed = SmallVec::<[RecordKey; KEYS_AT_ONCE]>::new();
+        loop {
+            hashed.extend(keys.by_ref().take(KEYS_AT_ONCE));
+            if hashed.is_empty() {
+                return false;
+            }
+            if hashed.drain(..).try_for_each(&mut visit).is_break() {
+                return true;
+            }
+        }
     }
 
     /// Builds the batch again from the records whose index `keeps` accepts. Returns `None` if the result would be too large.
