@@ -171,6 +171,12 @@ pub trait Shard: Sized + 'static {
         false
     }
 
+    /// True if the replies that `command` releases to other requests follow from earlier records alone. They then do not wait for
+    /// the command's own records.
+    fn releases_early(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// True if `soft` was changed in step with the record when it was decided. If such a record cannot be appended,
     /// `soft` is built anew from `hard`.
     fn is_mirrored(record: &Self::Record) -> bool;

@@ -634,6 +634,44 @@ async fn a_transaction_whose_end_cannot_be_written_is_not_said_to_have_ended() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn end_txn_waits_for_the_markers_but_not_for_the_record_that_completes_the_transaction() {
+    let log = Arc::new(MemoryLog::new(0));
+    let transactions = transactions(log.clone()).await;
+    let request = |command| Box::pin(transactions.request(0, command));
+    let (id, version) = (TransactionalId::from("x"), TransactionVersion::V2);
+    request(txn::Command::ProducerIds(Ok(vec![7]))).await.unwrap();
+    let init = InitProducerId { id: id.clone(), timeout_ms: 60_000, expected: None };
+    let begun = request(txn::Command::InitProducerId(init)).await;
+    let Ok(txn::Reply::InitProducerId(Ok(producer))) = begun else { panic!("{begun:?}") };
+    let add =
+        AddPartitions { id: id.clone(), producer, partitions: [("t".into(), [0].into())].into(), version };
+    request(txn::Command::AddPartitions(add.clone())).await.unwrap();
+
+    let brief = Duration::from_millis(10);
+    let mut end = request(txn::Command::End(EndTxn { id: id.clone(), producer, commit: true, version }));
+    assert!(tokio::time::timeout(brief, &mut end).await.is_err());
+    let Ok(txn::Reply::Work(work)) = request(txn::Command::Work { anew: true }).await else {
+        panic!("no work")
+    };
+    let [txn::command::Work::WriteMarkers(markers)] = &work[..] else { panic!("{work:?}") };
+    let (token, epoch) = (markers.token, markers.producer.epoch);
+    let written = txn::command::MarkersWritten { id, token, epoch, partitions: add.partitions.clone() };
+    log.replicates.store(false, Ordering::Relaxed);
+    let mut noted = request(txn::Command::MarkersWritten(written));
+    assert!(tokio::time::timeout(brief, &mut noted).await.is_err());
+    let Ok(Ok(txn::Reply::Ended(Ok(producer)))) = tokio::time::timeout(brief, end).await else {
+        panic!("no response")
+    };
+    let mut next = request(txn::Command::AddPartitions(AddPartitions { producer, ..add }));
+    assert!(
+        tokio::time::timeout(brief, &mut next).await.is_err(),
+        "the next transaction waits for both records"
+    );
+    log.replicate();
+    assert_eq!(next.await, Ok(txn::Reply::Added(Ok(()))));
+}
+
+#[tokio::test(start_paused = true)]
 async fn nor_is_one_whose_end_had_to_wait_for_a_producer_id() {
     let (id, version) = (TransactionalId::from("x"), TransactionVersion::V2);
     let producer = Producer { id: 7, epoch: txn::EPOCH_LAST };

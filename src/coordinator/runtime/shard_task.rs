@@ -282,8 +282,15 @@ impl<S: Shard> ShardTask<S> {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         self.parked.insert(ticket, to);
-        let mut out = Output::default();
+        let (mut out, releases_early) = (Output::default(), S::releases_early(&command));
         self.with_cx(|hard, soft, cx| S::handle(hard, soft, cx, ticket, command, &mut out));
+        if releases_early {
+            for (other, reply) in out.replies.extract_if(.., |(other, _)| *other != ticket) {
+                if let Some(to) = self.parked.remove(&other) {
+                    self.replies.hold(self.written, Held::Reply(to, reply));
+                }
+            }
+        }
         if shares && out.as_producer.is_none() && out.work.is_empty() {
             self.shared.add(out, Some(ticket));
             return true;

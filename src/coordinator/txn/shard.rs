@@ -74,6 +74,12 @@ impl Shard for TxnShard {
         turn.hand_out();
     }
 
+    /// The prepare record has fixed the outcome and the markers have made it visible, so EndTxn need not wait for the record that completes
+    /// the transaction. The next transaction's first record follows that one in the log.
+    fn releases_early(command: &Command) -> bool {
+        matches!(command, Command::MarkersWritten(_))
+    }
+
     fn replay(hard: &mut Hard, _at: Offset, entry: Entry<TxnRecord>) {
         match entry {
             Entry::Record { record, .. } => hard.replay(record),
