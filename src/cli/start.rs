@@ -107,6 +107,7 @@ pub(super) fn run_node(env: &Env, setup: &Setup, announcement: &Announcement) ->
         unsafe { crate::env::gss::use_config_file(path) };
     }
     open_files::allow_all();
+    open_files::reserve_descriptor_table();
     crate::env::release_unused_histogram_tables();
     let no_threads = |e: io::Error| CliError::Other(format!("cannot start threads: {e}"));
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);

@@ -8,6 +8,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 const SPARE_SHARE: u64 = 8;
 /// And no more than this.
 const SPARE_MAX: u64 = 1000;
+/// A table of this many descriptors takes 256 KiB of kernel memory.
+const RESERVED_DESCRIPTORS: u64 = 32_768;
 /// The soft limit that macOS always grants.
 const MACOS_OPEN_MAX: u64 = 10_240;
 
@@ -23,6 +25,15 @@ pub fn allow_all() {
     if let Err(e) = allowed {
         tracing::warn!(limit = ?limit.current, "Cannot raise the limit on open files: {e}");
     }
+}
+
+/// Grows the kernel's table of descriptors once. Call it before any thread is started: in a process with threads, each doubling of the
+/// table blocks the `open` or `accept` that needs it for an RCU grace period, which is 10 ms or more.
+pub(crate) fn reserve_descriptor_table() {
+    let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let highest = allowed.min(RESERVED_DESCRIPTORS).saturating_sub(1) as RawFd;
+    // The table keeps its size when the copy is closed. If this fails, it grows on demand.
+    let _ = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), highest);
 }
 
 /// The first descriptor that is not for connections. The lowest that is free is always given next, so nearly all are in use when that one

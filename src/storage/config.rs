@@ -93,7 +93,7 @@ impl Default for LogConfig {
             compaction: Compaction::default(),
             preallocate: false,
             settle_bytes: 64 << 20,
-            checked_bytes: 4 << 20,
+            checked_bytes: 1 << 20,
             validate: ValidateConfig::default(),
         }
     }

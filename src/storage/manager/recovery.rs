@@ -44,10 +44,10 @@ impl Manager {
         let queues = self.recovery_queues();
         let total: u64 = queues.iter().map(|queue| queue.len() as u64).sum();
         let done = Arc::new(AtomicU64::new(0));
-        let mut workers = Vec::new();
+        let (mut workers, mut to_write_out) = (Vec::new(), Vec::new());
         for (dir, queue) in self.dirs.iter().zip(queues) {
             if queue.len() > threads_per_dir {
-                self.begin_writing_out(tasks, dir);
+                to_write_out.push(dir);
             }
             let threads = threads_per_dir.clamp(1, queue.len().max(1));
             let queue = Arc::new(Mutex::new(queue));
@@ -72,10 +72,12 @@ impl Manager {
             // Ends early only with the node.
             let _ = worker.await;
         }
+        // Writing back gigabytes takes CPU time too, which recovery must not compete for.
+        to_write_out.into_iter().for_each(|dir| self.begin_writing_out(tasks, dir));
     }
 
     /// Has the system write out in the background what the last run left in its memory. Each log is synced soon after
-    /// it was opened; reading takes the processor and that takes the disk, and neither should wait for the other log by log.
+    /// it was opened, and should not have to wait for the disk by itself.
     fn begin_writing_out(&self, tasks: &Tasks, dir: &Arc<LogDir>) {
         let (dir, blocking) = (dir.clone(), tasks.clone());
         tasks.spawn("log-write-out", async move {
