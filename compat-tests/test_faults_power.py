@@ -40,5 +40,6 @@ def test_all_nodes_lose_power_at_once(shared, name):
         until("the first acknowledgement", lambda: len(load.acked) > mark)
         print(f"first acknowledgement {time.monotonic() - began:.2f} s after the power was back; ", end="")
         load.goes_on()
+    assert any("Replayed the journal" in node.log.read_text(errors="replace") for node in shared.nodes)
     shared.until_in_sync(topic)
     check(shared, topic, load.end())

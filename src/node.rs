@@ -65,9 +65,9 @@ use crate::replica::{
 };
 use crate::share_partition::{DeadLetters, SharePartitions, StateClient, settings_of};
 use crate::storage::dir::LOCK_FILE;
-use crate::storage::{Manager as LogManager, ManagerConfig, RecoveryProgress, StorageError};
+use crate::storage::{JournalConfig, Manager as LogManager, ManagerConfig, RecoveryProgress, StorageError};
 use crate::telemetry::Repeats;
-use crate::types::{BrokerEpoch, NodeId, PartitionIndex, Rng};
+use crate::types::{BrokerEpoch, Ms, NodeId, PartitionIndex, Rng};
 
 /// The line that containers wait for; Kafka's own words.
 pub const READY_LINE: &str = "Transitioning from RECOVERY to RUNNING";
@@ -493,7 +493,28 @@ async fn open_logs(env: &Env, setup: &Setup) -> Result<Arc<LogManager>, NodeErro
     let mut logs = opened.ok_or(NodeError::Stopped)??;
     setup.failed_directories.iter().for_each(|path| logs.add_unusable(path));
     logs.set_dir_ids(setup.log_directories.iter().map(|dir| (dir.path.as_path(), dir.id)));
+    enable_journals(env, &setup.layers, &logs, manager_config.checkpoint_interval_ms)?;
     Ok(Arc::new(logs))
+}
+
+fn enable_journals(
+    env: &Env,
+    layers: &Layers,
+    logs: &LogManager,
+    sync_after_ms: Ms,
+) -> Result<(), StorageError> {
+    let config = JournalConfig {
+        bytes: layers.number("log.journal.bytes").unsigned_abs(),
+        append_bytes_max: layers.number("log.journal.max.append.bytes") as u32,
+        // A checkpoint syncs many logs at once, so it has to come before they are due one by one.
+        checkpoint_after_ms: sync_after_ms / 2,
+    };
+    for dir in logs.dirs().iter().filter(|_| config.bytes > 0) {
+        let mut salt = [0; 8];
+        env.seeds.fill_secret(&mut salt).map_err(|e| StorageError::io(dir.path(), e))?;
+        dir.enable_journal(config, u64::from_be_bytes(salt));
+    }
+    Ok(())
 }
 
 /// Recovers logs with the settings that `image` gives them.

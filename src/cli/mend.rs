@@ -58,8 +58,16 @@ pub(super) fn run(
     let (mut dirs, mut copies, mut are_all) = (Vec::new(), BTreeMap::new(), true);
     for path in config.all_directories() {
         let opened = StoppedDir::open(Arc::clone(&env.disk), &path);
+        let opened =
+            opened.and_then(|dir| if args.write { dir.replay_journal().map(|()| dir) } else { Ok(dir) });
         match opened.and_then(|dir| Ok((dir.logs()?, dir.copies()?, dir))) {
             Ok((logs, found, dir)) => {
+                if dir.has_journal() {
+                    let path = path.display();
+                    say(format!(
+                        "{path} has a journal with its newest records; --write or a start replays it first"
+                    ));
+                }
                 copies.extend(found);
                 dirs.push((logs, dir));
             }

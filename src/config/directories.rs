@@ -14,7 +14,7 @@ use super::file;
 use super::layers::Props;
 use super::property::one_line;
 use crate::env::Disk;
-use crate::env::disk::{read_file, replace_file};
+use crate::env::disk::{OpenMode, read_file, replace_file};
 use crate::types::{NodeId, uuid_from_base64, uuid_to_base64};
 
 /// Name of the file.
@@ -23,6 +23,45 @@ pub const META_PROPERTIES: &str = "meta.properties";
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 /// Ids below this have a meaning of their own (KIP-858).
 const RESERVED_IDS: u128 = 100;
+
+/// The lines that end `meta.properties` while its directory has a journal. The last value of a key counts, so Kafka and releases without
+/// the journal find a version that they reject.
+const JOURNAL_GUARD: [&str; 3] = [
+    "# The segments in this directory may lack records that are in its journal. A graceful shutdown of",
+    "# ottla removes the journal and these three lines. Removing them by hand can lose data.",
+    "version=2",
+];
+
+/// Adds or removes the lines that keep other servers out of a directory with a journal, durably. Blocks.
+pub(crate) fn set_journal_guard(disk: &dyn Disk, dir: &Path, is_guarded: bool) -> io::Result<()> {
+    let path = dir.join(META_PROPERTIES);
+    let content = match read_file(disk, &path, FILE_BYTES_MAX) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        read => read?,
+    };
+    let found = super::encoding::decode(&content);
+    let mut text = without_journal_guard(&found);
+    if is_guarded {
+        if !text.ends_with('\n') {
+            text.push('\n');
+        }
+        text += &(JOURNAL_GUARD.join("\n") + "\n");
+    } else if text == found {
+        return Ok(());
+    } else if content.starts_with(text.as_bytes()) {
+        // This takes no disk space.
+        let file = disk.open(&path, OpenMode::Write)?;
+        return file.set_len(text.len() as u64).and_then(|()| file.sync());
+    }
+    replace_file(disk, &path, text.as_bytes())
+}
+
+fn without_journal_guard(text: &str) -> String {
+    if !text.lines().any(|line| line.trim() == JOURNAL_GUARD[0]) {
+        return text.to_owned();
+    }
+    text.split_inclusive('\n').filter(|line| !JOURNAL_GUARD.contains(&line.trim())).collect()
+}
 
 /// What `meta.properties` says.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -80,8 +119,9 @@ impl MetaProperties {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(DirectoryError::io("Cannot read", &path, source)),
         };
-        let props =
-            file::parse(&content).map_err(|error| DirectoryError::foreign(&path, error.to_string()))?;
+        let text = without_journal_guard(&super::encoding::decode(&content));
+        let props = file::parse(text.as_bytes())
+            .map_err(|error| DirectoryError::foreign(&path, error.to_string()))?;
         MetaProperties::from_props(&path, &props).map(Some)
     }
 

@@ -30,7 +30,7 @@ An invalid value stops the start with a message that says what is allowed. An un
 A node with TLS, SASL or an authorizer is stricter. It does not start with a Java plug-in that it cannot load, or with a key that looks like a
 misspelt security setting, such as `ssl.client.auht` or a listener prefix in upper case.
 
-Kafka does not have `acks.all.durability` ([durability](durability.md)), `broker.lease.ms` ([leases](../architecture/leases.md)),
+Kafka does not have `acks.all.durability` and `log.journal.*` ([durability](durability.md)), `broker.lease.ms` ([leases](../architecture/leases.md)),
 `audit.log.*` ([audit log](acls.md#the-audit-log)), `http.*`, `metrics.consumer.lag.*` and `metrics.kafka.exporter.enable`
 ([monitoring](../guides/monitoring.md)), `connection.authentication.timeout.ms` or `conformance.listener.principals`.
 

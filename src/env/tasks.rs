@@ -199,6 +199,13 @@ impl Tasks {
         super::thread_yield::yield_thread();
     }
 
+    /// Gives other threads their turn on this processor. For blocking calls.
+    pub(crate) fn yield_thread(&self) {
+        if matches!(self.node.blocking, Blocking::Pool) {
+            super::thread_yield::yield_thread();
+        }
+    }
+
     /// Runs a call that may block for long (fsync, a read of a cold file, a long computation) where it holds
     /// up nobody else, and gives back what it returns. `None` when the node died meanwhile.
     #[allow(clippy::disallowed_methods)] // This is the place the ban points to.

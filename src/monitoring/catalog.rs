@@ -97,7 +97,7 @@ metrics! {
         DISK_FREE: Gauge "ottla_disk_free_bytes" [directory];
         /// The size of the file system of a log or metadata directory.
         DISK_SIZE: Gauge "ottla_disk_size_bytes" [directory];
-        /// The time to sync a partition's log.
+        /// The time to sync the journal or a partition's log.
         FSYNC_DURATION: Histogram "ottla_fsync_duration_seconds" [directory];
         /// Bytes that the process has read from storage.
         DISK_READ: Untyped "kafka_server_kafkaserver_linux_disk_read_bytes" [];

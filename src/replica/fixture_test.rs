@@ -30,7 +30,7 @@ use crate::schema::metadata::{
 use crate::sim::clock::SimClock;
 use crate::sim::disk::SimDisk;
 use crate::storage::validate::AppendOrigin;
-use crate::storage::{Manager, ManagerConfig, WaitsFor};
+use crate::storage::{JournalConfig, Manager, ManagerConfig, WaitsFor};
 use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId, Offset, PartitionIndex, Rng, TopicId};
 use crate::wire::batch::{HEADER_BYTES, batches};
 use crate::wire::records::BatchBuilder;
@@ -62,6 +62,7 @@ pub(super) struct ClusterState {
     pub(super) cut_off: Vec<NodeId>,
     /// Brokers that do not hear what is decided.
     pub(super) uninformed: Vec<NodeId>,
+    has_journal: bool,
 }
 
 impl Cluster {
@@ -78,6 +79,7 @@ impl Cluster {
             rng: Rng::new(5),
             cut_off: Vec::new(),
             uninformed: Vec::new(),
+            has_journal: true,
         };
         let disks = (1..=3).map(|node| (node, SimDisk::new())).collect();
         Arc::new(Cluster { disks, settings, state: Mutex::new(state) })
@@ -86,6 +88,14 @@ impl Cluster {
     /// A cluster with one partition that all three hold and 1 leads.
     pub(super) fn with_partition(durability: Durability, min_insync_replicas: usize) -> Arc<Cluster> {
         let cluster = Cluster::new(durability, min_insync_replicas);
+        cluster.begin();
+        cluster
+    }
+
+    /// [`Cluster::with_partition`] where every append is synced in its segment, so that no start repairs corruption from a journal.
+    pub(super) fn without_journal(min_insync_replicas: usize) -> Arc<Cluster> {
+        let cluster = Cluster::new(Durability::Fsync, min_insync_replicas);
+        cluster.state.lock().has_journal = false;
         cluster.begin();
         cluster
     }
@@ -115,6 +125,11 @@ impl Cluster {
             env.clock.now(),
         );
         let logs = Arc::new(logs.unwrap());
+        let journal = JournalConfig { bytes: 1 << 20, append_bytes_max: 4096, checkpoint_after_ms: 30_000 };
+        logs.dirs()
+            .iter()
+            .filter(|_| state.has_journal)
+            .for_each(|dir| dir.enable_journal(journal, node as u64));
         let config = Arc::clone(&self.settings.log);
         logs.recover_here(|_| Arc::clone(&config));
         let settings = self.settings.clone();
@@ -200,6 +215,11 @@ impl Cluster {
     }
 
     pub(super) fn rot_byte(&self, node: NodeId, batch: usize, byte: usize) {
+        let is_running = self.state.lock().hosts.contains_key(&node);
+        if is_running {
+            // Only bytes that are on the disk can be corrupted there.
+            self.partition(node).lock().log().sync_now().unwrap();
+        }
         let path = PathBuf::from("/d/t-0/00000000000000000000.log");
         let disk = &self.disks[&node];
         let bytes = read_file(disk, &path, 1 << 30).unwrap();

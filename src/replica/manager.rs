@@ -105,12 +105,11 @@ impl ReplicaManager {
         settings_of: SettingsOf,
     ) -> Arc<ReplicaManager> {
         let moves = Arc::new(Moves::new(logs.dirs().len()));
-        let shared = Shared::new(node_id, env, logs.dirs());
-        Arc::new(ReplicaManager {
+        Arc::new_cyclic(|replicas| ReplicaManager {
             node_id,
             env: env.clone(),
+            shared: Shared::new(node_id, env, logs.dirs(), replicas),
             logs,
-            shared,
             fetchers: OnceLock::new(),
             cleaner: Arc::default(),
             follower_waits: FollowerWaits::default(),

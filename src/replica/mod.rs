@@ -2,7 +2,7 @@
 //!
 //! `storage` below does not know that partitions have leaders; this layer does not know that requests exist. A metadata
 //! change comes in through [`roles`](ReplicaManager::apply); appends and reads go to a [`Partition`]; what must wait does
-//! so in `purgatory`; what waits for the disk does so in `lanes`.
+//! so in `purgatory`; what waits for the disk does so in `lanes` or `journal_syncer`.
 //!
 //! # Rooms
 //!
@@ -13,6 +13,7 @@
 
 mod decompression;
 mod following;
+mod journal_syncer;
 mod lanes;
 mod leading;
 mod manager;

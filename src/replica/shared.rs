@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use tokio::time::Instant;
 
 use super::decompression::DecompressionBudget;
+use super::journal_syncer::JournalSyncer;
 use super::lanes::Lanes;
 use super::leading::alter_partition::IsrChanges;
 use super::leading::lease::Lease;
 use super::leading::predecessors::Predecessors;
+use super::manager::ReplicaManager;
 use super::partition::Partition;
 use super::stats::ReplicaStats;
 use super::throttle::Throttles;
@@ -36,6 +38,8 @@ pub(super) struct Shared {
     /// What syncs the logs of each log directory, by its path. Each has lanes of its own: a disk that is slow or hangs holds up none but
     /// the partitions that are on it.
     syncers: BTreeMap<PathBuf, Arc<Lanes>>,
+    /// One for each log directory.
+    pub(super) journal_syncers: Vec<Arc<JournalSyncer>>,
     /// Makes lost lists of aborted transactions anew. One at a time: whole segments are read for it.
     pub(super) aborted_finder: Arc<Lanes>,
     /// Makes lost indexes anew, also one at a time.
@@ -65,12 +69,21 @@ pub(super) struct Shared {
 
 impl Shared {
     /// For the partitions of a broker with these log directories.
-    pub(super) fn new(node_id: NodeId, env: &Env, dirs: &[Arc<LogDir>]) -> Arc<Shared> {
+    pub(super) fn new(
+        node_id: NodeId,
+        env: &Env,
+        dirs: &[Arc<LogDir>],
+        replicas: &Weak<ReplicaManager>,
+    ) -> Arc<Shared> {
         let tasks = &env.tasks;
         let syncer = || Lanes::new(tasks.clone(), "sync lane", SYNC_LANES, Partition::sync);
         Arc::new(Shared {
             node_id,
             syncers: dirs.iter().map(|dir| (dir.path().to_owned(), syncer())).collect(),
+            journal_syncers: dirs
+                .iter()
+                .map(|dir| JournalSyncer::new(tasks.clone(), Arc::clone(dir), Weak::clone(replicas)))
+                .collect(),
             aborted_finder: Lanes::new(tasks.clone(), "aborted transactions", 1, Partition::find_aborted),
             index_maker: Lanes::new(tasks.clone(), "lost indexes", 1, Partition::make_index),
             decompression: DecompressionBudget::new(tasks.clone()),
@@ -95,9 +108,20 @@ impl Shared {
         syncer.expect("logs are in the broker's log directories").request(partition);
     }
 
-    /// The number of the oldest unfinished sync in a log directory; see [`Lanes::oldest`].
-    pub(super) fn oldest_sync(&self, dir: &Path) -> Option<u64> {
-        self.syncers.get(dir)?.oldest()
+    /// Commits the journal that `partition` has entries in.
+    pub(super) fn request_commit(&self, partition: &Arc<Partition>) {
+        let dir = partition.log_dir.load();
+        let syncer = self.journal_syncers.iter().find(|syncer| Arc::ptr_eq(syncer.dir(), &dir));
+        syncer.expect("logs are in the broker's log directories").request(partition);
+    }
+
+    /// The numbers of a log directory's oldest unfinished sync of a log ([`Lanes::oldest`]) and of its running journal commit.
+    pub(super) fn oldest_syncs(&self, dir: &Path) -> [Option<u64>; 2] {
+        let journal = self.journal_syncers.iter().find(|syncer| syncer.dir().path() == dir);
+        [
+            self.syncers.get(dir).and_then(|lanes| lanes.oldest()),
+            journal.and_then(|syncer| syncer.running_commit()),
+        ]
     }
 
     /// A clock that does not jump.

@@ -1,8 +1,9 @@
 //! What a broker counts about its replicas.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -67,6 +68,12 @@ impl ReplicaStats {
 
     pub(super) fn topic(&self, id: TopicId, name: &TopicName) -> Arc<TopicTraffic> {
         Arc::clone(&self.topics.lock().entry(id).or_insert_with(|| (Arc::clone(name), Arc::default())).1)
+    }
+
+    pub(super) fn record_fsync(&self, dir: &Path, duration: Duration) {
+        if let Some(fsyncs) = self.fsyncs.get(dir) {
+            fsyncs.lock().record(duration);
+        }
     }
 
     pub(super) fn remove_topic(&self, id: TopicId) {

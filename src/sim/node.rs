@@ -147,7 +147,9 @@ impl Machine {
         self.net.appear();
         self.disk.set_now(self.clock.now());
         let disk: Arc<dyn Disk> = match self.sabotage {
-            Some(sabotage) => Arc::new(BrokenDisk { disk: self.disk.clone(), sabotage }),
+            Some(sabotage) => {
+                Arc::new(BrokenDisk { disk: self.disk.clone(), sabotage, breaks: BrokenDisk::is_segment })
+            }
             None => Arc::new(self.disk.clone()),
         };
         let env = Env {
@@ -392,6 +394,12 @@ fn overrides(options: &Options) -> Vec<String> {
         "transaction.state.log.num.partitions=2".to_owned(),
         "transaction.abort.timed.out.transaction.cleanup.interval.ms=300".to_owned(),
     ];
+    // The journal is off, always filling up, skipped by half of the appends, or ample.
+    let (journal_bytes, append_bytes) =
+        [(0, 0), (12_000, 4000), (1 << 20, 200), (60_000, 4000), (1 << 20, 1 << 17)]
+            [(options.seed % 5) as usize];
+    overrides.push(format!("log.journal.bytes={journal_bytes}"));
+    overrides.push(format!("log.journal.max.append.bytes={append_bytes}"));
     if options.compacts {
         overrides.push("log.cleaner.backoff.ms=300".to_owned());
         overrides.push("log.cleaner.min.cleanable.ratio=0.1".to_owned());

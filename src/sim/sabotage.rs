@@ -41,6 +41,16 @@ impl Sabotage {
 pub(super) struct BrokenDisk {
     pub(super) disk: SimDisk,
     pub(super) sabotage: Sabotage,
+    /// Selects the files that are affected.
+    pub(super) breaks: fn(&Path) -> bool,
+}
+
+impl BrokenDisk {
+    /// True for the records of a topic.
+    pub(super) fn is_segment(path: &Path) -> bool {
+        let is_log = path.extension().is_some_and(|extension| extension == "log");
+        is_log && !path.to_string_lossy().contains("__cluster_metadata")
+    }
 }
 
 #[derive(Debug)]
@@ -52,9 +62,7 @@ struct BrokenFile {
 impl Disk for BrokenDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let file = self.disk.open(path, mode)?;
-        let is_log = path.extension().is_some_and(|extension| extension == "log");
-        let of_topic = !path.to_string_lossy().contains("__cluster_metadata");
-        if is_log && of_topic {
+        if (self.breaks)(path) {
             return Ok(Arc::new(BrokenFile { file, sabotage: self.sabotage }));
         }
         Ok(file)

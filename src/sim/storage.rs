@@ -13,6 +13,8 @@
 //! * every index finds every offset, and reads end where they should;
 //! * nothing panics, and the storage can be used again.
 
+mod journal;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,6 +31,7 @@ use crate::types::{LeaderEpoch, Ms, Offset, Rng, TopicId, TopicPartition};
 use crate::wire::batch::{BatchHeader, batches};
 use crate::wire::control::{EndTxnMarker, end_txn_batch};
 use crate::wire::records::BatchBuilder;
+use journal::JournalPlan;
 
 /// Batches that a producer may have in flight, and retries.
 const RETRIED_BATCHES: usize = 5;
@@ -171,6 +174,7 @@ pub struct World {
     models: BTreeMap<TopicPartition, Model>,
     now: Ms,
     epoch: LeaderEpoch,
+    journal: Option<JournalPlan>,
 }
 
 /// Why a step ended early.
@@ -245,6 +249,7 @@ impl World {
             models: BTreeMap::new(),
             now: 1_700_000_000_000,
             epoch: 0,
+            journal: None,
         }
     }
 
@@ -268,11 +273,16 @@ impl World {
             points_per_second: 1,
             synced_one_by_one_max: if self.options.syncs_all { 0 } else { usize::MAX },
         };
-        let manager = Manager::open(Arc::new(self.disk.clone()), &paths, config, self.now)?;
+        let disk =
+            self.journal.map_or_else(|| Arc::new(self.disk.clone()) as _, |plan| plan.disk(&self.disk));
+        let manager = Manager::open(disk, &paths, config, self.now)?;
         if manager.dirs().len() < paths.len() {
             return Err(Stop::Disk);
         }
         manager.recover_here(|_| self.config.clone());
+        if let Some(plan) = self.journal {
+            manager.dirs().iter().for_each(|dir| dir.enable_journal(plan.config, self.rng.next_u64()));
+        }
         self.manager = Some(manager);
         Ok(())
     }
@@ -294,6 +304,9 @@ impl World {
         }
         if self.options.moves && self.rng.chance(3) {
             return self.move_on(&tp);
+        }
+        if self.journal.is_some() && self.rng.chance(3) {
+            return self.journal_step(&tp);
         }
         match self.rng.below(40) {
             0..=14 => self.append(&tp),

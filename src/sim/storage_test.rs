@@ -9,8 +9,17 @@ fn run(
     lives: usize,
     random: bool,
 ) -> Result<u64, String> {
-    let (seed, kills) = (options.seed, options.kills);
-    let mut world = World::new(options);
+    run_world(World::new(options), power_at, steps, lives, random)
+}
+
+fn run_world(
+    mut world: World,
+    power_at: Option<u64>,
+    steps: usize,
+    lives: usize,
+    random: bool,
+) -> Result<u64, String> {
+    let (seed, kills) = (world.options.seed, world.options.kills);
     let mut crashes = Rng::new(seed ^ power_at.unwrap_or(0).wrapping_mul(0x9e37_79b9));
     // `OTTLA_TRACE=1` tells what the disk was asked for.
     let broken = |stop: Stop, what: &str, world: &World| match stop {
@@ -179,8 +188,9 @@ fn the_same_seed_does_the_same() {
 fn logs_are_whole_after_a_failed_fsync_a_restart_and_a_later_power_loss() {
     use crate::sim::disk::{Call, Fault};
 
-    for seed in 0..300 {
-        let mut world = World::new(Options::from_seed(seed));
+    for seed in 0..600 {
+        let options = Options::from_seed(seed);
+        let mut world = if seed < 300 { World::new(options) } else { with_journal(options, None) };
         let mut rng = Rng::new(seed);
         for life in 0..6 {
             let fails = life % 2 == 0;
@@ -201,5 +211,47 @@ fn logs_are_whole_after_a_failed_fsync_a_restart_and_a_later_power_loss() {
             world.disk().heal();
             if fails { world.kill() } else { world.crash(&mut rng) }
         }
+    }
+}
+
+fn with_journal(options: Options, bug: Option<journal::JournalBug>) -> World {
+    let plan = JournalPlan { bug, ..JournalPlan::from_seed(options.seed) };
+    World { journal: Some(plan), ..World::new(options) }
+}
+
+/// A third of the seeds each lose power, are killed too, or also move logs.
+fn journal_options(seed: u64) -> Options {
+    let options = Options { kills: !seed.is_multiple_of(3), ..Options::from_seed(seed) };
+    if seed % 3 == 2 { Options { moves: true, dirs: 2, ..options } } else { options }
+}
+
+#[test]
+fn journaled_records_survive_a_power_loss_at_every_disk_call() {
+    for seed in 0..4 {
+        let run = |power_at| {
+            let outcome = run_world(with_journal(journal_options(seed), None), power_at, 70, 1, false);
+            outcome.unwrap_or_else(|why| panic!("seed {seed}, power lost at {power_at:?}: {why}"))
+        };
+        for call in 1..=run(None) {
+            run(Some(call));
+        }
+    }
+}
+
+#[test]
+fn journaled_records_survive_repeated_crashes_and_kills() {
+    for seed in 0..600 {
+        if let Err(why) = run_world(with_journal(journal_options(seed), None), None, 120, 5, true) {
+            panic!("seed {seed}: {why}");
+        }
+    }
+}
+
+#[test]
+fn planted_journal_bugs_are_found() {
+    for bug in [journal::JournalBug::CommitsWithoutSync, journal::JournalBug::RetiresUnsyncedSegments] {
+        let fails =
+            |seed| run_world(with_journal(journal_options(seed), Some(bug)), None, 120, 5, true).is_err();
+        assert!((0..20).any(fails), "{bug:?} passes 20 seeds");
     }
 }

@@ -16,8 +16,8 @@
 //! # Durability
 //!
 //! Appends reach the page cache. What is durable is said by [`Log::synced_end_offset`], and moves only when a
-//! [`SyncJob`] has ended well. Nothing is ever synced twice after a failure: a failed sync ends the log
-//! directory's use.
+//! [`SyncJob`] or a commit of the log directory's `journal` has succeeded. Nothing is ever synced twice after a
+//! failure: a failed sync ends the log directory's use.
 //!
 //! A log start offset that DeleteRecords raised is durable before it is answered, and one that retention raises before
 //! anybody sees it: no power loss brings records back to consumers (Kafka writes the starts of both every minute).
@@ -29,6 +29,7 @@ mod config;
 pub mod dir;
 mod fault;
 mod files;
+mod journal;
 pub mod leader_epochs;
 mod log;
 mod manager;
@@ -43,6 +44,7 @@ pub mod validate;
 pub use cleaner::{CleanerMemory, CleanerStep, Cleaning, Dirty};
 pub use config::{CleanupPolicy, Compaction, LogConfig};
 pub use fault::{ReadError, StorageError};
+pub(crate) use journal::JournalConfig;
 pub(crate) use log::TimestampLookup;
 pub use log::{
     AppendBy, AppendError, AppendInfo, Checked, Cold, IndexJob, IndexMade, Log, Missing, ReadOutcome,

@@ -62,6 +62,12 @@ properties! {
     "log.index.size.max.bytes", Int, Is("10485760"), AtLeast(4), ClusterWide;
     /// Delay after start-up before retention and other periodic log tasks begin.
     "log.initial.task.delay.ms", Long, Is("30000"), AtLeast(0), ReadOnly, internal;
+    /// Maximum size of each log directory's journal, through which small appends of all partitions share one sync.
+    /// With 0, every partition syncs its own files.
+    "log.journal.bytes", Long, Is("134217728"), AtLeast(0), ReadOnly;
+    /// A partition with more than this waiting for a sync skips the journal and syncs its segment, so that large
+    /// batches are not written twice.
+    "log.journal.max.append.bytes", Int, Is("49152"), Between(0, 8_388_608), ReadOnly;
     /// How far in the future a record's timestamp may be.
     "log.message.timestamp.after.max.ms", Long, Is("3600000"), AtLeast(0), ClusterWide;
     /// How far in the past a record's timestamp may be.

@@ -39,8 +39,8 @@ pub(crate) struct DiskWatchdog {
 struct DirWatch {
     dir: Arc<LogDir>,
     hung_after: Allowance,
-    /// The number of the oldest unfinished fsync, and for how long it has been the oldest.
-    sync: Option<(u64, Ms)>,
+    /// For the logs and for the journal: the number of the oldest unfinished fsync, and for how long it has been the oldest.
+    syncs: [Option<(u64, Ms)>; 2],
     /// A task that ends once the locks that were held at an earlier check have been released, and for how long it has run.
     locks: Option<(JoinHandle<()>, Ms)>,
     /// The ISRs that this broker has left during the present hang. An idle replica rejoins at once, and must not leave again and again.
@@ -81,14 +81,16 @@ impl DiskWatchdog {
 
     fn check(&self, watch: &mut DirWatch, locked: &[Arc<Partition>]) -> Option<Hang> {
         let now = self.replicas.now();
-        let oldest = self.replicas.shared.oldest_sync(watch.dir.path());
-        watch.sync = match watch.sync {
-            Some((number, waited)) if oldest == Some(number) => Some((number, waited + CHECK_EVERY_MS)),
-            finished => {
-                watch.hung_after.observe(finished.map_or(0, |(_, waited)| waited), now);
-                oldest.map(|number| (number, 0))
-            }
-        };
+        for (sync, oldest) in watch.syncs.iter_mut().zip(self.replicas.shared.oldest_syncs(watch.dir.path()))
+        {
+            *sync = match *sync {
+                Some((number, waited)) if oldest == Some(number) => Some((number, waited + CHECK_EVERY_MS)),
+                finished => {
+                    watch.hung_after.observe(finished.map_or(0, |(_, waited)| waited), now);
+                    oldest.map(|number| (number, 0))
+                }
+            };
+        }
         watch.locks = match watch.locks.take() {
             Some((task, waited)) if !task.is_finished() => Some((task, waited + CHECK_EVERY_MS)),
             finished => {
@@ -101,7 +103,7 @@ impl DiskWatchdog {
         if watch.locks.as_ref().is_some_and(|(_, waited)| *waited >= limit) {
             return Some(Hang::ReadOrWrite);
         }
-        watch.sync.is_some_and(|(_, waited)| waited >= limit).then_some(Hang::Fsync)
+        watch.syncs.iter().flatten().any(|(_, waited)| *waited >= limit).then_some(Hang::Fsync)
     }
 
     /// A busy partition can be locked at every check, so only waiting for its lock tells whether it is ever released.
@@ -168,7 +170,7 @@ impl DiskWatchdog {
 impl DirWatch {
     fn new(dir: &Arc<LogDir>) -> DirWatch {
         let hung_after = Allowance::new(HUNG_AFTER_MS_MIN, HUNG_AFTER_MS_MAX);
-        DirWatch { dir: Arc::clone(dir), hung_after, sync: None, locks: None, left: BTreeSet::new() }
+        DirWatch { dir: Arc::clone(dir), hung_after, syncs: [None; 2], locks: None, left: BTreeSet::new() }
     }
 
     fn contains(&self, partition: &Partition) -> bool {

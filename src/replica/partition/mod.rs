@@ -101,6 +101,8 @@ pub(super) struct State {
     lost_index: Lost,
     pub(super) quiet: Quiet,
     sync: SyncState,
+    /// Whether the partition is queued for a commit of the journal.
+    awaits_commit: bool,
     /// Whom to tell of ended syncs, while another broker leads.
     pub(super) sync_notices: Option<Arc<SyncNotices>>,
     /// The epoch in which the leader last found this log to be the beginning of its own; -1 if the log was cut since.
@@ -163,6 +165,7 @@ impl Partition {
             lost_index: Lost::Nothing,
             quiet: Quiet::new(topic_id, index),
             sync: SyncState::Idle,
+            awaits_commit: false,
             sync_notices: None,
             fits_in: -1,
             follower_lag: 0,
@@ -253,6 +256,9 @@ impl Partition {
         let mut state = self.state.lock();
         if let Some(log) = &mut state.log {
             log.set_config(Arc::clone(&settings.log));
+            if settings.durability != Durability::Fsync {
+                log.stop_journaling();
+            }
         }
         let rules = self.rules(&settings);
         self.settings.store(Arc::new(settings));

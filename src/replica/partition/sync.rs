@@ -6,7 +6,8 @@ use parking_lot::MutexGuard;
 
 use super::{Partition, State};
 use crate::config::topic::Durability;
-use crate::storage::{Log, SyncDone, SyncJob};
+use crate::storage::dir::LogDir;
+use crate::storage::{Log, StorageError, SyncDone, SyncJob};
 
 /// Where a partition stands with the syncer.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,10 +32,7 @@ impl Partition {
     fn run_timed(&self, job: SyncJob) -> SyncDone {
         let started = tokio::time::Instant::now();
         let done = job.run();
-        let duration = started.elapsed();
-        if let Some(fsyncs) = self.shared.stats.fsyncs.get(self.log_dir.load().path()) {
-            fsyncs.lock().record(duration);
-        }
+        self.shared.stats.record_fsync(self.log_dir.load().path(), started.elapsed());
         done
     }
 
@@ -44,42 +42,82 @@ impl Partition {
         state.log.as_mut().and_then(Log::sync_job)
     }
 
+    /// Begins a sync for a checkpoint of the journal of `dir`, unless the lanes have one queued or running.
+    /// [`Partition::end_sync`] has to follow a job.
+    pub(in crate::replica) fn begin_checkpoint_sync(&self, dir: &Arc<LogDir>) -> Option<SyncJob> {
+        let mut state = self.state.lock();
+        if state.sync != SyncState::Idle {
+            return None;
+        }
+        let job = state.log.as_mut().filter(|log| Arc::ptr_eq(log.log_dir(), dir))?.sync_job()?;
+        state.sync = SyncState::Running;
+        Some(job)
+    }
+
     pub(in crate::replica) fn end_sync(self: &Arc<Self>, done: Option<SyncDone>) {
         let mut state = self.state.lock();
-        let again = state.sync == SyncState::RunningAndDirty;
-        state.sync = if again { SyncState::Queued } else { SyncState::Idle };
+        let again = std::mem::replace(&mut state.sync, SyncState::Idle) == SyncState::RunningAndDirty;
         self.sync_ended.notify_all();
-        let State { log: Some(log), .. } = &mut *state else { return };
-        match done.map(|done| log.synced(done)) {
-            None | Some(Ok(())) => {
-                let synced = log.synced_end_offset();
-                state.flushes.passed(synced, None);
-                let rules = self.rules(&self.settings.load());
-                if rules.durability == Durability::Fsync || state.is_alone() {
-                    self.advance(&mut state, &rules);
-                }
-                if let Some(notices) = &state.sync_notices {
-                    notices.add(self);
-                }
-            }
-            Some(Err(e)) => self.went_offline(&mut state, &e),
+        let Some(log) = &mut state.log else { return };
+        let outcome = done.map_or(Ok(()), |done| log.synced(done));
+        self.after_sync(&mut state, outcome);
+        self.unlock(state, again);
+    }
+
+    /// Lets through what has waited for a commit of the journal. Records that it did not cover are committed or synced next.
+    pub(in crate::replica) fn journal_committed(self: &Arc<Self>) {
+        let mut state = self.state.lock();
+        state.awaits_commit = false;
+        let Some(log) = &mut state.log else { return };
+        let outcome = log.journal_committed();
+        let again = outcome.is_ok() && log.awaits_journal();
+        self.after_sync(&mut state, outcome);
+        self.unlock(state, again);
+    }
+
+    fn after_sync(self: &Arc<Self>, state: &mut State, outcome: Result<(), StorageError>) {
+        if let Err(error) = outcome {
+            return self.went_offline(state, &error);
         }
-        if again {
-            drop(state);
-            self.shared.request_sync(Arc::clone(self));
+        let synced = state.log().synced_end_offset();
+        state.flushes.passed(synced, None);
+        let rules = self.rules(&self.settings.load());
+        if rules.durability == Durability::Fsync || state.is_alone() {
+            self.advance(state, &rules);
+        }
+        if let Some(notices) = &state.sync_notices {
+            notices.add(self);
         }
     }
 
-    /// Has the log synced, as soon as the syncer can.
+    /// Has the log's own files synced, as soon as the syncer can.
     pub(in crate::replica) fn request_sync(self: &Arc<Self>) {
         let state = self.state.lock();
-        let sync = state.log.is_some();
-        self.unlock(state, sync);
+        if state.log.is_some() {
+            self.unlock_and_sync_files(state);
+        }
     }
 
-    /// Ends a use of the state; with `sync`, the log is synced as soon as the syncer can, which takes the lock itself.
+    /// Ends a use of the state. With `sync`, the log is made durable as soon as possible: through the journal if that takes it.
     pub(in crate::replica) fn unlock(self: &Arc<Self>, mut state: MutexGuard<'_, State>, sync: bool) {
-        let ask = sync && state.sync_wanted();
+        if !sync {
+            return;
+        }
+        let is_journaled = self.settings.load().durability == Durability::Fsync
+            && state.is_dirty()
+            && state.log().journal_tail();
+        if !is_journaled {
+            return self.unlock_and_sync_files(state);
+        }
+        let is_queued = std::mem::replace(&mut state.awaits_commit, true);
+        drop(state);
+        if !is_queued {
+            self.shared.request_commit(self);
+        }
+    }
+
+    fn unlock_and_sync_files(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
+        let ask = state.sync_wanted();
         drop(state);
         if ask {
             self.shared.request_sync(Arc::clone(self));

@@ -153,6 +153,7 @@ async fn a_damaged_log_is_cut_once_there_is_room_for_that() {
     cluster.produce_each(1, 0..20).await;
     cluster.until_equal().await;
     cluster.partition(3).lock().log().roll_now(1_700_000_000_000).unwrap();
+    cluster.partition(3).lock().log().sync_now().unwrap();
     // That the log is durable to its end has to be taken back there before it is cut.
     cluster.manager(3).logs().dirs()[0].write_recovery_points().unwrap();
     cluster.rot(3, 12);
@@ -306,7 +307,7 @@ async fn the_only_in_sync_replica_keeps_its_log_and_does_not_resend_a_corrupt_ba
 #[tokio::test(start_paused = true)]
 async fn a_log_that_is_corrupt_at_the_start_is_fetched_again_once_nobody_counts_on_it() {
     for has_left in [true, false] {
-        let cluster = Cluster::with_partition(Durability::Fsync, 1);
+        let cluster = Cluster::without_journal(1);
         cluster.produce_each(1, 0..20).await;
         cluster.until_equal().await;
         cluster.crash(3, false).await;

@@ -21,6 +21,7 @@ impl ReplicaManager {
             self.with(&name, |partition| partition.start_repair_if_corrupt(&mut partition.lock()));
         }
         let due = self.logs.tick(now);
+        self.shared.journal_syncers.iter().for_each(|syncer| syncer.checkpoint_if_due());
         for name in &due.sync {
             self.with(name, |partition| partition.sync_for_checkpoint());
         }

@@ -3,14 +3,13 @@
 use std::path::Path;
 
 use super::*;
-use crate::config::topic::Durability;
 use crate::env::Disk as _;
 use crate::env::disk::read_file;
 use crate::replica::test_cluster::{Cluster, consumer_read};
 
 /// Ten records are acknowledged. Broker 2 has only the first nine, and the last two are corrupt on broker 1. All brokers are down.
 async fn after_power_loss() -> Arc<Cluster> {
-    let cluster = Cluster::with_partition(Durability::Fsync, 1);
+    let cluster = Cluster::without_journal(1);
     cluster.produce_each(1, 0..9).await;
     cluster.crash(2, true).await;
     cluster.elect(1, &[1, 3]);
@@ -71,7 +70,7 @@ async fn a_truncated_leader_whose_replicas_stay_away_leads_and_keeps_the_truncat
 
 #[tokio::test(start_paused = true)]
 async fn only_the_newest_truncated_tails_are_kept() {
-    let cluster = Cluster::with_partition(Durability::Fsync, 1);
+    let cluster = Cluster::without_journal(1);
     cluster.produce_each(1, 0..10).await;
     for last in (3..10).rev() {
         cluster.crash(1, true).await;

@@ -16,9 +16,10 @@ pub(super) struct Points {
 }
 
 impl LogDir {
-    /// Makes sure that no checkpoint on disk speaks of an earlier log of this name, before a new one has its
+    /// Makes sure that no checkpoint or journal entry on disk speaks of an earlier log of this name, before a new one has its
     /// directory.
     pub(in crate::storage) fn make_way(&self, tp: &TopicPartition) -> Result<(), StorageError> {
+        self.revoke_journaled(tp)?;
         if !self.table.lock().stale.contains(tp) {
             return Ok(());
         }
@@ -206,6 +207,7 @@ impl LogDir {
     /// Ends an orderly stop: checkpoints, then the mark. Every log has been closed before; if one was not, or
     /// is corrupt, the mark is left out and the next start recovers. Blocks.
     pub fn close(&self, broker_epoch: BrokerEpoch) -> Result<(), StorageError> {
+        self.close_journal()?;
         self.write_starts()?;
         self.write_recovery_points()?;
         self.write_cleaned()?;

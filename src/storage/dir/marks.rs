@@ -201,6 +201,13 @@ impl LogDir {
         self.table.lock().unsynced.entry(tp.clone()).or_insert(now);
     }
 
+    /// What the log had unsynced before `since` has been synced.
+    pub(in crate::storage) fn note_unsynced_only_since(&self, tp: &TopicPartition, since: Ms) {
+        if let Some(known) = self.table.lock().unsynced.get_mut(tp) {
+            *known = since;
+        }
+    }
+
     /// The log is durable up to `recovery_point`; `clean` if there is nothing behind it.
     pub(in crate::storage) fn note_synced(
         &self,

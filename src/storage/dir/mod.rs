@@ -3,10 +3,11 @@
 //! # Rooms
 //!
 //! One [`LogDir`]: here its lock and the files that are to go; `condition` (failed, cordoned, full), `marks` (what the logs tell), `checkpoints`
-//! (the files that are written from that).
+//! (the files that are written from that), `journaling` (commits and checkpoints of its journal).
 
 mod checkpoints;
 mod condition;
+mod journaling;
 mod marks;
 
 use std::path::{Path, PathBuf};
@@ -17,6 +18,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::fault::{At, StorageError};
+use super::journal::Journal;
 use crate::env::Disk;
 use crate::env::disk::LockGuard;
 use crate::types::{Ms, TopicPartition};
@@ -24,6 +26,7 @@ use checkpoints::Points;
 use marks::Table;
 
 pub use condition::DirNews;
+pub(crate) use journaling::SYNCED_ONE_BY_ONE_MAX;
 
 /// Kafka's lock file in each log directory.
 pub const LOCK_FILE: &str = ".lock";
@@ -44,6 +47,7 @@ pub struct LogDir {
     table: Mutex<Table>,
     /// Checkpoint files are written one at a time, the newest table last.
     writing: Mutex<Points>,
+    journal: OnceLock<Journal>,
     _lock: Box<dyn LockGuard>,
 }
 
@@ -78,6 +82,7 @@ impl LogDir {
             logs: AtomicUsize::new(0),
             table: Mutex::default(),
             writing: Mutex::new(Points { all: None, recent: true }),
+            journal: OnceLock::new(),
             _lock: lock,
         })
     }

@@ -236,8 +236,11 @@ impl Log {
         self.after(made)?;
         let interval = self.config.index_interval_bytes;
         let Some(active) = self.segments.active() else { return Err(self.dir.offline().into()) };
-        let mut position = active.size;
+        let (from, mut position) = ((active.base, active.size), active.size);
         let written = active.append(files!(self), parts, places, interval, now);
+        if written.is_err() {
+            self.journal.write_failed();
+        }
         self.after(written)?;
         for place in places {
             if self.recent.len() == RECENT_MAX {
@@ -249,7 +252,8 @@ impl Log {
                 self.epochs_dirty |= self.epochs.assign(place.leader_epoch, place.base_offset);
             }
         }
-        self.end = last.last_offset + 1;
+        let end_before = std::mem::replace(&mut self.end, last.last_offset + 1);
+        self.journal_append(from, end_before, parts);
         self.changed = true;
         self.note_unsynced(now);
         if !self.data_noted {

@@ -23,7 +23,7 @@
 //! One [`Log`], its methods by what they do: `append` (what comes in), `roll` (files that are made for it), `sync` (what
 //! becomes durable, and the orderly end), `read`, `cold`, `lookup` and `aborted` (what goes out), `truncate` (what goes from the end), `trim`
 //! (what goes from the front), `swap` (what compaction writes anew), `producers`, `check` and `verify` (for corruption), `indexes` (that are lost), `moving`
-//! (to another log directory). How a log is opened is in [`super::recovery`].
+//! (to another log directory), `journaling` (durability without a sync of its own). How a log is opened is in [`super::recovery`].
 
 mod aborted;
 mod append;
@@ -31,6 +31,7 @@ mod check;
 mod cold;
 pub(super) mod directory_id;
 mod indexes;
+mod journaling;
 mod lookup;
 pub(super) mod moving;
 mod producers;
@@ -70,6 +71,7 @@ use super::segment::BatchAt;
 use super::segments::Segments;
 use crate::env::File;
 use crate::types::{Ms, Offset, TopicId, TopicPartition};
+use journaling::JournalProgress;
 use swap::Swap;
 
 /// Leader epochs in a partition's directory.
@@ -121,6 +123,7 @@ pub struct Log {
     /// What retention wants the start to be, once that is durable. Below the start where it wants nothing.
     next_start: Offset,
     pub(super) synced: Offset,
+    journal: JournalProgress,
     pub(super) end: Offset,
     unsynced_since: Ms,
     unsynced_from: Offset,
@@ -199,6 +202,7 @@ impl Log {
             start,
             next_start: start,
             synced: end,
+            journal: JournalProgress::default(),
             end,
             unsynced_since: 0,
             unsynced_from: end,
@@ -255,7 +259,7 @@ impl Log {
 
     /// Everything below it is durable.
     pub fn synced_end_offset(&self) -> Offset {
-        self.synced
+        self.synced.max(self.journal.committed)
     }
 
     /// True once a fault took the log or its directory out of use.

@@ -111,6 +111,10 @@ impl Log {
         let first = segments.first().map_or(0, |segment| segment.base);
         let Some(aborted) = self.aborted_transactions(first, dirty.upto)? else { return Ok(None) };
         let last_of = self.producers.producers().into_iter().map(|(id, entry)| (id, entry.into())).collect();
+        if let (Some(journal), Some(last)) = (self.dir.journal(), segments.last()) {
+            // These segments are synced. Replaying their entries into the compacted files would corrupt those.
+            journal.revoke(&self.tp, last.end);
+        }
         let hold = Arc::new(());
         self.pass = Arc::downgrade(&hold);
         let begin = Begin {
@@ -134,6 +138,8 @@ impl Log {
         let Some(ready) = cleaning.ready().filter(|ready| self.still_has(cleaning, ready)) else {
             return Ok(false);
         };
+        // On a busy journal another commit has done this since the pass began.
+        self.dir.commit_revocations()?;
         let base = ready.segment.base;
         let renamed = self.rename_all(base, CLEANED, SWAP, WRITTEN_ANEW);
         if renamed.is_err() {

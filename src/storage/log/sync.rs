@@ -71,8 +71,13 @@ impl SyncJob {
         Ok(())
     }
 
+    /// True if a sync of the whole file system does all of the job, so that [`SyncJob::synced_by`] can end it.
+    pub(crate) fn has_only_records(&self) -> bool {
+        self.replace.is_empty() && self.dirs.is_empty()
+    }
+
     /// The outcome, once everything on the file system is durable, or not.
-    pub(in crate::storage) fn synced_by(self, outcome: Result<(), StorageError>) -> SyncDone {
+    pub(crate) fn synced_by(self, outcome: Result<(), StorageError>) -> SyncDone {
         if let Err(error) = &outcome {
             self.fail(error);
         }
@@ -168,6 +173,8 @@ impl Log {
         }
         (self.in_flight, self.names_in_flight) = (true, !is_of_records || !dirs.is_empty());
         self.naming = self.segments.active().map(|active| active.base);
+        let end = self.end_position();
+        self.journal.sync_began(end);
         Some(SyncJob {
             tp: self.tp.clone(),
             dir: self.dir.clone(),
@@ -222,13 +229,25 @@ impl Log {
             // Files may have got other names meanwhile, by compaction: unless the log stays listed nobody syncs it again.
             let clean = done.whole && self.synced == self.end && !self.is_unsynced();
             self.unsynced_noted &= !clean;
-            self.unsynced_from = self.synced;
+            self.journal.sync_ended(done.upto);
+            self.unsynced_from = self.synced_end_offset();
+            if !clean && done.whole && self.journal.is_wanted() {
+                self.restart_unsynced_age();
+            }
             // The next start takes epochs that found no room from the records, and looks at those above the recovery point.
             if done.whole {
                 self.dir.note_synced(&self.tp, self.registration, self.synced, clean);
             }
         }
         Ok(())
+    }
+
+    /// A log that is journaled all the time is never clean. It would otherwise be due for a sync at every tick.
+    fn restart_unsynced_age(&mut self) {
+        if let Some(active) = self.segments.active() {
+            self.unsynced_since = active.modified;
+            self.dir.note_unsynced_only_since(&self.tp, active.modified);
+        }
     }
 
     /// True if `flush.messages` or `flush.ms` asks for a sync, or a closed segment is not durable yet.

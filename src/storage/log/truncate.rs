@@ -83,6 +83,7 @@ impl Log {
     /// Takes back, durably, that the log is durable above `offset`: it is about to be shorter, and a restart
     /// must not take that for damage.
     fn forget_durable(&mut self, offset: Offset) -> Result<(), StorageError> {
+        self.leave_journal(offset)?;
         if self.synced > offset {
             // It is lower already where leader epochs have found no room, and stays so until they have.
             let known = self.dir.marks(&self.tp).map_or(offset, |marks| marks.recovery_point);

@@ -34,6 +34,11 @@ pub(super) fn classify(name: &str) -> DirKind {
     parse(name).map_or(DirKind::Unknown, DirKind::Log)
 }
 
+/// True for the name of a partition's directory.
+pub(in crate::storage) fn is_log_dir_name(name: &str) -> bool {
+    matches!(classify(name), DirKind::Log(_))
+}
+
 fn parse(name: &str) -> Option<TopicPartition> {
     let (topic, partition) = name.rsplit_once('-')?;
     let index: PartitionIndex = partition.parse().ok()?;

@@ -12,6 +12,7 @@ use crate::env::Disk;
 use crate::storage::checkpoint::{self, Offsets};
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
+use crate::storage::journal::replay::{has_journal, replay};
 use crate::storage::log::moving::is_marked;
 use crate::types::{Ms, TopicId, TopicPartition};
 
@@ -82,6 +83,10 @@ impl Manager {
         let starts = read(checkpoint::LOG_START)?.unwrap_or_default();
         let clean = clean.is_some() && points.is_some();
         let points = points.unwrap_or_default();
+        if !clean || has_journal(&dir) {
+            // Also without journal files: a killed process may have removed them without syncing the directory.
+            replay(&dir, &points)?;
+        }
         for entry in disk.list(path).at(path)? {
             if entry.is_dir {
                 self.take_in(&dir, &entry.name, clean, &points, &starts, state)?;

@@ -28,6 +28,7 @@ use crate::storage::checkpoint::{self, Offsets};
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, INDEX, LOG, TIME_INDEX, TXN_INDEX, UNFINISHED};
+use crate::storage::journal::replay::{has_journal, replay};
 use crate::storage::leader_epochs::LeaderEpochs;
 use crate::storage::log::directory_id::remove_directory_id;
 use crate::storage::recovery::chunks::Chunks;
@@ -107,6 +108,16 @@ impl StoppedDir {
         Ok(StoppedDir { dir, recovery_points, starts: starts.unwrap_or_default() })
     }
 
+    /// True if a crash has left a journal, whose records the segments may lack.
+    pub(crate) fn has_journal(&self) -> bool {
+        has_journal(&self.dir)
+    }
+
+    /// Replays and removes the journal, as a start does. Blocks.
+    pub(crate) fn replay_journal(&self) -> Result<(), StorageError> {
+        if self.has_journal() { replay(&self.dir, &self.recovery_points) } else { Ok(()) }
+    }
+
     /// The partitions that have a log in it.
     pub fn logs(&self) -> Result<Vec<TopicPartition>, StorageError> {
         let log = |(kind, _path)| match kind {
@@ -170,6 +181,8 @@ impl StoppedDir {
     ) -> Result<Option<PathBuf>, StorageError> {
         let (disk, path) = (&**self.dir.disk(), self.path_of(tp));
         let files = Files::new(disk, &path);
+        // The journal's entries name positions, which a repair changes.
+        self.replay_journal()?;
         // Whoever lacks records must not pass for a broker that has all it had when it was stopped.
         checkpoint::take_clean_shutdown(disk, self.dir.path())?;
         // The metadata may have the replica as lost, which matches no stored id.

@@ -55,6 +55,7 @@ use super::{LogConfig, checkpoint};
 use crate::types::{BrokerEpoch, CLUSTER_METADATA, Ms, Offset, TopicId, TopicPartition};
 use doubles::twice;
 
+pub(super) use dir_name::is_log_dir_name;
 pub use mend::{Damage, Examined, StoppedDir};
 pub use recovery::{ConfigOf, RecoveryProgress};
 pub use removal::Retired;

@@ -65,6 +65,7 @@ impl Manager {
             // A failure has taken the directory offline and said so.
             let _ = dir.remove_doomed(now);
             dir.look_for_room();
+            dir.tick_journal(now);
             if points {
                 let _ = dir.write_cleaned();
                 let _ = dir.write_recovery_points();

@@ -58,7 +58,7 @@ pub(super) fn is_marked(files: Files<'_>) -> bool {
 }
 
 /// Durably marks a log that is about to be truncated. On a full disk only this process remembers it.
-pub(super) fn mark(files: Files<'_>, is_marked: &mut bool) -> Result<(), StorageError> {
+pub(in crate::storage) fn mark(files: Files<'_>, is_marked: &mut bool) -> Result<(), StorageError> {
     if std::mem::replace(is_marked, true) {
         return Ok(());
     }

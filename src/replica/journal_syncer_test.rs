@@ -1,0 +1,90 @@
+use std::path::Path;
+
+use crate::config::topic::Durability;
+use crate::env::Disk as _;
+use crate::replica::test_cluster::{Cluster, new_partition};
+use crate::replica::{Acks, Append, ProduceWaitSlot};
+use crate::sim::disk::{Call, Fault};
+use crate::storage::dir::SYNCED_ONE_BY_ONE_MAX;
+use crate::types::ErrorCode;
+use crate::wire::records::BatchBuilder;
+
+const NOW: i64 = 1_700_000_000_000;
+const PARTITIONS: i32 = SYNCED_ONE_BY_ONE_MAX as i32 + 10;
+
+/// Appends a record to every partition of broker 1, and waits for all acknowledgements.
+async fn produce_to_all(cluster: &Cluster) {
+    let mut builder = BatchBuilder::new(0);
+    builder.append(NOW, None, Some(b"value"));
+    let (batch, mut slot) = (builder.finish(), ProduceWaitSlot::default());
+    for index in 0..PARTITIONS {
+        let append = Append { index: index as usize, ..Append::of_client(Acks::All, NOW) };
+        cluster.manager(1).partition("t", index).unwrap().append(&batch, &append, &mut slot).unwrap();
+    }
+    let wait = slot.into_wait().unwrap();
+    wait.done().await;
+    assert_eq!(wait.failures(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_partitions_share_one_sync_and_one_checkpoint() {
+    let cluster = Cluster::with_partition(Durability::Fsync, 1);
+    cluster.publish(&(1..PARTITIONS).map(|index| new_partition(index, &[1])).collect::<Vec<_>>());
+    let disk = &cluster.disks[&1];
+    disk.set_syncs_all(true);
+    produce_to_all(&cluster).await;
+    // From here on any sync of a single segment fails the log directory.
+    disk.inject(Fault { path_contains: ".log".to_owned(), call: Call::Sync, after: 0, times: u64::MAX });
+    for _ in 0..3 {
+        produce_to_all(&cluster).await;
+    }
+    let dir = cluster.manager(1).logs().dirs()[0].clone();
+    assert_eq!(dir.unsynced().len(), PARTITIONS as usize);
+    cluster.manager(1).tick(NOW);
+    cluster.manager(1).tick(NOW + 30_000);
+    cluster.until("the checkpoint has ended", |_| !dir.is_journal_checkpoint_due()).await;
+    assert!(!dir.is_failed() && dir.unsynced().is_empty());
+    disk.heal();
+    produce_to_all(&cluster).await;
+    drop(dir);
+    cluster.crash(1, true).await;
+    cluster.start(1);
+    for index in 1..PARTITIONS {
+        assert_eq!(cluster.manager(1).partition("t", index).unwrap().lock().log().log_end_offset(), 5);
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_commit_fails_the_produces_that_wait_for_it() {
+    let cluster = Cluster::with_partition(Durability::Fsync, 2);
+    cluster.produce_each(1, 0..3).await;
+    let fault = Fault { path_contains: "journal-".to_owned(), call: Call::Sync, after: 0, times: 1 };
+    cluster.disks[&1].inject(fault);
+    assert_eq!(cluster.produce(1, "lost").await, Err(ErrorCode::KafkaStorageError));
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn replicated_durability_creates_no_journal() {
+    for (durability, has_journal) in [(Durability::Replicated, false), (Durability::Fsync, true)] {
+        let cluster = Cluster::with_partition(durability, 2);
+        cluster.produce_each(1, 0..5).await;
+        for disk in cluster.disks.values() {
+            assert_eq!(disk.exists(Path::new("/d/journal-0")), has_journal);
+        }
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_repairs_corruption_of_records_that_the_journal_still_has() {
+    let cluster = Cluster::with_partition(Durability::Fsync, 1);
+    cluster.produce_each(1, 0..10).await;
+    cluster.until_equal().await;
+    cluster.crash(3, false).await;
+    cluster.rot(3, 7);
+    cluster.start(3);
+    assert_eq!(cluster.content(3), cluster.content(1));
+    cluster.stop().await;
+}

@@ -1,0 +1,120 @@
+//! The log directory's use of its journal: commits, and the checkpoints that free its space. A failure of either fails the directory.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::LogDir;
+use crate::storage::fault::{StorageError, synced, unless_full};
+use crate::storage::files::{Files, LOG};
+use crate::storage::journal::{Journal, JournalConfig, Journaled};
+use crate::types::{Ms, Offset, TopicPartition};
+
+/// Up to this many files are synced one by one. More are synced with the whole file system, which also flushes other programs' data.
+pub(crate) const SYNCED_ONE_BY_ONE_MAX: usize = 64;
+
+impl LogDir {
+    /// Lets logs use a journal from now on. `salt` must be unpredictable for clients.
+    pub(crate) fn enable_journal(&self, config: JournalConfig, salt: u64) {
+        self.journal.get_or_init(|| Journal::new(Arc::clone(&self.disk), self.path.clone(), config, salt));
+    }
+
+    pub(in crate::storage) fn journal(&self) -> Option<&Journal> {
+        self.journal.get()
+    }
+
+    /// Runs `work` on the journal, if there is one.
+    fn with_journal<T: Default>(
+        &self,
+        work: impl FnOnce(&Journal) -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        match self.journal() {
+            None => Ok(T::default()),
+            Some(_) if self.is_failed() => Err(self.offline()),
+            Some(journal) => self.watch(work(journal)),
+        }
+    }
+
+    /// Makes all journaled appends durable. Returns false if there were none. Blocks.
+    pub(crate) fn commit_journal(&self) -> Result<bool, StorageError> {
+        self.with_journal(Journal::commit)
+    }
+
+    /// Durably revokes all entries of `tp`. Blocks if there are any.
+    pub(in crate::storage) fn revoke_journaled(&self, tp: &TopicPartition) -> Result<(), StorageError> {
+        self.journal().inspect(|journal| journal.revoke(tp, Offset::MAX));
+        self.commit_revocations()
+    }
+
+    pub(in crate::storage) fn commit_revocations(&self) -> Result<(), StorageError> {
+        self.with_journal(Journal::commit_revocations)
+    }
+
+    pub(in crate::storage) fn tick_journal(&self, now: Ms) {
+        self.journal().inspect(|journal| journal.tick(now, self.is_full()));
+    }
+
+    /// True if the journal is filling up, has old entries or has found the disk full.
+    pub(crate) fn is_journal_checkpoint_due(&self) -> bool {
+        !self.is_failed() && self.journal().is_some_and(Journal::is_checkpoint_due)
+    }
+
+    /// Begins a checkpoint, and returns the logs whose segments it needs synced. Their owner should sync them, so that their recovery
+    /// points advance; [`LogDir::end_journal_checkpoint`] syncs whatever is left. One checkpoint runs at a time. Blocks.
+    pub(crate) fn begin_journal_checkpoint(&self) -> Result<Vec<TopicPartition>, StorageError> {
+        unless_full(self.with_journal(Journal::seal))?;
+        let logs = self.journal().map(Journal::sealed_logs).unwrap_or_default();
+        Ok(logs.into_iter().filter(|(tp, log)| self.needs_sync(tp, log)).map(|(tp, _)| tp).collect())
+    }
+
+    /// Ends the checkpoint and frees its part of the journal. Blocks.
+    pub(crate) fn end_journal_checkpoint(&self) -> Result<(), StorageError> {
+        self.with_journal(|journal| {
+            self.sync_journaled(journal.sealed_logs())?;
+            // Without the journal's copy, only the recovery point distinguishes corruption of these records from a torn write.
+            unless_full(self.write_recent_points())?;
+            if self.is_failed() {
+                return Err(self.offline());
+            }
+            journal.retire_sealed(self.is_full())
+        })
+    }
+
+    /// Removes the journal at a graceful shutdown. Blocks.
+    pub(super) fn close_journal(&self) -> Result<(), StorageError> {
+        self.with_journal(|journal| journal.close(|logs| self.sync_journaled(logs)))
+    }
+
+    fn needs_sync(&self, tp: &TopicPartition, log: &Journaled) -> bool {
+        self.marks(tp).is_some_and(|marks| marks.recovery_point < log.end)
+    }
+
+    fn sync_journaled(&self, logs: Vec<(TopicPartition, Journaled)>) -> Result<(), StorageError> {
+        let unsynced = logs.iter().filter(|(tp, log)| self.needs_sync(tp, log));
+        let segments = unsynced.flat_map(|(tp, log)| log.segments.iter().map(|&base| (tp.clone(), base)));
+        self.sync_segments(&segments.collect())
+    }
+
+    /// Syncs segments through descriptors of their own, so that a sync of the log that runs meanwhile sees a write-back error too.
+    pub(in crate::storage) fn sync_segments(
+        &self,
+        segments: &BTreeSet<(TopicPartition, Offset)>,
+    ) -> Result<(), StorageError> {
+        if segments.len() > SYNCED_ONE_BY_ONE_MAX && self.sync_file_system()? {
+            return Ok(());
+        }
+        for (tp, base) in segments {
+            let path = self.path_of(tp);
+            let files = Files::new(&*self.disk, &path);
+            if let Some(file) = files.open_if_there(*base, LOG)? {
+                synced(file.sync(), &files.path(*base, LOG))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Syncs every file at once. Returns false where that is impossible. Blocks.
+    pub(crate) fn sync_file_system(&self) -> Result<bool, StorageError> {
+        let synced = self.disk.sync_all(&self.path);
+        self.watch(synced.map_err(|source| StorageError::Io { path: self.path.clone(), source }))
+    }
+}

@@ -1,0 +1,396 @@
+use std::path::Path;
+
+use super::format::SECTOR;
+use super::*;
+use crate::config::directories::{META_PROPERTIES, MetaProperties};
+use crate::env::disk::{OpenMode, read_file, replace_file};
+use crate::sim::disk::{Call, Fault, SimDisk};
+use crate::storage::dir::LogDir;
+use crate::storage::validate::{AppendOrigin, validate};
+use crate::storage::{AppendBy, AppendError, Log, LogConfig, Manager, ManagerConfig, StoppedDir};
+use crate::types::{Rng, TopicId};
+use crate::wire::records::BatchBuilder;
+
+const NOW: Ms = 1_700_000_000_000;
+const CONFIG: JournalConfig =
+    JournalConfig { bytes: 200_000, append_bytes_max: 1000, checkpoint_after_ms: 30_000 };
+const META: &str = "#\n#Sat Dec 26 10:00:00 UTC 2026\ncluster.id=abc\nnode.id=1\nversion=1\n";
+
+struct Broker {
+    manager: Manager,
+    logs: Vec<Log>,
+}
+
+fn formatted_disk() -> SimDisk {
+    let disk = SimDisk::new();
+    disk.create_dir_all(Path::new("/d")).unwrap();
+    replace_file(&disk, &Path::new("/d").join(META_PROPERTIES), META.as_bytes()).unwrap();
+    disk.settle();
+    disk
+}
+
+fn topic_id(number: u128) -> TopicId {
+    TopicId(uuid::Uuid::from_u128(900 + number))
+}
+
+impl Broker {
+    fn open(disk: &SimDisk, partitions: i32) -> Broker {
+        let manager =
+            Manager::open(Arc::new(disk.clone()), &["/d".into()], ManagerConfig::default(), NOW).unwrap();
+        manager.recover_here(|_| Arc::default());
+        manager.dirs()[0].enable_journal(CONFIG, 0x5a17 + disk.calls());
+        let open =
+            |index| manager.log(&TopicPartition::new("t", index), topic_id(0), Arc::default(), None).unwrap();
+        Broker { logs: (0..partitions).map(open).collect(), manager }
+    }
+
+    /// Each log has one record that it has synced itself.
+    fn with_records(disk: &SimDisk, partitions: i32) -> Broker {
+        let mut broker = Broker::open(disk, partitions);
+        for log in &mut broker.logs {
+            append(log, 10).unwrap();
+            assert!(!log.journal_tail(), "the names of a new log are not durable");
+            log.sync_now().unwrap();
+        }
+        broker
+    }
+
+    fn dir(&self) -> &LogDir {
+        &self.manager.dirs()[0]
+    }
+
+    /// Appends a record to each log and commits them together.
+    fn produce(&mut self) {
+        for log in &mut self.logs {
+            append(log, 10).unwrap();
+            assert!(log.journal_tail());
+            assert!(log.synced_end_offset() < log.log_end_offset());
+        }
+        assert!(self.dir().commit_journal().unwrap());
+        for log in &mut self.logs {
+            log.journal_committed().unwrap();
+            assert_eq!(log.synced_end_offset(), log.log_end_offset());
+        }
+    }
+
+    fn checkpoint(&self) {
+        self.dir().begin_journal_checkpoint().unwrap();
+        self.dir().end_journal_checkpoint().unwrap();
+    }
+
+    fn ends(&self) -> Vec<Offset> {
+        self.logs.iter().map(Log::log_end_offset).collect()
+    }
+}
+
+fn append(log: &mut Log, value_bytes: usize) -> Result<(), AppendError> {
+    let mut builder = BatchBuilder::new(0);
+    builder.append(NOW, None, Some(&vec![b'v'; value_bytes]));
+    let input = builder.finish();
+    let mut plan = validate(&input, &LogConfig::default().validate, AppendOrigin::Client, NOW).unwrap();
+    log.append_as_leader(&input, &mut plan, AppendBy::client(0), NOW).map(drop)
+}
+
+/// A power loss that leaves the first segment of each log with its first record only.
+fn lose_journaled_records(disk: &SimDisk, broker: Broker) {
+    let paths: Vec<_> = broker.logs.iter().map(|log| broker.dir().path_of(log.partition())).collect();
+    drop(broker);
+    disk.crash(&mut Rng::new(1));
+    for path in paths {
+        let file = disk.open(&path.join("00000000000000000000.log"), OpenMode::Write).unwrap();
+        file.set_len(78).unwrap();
+    }
+    disk.settle();
+}
+
+fn journal_bytes(disk: &SimDisk) -> u64 {
+    [0, 1]
+        .iter()
+        .filter_map(|&n| disk.metadata(&writer::path_of(Path::new("/d"), n)).ok())
+        .map(|m| m.len)
+        .sum()
+}
+
+fn meta_properties(disk: &SimDisk) -> String {
+    String::from_utf8(read_file(disk, &Path::new("/d").join(META_PROPERTIES), 4096).unwrap()).unwrap()
+}
+
+#[test]
+fn the_disk_calls_of_a_commit_do_not_depend_on_the_number_of_partitions() {
+    let calls = [1, 100].map(|partitions| {
+        let disk = formatted_disk();
+        let mut broker = Broker::with_records(&disk, partitions);
+        broker.produce();
+        let before = disk.calls();
+        broker.produce();
+        // Each append is one write to its segment.
+        disk.calls() - before - partitions as u64
+    });
+    assert_eq!(calls, [2, 2], "one write and one sync");
+}
+
+#[test]
+fn committed_records_survive_a_power_loss() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 3);
+    (0..4).for_each(|_| broker.produce());
+    lose_journaled_records(&disk, broker);
+    let mut broker = Broker::open(&disk, 3);
+    assert_eq!(broker.ends(), [5, 5, 5]);
+    assert!(!broker.logs[0].was_truncated());
+    assert_eq!((journal_bytes(&disk), meta_properties(&disk).as_str()), (0, META));
+    drop(broker);
+    disk.crash(&mut Rng::new(2));
+    assert_eq!(Broker::open(&disk, 3).ends(), [5, 5, 5], "replay has synced the segments");
+}
+
+#[test]
+fn a_large_append_skips_the_journal_and_small_ones_return_to_it() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 1);
+    let log = &mut broker.logs[0];
+    append(log, 2000).unwrap();
+    assert!(!log.journal_tail());
+    let job = log.sync_job().unwrap();
+    append(log, 10).unwrap();
+    assert!(!log.journal_tail(), "it continues bytes that are not durable");
+    log.synced(job.run()).unwrap();
+    assert!(log.journal_tail());
+    broker.produce();
+    assert_eq!(broker.logs[0].synced_end_offset(), 4);
+    let journal = read_file(&disk, Path::new("/d/journal-0"), 1 << 20).unwrap();
+    assert!(journal.iter().filter(|&&byte| byte == b'v').count() < 100);
+}
+
+#[test]
+fn other_servers_are_kept_out_until_a_graceful_shutdown() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 2);
+    assert_eq!(meta_properties(&disk), META, "nothing is journaled yet");
+    broker.produce();
+    let properties = crate::config::file::parse(meta_properties(&disk).as_bytes()).unwrap();
+    assert_eq!(properties["version"], "2");
+    assert_eq!(MetaProperties::read(&disk, Path::new("/d")).unwrap().unwrap().node_id, 1);
+    broker.manager.close_logs(std::mem::take(&mut broker.logs)).unwrap();
+    broker.manager.close(7).unwrap();
+    drop(broker);
+    disk.crash(&mut Rng::new(3));
+    assert_eq!((journal_bytes(&disk), meta_properties(&disk).as_str()), (0, META));
+    assert_eq!(Broker::open(&disk, 2).ends(), [2, 2]);
+}
+
+#[test]
+fn journal_files_never_exist_without_the_guard() {
+    let live = |disk: &SimDisk, call: u64| -> Option<()> {
+        let mut broker = Broker::with_records(disk, 1);
+        disk.lose_power_at(disk.calls() + call);
+        append(&mut broker.logs[0], 10).ok()?;
+        broker.logs[0].journal_tail();
+        broker.dir().commit_journal().ok()?;
+        broker.manager.close_logs(std::mem::take(&mut broker.logs)).ok()?;
+        broker.manager.close(7).ok()
+    };
+    for call in 1.. {
+        let disk = formatted_disk();
+        let finished = live(&disk, call).is_some();
+        disk.crash(&mut Rng::new(call));
+        assert!(journal_bytes(&disk) == 0 || meta_properties(&disk).ends_with("version=2\n"), "call {call}");
+        drop(Broker::open(&disk, 1));
+        assert_eq!(meta_properties(&disk), META, "call {call}");
+        if finished {
+            assert!(call > 30, "{call}");
+            break;
+        }
+    }
+}
+
+#[test]
+fn replay_does_not_undo_a_truncation() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 2);
+    (0..4).for_each(|_| broker.produce());
+    broker.logs[0].truncate_to(3).unwrap();
+    assert_eq!(broker.logs[0].synced_end_offset(), 3);
+    drop(broker);
+    disk.crash(&mut Rng::new(4));
+    assert_eq!(Broker::open(&disk, 2).ends(), [3, 5]);
+}
+
+#[test]
+fn a_replica_that_is_created_again_gets_none_of_its_old_entries() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 1);
+    (0..4).for_each(|_| broker.produce());
+    let retired = broker.manager.retire(broker.logs.remove(0), uuid::Uuid::from_u128(1)).unwrap();
+    broker.manager.delete(retired.into_iter().collect(), NOW).unwrap();
+    let mut log =
+        broker.manager.log(&TopicPartition::new("t", 0), topic_id(0), Arc::default(), None).unwrap();
+    append(&mut log, 10).unwrap();
+    log.sync_now().unwrap();
+    drop((log, broker));
+    disk.crash(&mut Rng::new(5));
+    assert_eq!(Broker::open(&disk, 1).ends(), [1]);
+}
+
+#[test]
+fn checkpoints_bound_the_journal() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 10);
+    let mut checkpoints = 0;
+    for _ in 0..500 {
+        broker.produce();
+        if broker.dir().is_journal_checkpoint_due() {
+            broker.checkpoint();
+            checkpoints += 1;
+        }
+    }
+    assert!(
+        checkpoints > 5 && journal_bytes(&disk) <= CONFIG.bytes,
+        "{checkpoints} {}",
+        journal_bytes(&disk)
+    );
+    drop(broker);
+    disk.crash(&mut Rng::new(6));
+    assert_eq!(Broker::open(&disk, 10).ends(), [501; 10]);
+}
+
+#[test]
+fn a_full_journal_rejects_appends() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 1);
+    let taken = (0..1000).take_while(|_| {
+        append(&mut broker.logs[0], 800).unwrap();
+        broker.logs[0].journal_tail() && broker.dir().commit_journal().unwrap()
+    });
+    assert_eq!(taken.count(), 96, "frames of 1,024 bytes in a file of 100,000");
+}
+
+#[test]
+fn appends_that_pile_up_behind_a_commit_skip_the_journal() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 1);
+    let log = &mut broker.logs[0];
+    let journaled = [400, 400, 400].map(|bytes| append(log, bytes).is_ok() && log.journal_tail());
+    assert_eq!(journaled, [true, true, false]);
+}
+
+#[test]
+fn old_entries_cause_a_checkpoint() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 1);
+    broker.produce();
+    let is_due_at = |now| {
+        broker.manager.tick(now);
+        broker.dir().is_journal_checkpoint_due()
+    };
+    assert_eq!([NOW, NOW + 29_000, NOW + 30_000].map(is_due_at), [false, false, true]);
+    broker.checkpoint();
+    assert_eq!([NOW + 31_000, NOW + 900_000].map(is_due_at), [false, false], "an empty journal needs none");
+}
+
+#[test]
+fn a_full_disk_stalls_the_journal_until_a_checkpoint_and_loses_nothing() {
+    for has_files in [false, true] {
+        let disk = formatted_disk();
+        let mut broker = Broker::with_records(&disk, 20);
+        if has_files {
+            broker.produce();
+        }
+        for log in &mut broker.logs {
+            append(log, 900).unwrap();
+            assert!(log.journal_tail());
+        }
+        disk.set_capacity(Some(disk.used()));
+        assert!(broker.dir().commit_journal().unwrap_err().is_full());
+        let (log, end) = (&mut broker.logs[0], 2 + i64::from(has_files));
+        log.journal_committed().unwrap();
+        assert!(log.synced_end_offset() < end && !log.journal_tail());
+        assert!(!broker.dir().is_failed() && broker.dir().is_journal_checkpoint_due());
+        broker.checkpoint();
+        assert!(!broker.dir().is_journal_checkpoint_due());
+        broker.logs[0].journal_committed().unwrap();
+        assert_eq!(broker.logs[0].synced_end_offset(), end);
+        disk.set_capacity(None);
+        (1..10).for_each(|second| drop(broker.manager.tick(NOW + second * 1000)));
+        broker.produce();
+        drop(broker);
+        disk.crash(&mut Rng::new(7));
+        assert_eq!(Broker::open(&disk, 20).ends(), [end + 1; 20]);
+    }
+}
+
+#[test]
+fn a_start_on_a_full_disk_removes_the_journal() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 1);
+    broker.produce();
+    drop(broker);
+    disk.kill();
+    disk.set_room_for_files(false);
+    let manager =
+        Manager::open(Arc::new(disk.clone()), &["/d".into()], ManagerConfig::default(), NOW).unwrap();
+    assert_eq!((manager.dirs().len(), journal_bytes(&disk), meta_properties(&disk).as_str()), (1, 0, META));
+}
+
+#[test]
+fn a_failed_sync_of_the_journal_takes_the_directory_offline() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 1);
+    broker.produce();
+    append(&mut broker.logs[0], 10).unwrap();
+    disk.inject(Fault { path_contains: "journal-".to_owned(), call: Call::Sync, after: 0, times: 1 });
+    assert!(broker.dir().commit_journal().is_err() && broker.dir().is_failed());
+    assert!(broker.dir().commit_journal().is_err(), "a second sync would report a false success");
+    assert!(broker.logs[0].journal_committed().is_err());
+    assert_eq!(broker.logs[0].synced_end_offset(), 2);
+}
+
+#[test]
+fn no_flipped_bit_in_the_journal_loses_records_silently() {
+    let frames = 3;
+    // The start of each header, and all of each frame.
+    let frame_bytes = (0..frames).flat_map(|frame| (0..160).map(move |at| (2 + frame) * SECTOR + at));
+    for at in (0..32).chain(SECTOR..SECTOR + 32).chain(frame_bytes) {
+        let disk = formatted_disk();
+        let mut broker = Broker::with_records(&disk, 1);
+        (0..frames).for_each(|_| broker.produce());
+        lose_journaled_records(&disk, broker);
+        assert!(disk.rot(Path::new("/d/journal-0"), at as u64, 3));
+        let manager =
+            Manager::open(Arc::new(disk.clone()), &["/d".into()], ManagerConfig::default(), NOW).unwrap();
+        let opened = manager.log(&TopicPartition::new("t", 0), topic_id(0), Arc::default(), None);
+        let is_marked = disk.exists(Path::new("/d/t-0/tail-truncated"));
+        let is_whole = opened.as_ref().is_ok_and(|log| log.log_end_offset() == 4);
+        match at / SECTOR {
+            0 | 1 => assert!(is_whole && !is_marked, "the other header is intact: byte {at}"),
+            2 | 3 => assert!(is_whole || is_marked, "byte {at}"),
+            // The last frame passes for torn. Its log is known unless the bit is in the frame's or the entry's header.
+            _ => assert!(opened.is_ok() && (is_whole || is_marked || at % SECTOR < 80), "byte {at}"),
+        }
+    }
+}
+
+#[test]
+fn a_journal_of_a_newer_release_stops_the_start() {
+    let disk = formatted_disk();
+    let mut header = format::Header { salt: 1, generation: 0 }.encode()[..SECTOR - 4].to_vec();
+    header[11] = 3;
+    header.extend(crc32c::crc32c(&header).to_be_bytes());
+    replace_file(&disk, Path::new("/d/journal-0"), &header).unwrap();
+    let error = Manager::open(Arc::new(disk), &["/d".into()], ManagerConfig::default(), NOW).unwrap_err();
+    assert!(error.to_string().contains("journal format version 3 needs a newer release"), "{error}");
+}
+
+#[test]
+fn a_repair_replays_the_journal_first() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 1);
+    broker.produce();
+    lose_journaled_records(&disk, broker);
+    let dir = StoppedDir::open(Arc::new(disk.clone()), Path::new("/d")).unwrap();
+    assert!(dir.has_journal());
+    dir.mend(&TopicPartition::new("t", 0), &[], uuid::Uuid::from_u128(1)).unwrap();
+    assert!(!dir.has_journal());
+    drop(dir);
+    assert_eq!(Broker::open(&disk, 1).ends(), [2]);
+}

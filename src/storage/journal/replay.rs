@@ -1,0 +1,210 @@
+//! Writes the entries of a journal back into their segments after a crash, syncs those, and removes the journal.
+//!
+//! Replay runs before any log is opened and can be repeated after a crash of its own. It writes an entry even if the segment seems to
+//! have it: after a failed fsync the page cache holds bytes that the disk lacks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::IoSlice;
+use std::path::Path;
+
+use super::format::{Change, Placement, entries};
+use super::scan::{Found, JournalFiles};
+use super::writer;
+use crate::storage::checkpoint::{Offsets, PARTITION_METADATA, read_partition_metadata};
+use crate::storage::dir::LogDir;
+use crate::storage::fault::{At, StorageError};
+use crate::storage::files::{Files, LOG};
+use crate::storage::recovery::truncated;
+use crate::types::{FastMap, Offset, TopicId, TopicPartition};
+
+/// Consecutive entries of a log are collected and written together, up to this many bytes for all logs.
+const COLLECTED_BYTES_MAX: usize = 8 << 20;
+
+/// True if `dir` has journal files.
+pub(in crate::storage) fn has_journal(dir: &LogDir) -> bool {
+    [0, 1].into_iter().any(|generation| dir.disk().exists(&writer::path_of(dir.path(), generation)))
+}
+
+/// Replays and removes the journal of `dir`, if it has one. `recovery_points` are those of its checkpoint files. Blocks.
+pub(in crate::storage) fn replay(dir: &LogDir, recovery_points: &Offsets) -> Result<(), StorageError> {
+    let files = JournalFiles::open(&**dir.disk(), dir.path())?;
+    let survey = Survey::of(&files)?;
+    survey.mark_suspects(dir)?;
+    let mut restorer = Restorer { dir, logs: BTreeMap::new(), collected: 0, segments: BTreeSet::new() };
+    let mut number = 0;
+    let newest = files.scan(|found| {
+        let Found::Frame(frame) = found else { return Ok(()) };
+        for (tp, change) in entries(frame) {
+            number += 1;
+            if let Change::Append(at, bytes) = change
+                && at.end > recovery_points.get(&tp).copied().unwrap_or(0)
+                && !survey.is_revoked(&tp, at.segment, number)
+            {
+                restorer.add(tp, at, bytes)?;
+            }
+        }
+        Ok(())
+    })?;
+    restorer.flush()?;
+    if !restorer.segments.is_empty() {
+        let (segments, path) = (restorer.segments.len(), dir.path().display());
+        tracing::info!("Replayed the journal of {path} into {segments} segments");
+        dir.sync_segments(&restorer.segments)?;
+    }
+    drop(files);
+    writer::remove(&**dir.disk(), dir.path(), newest.unwrap_or(0))
+}
+
+/// What must be known of the whole journal before an entry is replayed.
+#[derive(Default)]
+struct Survey {
+    /// The number of each revoking entry, and the base offset that it revokes segments below.
+    revocations: FastMap<TopicPartition, Vec<(u64, Offset)>>,
+    /// The logs that an invalid frame names.
+    suspects: BTreeSet<TopicPartition>,
+    has_gap: bool,
+}
+
+impl Survey {
+    fn of(files: &JournalFiles) -> Result<Survey, StorageError> {
+        let (mut survey, mut number) = (Survey::default(), 0);
+        files.scan(|found| {
+            match found {
+                Found::Frame(frame) => {
+                    for (tp, change) in entries(frame) {
+                        number += 1;
+                        if let Change::Revoke(below) = change {
+                            survey.revocations.entry(tp).or_default().push((number, below));
+                        }
+                    }
+                }
+                Found::Invalid(frame) => survey.suspects.extend(entries(frame).map(|(tp, _)| tp)),
+                Found::Gap(path, position) => {
+                    tracing::error!(
+                        "The journal {} is corrupt before byte {position}. If the machine lost power, logs in this directory may \
+                         lack acknowledged records; each compares its end with the other replicas before it leads",
+                        path.display()
+                    );
+                    survey.has_gap = true;
+                }
+            }
+            Ok(())
+        })?;
+        Ok(survey)
+    }
+
+    fn is_revoked(&self, tp: &TopicPartition, segment: Offset, number: u64) -> bool {
+        let mut later =
+            self.revocations.get(tp).into_iter().flatten().rev().take_while(|(at, _)| *at > number);
+        later.any(|&(_, below)| segment < below)
+    }
+
+    /// Marks the logs that may have lost entries as recovery marks a log with a torn tail. A corrupt last frame looks like a torn one.
+    fn mark_suspects(&self, dir: &LogDir) -> Result<(), StorageError> {
+        let disk = &**dir.disk();
+        let names: Vec<String> = if self.has_gap {
+            let listed = disk.list(dir.path()).at(dir.path())?.into_iter();
+            listed
+                .map(|entry| entry.name)
+                .filter(|name| crate::storage::manager::is_log_dir_name(name))
+                .collect()
+        } else {
+            self.suspects.iter().map(TopicPartition::to_string).collect()
+        };
+        let logs = names.iter().map(|name| dir.path().join(name));
+        logs.filter(|log| disk.exists(&log.join(PARTITION_METADATA)))
+            .try_for_each(|log| truncated::mark(Files::new(disk, &log), &mut false))
+    }
+}
+
+/// Bytes that belong at a position of a segment.
+struct Run {
+    segment: Offset,
+    position: u64,
+    bytes: Vec<u8>,
+}
+
+struct RestoredLog {
+    owner: Owner,
+    run: Option<Run>,
+}
+
+/// What a log's directory says about its topic.
+#[derive(Clone, Copy)]
+enum Owner {
+    /// The directory or its topic id is missing. A log with entries had a durable id, so it was deleted or has moved.
+    Gone,
+    Topic(TopicId),
+    /// The id is corrupt. The records are needed once it has been repaired.
+    Unreadable,
+}
+
+struct Restorer<'a> {
+    dir: &'a LogDir,
+    logs: BTreeMap<TopicPartition, RestoredLog>,
+    collected: usize,
+    /// The segments that were written to.
+    segments: BTreeSet<(TopicPartition, Offset)>,
+}
+
+impl Restorer<'_> {
+    fn add(&mut self, tp: TopicPartition, at: Placement, bytes: &[u8]) -> Result<(), StorageError> {
+        use std::collections::btree_map::Entry;
+        let log = match self.logs.entry(tp.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                new.insert(RestoredLog { owner: owner_of(self.dir, &self.dir.path_of(&tp))?, run: None })
+            }
+        };
+        match log.owner {
+            Owner::Gone => return Ok(()),
+            Owner::Topic(id) if id != at.topic_id => return Ok(()),
+            Owner::Topic(_) | Owner::Unreadable => {}
+        }
+        let position = u64::from(at.position);
+        let ends_before =
+            |run: &mut Run| (run.segment, run.position + run.bytes.len() as u64) != (at.segment, position);
+        if let Some(run) = log.run.take_if(ends_before) {
+            write(self.dir, &tp, &run, &mut self.segments)?;
+        }
+        let run = log.run.get_or_insert_with(|| Run { segment: at.segment, position, bytes: Vec::new() });
+        run.bytes.extend_from_slice(bytes);
+        self.collected += bytes.len();
+        if self.collected > COLLECTED_BYTES_MAX { self.flush() } else { Ok(()) }
+    }
+
+    fn flush(&mut self) -> Result<(), StorageError> {
+        self.collected = 0;
+        for (tp, log) in &mut self.logs {
+            if let Some(run) = log.run.take() {
+                write(self.dir, tp, &run, &mut self.segments)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn owner_of(dir: &LogDir, log: &Path) -> Result<Owner, StorageError> {
+    match read_partition_metadata(&**dir.disk(), log) {
+        Ok(Some(id)) => Ok(Owner::Topic(id)),
+        Ok(None) if dir.disk().exists(&log.join(PARTITION_METADATA)) => Ok(Owner::Unreadable),
+        Ok(None) => Ok(Owner::Gone),
+        Err(StorageError::Corrupt { .. }) => Ok(Owner::Unreadable),
+        Err(error) => Err(error),
+    }
+}
+
+/// Skips a segment that retention has deleted.
+fn write(
+    dir: &LogDir,
+    tp: &TopicPartition,
+    run: &Run,
+    written: &mut BTreeSet<(TopicPartition, Offset)>,
+) -> Result<(), StorageError> {
+    let path = dir.path_of(tp);
+    let files = Files::new(&**dir.disk(), &path);
+    let Some(file) = files.open_if_there(run.segment, LOG)? else { return Ok(()) };
+    file.write_at(run.position, &[IoSlice::new(&run.bytes)]).at(&files.path(run.segment, LOG))?;
+    written.insert((tp.clone(), run.segment));
+    Ok(())
+}

@@ -1,0 +1,132 @@
+//! Reads the frames of the journal files that a crash has left, and distinguishes a torn last frame from corruption.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::format::{
+    FRAME_BYTES_MAX, FRAME_HEADER_BYTES, HEADERS_BYTES, Header, HeaderError, SECTOR, frame_bytes,
+};
+use super::writer::path_of;
+use crate::env::disk::{OpenMode, read_exact_at};
+use crate::env::{Disk, File};
+use crate::storage::fault::{At, StorageError};
+
+/// The least that is read at once.
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// What a scan finds, in the order in which it was written.
+pub(super) enum Found<'a> {
+    /// The entries of a valid frame.
+    Frame(&'a [u8]),
+    /// The entries of a frame that fails its CRC: it is torn or corrupt.
+    Invalid(&'a [u8]),
+    /// Frames that were durable are missing before this position of this file.
+    Gap(&'a Path, u64),
+}
+
+struct FoundFile {
+    path: PathBuf,
+    file: Arc<dyn File>,
+    /// `None` if both copies are corrupt.
+    header: Option<Header>,
+}
+
+/// The journal files of a directory that can hold frames, the older generation first.
+pub(super) struct JournalFiles(Vec<FoundFile>);
+
+impl JournalFiles {
+    pub(super) fn open(disk: &dyn Disk, dir: &Path) -> Result<JournalFiles, StorageError> {
+        let mut files = Vec::new();
+        for path in [path_of(dir, 0), path_of(dir, 1)] {
+            let file = match disk.open(&path, OpenMode::Read) {
+                Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
+                opened => opened.at(&path)?,
+            };
+            let copies = read_headers(&*file).at(&path)?;
+            if let Some(Err(HeaderError::Version(version))) =
+                copies.iter().find(|copy| matches!(copy, Err(HeaderError::Version(_))))
+            {
+                let why = format!("journal format version {version} needs a newer release of ottla");
+                return Err(StorageError::Corrupt { path, position: 0, why });
+            }
+            // The copies differ if a crash interrupted the retirement of a generation, whose segments are durable by then.
+            let header = copies.iter().flatten().copied().max_by_key(|header| header.generation);
+            let has_frames = file.len().at(&path)? > HEADERS_BYTES as u64;
+            if has_frames {
+                files.push(FoundFile { path, file, header });
+            }
+        }
+        files.sort_by_key(|file| file.header.map(|header| header.generation));
+        Ok(JournalFiles(files))
+    }
+
+    /// Calls `visit` for everything in the files. Returns the generation of the last valid frame.
+    pub(super) fn scan(
+        &self,
+        mut visit: impl FnMut(Found<'_>) -> Result<(), StorageError>,
+    ) -> Result<Option<u64>, StorageError> {
+        let (mut next_sequence, mut newest) = (None, None);
+        for FoundFile { path, file, header } in &self.0 {
+            let Some(header) = *header else {
+                visit(Found::Gap(path, 0))?;
+                continue;
+            };
+            let mut reader = Reader { file: &**file, len: file.len().at(path)?, start: 0, bytes: Vec::new() };
+            let (mut position, mut expected) = (HEADERS_BYTES as u64, HEADERS_BYTES as u64);
+            // Each frame is synced before the next is written, so a valid one proves that everything before it was durable.
+            while position < reader.len {
+                let peeked = header.peek_frame(reader.at(position, FRAME_HEADER_BYTES).at(path)?);
+                let Some((sequence, len)) = peeked else {
+                    position += SECTOR as u64;
+                    continue;
+                };
+                let frame = reader.at(position, FRAME_HEADER_BYTES + len.min(FRAME_BYTES_MAX)).at(path)?;
+                let (stored, entries) = frame.split_at(FRAME_HEADER_BYTES);
+                if stored != header.frame(sequence, entries) {
+                    visit(Found::Invalid(entries))?;
+                    position += SECTOR as u64;
+                    continue;
+                }
+                if position != expected || next_sequence.is_some_and(|next| next != sequence) {
+                    visit(Found::Gap(path, position))?;
+                }
+                visit(Found::Frame(entries))?;
+                position += frame_bytes(len) as u64;
+                (expected, next_sequence) = (position, sequence.checked_add(1));
+                newest = Some(header.generation);
+            }
+        }
+        Ok(newest)
+    }
+}
+
+fn read_headers(file: &dyn File) -> io::Result<[Result<Header, HeaderError>; 2]> {
+    let mut sectors = [[0; SECTOR]; 2];
+    let len = file.len()?.min(HEADERS_BYTES as u64) as usize;
+    read_exact_at(file, 0, &mut sectors.as_flattened_mut()[..len])?;
+    Ok(sectors.each_ref().map(Header::decode))
+}
+
+/// Reads a file forwards in large chunks.
+struct Reader<'a> {
+    file: &'a dyn File,
+    len: u64,
+    /// The position of `bytes`.
+    start: u64,
+    bytes: Vec<u8>,
+}
+
+impl Reader<'_> {
+    /// The `len` bytes at `position`, or fewer at the end of the file.
+    fn at(&mut self, position: u64, len: usize) -> io::Result<&[u8]> {
+        let left = usize::try_from(self.len - position).unwrap_or(usize::MAX);
+        let len = len.min(left);
+        if position + len as u64 > self.start + self.bytes.len() as u64 {
+            self.bytes.resize(len.max(CHUNK_BYTES).min(left), 0);
+            read_exact_at(self.file, position, &mut self.bytes)?;
+            self.start = position;
+        }
+        Ok(&self.bytes[(position - self.start) as usize..][..len])
+    }
+}
