@@ -37,7 +37,7 @@ def read_committed(broker, topic, count):
 
 
 def journal_files(broker):
-    return sorted(path.name for path in broker.data.glob("journal-*"))
+    return sorted(path.name for path in broker.data.glob("journal.*"))
 
 
 @pytest.mark.java
@@ -48,7 +48,7 @@ def test_kafka_opens_the_directory_only_after_a_graceful_shutdown(ends):
     broker.start()
     produce_singly(broker, "orders", values)
     broker.kill()
-    assert journal_files(broker) == ["journal-0", "journal-1"]
+    assert journal_files(broker) == ["journal.0", "journal.1"]
 
     broker.kind = "kafka"
     broker.launch()

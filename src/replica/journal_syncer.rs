@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::manager::ReplicaManager;
 use super::partition::Partition;
 use crate::env::Tasks;
-use crate::storage::StorageError;
 use crate::storage::dir::{LogDir, SYNCED_ONE_BY_ONE_MAX};
+use crate::storage::{StorageError, SyncDone};
 
 pub(super) struct JournalSyncer {
     tasks: Tasks,
@@ -28,6 +28,10 @@ struct Queue {
     is_running: bool,
     /// How many commits have begun.
     commits: u64,
+    /// How many logs checkpoints have finished with.
+    checkpointed: u64,
+    /// Whether a log that the checkpoint is syncing needs its next sync.
+    is_checkpoint_awaited: bool,
 }
 
 impl JournalSyncer {
@@ -55,10 +59,15 @@ impl JournalSyncer {
         }
     }
 
-    /// The number of the commit in progress. It stays the same for as long as that commit hangs.
-    pub(super) fn running_commit(&self) -> Option<u64> {
+    /// A log cannot begin its next sync until the checkpoint has finished with it.
+    pub(super) fn checkpoint_is_awaited(&self) {
+        self.queue.lock().is_checkpoint_awaited = true;
+    }
+
+    /// Numbers for the commit in progress, and for a checkpoint's sync if that holds up a log. Each stays the same while its sync hangs.
+    pub(super) fn awaited(&self) -> [Option<u64>; 2] {
         let queue = self.queue.lock();
-        queue.is_running.then_some(queue.commits)
+        [queue.is_running.then_some(queue.commits), queue.is_checkpoint_awaited.then_some(queue.checkpointed)]
     }
 
     fn start(self: &Arc<Self>, name: &'static str, work: fn(&Arc<JournalSyncer>)) {
@@ -120,7 +129,7 @@ impl JournalSyncer {
         for partition in partitions {
             match partition.begin_checkpoint_sync(&self.dir) {
                 Some(job) if at_once && job.has_only_records() => shared.push((partition, job)),
-                Some(job) => partition.end_sync(Some(job.run())),
+                Some(job) => self.end_sync(&partition, job.run()),
                 None => {}
             }
         }
@@ -131,8 +140,14 @@ impl JournalSyncer {
                 Ok(false) => job.run(),
                 Err(_) => job.synced_by(Err(StorageError::Offline { path: self.dir.path().to_owned() })),
             };
-            partition.end_sync(Some(done));
+            self.end_sync(&partition, done);
         }
+        self.queue.lock().is_checkpoint_awaited = false;
+    }
+
+    fn end_sync(&self, partition: &Arc<Partition>, done: SyncDone) {
+        partition.end_sync(Some(done));
+        self.queue.lock().checkpointed += 1;
     }
 }
 

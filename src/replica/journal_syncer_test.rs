@@ -59,7 +59,7 @@ async fn many_partitions_share_one_sync_and_one_checkpoint() {
 async fn a_failed_commit_fails_the_produces_that_wait_for_it() {
     let cluster = Cluster::with_partition(Durability::Fsync, 2);
     cluster.produce_each(1, 0..3).await;
-    let fault = Fault { path_contains: "journal-".to_owned(), call: Call::Sync, after: 0, times: 1 };
+    let fault = Fault { path_contains: "journal.".to_owned(), call: Call::Sync, after: 0, times: 1 };
     cluster.disks[&1].inject(fault);
     assert_eq!(cluster.produce(1, "lost").await, Err(ErrorCode::KafkaStorageError));
     cluster.stop().await;
@@ -71,7 +71,7 @@ async fn replicated_durability_creates_no_journal() {
         let cluster = Cluster::with_partition(durability, 2);
         cluster.produce_each(1, 0..5).await;
         for disk in cluster.disks.values() {
-            assert_eq!(disk.exists(Path::new("/d/journal-0")), has_journal);
+            assert_eq!(disk.exists(Path::new("/d/journal.0")), has_journal);
         }
         cluster.stop().await;
     }
@@ -86,5 +86,22 @@ async fn a_start_repairs_corruption_of_records_that_the_journal_still_has() {
     cluster.rot(3, 7);
     cluster.start(3);
     assert_eq!(cluster.content(3), cluster.content(1));
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_watchdog_sees_a_checkpoint_only_if_it_holds_up_a_log() {
+    let cluster = Cluster::with_partition(Durability::Fsync, 1);
+    cluster.produce_each(1, 0..3).await;
+    let (partition, dir) = (cluster.partition(1), cluster.manager(1).logs().dirs()[0].clone());
+    let job = partition.begin_checkpoint_sync(&dir).unwrap();
+    let is_awaited = || partition.shared.oldest_syncs(dir.path())[2].is_some();
+    cluster.produce(1, "small").await.unwrap();
+    assert!(!is_awaited());
+    cluster.append(1, &"large".repeat(1000), &mut ProduceWaitSlot::default()).unwrap();
+    assert!(is_awaited());
+    partition.end_sync(Some(job.run()));
+    cluster.until("the large batch is committed", |cluster| cluster.partition(1).high_watermark() == 5).await;
+    drop((partition, dir));
     cluster.stop().await;
 }

@@ -108,20 +108,17 @@ impl Shared {
         syncer.expect("logs are in the broker's log directories").request(partition);
     }
 
-    /// Commits the journal that `partition` has entries in.
-    pub(super) fn request_commit(&self, partition: &Arc<Partition>) {
+    pub(super) fn journal_syncer_of(&self, partition: &Partition) -> &Arc<JournalSyncer> {
         let dir = partition.log_dir.load();
         let syncer = self.journal_syncers.iter().find(|syncer| Arc::ptr_eq(syncer.dir(), &dir));
-        syncer.expect("logs are in the broker's log directories").request(partition);
+        syncer.expect("logs are in the broker's log directories")
     }
 
-    /// The numbers of a log directory's oldest unfinished sync of a log ([`Lanes::oldest`]) and of its running journal commit.
-    pub(super) fn oldest_syncs(&self, dir: &Path) -> [Option<u64>; 2] {
+    /// The numbers of the unfinished syncs that appends in a log directory wait for: [`Lanes::oldest`] and [`JournalSyncer::awaited`].
+    pub(super) fn oldest_syncs(&self, dir: &Path) -> [Option<u64>; 3] {
         let journal = self.journal_syncers.iter().find(|syncer| syncer.dir().path() == dir);
-        [
-            self.syncers.get(dir).and_then(|lanes| lanes.oldest()),
-            journal.and_then(|syncer| syncer.running_commit()),
-        ]
+        let [commit, checkpoint] = journal.map_or([None; 2], |syncer| syncer.awaited());
+        [self.syncers.get(dir).and_then(|lanes| lanes.oldest()), commit, checkpoint]
     }
 
     /// A clock that does not jump.

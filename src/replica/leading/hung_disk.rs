@@ -39,8 +39,8 @@ pub(crate) struct DiskWatchdog {
 struct DirWatch {
     dir: Arc<LogDir>,
     hung_after: Allowance,
-    /// For the logs and for the journal: the number of the oldest unfinished fsync, and for how long it has been the oldest.
-    syncs: [Option<(u64, Ms)>; 2],
+    /// For the logs, the journal and its checkpoint: the number of the oldest unfinished fsync, and for how long it has been the oldest.
+    syncs: [Option<(u64, Ms)>; 3],
     /// A task that ends once the locks that were held at an earlier check have been released, and for how long it has run.
     locks: Option<(JoinHandle<()>, Ms)>,
     /// The ISRs that this broker has left during the present hang. An idle replica rejoins at once, and must not leave again and again.
@@ -170,7 +170,7 @@ impl DiskWatchdog {
 impl DirWatch {
     fn new(dir: &Arc<LogDir>) -> DirWatch {
         let hung_after = Allowance::new(HUNG_AFTER_MS_MIN, HUNG_AFTER_MS_MAX);
-        DirWatch { dir: Arc::clone(dir), hung_after, syncs: [None; 2], locks: None, left: BTreeSet::new() }
+        DirWatch { dir: Arc::clone(dir), hung_after, syncs: [None; 3], locks: None, left: BTreeSet::new() }
     }
 
     fn contains(&self, partition: &Partition) -> bool {

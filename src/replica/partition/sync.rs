@@ -20,6 +20,8 @@ pub(super) enum SyncState {
     Running,
     /// A sync runs, and something has been appended since it began.
     RunningAndDirty,
+    /// A checkpoint of the journal syncs the log, and nothing waits for it.
+    Checkpointing,
 }
 
 impl Partition {
@@ -50,7 +52,7 @@ impl Partition {
             return None;
         }
         let job = state.log.as_mut().filter(|log| Arc::ptr_eq(log.log_dir(), dir))?.sync_job()?;
-        state.sync = SyncState::Running;
+        state.sync = SyncState::Checkpointing;
         Some(job)
     }
 
@@ -112,11 +114,14 @@ impl Partition {
         let is_queued = std::mem::replace(&mut state.awaits_commit, true);
         drop(state);
         if !is_queued {
-            self.shared.request_commit(self);
+            self.shared.journal_syncer_of(self).request(self);
         }
     }
 
     fn unlock_and_sync_files(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
+        if state.sync == SyncState::Checkpointing {
+            self.shared.journal_syncer_of(self).checkpoint_is_awaited();
+        }
         let ask = state.sync_wanted();
         drop(state);
         if ask {
@@ -128,7 +133,7 @@ impl Partition {
 impl State {
     /// True while a sync runs.
     pub(super) fn is_syncing(&self) -> bool {
-        matches!(self.sync, SyncState::Running | SyncState::RunningAndDirty)
+        !matches!(self.sync, SyncState::Idle | SyncState::Queued)
     }
 
     /// True if records are appended that are not synced yet.
@@ -147,7 +152,9 @@ impl State {
         let (next, ask) = match self.sync {
             SyncState::Idle => (SyncState::Queued, true),
             SyncState::Queued => (SyncState::Queued, false),
-            SyncState::Running | SyncState::RunningAndDirty => (SyncState::RunningAndDirty, false),
+            SyncState::Running | SyncState::RunningAndDirty | SyncState::Checkpointing => {
+                (SyncState::RunningAndDirty, false)
+            }
         };
         self.sync = next;
         ask

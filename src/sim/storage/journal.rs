@@ -41,7 +41,7 @@ impl JournalPlan {
     pub(super) fn disk(self, disk: &SimDisk) -> Arc<dyn Disk> {
         let breaks: fn(&Path) -> bool = match self.bug {
             None => return Arc::new(disk.clone()),
-            Some(JournalBug::CommitsWithoutSync) => |path| path.to_string_lossy().contains("/journal-"),
+            Some(JournalBug::CommitsWithoutSync) => |path| path.to_string_lossy().contains("/journal."),
             Some(JournalBug::RetiresUnsyncedSegments) => BrokenDisk::is_segment,
         };
         Arc::new(BrokenDisk { disk: disk.clone(), sabotage: Sabotage::SyncsNothing, breaks })

@@ -158,7 +158,7 @@ fn a_large_append_skips_the_journal_and_small_ones_return_to_it() {
     assert!(log.journal_tail());
     broker.produce();
     assert_eq!(broker.logs[0].synced_end_offset(), 4);
-    let journal = read_file(&disk, Path::new("/d/journal-0"), 1 << 20).unwrap();
+    let journal = read_file(&disk, Path::new("/d/journal.0"), 1 << 20).unwrap();
     assert!(journal.iter().filter(|&&byte| byte == b'v').count() < 100);
 }
 
@@ -338,7 +338,7 @@ fn a_failed_sync_of_the_journal_takes_the_directory_offline() {
     let mut broker = Broker::with_records(&disk, 1);
     broker.produce();
     append(&mut broker.logs[0], 10).unwrap();
-    disk.inject(Fault { path_contains: "journal-".to_owned(), call: Call::Sync, after: 0, times: 1 });
+    disk.inject(Fault { path_contains: "journal.".to_owned(), call: Call::Sync, after: 0, times: 1 });
     assert!(broker.dir().commit_journal().is_err() && broker.dir().is_failed());
     assert!(broker.dir().commit_journal().is_err(), "a second sync would report a false success");
     assert!(broker.logs[0].journal_committed().is_err());
@@ -355,7 +355,7 @@ fn no_flipped_bit_in_the_journal_loses_records_silently() {
         let mut broker = Broker::with_records(&disk, 1);
         (0..frames).for_each(|_| broker.produce());
         lose_journaled_records(&disk, broker);
-        assert!(disk.rot(Path::new("/d/journal-0"), at as u64, 3));
+        assert!(disk.rot(Path::new("/d/journal.0"), at as u64, 3));
         let manager =
             Manager::open(Arc::new(disk.clone()), &["/d".into()], ManagerConfig::default(), NOW).unwrap();
         let opened = manager.log(&TopicPartition::new("t", 0), topic_id(0), Arc::default(), None);
@@ -376,7 +376,7 @@ fn a_journal_of_a_newer_release_stops_the_start() {
     let mut header = format::Header { salt: 1, generation: 0 }.encode()[..SECTOR - 4].to_vec();
     header[11] = 3;
     header.extend(crc32c::crc32c(&header).to_be_bytes());
-    replace_file(&disk, Path::new("/d/journal-0"), &header).unwrap();
+    replace_file(&disk, Path::new("/d/journal.0"), &header).unwrap();
     let error = Manager::open(Arc::new(disk), &["/d".into()], ManagerConfig::default(), NOW).unwrap_err();
     assert!(error.to_string().contains("journal format version 3 needs a newer release"), "{error}");
 }
@@ -393,4 +393,18 @@ fn a_repair_replays_the_journal_first() {
     assert!(!dir.has_journal());
     drop(dir);
     assert_eq!(Broker::open(&disk, 1).ends(), [2]);
+}
+
+#[test]
+fn a_topic_may_be_named_journal() {
+    let disk = formatted_disk();
+    let mut broker = Broker::open(&disk, 0);
+    for index in 0..2 {
+        let tp = TopicPartition::new("journal", index);
+        let mut log = broker.manager.log(&tp, topic_id(1), Arc::default(), None).unwrap();
+        append(&mut log, 10).unwrap();
+        log.sync_now().unwrap();
+        broker.logs.push(log);
+    }
+    broker.produce();
 }

@@ -15,9 +15,9 @@ use crate::storage::fault::{At, StorageError, synced, unless_full};
 const GROWTH_BYTES_MAX: usize = 256 << 10;
 static ZEROS: [u8; GROWTH_BYTES_MAX] = [0; GROWTH_BYTES_MAX];
 
-/// The file that holds a generation. Consecutive generations alternate between two.
+/// The file that holds a generation. Consecutive generations alternate between two. No partition's directory can have such a name.
 pub(super) fn path_of(dir: &Path, generation: u64) -> PathBuf {
-    dir.join(format!("journal-{}", generation % 2))
+    dir.join(format!("journal.{}", generation % 2))
 }
 
 struct JournalFile {
