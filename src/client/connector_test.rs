@@ -87,11 +87,25 @@ async fn a_connection_is_replaced_before_its_session_expires() {
     let env = env();
     let logins = start_node(&env).await;
     let pool = pool(&env, Arc::clone(&env.net), "right");
-    for (seconds, expected) in [(0, 1), (7, 1), (1, 2), (7, 2), (1, 3)] {
+    for (seconds, expected) in [(0, 1), (4, 1), (4, 2), (4, 2), (4, 3)] {
         sleep(Duration::from_secs(seconds)).await;
         call_node(&pool).await.unwrap();
         assert_eq!(logins.load(Ordering::Relaxed), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_in_use_is_replaced_in_the_background() {
+    let env = env();
+    let logins = start_node(&env).await;
+    let pool = pool(&env, Arc::clone(&env.net), "right");
+    // The call after 6 s begins the second login, which the call after 8 s would otherwise wait for.
+    for (seconds, logins_before) in [(0, 0), (6, 1), (2, 2)] {
+        sleep(Duration::from_secs(seconds)).await;
+        assert_eq!(logins.load(Ordering::Relaxed), logins_before);
+        call_node(&pool).await.unwrap();
+    }
+    assert_eq!(logins.load(Ordering::Relaxed), 2);
 }
 
 #[tokio::test(start_paused = true)]

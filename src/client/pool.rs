@@ -63,6 +63,8 @@ struct Link {
     connecting: Option<(BoxFuture<'static, io::Result<SecuredConn>>, Instant)>,
     /// When the connection is replaced because its SASL session nears its end. Calls in progress finish on the old one.
     replace_at: Option<Instant>,
+    /// From then on, a call also opens the replacement in the background, so that no call has to wait for its login.
+    renew_at: Option<Instant>,
     backoff: Backoff,
     /// Not to be tried before.
     next_attempt: Instant,
@@ -170,6 +172,7 @@ impl Pool {
                 connection: None,
                 connecting: None,
                 replace_at: None,
+                renew_at: None,
                 backoff: Backoff::new(RECONNECT_FIRST, self.shared.settings.reconnect_max),
                 next_attempt: Instant::now(),
                 last_failure: String::new(),
@@ -182,9 +185,12 @@ impl Pool {
     async fn connection(&self, peer: &Peer, deadline: Instant) -> Result<Connection, CallError> {
         let slot = self.slot(peer);
         let mut link = slot.link.lock().await;
-        if let Some(connection) = &link.connection {
+        if let Some(connection) = link.connection.clone() {
             if !connection.is_closed() && link.replace_at.is_none_or(|at| Instant::now() < at) {
-                return Ok(connection.clone());
+                if link.renew_at.take_if(|at| Instant::now() >= *at).is_some() {
+                    self.renew(peer, Arc::clone(&slot), link.replace_at);
+                }
+                return Ok(connection);
             }
             // It was good once; if it is lost over and over, the waits below hold that up.
             link.connection = None;
@@ -198,31 +204,50 @@ impl Pool {
             // What follows an attempt that is given up is another one, but not at once.
             link.next_attempt = Instant::now() + link.backoff.next(&mut self.shared.rng.lock());
         }
-        let (attempt, began) = link.connecting.get_or_insert_with(|| {
-            let (net, host, port) = (Arc::clone(&self.shared.net), Arc::clone(&peer.host), peer.port);
-            let connect = async move {
-                let (conn, _took) = path::connect(&*net, &host, port).await?;
-                let secured = tokio::time::timeout(CONNECT_MAX, net.secure(conn, &host)).await;
-                secured.unwrap_or_else(|_| {
-                    Err(io::Error::new(io::ErrorKind::TimedOut, "the handshake timed out"))
-                })
-            };
-            (Box::pin(connect), Instant::now())
-        });
+        let (attempt, began) = link.connecting.get_or_insert_with(|| (self.connect(peer), Instant::now()));
         let began = *began;
         let outcome = attempt.await;
         link.connecting = None;
         let why = match outcome {
-            Ok(SecuredConn { conn, session_lifetime }) => {
-                link.replace_at = session_lifetime.and_then(|lifetime| began.checked_add(lifetime / 4 * 3));
-                let connection = Connection::new(conn, &self.shared.tasks, self.shared.settings.clone());
-                link.connection = Some(connection.clone());
-                link.backoff.reset();
-                return Ok(connection);
-            }
+            Ok(secured) => return Ok(self.install(&mut link, secured, began)),
             Err(e) => e.to_string(),
         };
         link.last_failure = format!("{}:{}: {why}", peer.host, peer.port);
         Err(CallError::Unreachable(link.last_failure.clone()))
+    }
+
+    fn connect(&self, peer: &Peer) -> BoxFuture<'static, io::Result<SecuredConn>> {
+        let (net, host, port) = (Arc::clone(&self.shared.net), Arc::clone(&peer.host), peer.port);
+        Box::pin(async move {
+            let (conn, _took) = path::connect(&*net, &host, port).await?;
+            let secured = tokio::time::timeout(CONNECT_MAX, net.secure(conn, &host)).await;
+            secured
+                .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "the handshake timed out")))
+        })
+    }
+
+    /// Makes a connection whose attempt `began` then the one that calls use.
+    fn install(&self, link: &mut Link, secured: SecuredConn, began: Instant) -> Connection {
+        let SecuredConn { conn, session_lifetime } = secured;
+        let after =
+            |quarters| session_lifetime.and_then(|lifetime| began.checked_add(lifetime / 4 * quarters));
+        (link.renew_at, link.replace_at) = (after(2), after(3));
+        link.backoff.reset();
+        link.connection
+            .insert(Connection::new(conn, &self.shared.tasks, self.shared.settings.clone()))
+            .clone()
+    }
+
+    /// Replaces the connection that is due at `replace_at`. If this fails or is too late, the first call after that time connects itself.
+    fn renew(&self, peer: &Peer, slot: Arc<Slot>, replace_at: Option<Instant>) {
+        let (pool, attempt, began) = (self.clone(), self.connect(peer), Instant::now());
+        self.shared.tasks.spawn("connection renewal", async move {
+            let Ok(secured) = attempt.await else { return };
+            let mut link = slot.link.lock().await;
+            if link.replace_at == replace_at {
+                link.connecting = None;
+                pool.install(&mut link, secured, began);
+            }
+        });
     }
 }
