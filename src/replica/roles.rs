@@ -41,6 +41,9 @@ impl ReplicaManager {
                 self.update_topic(image, topic, changed);
             }
         }
+        if !delta.brokers.is_empty() {
+            self.check_offline_replicas(image);
+        }
         self.update_settings(image, delta);
         self.log_role_changes(image, delta);
     }

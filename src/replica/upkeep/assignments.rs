@@ -154,9 +154,20 @@ impl ReplicaManager {
 
     /// Compares where every replica lies with what the metadata says, which name directories from now on.
     pub fn check_directories(&self, image: &MetadataImage) {
+        self.check_directories_of(image, |_| true);
+    }
+
+    /// Checks the offline replicas again, because a broker that could take over from them may have been unfenced.
+    pub(in crate::replica) fn check_offline_replicas(&self, image: &MetadataImage) {
+        if !self.logs.has_all_dirs() {
+            self.check_directories_of(image, |slot| matches!(slot, Slot::Offline));
+        }
+    }
+
+    fn check_directories_of(&self, image: &MetadataImage, is_wanted: fn(&Slot) -> bool) {
         for here in self.topics() {
             let Some(topic) = image.topics().get_by_id(here.id) else { continue };
-            for (index, slot) in (0..).zip(&here.partitions) {
+            for (index, slot) in (0..).zip(&here.partitions).filter(|(_, slot)| is_wanted(slot)) {
                 if let Some(registration) = topic.partition(index) {
                     self.check_directory(image, (&**topic, index), registration, slot);
                 }
@@ -239,8 +250,10 @@ impl ReplicaManager {
     fn is_waited_for(&self, image: &MetadataImage, topic: &Topic, registration: &Registration) -> bool {
         let may_lead = registration.isr.iter().chain(registration.elr.iter());
         let known = registration.directory_of(self.node_id);
+        // A fenced broker stops being eligible if it returns from a crash. Once it is unfenced, this is checked again.
+        let is_fenced = |node| image.brokers().get(node).is_some_and(|broker| broker.fenced);
         !self.logs.has_all_dirs()
-            && may_lead.copied().all(|node| node == self.node_id)
+            && may_lead.copied().all(|node| node == self.node_id || is_fenced(node))
             && self.logs.dirs().iter().any(|dir| dir.id() == known)
             && !(self.settings_of)(image, &topic.name).unclean_elections
     }

@@ -210,6 +210,24 @@ async fn a_replica_without_records_leads_again_once_another_directory_is_back() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replica_without_records_is_not_lost_while_the_only_other_eligible_one_is_fenced() {
+    let disk = SimDisk::new();
+    disk.open(Path::new("/d1"), OpenMode::Create).unwrap();
+    disk.settle();
+    let mut broker = Broker::start(&disk);
+    broker
+        .publish(vec![RegisterBrokerRecord { broker_id: OTHER, fenced: true, ..Default::default() }.into()]);
+    broker.publish(Broker::topic("a", D0, ME));
+    let eligible = PartitionChangeRecord { eligible_leader_replicas: Some(vec![OTHER]), ..led_by("a", ME) };
+    broker.publish(vec![eligible.into()]);
+    assert_eq!(broker.heard().await, []);
+    broker.publish(vec![
+        BrokerRegistrationChangeRecord { broker_id: OTHER, fenced: -1, ..Default::default() }.into(),
+    ]);
+    assert_eq!(broker.heard().await, [('a', directory::LOST)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_log_that_is_found_damaged_while_it_is_followed_is_lost_until_it_is_fetched_again() {
     let disk = SimDisk::new();
     let mut broker = Broker::start(&disk);
