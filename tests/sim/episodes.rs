@@ -62,3 +62,13 @@ fn metadata_survive_a_failed_fsync_a_restart_and_a_power_loss() {
 fn a_corrupted_replica_of_an_internal_topic_is_repaired() {
     passes_with(300_025, &["is corrupted at offset", "is repaired"]);
 }
+
+#[test]
+fn replication_goes_on_while_sasl_sessions_are_renewed_over_slow_links() {
+    passes_with(500_088, &["episode Latency"]);
+}
+
+#[test]
+fn a_journal_is_replayed_on_a_full_disk() {
+    passes_with(500_403, &["has room again"]);
+}

@@ -63,7 +63,7 @@ properties! {
     /// Delay after start-up before retention and other periodic log tasks begin.
     "log.initial.task.delay.ms", Long, Is("30000"), AtLeast(0), ReadOnly, internal;
     /// Maximum size of each log directory's journal, through which small appends of all partitions share one sync.
-    /// With 0, every partition syncs its own files.
+    /// About as much again is reserved for its replay. With 0, every partition syncs its own files.
     "log.journal.bytes", Long, Is("134217728"), AtLeast(0), ReadOnly;
     /// A partition with more than this waiting for a sync skips the journal and syncs its segment, so that large
     /// batches are not written twice.

@@ -408,3 +408,14 @@ fn a_topic_may_be_named_journal() {
     }
     broker.produce();
 }
+
+#[test]
+fn replay_finds_space_on_a_disk_that_has_filled_up_since_the_power_loss() {
+    let disk = formatted_disk();
+    disk.set_block_bytes(4096);
+    let mut broker = Broker::with_records(&disk, 5);
+    (0..60).for_each(|_| broker.produce());
+    lose_journaled_records(&disk, broker);
+    disk.set_capacity(Some(disk.used()));
+    assert_eq!(Broker::open(&disk, 5).ends(), [61; 5]);
+}

@@ -208,9 +208,9 @@ impl Journal {
     /// With `seal`, later entries belong to the next generation.
     fn write_buffer(&self, output: &mut Output, seal: bool) -> Result<bool, StorageError> {
         self.check_not_failed()?;
-        let (generation, round) = {
+        let (generation, round, logs) = {
             let state = &mut *self.state.lock();
-            let (generation, round) = (state.active.number, state.round);
+            let (generation, round, logs) = (state.active.number, state.round, state.active.logs.len());
             if seal {
                 let next = Generation { number: generation + 1, ..Generation::default() };
                 state.sealed = Some(std::mem::replace(&mut state.active, next));
@@ -226,9 +226,9 @@ impl Journal {
             }
             std::mem::swap(&mut state.buffer, &mut output.spare);
             state.round += 1;
-            (generation, round)
+            (generation, round, logs)
         };
-        let written = output.writer.write(generation, &output.spare);
+        let written = output.writer.write(generation, &output.spare, logs);
         output.spare.clear();
         output.spare.shrink_to(KEPT_BUFFER_BYTES_MAX);
         match &written {

@@ -29,6 +29,7 @@ pub(in crate::storage) fn has_journal(dir: &LogDir) -> bool {
 pub(in crate::storage) fn replay(dir: &LogDir, recovery_points: &Offsets) -> Result<(), StorageError> {
     let files = JournalFiles::open(&**dir.disk(), dir.path())?;
     let survey = Survey::of(&files)?;
+    files.release_reserve()?;
     survey.mark_suspects(dir)?;
     let mut restorer = Restorer { dir, logs: BTreeMap::new(), collected: 0, segments: BTreeSet::new() };
     let mut number = 0;

@@ -39,7 +39,7 @@ impl JournalFiles {
     pub(super) fn open(disk: &dyn Disk, dir: &Path) -> Result<JournalFiles, StorageError> {
         let mut files = Vec::new();
         for path in [path_of(dir, 0), path_of(dir, 1)] {
-            let file = match disk.open(&path, OpenMode::Read) {
+            let file = match disk.open(&path, OpenMode::Write) {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
                 opened => opened.at(&path)?,
             };
@@ -59,6 +59,13 @@ impl JournalFiles {
         }
         files.sort_by_key(|file| file.header.map(|header| header.generation));
         Ok(JournalFiles(files))
+    }
+
+    /// Frees the disk space that the files hold for replay beyond their ends.
+    pub(super) fn release_reserve(&self) -> Result<(), StorageError> {
+        self.0.iter().try_for_each(|FoundFile { path, file, .. }| {
+            file.len().and_then(|len| file.set_len(len)).at(path)
+        })
     }
 
     /// Calls `visit` for everything in the files. Returns the generation of the last valid frame.

@@ -13,6 +13,8 @@ use crate::storage::fault::{At, StorageError, synced, unless_full};
 /// A file grows by zeros in steps of at most this size. Syncing an overwrite is about twice as fast as syncing an append, which also
 /// has to store the new length and blocks.
 const GROWTH_BYTES_MAX: usize = 256 << 10;
+/// Replay may need a new block for each log, however little it writes there.
+const BLOCK_BYTES: u64 = 4096;
 static ZEROS: [u8; GROWTH_BYTES_MAX] = [0; GROWTH_BYTES_MAX];
 
 /// The file that holds a generation. Consecutive generations alternate between two. No partition's directory can have such a name.
@@ -26,6 +28,8 @@ struct JournalFile {
     /// Where the next frame begins.
     position: u64,
     len: u64,
+    /// Disk space is allocated up to here. What lies beyond `len` is held for replay.
+    allocated: u64,
 }
 
 pub(super) struct Writer {
@@ -45,8 +49,8 @@ impl Writer {
         Writer { disk, dir, salt, growth_bytes, files: None, sequence: 0 }
     }
 
-    /// Adds a frame to `generation`.
-    pub(super) fn write(&mut self, generation: u64, entries: &[u8]) -> Result<(), StorageError> {
+    /// Adds a frame to `generation`, which then has entries of `logs` logs.
+    pub(super) fn write(&mut self, generation: u64, entries: &[u8], logs: usize) -> Result<(), StorageError> {
         let files = match &mut self.files {
             Some(files) => files,
             None => {
@@ -60,6 +64,10 @@ impl Writer {
         let padded_to = if next > target.len { next.next_multiple_of(self.growth_bytes) } else { next };
         let zeros = (padded_to - target.position) as usize - header.len() - entries.len();
         let parts = [IoSlice::new(&header), IoSlice::new(entries), IoSlice::new(&ZEROS[..zeros])];
+        let needed = target.len.max(padded_to) + next + logs as u64 * BLOCK_BYTES;
+        if needed > target.allocated {
+            target.allocate(needed + self.growth_bytes)?;
+        }
         target.file.write_at(target.position, &parts).at(&target.path)?;
         synced(target.file.sync(), &target.path)?;
         (target.position, target.len) = (next, target.len.max(padded_to));
@@ -72,7 +80,8 @@ impl Writer {
         let create = |generation: u64| {
             let path = path_of(&self.dir, generation);
             let file = self.disk.open(&path, OpenMode::Create).at(&path)?;
-            let mut created = JournalFile { file, path, position: 0, len: HEADERS_BYTES as u64 };
+            let mut created =
+                JournalFile { file, path, position: 0, len: HEADERS_BYTES as u64, allocated: 0 };
             created.begin(Header { salt: self.salt, generation }).map(|()| created)
         };
         let files = [create(first.next_multiple_of(2))?, create(first | 1)?];
@@ -90,20 +99,31 @@ impl Writer {
             Err(error) if error.is_full() => {
                 target.file.set_len(0).at(&target.path)?;
                 synced(target.file.sync(), &target.path)?;
-                target.len = 0;
+                (target.len, target.allocated) = (0, 0);
                 return target.begin(header);
             }
             begun => begun?,
         }
         if shrink {
             target.file.set_len(HEADERS_BYTES as u64).at(&target.path)?;
-            target.len = HEADERS_BYTES as u64;
+            (target.len, target.allocated) = (HEADERS_BYTES as u64, 0);
         }
         Ok(())
     }
 }
 
 impl JournalFile {
+    /// A power loss frees the space of unsynced segment bytes, and something else may take it before the next start. Replay would then
+    /// find the disk full, and the node could not start to delete anything. So the journal holds that space itself.
+    fn allocate(&mut self, upto: u64) -> Result<(), StorageError> {
+        match self.file.allocate(self.allocated, upto - self.allocated).at(&self.path) {
+            Err(error) if error.is_full() => return Err(error),
+            // Not every file system can allocate. One that has failed reports it for the write too.
+            Ok(()) | Err(_) => self.allocated = upto,
+        }
+        Ok(())
+    }
+
     fn begin(&mut self, header: Header) -> Result<(), StorageError> {
         self.file.write_at(0, &[IoSlice::new(&header.encode())]).at(&self.path)?;
         synced(self.file.sync(), &self.path)?;
