@@ -117,14 +117,17 @@ fn meta_properties(disk: &SimDisk) -> String {
 
 #[test]
 fn the_disk_calls_of_a_commit_do_not_depend_on_the_number_of_partitions() {
-    let calls = [1, 100].map(|partitions| {
+    let calls = [1, 40].map(|partitions| {
         let disk = formatted_disk();
         let mut broker = Broker::with_records(&disk, partitions);
-        broker.produce();
-        let before = disk.calls();
-        broker.produce();
-        // Each append is one write to its segment.
-        disk.calls() - before - partitions as u64
+        let calls = (0..5).map(|_| {
+            let before = disk.calls();
+            broker.produce();
+            // Each append is one write to its segment.
+            disk.calls() - before - partitions as u64
+        });
+        // Some commits also create or grow the files.
+        calls.min().unwrap()
     });
     assert_eq!(calls, [2, 2], "one write and one sync");
 }

@@ -896,3 +896,35 @@ fn a_segment_that_compaction_has_emptied_is_no_loss() {
     disk.kill();
     assert_eq!(log_on(&disk, config).1.log_end_offset(), end);
 }
+
+#[test]
+fn a_truncation_that_a_kill_has_interrupted_is_synced_before_the_next_append() {
+    let lived = |call: u64| {
+        let disk = SimDisk::new();
+        let (manager, mut log) = log_on(&disk, small());
+        for _ in 0..8 {
+            append(&mut log, &batch(2, NOW)).unwrap();
+        }
+        log.sync_now().unwrap();
+        disk.lose_power_at(disk.calls() + call);
+        let is_finished = log.truncate_to(2).is_ok();
+        drop((manager, log));
+        disk.kill();
+        let (_manager, mut log) = log_on(&disk, small());
+        append(&mut log, &batch(3, NOW)).unwrap();
+        (disk, is_finished)
+    };
+    for call in 1.. {
+        let mut is_finished = false;
+        for seed in 0..20 {
+            let disk;
+            (disk, is_finished) = lived(call);
+            disk.crash(&mut Rng::new(seed));
+            let opened = manager_on(&disk).log(&tp(), TOPIC, small(), None);
+            assert!(opened.is_ok(), "killed at call {call}, seed {seed}: {opened:?}");
+        }
+        if is_finished {
+            break;
+        }
+    }
+}

@@ -3,8 +3,8 @@
 use super::{Log, files};
 use crate::storage::fault::{At, StorageError, synced};
 use crate::storage::files::{Files, LOG, SNAPSHOT, parse};
-use crate::storage::recovery::producers;
 use crate::storage::recovery::tail::Walked;
+use crate::storage::recovery::{producers, truncated};
 use crate::storage::segment::Segment;
 use crate::types::Offset;
 
@@ -56,15 +56,15 @@ impl Log {
         }
         let cx = files!(self);
         if let Some(segment) = self.segments.get_mut(i) {
-            if let Some(batch) = found {
-                // Its own offset may have rotted.
-                segment.truncate(cx, batch.position, batch.base_offset.min(offset), interval)?;
-            }
-            let path = cx.path(segment.base, LOG);
-            segment.unsynced = true;
-            for file in segment.take_unsynced(cx)? {
-                synced(file.sync(), &path)?;
-            }
+            truncated::tracked(cx, || {
+                if let Some(batch) = found {
+                    // Its own offset may have rotted.
+                    segment.truncate(cx, batch.position, batch.base_offset.min(offset), interval)?;
+                }
+                let path = cx.path(segment.base, LOG);
+                segment.unsynced = true;
+                segment.take_unsynced(cx)?.iter().try_for_each(|file| synced(file.sync(), &path))
+            })?;
             // A sync that is under way says nothing of this log any more. Without another one what is left would never count
             // as durable.
             segment.unsynced = self.synced < end;

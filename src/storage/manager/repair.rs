@@ -12,7 +12,7 @@ use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError, synced};
 use crate::storage::files::{Files, INDEX, LOG, OF_SEGMENT, TIME_INDEX, TXN_INDEX, parse};
 use crate::storage::log::directory_id::remove_directory_id;
-use crate::storage::recovery::truncated::keep_aside;
+use crate::storage::recovery::truncated::{keep_aside, tracked};
 use crate::types::{Offset, TopicPartition};
 
 impl Manager {
@@ -89,8 +89,7 @@ fn cut(
     if damaged.is_some() {
         let file = files.disk.open(&path, OpenMode::Write).at(&path)?;
         keep_aside(files, base, position)?;
-        file.set_len(position).at(&path)?;
-        synced(file.sync(), &path)?;
+        tracked(files, || file.set_len(position).at(&path).and_then(|()| synced(file.sync(), &path)))?;
         for suffix in [TXN_INDEX, TIME_INDEX, INDEX] {
             files.remove(base, suffix)?;
         }

@@ -22,6 +22,7 @@ pub(super) fn clear(files: Files<'_>, start: Offset) -> Result<Vec<Segment>, Sto
         let listed = disk.list(files.dir).at(files.dir)?;
         names = listed.into_iter().filter(|entry| !entry.is_dir).map(|entry| entry.name).collect();
     }
+    super::truncated::sync_if_interrupted(files, &names)?;
     let mut segments = Vec::new();
     let mut was_cut = false;
     for name in &names {

@@ -11,11 +11,13 @@ use std::io::{self, IoSlice};
 
 use crate::env::disk::{OpenMode, read_exact_at};
 use crate::storage::fault::{At, StorageError, synced, unless_full};
-use crate::storage::files::{Files, LOG};
+use crate::storage::files::{Files, LOG, parse};
 use crate::storage::log::{Log, files};
 use crate::types::Offset;
 
 const MARKER: &str = "tail-truncated";
+/// Exists while a segment is shortened and synced. Like any `.tmp` file, it is removed when the log is opened.
+const IN_PROGRESS: &str = "truncation.tmp";
 const PREFIX: &str = "truncated-";
 /// The most that is kept of one segment, from the point of truncation on.
 const KEPT_BYTES_MAX: u64 = 16 << 20;
@@ -64,6 +66,36 @@ pub(in crate::storage) fn mark(files: Files<'_>, is_marked: &mut bool) -> Result
     }
     let (disk, path) = (files.disk, files.dir.join(MARKER));
     unless_full(disk.open(&path, OpenMode::Create).and_then(|_| disk.sync_dir(files.dir)).at(&path))
+}
+
+/// Runs `truncate`, which shortens the last segment and syncs it, so that [`sync_if_interrupted`] notices a kill between the two.
+pub(in crate::storage) fn tracked<T>(
+    files: Files<'_>,
+    truncate: impl FnOnce() -> Result<T, StorageError>,
+) -> Result<T, StorageError> {
+    let path = files.dir.join(IN_PROGRESS);
+    let created = files.disk.open(&path, OpenMode::Create).map(drop).at(&path);
+    let is_created = created.is_ok();
+    unless_full(created)?;
+    let truncated = truncate()?;
+    if is_created {
+        files.disk.remove_file(&path).at(&path)?;
+    }
+    Ok(truncated)
+}
+
+/// Syncs the last segment if a killed process may have shortened it without a sync. A power loss would otherwise bring the old bytes back
+/// behind the next append, where they pass for corruption. `names` are the log's files, in order.
+pub(super) fn sync_if_interrupted(files: Files<'_>, names: &[String]) -> Result<(), StorageError> {
+    if !names.iter().any(|name| name == IN_PROGRESS || name == MARKER) {
+        return Ok(());
+    }
+    let Some((base, _)) =
+        names.iter().rev().filter_map(|name| parse(name)).find(|(_, suffix)| *suffix == LOG)
+    else {
+        return Ok(());
+    };
+    synced(files.open(base, LOG, OpenMode::Write)?.sync(), &files.path(base, LOG))
 }
 
 /// Copies the segment at `base` from `position` on into a file of its own, unless the disk is nearly full or the bytes are all zeros.
