@@ -121,24 +121,18 @@ impl OffsetMap {
 mod tests {
     use super::*;
 
-    fn hash(key: &[u8]) -> KeyHash {
-        let mut hasher = KeyHasher::default();
-        hasher.update(key);
-        hasher.finish()
-    }
-
     #[test]
     fn the_newest_offset_of_each_key_is_found() {
         let mut map = OffsetMap::new(1 << 20, 0.9, 10_000);
         for offset in 0..30_000i64 {
-            assert!(map.put(hash(&(offset % 10_000).to_be_bytes()), offset, drop));
+            assert!(map.put(KeyHash::of(&(offset % 10_000).to_be_bytes()), offset, drop));
         }
         assert_eq!(map.len(), 10_000);
         for key in 0..10_000i64 {
-            assert_eq!(map.get(hash(&key.to_be_bytes())), Some(20_000 + key));
-            assert_eq!(map.get(hash(&(-key - 1).to_be_bytes())), None);
+            assert_eq!(map.get(KeyHash::of(&key.to_be_bytes())), Some(20_000 + key));
+            assert_eq!(map.get(KeyHash::of(&(-key - 1).to_be_bytes())), None);
         }
-        assert_eq!(map.get(hash(b"")), None);
+        assert_eq!(map.get(KeyHash::of(b"")), None);
     }
 
     #[test]
@@ -146,14 +140,16 @@ mod tests {
         let sizes = [(24 * 100, 0.9), (24 * 100, 1.0), (0, 0.9), (24 * 3, 5.0), (500, f64::NAN)];
         for (bytes, load_factor) in sizes {
             let mut map = OffsetMap::new(bytes, load_factor, u64::MAX);
-            let fitting =
-                (0..1000i64).take_while(|key| map.put(hash(&key.to_be_bytes()), *key, drop)).count() as i64;
+            let fitting = (0..1000i64)
+                .take_while(|key| map.put(KeyHash::of(&key.to_be_bytes()), *key, drop))
+                .count() as i64;
             assert!((1..100).contains(&fitting), "{fitting}");
             assert!(
-                map.put(hash(&0i64.to_be_bytes()), 5000, drop) && !map.put(hash(b"one more"), 5001, drop)
+                map.put(KeyHash::of(&0i64.to_be_bytes()), 5000, drop)
+                    && !map.put(KeyHash::of(b"one more"), 5001, drop)
             );
-            assert_eq!(map.get(hash(&0i64.to_be_bytes())), Some(5000));
-            assert_eq!(map.get(hash(b"one more")), None);
+            assert_eq!(map.get(KeyHash::of(&0i64.to_be_bytes())), Some(5000));
+            assert_eq!(map.get(KeyHash::of(b"one more")), None);
         }
     }
 

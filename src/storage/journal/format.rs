@@ -30,9 +30,8 @@ pub(super) struct Header {
 /// Why a sector is not a header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum HeaderError {
-    /// It was never written.
-    Zeros,
-    Corrupt,
+    /// It is corrupt or was never written.
+    Invalid,
     /// A newer release wrote it.
     Version(u32),
 }
@@ -50,13 +49,10 @@ impl Header {
     }
 
     pub(super) fn decode(sector: &[u8; SECTOR]) -> Result<Header, HeaderError> {
-        if sector.iter().all(|&byte| byte == 0) {
-            return Err(HeaderError::Zeros);
-        }
         let (fields, mut crc) = sector.split_at(SECTOR - 4);
         let Some(mut fields) = fields.strip_prefix(MAGIC).filter(|_| crc32c::crc32c(fields) == crc.get_u32())
         else {
-            return Err(HeaderError::Corrupt);
+            return Err(HeaderError::Invalid);
         };
         match fields.get_u32() {
             VERSION => Ok(Header { salt: fields.get_u64(), generation: fields.get_u64() }),

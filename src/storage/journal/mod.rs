@@ -319,9 +319,8 @@ impl Journal {
         self.stall(&StorageError::Offline { path: self.dir.clone() });
         let mut state = self.state.lock();
         let newest = state.active.number;
-        let mut logs: Vec<_> = state.generations().flat_map(|generation| generation.logs.drain()).collect();
+        let logs = state.generations().flat_map(|generation| generation.logs.drain()).collect();
         drop(state);
-        logs.sort_by(|(a, _), (b, _)| a.cmp(b));
         sync_segments(logs)?;
         writer::remove(&*self.disk, &self.dir, newest)
     }

@@ -4,7 +4,7 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::format::{HEADERS_BYTES, Header, frame_bytes};
+use super::format::{HEADERS_BYTES, Header, SECTOR, frame_bytes};
 use crate::config::directories::set_journal_guard;
 use crate::env::disk::OpenMode;
 use crate::env::{Disk, File};
@@ -12,10 +12,11 @@ use crate::storage::fault::{At, StorageError, synced, unless_full};
 
 /// A file grows by zeros in steps of at most this size. Syncing an overwrite is about twice as fast as syncing an append, which also
 /// has to store the new length and blocks.
-const GROWTH_BYTES_MAX: usize = 256 << 10;
+const GROWTH_BYTES_MAX: usize = 128 << 10;
 /// Replay may need a new block for each log, however little it writes there.
 const BLOCK_BYTES: u64 = 4096;
-static ZEROS: [u8; GROWTH_BYTES_MAX] = [0; GROWTH_BYTES_MAX];
+/// The rest of a frame's last sector, and one step of growth.
+static ZEROS: [u8; SECTOR + GROWTH_BYTES_MAX] = [0; SECTOR + GROWTH_BYTES_MAX];
 
 /// The file that holds a generation. Consecutive generations alternate between two. No partition's directory can have such a name.
 pub(super) fn path_of(dir: &Path, generation: u64) -> PathBuf {
@@ -45,7 +46,7 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn new(disk: Arc<dyn Disk>, dir: PathBuf, salt: u64, file_bytes: u64) -> Writer {
-        let growth_bytes = (file_bytes / 8).clamp(1, GROWTH_BYTES_MAX as u64 / 2);
+        let growth_bytes = (file_bytes / 8).clamp(1, GROWTH_BYTES_MAX as u64);
         Writer { disk, dir, salt, growth_bytes, files: None, sequence: 0 }
     }
 

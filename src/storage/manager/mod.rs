@@ -46,7 +46,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::dir::{DirNews, LogDir};
+use super::dir::{DirNews, LogDir, SYNCED_ONE_BY_ONE_MAX};
 use super::fault::StorageError;
 use super::files::{Files, LOG};
 use super::log::Log;
@@ -86,7 +86,7 @@ impl Default for ManagerConfig {
             retention_interval_ms: 300_000,
             initial_delay_ms: 30_000,
             points_per_second: 1000,
-            synced_one_by_one_max: 64,
+            synced_one_by_one_max: SYNCED_ONE_BY_ONE_MAX,
         }
     }
 }
