@@ -38,6 +38,7 @@ pub mod metadata;
 pub mod storage;
 
 pub mod security;
+pub(crate) mod tiered;
 
 pub mod client;
 

@@ -16,11 +16,13 @@ mod log_dirs;
 mod maintenance;
 mod monitoring;
 mod quorum_part;
+mod remote_log_client;
 mod security;
 mod share_upkeep;
 #[cfg(test)]
 #[path = "node/fixture_test.rs"]
 mod test_node;
+mod tiering;
 mod txn_work;
 mod voter_life;
 
@@ -50,6 +52,7 @@ use crate::config::{BrokerConfig, Endpoint, Layers, Setup};
 use crate::controller::command::BrokerRegistration;
 use crate::controller::liveness::LEASE_ALONE_MS;
 use crate::controller::{ActiveController, ControllerError};
+use crate::coordinator::remote_log::RemoteLogShard;
 use crate::coordinator::runtime::Coordinator;
 use crate::coordinator::share::ShareShard;
 use crate::env::Env;
@@ -123,6 +126,7 @@ pub struct Node {
     life: Option<BrokerLife>,
     quorum: Quorum,
     logs: Arc<LogManager>,
+    remote_logs: Arc<Coordinator<RemoteLogShard>>,
     reception: Reception,
     monitoring: Monitoring,
     /// Where clients reach it, with the ports that were really bound.
@@ -202,6 +206,8 @@ impl Node {
             refusals: RateLimit::new(REFUSALS_PER_SECOND),
             repeats: Repeats::default(),
         });
+        let remote_logs = coordinators::start_remote_logs(env, &config);
+        Box::pin(tiering::attach(env, &broker, &remote_logs)).await;
         dynamic_config::follow_replication(env, changes.clone(), &replicas);
         broker.txn_verifier.coordinate_here(in_process(&broker));
         security::follow_key_stores(env, &security, &changes);
@@ -258,6 +264,8 @@ impl Node {
             recover_logs(env, &logs, publisher.image(), &layers).await;
             leadership::start(&to_brokers, &broker, begun.epoch);
             come_to_life(&publisher, &broker, begun.epoch, env.seeds.rng());
+            coordinators::subscribe_remote_logs(&publisher, &broker, &remote_logs);
+            tiering::start(&broker, &remote_logs);
             maintenance::start(env, &config, &layers, &replicas);
             let states = share_upkeep::keep_share_states_short(Arc::clone(&broker));
             env.tasks.spawn("share state upkeep", states);
@@ -272,6 +280,7 @@ impl Node {
             life,
             quorum,
             logs,
+            remote_logs,
             reception,
             monitoring,
             endpoints: advertised,
@@ -368,7 +377,7 @@ impl Node {
         {
             life.leave(deadline.max(Instant::now() + STOP_SIGNING_OFF)).await;
         }
-        coordinators::stop(&self.broker);
+        coordinators::stop(&self.broker, &self.remote_logs);
         self.quorum.stop().await;
         let epoch: BrokerEpoch = self.life.as_ref().map_or(-1, |life| life.epoch);
         let (logs, replicas) = (Arc::clone(&self.logs), Arc::clone(&self.broker.replicas));

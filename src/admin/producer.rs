@@ -16,7 +16,7 @@ use super::{AdminClient, AdminError, KafkaError, Target};
 use crate::env::Env;
 use crate::schema::api::produce_request::{PartitionProduceData, TopicProduceData};
 use crate::schema::api::{InitProducerIdRequest, ProduceRequest};
-use crate::types::{ErrorCode, NodeId, ProducerEpoch, ProducerId, TopicPartition};
+use crate::types::{ErrorCode, NodeId, ProducerEpoch, ProducerId, TopicPartition, murmur2};
 use crate::wire::compress::{Codec, Compression};
 use crate::wire::records::BatchBuilder;
 
@@ -273,20 +273,4 @@ impl<'a> Producer<'a> {
         queue.in_flight = None;
         Ok(())
     }
-}
-
-/// The hash of Kafka's default partitioner.
-fn murmur2(data: &[u8]) -> u32 {
-    const M: u32 = 0x5bd1_e995;
-    let mut hash = 0x9747_b28c ^ data.len() as u32;
-    let (words, tail) = data.as_chunks::<4>();
-    for word in words {
-        let k = u32::from_le_bytes(*word).wrapping_mul(M);
-        hash = hash.wrapping_mul(M) ^ (k ^ (k >> 24)).wrapping_mul(M);
-    }
-    if !tail.is_empty() {
-        hash = (hash ^ tail.iter().rev().fold(0, |word, byte| word << 8 | u32::from(*byte))).wrapping_mul(M);
-    }
-    hash = (hash ^ (hash >> 13)).wrapping_mul(M);
-    hash ^ (hash >> 15)
 }

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::RequestContext;
 use super::forwarding::forward_part;
 use super::mutation_quota::charge_auto_creation;
+use crate::config::remote_storage::metadata_topic_setting;
 use crate::config::{BrokerConfig, Layers};
 use crate::controller::Asker;
 use crate::controller::command::{ApiError, Command, NewTopic, Reply};
@@ -17,7 +18,8 @@ use crate::controller::decide::topics::invalid_name;
 use crate::controller::remote::topics::{create_reply, create_request};
 use crate::coordinator::routing::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::schema::api::CreateTopicsRequest;
-use crate::types::ErrorCode;
+use crate::tiered::METADATA_TOPIC;
+use crate::types::{ErrorCode, Ms};
 
 /// How long a client that asks for a topic is kept waiting for it to be made. It repeats the request anyway.
 const WAIT: Duration = Duration::from_secs(5);
@@ -133,6 +135,11 @@ fn remedy(topic: &str, refusal: ErrorCode) -> String {
     format!(" Start more brokers, or lower {key}.")
 }
 
+/// The definition of `__remote_log_metadata`.
+pub(crate) fn remote_log_metadata_topic(config: &BrokerConfig, layers: &Layers) -> NewTopic {
+    new_topic(config, layers, METADATA_TOPIC)
+}
+
 /// What a topic is to be that is made on first use. `layers` are what `config` was made of.
 fn new_topic(config: &BrokerConfig, layers: &Layers, name: &str) -> NewTopic {
     let (partitions, replication_factor, configs) = match name {
@@ -169,6 +176,24 @@ fn new_topic(config: &BrokerConfig, layers: &Layers, name: &str) -> NewTopic {
                 ("segment.bytes", config.share_coordinator_state_topic_segment_bytes.to_string()),
             ],
         ),
+        METADATA_TOPIC => {
+            // An invalid setting has disabled tiered storage and is in the log.
+            let replicas = metadata_topic_setting(layers, "replication.factor").ok().flatten();
+            let replicas = replicas.unwrap_or(config.offsets_topic_replication_factor);
+            let min_isr: i16 = metadata_topic_setting(layers, "min.isr").ok().flatten().unwrap_or(2);
+            let retention_ms: Ms =
+                metadata_topic_setting(layers, "retention.ms").ok().flatten().unwrap_or(-1);
+            let configs = vec![
+                ("cleanup.policy", "delete".to_owned()),
+                // Local segments are deleted on the strength of these records, so they are synced in every durability mode.
+                ("flush.messages", "1".to_owned()),
+                ("min.insync.replicas", min_isr.min(replicas).max(1).to_string()),
+                ("retention.bytes", "-1".to_owned()),
+                ("retention.ms", retention_ms.to_string()),
+                ("unclean.leader.election.enable", "false".to_owned()),
+            ];
+            (metadata_topic_setting(layers, "num.partitions").ok().flatten().unwrap_or(50), replicas, configs)
+        }
         _ => {
             // What this broker's file does not say, that of the active controller does.
             let is_said = |key: &str| layers.file_value(key).is_some();

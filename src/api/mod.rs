@@ -46,6 +46,7 @@ use std::pin::Pin;
 use bytes::Bytes;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
 
+pub(crate) use auto_create::remote_log_metadata_topic;
 pub use large_requests::LargeRequests;
 pub use producer_ids::ProducerIdStock;
 pub use rate_limit::RateLimit;

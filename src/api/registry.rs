@@ -26,8 +26,8 @@ use super::cluster::{
 use super::completion::Observation;
 use super::configs::{AlterConfigs, DescribeConfigs, IncrementalAlterConfigs, ListConfigResources};
 use super::data::{
-    DeleteRecords, DescribeLag, DescribeProducers, Fetch, ListOffsets, OffsetForLeaderEpoch, Produce,
-    ReplicaSynced,
+    DeleteRecords, DescribeLag, DescribeProducers, Fetch, ListOffsets, LocalStart, OffsetForLeaderEpoch,
+    Produce, RemoteLog, ReplicaSynced,
 };
 use super::groups::{
     ConsumerGroupDescribe, ConsumerGroupHeartbeat, DeleteGroups, DescribeGroups, FindCoordinator, Heartbeat,
@@ -184,6 +184,8 @@ pub static PRIVATE: &[Entry] = &[
     entry::<RaftTransferLeader>(),
     entry::<ReplicaSynced>(),
     entry::<DescribeLag>(),
+    entry::<RemoteLog>(),
+    entry::<LocalStart>(),
 ];
 
 /// Every other API of Kafka, and why it is not served.

@@ -151,7 +151,10 @@ impl Written {
     pub(super) fn push_file(&mut self, buffer: &mut BytesMut, slice: FileSlice) {
         self.push_memory(buffer);
         self.bytes += u64::from(slice.len);
-        self.parts.push(Part::File(slice));
+        self.parts.push(match slice.file.in_memory() {
+            Some(bytes) => Part::Bytes(bytes.slice(slice.position as usize..).slice(..slice.len as usize)),
+            None => Part::File(slice),
+        });
     }
 
     fn push_memory(&mut self, buffer: &mut BytesMut) {

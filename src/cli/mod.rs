@@ -33,6 +33,7 @@ use crate::config::broker::{self, security_check, split_listener_prefix};
 use crate::config::encoding::find_directories;
 use crate::config::file::{self, FileError, Outside};
 use crate::config::property::one_line;
+use crate::config::remote_storage;
 use crate::config::{BrokerConfig, ConfigError, Layers, Props};
 use crate::env::{Env, IoBackend};
 use crate::types::uuid_to_base64;
@@ -340,7 +341,9 @@ pub(crate) fn warnings(props: &Props) -> Vec<String> {
                     let advice = "end each line of a PEM value but the last with a backslash";
                     warnings
                         .push(format!("A line of Base64 text in the configuration has no effect: {advice}."));
-                } else if !key.starts_with("config.providers.") {
+                } else if !key.starts_with("config.providers.")
+                    && !remote_storage::is_prefixed_key(props, key)
+                {
                     warnings.push(format!("Unknown configuration {shown} has no effect."));
                 }
             }

@@ -21,6 +21,7 @@ use crate::config::broker::security_check;
 use crate::config::directories::{DirectoryError, Ensemble, MetaProperties, is_untouched, new_directory_id};
 use crate::config::endpoint::split_host_port;
 use crate::config::property::split_list;
+use crate::config::remote_storage;
 use crate::config::{BrokerConfig, Endpoint, Layers, LogDirectory, Props, Setup, system_properties};
 use crate::env::disk::OpenMode;
 use crate::env::{Disk, Env, Tasks, Threads, open_files};
@@ -203,6 +204,7 @@ pub(super) fn assemble(
     let layers = Layers::new(props).with_system_properties(system).with_environment(environment);
     let mut config = BrokerConfig::new(&layers)?;
     let security_warnings = security_check::check_file(&layers, &config, stated)?;
+    remote_storage::check_url(&layers)?;
     let mut warnings = warnings(stated);
     warnings.extend(security_warnings);
     warnings.extend(advertise_own_name(env, &mut config)?);

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use super::broker::security_check;
 use super::layers::{Layers, Props};
 use super::property::{ConfigError, Kind, Property, Update, Value, one_line, split_list};
-use super::{broker, client_metrics, group, topic};
+use super::{broker, client_metrics, group, remote_storage, topic};
 use crate::types::ErrorCode;
 
 /// Bytes of a value, or of its key, at most: Kafka's records and older answers of DescribeConfigs have no room for more.
@@ -143,7 +143,8 @@ pub fn validate(
         Resource::Topic => {
             let mut asked = next.clone();
             asked.retain(|key, text| topic::property(key).is_some() || current.get(key) != Some(&*text));
-            validate_topic(layers, &asked)
+            validate_topic(layers, &asked)?;
+            remote_storage::validate_change(current, next)
         }
         Resource::Broker | Resource::AllBrokers => {
             validate_broker_keys(resource, current, next)?;
@@ -184,7 +185,7 @@ pub fn validate_topic(layers: &Layers, own: &Props) -> Result<(), ConfigError> {
                 .to_owned(),
         ));
     }
-    Ok(())
+    remote_storage::validate_topic(layers, own)
 }
 
 /// Checks the settings that a broker is to have, or all brokers, each by itself: that is all that one can say who does not

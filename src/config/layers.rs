@@ -229,6 +229,16 @@ impl Layers {
         self.file.get(key).map(String::as_str)
     }
 
+    /// Everything that the file and the command line set.
+    pub(super) fn file_entries(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.file.iter().map(|(key, value)| (key.as_str(), value.as_str()))
+    }
+
+    /// The process's environment variables.
+    pub(super) fn environment(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.environment.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
     /// Keys that have a dynamic value, for this broker or for all.
     pub fn dynamic_keys(&self) -> BTreeSet<&str> {
         self.broker.keys().chain(self.cluster.keys()).map(String::as_str).collect()
@@ -324,6 +334,10 @@ impl Layers {
 
     /// What a topic with these settings of its own obeys on this broker.
     pub fn topic(&self, own: &Props) -> TopicConfig {
+        TopicConfig::from_values(&self.topic_values(own))
+    }
+
+    pub(super) fn topic_values(&self, own: &Props) -> Values {
         let mut values = Values::of(TOPIC_PROPERTIES, own);
         for property in TOPIC_PROPERTIES {
             let stated = own.get(property.name);
@@ -332,7 +346,7 @@ impl Layers {
                 values.set(property.name, kept.unwrap_or_else(|| self.topic_fallback(property)));
             }
         }
-        TopicConfig::from_values(&values)
+        values
     }
 
     /// DescribeConfigs of this broker, ordered by name: every documented key, and of the internal and unknown ones those that

@@ -20,6 +20,7 @@ pub(crate) mod http;
 pub mod layers;
 pub mod property;
 mod providers;
+pub(crate) mod remote_storage;
 pub mod setup;
 pub(crate) mod system_properties;
 #[cfg(test)]

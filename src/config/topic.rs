@@ -9,8 +9,6 @@ use super::property::{ConfigError, Property, properties};
 use super::values::Values;
 use crate::types::Ms;
 
-const TIERED: &str = "tiered storage is not implemented";
-
 properties! {
     /// Every key of the resource type TOPIC, ordered by name.
     pub TOPIC_PROPERTIES;
@@ -49,9 +47,9 @@ properties! {
     /// Replicas that are throttled on the leader side.
     "leader.replication.throttled.replicas", List, Is(""), ThrottledReplicas, ClusterWide;
     /// Bytes of a tiered partition kept on local disk; -2 means `retention.bytes`.
-    "local.retention.bytes", Long, Is("-2"), AtLeast(-2), ClusterWide, ignored: TIERED;
+    "local.retention.bytes", Long, Is("-2"), AtLeast(-2), ClusterWide;
     /// How long data of a tiered partition is kept on local disk; -2 means `retention.ms`.
-    "local.retention.ms", Long, Is("-2"), AtLeast(-2), ClusterWide, ignored: TIERED;
+    "local.retention.ms", Long, Is("-2"), AtLeast(-2), ClusterWide;
     /// Maximum time that a record stays ineligible for compaction.
     "max.compaction.lag.ms", Long, Is("9223372036854775807"), AtLeast(1), ClusterWide;
     /// Maximum size of a record batch after decompression.
@@ -72,16 +70,16 @@ properties! {
     "min.insync.replicas", Int, Is("1"), AtLeast(1), ClusterWide;
     /// Whether segment files are preallocated.
     "preallocate", Boolean, Is("false"), Any, ClusterWide;
-    /// Bytes of rolled segments that may wait before they are copied to remote storage.
-    "remote.copy.lag.bytes", Long, Is("-1"), AtLeast(-1), ClusterWide, ignored: TIERED;
-    /// How long a rolled segment may wait before it is copied to remote storage.
-    "remote.copy.lag.ms", Long, Is("0"), AtLeast(-1), ClusterWide, ignored: TIERED;
+    /// Delays the upload of a rolled segment until this many bytes follow it; -1 means `local.retention.bytes`. Either lag makes it due.
+    "remote.copy.lag.bytes", Long, Is("-1"), AtLeast(-1), ClusterWide;
+    /// Delays the upload of a rolled segment until it has this age; 0 uploads it at once, and -1 means `local.retention.ms`.
+    "remote.copy.lag.ms", Long, Is("0"), AtLeast(-1), ClusterWide;
     /// Stops copying to remote storage and leaves what is there readable.
-    "remote.log.copy.disable", Boolean, Is("false"), Any, ClusterWide, ignored: TIERED;
-    /// Deletes what is in remote storage when tiering is switched off.
-    "remote.log.delete.on.disable", Boolean, Is("false"), Any, ClusterWide, ignored: TIERED;
+    "remote.log.copy.disable", Boolean, Is("false"), Any, ClusterWide;
+    /// Must be true to turn `remote.storage.enable` off, which deletes the records that are only in remote storage.
+    "remote.log.delete.on.disable", Boolean, Is("false"), Any, ClusterWide;
     /// Whether rolled segments go to remote storage.
-    "remote.storage.enable", Boolean, Is("false"), Any, ClusterWide, ignored: TIERED;
+    "remote.storage.enable", Boolean, Is("false"), Any, ClusterWide;
     /// Partition size above which the oldest segments are deleted; -1 for no limit.
     "retention.bytes", Long, Is("-1"), Any, ClusterWide;
     /// How long records are retained, in milliseconds; -1 for no limit.

@@ -146,6 +146,11 @@ pub trait File: Send + Sync + fmt::Debug {
     /// The descriptor, for `sendfile`; `None` in the simulator.
     fn as_fd(&self) -> Option<BorrowedFd<'_>>;
 
+    /// The content of a file that exists only in memory, so that it can be sent without a copy.
+    fn in_memory(&self) -> Option<bytes::Bytes> {
+        None
+    }
+
     /// True if the file has no bytes.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)

@@ -8,7 +8,10 @@ use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::BorrowedFd;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
+
+use super::object_store::{Bucket, ObjectStore};
 
 /// A boxed future.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -37,6 +40,11 @@ pub trait Net: Send + Sync {
     /// The name by which others find this machine; `None` where its own name has no address. May wait for a name server.
     fn own_name(&self) -> Option<String> {
         None
+    }
+    /// A client for a bucket on this network. It sends no request yet, but may block to read certificates and credentials.
+    fn object_store(&self, bucket: &Bucket) -> io::Result<Arc<dyn ObjectStore>> {
+        let _: &Bucket = bucket;
+        Err(io::Error::new(io::ErrorKind::Unsupported, "this network has no object stores"))
     }
 }
 

@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 use super::backend::IoBackend;
 use super::names::Names;
 use super::net::{BoxFuture, Conn, Listener, Net};
+use super::object_store::{Bucket, ObjectStore};
 use super::open_files::first_spare;
 
 /// How many connections may wait to be accepted; the kernel's own limit (`somaxconn`) caps it.
@@ -99,6 +100,10 @@ struct OsListener {
 struct OsConn(TcpStream, SocketAddr, IoBackend);
 
 impl Net for OsNet {
+    fn object_store(&self, bucket: &Bucket) -> io::Result<std::sync::Arc<dyn ObjectStore>> {
+        super::os_object_store::connect(bucket)
+    }
+
     fn listen<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             if host.eq_ignore_ascii_case("localhost") {

@@ -176,6 +176,10 @@ async fn cluster_problems(broker: &Broker) -> Vec<Reason> {
                 .push(reason("log_directory_full", format!("Log directory {path} of node {node} is full")));
         }
     }
+    let node = broker.config.node_id;
+    reasons.extend(
+        broker.replicas.tiering_problem().map(|why| reason("remote_storage", format!("Node {node}: {why}"))),
+    );
     reasons
 }
 

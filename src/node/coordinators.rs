@@ -16,6 +16,7 @@ use crate::coordinator::group::shard::GroupShard;
 use crate::coordinator::group::share::ShareGroupConfigs;
 use crate::coordinator::group::streams::StreamsConfigs;
 use crate::coordinator::led_partition::LedPartition;
+use crate::coordinator::remote_log::RemoteLogShard;
 use crate::coordinator::routing::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::coordinator::runtime::{Coordinator, Settings};
 use crate::coordinator::shard::Shard;
@@ -24,6 +25,7 @@ use crate::coordinator::txn::{TxnConfigs, TxnShard};
 use crate::env::Env;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::quorum::Publisher;
+use crate::tiered::METADATA_TOPIC;
 use crate::types::{LeaderEpoch, Ms, PartitionIndex, Rng};
 use crate::wire::compress::{Codec, Compression};
 
@@ -31,6 +33,8 @@ use crate::wire::compress::{Codec, Compression};
 const QUEUE: usize = 4096;
 /// How long a record of a transaction may wait for the replicas. Kafka gives it `request.timeout.ms` of brokers.
 const TXN_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a record of `__remote_log_metadata` may wait for the replicas. Its writer retries.
+const REMOTE_LOG_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait before a failed load is tried again.
 const LOAD_RETRY: Duration = Duration::from_millis(500);
 
@@ -108,6 +112,33 @@ pub(super) fn start_transactions(env: &Env, config: &BrokerConfig) -> Arc<Coordi
         wait_ms: config.add_partitions_to_txn_retry_backoff_max_ms.into(),
     };
     Coordinator::new(env, settings, Arc::new(transactions), MetadataImage::empty())
+}
+
+/// The coordinator of remote segment metadata, which leads nothing yet.
+pub(super) fn start_remote_logs(env: &Env, config: &BrokerConfig) -> Arc<Coordinator<RemoteLogShard>> {
+    let settings = Settings {
+        name: "remote log metadata coordinator",
+        queue: QUEUE,
+        write_timeout: REMOTE_LOG_WRITE_TIMEOUT,
+        compression: Compression::new(Codec::None),
+        load_chunk_bytes: config.offsets_load_buffer_size,
+        load_retry: LOAD_RETRY,
+    };
+    Coordinator::new(env, settings, Arc::new(config.node_id), MetadataImage::empty())
+}
+
+/// Follows the leadership of `__remote_log_metadata`. A broker with tiered storage off does so too, because others may have it on.
+pub(super) fn subscribe_remote_logs(
+    publisher: &Publisher,
+    broker: &Arc<Broker>,
+    coordinator: &Arc<Coordinator<RemoteLogShard>>,
+) {
+    let (broker, coordinator) = (Arc::clone(broker), Arc::clone(coordinator));
+    publisher.subscribe(Box::new(move |delta, image| {
+        if image.topics().get(METADATA_TOPIC).is_some() || !coordinator.partitions().is_empty() {
+            follow(&broker, &coordinator, METADATA_TOPIC, &Arc::new(delta.clone()), image, |_, _, _| {});
+        }
+    }));
 }
 
 fn bounded([value, min, max]: [i64; 3]) -> Bounded {
@@ -220,7 +251,8 @@ fn resign_all<S: Shard>(coordinator: &Coordinator<S>) {
 }
 
 /// Ends every coordinator: their partitions are about to be closed.
-pub(super) fn stop(broker: &Broker) {
+pub(super) fn stop(broker: &Broker, remote_logs: &Coordinator<RemoteLogShard>) {
+    resign_all(remote_logs);
     broker.share.stop();
     resign_all(&broker.groups);
     resign_all(&broker.transactions);

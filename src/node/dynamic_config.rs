@@ -106,6 +106,9 @@ pub(super) fn follow_replication(
             );
             replicas.set_move_rate(rate("replica.alter.log.dirs.io.max.bytes.per.second"));
             replicas.set_fetchers(usize::try_from(now.number("num.replica.fetchers")).unwrap_or(1));
+            if let Some(tiering) = replicas.tiering() {
+                tiering.configure(&now, replicas.now());
+            }
             replicas.logs().cordon(|dir| is_cordoned(&now, dir));
             if layers.changed().await.is_err() {
                 return;

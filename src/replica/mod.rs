@@ -9,9 +9,12 @@
 //! - `partition`: one partition, its log and its lock, whoever leads it.
 //! - `leading`: what is done for followers. What a leader concludes from them is [`leader`], pure.
 //! - `following`: how records are copied from leaders. What a follower does next is [`follower`], pure.
+//! - `fetch_plan`: the reads of one fetch.
+//! - `tiering`: uploads to remote storage, and reads from it.
 //! - `upkeep`: what replicas need besides: retention, compaction, repair, moves to other disks.
 
 mod decompression;
+mod fetch_plan;
 mod following;
 mod journal_syncer;
 mod lanes;
@@ -27,9 +30,11 @@ mod stats;
 #[path = "fixture_test.rs"]
 mod test_cluster;
 mod throttle;
+mod tiering;
 mod upkeep;
 
 pub(crate) use decompression::{INLINE_BYTES_MAX, MEDIUM_BYTES_MAX};
+pub(crate) use fetch_plan::{FetchClient, FetchPlan, FetchReads, FetchTarget};
 pub use following::fetcher::{Endpoints, FetcherSettings};
 pub use following::leader_endpoint::{
     Asked, BoundsAnswer, EndpointError, FetchedFrom, FetchedPartition, FollowerFetchAnswer,
@@ -57,6 +62,9 @@ pub use roles::SettingsOf;
 pub use settings::PartitionSettings;
 pub(crate) use stats::Traffic;
 pub use throttle::UNLIMITED as UNLIMITED_RATE;
+pub(crate) use tiering::{
+    Activity, RemoteLogMetadata, TierOffset, Tiering, TieringError, TieringStatus, TopicTieringStatus,
+};
 pub use upkeep::assignments::AssignReplicasToDirs;
 pub use upkeep::cleaner::CleanerSettings;
 pub use upkeep::damage::Reader;

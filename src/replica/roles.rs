@@ -93,8 +93,14 @@ impl ReplicaManager {
                     Slot::Damaged
                 }
                 (Some(Slot::Elsewhere | Slot::Damaged) | None, true) => {
-                    let settings = settings.get_or_insert_with(|| (self.settings_of)(image, &topic.name));
-                    self.open(topic, index, registration, settings)
+                    let (settings, tiering) = settings.get_or_insert_with(|| {
+                        ((self.settings_of)(image, &topic.name), self.topic_tiering(image, &topic.name))
+                    });
+                    let slot = self.open(topic, index, registration, settings);
+                    if let Slot::Here(partition) = &slot {
+                        partition.set_tiering(*tiering);
+                    }
+                    slot
                 }
                 (Some(Slot::Here(partition)), false) => {
                     left.push(Arc::clone(partition));
@@ -317,8 +323,10 @@ impl ReplicaManager {
         };
         for topic in topics {
             let settings = (self.settings_of)(image, &topic.name);
+            let tiering = self.topic_tiering(image, &topic.name);
             for partition in topic.iter() {
                 partition.set_settings(settings.clone());
+                partition.set_tiering(tiering);
             }
         }
     }

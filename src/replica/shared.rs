@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use tokio::time::Instant;
@@ -18,9 +18,10 @@ use super::manager::ReplicaManager;
 use super::partition::Partition;
 use super::stats::ReplicaStats;
 use super::throttle::Throttles;
+use super::tiering::Tiering;
 use super::upkeep::assignments::Assignments;
 use super::upkeep::tail_recovery::TailRecoveries;
-use crate::env::Env;
+use crate::env::{Env, Tasks};
 use crate::metadata::Brokers;
 use crate::storage::dir::LogDir;
 use crate::types::{BrokerEpoch, Ms, NodeId};
@@ -63,6 +64,8 @@ pub(super) struct Shared {
     /// Partitions that compare log ends before they lead.
     pub(super) tail_recoveries: TailRecoveries,
     pub(super) stats: ReplicaStats,
+    pub(super) tiering: OnceLock<Arc<Tiering>>,
+    pub(super) tasks: Tasks,
     lag_ms_max: AtomicI64,
     started: Instant,
 }
@@ -96,6 +99,8 @@ impl Shared {
             verifier: Lanes::new(tasks.clone(), "verifier", VERIFIER_LANES, Partition::verify_requested),
             tail_recoveries: TailRecoveries::default(),
             stats: ReplicaStats::new(dirs),
+            tiering: OnceLock::new(),
+            tasks: tasks.clone(),
             lag_ms_max: AtomicI64::new(LAG_MS_MAX),
             started: Instant::now(),
         })

@@ -74,7 +74,7 @@ impl Default for Quota {
 
 impl Quota {
     /// A new rate holds from now on, with a second's worth in stock.
-    fn set(&self, rate: i64, now: Ms) {
+    pub(super) fn set(&self, rate: i64, now: Ms) {
         if self.rate.swap(rate.max(0), Ordering::AcqRel) != rate.max(0) {
             *self.bucket.lock() = Bucket::full(rate.max(0), now);
         }

@@ -182,7 +182,12 @@ impl DeadLetters {
         bytes_max: usize,
     ) -> (BTreeMap<Offset, Bytes>, Offset) {
         let source = Arc::clone(partition);
+        let remote =
+            Box::pin(partition.read_remote_batches(from, COPY_BYTES as usize)).await.unwrap_or_default();
         let read = self.tasks.run_blocking(move || {
+            if !remote.is_empty() {
+                return remote.to_vec();
+            }
             let read = source.read(&Read {
                 offset: from,
                 bytes_max: COPY_BYTES,

@@ -18,9 +18,11 @@ use crate::config::property::ShareOffsetReset;
 use crate::coordinator::share::ShareKey;
 use crate::env::clock::at_or_never;
 use crate::env::net::BoxFuture;
-use crate::replica::{FetchWaiter, Isolation, OffsetQuery, Partition, WaitingFetches};
+use crate::replica::{FetchWaiter, Isolation, OffsetAsker, OffsetQuery, Partition, WaitingFetches};
 use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset};
 
+/// How long the search for a group's first offset may wait for remote storage.
+const REMOTE_SEARCH_MAX: std::time::Duration = std::time::Duration::from_secs(30);
 /// How long after a write that failed the next one begins.
 const WRITE_AGAIN: Duration = Duration::from_millis(500);
 /// How long after a load that failed the next one begins.
@@ -318,6 +320,19 @@ impl SharePartition {
         };
         self.partition.settled().await;
         let (partition, epoch) = (Arc::clone(&self.partition), self.leader_epoch());
+        let is_remote_search = query.reads_the_disk() && partition.is_tiered();
+        if is_remote_search {
+            let search = partition.search_offset(
+                OffsetAsker::Consumer,
+                query,
+                epoch,
+                Instant::now() + REMOTE_SEARCH_MAX,
+            );
+            if let Some(at) = Box::pin(search).await? {
+                return Ok(at.offset);
+            }
+        }
+        let query = if is_remote_search { latest } else { query };
         let look_up = move || match partition.find_offset(query, epoch)? {
             Some(at) => Ok(Some(at)),
             None => partition.find_offset(latest, epoch),

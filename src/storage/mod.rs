@@ -50,7 +50,8 @@ pub use log::{
     AppendBy, AppendError, AppendInfo, Checked, Cold, IndexJob, IndexMade, Log, Missing, ReadOutcome,
     SegmentCheck, SyncDone, SyncJob, TimestampFound, TxnIndexJob, TxnIndexMade, WaitsFor,
 };
-pub(crate) use log::{Integrity, LogRead, VerifyJob};
+pub(crate) use log::{Integrity, LocalSegment, LocalStart, LogRead, SegmentExport, VerifyJob};
+pub(crate) use manager::REMOTE_STORAGE_DIR;
 pub use manager::{
     ConfigOf, Damage, Due, Examined, Manager, ManagerConfig, RecoveryProgress, Retired, StoppedDir,
 };

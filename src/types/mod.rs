@@ -5,6 +5,7 @@
 mod allowance;
 mod error_code;
 mod ids;
+mod murmur2;
 mod planted;
 mod rng;
 mod transaction_version;
@@ -15,7 +16,8 @@ pub use ids::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicName,
     TopicPartition, uuid_from_base64, uuid_to_base64,
 };
-pub use planted::Bug;
+pub(crate) use murmur2::murmur2;
+pub use planted::{Bug, TieringBug};
 pub use rng::Rng;
 pub use transaction_version::TransactionVersion;
 

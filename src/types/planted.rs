@@ -72,7 +72,38 @@ impl Bug {
     }
 }
 
+/// A bug of tiered storage that can be planted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum TieringBug {
+    /// The leader deletes a local segment before `__remote_log_metadata` records its upload.
+    DeletesBeforeRecorded,
+    /// `retention.bytes` counts a segment that is in both tiers twice (KAFKA-20732).
+    CountsBothTiers,
+}
+
+impl TieringBug {
+    /// True if this bug is planted in what runs on the calling thread.
+    #[cfg(any(test, feature = "sim"))]
+    pub(crate) fn is_planted(self) -> bool {
+        PLANTED_IN_TIERING.get() == Some(self)
+    }
+
+    #[cfg(not(any(test, feature = "sim")))]
+    #[inline(always)]
+    pub(crate) fn is_planted(self) -> bool {
+        false
+    }
+
+    /// Plants a bug, or none, in all that runs on the calling thread from now on.
+    #[cfg(any(test, feature = "sim"))]
+    pub fn plant(bug: Option<TieringBug>) {
+        PLANTED_IN_TIERING.set(bug);
+    }
+}
+
 #[cfg(any(test, feature = "sim"))]
 thread_local! {
+    static PLANTED_IN_TIERING: std::cell::Cell<Option<TieringBug>> = const { std::cell::Cell::new(None) };
     static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }

@@ -77,6 +77,8 @@ pub const PRIVATE_APIS: &[ApiVersion] = &[
     private(10_003, "RaftTransferLeader"),
     private(10_010, "ReplicaSynced"),
     private(10_011, "DescribeLag"),
+    private(10_012, "RemoteLog"),
+    private(10_013, "LocalStart"),
 ];
 
 macro_rules! apis {

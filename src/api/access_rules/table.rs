@@ -6,7 +6,7 @@ use super::Denial::{self, Each, Next, Omitted, Other, Whole};
 use super::{AccessRule, Check};
 use crate::api::Response;
 use crate::schema::api;
-use crate::schema::messages::{describe_lag, raft, replica_synced};
+use crate::schema::messages::{describe_lag, raft, remote_log, replica_synced};
 use crate::security::acl::Operation::{
     self, Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
     DescribeTokens, IdempotentWrite, Read, Write,
@@ -340,4 +340,6 @@ pub(super) const RULES: &[AccessRule] = &[
     nodes_only!(raft::RaftTransferLeaderRequest),
     nodes_only!(replica_synced::ReplicaSyncedRequest),
     nodes_only!(describe_lag::DescribeLagRequest),
+    nodes_only!(remote_log::RemoteLogRequest),
+    nodes_only!(remote_log::LocalStartRequest),
 ];

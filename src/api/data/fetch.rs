@@ -12,15 +12,13 @@ use super::access::check_topic;
 use super::fetch_outcome;
 use super::fetch_response::{self, NODE_ENDPOINTS_FROM, NodeEndpoint, TopicAnswer};
 use crate::api::{Answer, On, RequestContext, Response, Served, Wait};
-use crate::env::net::BoxFuture;
 use crate::replica::fetch_session::{FetchKey, Fetcher, Plan, Session, Told, Wanted};
 use crate::replica::{
-    FetchWaiter, FollowerRead, Isolation, Partition, PartitionRead, Rack, Read, Reader,
+    FetchClient, FetchPlan, FetchReads, FetchTarget, Isolation, Partition, PartitionRead,
     SYNCED_END_OFFSET_TAG, SessionNews,
 };
 use crate::schema::api::FetchRequest;
 use crate::security::acl::{Operation, Resource};
-use crate::storage::WaitsFor;
 use crate::types::{BrokerEpoch, ErrorCode, FastSet, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
 /// From this version on consumers tell their rack, and may read from followers (KIP-392).
@@ -72,39 +70,52 @@ impl Served for Fetch {
             woken.as_mut().enable();
             cx.connection.fetch_waiter.arm(min_bytes);
         }
-        let (plan, pass) = match Pass::new(&cx, &request) {
+        let (plan, pass) = match plan_fetch(&cx, &request) {
             Ok(planned) => planned,
             Err(error) => {
                 return Answer::Ready(fetch_response::encode(&cx, error, 0, Vec::new(), &[]));
             }
         };
         let now_or_never = !may_wait || (pass.targets.is_empty() && pass.news.is_none());
-        let reads = pass.run(&cx, !now_or_never, true);
-        let is_cold = reads.is_cold;
-        if !is_cold {
-            if now_or_never || reads.satisfy(min_bytes) {
+        let is_done =
+            move |reads: &FetchReads| (now_or_never && !reads.has_only_remote()) || reads.satisfy(min_bytes);
+        let reads = pass.read_all(client(&cx, !now_or_never), true);
+        let is_deferred = reads.is_cold || reads.has_only_remote() || reads.remote_deadline().is_some();
+        if !is_deferred {
+            if is_done(&reads) {
                 return Answer::Ready(answer(&cx, &plan, &pass, reads));
             }
             cx.connection.fetch_waiter.found(reads.bytes);
         }
         // It would take room in every fetch that waits.
-        let cold = is_cold.then(|| Box::new(reads));
-        let deadline = Instant::now() + wait;
+        let deferred = is_deferred.then(|| Box::new(reads));
+        let mut deadline = Instant::now() + wait;
         let is_follower = pass.follower.is_some();
         // It is a part of the request, whose memory would be kept for as long as the client likes to wait.
         cx.client_id = StrBytes::default();
         let mut parked = Parked::new(cx, pass);
         let answer = Box::pin(async move {
             let waiter = Arc::clone(&parked.cx.connection.fetch_waiter);
-            if let Some(reads) = cold {
-                let warming = parked.pass.warm(&parked.cx, &reads);
-                let warmed = warming.await;
-                let reads = parked.pass.run_warmed(&parked.cx, !now_or_never, warmed, *reads);
-                if now_or_never || reads.satisfy(min_bytes) {
-                    parked.is_over = true;
-                    return Some(answer(&parked.cx, &plan, &parked.pass, reads));
+            if let Some(mut reads) = deferred {
+                if reads.is_cold {
+                    let (client, tasks) = (client(&parked.cx, !now_or_never), &parked.cx.broker.tasks);
+                    Box::pin(parked.pass.read_cold(client, tasks, &mut reads)).await;
+                }
+                if is_done(&reads) {
+                    return Some(Box::pin(parked.finish(&plan, *reads)).await);
                 }
                 waiter.found(reads.bytes);
+                if reads.has_only_remote() {
+                    // `remote.fetch.max.wait.ms` replaces the client's wait, even one of zero.
+                    let tiering = parked.cx.broker.replicas.tiering();
+                    deadline = tiering.map_or(deadline, |it| Instant::now() + it.settings().fetch_wait);
+                    if now_or_never {
+                        // The first pass has not registered the waiter, so a second one follows at once.
+                        woken.as_mut().enable();
+                        waiter.arm(0);
+                        waiter.found(1);
+                    }
+                }
             }
             loop {
                 let woken_in_time = waiter.wait(woken.as_mut(), deadline).await;
@@ -117,9 +128,12 @@ impl Served for Fetch {
                     woken.as_mut().enable();
                     waiter.arm(min_bytes);
                 }
-                parked.pass.look_again(&parked.cx, &plan);
-                let reads = parked.pass.run(&parked.cx, in_time, false);
-                if !in_time || reads.satisfy(min_bytes) {
+                look_again(&mut parked.pass, &parked.cx, &plan);
+                let reads = parked.pass.read_all(client(&parked.cx, in_time), false);
+                if !in_time || is_done(&reads) {
+                    if reads.remote_deadline().is_some() {
+                        return Some(Box::pin(parked.finish(&plan, reads)).await);
+                    }
                     parked.is_over = true;
                     return Some(answer(&parked.cx, &plan, &parked.pass, reads));
                 }
@@ -128,6 +142,10 @@ impl Served for Fetch {
         });
         Answer::Later { answer, wait: Wait::Parked }
     }
+}
+
+fn client(cx: &RequestContext, waits: bool) -> FetchClient<'_> {
+    FetchClient { waiter: &cx.connection.fetch_waiter, listener: &cx.connection.listener.name, waits }
 }
 
 /// Lets whoever is ready to append do so before a follower is answered: an answer costs both brokers as much with one batch as with many.
@@ -142,16 +160,23 @@ async fn let_others_append() {
 /// partitions where nothing ever happens.
 struct Parked {
     cx: RequestContext,
-    pass: Pass,
+    pass: FetchPlan,
     is_over: bool,
 }
 
 impl Parked {
-    fn new(cx: RequestContext, pass: Pass) -> Parked {
+    fn new(cx: RequestContext, pass: FetchPlan) -> Parked {
         if let Some((node, _)) = pass.follower {
             cx.broker.replicas.follower_waits().add(node, &cx.connection.fetch_waiter);
         }
         Parked { cx, pass, is_over: false }
+    }
+
+    /// The response, with the remote reads that are about to finish.
+    async fn finish(&mut self, plan: &Plan, mut reads: FetchReads) -> Response {
+        self.pass.read_remote(client(&self.cx, false), &mut reads).await;
+        self.is_over = true;
+        answer(&self.cx, plan, &self.pass, reads)
     }
 }
 
@@ -169,284 +194,120 @@ impl Drop for Parked {
     }
 }
 
-/// One partition that a fetch reads.
-struct Target {
-    key: FetchKey,
-    wanted: Wanted,
-    found: Result<Arc<Partition>, ErrorCode>,
-}
-
-/// The partitions of one fetch, to be read once or, while it waits, again.
-struct Pass {
-    targets: Vec<Target>,
-    bytes_max: u32,
-    isolation: Isolation,
-    /// Set if a follower fetches: its id and the epoch of its registration.
-    follower: Option<(NodeId, BrokerEpoch)>,
-    /// The consumer's rack, where consumers are sent to replicas in their racks (KIP-392).
-    rack: Option<String>,
-    /// The session of a follower that passes by what need not be looked at.
-    news: Option<Arc<SessionNews>>,
-}
-
 /// Leaves out what is named again, as Kafka does. With each reading a consumer of committed records may get a long list of
 /// aborted transactions, and a request may name one partition a hundred thousand times.
-fn each_once(mut targets: Vec<Target>) -> Vec<Target> {
+fn each_once(mut targets: Vec<FetchTarget>) -> Vec<FetchTarget> {
     if targets.len() > 1 {
         let mut seen = FastSet::default();
-        let found = |target: &Target| target.found.as_ref().ok().map(Arc::as_ptr);
+        let found = |target: &FetchTarget| target.found.as_ref().ok().map(Arc::as_ptr);
         targets.retain(|target| found(target).is_none_or(|partition| seen.insert(partition)));
     }
     targets
 }
 
-/// What one pass over the partitions has found.
-struct Reads {
-    reads: Vec<PartitionRead>,
-    bytes: i64,
-    /// Something must be told at once, an error above all, or it is no use to wait for more.
-    urgent: bool,
-    /// Some were not made, because the disk would have to be waited for.
-    is_cold: bool,
+/// What the request wants, by itself or as part of its session.
+fn plan_fetch(cx: &RequestContext, request: &FetchRequest) -> Result<(Plan, FetchPlan), ErrorCode> {
+    let by_id = cx.version >= TOPIC_ID_FROM;
+    let key = |name: &str, id: uuid::Uuid, partition| FetchKey {
+        topic: (!by_id).then(|| Arc::from(name)),
+        topic_id: if by_id { TopicId(id) } else { TopicId::NIL },
+        partition,
+    };
+    let added = request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|p| {
+            let wanted = Wanted {
+                fetch_offset: p.fetch_offset,
+                log_start_offset: p.log_start_offset,
+                max_bytes: p.partition_max_bytes,
+                current_leader_epoch: p.current_leader_epoch,
+                last_fetched_epoch: p.last_fetched_epoch,
+                synced_end_offset: synced_end_offset(&p.unknown_tagged_fields),
+            };
+            (key(&topic.topic, topic.topic_id, p.partition), wanted)
+        })
+    });
+    let forgotten = request
+        .forgotten_topics_data
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|&p| key(&topic.topic, topic.topic_id, p)));
+    let now = cx.broker.clock.now();
+    let (id, epoch) = (request.session_id, request.session_epoch);
+    let mut sessions = cx.broker.fetch_sessions.of(id).lock();
+    let follower = follower(cx.version, request);
+    let fetcher = Fetcher { uses_topic_ids: by_id, is_follower: follower.is_some() };
+    // A session of another principal is treated as one that does not exist.
+    let is_foreign = |session: &mut Session| session.is_foreign_to(cx.principal().text(), fetcher);
+    let id = if cx.has_authorizer() && sessions.get_mut(id).is_some_and(is_foreign) { 0 } else { id };
+    let mut readable =
+        ReadableTopics { cx, is_checked: follower.is_none() && cx.has_authorizer(), last: None };
+    let mut target = |key: FetchKey, wanted: Wanted| FetchTarget {
+        found: readable.check(&key).and_then(|()| find(cx, &key)),
+        key,
+        wanted,
+    };
+    if let Some(news) = sessions.get_mut(id).and_then(|session| session.news()) {
+        let partitions = forgotten.clone().filter_map(|key| find(cx, &key).ok());
+        partitions.for_each(|partition| partition.forgotten_by(news));
+    }
+    let plan = sessions.plan(id, epoch, fetcher, added.clone(), forgotten, now);
+    let mut news = None;
+    let targets = match plan {
+        Plan::Refused(error) => return Err(error),
+        Plan::Sessionless => {
+            drop(sessions);
+            each_once(added.map(|(key, wanted)| target(key, wanted)).collect())
+        }
+        Plan::Full(id) => {
+            if let Some(session) = sessions.get_mut(id).filter(|_| cx.has_authorizer()) {
+                session.set_owner(Arc::clone(cx.principal().text()));
+            }
+            news = sessions.get_mut(id).and_then(|session| begin_round(cx, session));
+            drop(sessions);
+            each_once(added.map(|(key, wanted)| target(key, wanted)).collect())
+        }
+        Plan::Incremental(id) => match sessions.get_mut(id) {
+            None => return Err(ErrorCode::FetchSessionIdNotFound),
+            Some(session) => {
+                news = begin_round(cx, session);
+                session.wanted().map(|(key, &wanted)| target(key.clone(), wanted)).collect()
+            }
+        },
+    };
+    let bytes_max = bytes_max(cx, request);
+    let isolation = Isolation::from_level(request.isolation_level);
+    let rack = (follower.is_none() && cx.broker.config.rack_aware_reads && !request.rack_id.is_empty())
+        .then(|| request.rack_id.to_string());
+    Ok((
+        plan,
+        FetchPlan {
+            targets,
+            bytes_max,
+            isolation,
+            follower,
+            from_any_replica: cx.version >= RACK_FROM,
+            rack,
+            news,
+        },
+    ))
 }
 
-/// How a pass looks at its partitions.
-#[derive(Clone, Copy)]
-struct Look<'a> {
-    /// Whom they are to tell of what arrives from here on.
-    waiter: Option<&'a Arc<FetchWaiter>>,
-    /// Whether the request looks at them for the first time.
-    is_first: bool,
-    waits_for: WaitsFor,
-    /// For so many bytes there is room in the answer.
-    room: u32,
-    /// Whether none before has records. The first ones are sent however large their batch is, or a fetch could never get past it.
-    gives_whole_batch: bool,
-}
-
-impl Reads {
-    fn satisfy(&self, min_bytes: i64) -> bool {
-        self.urgent || self.bytes >= min_bytes
+/// Adds the partitions that something has happened to since the round began.
+fn look_again(pass: &mut FetchPlan, cx: &RequestContext, plan: &Plan) {
+    let (Some(news), Plan::Full(id) | Plan::Incremental(id)) = (&pass.news, plan) else { return };
+    let stirred = news.take();
+    if stirred.is_empty() {
+        return;
     }
-}
-
-impl Pass {
-    /// What the request wants, by itself or as part of its session.
-    fn new(cx: &RequestContext, request: &FetchRequest) -> Result<(Plan, Pass), ErrorCode> {
-        let by_id = cx.version >= TOPIC_ID_FROM;
-        let key = |name: &str, id: uuid::Uuid, partition| FetchKey {
-            topic: (!by_id).then(|| Arc::from(name)),
-            topic_id: if by_id { TopicId(id) } else { TopicId::NIL },
-            partition,
-        };
-        let added = request.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|p| {
-                let wanted = Wanted {
-                    fetch_offset: p.fetch_offset,
-                    log_start_offset: p.log_start_offset,
-                    max_bytes: p.partition_max_bytes,
-                    current_leader_epoch: p.current_leader_epoch,
-                    last_fetched_epoch: p.last_fetched_epoch,
-                    synced_end_offset: synced_end_offset(&p.unknown_tagged_fields),
-                };
-                (key(&topic.topic, topic.topic_id, p.partition), wanted)
-            })
-        });
-        let forgotten = request
-            .forgotten_topics_data
-            .iter()
-            .flat_map(|topic| topic.partitions.iter().map(|&p| key(&topic.topic, topic.topic_id, p)));
-        let now = cx.broker.clock.now();
-        let (id, epoch) = (request.session_id, request.session_epoch);
-        let mut sessions = cx.broker.fetch_sessions.of(id).lock();
-        let follower = follower(cx.version, request);
-        let fetcher = Fetcher { uses_topic_ids: by_id, is_follower: follower.is_some() };
-        // A session of another principal is treated as one that does not exist.
-        let is_foreign = |session: &mut Session| session.is_foreign_to(cx.principal().text(), fetcher);
-        let id = if cx.has_authorizer() && sessions.get_mut(id).is_some_and(is_foreign) { 0 } else { id };
-        let mut readable =
-            ReadableTopics { cx, is_checked: follower.is_none() && cx.has_authorizer(), last: None };
-        let mut target = |key: FetchKey, wanted: Wanted| Target {
-            found: readable.check(&key).and_then(|()| find(cx, &key)),
-            key,
-            wanted,
-        };
-        if let Some(news) = sessions.get_mut(id).and_then(|session| session.news()) {
-            let partitions = forgotten.clone().filter_map(|key| find(cx, &key).ok());
-            partitions.for_each(|partition| partition.forgotten_by(news));
-        }
-        let plan = sessions.plan(id, epoch, fetcher, added.clone(), forgotten, now);
-        let mut news = None;
-        let targets = match plan {
-            Plan::Refused(error) => return Err(error),
-            Plan::Sessionless => {
-                drop(sessions);
-                each_once(added.map(|(key, wanted)| target(key, wanted)).collect())
-            }
-            Plan::Full(id) => {
-                if let Some(session) = sessions.get_mut(id).filter(|_| cx.has_authorizer()) {
-                    session.set_owner(Arc::clone(cx.principal().text()));
-                }
-                news = sessions.get_mut(id).and_then(|session| begin_round(cx, session));
-                drop(sessions);
-                each_once(added.map(|(key, wanted)| target(key, wanted)).collect())
-            }
-            Plan::Incremental(id) => match sessions.get_mut(id) {
-                None => return Err(ErrorCode::FetchSessionIdNotFound),
-                Some(session) => {
-                    news = begin_round(cx, session);
-                    session.wanted().map(|(key, &wanted)| target(key.clone(), wanted)).collect()
-                }
-            },
-        };
-        let bytes_max = bytes_max(cx, request);
-        let isolation = Isolation::from_level(request.isolation_level);
-        let rack = (follower.is_none() && cx.broker.config.rack_aware_reads && !request.rack_id.is_empty())
-            .then(|| request.rack_id.to_string());
-        Ok((plan, Pass { targets, bytes_max, isolation, follower, rack, news }))
-    }
-
-    /// Adds the partitions that something has happened to since the round began.
-    fn look_again(&mut self, cx: &RequestContext, plan: &Plan) {
-        let (Some(news), Plan::Full(id) | Plan::Incremental(id)) = (&self.news, plan) else { return };
-        let stirred = news.take();
-        if stirred.is_empty() {
-            return;
-        }
-        let mut sessions = cx.broker.fetch_sessions.of(*id).lock();
-        let Some(session) = sessions.get_mut(*id) else { return };
-        stirred.into_iter().for_each(|key| session.look_at(&by_id(key)));
-        // Those that are there already come in the same order.
-        let mut known = std::mem::take(&mut self.targets).into_iter().peekable();
-        let target = |(key, wanted): (&FetchKey, &Wanted)| {
-            let before = known.next_if(|target| target.key == *key && target.wanted == *wanted);
-            before.unwrap_or_else(|| Target { found: find(cx, key), key: key.clone(), wanted: *wanted })
-        };
-        self.targets = session.wanted().map(target).collect();
-    }
-
-    /// Reads every partition. With `wait`, partitions will tell the connection's waiter of what arrives from here on. What a
-    /// follower says of itself counts with the first pass only, which leaves out what is not in memory.
-    fn run(&self, cx: &RequestContext, wait: bool, is_first: bool) -> Reads {
-        let waiter = wait.then_some(&cx.connection.fetch_waiter);
-        let waits_for = if is_first { WaitsFor::Nothing } else { WaitsFor::Disk };
-        let reads = Vec::with_capacity(self.targets.len());
-        let mut result = Reads { reads, bytes: 0, urgent: false, is_cold: false };
-        for target in &self.targets {
-            let (room, gives_whole_batch) = (self.room(&result), result.bytes == 0);
-            let look = Look { waiter, is_first, waits_for, room, gives_whole_batch };
-            let read = self.read(cx, target, look, &mut result);
-            result.reads.push(read);
-        }
-        result
-    }
-
-    /// Has what the first pass has left out read from the disk, where nobody else has to wait for that: of the first partitions, as many as
-    /// should fill the answer. It may have room for ten of the thousands that a follower has to catch up on. -> how many
-    fn warm(&self, cx: &RequestContext, reads: &Reads) -> BoxFuture<'static, usize> {
-        let cold = self.targets.iter().zip(&reads.reads).filter(|(_, read)| read.is_cold);
-        let cold = cold.filter_map(|(target, _)| {
-            let partition = target.found.as_ref().ok()?;
-            Some((Arc::clone(partition), target.wanted))
-        });
-        let cold: Vec<_> = cold.collect();
-        let (tasks, isolation) = (cx.broker.tasks.clone(), self.isolation);
-        let mut room = self.room(reads);
-        let work = move || {
-            let mut warmed = 0;
-            for (partition, wanted) in &cold {
-                let bytes_max = (wanted.max_bytes.max(0) as u32).min(room);
-                room -= partition.warm_up(wanted.fetch_offset, isolation, bytes_max).min(bytes_max);
-                warmed += 1;
-                if room == 0 {
-                    break;
-                }
-            }
-            warmed
-        };
-        // Where the node has died meanwhile nobody is answered.
-        Box::pin(async move { tasks.run_blocking(work).await.unwrap_or(usize::MAX) })
-    }
-
-    /// Ends the first pass, after [`Pass::warm`] for the first `warmed` partitions that it has left out. What the others have comes with
-    /// later answers.
-    fn run_warmed(&self, cx: &RequestContext, wait: bool, mut warmed: usize, mut reads: Reads) -> Reads {
-        let waiter = wait.then_some(&cx.connection.fetch_waiter);
-        let (is_first, waits_for) = (true, WaitsFor::Disk);
-        let mut has_records = false;
-        let mut found = std::mem::take(&mut reads.reads);
-        for (target, read) in self.targets.iter().zip(&mut found) {
-            if read.is_cold {
-                let is_warm = warmed > 0;
-                warmed = warmed.saturating_sub(1);
-                let room = if is_warm { self.room(&reads) } else { 0 };
-                let gives_whole_batch = is_warm && !has_records;
-                let look = Look { waiter, is_first, waits_for, room, gives_whole_batch };
-                *read = self.read(cx, target, look, &mut reads);
-            }
-            // What the first pass has found further on does not count: others may always have something.
-            has_records |= read.records.is_some();
-        }
-        reads.reads = found;
-        reads
-    }
-
-    /// How many more bytes of records the answer may have.
-    fn room(&self, reads: &Reads) -> u32 {
-        self.bytes_max.saturating_sub(u32::try_from(reads.bytes).unwrap_or(u32::MAX))
-    }
-
-    /// Reads one partition, and adds it up with what the pass has found before.
-    fn read(&self, cx: &RequestContext, target: &Target, look: Look<'_>, reads: &mut Reads) -> PartitionRead {
-        let held_back = match (&target.found, self.follower) {
-            (Ok(partition), Some((node, _))) => partition.holds_back(node),
-            _ => false,
-        };
-        let room = if held_back { 0 } else { look.room };
-        let read = match &target.found {
-            Err(error) => {
-                let mut read = PartitionRead::failed(*error);
-                read.current_leader = leader_elsewhere(cx, &target.key, *error);
-                read
-            }
-            Ok(partition) => partition.read(&Read {
-                offset: target.wanted.fetch_offset,
-                bytes_max: (target.wanted.max_bytes.max(0) as u32).min(room),
-                whole_batch: look.gives_whole_batch && !held_back,
-                isolation: self.isolation,
-                current_leader_epoch: target.wanted.current_leader_epoch,
-                last_fetched_epoch: target.wanted.last_fetched_epoch,
-                waiter: look.waiter,
-                from_any_replica: cx.version >= RACK_FROM,
-                rack: self.rack.as_deref().map(|name| Rack { name, listener: &cx.connection.listener.name }),
-                waits_for: look.waits_for,
-                news: self.news.as_ref(),
-                reader: look.is_first.then(|| match self.follower {
-                    Some((node, _)) => Reader::follower(node),
-                    None => cx.connection.fetch_waiter.reader(),
-                }),
-                follower: self.follower.map(|(node, broker_epoch)| FollowerRead {
-                    node,
-                    broker_epoch,
-                    log_start: target.wanted.log_start_offset,
-                    synced: target.wanted.synced_end_offset,
-                    is_first: look.is_first,
-                }),
-            }),
-        };
-        let bytes = read.records_len();
-        if let (Ok(partition), Some(_)) = (&target.found, self.follower) {
-            partition.sent_to_follower(bytes);
-        }
-        reads.bytes += i64::from(bytes);
-        // A follower that waits is told at once of records that were deleted.
-        let deleted = self.follower.is_some()
-            && !look.is_first
-            && read.log_start_offset > target.wanted.log_start_offset;
-        reads.urgent |= read.is_urgent() || read.goes_on || deleted;
-        reads.is_cold |= read.is_cold;
-        read
-    }
+    let mut sessions = cx.broker.fetch_sessions.of(*id).lock();
+    let Some(session) = sessions.get_mut(*id) else { return };
+    stirred.into_iter().for_each(|key| session.look_at(&by_id(key)));
+    // Those that are there already come in the same order.
+    let mut known = std::mem::take(&mut pass.targets).into_iter().peekable();
+    let target = |(key, wanted): (&FetchKey, &Wanted)| {
+        let before = known.next_if(|target| target.key == *key && target.wanted == *wanted);
+        before.unwrap_or_else(|| FetchTarget { found: find(cx, key), key: key.clone(), wanted: *wanted })
+    };
+    pass.targets = session.wanted().map(target).collect();
 }
 
 /// Authorizes the topics of a consumer's fetch, including those that only its session names.
@@ -561,7 +422,7 @@ fn synced_end_offset(tagged: &BTreeMap<i32, Bytes>) -> Option<Offset> {
 }
 
 /// The answer, with what the plan leaves in it.
-fn answer(cx: &RequestContext, plan: &Plan, pass: &Pass, reads: Reads) -> Response {
+fn answer(cx: &RequestContext, plan: &Plan, pass: &FetchPlan, reads: FetchReads) -> Response {
     if !cx.admit_fetch(reads.bytes as u64) {
         return throttled(cx, plan);
     }
@@ -578,7 +439,10 @@ fn answer(cx: &RequestContext, plan: &Plan, pass: &Pass, reads: Reads) -> Respon
     };
     let mut sessions = (id != 0).then(|| cx.broker.fetch_sessions.of(id).lock());
     let mut session = sessions.as_mut().and_then(|sessions| sessions.get_mut(id));
-    for (target, read) in pass.targets.iter().zip(reads.reads) {
+    for (target, mut read) in pass.targets.iter().zip(reads.reads) {
+        if let Err(error) = target.found {
+            read.current_leader = leader_elsewhere(cx, &target.key, error);
+        }
         if let Some(session) = &mut session {
             if read.is_quiet {
                 session.pass_by(&target.key);

@@ -1,13 +1,21 @@
 //! ListOffsets: the offset at a time, at an end of the log, or of the newest record.
 
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use tokio::time::Instant;
+
 use super::access::described_topic;
 use crate::api::{Api, On, RequestContext};
-use crate::replica::{Isolation, OffsetAsker, OffsetAt, OffsetQuery, Partition};
+use crate::replica::{Isolation, OffsetAsker, OffsetAt, OffsetQuery, Partition, TierOffset};
 use crate::schema::api::list_offsets_request::ListOffsetsPartition;
 use crate::schema::api::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use crate::schema::api::{ListOffsetsRequest, ListOffsetsResponse};
 use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, NodeId};
+
+/// Each lookup in remote storage holds up to one batch in memory.
+const TIERED_LOOKUPS_AT_ONCE: usize = 16;
 
 /// Special timestamps of the request, with the version that brought them.
 mod special {
@@ -48,8 +56,11 @@ impl Api for ListOffsets {
             claimed == OffsetAsker::Follower && cx.is_allowed(Operation::ClusterAction, Resource::Cluster);
         let asker =
             if claimed == OffsetAsker::Follower && !is_node { OffsetAsker::Consumer } else { claimed };
+        let deadline = remote_deadline(cx, request.timeout_ms);
         let mut response = ListOffsetsResponse::default();
         let mut seen = std::collections::BTreeSet::new();
+        // Lookups that may wait for remote storage run together, after the others.
+        let mut tiered = Vec::new();
         for topic in request.topics {
             let found = described_topic(cx, is_node, &topic.name);
             let mut answers = Vec::with_capacity(topic.partitions.len());
@@ -61,33 +72,54 @@ impl Api for ListOffsets {
                     // twice. For each answer a large batch may have to be decompressed.
                     Err(ErrorCode::InvalidRequest)
                 } else {
-                    match &found {
-                        Err(error) => Err(*error),
-                        Ok(topic) => match topic.partition(wanted.partition_index) {
-                            Ok(partition) => {
-                                let found = look_up(cx, &partition, wanted, isolation, asker).await;
-                                found.map_err(|error| known_in(cx.version, error))
-                            }
-                            Err(error) => Err(error),
-                        },
+                    match found
+                        .as_ref()
+                        .map_err(|error| *error)
+                        .and_then(|topic| topic.partition(wanted.partition_index))
+                    {
+                        Ok(partition) if partition.is_tiered() => {
+                            tiered.push(((response.topics.len(), answers.len()), partition, wanted.clone()));
+                            Ok(None)
+                        }
+                        Ok(partition) => look_up(cx, &partition, wanted, (isolation, asker), deadline).await,
+                        Err(error) => Err(error),
                     }
                 };
-                let (at, error) = match looked_up {
-                    Ok(Some(at)) => (at, ErrorCode::None),
-                    Ok(None) => (OffsetAt::UNKNOWN, ErrorCode::None),
-                    Err(error) => (OffsetAt::UNKNOWN, error),
-                };
-                answers.push(ListOffsetsPartitionResponse {
-                    partition_index: wanted.partition_index,
-                    error_code: error.code(),
-                    timestamp: at.timestamp,
-                    offset: at.offset,
-                    leader_epoch: at.leader_epoch,
-                });
+                answers.push(partition_response(cx, wanted, looked_up));
             }
             response.topics.push(ListOffsetsTopicResponse { name: topic.name, partitions: answers });
         }
+        let lookups = stream::iter(tiered).map(|(place, partition, wanted)| async move {
+            let looked_up = look_up(cx, &partition, &wanted, (isolation, asker), deadline).await;
+            (place, partition_response(cx, &wanted, looked_up))
+        });
+        let mut lookups = lookups.buffered(TIERED_LOOKUPS_AT_ONCE);
+        while let Some(((topic, partition), found)) = lookups.next().await {
+            response.topics[topic].partitions[partition] = found;
+        }
         response
+    }
+}
+
+/// When lookups in remote storage time out. From version 10 the client can choose (KIP-1075).
+fn remote_deadline(cx: &RequestContext, timeout_ms: i32) -> Instant {
+    let configured = cx.broker.replicas.tiering().map(|tiering| tiering.settings().list_offsets_timeout);
+    let requested = u64::try_from(timeout_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
+    Instant::now() + requested.or(configured).unwrap_or_default()
+}
+
+fn partition_response(
+    cx: &RequestContext,
+    wanted: &ListOffsetsPartition,
+    looked_up: Result<Option<OffsetAt>, ErrorCode>,
+) -> ListOffsetsPartitionResponse {
+    let at = looked_up.ok().flatten().unwrap_or(OffsetAt::UNKNOWN);
+    ListOffsetsPartitionResponse {
+        partition_index: wanted.partition_index,
+        error_code: looked_up.err().map_or(ErrorCode::None, |error| known_in(cx.version, error)).code(),
+        timestamp: at.timestamp,
+        offset: at.offset,
+        leader_epoch: at.leader_epoch,
     }
 }
 
@@ -103,8 +135,8 @@ async fn look_up(
     cx: &RequestContext,
     partition: &std::sync::Arc<Partition>,
     wanted: &ListOffsetsPartition,
-    isolation: Isolation,
-    asker: OffsetAsker,
+    (isolation, asker): (Isolation, OffsetAsker),
+    deadline: Instant,
 ) -> Result<Option<OffsetAt>, ErrorCode> {
     let least_version = match wanted.timestamp {
         special::MAX_TIMESTAMP => 7,
@@ -117,18 +149,20 @@ async fn look_up(
     if cx.version < least_version {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    let query = match wanted.timestamp {
-        special::LATEST => OffsetQuery::Latest(isolation),
-        special::EARLIEST | special::EARLIEST_LOCAL => OffsetQuery::Earliest,
-        special::MAX_TIMESTAMP => OffsetQuery::MaxTimestamp(isolation),
-        // Nothing is in tiered storage.
-        special::LATEST_TIERED | special::EARLIEST_PENDING_UPLOAD => return Ok(None),
-        timestamp => OffsetQuery::AtOrAfter(timestamp, isolation),
-    };
     if asker == OffsetAsker::Consumer {
         partition.check_not_replaced()?;
     }
     let epoch = wanted.current_leader_epoch;
+    let tier_offset = |bound| Box::pin(partition.find_tier_offset(asker, bound, epoch, deadline));
+    let query = match wanted.timestamp {
+        special::LATEST => OffsetQuery::Latest(isolation),
+        special::EARLIEST => OffsetQuery::Earliest,
+        special::MAX_TIMESTAMP => OffsetQuery::MaxTimestamp(isolation),
+        special::EARLIEST_LOCAL => return tier_offset(TierOffset::EarliestLocal).await,
+        special::LATEST_TIERED => return tier_offset(TierOffset::LatestTiered).await,
+        special::EARLIEST_PENDING_UPLOAD => return tier_offset(TierOffset::EarliestPendingUpload).await,
+        timestamp => OffsetQuery::AtOrAfter(timestamp, isolation),
+    };
     // A replica is told of what is there, readable or not.
     if asker == OffsetAsker::Consumer && query != OffsetQuery::Earliest {
         partition.settled().await;
@@ -136,10 +170,5 @@ async fn look_up(
     if !query.reads_the_disk() {
         return partition.find_offset_for(asker, query, epoch);
     }
-    let locked = std::sync::Arc::clone(partition);
-    let lookup = cx.broker.tasks.run_blocking(move || locked.look_up_offset(asker, query, epoch)).await;
-    match lookup.unwrap_or(Err(ErrorCode::NotLeaderOrFollower))? {
-        Some(lookup) => Ok(Some(partition.finish_lookup(lookup).await)),
-        None => Ok(None),
-    }
+    Box::pin(partition.search_offset(asker, query, epoch, deadline)).await
 }

@@ -12,6 +12,7 @@ mod offset_for_leader_epoch;
 mod produce;
 mod produce_outcome;
 mod refused_batches;
+mod remote_log;
 mod replica_synced;
 
 pub(super) use access::RejectedTopics;
@@ -23,4 +24,5 @@ pub use list_offsets::ListOffsets;
 pub use offset_for_leader_epoch::OffsetForLeaderEpoch;
 pub use produce::Produce;
 pub use refused_batches::RefusedBatches;
+pub(crate) use remote_log::{LocalStart, RemoteLog};
 pub use replica_synced::ReplicaSynced;

@@ -50,8 +50,9 @@ pub(super) fn pack<R: LogRecord>(
         make_room(&mut builder, &mut in_batch, written.len() + count * RECORD_OVERHEAD_BYTES);
         for &(begins, value, ends) in &run {
             make_room(&mut builder, &mut in_batch, ends - begins + RECORD_OVERHEAD_BYTES);
-            let key = &written[begins..value.unwrap_or(ends)];
-            builder.append(now, Some(key), value.map(|value| &written[value..ends]));
+            // The records of `__remote_log_metadata` have a null key.
+            let key = Some(&written[begins..value.unwrap_or(ends)]).filter(|key| !key.is_empty());
+            builder.append(now, key, value.map(|value| &written[value..ends]));
             in_batch += 1;
         }
     }

@@ -237,6 +237,7 @@ impl State {
                 room_changes: fetchers.dir_news.room_changes(),
                 followed: BTreeMap::new(),
                 unsettled: BTreeSet::new(),
+                behind_local_start: BTreeSet::new(),
                 starts_due: 0,
                 without_room: BTreeMap::new(),
                 room_due: 0,
@@ -304,6 +305,8 @@ struct Fetcher {
     /// Partitions to look at before the next request: something has happened to them, or they are not being fetched. All
     /// others are fetched as the session has it.
     unsettled: BTreeSet<Key>,
+    /// Tiered partitions that have to skip the records which their leader has only in remote storage.
+    behind_local_start: BTreeSet<Key>,
     /// When it is asked again what the leader has deleted of logs without room.
     starts_due: Ms,
     /// Partitions that cannot be followed for want of room, each with the epoch: a damaged log has to be cut first.
@@ -323,6 +326,9 @@ impl Fetcher {
             self.look_for_room().await;
             self.ask_bounds().await;
             self.ask_starts().await;
+            if !self.behind_local_start.is_empty() {
+                Box::pin(self.skip_remote_records()).await;
+            }
             if let Some(request) = self.plan() {
                 self.fetch(request).await;
             } else {
@@ -411,6 +417,9 @@ impl Fetcher {
             }
         };
         let (following, todo) = Following::begin(epoch, self.fetchers.settings.backoff_ms, view);
+        if partition.skips_uploaded() {
+            self.behind_local_start.insert(key);
+        }
         self.followed.insert(key, Followed { partition, following });
         self.unsettled.insert(key);
         self.act(key, todo, None).await;
@@ -441,6 +450,7 @@ impl Fetcher {
     fn drop_out(&mut self, key: Key) {
         self.followed.remove(&key);
         self.unsettled.remove(&key);
+        self.behind_local_start.remove(&key);
         self.session.forget(key);
         if self.followed.is_empty() {
             self.silent_since = None;
@@ -602,6 +612,9 @@ impl Fetcher {
             tracing::debug!("Fetch of {} failed with {}", partition.name(), told.error);
         }
         let log_end = partition.log_offsets().1;
+        if told.error == ErrorCode::OffsetMovedToTieredStorage && asked_at == log_end {
+            self.behind_local_start.insert(key);
+        }
         let own_end_of = |epoch| partition.own_end_of(epoch);
         Some((key, following.on_fetched(asked_at, told, log_end, own_end_of, now)))
     }
@@ -740,6 +753,33 @@ impl Fetcher {
             }
         }
         self.cut(cuts).await;
+    }
+
+    /// Restarts the logs in `behind_local_start` where their leader says. After a failure the next fetch puts a partition there again.
+    async fn skip_remote_records(&mut self) {
+        let keys: Vec<Key> = std::mem::take(&mut self.behind_local_start).into_iter().collect();
+        for some in keys.chunks(CUTS_AT_ONCE) {
+            let this = &*self;
+            let restarts = some.iter().filter_map(|key| this.followed.get_key_value(key)).map(|(&key, followed)| async move {
+                let (partition, epoch) = (Arc::clone(&followed.partition), followed.following.leader_epoch());
+                let response = match partition.local_start_request(epoch) {
+                    Ok(request) => this.endpoint.local_start(request).await.map_err(|error| error.to_string()),
+                    Err(why) => Err(why),
+                };
+                match response {
+                    Ok(response) => Some((key, this.blocking(move || partition.restart_at(epoch, &response)).await)),
+                    Err(why) => {
+                        if this.repeats.is_due("tiered") {
+                            tracing::warn!("Cannot start the replica of {} at its leader's local log start offset: {why}", partition.name());
+                        }
+                        None
+                    }
+                }
+            });
+            for (key, changed) in join_all(restarts).await.into_iter().flatten() {
+                self.log_changed(key, changed);
+            }
+        }
     }
 
     /// Where logs have no room nothing is fetched for them, and they would not hear what their leader has deleted.

@@ -160,7 +160,7 @@ impl Partition {
         self.shorten(epoch, |log| log.truncate_fully_and_start_at(at))
     }
 
-    fn shorten(
+    pub(in crate::replica) fn shorten(
         self: &Arc<Self>,
         epoch: LeaderEpoch,
         cut: impl FnOnce(&mut Log) -> Result<(), StorageError>,
@@ -187,7 +187,7 @@ impl Partition {
     }
 
     /// The log as its fetcher sees it.
-    pub(super) fn followed_view(&self, epoch: LeaderEpoch) -> Result<LogView, FollowError> {
+    pub(in crate::replica) fn followed_view(&self, epoch: LeaderEpoch) -> Result<LogView, FollowError> {
         let mut state = self.lock();
         state.following(epoch)?;
         view(&mut state).map_err(|fault| self.failed(&mut state, &fault))

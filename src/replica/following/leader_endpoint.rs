@@ -4,6 +4,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use crate::env::net::BoxFuture;
+use crate::schema::messages::remote_log::{LocalStartRequest, LocalStartResponse};
 use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName};
 
 /// No answer came, or none that can be read.
@@ -124,6 +125,15 @@ pub trait LeaderEndpoint: Send + Sync {
 
     /// Where logs begin and end.
     fn bounds<'a>(&'a self, asked: &'a [Asked]) -> BoxFuture<'a, Result<Vec<BoundsAnswer>, EndpointError>>;
+
+    /// Where a follower of a tiered partition starts its log.
+    fn local_start(
+        &self,
+        request: LocalStartRequest,
+    ) -> BoxFuture<'_, Result<LocalStartResponse, EndpointError>> {
+        let _: LocalStartRequest = request;
+        Box::pin(std::future::ready(Err(EndpointError("this leader has no tiered storage".to_owned()))))
+    }
 
     /// Tells what is on this broker's disk, while a fetch may be waiting. Must not wait for the fetch. A leader that is no
     /// ottla is told nothing.

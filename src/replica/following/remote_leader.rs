@@ -20,6 +20,7 @@ use super::leader_messages as messages;
 use crate::client::ToBrokers;
 use crate::env::net::BoxFuture;
 use crate::replica::leading::predecessors::AskToGiveWay;
+use crate::schema::messages::remote_log::{LocalStartRequest, LocalStartResponse};
 use crate::schema::messages::replica_synced::ReplicaSyncedRequest;
 use crate::types::{BrokerEpoch, ErrorCode, NodeId};
 
@@ -187,6 +188,19 @@ impl LeaderEndpoint for RemoteLeader {
             let last = self.call(ASK_LANE, BOUNDS_VERSION, &last).await?;
             let first = self.call(ASK_LANE, BOUNDS_VERSION, &first).await?;
             Ok(messages::bounds_answer(asked, &[first, last]))
+        })
+    }
+
+    fn local_start(
+        &self,
+        request: LocalStartRequest,
+    ) -> BoxFuture<'_, Result<LocalStartResponse, EndpointError>> {
+        Box::pin(async move {
+            let response = self.call(ASK_LANE, 0, &request).await?;
+            match response.error_code {
+                0 => Ok(response),
+                code => Err(EndpointError(ErrorCode::from_answer(code).to_string())),
+            }
         })
     }
 

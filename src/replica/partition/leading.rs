@@ -73,7 +73,7 @@ impl Partition {
     }
 
     /// That no other broker leads what this one leads: it has not been replaced, and who led before has given way.
-    pub(super) fn check_lease(&self, state: &State) -> Result<(), ErrorCode> {
+    pub(in crate::replica) fn check_lease(&self, state: &State) -> Result<(), ErrorCode> {
         self.check_not_replaced_in(state)?;
         self.shared.predecessors.check(state.led_since)
     }
@@ -257,7 +257,7 @@ impl Partition {
 impl State {
     /// The epoch in which this broker leads, for whoever does not believe in another one; -1 believes nothing (KIP-320).
     /// A broker that does not lead judges the epoch first, as in Kafka: that says whose news of the leader is older.
-    pub(super) fn check_leader_epoch(&self, believed: LeaderEpoch) -> Result<LeaderEpoch, ErrorCode> {
+    pub(in crate::replica) fn check_leader_epoch(&self, believed: LeaderEpoch) -> Result<LeaderEpoch, ErrorCode> {
         if let Role::NotLeader { epoch, .. } = self.role {
             check_epoch(believed, epoch)?;
         }
@@ -271,7 +271,7 @@ impl State {
     }
 
     /// The epoch in which this broker leads.
-    pub(super) fn leadership(&self) -> Result<LeaderEpoch, AppendError> {
+    pub(in crate::replica) fn leadership(&self) -> Result<LeaderEpoch, AppendError> {
         match self.role {
             Role::Leader(ref leader) => Ok(leader.epoch()),
             Role::NotLeader { leader, epoch } => Err(AppendError {

@@ -18,8 +18,8 @@ mod sync;
 mod transactions;
 mod validation;
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -33,6 +33,7 @@ use super::purgatory::{FetchWaiter, WaitingFetches, WaitingProduces};
 use super::settings::PartitionSettings;
 use super::shared::Shared;
 use super::stats::TopicTraffic;
+use super::tiering::RemoteLog;
 use super::upkeep::damage::Damage;
 use super::upkeep::moves::Move;
 use crate::config::topic::Durability;
@@ -48,6 +49,7 @@ use sync::SyncState;
 
 pub use append::{Acks, Append, AppendError, Appended, Verification};
 pub use queries::{Deleted, OffsetAsker, OffsetAt, OffsetQuery};
+pub(super) use read::Deferred;
 pub use read::{FollowerRead, Isolation, PartitionRead, Rack, Read};
 pub(crate) use status::ReplicaStatus;
 pub use transactions::{TxnBegin, TxnEnd};
@@ -71,6 +73,8 @@ pub struct Partition {
     traffic: Arc<TopicTraffic>,
     /// The size of the log while it is not open; -1 until a scrape has needed it.
     unopened_bytes: AtomicI64,
+    /// Set once the topic has been tiered.
+    pub(super) remote: OnceLock<Arc<RemoteLog>>,
     pub(super) state: Mutex<State>,
 }
 
@@ -184,6 +188,7 @@ impl Partition {
             log_dir,
             starts,
             sync_ended: Condvar::new(),
+            remote: OnceLock::new(),
             state,
         })
     }

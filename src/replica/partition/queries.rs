@@ -49,7 +49,11 @@ pub enum OffsetAsker {
 
 impl OffsetAsker {
     /// The offset after the last record that may be told of.
-    fn end(self, state: &mut State, isolation: Isolation) -> Result<Offset, ErrorCode> {
+    pub(in crate::replica) fn end(
+        self,
+        state: &mut State,
+        isolation: Isolation,
+    ) -> Result<Offset, ErrorCode> {
         match self {
             OffsetAsker::Consumer => state.readable_end(isolation),
             OffsetAsker::Follower | OffsetAsker::Debugger => Ok(state.log().log_end_offset()),

@@ -6,6 +6,7 @@ use super::leading::check_epoch;
 use super::{Lost, Partition, Role, State, fault_code, read_error_code};
 use crate::replica::leading::quiet::SessionNews;
 use crate::replica::purgatory::FetchWaiter;
+use crate::replica::tiering::{PendingRead, RemoteRead};
 use crate::replica::upkeep::damage::Reader;
 use crate::storage::{
     Cold, FileSlice, IndexJob, Integrity, LogRead, ReadError, StorageError, WaitsFor, first_damage,
@@ -114,6 +115,22 @@ pub struct PartitionRead {
     pub records: Option<FileSlice>,
 }
 
+/// Why a read returned without the records that it wants.
+pub(in crate::replica) enum Deferred {
+    /// They have to be read from the disk: see [`PartitionRead::is_cold`].
+    Cold,
+    /// They are being read from remote storage. The reader's waiter is woken when they are ready.
+    Remote(PendingRead),
+}
+
+/// What [`State::read`] leaves for its caller.
+#[derive(Default)]
+struct Unfinished {
+    /// The read was shortened because bytes have to be verified first.
+    is_unverified: bool,
+    remote: Option<PendingRead>,
+}
+
 impl PartitionRead {
     /// A read that failed.
     pub fn failed(error: ErrorCode) -> PartitionRead {
@@ -148,6 +165,14 @@ impl Partition {
     /// Reads as the leader; for consumers that may read from followers (KIP-392), also as a follower. A follower's read tells
     /// how far the follower is.
     pub fn read(self: &Arc<Self>, read: &Read<'_>) -> PartitionRead {
+        self.read_or_defer(read).0
+    }
+
+    /// [`Partition::read`], with what the reader would have to wait for.
+    pub(in crate::replica) fn read_or_defer(
+        self: &Arc<Self>,
+        read: &Read<'_>,
+    ) -> (PartitionRead, Option<Deferred>) {
         if read.waits_for == WaitsFor::Index {
             self.verify(read.offset, read.bytes_max, 0, false);
         }
@@ -157,17 +182,17 @@ impl Partition {
             && matches!(state.role, Role::Leader(_))
             && let Err(no_lease) = self.check_lease(&state)
         {
-            return PartitionRead::failed(no_lease);
+            return (PartitionRead::failed(no_lease), None);
         }
         if let Some(node) = read.rack.and_then(|rack| self.preferred_replica(&state, rack, read.offset))
             && state.check_leader_epoch(read.current_leader_epoch).is_ok()
         {
-            return state.only_says(node).unwrap_or_else(PartitionRead::failed);
+            return (state.only_says(node).unwrap_or_else(PartitionRead::failed), None);
         }
-        let mut is_unverified = false;
-        let mut found = state.read(read, &mut is_unverified).unwrap_or_else(PartitionRead::failed);
+        let mut unfinished = Unfinished::default();
+        let mut found = state.read(self, read, &mut unfinished).unwrap_or_else(PartitionRead::failed);
         if found.is_cold {
-            return found;
+            return (found, Some(Deferred::Cold));
         }
         // A replica that is being repaired has truncated records that exist. OFFSET_OUT_OF_RANGE would reset the consumer.
         if found.error == ErrorCode::OffsetOutOfRange
@@ -176,7 +201,7 @@ impl Partition {
         {
             found.error = ErrorCode::NotLeaderOrFollower;
         }
-        if is_unverified {
+        if unfinished.is_unverified {
             self.request_verification(&mut state, read.offset, read.bytes_max);
         }
         self.have_aborted_found(&mut state);
@@ -213,7 +238,7 @@ impl Partition {
             state.damage.sent(reader, read.offset);
         }
         self.start_repair_if_corrupt(&mut state);
-        found
+        (found, unfinished.remote.map(Deferred::Remote))
     }
 
     /// Whole, intact batches from `from` on, up to the log end offset, for a coordinator that loads its state. Corruption starts the
@@ -334,8 +359,12 @@ impl State {
         })
     }
 
-    /// Sets `is_unverified` if the read was shortened because bytes have to be verified first.
-    fn read(&mut self, read: &Read<'_>, is_unverified: &mut bool) -> Result<PartitionRead, ErrorCode> {
+    fn read(
+        &mut self,
+        partition: &Arc<Partition>,
+        read: &Read<'_>,
+        unfinished: &mut Unfinished,
+    ) -> Result<PartitionRead, ErrorCode> {
         let may_read = match self.role {
             // A replica without a role may still be restoring its tail. OFFSET_OUT_OF_RANGE would reset the consumer.
             Role::NotLeader { epoch, .. }
@@ -386,34 +415,58 @@ impl State {
             (None, Isolation::ReadUncommitted) => self.high_watermark,
             (None, Isolation::ReadCommitted) => found.last_stable_offset,
         };
+        let mut from = read.offset;
+        if self.log().is_remote(from).map_err(fault_code)? {
+            if read.follower.is_some() {
+                return Err(ErrorCode::OffsetMovedToTieredStorage);
+            }
+            let is_committed = read.isolation == Isolation::ReadCommitted;
+            let without_records = PartitionRead { aborted: is_committed.then(Vec::new), ..found.clone() };
+            match partition.read_remote(read, end, leader_epoch)? {
+                RemoteRead::Records(slice, aborted) => {
+                    let aborted = is_committed.then_some(aborted);
+                    return Ok(PartitionRead { records: Some(slice), aborted, goes_on: true, ..found });
+                }
+                RemoteRead::ContinueAt(offset) if !self.log().is_remote(offset).map_err(fault_code)? => {
+                    from = offset
+                }
+                RemoteRead::ContinueAt(_) | RemoteRead::Nothing => return Ok(without_records),
+                RemoteRead::Pending(pending) => {
+                    unfinished.remote = Some(pending);
+                    return Ok(without_records);
+                }
+            }
+        }
+        // A remote result is handed out once, so the read that follows it cannot be deferred again.
+        let waits_for = if from == read.offset { read.waits_for } else { WaitsFor::Disk };
         let is_repeat = read.reader.is_some_and(|reader| self.damage.take_repeat(reader, read.offset));
         let wanted = LogRead {
-            from: read.offset,
+            from,
             max_bytes: read.bytes_max,
             upto: end,
             min_one_message: read.whole_batch,
-            waits_for: read.waits_for,
+            waits_for,
         };
         let (outcome, integrity) =
             self.log().read_verified(wanted, is_repeat).map_err(verified_read_error_code)?;
         if integrity == Integrity::Corrupt {
             return Err(ErrorCode::KafkaStorageError);
         }
-        *is_unverified = integrity == Integrity::Unverified;
-        if outcome.is_cold || (*is_unverified && read.waits_for == WaitsFor::Nothing) {
+        unfinished.is_unverified = integrity == Integrity::Unverified;
+        if outcome.is_cold || (unfinished.is_unverified && waits_for == WaitsFor::Nothing) {
             return Ok(PartitionRead { is_cold: true, ..found });
         }
         if outcome.lacks_index && self.lost_index == Lost::Nothing {
             self.lost_index = Lost::Found;
         }
         if read.isolation == Isolation::ReadCommitted && read.follower.is_none() {
-            if read.waits_for == WaitsFor::Nothing
+            if waits_for == WaitsFor::Nothing
                 && outcome.slice.is_some()
-                && self.log().unread_lists(read.offset).next().is_some()
+                && self.log().unread_lists(from).next().is_some()
             {
                 return Ok(PartitionRead { is_cold: true, ..found });
             }
-            found.aborted = self.aborted_in(read.offset, &outcome, end).map_err(fault_code)?;
+            found.aborted = self.aborted_in(from, &outcome, end).map_err(fault_code)?;
             if found.aborted.is_none() {
                 // Nothing is given while it is not known what of it was taken back.
                 found.aborted = Some(Vec::new());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Isolation, Partition, Role};
 use crate::env::disk::read_exact_at;
 use crate::replica::stats::TopicTraffic;
-use crate::storage::WaitsFor;
+use crate::storage::{Log, WaitsFor};
 use crate::types::{Ms, Offset};
 use crate::wire::batch::{BatchHeader, HEADER_BYTES};
 
@@ -75,6 +75,11 @@ impl Partition {
     /// The timestamp of the first batch of records at or after `offset`. `None` if only transaction markers follow, or if the batch
     /// cannot be read. Blocks.
     pub(crate) fn first_timestamp_from(&self, mut offset: Offset) -> Option<Ms> {
+        let is_remote = |log: &mut Log| log.is_remote(offset.max(log.log_start_offset())).unwrap_or(false);
+        if self.remote.get().is_some() && self.lock().log_if_any().is_some_and(is_remote) {
+            // A scrape must not download records. The segment's newest timestamp understates the lag by at most one segment.
+            return self.remote_timestamp(offset);
+        }
         for _ in 0..MARKERS_MAX {
             self.warm(offset, Isolation::ReadUncommitted);
             let slice = {

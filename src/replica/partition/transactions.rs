@@ -87,6 +87,17 @@ impl Partition {
         begun.map_err(fault_code)
     }
 
+    /// Starts to rebuild a transaction index that is known to be lost.
+    pub(in crate::replica) fn look_for_lost_txn_index(self: &Arc<Self>) {
+        let mut state = self.lock();
+        if state.lost_lists == Lost::Nothing
+            && state.log_if_any().is_some_and(|log| log.txn_index_job().is_some())
+        {
+            state.lost_lists = Lost::Found;
+            self.have_aborted_found(&mut state);
+        }
+    }
+
     /// Has lost lists of aborted transactions made anew, if a reader has found that there are some.
     pub(in crate::replica) fn have_aborted_found(self: &Arc<Self>, state: &mut State) {
         if state.lost_lists == Lost::Found {

@@ -117,7 +117,9 @@ impl Partition {
 
     fn enforce_retention(self: &Arc<Self>, now: Ms) {
         let high_watermark = self.high_watermark();
-        self.with_log(|log| log.delete_old_segments(now, high_watermark).map(drop));
+        if !self.has_remote_retention() {
+            self.with_log(|log| log.delete_old_segments(now, high_watermark).map(drop));
+        }
         self.look_for_lost_index();
     }
 

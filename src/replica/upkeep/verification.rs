@@ -48,7 +48,7 @@ impl Partition {
     pub(in crate::replica) fn verify(&self, from: Offset, bytes: u32, ahead: u32, distrust: bool) {
         for round in 0..JOBS_PER_READ_MAX {
             let job = |log: &mut Log| {
-                let (from, upto) = (from.max(log.log_start_offset()), log.log_end_offset());
+                let (from, upto) = (from.max(log.local_start_offset().ok()?), log.log_end_offset());
                 let waits_for = WaitsFor::Disk;
                 let read = LogRead { from, max_bytes: bytes, upto, min_one_message: true, waits_for };
                 log.verify_job(read, ahead, distrust && round == 0).ok().flatten()
@@ -60,7 +60,7 @@ impl Partition {
     }
 
     /// Starts the repair if the segment that `fault` names is corrupt. Blocks.
-    pub(super) fn verify_after(self: &Arc<Self>, fault: &StorageError) {
+    pub(in crate::replica) fn verify_after(self: &Arc<Self>, fault: &StorageError) {
         self.run_verify_job(|log| log.verify_job_for(fault).ok().flatten());
         self.start_repair_if_corrupt(&mut self.lock());
     }

@@ -117,6 +117,8 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10003 => &messages::raft::RaftTransferLeaderRequest::LAYOUT,
         10010 => &messages::replica_synced::ReplicaSyncedRequest::LAYOUT,
         10011 => &messages::describe_lag::DescribeLagRequest::LAYOUT,
+        10012 => &messages::remote_log::RemoteLogRequest::LAYOUT,
+        10013 => &messages::remote_log::LocalStartRequest::LAYOUT,
         _ => return None,
     })
 }

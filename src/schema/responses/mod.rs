@@ -116,6 +116,8 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10003 => &messages::raft::RaftTransferLeaderResponse::LAYOUT,
         10010 => &messages::replica_synced::ReplicaSyncedResponse::LAYOUT,
         10011 => &messages::describe_lag::DescribeLagResponse::LAYOUT,
+        10012 => &messages::remote_log::RemoteLogResponse::LAYOUT,
+        10013 => &messages::remote_log::LocalStartResponse::LAYOUT,
         _ => return None,
     })
 }

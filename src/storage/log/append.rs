@@ -107,7 +107,7 @@ impl Log {
             first_offset: first,
             last_offset: plan.last_offset(),
             append_time: plan.append_time,
-            log_start_offset: self.start,
+            log_start_offset: self.log_start_offset(),
             bytes: plan.bytes as u64,
             duplicate: false,
         };
@@ -157,7 +157,7 @@ impl Log {
             first_offset: place.base_offset,
             last_offset: place.last_offset,
             append_time: None,
-            log_start_offset: self.start,
+            log_start_offset: self.log_start_offset(),
             bytes: u64::from(place.bytes),
             duplicate: false,
         })

@@ -35,6 +35,32 @@ pub(crate) struct TimestampLookup {
 }
 
 impl TimestampLookup {
+    /// Searches a verified batch for the first record at or after `timestamp` and `first_offset`. `limit` is the topic's
+    /// `max.decompressed.message.bytes`, and at most `work_max` bytes are decompressed here.
+    pub(crate) fn in_batch(
+        raw: Vec<u8>,
+        (timestamp, first_offset): (Ms, Offset),
+        (limit, work_max): (usize, usize),
+    ) -> Option<TimestampLookup> {
+        let batch = Batch::first_of(&raw).ok()?;
+        let header = batch.header();
+        let batch_start = TimestampFound {
+            timestamp: header.largest_timestamp(),
+            offset: header.base_offset().max(first_offset),
+            leader_epoch: header.partition_leader_epoch(),
+        };
+        let search = BatchSearch { timestamp, first_offset, limit, batch_start };
+        match search.first_within(&batch, work_max) {
+            Ok(first) => first.map(|found| TimestampLookup { found, unsearched: None }),
+            Err(SearchError::OverLimit) => {
+                Some(TimestampLookup { found: batch_start, unsearched: Some((raw, search)) })
+            }
+            // The limit was higher when it was appended, or a Kafka wrote it, which has none. The log is no worse for it, and
+            // who begins to read here misses nothing.
+            Err(SearchError::Unreadable) => Some(TimestampLookup { found: batch_start, unsearched: None }),
+        }
+    }
+
     /// Finishes the lookup on this thread.
     pub(crate) fn finish(self) -> TimestampFound {
         self.unsearched.and_then(|(batch, search)| search.run(&batch, usize::MAX)).unwrap_or(self.found)
@@ -215,19 +241,7 @@ fn first_record(
 ) -> Result<Option<TimestampLookup>, StorageError> {
     // The search stops at the first match, so it would not notice corruption by itself.
     let raw = read_batch(segment, files, at)?;
-    let Ok(batch) = Batch::first_of(&raw) else { return Ok(None) };
-    let offset = at.base_offset.max(first_offset);
-    let batch_start = TimestampFound { timestamp: at.max_timestamp, offset, leader_epoch: at.leader_epoch };
-    let search = BatchSearch { timestamp, first_offset, limit, batch_start };
-    Ok(match search.first_within(&batch, work_max) {
-        Ok(first) => first.map(|found| TimestampLookup { found, unsearched: None }),
-        Err(SearchError::OverLimit) => {
-            Some(TimestampLookup { found: batch_start, unsearched: Some((raw, search)) })
-        }
-        // The limit was higher when it was appended, or a Kafka wrote it, which has none. The log is no worse for it, and
-        // who begins to read here misses nothing.
-        Err(SearchError::Unreadable) => Some(TimestampLookup { found: batch_start, unsearched: None }),
-    })
+    Ok(TimestampLookup::in_batch(raw, (timestamp, first_offset), (limit, work_max)))
 }
 
 /// Reads a batch and verifies its CRC.

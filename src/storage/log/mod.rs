@@ -23,13 +23,14 @@
 //! One [`Log`], its methods by what they do: `append` (what comes in), `roll` (files that are made for it), `sync` (what
 //! becomes durable, and the orderly end), `read`, `cold`, `lookup` and `aborted` (what goes out), `truncate` (what goes from the end), `trim`
 //! (what goes from the front), `swap` (what compaction writes anew), `producers`, `check` and `verify` (for corruption), `indexes` (that are lost), `moving`
-//! (to another log directory), `journaling` (durability without a sync of its own). How a log is opened is in [`super::recovery`].
+//! (to another log directory), `journaling` (durability without a sync of its own), `tiering` and `export` (tiered storage). How a log is opened is in [`super::recovery`].
 
 mod aborted;
 mod append;
 mod check;
 mod cold;
 pub(super) mod directory_id;
+mod export;
 mod indexes;
 mod journaling;
 mod lookup;
@@ -39,6 +40,7 @@ mod read;
 mod roll;
 mod swap;
 mod sync;
+mod tiering;
 mod trim;
 mod truncate;
 mod verify;
@@ -52,12 +54,14 @@ pub use aborted::{TxnIndexJob, TxnIndexMade};
 pub use append::{AppendBy, AppendError, AppendInfo};
 pub use check::{Checked, SegmentCheck};
 pub use cold::Cold;
+pub(crate) use export::SegmentExport;
 pub use indexes::{IndexJob, IndexMade};
 pub use lookup::TimestampFound;
 pub(crate) use lookup::TimestampLookup;
 pub use moving::Missing;
 pub use read::{ReadOutcome, WaitsFor};
 pub use sync::{SyncDone, SyncJob};
+pub(crate) use tiering::{LocalSegment, LocalStart};
 pub(crate) use verify::{Integrity, LogRead};
 pub(crate) use verify_job::VerifyJob;
 
@@ -119,7 +123,12 @@ pub struct Log {
     swap: Option<Swap>,
     /// Held by the pass of compaction that is under way, if one is.
     pass: Weak<()>,
+    /// The local log start offset. It is the log start offset too, unless `remote_from` is set.
     pub(super) start: Offset,
+    /// The log start offset, if the records from there to `start` exist only in remote storage.
+    pub(super) remote_from: Option<Offset>,
+    /// Whether the topic has `remote.storage.enable`.
+    pub(super) is_tiered: bool,
     /// What retention wants the start to be, once that is durable. Below the start where it wants nothing.
     next_start: Offset,
     pub(super) synced: Offset,
@@ -200,6 +209,8 @@ impl Log {
             swap: None,
             pass: Weak::new(),
             start,
+            remote_from: None,
+            is_tiered: false,
             next_start: start,
             synced: end,
             journal: JournalProgress::default(),
@@ -247,9 +258,9 @@ impl Log {
         self.config = config;
     }
 
-    /// Offset of the first record that may be read.
+    /// Offset of the first record that may be read. In a tiered log that record may be in remote storage.
     pub fn log_start_offset(&self) -> Offset {
-        self.start
+        self.remote_from.unwrap_or(self.start)
     }
 
     /// Offset behind the last record.
@@ -305,7 +316,7 @@ impl Log {
             self.dir.note_data(&self.tp);
         }
         self.unsynced_from = self.synced;
-        self.dir.note_start(&self.tp, self.registration, self.start);
+        self.dir.note_start(&self.tp, self.registration, self.log_start_offset());
         if self.dir.cleaned_to(&self.tp).is_some_and(|to| to > self.end) {
             // What comes there next was never compacted. Without room for that it is written down later.
             self.dir.note_cleaned_at_most(&self.tp, self.end);

@@ -198,7 +198,7 @@ impl Log {
 
     /// Where a log begins with its first segment the next start sees that without a checkpoint.
     fn begins_with_segment(&self) -> bool {
-        self.segments.first_base() == Some(self.start)
+        !self.is_tiered && self.segments.first_base() == Some(self.start)
     }
 
     /// Lets `copy`, which has everything, take this log's place. Afterwards `copy` is the old log, whose name has to be taken away
@@ -212,6 +212,10 @@ impl Log {
         if copy.epochs != self.epochs {
             copy.epochs = self.epochs.clone();
             copy.epochs_dirty = true;
+        }
+        (copy.is_tiered, copy.remote_from) = (self.is_tiered, self.remote_from);
+        if copy.remote_from.is_some() {
+            copy.next_start = copy.log_start_offset();
         }
         let path = copy.dir.path_of(&self.tp).into_boxed_path();
         if copy.has_dir
@@ -231,7 +235,7 @@ impl Log {
         copy.sync_now()?;
         let to = Arc::clone(&copy.dir);
         to.make_way(&self.tp)?;
-        let registration = to.register(&self.tp, copy.synced, copy.start);
+        let registration = to.register(&self.tp, copy.synced, copy.log_start_offset());
         let noted = if copy.begins_with_segment() { Ok(()) } else { to.write_starts() };
         let named = noted.and_then(|()| self.mark_as_moved()).and_then(|()| {
             let renamed = to.disk().rename(&copy.path, path).and_then(|()| to.disk().sync_dir(to.path()));

@@ -60,6 +60,6 @@ impl Log {
         self.ready()?;
         let first = self.producers.first_unstable_offset();
         // Records of an open transaction may be deleted from the front.
-        Ok(first.map_or(high_watermark, |first| first.max(self.start).min(high_watermark)))
+        Ok(first.map_or(high_watermark, |first| first.max(self.log_start_offset()).min(high_watermark)))
     }
 }

@@ -67,12 +67,21 @@ impl Log {
         waits_for: WaitsFor,
     ) -> Result<ReadOutcome, ReadError> {
         let upto = upto.min(self.end);
+        self.ready_to_read(from)?;
+        let read = self.read_ready(from, max_bytes, upto, min_one_message, waits_for);
+        Ok(self.after(read)?)
+    }
+
+    /// Opens the log and checks that `from` is on the local disk.
+    pub(super) fn ready_to_read(&mut self, from: Offset) -> Result<(), ReadError> {
+        if (self.start..=self.end).contains(&from) {
+            self.ready()?;
+        }
+        // Opening a tiered log raises `start` to its first segment.
         if from < self.start || from > self.end {
             return Err(ReadError::OffsetOutOfRange { offset: from, start: self.start, end: self.end });
         }
-        self.ready()?;
-        let read = self.read_ready(from, max_bytes, upto, min_one_message, waits_for);
-        Ok(self.after(read)?)
+        Ok(())
     }
 
     pub(super) fn read_ready(

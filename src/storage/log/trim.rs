@@ -12,14 +12,17 @@ impl Log {
     /// before.
     pub fn advance_log_start_offset(&mut self, offset: Offset) -> Result<bool, ReadError> {
         if offset > self.end {
-            return Err(ReadError::OffsetOutOfRange { offset, start: self.start, end: self.end });
+            return Err(ReadError::OffsetOutOfRange {
+                offset,
+                start: self.log_start_offset(),
+                end: self.end,
+            });
         }
-        if offset <= self.start {
+        if offset <= self.log_start_offset() {
             return Ok(false);
         }
         self.ready()?;
-        self.start = offset;
-        self.epochs_dirty |= self.epochs.truncate_from_start(offset);
+        self.set_log_start(offset);
         self.dir.note_start(&self.tp, self.registration, offset.max(self.next_start));
         Ok(true)
     }
@@ -65,7 +68,7 @@ impl Log {
         let Some(base) = self.segments.get(count).map(|segment| segment.base) else { return Ok(0) };
         self.next_start = self.next_start.max(base).max(self.start);
         self.dir.note_start(&self.tp, self.registration, self.next_start);
-        if self.next_start == self.start {
+        if self.next_start == self.log_start_offset() {
             // DeleteRecords had moved it here before the segment was closed: no checkpoint is to come that would have its files go.
             self.dir.reap_later(&self.tp);
         }
@@ -112,9 +115,8 @@ impl Log {
 
     /// Moves the log start offset to where retention wants it, if that is durable.
     fn take_next_start(&mut self, durable: Offset) {
-        if (self.start + 1..=durable).contains(&self.next_start) {
-            self.start = self.next_start;
-            self.epochs_dirty |= self.epochs.truncate_from_start(self.start);
+        if (self.log_start_offset() + 1..=durable).contains(&self.next_start) {
+            self.set_log_start(self.next_start);
         }
     }
 

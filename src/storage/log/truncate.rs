@@ -20,11 +20,17 @@ impl Log {
         if offset < self.start.max(self.next_start)
             || self.segments.first_base().is_none_or(|base| offset < base)
         {
-            return self.truncate_fully_and_start_at(offset);
+            return self.truncate_fully_and_start_at(self.restart_offset(offset));
         }
         tracing::info!("Truncating {} from offset {} to {offset}", self.tp, self.end);
         let truncated = self.truncate_segments(offset);
         self.after(truncated)
+    }
+
+    /// Where the log starts after a truncation to `offset` that leaves no segment. A replica must not give up the records in remote
+    /// storage, so it starts below them, and its leader then sends it to the local log start offset.
+    fn restart_offset(&self, offset: Offset) -> Offset {
+        self.remote_from.map_or(offset, |log_start| log_start.min(offset))
     }
 
     fn truncate_segments(&mut self, offset: Offset) -> Result<(), StorageError> {
@@ -41,7 +47,7 @@ impl Log {
             None => offset,
         };
         if end < self.start {
-            return self.start_over(offset);
+            return self.start_over(self.restart_offset(offset));
         }
         self.forget_durable(end)?;
         self.recent.clear();
@@ -82,7 +88,7 @@ impl Log {
 
     /// Takes back, durably, that the log is durable above `offset`: it is about to be shorter, and a restart
     /// must not take that for damage.
-    fn forget_durable(&mut self, offset: Offset) -> Result<(), StorageError> {
+    pub(super) fn forget_durable(&mut self, offset: Offset) -> Result<(), StorageError> {
         self.leave_journal(offset)?;
         if self.synced > offset {
             // It is lower already where leader epochs have found no room, and stays so until they have.
@@ -142,6 +148,11 @@ impl Log {
     }
 
     fn start_over(&mut self, offset: Offset) -> Result<(), StorageError> {
+        self.remove_all_segments()?;
+        self.start_empty_at(offset, offset)
+    }
+
+    pub(super) fn remove_all_segments(&mut self) -> Result<(), StorageError> {
         self.settle_swap()?;
         self.make_dir()?;
         if self.dir.is_full() {
@@ -157,7 +168,11 @@ impl Log {
         }
         self.remove_snapshots_above(-1)?;
         // Gone for good before a file of the same name is made anew.
-        self.dir.disk().sync_dir(&self.path).at(&self.path)?;
+        self.dir.disk().sync_dir(&self.path).at(&self.path)
+    }
+
+    /// Creates the first segment at `offset`. The records from `log_start` to there are in remote storage.
+    pub(super) fn start_empty_at(&mut self, offset: Offset, log_start: Offset) -> Result<(), StorageError> {
         let mut segment = Segment::create(files!(self), offset, 0)?;
         let path = files!(self).path(offset, LOG);
         synced(segment.file(files!(self))?.sync(), &path)?;
@@ -172,14 +187,15 @@ impl Log {
         self.epochs.clear();
         self.epochs_dirty = true;
         self.producers.reset(offset);
-        let backwards = offset < self.start.max(self.next_start);
-        (self.start, self.next_start, self.synced, self.end) = (offset, offset, offset, offset);
+        let backwards = log_start < self.log_start_offset().max(self.next_start);
+        (self.start, self.next_start, self.synced, self.end) = (offset, log_start, offset, offset);
+        self.remote_from = (log_start < offset).then_some(log_start);
         self.changed = true;
-        self.dir.note_start(&self.tp, self.registration, offset);
+        self.dir.note_start(&self.tp, self.registration, log_start);
         self.dir.note_synced(&self.tp, self.registration, offset, true);
         (self.unsynced_noted, self.data_noted) = (false, false);
-        if backwards {
-            // Else a restart would find a log that ends below the start in the checkpoint.
+        if backwards || self.is_tiered {
+            // Else a restart would find a log that ends below the start in the checkpoint, or take deleted records for remote ones.
             self.dir.write_starts()?;
         }
         Ok(())

@@ -207,10 +207,7 @@ impl Log {
         distrust: bool,
     ) -> Result<(ReadOutcome, Option<(usize, BatchAt)>), ReadError> {
         let LogRead { from, max_bytes, upto, min_one_message, waits_for } = read;
-        if from < self.start || from > self.end {
-            return Err(ReadError::OffsetOutOfRange { offset: from, start: self.start, end: self.end });
-        }
-        self.ready()?;
+        self.ready_to_read(from)?;
         let located = self.locate(from, max_bytes, upto.min(self.end), min_one_message, waits_for);
         let (outcome, first) = self.after_read(located)?;
         if distrust

@@ -3,6 +3,11 @@
 use crate::storage::files::FUTURE;
 use crate::types::{CLUSTER_METADATA, PartitionIndex, TopicPartition};
 
+/// The directory in the first log directory that is the object store of a single node without `remote.storage.url`.
+pub(crate) const REMOTE_STORAGE_DIR: &str = "remote-storage";
+/// Kafka's cache of remote indexes.
+const KAFKA_INDEX_CACHE_DIR: &str = "remote-log-index-cache";
+
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum DirKind {
     Log(TopicPartition),
@@ -12,12 +17,17 @@ pub(super) enum DirKind {
     Stray,
     /// The metadata log, which belongs to the quorum.
     Metadata,
+    /// A directory of tiered storage.
+    Tiering,
     Unknown,
 }
 
 pub(super) fn classify(name: &str) -> DirKind {
     if name.strip_suffix("-0") == Some(CLUSTER_METADATA) {
         return DirKind::Metadata;
+    }
+    if [REMOTE_STORAGE_DIR, KAFKA_INDEX_CACHE_DIR].contains(&name) {
+        return DirKind::Tiering;
     }
     let kinds: [(&str, fn(TopicPartition) -> DirKind); 3] =
         [("-delete", |_| DirKind::Delete), (FUTURE, DirKind::Future), ("-stray", |_| DirKind::Stray)];

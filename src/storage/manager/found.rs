@@ -33,6 +33,7 @@ impl Manager {
             unusable: Vec::new(),
             clean_epoch: Some(-1),
             state: Mutex::default(),
+            is_tiered: std::sync::OnceLock::new(),
         };
         let mut state = State {
             last_points: now,
@@ -124,7 +125,7 @@ impl Manager {
     ) -> Result<(), StorageError> {
         let path = dir.path().join(name);
         match classify(name) {
-            DirKind::Metadata => {}
+            DirKind::Metadata | DirKind::Tiering => {}
             DirKind::Delete => dir.doom(Ms::MIN, path),
             DirKind::Future(tp) => {
                 if let Some((other, unfinished)) = state.futures.insert(tp, (dir.clone(), path)) {

@@ -41,7 +41,7 @@ mod upkeep;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -55,6 +55,7 @@ use super::{LogConfig, checkpoint};
 use crate::types::{BrokerEpoch, CLUSTER_METADATA, Ms, Offset, TopicId, TopicPartition};
 use doubles::twice;
 
+pub(crate) use dir_name::REMOTE_STORAGE_DIR;
 pub(super) use dir_name::is_log_dir_name;
 pub use mend::{Damage, Examined, StoppedDir};
 pub use recovery::{ConfigOf, RecoveryProgress};
@@ -128,6 +129,8 @@ pub struct Manager {
     unusable: Vec<(PathBuf, StorageError)>,
     clean_epoch: Option<BrokerEpoch>,
     state: Mutex<State>,
+    /// See [`Manager::set_tiered_topics`].
+    is_tiered: OnceLock<Box<dyn Fn(&str) -> bool + Send + Sync>>,
 }
 
 impl std::fmt::Debug for Manager {
@@ -159,6 +162,16 @@ impl Manager {
                 dir.set_id(id);
             }
         }
+    }
+
+    /// Sets the test for topics with `remote.storage.enable`. Call it before any log is opened: recovery would otherwise raise the log start
+    /// offset of a tiered log to its first local segment.
+    pub(crate) fn set_tiered_topics(&self, is_tiered: impl Fn(&str) -> bool + Send + Sync + 'static) {
+        self.is_tiered.get_or_init(|| Box::new(is_tiered));
+    }
+
+    fn is_tiered(&self, tp: &TopicPartition) -> bool {
+        self.is_tiered.get().is_some_and(|is_tiered| is_tiered(&tp.topic))
     }
 
     /// Cordons the directories that `is_cordoned` names, and no others: they take no new logs (KIP-1066).
@@ -240,7 +253,7 @@ impl Manager {
         let recovered = self.state.lock().recovered.remove(tp);
         let mut log = match recovered {
             Some(log) => log?,
-            None => open_log(tp, &entry, topic_id, config.clone())?,
+            None => open_log(tp, &entry, topic_id, config.clone(), self.is_tiered(tp))?,
         };
         log.set_config(config);
         log.topic_id = topic_id;
@@ -304,9 +317,18 @@ fn open_log(
     entry: &Entry,
     topic_id: TopicId,
     config: Arc<LogConfig>,
+    is_tiered: bool,
 ) -> Result<Log, StorageError> {
     let start = match entry.start {
         Some(start) => start,
+        // The leader epochs begin at the log start offset, and the segments may not.
+        None if is_tiered => {
+            let path = entry.dir.path_of(tp);
+            let files = Files::new(&**entry.dir.disk(), &path);
+            let first_base = entry.dir.watch(old_format::first_base(files))?;
+            let epochs = entry.dir.watch(super::recovery::read_epochs(files))?;
+            epochs.entries().first().map_or(0, |first| first.start_offset).min(first_base.unwrap_or(0))
+        }
         // Kafka wrote this checkpoint, or the log is older than it: the first segment says where the log begins.
         None => {
             let path = entry.dir.path_of(tp);
@@ -317,6 +339,7 @@ fn open_log(
     };
     let (dir, point) = (entry.dir.clone(), entry.recovery_point);
     let mut log = Log::dormant(dir, tp.clone(), topic_id, config, start, point, true);
+    log.is_tiered = is_tiered;
     if !entry.clean {
         log.load(false)?;
     }

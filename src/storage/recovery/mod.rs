@@ -47,7 +47,11 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
     log.epochs = read_epochs(files!(log))?;
     log.was_truncated = truncated::is_marked(files!(log));
     let first_base = segments.first().map(|s| s.base);
-    log.start = log.start.max(first_base.unwrap_or(0));
+    if let Some(base) = first_base.filter(|&base| base > log.start) {
+        // The missing segments of a tiered log were offloaded. Those of any other log were deleted.
+        log.remote_from = log.is_tiered.then_some(log.start);
+        log.start = base;
+    }
     let had_epochs = log.epochs.latest().is_some();
     let mut walked = Walked::NONE;
     if clean {
@@ -82,7 +86,7 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
         rebuild_epochs(log)?;
     }
     log.epochs_dirty |= log.epochs.truncate_from_end(log.end);
-    log.epochs_dirty |= log.epochs.truncate_from_start(log.start);
+    log.epochs_dirty |= log.epochs.truncate_from_start(log.log_start_offset());
     log.synced = if clean { log.end } else { log.synced.min(log.end) };
     log.loaded = true;
     producers::replay(log, &walked)?;

@@ -1,0 +1,90 @@
+//! Object stores, as tiered storage needs them.
+//!
+//! Keys are paths with `/` between their parts. A missing object is `NotFound`, and rejected credentials are `PermissionDenied`. The
+//! caller sets the deadline: dropping a future cancels the request, which may still take effect.
+
+use std::io;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::net::BoxFuture;
+use crate::types::Ms;
+
+/// The result of a request to an object store.
+pub type StoreFuture<'a, T> = BoxFuture<'a, io::Result<T>>;
+
+/// The protocol of a bucket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Provider {
+    /// Amazon S3, or a compatible server.
+    S3,
+    /// Google Cloud Storage.
+    Google,
+    /// Azure Blob Storage.
+    Azure,
+}
+
+/// A bucket, and how to reach it. It has no `Debug`, because the options hold credentials.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Bucket {
+    /// Its protocol.
+    pub provider: Provider,
+    /// The name of the bucket or container.
+    pub name: String,
+    /// Options from the environment, under the names of the `object_store` crate. Unknown names are ignored.
+    pub defaults: Vec<(String, String)>,
+    /// Options from the configuration, which override `defaults` and earlier entries. An unknown name is an error.
+    pub options: Vec<(String, String)>,
+}
+
+/// An entry of a listing.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct ObjectInfo {
+    /// The whole key.
+    pub key: String,
+    /// When the object was written.
+    pub modified: Ms,
+}
+
+/// One part of a multipart upload.
+#[non_exhaustive]
+pub struct UploadPart {
+    /// Its number, from 0.
+    pub index: usize,
+    /// Its position in the object.
+    pub position: u64,
+    /// Its content.
+    pub bytes: Bytes,
+}
+
+/// A store of immutable objects. A write is durable and visible when it succeeds.
+pub trait ObjectStore: Send + Sync {
+    /// Reads a non-empty range. The result is shorter if the object ends within it.
+    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes>;
+    /// The size of an object.
+    fn size<'a>(&'a self, key: &'a str) -> StoreFuture<'a, u64>;
+    /// Writes a whole object.
+    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, ()>;
+    /// Deletes an object. A missing object may or may not be an error.
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()>;
+    /// Up to `limit` objects in `directory` whose keys follow `after`, ordered by key.
+    fn list<'a>(
+        &'a self,
+        directory: &'a str,
+        after: &'a str,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<ObjectInfo>>;
+    /// Starts a multipart upload and returns its id.
+    fn create_upload<'a>(&'a self, key: &'a str) -> StoreFuture<'a, String>;
+    /// Uploads a part and returns its tag.
+    fn put_part<'a>(&'a self, key: &'a str, upload: &'a str, part: UploadPart) -> StoreFuture<'a, String>;
+    /// Creates the object from the parts with these tags.
+    fn complete_upload<'a>(&'a self, key: &'a str, upload: &'a str, tags: Vec<String>)
+    -> StoreFuture<'a, ()>;
+    /// Discards the parts of an upload.
+    fn abort_upload<'a>(&'a self, key: &'a str, upload: &'a str) -> StoreFuture<'a, ()>;
+}

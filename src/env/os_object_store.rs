@@ -1,0 +1,214 @@
+//! S3, Google Cloud Storage and Azure Blob Storage through the `object_store` crate.
+//!
+//! Requests run on their own threads, at a lower priority on Linux. Hashing and encrypting a part takes milliseconds, during which a
+//! request thread could not serve its producers and consumers.
+
+use std::future::Future;
+use std::io;
+use std::ops::Range;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use object_store::aws::AmazonS3Builder;
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::multipart::{MultipartStore, PartId};
+use object_store::path::Path;
+use object_store::{Error, GetOptions, ObjectStoreExt as _, RetryConfig};
+use tokio::runtime::Runtime;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::object_store::{Bucket, ObjectInfo, ObjectStore, Provider, StoreFuture, UploadPart};
+
+/// The crate's ten retries would use up the caller's deadline, which then reports a timeout instead of the cause.
+const RETRIES: usize = 2;
+const RETRY_WITHIN: Duration = Duration::from_secs(10);
+const THREADS_MAX: usize = 8;
+
+struct CloudStore {
+    objects: Arc<dyn object_store::ObjectStore>,
+    uploads: Arc<dyn MultipartStore>,
+    /// `None` only while it is dropped.
+    runtime: Option<Runtime>,
+}
+
+pub(super) fn connect(bucket: &Bucket) -> io::Result<Arc<dyn ObjectStore>> {
+    let retry = RetryConfig { max_retries: RETRIES, retry_timeout: RETRY_WITHIN, ..RetryConfig::default() };
+    let name = &bucket.name;
+    match bucket.provider {
+        Provider::S3 => {
+            let builder = configure(AmazonS3Builder::new(), bucket, AmazonS3Builder::with_config)?;
+            start(builder.with_bucket_name(name).with_retry(retry).build())
+        }
+        Provider::Google => {
+            let builder =
+                configure(GoogleCloudStorageBuilder::new(), bucket, GoogleCloudStorageBuilder::with_config)?;
+            start(builder.with_bucket_name(name).with_retry(retry).build())
+        }
+        Provider::Azure => {
+            let builder =
+                configure(MicrosoftAzureBuilder::new(), bucket, MicrosoftAzureBuilder::with_config)?;
+            start(builder.with_container_name(name).with_retry(retry).build())
+        }
+    }
+}
+
+fn configure<B, K: FromStr>(mut builder: B, bucket: &Bucket, set: fn(B, K, String) -> B) -> io::Result<B> {
+    for (name, value) in &bucket.defaults {
+        if let Ok(key) = name.parse() {
+            builder = set(builder, key, value.clone());
+        }
+    }
+    for (name, value) in &bucket.options {
+        let unknown =
+            |_| io::Error::new(io::ErrorKind::InvalidInput, format!("{name} is not an option of this store"));
+        builder = set(builder, name.parse().map_err(unknown)?, value.clone());
+    }
+    Ok(builder)
+}
+
+fn start<S>(built: object_store::Result<S>) -> io::Result<Arc<dyn ObjectStore>>
+where
+    S: object_store::ObjectStore + MultipartStore,
+{
+    let store = Arc::new(built.map_err(to_io_error)?);
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads((cores / 2).clamp(1, THREADS_MAX))
+        .thread_name("object-store")
+        .on_thread_start(lower_priority)
+        .enable_all()
+        .build()?;
+    Ok(Arc::new(CloudStore { objects: store.clone(), uploads: store, runtime: Some(runtime) }))
+}
+
+/// Only Linux has a priority for each thread. A failure leaves the normal one.
+fn lower_priority() {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::nice(5);
+}
+
+fn to_io_error(error: Error) -> io::Error {
+    let kind = match &error {
+        Error::NotFound { .. } => io::ErrorKind::NotFound,
+        Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => io::ErrorKind::PermissionDenied,
+        _ => io::ErrorKind::Other,
+    };
+    // The root cause, such as "Connection refused", is not part of the crate's own message.
+    let mut root: &dyn std::error::Error = &error;
+    while let Some(source) = root.source() {
+        root = source;
+    }
+    let (message, cause) = (error.to_string(), root.to_string());
+    io::Error::new(kind, if message.contains(&cause) { message } else { format!("{message}: {cause}") })
+}
+
+impl CloudStore {
+    fn run<T, F>(&self, key: &str, request: impl FnOnce(Path) -> F) -> StoreFuture<'static, T>
+    where
+        T: Send + 'static,
+        F: Future<Output = object_store::Result<T>> + Send + 'static,
+    {
+        // `Path::from` would percent-encode some characters, and the keys would differ from those of Aiven's plugin.
+        let task = Path::parse(key).map(|path| {
+            let runtime = self.runtime.as_ref().expect("the runtime lives as long as the store");
+            AbortOnDropHandle::new(runtime.spawn(request(path)))
+        });
+        Box::pin(async move {
+            let task = task.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+            task.await.map_err(io::Error::other)?.map_err(to_io_error)
+        })
+    }
+}
+
+impl Drop for CloudStore {
+    fn drop(&mut self) {
+        // A plain drop waits for the threads, which panics inside another runtime.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl ObjectStore for CloudStore {
+    fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
+        let (store, limit) = (Arc::clone(&self.objects), range.end - range.start);
+        self.run(key, |path| async move {
+            let options = GetOptions { range: Some(range.into()), ..GetOptions::default() };
+            let result = store.get_opts(&path, options).await?;
+            let len = result.range.end.saturating_sub(result.range.start).min(limit) as usize;
+            let (mut body, mut bytes) = (result.into_stream(), Vec::with_capacity(len));
+            // A server that sends more than the range must not grow the buffer.
+            while let Some(piece) = body.try_next().await? {
+                bytes.extend_from_slice(&piece[..piece.len().min(len - bytes.len())]);
+            }
+            Ok(Bytes::from(bytes))
+        })
+    }
+
+    fn size<'a>(&'a self, key: &'a str) -> StoreFuture<'a, u64> {
+        let store = Arc::clone(&self.objects);
+        self.run(key, |path| async move { Ok(store.head(&path).await?.size) })
+    }
+
+    fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, ()> {
+        let store = Arc::clone(&self.objects);
+        self.run(key, |path| async move { store.put(&path, bytes.into()).await.map(drop) })
+    }
+
+    fn delete<'a>(&'a self, key: &'a str) -> StoreFuture<'a, ()> {
+        let store = Arc::clone(&self.objects);
+        self.run(key, |path| async move { store.delete(&path).await })
+    }
+
+    fn list<'a>(
+        &'a self,
+        directory: &'a str,
+        after: &'a str,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<ObjectInfo>> {
+        let (store, after) = (Arc::clone(&self.objects), after.to_owned());
+        self.run(directory, |path| async move {
+            let listing = match after.is_empty() {
+                true => store.list(Some(&path)),
+                false => store.list_with_offset(Some(&path), &Path::parse(after)?),
+            };
+            let entries = listing.take(limit).map_ok(|object| ObjectInfo {
+                key: object.location.into(),
+                modified: object.last_modified.timestamp_millis(),
+            });
+            entries.try_collect().await
+        })
+    }
+
+    fn create_upload<'a>(&'a self, key: &'a str) -> StoreFuture<'a, String> {
+        let store = Arc::clone(&self.uploads);
+        self.run(key, |path| async move { store.create_multipart(&path).await })
+    }
+
+    fn put_part<'a>(&'a self, key: &'a str, upload: &'a str, part: UploadPart) -> StoreFuture<'a, String> {
+        let (store, upload) = (Arc::clone(&self.uploads), upload.to_owned());
+        self.run(key, |path| async move {
+            Ok(store.put_part(&path, &upload, part.index, part.bytes.into()).await?.content_id)
+        })
+    }
+
+    fn complete_upload<'a>(
+        &'a self,
+        key: &'a str,
+        upload: &'a str,
+        tags: Vec<String>,
+    ) -> StoreFuture<'a, ()> {
+        let (store, upload) = (Arc::clone(&self.uploads), upload.to_owned());
+        let parts = tags.into_iter().map(|content_id| PartId { content_id }).collect();
+        self.run(key, |path| async move { store.complete_multipart(&path, &upload, parts).await.map(drop) })
+    }
+
+    fn abort_upload<'a>(&'a self, key: &'a str, upload: &'a str) -> StoreFuture<'a, ()> {
+        let (store, upload) = (Arc::clone(&self.uploads), upload.to_owned());
+        self.run(key, |path| async move { store.abort_multipart(&path, &upload).await })
+    }
+}

@@ -1,0 +1,97 @@
+//! Starts a follower at its leader's local log start offset, so that it copies only the local records.
+//!
+//! Kafka's follower downloads the leader epochs and the producer snapshot from the object store. Here the leader sends them, so a replica
+//! can be added while the store is down.
+
+use std::sync::Arc;
+
+use crate::replica::following::followed::FollowError;
+use crate::replica::following::follower::LogView;
+use crate::replica::manager::ReplicaManager;
+use crate::replica::partition::{Partition, fault_code};
+use crate::schema::messages::remote_log::{LocalStartRequest, LocalStartResponse};
+use crate::schema::remote_log::SegmentLeaderEpochEntry;
+use crate::storage::LocalStart;
+use crate::storage::leader_epochs::LeaderEpochs;
+use crate::storage::producer_state::ProducerState;
+use crate::types::{ErrorCode, LeaderEpoch, Offset, TopicId};
+
+impl ReplicaManager {
+    /// Serves the LocalStart RPC. Blocks.
+    pub(crate) fn local_start(&self, request: &LocalStartRequest) -> Result<LocalStartResponse, ErrorCode> {
+        let partition = self
+            .topic_by_id(TopicId(request.topic_id))
+            .ok_or(ErrorCode::UnknownTopicId)?
+            .partition(request.partition)?;
+        // The follower's other partitions wait for the response, so it does not wait for newer metadata.
+        let uploaded_to = || {
+            let (remote, local) = (partition.remote.get()?, partition.local_state().ok()?);
+            Some(remote.uploaded_to(&remote.cached_view()?, &local))
+        };
+        let offset = request.skips_uploaded.then(uploaded_to).flatten().unwrap_or(Offset::MIN);
+        let mut state = partition.lock();
+        state.check_leader_epoch(request.leader_epoch)?;
+        let start = state.log().local_start_at(offset).map_err(fault_code)?;
+        let epochs = start.epochs.entries().iter();
+        Ok(LocalStartResponse {
+            error_code: 0,
+            log_start_offset: start.log_start,
+            offset: start.offset,
+            epochs: epochs
+                .map(|it| SegmentLeaderEpochEntry { leader_epoch: it.epoch, offset: it.start_offset })
+                .collect(),
+            producer_snapshot: start.producers.to_bytes().into(),
+        })
+    }
+}
+
+impl Partition {
+    /// Whether this replica is empty and `follower.fetch.last.tiered.offset.enable` lets it skip all uploaded records (KIP-1023).
+    pub(in crate::replica) fn skips_uploaded(&self) -> bool {
+        self.remote.get().is_some_and(|remote| {
+            let (start, end) = self.log_offsets();
+            remote.config().is_enabled && remote.tiering.settings().skips_uploaded && start == end
+        })
+    }
+
+    /// The request to the leader of `epoch`. A broker without a usable store could not serve the records that it skips, so it sends none.
+    pub(in crate::replica) fn local_start_request(
+        &self,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<LocalStartRequest, String> {
+        let remote =
+            self.remote.get().ok_or("this broker has not seen remote.storage.enable for the topic yet")?;
+        remote.tiering.backend.as_ref().map_err(String::clone)?;
+        let (topic_id, partition) = (self.topic_id().0, self.index());
+        Ok(LocalStartRequest { topic_id, partition, leader_epoch, skips_uploaded: self.skips_uploaded() })
+    }
+
+    /// Empties the log and continues it where the leader of `epoch` says, unless it already reaches that far. Blocks.
+    pub(in crate::replica) fn restart_at(
+        self: &Arc<Self>,
+        epoch: LeaderEpoch,
+        response: &LocalStartResponse,
+    ) -> Result<LogView, FollowError> {
+        let (own_start, own_end) = self.log_offsets();
+        let (log_start, offset) = (response.log_start_offset.max(own_start), response.offset);
+        let producers = ProducerState::from_bytes(&response.producer_snapshot, offset);
+        let (Ok(producers), true) = (producers, offset > own_end && offset > log_start) else {
+            return self.followed_view(epoch);
+        };
+        let mut epochs = LeaderEpochs::new();
+        response.epochs.iter().for_each(|entry| _ = epochs.assign(entry.leader_epoch, entry.offset));
+        epochs.truncate_from_start(log_start);
+        let view = self.shorten(epoch, |log| {
+            log.restart_at(LocalStart { log_start, offset, epochs, producers }).map(drop)
+        })?;
+        if view.end == offset {
+            tracing::info!(
+                "Starting the replica of {} at offset {offset}; offsets from {log_start} on are in remote storage",
+                self.name()
+            );
+            // Only committed records are uploaded.
+            self.lock().high_watermark = offset;
+        }
+        Ok(view)
+    }
+}

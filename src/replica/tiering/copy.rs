@@ -1,0 +1,147 @@
+//! The leader's uploads: every closed segment below the last stable offset, in order.
+
+use std::sync::Arc;
+
+use super::remote_log::RemoteLog;
+use super::{TieringError, wait_for_quota};
+use crate::config::remote_storage::TopicTiering;
+use crate::replica::partition::Partition;
+use crate::storage::leader_epochs::EpochEntry;
+use crate::storage::{LocalSegment, SegmentExport, StorageError};
+use crate::tiered::{RemoteError, RemoteSegment, SegmentState};
+use crate::types::{LeaderEpoch, Ms};
+
+/// While the store responds but uploads keep failing, at most so many intervals pass between two attempts.
+const SKIPPED_MAX: u32 = 8;
+
+pub(super) async fn run(remote: Arc<RemoteLog>, partition: Arc<Partition>) -> Result<(), TieringError> {
+    // Each attempt reads a whole segment and adds records to `__remote_log_metadata`, so an outage must not cause one per interval.
+    let has_failed = {
+        let mut state = remote.state.lock();
+        if state.copies_to_skip > 0 {
+            state.copies_to_skip -= 1;
+            return Err(TieringError::Superseded);
+        }
+        state.failed_copies > 0
+    };
+    if has_failed {
+        remote.tiering.backend()?.store.probe().await?;
+    }
+    loop {
+        let _permit = remote.tiering.copiers.acquire().await;
+        let copied = copy_next(&remote, &partition).await;
+        let mut state = remote.state.lock();
+        state.uploading = None;
+        match copied {
+            Ok(true) => state.failed_copies = 0,
+            Ok(false) => return Ok(()),
+            Err(TieringError::Superseded) => return Err(TieringError::Superseded),
+            Err(error) => {
+                remote.counters.copy_errors.add(1);
+                state.copies_to_skip = state.failed_copies.min(SKIPPED_MAX);
+                state.failed_copies += 1;
+                return Err(error);
+            }
+        }
+    }
+}
+
+/// Uploads the first segment that remote storage lacks. Returns false if none is due.
+async fn copy_next(remote: &Arc<RemoteLog>, partition: &Arc<Partition>) -> Result<bool, TieringError> {
+    let view = remote.refresh().await?;
+    let mut local = remote.blocking(partition, |it| it.local_state()).await?;
+    local.complete_with(&view);
+    remote.measure(partition, &view, &local);
+    let (config, now) = (remote.config(), remote.tiering.clock.now());
+    let Some(epoch) = local.leader_epoch.filter(|_| config.is_enabled && !config.is_copy_disabled) else {
+        return Ok(false);
+    };
+    let from = remote.uploaded_to(&view, &local);
+    let is_due = move |segment: &LocalSegment| {
+        !segment.is_active
+            && segment.info.end <= local.last_stable_offset
+            && has_reached_copy_lag(segment, &config, now)
+    };
+    let Some(export) = remote.blocking(partition, move |it| it.export_segment(from, is_due)).await? else {
+        return Ok(false);
+    };
+    let segment = describe(remote, partition, &export, epoch, now);
+    remote.state.lock().uploading = Some(segment.id);
+    remote.record(&segment, SegmentState::CopyStarted, epoch).await?;
+    remote.counters.copy_requests.add(1);
+    let quota = &remote.tiering.copy_quota;
+    let throttle = |bytes: u64| async move {
+        wait_for_quota(quota, partition).await;
+        quota.take(bytes as i64, partition.shared.now());
+    };
+    let uploaded: Result<(), RemoteError> =
+        remote.tiering.backend()?.store.upload(&segment, export, throttle).await;
+    // A follower may truncate the file, so the objects count only if this broker has led all along.
+    if partition.leader_epoch() != Some(epoch) {
+        return Err(TieringError::Superseded);
+    }
+    uploaded?;
+    remote.record(&segment, SegmentState::CopyFinished, epoch).await?;
+    remote.counters.copy_bytes.add(segment.size);
+    let (start, last, size) = (segment.start, segment.end - 1, segment.size);
+    tracing::debug!("Copied offsets {start} to {last} of {} ({size} bytes) to remote storage", remote.key);
+    Ok(true)
+}
+
+/// Either `remote.copy.lag.ms` or `remote.copy.lag.bytes` makes a segment due (KIP-1241).
+fn has_reached_copy_lag(segment: &LocalSegment, config: &TopicTiering, now: Ms) -> bool {
+    let by_age =
+        config.copy_lag_ms == 0 || (config.copy_lag_ms > 0 && segment.age(now) >= config.copy_lag_ms);
+    by_age || u64::try_from(config.copy_lag_bytes).is_ok_and(|lag| segment.bytes_after >= lag)
+}
+
+fn describe(
+    remote: &RemoteLog,
+    partition: &Partition,
+    export: &SegmentExport,
+    epoch: LeaderEpoch,
+    now: Ms,
+) -> RemoteSegment {
+    let mut epochs = export.epochs.clone();
+    epochs.truncate_from_start(export.base);
+    let epochs = Some(epochs.entries().to_vec()).filter(|entries| !entries.is_empty());
+    RemoteSegment {
+        partition: Arc::clone(&remote.key),
+        id: remote.tiering.seeds.rng().kafka_uuid(),
+        start: export.base,
+        end: export.end,
+        size: export.size.into(),
+        max_timestamp: export.max_timestamp,
+        epochs: epochs.unwrap_or_else(|| vec![EpochEntry { epoch, start_offset: export.base }]),
+        state: SegmentState::CopyStarted,
+        is_txn_index_empty: export.txn_index.is_empty(),
+        broker: partition.shared.node_id,
+        created: now,
+        custom_metadata: None,
+    }
+}
+
+impl Partition {
+    /// Verifies and indexes the segment that holds `offset`, if it is due. Corruption starts the replica's repair. Blocks.
+    fn export_segment(
+        self: &Arc<Self>,
+        offset: i64,
+        is_due: impl FnOnce(&LocalSegment) -> bool,
+    ) -> Result<Option<SegmentExport>, TieringError> {
+        let job = self.with_tiered_log(|log| match log.local_segment(offset)?.filter(is_due) {
+            Some(segment) => log.export_job(segment.info.base),
+            None => Ok(None),
+        })?;
+        let Some(job) = job else {
+            self.look_for_lost_index();
+            self.look_for_lost_txn_index();
+            return Ok(None);
+        };
+        job.run().map(Some).map_err(|fault| {
+            if matches!(fault, StorageError::Corrupt { .. }) {
+                self.verify_after(&fault);
+            }
+            fault.into()
+        })
+    }
+}

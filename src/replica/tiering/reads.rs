@@ -1,0 +1,422 @@
+//! Fetches from the remote tier.
+//!
+//! A fetch never waits for the store itself. It starts a task that prepares the read, and the result is kept for the next fetch of that
+//! offset. So a download that outlasts `remote.fetch.max.wait.ms` still serves the retry, and the other partitions of the fetch are served
+//! meanwhile.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::remote_log::{LocalState, RemoteLog};
+use super::{Activity, TieringError, wait_for_quota};
+use crate::env::MemoryFile;
+use crate::replica::partition::{Isolation, Partition, Read};
+use crate::storage::{AbortedTxn, FileSlice};
+use crate::tiered::{Piece, RemoteBatches, RemoteError, RemoteReader, View};
+use crate::types::{ErrorCode, LeaderEpoch, Offset, ProducerId};
+use crate::wire::batch::batches;
+
+/// The memory of all remote reads, from the download until the response is written.
+const BUDGET_BYTES: usize = 32 << 20;
+/// The most that one read returns for a partition, apart from a larger first batch.
+const READ_BYTES_MAX: u32 = 4 << 20;
+/// After so long a read goes ahead with a single batch, so that clients which do not read their sockets cannot stall the others.
+const BUDGET_WAIT: Duration = Duration::from_secs(1);
+/// A result is kept for at most so many seconds, and for one while other reads need its memory.
+const KEPT_SECONDS: u32 = 10;
+/// A fetch that has other records waits so long for a new remote read, which is enough for one from the cache.
+const CACHE_HIT_WAIT: Duration = Duration::from_millis(10);
+/// Read-ahead continues into so many small segments.
+const FOLLOWING_SEGMENTS: usize = 6;
+
+/// What the remote reads of a broker share.
+pub(super) struct ReadBudget {
+    bytes: Arc<Semaphore>,
+    /// Reads that are running or whose results are kept.
+    count: AtomicUsize,
+}
+
+impl Default for ReadBudget {
+    fn default() -> ReadBudget {
+        ReadBudget { bytes: Arc::new(Semaphore::new(BUDGET_BYTES)), count: AtomicUsize::new(0) }
+    }
+}
+
+/// A remote read that has no result yet.
+#[derive(Clone)]
+pub(crate) struct PendingRead {
+    pub(crate) done: CancellationToken,
+    /// Until when a fetch that has other records should wait for it.
+    pub(crate) worth_waiting_until: Instant,
+}
+
+/// What the remote tier has for a fetch.
+pub(in crate::replica) enum RemoteRead {
+    /// The aborted transactions are given by producer id and first offset.
+    Records(FileSlice, Vec<(ProducerId, Offset)>),
+    /// Compaction left no remote record from the wanted offset on, and the log continues at this local offset.
+    ContinueAt(Offset),
+    /// The response has no space for a batch.
+    Nothing,
+    Pending(PendingRead),
+}
+
+/// The offset, whether only committed records are wanted, and the leader epoch. A truncation comes with a new epoch.
+type ReadKey = (Offset, bool, LeaderEpoch);
+
+struct Records {
+    batches: RemoteBatches,
+    aborted: Vec<AbortedTxn>,
+}
+
+struct Prepared {
+    pending: PendingRead,
+    result: Option<Result<Records, ErrorCode>>,
+    taken: CancellationToken,
+}
+
+#[derive(Default)]
+pub(super) struct PreparedReads(Mutex<BTreeMap<ReadKey, Prepared>>);
+
+/// Bytes that count against the budget until the last slice of them is dropped.
+struct Budgeted {
+    bytes: Bytes,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl AsRef<[u8]> for Budgeted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Partition {
+    /// Takes the prepared result for `read`, or starts to prepare it. The read ends below `end`. It does not take the partition's lock.
+    pub(in crate::replica) fn read_remote(
+        self: &Arc<Self>,
+        read: &Read<'_>,
+        end: Offset,
+        epoch: LeaderEpoch,
+    ) -> Result<RemoteRead, ErrorCode> {
+        let remote = self.remote.get().ok_or(ErrorCode::KafkaStorageError)?;
+        if read.offset >= end || (read.bytes_max == 0 && !read.whole_batch) {
+            return Ok(RemoteRead::Nothing);
+        }
+        let key = (read.offset, read.isolation == Isolation::ReadCommitted, epoch);
+        let mut prepared = remote.prepared.0.lock();
+        let Some(entry) = prepared.get(&key) else {
+            let pending = PendingRead { done: CancellationToken::new(), worth_waiting_until: Instant::now() };
+            let count = &remote.tiering.read_budget.count;
+            if count.load(Ordering::Relaxed) >= remote.tiering.settings().pending_reads_max {
+                return Ok(RemoteRead::Pending(pending));
+            }
+            count.fetch_add(1, Ordering::Relaxed);
+            let pending = PendingRead { worth_waiting_until: Instant::now() + CACHE_HIT_WAIT, ..pending };
+            prepared.insert(
+                key,
+                Prepared { pending: pending.clone(), result: None, taken: CancellationToken::new() },
+            );
+            let task = prepare(
+                Arc::clone(remote),
+                Arc::clone(self),
+                key,
+                end,
+                read.bytes_max.clamp(1, READ_BYTES_MAX),
+            );
+            remote.tiering.tasks.spawn("remote read", task);
+            return Ok(RemoteRead::Pending(pending));
+        };
+        let result = match &entry.result {
+            None => return Ok(RemoteRead::Pending(entry.pending.clone())),
+            Some(Ok(records)) => match records.within(read) {
+                RemoteRead::Nothing => return Ok(RemoteRead::Nothing),
+                taken => Ok(taken),
+            },
+            Some(Err(error)) => Err(*error),
+        };
+        entry.taken.cancel();
+        prepared.remove(&key);
+        result
+    }
+
+    /// Reads batches from `offset` on, for a caller that can wait. They are empty if the remote tier has none.
+    pub(crate) async fn read_remote_batches(
+        self: &Arc<Self>,
+        offset: Offset,
+        bytes_max: usize,
+    ) -> Result<Bytes, ErrorCode> {
+        let is_remote = || self.with_tiered_log(|log| log.is_remote(offset)).unwrap_or(false);
+        let Some(remote) = self.remote.get().filter(|_| is_remote()) else { return Ok(Bytes::new()) };
+        let read = remote.read_batches(self, offset, Offset::MAX, bytes_max).await;
+        Ok(remote.reported(read)?.bytes)
+    }
+}
+
+impl Records {
+    /// The batches that fit into the response.
+    fn within(&self, read: &Read<'_>) -> RemoteRead {
+        if self.batches.bytes.is_empty() {
+            return RemoteRead::ContinueAt(self.batches.next_offset);
+        }
+        let (mut len, mut end) = (0, read.offset);
+        for batch in batches(&self.batches.bytes).map_while(Result::ok) {
+            if len + batch.bytes().len() > read.bytes_max as usize && !(len == 0 && read.whole_batch) {
+                break;
+            }
+            (len, end) = (len + batch.bytes().len(), batch.header().next_offset());
+        }
+        if len == 0 {
+            return RemoteRead::Nothing;
+        }
+        let slice = FileSlice {
+            file: Arc::new(MemoryFile(self.batches.bytes.clone())),
+            position: 0,
+            len: len as u32,
+            is_new: true,
+        };
+        let aborted = self.aborted.iter().filter(|txn| txn.first_offset < end);
+        RemoteRead::Records(slice, aborted.map(|txn| (txn.producer_id, txn.first_offset)).collect())
+    }
+}
+
+async fn prepare(
+    remote: Arc<RemoteLog>,
+    partition: Arc<Partition>,
+    key: ReadKey,
+    end: Offset,
+    bytes_max: u32,
+) {
+    let (tiering, started) = (&remote.tiering, Instant::now());
+    let result = remote.reported(remote.read_records(&partition, key, end, bytes_max).await);
+    if result.is_err() {
+        // Clients retry these errors at once (KAFKA-19599).
+        sleep_until(started + tiering.settings().fetch_wait).await;
+    }
+    let taken = remote.prepared.0.lock().get_mut(&key).map(|entry| {
+        entry.result = Some(result);
+        entry.pending.done.cancel();
+        entry.taken.clone()
+    });
+    partition.lock().fetches.wake_all();
+    let (budget, taken) = (&tiering.read_budget, taken.unwrap_or_default());
+    for _ in 0..KEPT_SECONDS {
+        tokio::select! {
+            biased;
+            () = taken.cancelled() => break,
+            () = sleep(Duration::from_secs(1)) => {}
+        }
+        let is_full = budget.count.load(Ordering::Relaxed) >= tiering.settings().pending_reads_max;
+        if is_full || budget.bytes.available_permits() < READ_BYTES_MAX as usize {
+            break;
+        }
+    }
+    // If the result was taken, the key may already belong to a later read.
+    let mut prepared = remote.prepared.0.lock();
+    if !taken.is_cancelled() {
+        prepared.remove(&key);
+    }
+    budget.count.fetch_sub(1, Ordering::Relaxed);
+}
+
+impl RemoteLog {
+    /// Counts and logs a failed read, and returns the client's error.
+    pub(super) fn reported<T>(&self, result: Result<T, TieringError>) -> Result<T, ErrorCode> {
+        let (outcome, result) = match result {
+            Ok(value) => (Ok(()), Ok(value)),
+            Err(error) => {
+                let code = error.code();
+                self.counters.fetch_errors.add(u64::from(!matches!(error, TieringError::Superseded)));
+                (Err(error), Err(code))
+            }
+        };
+        self.tiering.report(Activity::Read, Some(&self.key), outcome);
+        result
+    }
+
+    async fn read_records(
+        &self,
+        partition: &Arc<Partition>,
+        key: ReadKey,
+        end: Offset,
+        bytes_max: u32,
+    ) -> Result<Records, TieringError> {
+        let (offset, is_committed, _) = key;
+        let permits = Arc::clone(&self.tiering.read_budget.bytes).acquire_many_owned(bytes_max);
+        wait_for_quota(&self.tiering.fetch_quota, partition).await;
+        let permit = timeout(BUDGET_WAIT, permits).await.ok().and_then(Result::ok);
+        let mut read = self
+            .read_batches(partition, offset, end, if permit.is_some() { bytes_max as usize } else { 1 })
+            .await?;
+        let has_transactions =
+            batches(&read.bytes).map_while(Result::ok).any(|batch| batch.header().is_transactional());
+        let aborted = match is_committed && has_transactions {
+            true => self.aborted_transactions(partition, offset, read.next_offset).await?,
+            false => Vec::new(),
+        };
+        read.bytes = Bytes::from_owner(Budgeted { bytes: read.bytes, _permit: permit });
+        Ok(Records { batches: read, aborted })
+    }
+
+    /// Runs `read` on the remote segment with the record at `offset`. Returns `None` if that record is on the local disk.
+    ///
+    /// After a missing or corrupt object it tries once more: the segment may have been deleted or replaced meanwhile, there may be
+    /// another copy, or only the cached bytes may be bad.
+    pub(super) async fn with_piece<T, F>(
+        &self,
+        partition: &Partition,
+        offset: Offset,
+        read: impl Fn(Arc<RemoteReader>, Piece, &View, &LocalState) -> F,
+    ) -> Result<Option<T>, TieringError>
+    where
+        F: Future<Output = Result<T, RemoteError>>,
+    {
+        let reader = &self.tiering.backend()?.reader;
+        let mut cached = self.cached_view();
+        let mut is_retry = false;
+        loop {
+            let is_fresh = cached.is_none();
+            let view = match cached.take() {
+                Some(view) => view,
+                None => self.refresh().await?,
+            };
+            let mut local = partition.local_state()?;
+            if offset >= local.local_start {
+                return Ok(None);
+            } else if offset < local.log_start {
+                return Err(TieringError::Superseded);
+            }
+            local.complete_with(&view);
+            let Some(piece) = self.locate(&view, offset, &local.lineage) else {
+                if is_fresh {
+                    return Err(self.gap(partition, &view, &local, offset));
+                }
+                continue;
+            };
+            let (segment, end) = (Arc::clone(&piece.segment), piece.end.min(local.local_start));
+            let result = read(Arc::clone(reader), Piece { end, ..piece }, &view, &local).await;
+            match self.checked(&segment, result) {
+                Err(RemoteError::Missing(_) | RemoteError::Corrupt { .. }) if !is_retry => is_retry = true,
+                result => return Ok(Some(result?)),
+            }
+        }
+    }
+
+    /// The error for an offset that no segment holds. If a leader has deleted it, the log start offset follows.
+    fn gap(&self, partition: &Partition, view: &View, local: &LocalState, offset: Offset) -> TieringError {
+        let Some(deleted_to) = view.end_of_deleted(offset, &local.lineage) else {
+            return TieringError::Gap(offset);
+        };
+        let expired = partition.with_tiered_log(|log| {
+            log.expire_remote(deleted_to);
+            Ok(())
+        });
+        expired.err().unwrap_or(TieringError::Superseded)
+    }
+
+    /// The first batches from `offset` on and below `end`. They are empty if the next record is on the local disk.
+    pub(super) async fn read_batches(
+        &self,
+        partition: &Partition,
+        mut offset: Offset,
+        end: Offset,
+        bytes_max: usize,
+    ) -> Result<RemoteBatches, TieringError> {
+        self.counters.fetch_requests.add(1);
+        while offset < end {
+            let read = self.with_piece(partition, offset, |reader, piece, view, local| {
+                let following = self.pieces_from(&piece, view, local).skip(1).take(FOLLOWING_SEGMENTS);
+                let following: Vec<_> = following.map(|piece| piece.segment).collect();
+                async move {
+                    reader.read(&Piece { end: piece.end.min(end), ..piece }, bytes_max, &following).await
+                }
+            });
+            let Some(read) = read.await? else { break };
+            if !read.bytes.is_empty() {
+                self.counters.fetch_bytes.add(read.bytes.len() as u64);
+                self.tiering.fetch_quota.take(read.bytes.len() as i64, partition.shared.now());
+                return Ok(read);
+            }
+            offset = read.next_offset;
+        }
+        Ok(RemoteBatches { bytes: Bytes::new(), next_offset: offset })
+    }
+
+    /// The aborted transactions with records in `from..upto`. A transaction is indexed where its marker is, which may be in a later
+    /// segment or on the local disk.
+    async fn aborted_transactions(
+        &self,
+        partition: &Arc<Partition>,
+        from: Offset,
+        upto: Offset,
+    ) -> Result<Vec<AbortedTxn>, TieringError> {
+        let (mut aborted, mut offset) = (Vec::new(), from);
+        loop {
+            let step = self.with_piece(partition, offset, |reader, piece, view, local| {
+                // Segments without abort markers are passed without a request (KAFKA-16780).
+                let unindexed =
+                    self.pieces_from(&piece, view, local).take_while(|it| it.segment.is_txn_index_empty);
+                let skipped_to = unindexed.last().map(|last| last.end);
+                async move {
+                    match skipped_to {
+                        Some(end) => Ok((Vec::new(), Some(end))),
+                        None => aborted_in(&reader, &piece, upto).await,
+                    }
+                }
+            });
+            let (found, next) = match step.await? {
+                Some(step) => step,
+                None => match self
+                    .blocking(partition, move |it| it.local_aborted_transactions(offset, upto))
+                    .await?
+                {
+                    Some(found) => (found, None),
+                    None => continue,
+                },
+            };
+            aborted.extend(found);
+            let Some(next) = next else { return Ok(aborted) };
+            offset = next;
+        }
+    }
+}
+
+/// The transactions that began below `upto` and were aborted within `piece`, and where to continue if there can be more.
+async fn aborted_in(
+    reader: &RemoteReader,
+    piece: &Piece,
+    upto: Offset,
+) -> Result<(Vec<AbortedTxn>, Option<Offset>), RemoteError> {
+    let mut aborted = reader.aborted_transactions(&piece.segment).await?;
+    aborted.retain(|txn| (piece.start..piece.end).contains(&txn.last_offset));
+    let is_complete = aborted.iter().any(|txn| txn.last_stable_offset >= upto)
+        || (piece.end == piece.segment.end && reader.ends_transactions_below(&piece.segment, upto).await?);
+    aborted.retain(|txn| txn.first_offset < upto);
+    Ok((aborted, (!is_complete).then_some(piece.end)))
+}
+
+impl Partition {
+    /// The transactions that began below `upto` and were aborted at or after `from`. `None` if `from` has just been evicted. Blocks.
+    fn local_aborted_transactions(
+        self: &Arc<Self>,
+        from: Offset,
+        upto: Offset,
+    ) -> Result<Option<Vec<AbortedTxn>>, TieringError> {
+        let found = self.with_tiered_log(|log| match log.is_remote(from)? {
+            true => Ok(None),
+            false => log.aborted_transactions(from, upto).map(Some),
+        })?;
+        if matches!(found, Some(None)) {
+            self.look_for_lost_txn_index();
+            return Err(TieringError::Superseded);
+        }
+        Ok(found.flatten())
+    }
+}

@@ -1,0 +1,227 @@
+//! What operators see of tiered storage: counters, the copy lag, log lines and health.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::remote_log::{LocalState, RemoteLog};
+use super::{Tiering, TieringError};
+use crate::replica::manager::ReplicaManager;
+use crate::replica::partition::Partition;
+use crate::telemetry::{Counter, Repeats};
+use crate::tiered::{PartitionKey, RemoteError, SegmentState, View};
+use crate::types::{TopicId, TopicName};
+
+/// What can fail, the most general first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Activity {
+    Probe,
+    Copy,
+    Cleanup,
+    Read,
+    TopicDeletion,
+}
+
+impl Activity {
+    fn failure(self, partition: Option<&PartitionKey>) -> String {
+        let partition = partition.map(PartitionKey::to_string).unwrap_or_default();
+        match self {
+            Activity::Probe => "Remote storage is unavailable".to_owned(),
+            Activity::Copy => format!("Failed to copy a segment of {partition} to remote storage"),
+            Activity::Cleanup => format!("Failed to delete local or remote segments of {partition}"),
+            Activity::Read => format!("Failed to read {partition} from remote storage"),
+            Activity::TopicDeletion => {
+                format!("Failed to delete the remote segments of the deleted partition {partition}")
+            }
+        }
+    }
+}
+
+/// The counters of one topic on this broker. A request is one segment, or one read of a partition.
+#[derive(Default)]
+pub(crate) struct TopicCounters {
+    pub(crate) copy_bytes: Counter,
+    pub(crate) copy_requests: Counter,
+    pub(crate) copy_errors: Counter,
+    pub(crate) fetch_bytes: Counter,
+    pub(crate) fetch_requests: Counter,
+    pub(crate) fetch_errors: Counter,
+    pub(crate) delete_requests: Counter,
+    pub(crate) delete_errors: Counter,
+}
+
+/// Only the leader reports these, so they can be summed over the brokers.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct PartitionGauges {
+    pub(crate) copy_lag_bytes: u64,
+    pub(crate) copy_lag_segments: u64,
+    pub(crate) remote_bytes: u64,
+}
+
+pub(crate) struct TopicTieringStatus {
+    pub(crate) topic: TopicName,
+    pub(crate) counters: Arc<TopicCounters>,
+    pub(crate) gauges: PartitionGauges,
+}
+
+pub(crate) struct TieringStatus {
+    pub(crate) is_healthy: bool,
+    pub(crate) cache_bytes: u64,
+    pub(crate) topics: Vec<TopicTieringStatus>,
+}
+
+type ProblemKey = (Activity, Option<Arc<PartitionKey>>);
+
+#[derive(Default)]
+pub(super) struct Monitor {
+    topics: Mutex<BTreeMap<TopicId, Arc<TopicCounters>>>,
+    /// The last failure of each activity that has not succeeded since.
+    problems: Mutex<BTreeMap<ProblemKey, (Instant, String)>>,
+    repeats: Repeats,
+}
+
+impl Monitor {
+    pub(super) fn topic(&self, id: TopicId) -> Arc<TopicCounters> {
+        Arc::clone(self.topics.lock().entry(id).or_default())
+    }
+
+    pub(super) fn retain_topics(&self, exists: impl Fn(TopicId) -> bool) {
+        self.topics.lock().retain(|id, counters| Arc::strong_count(counters) > 1 || exists(*id));
+    }
+}
+
+impl Tiering {
+    /// Records the result of an activity, and logs a failure. A missing or corrupt object gets its own line.
+    pub(crate) fn report(
+        &self,
+        activity: Activity,
+        partition: Option<&Arc<PartitionKey>>,
+        result: Result<(), TieringError>,
+    ) {
+        let key = (activity, partition.cloned());
+        let error = match result {
+            Err(TieringError::Superseded) => return,
+            Err(error) => error,
+            Ok(()) => {
+                if self.monitor.problems.lock().remove(&key).is_some() && activity == Activity::Probe {
+                    tracing::info!("Remote storage is available again");
+                }
+                return;
+            }
+        };
+        let message = format!("{}: {error}", activity.failure(partition.map(Arc::as_ref)));
+        match &error {
+            TieringError::Remote(RemoteError::Missing(object) | RemoteError::Corrupt { object, .. }) => {
+                if self.monitor.repeats.is_due(object) {
+                    tracing::error!("{message}");
+                }
+            }
+            TieringError::Gap(_)
+                if self.monitor.repeats.is_due(&activity.failure(partition.map(Arc::as_ref))) =>
+            {
+                tracing::error!("{message}")
+            }
+            _ if self.monitor.repeats.is_due(&activity.failure(None)) => tracing::warn!("{message}"),
+            _ => {}
+        }
+        let memory = self.problem_memory();
+        let mut problems = self.monitor.problems.lock();
+        problems.insert(key, (Instant::now(), message));
+        // The partition of an old failure may be gone, and then never reports a success.
+        while problems.last_key_value().is_some_and(|(_, (at, _))| at.elapsed() > memory) {
+            problems.pop_last();
+        }
+    }
+
+    /// How long a failure counts if its activity does not run again. A retry can take that long to fail.
+    fn problem_memory(&self) -> Duration {
+        10 * self.settings().interval + self.store().map_or(Duration::ZERO, |store| 2 * store.timeout())
+    }
+
+    fn slow_requests(&self) -> Option<String> {
+        let store = self.store()?;
+        let (took, limit) = (
+            store.slow_request(2 * self.settings().interval + store.timeout())?.as_millis(),
+            store.timeout().as_millis(),
+        );
+        Some(format!(
+            "Remote storage at {} is slow: a request took {took} ms of remote.storage.request.timeout.ms ({limit})",
+            store.url()
+        ))
+    }
+
+    pub(super) fn log_slow_requests(&self) {
+        if let Some(message) = self.slow_requests().filter(|_| self.monitor.repeats.is_due("slow")) {
+            tracing::warn!("{message}");
+        }
+    }
+}
+
+impl RemoteLog {
+    /// Updates the gauges. The log must be open.
+    pub(super) fn measure(&self, partition: &Partition, view: &View, local: &LocalState) {
+        let mut gauges = PartitionGauges::default();
+        if local.leader_epoch.is_some() {
+            let uploaded_to = self.uploaded_to(view, local);
+            let lag = partition.with_tiered_log(|log| Ok(log.closed_segments_from(uploaded_to)));
+            if !self.config().is_copy_disabled {
+                (gauges.copy_lag_segments, gauges.copy_lag_bytes) = lag.unwrap_or_default();
+            }
+            gauges.remote_bytes =
+                view.segments().filter(|it| it.state == SegmentState::CopyFinished).map(|it| it.size).sum();
+        }
+        self.state.lock().gauges = gauges;
+    }
+}
+
+impl ReplicaManager {
+    /// What is wrong with tiered storage on this broker, if anything.
+    pub(crate) fn tiering_problem(&self) -> Option<String> {
+        let tiering = self.tiering()?;
+        if let Err(why) = &tiering.backend {
+            let has_topics =
+                || self.topics().iter().any(|topic| topic.iter().next().is_some_and(|it| it.is_tiered()));
+            let is_needed =
+                tiering.is_enabled || (tiering.has_topics.load(Ordering::Relaxed) && has_topics());
+            return is_needed.then(|| format!("Tiered storage cannot run: {why}"));
+        }
+        let memory = tiering.problem_memory();
+        let is_current = |(activity, key): &ProblemKey| {
+            let exists = |key: &PartitionKey| {
+                self.topic_by_id(key.topic_id).is_some_and(|topic| topic.partition(key.partition).is_ok())
+            };
+            *activity == Activity::TopicDeletion || key.as_deref().is_none_or(exists)
+        };
+        let mut problems = tiering.monitor.problems.lock();
+        problems.retain(|key, (at, _)| at.elapsed() <= memory && is_current(key));
+        let first = problems.values().next().map(|(_, message)| message.clone());
+        drop(problems);
+        first.or_else(|| tiering.slow_requests())
+    }
+
+    /// `None` unless tiered storage is on, or a topic needs it.
+    pub(crate) fn tiering_status(&self) -> Option<TieringStatus> {
+        let tiering = self.tiering().filter(|it| it.is_enabled || it.has_topics.load(Ordering::Relaxed))?;
+        let mut topics = Vec::new();
+        for topic in self.topics() {
+            let mut remotes = topic.iter().filter_map(|partition| partition.remote.get()).peekable();
+            let Some(counters) = remotes.peek().map(|first| Arc::clone(&first.counters)) else { continue };
+            let gauges = remotes.map(|remote| remote.state.lock().gauges).fold(
+                PartitionGauges::default(),
+                |sum, it| PartitionGauges {
+                    copy_lag_bytes: sum.copy_lag_bytes + it.copy_lag_bytes,
+                    copy_lag_segments: sum.copy_lag_segments + it.copy_lag_segments,
+                    remote_bytes: sum.remote_bytes + it.remote_bytes,
+                },
+            );
+            topics.push(TopicTieringStatus { topic: Arc::clone(&topic.name), counters, gauges });
+        }
+        topics.sort_by(|a, b| a.topic.cmp(&b.topic));
+        let cache_bytes = tiering.backend.as_ref().map_or(0, |backend| backend.reader.cached_bytes());
+        Some(TieringStatus { is_healthy: self.tiering_problem().is_none(), cache_bytes, topics })
+    }
+}

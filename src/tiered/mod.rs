@@ -1,0 +1,23 @@
+//! Segments in an object store (KIP-405). This layer knows nothing of leaders or local logs; `replica::tiering` drives it.
+//!
+//! * `segment` is the metadata of one remote segment, and `view` that of a partition (pure).
+//! * `layout` and `manifest` are the bucket layout of Aiven's plugin, so that a cluster can move between it and ottla.
+//! * `store` uploads, checks and deletes segments, with a deadline on every request. `directory` is a store on a file system.
+//! * `reader` returns verified batches, through `cache`.
+
+mod cache;
+mod directory;
+mod layout;
+mod limit;
+mod manifest;
+mod reader;
+mod scan;
+mod segment;
+mod store;
+mod view;
+
+pub(crate) use limit::Limit;
+pub(crate) use reader::{RemoteBatches, RemoteReader};
+pub(crate) use segment::{METADATA_TOPIC, PartitionKey, RemoteSegment, SegmentState};
+pub(crate) use store::{RemoteError, RemoteStore, StoreSettings};
+pub(crate) use view::{DELETED_SEGMENTS_KEPT, Lineage, Piece, View};

@@ -1,0 +1,365 @@
+//! Uploads, checks and deletes remote segments. Every request has a deadline, and every error names its object.
+
+use std::future::Future;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+use uuid::Uuid;
+
+use super::directory::DirectoryStore;
+use super::layout::{self, Object};
+use super::limit::Limit;
+use super::manifest::{MANIFEST_BYTES_MAX, Manifest};
+use super::segment::{PartitionKey, RemoteSegment};
+use crate::config::remote_storage::{StoreConfig, StoreLocation};
+use crate::env::disk::read_exact_at;
+use crate::env::object_store::{ObjectStore, StoreFuture, UploadPart};
+use crate::env::{Env, Tasks};
+use crate::storage::SegmentExport;
+use crate::telemetry::text::{escaped, shortened};
+use crate::types::Ms;
+
+/// The parts of one segment that are uploaded concurrently.
+const PARTS_IN_FLIGHT: usize = 4;
+const DELETIONS_IN_FLIGHT: usize = 8;
+const LIST_PAGE: usize = 1000;
+const UPLOAD_ID_BYTES_MAX: u64 = 16 << 10;
+/// How much of the store's own error message is repeated.
+const MESSAGE_BYTES_MAX: usize = 600;
+
+/// Why an operation on a remote segment failed. The text names the object.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum RemoteError {
+    /// A request failed or timed out. The same request may succeed later.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("the remote object {0} is missing")]
+    Missing(String),
+    #[error("the remote object {object} is corrupt: {why}")]
+    Corrupt { object: String, why: String },
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct StoreSettings {
+    /// `remote.storage.request.timeout.ms`.
+    pub(crate) timeout: Duration,
+    /// `remote.storage.chunk.bytes`: the size of a download.
+    pub(crate) chunk_bytes: u64,
+}
+
+/// An object under a partition's directory.
+pub(crate) struct ListedObject {
+    pub(crate) key: String,
+    /// `None` if the object does not belong to a segment.
+    pub(crate) segment: Option<Uuid>,
+    pub(crate) modified: Ms,
+}
+
+/// The object store of a broker.
+pub(crate) struct RemoteStore {
+    objects: Arc<dyn ObjectStore>,
+    config: StoreConfig,
+    pub(super) settings: StoreSettings,
+    pub(super) tasks: Tasks,
+    /// Bounds the memory of all uploads together.
+    pub(crate) parts: Limit,
+    /// When a request last used more than a third of its deadline, and how long it took.
+    slow: Mutex<Option<(Instant, Duration)>>,
+}
+
+impl RemoteStore {
+    /// Creates the client without sending a request. Blocks.
+    pub(crate) fn open(
+        env: &Env,
+        config: StoreConfig,
+        settings: StoreSettings,
+    ) -> Result<RemoteStore, String> {
+        let objects: Arc<dyn ObjectStore> = match &config.location {
+            StoreLocation::Directory(root) => {
+                Arc::new(DirectoryStore::new(root, Arc::clone(&env.disk), env.tasks.clone()))
+            }
+            StoreLocation::Bucket(bucket) => env.net.object_store(bucket).map_err(|error| {
+                let keys = format!(
+                    "{}, {} and remote.storage.option.*",
+                    config.location_key, config.credential_keys
+                );
+                format!("cannot create a client for {}: {error}. Check {keys}", config.root_url())
+            })?,
+        };
+        Ok(RemoteStore {
+            objects,
+            config,
+            settings,
+            tasks: env.tasks.clone(),
+            parts: Limit::new(1),
+            slow: Mutex::default(),
+        })
+    }
+
+    /// The URL under which the segments are stored.
+    pub(crate) fn url(&self) -> String {
+        self.url_of(&self.config.prefix)
+    }
+
+    pub(crate) fn timeout(&self) -> Duration {
+        self.settings.timeout
+    }
+
+    /// The duration of the last slow request, if one ended within the last `period`.
+    pub(crate) fn slow_request(&self, period: Duration) -> Option<Duration> {
+        self.slow.lock().filter(|(ended, _)| ended.elapsed() < period).map(|(_, duration)| duration)
+    }
+
+    pub(super) fn key(&self, segment: &RemoteSegment, object: Object) -> String {
+        layout::key(&self.config.prefix, segment, object)
+    }
+
+    fn url_of(&self, key: &str) -> String {
+        escaped(&format!("{}{key}", self.config.root_url())).into_owned()
+    }
+
+    pub(super) fn corrupt(&self, segment: &RemoteSegment, object: Object, why: String) -> RemoteError {
+        RemoteError::Corrupt { object: self.url_of(&self.key(segment, object)), why }
+    }
+
+    async fn request<T>(
+        &self,
+        method: &str,
+        key: &str,
+        request: StoreFuture<'_, T>,
+    ) -> Result<T, RemoteError> {
+        let (started, deadline) = (Instant::now(), self.settings.timeout);
+        let config = &self.config;
+        let failed = |why: &str, keys: &str| {
+            let why = shortened(why, MESSAGE_BYTES_MAX);
+            RemoteError::Unavailable(format!(
+                "{method} {} failed: {}. Check {keys}",
+                self.url_of(key),
+                escaped(&why)
+            ))
+        };
+        let Ok(result) = timeout(deadline, request).await else {
+            let why =
+                format!("no response within remote.storage.request.timeout.ms ({})", deadline.as_millis());
+            return Err(failed(&why, &format!("the store and {}", config.endpoint_key)));
+        };
+        if started.elapsed() > deadline / 3 {
+            *self.slow.lock() = Some((Instant::now(), started.elapsed()));
+        }
+        result.map_err(|error| {
+            let why = error.to_string();
+            // The crate reports every failed listing as a generic error, with the status in its text.
+            let has = |status: &str| why.contains(status);
+            match error.kind() {
+                _ if has("NoSuchBucket") || has("ContainerNotFound") => failed(&why, &config.location_key),
+                io::ErrorKind::NotFound if !matches!(method, "PUT" | "LIST") => {
+                    RemoteError::Missing(self.url_of(key))
+                }
+                _ if matches!(config.location, StoreLocation::Directory(_)) => {
+                    failed(&why, &config.location_key)
+                }
+                kind if kind == io::ErrorKind::PermissionDenied
+                    || has("403 Forbidden")
+                    || has("401 Unauthorized") =>
+                {
+                    failed(&why, &format!("{} and the bucket's permissions", config.credential_keys))
+                }
+                _ => failed(&why, &format!("the store, {} and {}", config.endpoint_key, config.location_key)),
+            }
+        })
+    }
+
+    /// Checks the endpoint, the credentials and the bucket with one listing.
+    pub(crate) async fn probe(&self) -> Result<(), RemoteError> {
+        let directory = format!("{}.probe", self.config.prefix);
+        self.request("LIST", &directory, self.objects.list(&directory, "", 1)).await.map(drop)
+    }
+
+    /// Reads a range that the object must have whole.
+    pub(super) async fn get(
+        &self,
+        segment: &RemoteSegment,
+        object: Object,
+        range: Range<u64>,
+    ) -> Result<Bytes, RemoteError> {
+        if range.is_empty() {
+            return Ok(Bytes::new());
+        }
+        let key = self.key(segment, object);
+        let bytes = self.request("GET", &key, self.objects.get(&key, range.clone())).await?;
+        if (bytes.len() as u64) < range.end - range.start {
+            return Err(self.corrupt(segment, object, format!("it ends before byte {}", range.end)));
+        }
+        Ok(bytes)
+    }
+
+    pub(super) async fn get_manifest(&self, segment: &RemoteSegment) -> Result<Bytes, RemoteError> {
+        let key = self.key(segment, Object::Manifest);
+        self.request("GET", &key, self.objects.get(&key, 0..MANIFEST_BYTES_MAX)).await
+    }
+
+    pub(super) fn parse_manifest(
+        &self,
+        segment: &RemoteSegment,
+        bytes: &[u8],
+    ) -> Result<Manifest, RemoteError> {
+        Manifest::parse(bytes, segment.size).map_err(|why| self.corrupt(segment, Object::Manifest, why))
+    }
+
+    async fn put(&self, key: &str, bytes: Bytes) -> Result<(), RemoteError> {
+        self.request("PUT", key, self.objects.put(key, bytes)).await
+    }
+
+    /// Uploads the log, the indexes and then the manifest. `throttle` is awaited with the size of each part.
+    pub(crate) async fn upload<F: Future<Output = ()>>(
+        &self,
+        segment: &RemoteSegment,
+        export: SegmentExport,
+        throttle: impl Fn(u64) -> F,
+    ) -> Result<(), RemoteError> {
+        self.upload_log(segment, &export, throttle).await?;
+        let epochs = export.epochs.to_text().into_bytes();
+        let files =
+            [export.offset_index, export.time_index, export.producer_snapshot, epochs, export.txn_index];
+        let chunk_bytes = self.config.chunk_bytes.map_or(self.settings.chunk_bytes, u64::from);
+        let manifest = Manifest::encode(segment, chunk_bytes, files.each_ref().map(Vec::len));
+        self.put(&self.key(segment, Object::Indexes), files.concat().into()).await?;
+        self.put(&self.key(segment, Object::Manifest), manifest.into()).await
+    }
+
+    async fn upload_log<F: Future<Output = ()>>(
+        &self,
+        segment: &RemoteSegment,
+        export: &SegmentExport,
+        throttle: impl Fn(u64) -> F,
+    ) -> Result<(), RemoteError> {
+        // With the default chunk size this is 5 MiB, the least that S3 accepts.
+        let part_bytes = self.settings.chunk_bytes * 5 / 4;
+        let (key, throttle) = (&self.key(segment, Object::Log), &throttle);
+        let read_part = |position: u64| async move {
+            let len = part_bytes.min(segment.size - position);
+            throttle(len).await;
+            let permit = self.parts.acquire().await;
+            let file = Arc::clone(&export.file);
+            let read = self.tasks.run_blocking(move || {
+                let mut bytes = vec![0; len as usize];
+                read_exact_at(&*file, position, &mut bytes).map(|()| Bytes::from(bytes))
+            });
+            match read.await.unwrap_or_else(|| Err(io::ErrorKind::Interrupted.into())) {
+                Ok(bytes) => Ok((bytes, permit)),
+                Err(error) => {
+                    Err(RemoteError::Unavailable(format!("cannot read the local segment: {error}")))
+                }
+            }
+        };
+        if segment.size <= part_bytes {
+            let (bytes, _permit) = read_part(0).await?;
+            return self.put(key, bytes).await;
+        }
+        let upload = &self.request("PUT", key, self.objects.create_upload(key)).await?;
+        let marker = self.key(segment, Object::UploadMarker);
+        // The newline keeps the marker from being empty, which a ranged read rejects.
+        if let Err(error) = self.put(&marker, format!("{upload}\n").into()).await {
+            // Without the marker no later attempt can find the upload. It has no parts yet.
+            let _best_effort = self.request("DELETE", key, self.objects.abort_upload(key, upload)).await;
+            return Err(error);
+        }
+        let parts = stream::iter(0..segment.size.div_ceil(part_bytes)).map(|index| async move {
+            let position = index * part_bytes;
+            let (bytes, _permit) = read_part(position).await?;
+            let part = UploadPart { index: index as usize, position, bytes };
+            self.request("PUT", key, self.objects.put_part(key, upload, part)).await
+        });
+        let tags = parts.buffered(PARTS_IN_FLIGHT).try_collect().await?;
+        self.request("PUT", key, self.objects.complete_upload(key, upload, tags)).await?;
+        ignore_missing(self.request("DELETE", &marker, self.objects.delete(&marker)).await)
+    }
+
+    /// Checks that this broker can read the segment's objects now, and that they have their sizes. It uses no cache.
+    pub(crate) async fn check(&self, segment: &RemoteSegment) -> Result<(), RemoteError> {
+        let manifest = self.parse_manifest(segment, &self.get_manifest(segment).await?)?;
+        let log_size =
+            manifest.compressed.as_ref().and_then(|it| it.positions.last().copied()).unwrap_or(segment.size);
+        for (object, expected) in [(Object::Log, log_size), (Object::Indexes, manifest.indexes_size())] {
+            let key = self.key(segment, object);
+            let size = self.request("HEAD", &key, self.objects.size(&key)).await?;
+            if size != expected {
+                return Err(self.corrupt(
+                    segment,
+                    object,
+                    format!("it has {size} bytes instead of {expected}"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes a segment's objects, and aborts its upload if one is open.
+    pub(crate) async fn delete(&self, segment: &RemoteSegment) -> Result<(), RemoteError> {
+        for object in [Object::UploadMarker, Object::Manifest, Object::Indexes, Object::Log] {
+            self.delete_object(&self.key(segment, object)).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the plugin recorded the segment's objects outside the partition's directory.
+    pub(crate) fn is_relocated(&self, segment: &RemoteSegment) -> bool {
+        !self
+            .key(segment, Object::Log)
+            .starts_with(&layout::directory(&self.config.prefix, &segment.partition))
+    }
+
+    /// [`RemoteStore::delete_object`] for many objects, several at a time.
+    pub(crate) async fn delete_objects(&self, keys: Vec<String>) -> Result<(), RemoteError> {
+        let deletions = stream::iter(keys).map(|key| async move { self.delete_object(&key).await });
+        deletions.buffered(DELETIONS_IN_FLIGHT).try_collect().await
+    }
+
+    /// Deletes one object. For an upload marker, the upload is aborted first.
+    pub(crate) async fn delete_object(&self, key: &str) -> Result<(), RemoteError> {
+        if let Some(log) = layout::log_of_marker(key) {
+            match self.request("GET", key, self.objects.get(key, 0..UPLOAD_ID_BYTES_MAX)).await {
+                Ok(upload) => {
+                    let upload = String::from_utf8_lossy(&upload);
+                    ignore_missing(
+                        self.request("DELETE", &log, self.objects.abort_upload(&log, upload.trim_end()))
+                            .await,
+                    )?;
+                }
+                Err(RemoteError::Missing(_)) => return Ok(()),
+                Err(error) => return Err(error),
+            }
+        }
+        ignore_missing(self.request("DELETE", key, self.objects.delete(key)).await)
+    }
+
+    /// The next page of a partition's objects after the key `after`. An empty page is the last one.
+    pub(crate) async fn list(
+        &self,
+        partition: &PartitionKey,
+        after: &str,
+    ) -> Result<Vec<ListedObject>, RemoteError> {
+        let directory = layout::directory(&self.config.prefix, partition);
+        let objects =
+            self.request("LIST", &directory, self.objects.list(&directory, after, LIST_PAGE)).await?;
+        let listed = objects.into_iter().map(|it| ListedObject {
+            segment: layout::segment_id(&it.key),
+            key: it.key,
+            modified: it.modified,
+        });
+        Ok(listed.collect())
+    }
+}
+
+fn ignore_missing(result: Result<(), RemoteError>) -> Result<(), RemoteError> {
+    match result {
+        Err(RemoteError::Missing(_)) => Ok(()),
+        other => other,
+    }
+}
