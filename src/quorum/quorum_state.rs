@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::env::Disk;
 use crate::env::disk::{read_file, replace_file};
-use crate::types::{Bug, NodeId, uuid_from_base64, uuid_to_base64};
+use crate::types::{Bug, LeaderEpoch, NodeId, uuid_from_base64, uuid_to_base64};
 
 use super::types::{RaftId, Vote};
 
@@ -57,6 +57,22 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path, me: NodeId) -> io::Result<Option
     }))
 }
 
+/// Returns the epoch in the file if Apache Kafka wrote it, and `None` if ottla did or there is no file.
+///
+/// The order of the fields tells them apart: Kafka writes `data_version` last, and every release of ottla writes it first.
+pub(super) fn kafka_epoch(disk: &dyn Disk, dir: &Path) -> io::Result<Option<LeaderEpoch>> {
+    let content = match read_file(disk, &dir.join(FILE_NAME), BYTES_MAX) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => read?,
+    };
+    let endings = [br#","data_version":0}"#, br#","data_version":1}"#];
+    if !endings.iter().any(|ending| content.trim_ascii_end().ends_with(*ending)) {
+        return Ok(None);
+    }
+    let state: Option<Value> = serde_json::from_slice(&content).ok();
+    Ok(state.and_then(|state| LeaderEpoch::try_from(state["leaderEpoch"].as_i64()?).ok()))
+}
+
 /// Writes the vote and waits until it is on disk.
 pub(super) fn write(disk: &dyn Disk, dir: &Path, vote: &Vote, directory: Uuid) -> io::Result<()> {
     if Bug::ForgetsVote.is_planted() {
@@ -66,12 +82,13 @@ pub(super) fn write(disk: &dyn Disk, dir: &Path, vote: &Vote, directory: Uuid) -
     let (leader, voted) = if vote.committed { (node, -1) } else { (-1, node) };
     // Kafka names the directory only of a vote that is still open.
     let directory = if vote.committed { Uuid::nil() } else { directory };
+    // `kafka_epoch` relies on `data_version` being the first field, whether or not serde_json sorts them.
     let state = json!({
+        "data_version": 1,
         "leaderId": leader,
         "leaderEpoch": vote.leader_id.term,
         "votedId": voted,
         "votedDirectoryId": uuid_to_base64(directory),
-        "data_version": 1,
     });
     replace_file(disk, &dir.join(FILE_NAME), state.to_string().as_bytes())
 }
@@ -89,6 +106,7 @@ mod tests {
         for vote in [Vote::new(3, RaftId(2)), Vote::new_committed(4, RaftId(1))] {
             write(&*disk, dir, &vote, Uuid::from_u128(9)).unwrap();
             assert_eq!(read(&*disk, dir, 1).unwrap(), Some(vote));
+            assert_eq!(kafka_epoch(&*disk, dir).unwrap(), None);
         }
         let cases = [
             (
@@ -105,6 +123,8 @@ mod tests {
         for (text, vote) in cases {
             replace_file(&*disk, &dir.join(FILE_NAME), text.as_bytes()).unwrap();
             assert_eq!(read(&*disk, dir, 5).unwrap(), vote);
+            let epoch = vote.map_or(0, |vote| vote.leader_id.term as LeaderEpoch);
+            assert_eq!(kafka_epoch(&*disk, dir).unwrap(), Some(epoch));
         }
         for text in ["", "{}", r#"{"data_version":9}"#, r#"{"leaderId":-1,"data_version":1}"#] {
             replace_file(&*disk, &dir.join(FILE_NAME), text.as_bytes()).unwrap();

@@ -2,7 +2,7 @@
 //!
 //! Lies in `<metadata.log.dir>/__cluster_metadata-0/` as `%020d.log`, named by base offset. Kafka's offsets count records,
 //! openraft's indexes count entries: the index of a batch is its rank in the log. Where the log does not begin with the
-//! first batch ever written, `ottla-log-start` names the offset and the index of the first one.
+//! first batch ever written, `ottla-log-start` names the offset and the index of the first one. `import` numbers a log that Kafka wrote.
 //!
 //! Invariants:
 //! * Batches follow each other without gaps in offsets, over all segments. Terms never fall.
@@ -24,9 +24,11 @@ mod append;
 mod contents;
 mod cut;
 mod epochs;
+mod import;
 mod memory;
 mod open;
 mod read;
+mod scan;
 mod start_file;
 mod stored_batch;
 mod tail;
@@ -43,6 +45,7 @@ use crate::types::{LeaderEpoch, Offset};
 
 pub(super) use contents::Contents;
 pub(super) use memory::{Kept, MemoryLog};
+pub(super) use scan::scan;
 
 /// Largest file of a segment, whatever the configuration says; keeps positions and memory in bounds.
 const SEGMENT_BYTES_MAX: u64 = 4 << 30;
@@ -138,6 +141,19 @@ pub(super) fn is_full(error: &io::Error) -> bool {
 /// Name of the segment that begins at `base`.
 fn segment_name(base: Offset) -> String {
     format!("{base:020}.log")
+}
+
+/// The base offsets of the segments in `dir`, ascending.
+fn segment_bases(disk: &dyn Disk, dir: &Path) -> Result<Vec<Offset>, MetadataLogError> {
+    let mut bases = Vec::new();
+    for entry in disk.list(dir).map_err(at_path(dir))? {
+        let stem = entry.name.strip_suffix(".log").filter(|s| s.len() == 20 && !entry.is_dir);
+        if let Some(base) = stem.and_then(|s| s.parse::<Offset>().ok()) {
+            bases.push(base);
+        }
+    }
+    bases.sort_unstable();
+    Ok(bases)
 }
 
 impl MetadataLog {

@@ -5,9 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::contents::{Contents, Start};
+use super::import::import_from_kafka;
 use super::stored_batch::{ReadError, is_torn_end, read_batch};
 use super::tail::TailFault;
-use super::{MetadataLog, MetadataLogError, Place, SEGMENT_BYTES_MAX, Segment, at_path, segment_name};
+use super::{
+    MetadataLog, MetadataLogError, Place, SEGMENT_BYTES_MAX, Segment, at_path, segment_bases, segment_name,
+};
 use crate::env::Disk;
 use crate::env::disk::OpenMode;
 use crate::quorum::batches::{self, BatchContentError};
@@ -27,6 +30,16 @@ impl MetadataLog {
         if let Some(parent) = dir.parent() {
             disk.sync_dir(parent).map_err(at_path(parent))?;
         }
+        import_from_kafka(&disk, dir)?;
+        MetadataLog::recover(disk, dir, segment_bytes)
+    }
+
+    /// Loads the segments in `dir`, and completes whatever a crash interrupted.
+    pub(super) fn recover(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        segment_bytes: u64,
+    ) -> Result<MetadataLog, MetadataLogError> {
         let mut log = MetadataLog {
             segment_bytes: segment_bytes.clamp(1 << 10, SEGMENT_BYTES_MAX),
             contents: Contents::new(),
@@ -40,14 +53,7 @@ impl MetadataLog {
             Some((start, is_reset)) => (Some(start), is_reset),
             None => (None, false),
         };
-        let mut bases = Vec::new();
-        for entry in log.disk.list(dir).map_err(at_path(dir))? {
-            let stem = entry.name.strip_suffix(".log").filter(|s| s.len() == 20 && !entry.is_dir);
-            if let Some(base) = stem.and_then(|s| s.parse::<Offset>().ok()) {
-                bases.push(base);
-            }
-        }
-        bases.sort_unstable();
+        let mut bases = segment_bases(&*log.disk, dir)?;
         match start {
             Some(start) => log.contents.start = start,
             None => {

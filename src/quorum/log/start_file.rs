@@ -9,7 +9,7 @@ use crate::env::disk::{read_file, replace_file};
 use crate::quorum::types::{log_id, term_of};
 
 /// Names the first offset and index of a log that has lost its front.
-const START_FILE: &str = "ottla-log-start";
+pub(super) const START_FILE: &str = "ottla-log-start";
 /// Stands in it while the log is emptied to go on behind a snapshot that came from elsewhere.
 const RESET_LINE: &str = "reset";
 
@@ -52,12 +52,7 @@ impl MetadataLog {
 
     pub(super) fn write_start(&mut self, is_reset: bool) -> Result<(), MetadataLogError> {
         let path = self.dir.join(START_FILE);
-        let Start { offset, purged: Some(purged) } = self.contents.start else { return Ok(()) };
-        let mut text = format!("0\n{offset} {} {}\n", purged.index() + 1, term_of(&purged));
-        if is_reset {
-            text.push_str(RESET_LINE);
-            text.push('\n');
-        }
+        let Some(text) = start_text(self.contents.start, is_reset) else { return Ok(()) };
         let disk = Arc::clone(&self.disk);
         let write = || replace_file(&*disk, &path, text.as_bytes());
         let written = match write() {
@@ -67,4 +62,15 @@ impl MetadataLog {
         };
         written.map_err(at_path(&path))
     }
+}
+
+/// The content of the file; `None` for a log that still has its first entry, which needs no file.
+pub(super) fn start_text(start: Start, is_reset: bool) -> Option<String> {
+    let purged = start.purged?;
+    let mut text = format!("0\n{} {} {}\n", start.offset, purged.index() + 1, term_of(&purged));
+    if is_reset {
+        text.push_str(RESET_LINE);
+        text.push('\n');
+    }
+    Some(text)
 }
