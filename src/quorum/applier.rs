@@ -12,7 +12,8 @@ use crate::schema::metadata::MetadataRecord;
 use crate::types::{LeaderEpoch, Offset};
 
 use super::publish::Publisher;
-use super::types::Payload;
+use super::snapshot::Content;
+use super::types::{Membership, Payload};
 
 /// The image on its way.
 pub(super) struct Applier {
@@ -25,6 +26,8 @@ pub(super) struct Applier {
     /// Image and delta from before a metadata transaction that has begun and not ended (KIP-868). Only logs that Kafka
     /// wrote have them.
     before_transaction: Option<Box<(MetadataImage, MetadataDelta)>>,
+    /// The last voter set that an entry or a snapshot passed to [`Applier::restore`] has named.
+    voters: Option<Membership>,
 }
 
 impl Applier {
@@ -36,12 +39,18 @@ impl Applier {
             image: MetadataImage::empty(),
             delta: MetadataDelta::default(),
             before_transaction: None,
+            voters: None,
         }
     }
 
     /// The image with all that was applied, published or not.
     pub(super) fn image(&self) -> &MetadataImage {
         &self.image
+    }
+
+    /// The voters as of the last applied entry; `None` if only the configuration names them.
+    pub(super) fn voters(&self) -> Option<&Membership> {
+        self.voters.as_ref()
     }
 
     /// Offset after the last record that was applied.
@@ -66,6 +75,9 @@ impl Applier {
                     io::Error::new(io::ErrorKind::InvalidData, why)
                 })?;
             }
+        }
+        if let Payload::Membership(voters) | Payload::Control { membership: Some(voters), .. } = payload {
+            self.voters = Some(voters.clone());
         }
         self.image.set_position(base + payload.offsets() - 1, epoch);
         Ok(bytes)
@@ -113,6 +125,12 @@ impl Applier {
         }
         let delta = std::mem::replace(&mut self.delta, MetadataDelta::from(&self.image));
         self.publisher.publish(&delta, self.image.clone());
+    }
+
+    /// Installs a snapshot's image and takes over its voters.
+    pub(super) fn restore(&mut self, snapshot: Content) {
+        self.voters = snapshot.membership;
+        self.install(snapshot.image);
     }
 
     /// Goes to a snapshot's image and publishes it.

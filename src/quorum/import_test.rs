@@ -187,6 +187,28 @@ fn a_broker_follows_from_its_own_kafka_log_and_imports_it_only_once() {
 }
 
 #[test]
+fn the_snapshots_of_a_broker_keep_the_voters_for_kafka() {
+    simulate(0..1, async |rng| {
+        let mut cluster = Cluster::started(3, rng).await;
+        let leader = cluster.leader().await;
+        cluster.wait_until_named().await;
+        cluster.snapshot_bytes = 1;
+        // After the restart the voters are only in the broker's own snapshot.
+        for _ in 0..2 {
+            cluster.observe(4, 4).await;
+            let last = cluster.propose(leader, 3).await;
+            cluster.until_kept(4, last, leader).await;
+            cluster.stop(4).await;
+            let disk = &cluster.machines[&4].disk;
+            let newest = snapshot::list(disk, &log_dir()).unwrap().pop().unwrap();
+            assert_eq!(newest.end, last + 1);
+            let stored = StoredMetadata::read(disk, Path::new(DIR)).unwrap().unwrap();
+            assert_eq!(stored.voters, Some(vec![1, 2, 3]));
+        }
+    });
+}
+
+#[test]
 fn a_log_that_ottla_has_voted_on_keeps_its_bytes_and_indexes() {
     let disk = SimDisk::new();
     kafka_log(0, 10, 20).write(&disk);

@@ -23,6 +23,7 @@ mod describe;
 mod election;
 mod first_election;
 mod heartbeats;
+mod inspect;
 mod latency;
 mod lineage;
 mod log;
@@ -73,6 +74,7 @@ use state_machine::StateMachine;
 use types::{RaftId, TypeConfig};
 
 pub use describe::{Heard, QuorumInfo, ReplicaInfo};
+pub(crate) use inspect::StoredMetadata;
 pub use log::MetadataLogError;
 pub use messages::check_request;
 pub use observer::stored_image;

@@ -133,7 +133,7 @@ pub(super) fn apply_stored(
                     format!("there is a gap between the snapshot at offset {} and the metadata log", id.end);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, why).into());
             }
-            applier.install(content.image);
+            applier.restore(content);
         }
         None if log.contents.start_offset() > 0 => {
             let why = "the metadata log does not begin at its start and there is no snapshot";
@@ -473,7 +473,7 @@ impl Observer {
         let content = taken.map_err(Setback::Unreadable)?;
         self.bytes_since_snapshot = 0;
         self.last_snapshot = Instant::now();
-        self.applier.install(content.image);
+        self.applier.restore(content);
         Ok(())
     }
 
@@ -486,7 +486,9 @@ impl Observer {
             return Ok(());
         }
         let id = SnapshotId { end: self.applier.end(), epoch: self.applier.image().epoch() };
-        let content = Content { image: self.applier.image().clone(), membership: None };
+        // A Kafka broker that opens this directory finds the active controller only through the voter set.
+        let content =
+            Content { image: self.applier.image().clone(), membership: self.applier.voters().cloned() };
         let (disk, dir, log, clock) = (
             Arc::clone(&self.env.disk),
             self.dir.clone(),

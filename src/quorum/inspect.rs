@@ -1,0 +1,60 @@
+//! Reads the metadata of a node without recovery, a lock or any other change to its files.
+
+use std::path::Path;
+
+use super::applier::Applier;
+use super::log::scan;
+use super::publish::Publisher;
+use super::{METADATA_LOG_DIR, QuorumError, quorum_state, snapshot};
+use crate::env::Disk;
+use crate::metadata::MetadataImage;
+use crate::metadata::supported::features;
+use crate::types::{LeaderEpoch, NodeId, Offset};
+
+/// A metadata log as it is on disk.
+pub(crate) struct StoredMetadata {
+    /// The newest snapshot and every record after it, committed or not.
+    pub(crate) image: MetadataImage,
+    /// The base offset of the first segment.
+    pub(crate) start_offset: Offset,
+    pub(crate) end_offset: Offset,
+    pub(crate) epoch: LeaderEpoch,
+    /// The voters, if the log names them (`kraft.version` 1).
+    pub(crate) voters: Option<Vec<NodeId>>,
+    /// True if the last voter set is a joint configuration, which Kafka cannot represent.
+    pub(crate) is_changing_voters: bool,
+    /// True if the log ends inside a metadata transaction (KIP-868).
+    pub(crate) is_in_transaction: bool,
+    pub(crate) has_torn_tail: bool,
+    pub(crate) has_quorum_state: bool,
+}
+
+impl StoredMetadata {
+    /// Reads the metadata log in `log_dir`. Returns `None` if it has no records. Blocks.
+    pub(crate) fn read(disk: &dyn Disk, log_dir: &Path) -> Result<Option<StoredMetadata>, QuorumError> {
+        let dir = log_dir.join(METADATA_LOG_DIR);
+        if !disk.exists(&dir) {
+            return Ok(None);
+        }
+        // A start fails if this file is unreadable.
+        quorum_state::read(disk, &dir, 0)?;
+        let mut applier = Applier::new(Publisher::new(), features());
+        let newest = snapshot::list(disk, &dir)?.pop();
+        if let Some(id) = newest {
+            applier.restore(snapshot::read(disk, &dir, id)?);
+        }
+        let found = scan(disk, &dir, newest, |payload, epoch| applier.apply(payload, epoch).map(drop))?;
+        let voters = applier.voters();
+        Ok((found.end_offset > 0).then(|| StoredMetadata {
+            image: applier.image().clone(),
+            start_offset: found.first_offset,
+            end_offset: found.end_offset,
+            epoch: found.last_epoch,
+            is_changing_voters: voters.is_some_and(|set| set.get_joint_config().len() > 1),
+            voters: voters.map(|set| set.voter_ids().map(|id| id.0).collect()),
+            is_in_transaction: applier.in_transaction(),
+            has_torn_tail: found.has_torn_tail,
+            has_quorum_state: disk.exists(&dir.join(quorum_state::FILE_NAME)),
+        }))
+    }
+}
