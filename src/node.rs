@@ -41,6 +41,9 @@ use listeners::{Bound, Reception};
 use log_dirs::Assignments;
 use monitoring::Monitoring;
 
+pub(crate) use dynamic_config::without_effect as dynamic_config_warnings;
+pub(crate) use security::check as check_security;
+
 use crate::api::groups::UnmadeTopics;
 use crate::api::topics::JustFenced;
 use crate::api::transactions::{MarkerSenders, in_process};

@@ -15,6 +15,7 @@ mod info;
 mod kafka_tools;
 pub mod logging;
 mod mend;
+mod migrate;
 pub mod releases;
 mod scram;
 pub mod sole_controller;
@@ -84,6 +85,8 @@ enum Command {
     /// Check the logs of a stopped node for corruption, and repair them
     #[command(name = "repair", alias = "mend")]
     Mend(mend::MendArgs),
+    /// Check a node before it moves from Kafka to ottla, or back
+    Migrate(migrate::MigrateArgs),
     /// Write the lines of standard input to a topic
     Produce(commands::produce::ProduceArgs),
     /// Print the records of topics
@@ -210,6 +213,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Format(args) => format::run(&env, &args, &environment, &mut |line| println!("{line}")),
         Command::Info(args) => info::run(&env, &args.config, &environment, &mut |line| println!("{line}")),
         Command::Mend(args) => mend::run(&env, &args, &environment, &mut |line| println!("{line}")),
+        Command::Migrate(args) => Ok(migrate::run(&env, &environment, &args)),
         Command::Produce(args) => Ok(commands::produce::run(&env, &environment, &args)),
         Command::Consume(args) => Ok(commands::consume::run(&env, &environment, &args)),
         Command::Cluster(args) => Ok(commands::cluster::run(&env, &environment, &args)),

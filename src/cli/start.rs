@@ -345,7 +345,7 @@ fn wrong_clock(env: &Env, dir: &Path) -> Option<String> {
 /// Gives this machine's name to listeners that are advertised without a host, as Kafka does: other machines could not find
 /// them by `localhost`. Where it has no name that others could know, a single node gets a warning, and one of several is not started: the
 /// name server may have come up later than the machine, and the others would look for the node at their own `localhost` from then on.
-fn advertise_own_name(env: &Env, config: &mut BrokerConfig) -> Result<Option<String>, CliError> {
+pub(super) fn advertise_own_name(env: &Env, config: &mut BrokerConfig) -> Result<Option<String>, CliError> {
     let is_single = config.begins_alone();
     let advertised =
         config.advertised_listeners.iter_mut().chain(&mut config.advertised_controller_listeners);
@@ -429,7 +429,11 @@ fn open_directories(
 
 /// Refuses to begin an empty cluster beside the logs of one that is there, which would all be set aside: its metadata log
 /// lies elsewhere since `log.dirs` has changed, or the only disk that has it is missing.
-fn check_metadata_log(disk: &dyn Disk, config: &BrokerConfig, ensemble: &Ensemble) -> Result<(), CliError> {
+pub(super) fn check_metadata_log(
+    disk: &dyn Disk,
+    config: &BrokerConfig,
+    ensemble: &Ensemble,
+) -> Result<(), CliError> {
     let place = &config.metadata_log_dir;
     let has_metadata = |dir: &Path| disk.exists(&dir.join(METADATA_LOG_DIR));
     if let Some(dir) = ensemble.formatted.keys().find(|dir| *dir != place && has_metadata(dir)) {

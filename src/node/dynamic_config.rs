@@ -71,7 +71,7 @@ fn overruled(before: &Layers, now: &Layers) -> Option<String> {
 
 /// A warning for each key without effect that was just set, as at the start for those in the file. Whoever set it was told that all is
 /// well, as by Kafka.
-fn without_effect(before: &Layers, now: &Layers) -> Vec<String> {
+pub(crate) fn without_effect(before: &Layers, now: &Layers) -> Vec<String> {
     let is_set = |key: &str| now.lookup(key).is_some_and(|(_, source)| source != Source::StaticBroker);
     let is_new = |key: &str| is_set(key) && before.lookup(key) != now.lookup(key);
     let ignored = now.dynamic_keys().into_iter().filter_map(|key| {

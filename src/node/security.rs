@@ -43,6 +43,44 @@ pub(super) struct Secured {
 pub(super) async fn start(env: &Env, setup: &Setup, publisher: &Publisher) -> Result<Secured, NodeError> {
     let config = &setup.config;
     let mut builder = Builder { env, setup, layers: Arc::new(setup.layers.clone()), credentials: None };
+    let Listeners { listeners, to_brokers, to_controllers } = load_listeners(&mut builder).await?;
+
+    let Builder { layers, credentials, .. } = builder;
+    let every_listener = || config.listeners.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let audit = AuditLog::from_config(env, &layers).map_err(|e| invalid(&every_listener(), &e))?;
+    let authorizer =
+        Authorizer::from_config(&layers, audit.clone()).map_err(|e| invalid(&every_listener(), &e))?;
+    let (quotas, token_key) = (ClientQuotas::new(env, &layers), TokenKey::from_config(&layers));
+    let disk = Some(Arc::clone(&env.disk));
+    let security = Arc::new(NodeSecurity { disk, authorizer, audit, quotas, token_key, listeners });
+
+    // Every client of a PLAINTEXT controller listener has the principal of the nodes, so waiting would protect nothing there. It
+    // would keep a quorum whose nodes are not super users from ever electing a leader.
+    let is_plaintext = |name: &String| protocol_of(setup, name) == SecurityProtocol::Plaintext;
+    if config.controller_listener_names.iter().all(is_plaintext) {
+        set_acls_loaded(&security);
+    }
+    subscribe(publisher, Arc::clone(&security), credentials);
+    Ok(Secured { security, to_brokers, to_controllers })
+}
+
+/// Returns the errors with which [`start`] would fail. It does not open the audit log, so it writes nothing.
+pub(crate) async fn check(env: &Env, setup: &Setup) -> Vec<NodeError> {
+    let mut builder = Builder { env, setup, layers: Arc::new(setup.layers.clone()), credentials: None };
+    let listeners = load_listeners(&mut builder).await.err();
+    let authorizer = Authorizer::from_config(&setup.layers, AuditLog::default()).err();
+    listeners.into_iter().chain(authorizer.map(|e| invalid("Authorizer", &e))).collect()
+}
+
+/// The handshakes of each listener, and of the connections to other nodes.
+struct Listeners {
+    listeners: BTreeMap<Arc<str>, ListenerSecurity>,
+    to_brokers: Env,
+    to_controllers: Env,
+}
+
+async fn load_listeners(builder: &mut Builder<'_>) -> Result<Listeners, NodeError> {
+    let (setup, config) = (builder.setup, &builder.setup.config);
     let controller_listener =
         config.controller_listener_names.first().map(String::as_str).filter(|_| !config.is_alone());
     let broker_listener = Some(config.inter_broker_listener_name.as_str()).filter(|_| config.is_broker);
@@ -67,24 +105,7 @@ pub(super) async fn start(env: &Env, setup: &Setup, publisher: &Publisher) -> Re
         builder.connector(controller_listener, &listeners, "sasl.mechanism.controller.protocol").await?;
     let to_brokers =
         builder.connector(broker_listener, &listeners, "sasl.mechanism.inter.broker.protocol").await?;
-
-    let Builder { layers, credentials, .. } = builder;
-    let every_listener = || config.listeners.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-    let audit = AuditLog::from_config(env, &layers).map_err(|e| invalid(&every_listener(), &e))?;
-    let authorizer =
-        Authorizer::from_config(&layers, audit.clone()).map_err(|e| invalid(&every_listener(), &e))?;
-    let (quotas, token_key) = (ClientQuotas::new(env, &layers), TokenKey::from_config(&layers));
-    let disk = Some(Arc::clone(&env.disk));
-    let security = Arc::new(NodeSecurity { disk, authorizer, audit, quotas, token_key, listeners });
-
-    // Every client of a PLAINTEXT controller listener has the principal of the nodes, so waiting would protect nothing there. It
-    // would keep a quorum whose nodes are not super users from ever electing a leader.
-    let is_plaintext = |name: &String| protocol_of(setup, name) == SecurityProtocol::Plaintext;
-    if config.controller_listener_names.iter().all(is_plaintext) {
-        set_acls_loaded(&security);
-    }
-    subscribe(publisher, Arc::clone(&security), credentials);
-    Ok(Secured { security, to_brokers, to_controllers })
+    Ok(Listeners { listeners, to_brokers, to_controllers })
 }
 
 struct Builder<'a> {

@@ -54,6 +54,7 @@ pub(crate) use log::{Integrity, LogRead, VerifyJob};
 pub use manager::{
     ConfigOf, Damage, Due, Examined, Manager, ManagerConfig, RecoveryProgress, Retired, StoppedDir,
 };
+pub(crate) use manager::{DirSurvey, LogSurvey};
 pub use segment::AbortedTxn;
 pub use slice::{FileSlice, first_damage};
 

@@ -10,6 +10,7 @@ use std::path::Path;
 use super::format::{Change, Placement, entries};
 use super::scan::{Found, JournalFiles};
 use super::writer;
+use crate::env::Disk;
 use crate::storage::checkpoint::{Offsets, PARTITION_METADATA, read_partition_metadata};
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
@@ -22,7 +23,12 @@ const COLLECTED_BYTES_MAX: usize = 8 << 20;
 
 /// True if `dir` has journal files.
 pub(in crate::storage) fn has_journal(dir: &LogDir) -> bool {
-    [0, 1].into_iter().any(|generation| dir.disk().exists(&writer::path_of(dir.path(), generation)))
+    has_journal_files(&**dir.disk(), dir.path())
+}
+
+/// [`has_journal`] for a directory that is not locked.
+pub(in crate::storage) fn has_journal_files(disk: &dyn Disk, dir: &Path) -> bool {
+    [0, 1].into_iter().any(|generation| disk.exists(&writer::path_of(dir, generation)))
 }
 
 /// Replays and removes the journal of `dir`, if it has one. `recovery_points` are those of its checkpoint files. Blocks.

@@ -37,6 +37,7 @@ mod old_format;
 mod recovery;
 mod removal;
 mod repair;
+mod survey;
 mod upkeep;
 
 use std::collections::BTreeMap;
@@ -59,6 +60,7 @@ pub(super) use dir_name::is_log_dir_name;
 pub use mend::{Damage, Examined, StoppedDir};
 pub use recovery::{ConfigOf, RecoveryProgress};
 pub use removal::Retired;
+pub(crate) use survey::{DirSurvey, LogSurvey};
 pub use upkeep::Due;
 
 /// Intervals of the manager's work.

@@ -1,0 +1,146 @@
+//! Checks that a Kafka release can open what ottla has written, and reports the settings that Kafka does not have.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::NodeSettings;
+use super::directories::Directories;
+use super::metadata::feature_levels;
+use super::report::{Report, kafka_release, some_names};
+use crate::cli::releases;
+use crate::config::directories::META_PROPERTIES;
+use crate::config::file;
+use crate::config::topic::Durability;
+use crate::env::Disk;
+use crate::metadata::ResourceType;
+use crate::metadata::features::METADATA_VERSION;
+use crate::metadata::supported::KRAFT_VERSION;
+use crate::quorum::StoredMetadata;
+use crate::storage::DirSurvey;
+
+/// The prefixes of the broker settings that only ottla has.
+const OTTLA_PREFIXES: [&str; 8] = [
+    "acks.all.durability",
+    "audit.log.",
+    "broker.lease.ms",
+    "connection.authentication.timeout.ms",
+    "http.",
+    "log.journal.",
+    "metrics.consumer.lag.",
+    "metrics.kafka.exporter.",
+];
+/// The topic settings that only ottla has.
+const OTTLA_TOPIC_KEYS: [&str; 1] = ["acks.all.durability"];
+/// Features that Kafka supports at level 1 before a new cluster has them, and the `metadata.version` of the first such release.
+const OPT_IN_FEATURES: [(&str, i16); 3] =
+    [(KRAFT_VERSION, 21), ("eligible.leader.replicas.version", 23), ("share.version", 27)];
+/// The one subdirectory of a log directory that Kafka does not take for a log.
+const REMOTE_INDEX_CACHE: &str = "remote-log-index-cache";
+
+pub(super) fn check_directories(
+    disk: &dyn Disk,
+    directories: &Directories,
+    surveys: &BTreeMap<PathBuf, DirSurvey>,
+    report: &mut Report,
+) {
+    for (dir, survey) in surveys {
+        // A running node has a journal, and its shutdown removes it.
+        if !directories.is_in_use && (survey.has_journal || has_journal_guard(disk, dir)) {
+            let message = format!(
+                "{} has a journal, which may hold acknowledged records that Kafka cannot read.",
+                dir.display()
+            );
+            report.block(
+                "JOURNAL",
+                message,
+                "Start ottla and shut it down gracefully. Do not delete the journal.",
+            );
+        }
+        let unknown = survey.unknown_directories.iter().filter(|path| !path.ends_with(REMOTE_INDEX_CACHE));
+        let unknown: Vec<String> = unknown.map(|path| path.display().to_string()).collect();
+        if !unknown.is_empty() {
+            let message =
+                format!("Kafka does not start with directories that are not logs: {}.", some_names(&unknown));
+            report.block("UNKNOWN_DIRECTORY", message, "Move them out of the log directory.");
+        }
+    }
+}
+
+/// True if `meta.properties` has the version that keeps Kafka out. A crash can leave it without the journal's files.
+fn has_journal_guard(disk: &dyn Disk, dir: &Path) -> bool {
+    let properties = file::read(disk, &dir.join(META_PROPERTIES)).unwrap_or_default();
+    properties.get("version").is_some_and(|version| version.trim() == "2")
+}
+
+pub(super) fn check_settings(node: &NodeSettings, report: &mut Report) {
+    for key in node.stated.keys().filter(|key| is_ottla_setting(key)) {
+        report.warn("NO_EFFECT", format!("Configuration {key} has no effect in Kafka."));
+    }
+    if node.config.is_broker && node.config.acks_all_durability == Durability::Fsync {
+        report.warn("DURABILITY", "Kafka acknowledges acks=all without waiting for fsync.");
+    }
+}
+
+pub(super) fn is_ottla_setting(key: &str) -> bool {
+    OTTLA_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+}
+
+pub(super) fn check_metadata(
+    node: &NodeSettings,
+    stored: &StoredMetadata,
+    metadata_version: i16,
+    report: &mut Report,
+) {
+    let release = kafka_release(metadata_version);
+    for (name, level) in feature_levels(stored) {
+        let max = highest_level(name, metadata_version);
+        if level > max {
+            let message = format!("{name} is at level {level}, but {release} supports at most level {max}.");
+            let next_step =
+                "Use a newer Kafka release, or try kafka-features.sh downgrade while ottla is running.";
+            report.block("FEATURE_LEVEL", message, next_step);
+        }
+    }
+    if stored.is_changing_voters {
+        let next_step =
+            "Start the controllers with ottla, which completes it, and shut them down gracefully.";
+        report.block(
+            "INCOMPLETE_METADATA",
+            "The metadata log ends during a change of the voter set.",
+            next_step,
+        );
+    }
+    if stored.voters.is_none() && node.config.controller_quorum_voters.is_empty() {
+        let message = "Neither the metadata log nor controller.quorum.voters names the voters, so Kafka cannot find the controllers.";
+        let next_step = match node.config.is_controller {
+            true => "Set controller.quorum.voters.",
+            false => "Move __cluster_metadata-0 out of this broker's directory. Kafka fetches it again.",
+        };
+        report.block("INCOMPLETE_METADATA", message, next_step);
+    }
+    for key in OTTLA_TOPIC_KEYS {
+        let configs = stored.image.configs().iter();
+        let topics = configs
+            .filter(|(resource, values)| resource.kind == ResourceType::Topic && values.contains_key(key));
+        let topics: Vec<String> = topics.map(|(resource, _)| resource.name.to_string()).collect();
+        if !topics.is_empty() {
+            let message = format!(
+                "Kafka does not know {key}, and rejects configuration changes to these topics until you delete it: {}.",
+                some_names(&topics)
+            );
+            report.warn("OTTLA_TOPIC_CONFIG", message);
+        }
+    }
+}
+
+/// The highest level of a feature in the Kafka release whose highest `metadata.version` is given.
+fn highest_level(feature: &str, metadata_version: i16) -> i16 {
+    if feature == METADATA_VERSION {
+        return metadata_version;
+    }
+    let defaults = releases::levels(metadata_version, &[]).unwrap_or_default();
+    let default = defaults.iter().find(|(name, _)| *name == feature).map_or(0, |(_, level)| *level);
+    let is_opt_in =
+        OPT_IN_FEATURES.iter().any(|(name, since)| *name == feature && *since <= metadata_version);
+    default.max(i16::from(is_opt_in))
+}
