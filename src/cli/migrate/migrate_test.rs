@@ -20,6 +20,15 @@ const SEGMENT: &str = "data/__cluster_metadata-0/00000000000000000000.log";
 const KAFKA_4_3: Target = Target::Kafka { metadata_version: 30 };
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const TIERING: (&str, &str) = ("remote.log.storage.system.enable", "true");
+const PLUGIN_CLASS: &str = "remote.log.storage.manager.class.name";
+/// Tiered storage with Aiven's plugin and a store that does not exist.
+const AIVEN: [(&str, &str); 4] = [
+    TIERING,
+    (PLUGIN_CLASS, "io.aiven.kafka.tieredstorage.RemoteStorageManager"),
+    ("rsm.config.storage.backend.class", "io.aiven.kafka.tieredstorage.storage.filesystem.FileSystemStorage"),
+    ("rsm.config.storage.root", "/missing/store"),
+];
 
 /// The files of a single Kafka node after a graceful shutdown.
 struct StoppedNode {
@@ -124,7 +133,7 @@ fn feature(name: &str, feature_level: i16) -> MetadataRecord {
 async fn a_stopped_node_is_ready_and_its_contents_are_counted() {
     let node = StoppedNode::new();
     node.add_metadata(&[config(TOPIC, "alpha", "remote.storage.enable", "true")]);
-    let json = node.check(Target::Ottla, &[]).await.to_json();
+    let json = node.check(Target::Ottla, &[TIERING]).await.to_json();
     assert_eq!((&json["ready"], &json["blockers"]), (&json!(true), &json!([])));
     let facts = &json["carries_over"];
     let expected = json!({
@@ -329,6 +338,65 @@ async fn a_broker_that_does_not_know_the_voters_cannot_go_back() {
     ];
     let report = StoppedNode::new().check(KAFKA_4_3, &broker).await;
     assert_findings(&report.blockers, &[("INCOMPLETE_METADATA", "cannot find the controllers")]);
+}
+
+fn tiered_node() -> StoppedNode {
+    let node = StoppedNode::new();
+    node.add_metadata(&[config(TOPIC, "alpha", "remote.storage.enable", "true")]);
+    node
+}
+
+fn aiven_with<'a>(setting: (&'a str, &'a str)) -> Vec<(&'a str, &'a str)> {
+    AIVEN.into_iter().chain([setting]).collect()
+}
+
+fn has_tiering_warning(report: &Report, text: &str) -> bool {
+    report.warnings.iter().any(|it| it.code == "TIERED_STORAGE" && it.message.contains(text))
+}
+
+#[tokio::test]
+async fn tiered_topics_carry_over_with_aivens_plugin() {
+    let report =
+        tiered_node().check(Target::Ottla, &aiven_with(("rsm.config.compression.enabled", "true"))).await;
+    assert_findings(&report.blockers, &[]);
+    assert_eq!(report.to_json()["carries_over"]["remote_storage"], "file:///missing/store/");
+    assert!(has_tiering_warning(&report, "uploaded uncompressed"));
+}
+
+#[tokio::test]
+async fn remote_segments_that_ottla_cannot_read_block() {
+    let (node, other_plugin) = (tiered_node(), (PLUGIN_CLASS, "com.example.Store"));
+    for (settings, expected) in [
+        (vec![], "remote.log.storage.system.enable is false"),
+        (vec![TIERING, other_plugin], "com.example.Store"),
+        (vec![TIERING, other_plugin, ("remote.storage.url", "file:///missing/store")], "com.example.Store"),
+        (aiven_with(("rsm.config.encryption.enabled", "true")), "encryption.enabled"),
+        (aiven_with(("rsm.config.segment.format", "iceberg")), "Iceberg"),
+        (vec![TIERING, ("controller.quorum.voters", "1@localhost:9093,2@localhost:9094")], "url is not set"),
+    ] {
+        assert_findings(
+            &node.check(Target::Ottla, &settings).await.blockers,
+            &[("TIERED_STORAGE", expected)],
+        );
+    }
+    let without_topics = StoppedNode::new().check(Target::Ottla, &[TIERING, other_plugin]).await;
+    assert_findings(&without_topics.blockers, &[]);
+    assert!(has_tiering_warning(&without_topics, "cannot run"));
+}
+
+#[tokio::test]
+async fn the_way_back_with_tiered_topics_needs_aivens_plugin() {
+    let (node, url) = (tiered_node(), ("remote.storage.url", "file:///missing/store"));
+    assert_findings(&node.check(KAFKA_4_3, &[]).await.blockers, &[("TIERED_STORAGE", "does not start")]);
+    for settings in [&[TIERING][..], &[TIERING, url]] {
+        assert_findings(&node.check(KAFKA_4_3, settings).await.blockers, &[("TIERED_STORAGE", "Aiven")]);
+    }
+    let report = node.check(KAFKA_4_3, &aiven_with(url)).await;
+    assert_findings(&report.blockers, &[]);
+    assert!(has_tiering_warning(&report, "the same store"));
+    node.write("data/remote-storage/object", b"");
+    let expected = [("REMOTE_STORAGE_DIRECTORY", "data/remote-storage")];
+    assert_findings(&node.check(KAFKA_4_3, &AIVEN).await.blockers, &expected);
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod directories;
 mod logs;
 mod metadata;
 mod report;
+mod tiered;
 mod to_kafka;
 mod to_ottla;
 
@@ -127,15 +128,20 @@ async fn check(
     );
     let directories = directories::check(disk, config, &mut report);
     let stored = metadata::check(disk, config, &mut report);
-    let surveys = logs::check(disk, config, &directories, stored.as_ref().map(|it| &it.image), &mut report);
+    let image = stored.as_ref().map(|it| &it.image);
+    let surveys = logs::check(disk, config, &directories, image, &mut report);
     match target {
-        Target::Ottla => to_ottla::check(env, &node, stored.as_ref(), &mut report).await,
+        Target::Ottla => {
+            to_ottla::check(env, &node, stored.as_ref(), &mut report).await;
+            tiered::check_to_ottla(&node, image, &mut report);
+        }
         Target::Kafka { metadata_version } => {
             to_kafka::check_directories(disk, &directories, &surveys, &mut report);
             to_kafka::check_settings(&node, &mut report);
             if let Some(stored) = &stored {
                 to_kafka::check_metadata(&node, stored, metadata_version, &mut report);
             }
+            tiered::check_to_kafka(disk, &node, image, &mut report);
         }
     }
     report

@@ -19,7 +19,7 @@ use crate::quorum::StoredMetadata;
 use crate::storage::DirSurvey;
 
 /// The prefixes of the broker settings that only ottla has.
-const OTTLA_PREFIXES: [&str; 8] = [
+const OTTLA_PREFIXES: [&str; 9] = [
     "acks.all.durability",
     "audit.log.",
     "broker.lease.ms",
@@ -28,6 +28,7 @@ const OTTLA_PREFIXES: [&str; 8] = [
     "log.journal.",
     "metrics.consumer.lag.",
     "metrics.kafka.exporter.",
+    "remote.storage.",
 ];
 /// The topic settings that only ottla has.
 const OTTLA_TOPIC_KEYS: [&str; 1] = ["acks.all.durability"];
