@@ -19,6 +19,7 @@ JAVA_CLASSES = COMPAT / "java-classes"
 GO_CLIENT = COMPAT / "go-client"
 NODE_MODULES = COMPAT / "node" / "node_modules"
 PROMETHEUS = COMPAT / "prometheus" / "usr" / "bin"
+MINIO = COMPAT / "minio" / "bin" / "minio"
 
 
 def java():
@@ -46,6 +47,8 @@ def missing(what):
         return "MIT Kerberos is not installed (apt-get install krb5-kdc krb5-admin-server krb5-user libsasl2-modules-gssapi-mit)"
     if what == "prometheus" and not (PROMETHEUS / "promtool").exists():
         return "Debian's Prometheus is not installed"
+    if what == "minio" and not MINIO.exists():
+        return "MinIO is not installed (`cargo dev test` installs it from conda-forge if micromamba is on the PATH)"
     if what == "go" and not GO_CLIENT.exists():
         return "no Go: the Go client is not built"
     if what in ("network", "disks"):

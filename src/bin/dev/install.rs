@@ -41,6 +41,7 @@ pub(crate) fn all() -> Vec<Missing> {
         ("kcat", kcat),
         ("Kerberos", kerberos),
         ("Prometheus", prometheus),
+        ("MinIO", minio),
         ("Java clients and tools", java),
         ("Go clients", go),
         ("Node client", node),
@@ -154,6 +155,21 @@ fn prometheus() -> Result<(), String> {
                       && dpkg-deb -x prometheus_*.deb . && rm prometheus_*.deb";
         let dir = dir.to_string_lossy();
         quietly(command("sh", &["-c", &format!("cd \"$0\" && {script}"), &dir])).map(|_| ())
+    })
+}
+
+/// The S3 server of the tiered storage tests. Debian has no package of it.
+fn minio() -> Result<(), String> {
+    let dir = compat().join("minio");
+    once("minio", &[], &dir.join("bin/minio"), || {
+        if !found("micromamba") {
+            return Err("install micromamba, which fetches minio-server from conda-forge".to_owned());
+        }
+        // micromamba rejects a directory that an interrupted installation left behind.
+        let _ = std::fs::remove_dir_all(&dir);
+        let mut create = command("micromamba", &["create", "--yes", "--quiet", "--override-channels"]);
+        create.args(["--channel", "conda-forge", "--prefix"]).arg(&dir).arg("minio-server");
+        quietly(create).map(drop)
     })
 }
 
