@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::timeout;
 use uuid::Uuid;
 
@@ -9,7 +10,7 @@ use super::{Address, AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::describe_quorum_request::{PartitionData, TopicData};
 use crate::schema::api::describe_quorum_response::ReplicaState;
 use crate::schema::api::{DescribeClusterRequest, DescribeQuorumRequest, UnregisterBrokerRequest};
-use crate::schema::text;
+use crate::schema::{REMOTE_STORAGE_PROBLEM_TAG, text};
 use crate::types::{ErrorCode, Ms, NodeId, Offset};
 
 /// Without an active controller, a broker holds a forwarded request for much longer than a status command should take.
@@ -54,6 +55,19 @@ pub(crate) async fn describe(
     let mut nodes: Vec<_> = nodes.collect();
     nodes.sort_by_key(|node| node.id);
     Ok(ClusterDescription { id: response.cluster_id.to_string(), nodes })
+}
+
+/// What is wrong with a broker's remote storage, if anything. Kafka brokers report nothing.
+pub(crate) async fn remote_storage_problem(
+    client: &AdminClient,
+    broker: NodeId,
+) -> Result<Option<String>, AdminError> {
+    let request =
+        DescribeClusterRequest::default().with_unknown_tagged_field(REMOTE_STORAGE_PROBLEM_TAG, Bytes::new());
+    let response = client.call(Target::Broker(broker), 0..=2, &request).await?;
+    KafkaError::check(response.error_code, response.error_message.as_deref())?;
+    let problem = response.unknown_tagged_fields.get(&REMOTE_STORAGE_PROBLEM_TAG);
+    Ok(problem.map(|problem| String::from_utf8_lossy(problem).into_owned()))
 }
 
 pub(crate) async fn unregister(client: &AdminClient, broker: NodeId) -> Result<(), AdminError> {

@@ -32,17 +32,24 @@ pub(crate) async fn problems(client: &AdminClient) -> Result<Vec<Problem>, Admin
         .map(|node| node.id)
         .chain(states.values().flat_map(|state| state.replicas.iter().copied()))
         .collect();
-    let [mut no_controller, mut lagging, mut unreachable, mut offline_dirs, mut failed] =
-        [const { Vec::new() }; 5];
+    let [mut no_controller, mut lagging, mut unreachable, mut offline_dirs, mut remote_storage, mut failed] =
+        [const { Vec::new() }; 6];
     for &broker in &online {
         match log_dirs(client, broker, false).await {
             Ok(dirs) => offline_dirs.extend(
                 dirs.iter().filter(|dir| dir.error_code != 0).map(|dir| format!("{broker}:{}", dir.log_dir)),
             ),
             Err(error @ (AdminError::Unreachable(_) | AdminError::Disconnected(_))) => {
-                unreachable.push(error.to_string())
+                unreachable.push(error.to_string());
+                continue;
             }
             Err(error) => failed.push(format!("log directories of broker {broker}: {error}")),
+        }
+        match cluster::remote_storage_problem(client, broker).await {
+            Ok(problem) => {
+                remote_storage.extend(problem.map(|problem| format!("broker {broker}: {problem}")))
+            }
+            Err(error) => failed.push(format!("remote storage of broker {broker}: {error}")),
         }
     }
     let mut min_isr = BTreeMap::new();
@@ -87,6 +94,11 @@ pub(crate) async fn problems(client: &AdminClient) -> Result<Vec<Problem>, Admin
         ),
         ("unreachable_brokers", "Unreachable brokers", unreachable),
         ("offline_log_directories", "Offline log directories; check the disks", offline_dirs),
+        (
+            "remote_storage",
+            "Remote storage problems; local disks fill until they are resolved",
+            remote_storage,
+        ),
         ("lagging_voters", "Controllers that are behind the quorum leader", lagging),
         (
             "under_replicated_partitions",

@@ -54,6 +54,34 @@ metrics! {
         /// Always 0, as in Kafka 4: there is one message format.
         FETCH_CONVERSIONS: Counter "kafka_server_brokertopicmetrics_fetchmessageconversions_total" [];
     }
+    "Tiered storage" "These series exist on brokers with tiered storage. Only a partition's leader counts it in the gauges." {
+        /// Bytes of segments copied to remote storage.
+        REMOTE_COPY_BYTES: Counter "kafka_server_brokertopicmetrics_remotecopybytes_total" [topic];
+        /// Attempts to copy a segment.
+        REMOTE_COPY_REQUESTS: Counter "kafka_server_brokertopicmetrics_remotecopyrequests_total" [topic];
+        /// Failed attempts to copy a segment.
+        REMOTE_COPY_ERRORS: Counter "kafka_server_brokertopicmetrics_remotecopyerrors_total" [topic];
+        /// Bytes of records read from remote storage or its cache.
+        REMOTE_FETCH_BYTES: Counter "kafka_server_brokertopicmetrics_remotefetchbytes_total" [topic];
+        /// Partition reads from remote storage or its cache.
+        REMOTE_FETCH_REQUESTS: Counter "kafka_server_brokertopicmetrics_remotefetchrequests_total" [topic];
+        /// Failed partition reads from remote storage.
+        REMOTE_FETCH_ERRORS: Counter "kafka_server_brokertopicmetrics_remotefetcherrors_total" [topic];
+        /// Attempts to delete a remote segment.
+        REMOTE_DELETE_REQUESTS: Counter "kafka_server_brokertopicmetrics_remotedeleterequests_total" [topic];
+        /// Failed attempts to delete a remote segment.
+        REMOTE_DELETE_ERRORS: Counter "kafka_server_brokertopicmetrics_remotedeleteerrors_total" [topic];
+        /// Bytes of closed segments that are not in remote storage yet.
+        REMOTE_COPY_LAG_BYTES: Gauge "kafka_server_brokertopicmetrics_remotecopylagbytes" [topic];
+        /// Closed segments that are not in remote storage yet.
+        REMOTE_COPY_LAG_SEGMENTS: Gauge "kafka_server_brokertopicmetrics_remotecopylagsegments" [topic];
+        /// Bytes of segments in remote storage.
+        REMOTE_LOG_BYTES: Gauge "kafka_server_brokertopicmetrics_remotelogsizebytes" [topic];
+        /// 0 while the store fails or is slow, or tiering fails for another reason. `ottla cluster health` names the cause.
+        REMOTE_STORAGE_HEALTHY: Gauge "ottla_remote_storage_healthy" [];
+        /// Bytes in the cache of remote data.
+        REMOTE_CACHE_BYTES: Gauge "ottla_remote_storage_cache_bytes" [];
+    }
     "Replicas" "As in Kafka, the `kafka_cluster_partition_` series are 0 on followers." {
         /// Partitions that this broker leads.
         LEADER_COUNT: Gauge "kafka_server_replicamanager_leadercount" [];

@@ -48,6 +48,8 @@ enum Shows {
     Compaction,
     /// In the next scrape or lag computation, which read it from the layers.
     Metrics,
+    /// In the limits of tiered storage, or in what a tiered topic obeys; has a test of its own.
+    Tiering,
     /// It is refused, for listeners do not change while the node runs.
     Refused,
 }
@@ -62,6 +64,7 @@ const TABLE: &[(&str, &str, Shows)] = &[
     ("cordoned.log.dirs", "*", Shows::Registration),
     ("errors.deadletterqueue.auto.create.topics.enable", "true", Shows::ShareGroups),
     ("errors.deadletterqueue.topic.name.prefix", "dead.", Shows::ShareGroups),
+    ("follower.fetch.last.tiered.offset.enable", "true", Shows::Tiering),
     ("group.consumer.assignment.interval.ms", "5", Shows::ConsumerGroups),
     ("group.share.assignment.interval.ms", "5", Shows::ShareGroups),
     ("group.streams.assignment.interval.ms", "5", Shows::ConsumerGroups),
@@ -85,10 +88,14 @@ const TABLE: &[(&str, &str, Shows)] = &[
     ("log.flush.interval.ms", "11", Shows::Partition),
     ("log.index.interval.bytes", "12", Shows::Partition),
     ("log.index.size.max.bytes", "1024", Shows::Partition),
+    ("log.local.retention.bytes", "1000", Shows::Tiering),
+    ("log.local.retention.ms", "1000", Shows::Tiering),
     ("log.message.timestamp.after.max.ms", "13", Shows::Partition),
     ("log.message.timestamp.before.max.ms", "14", Shows::Partition),
     ("log.message.timestamp.type", "LogAppendTime", Shows::Partition),
     ("log.preallocate", "true", Shows::Partition),
+    ("log.remote.copy.lag.bytes", "1000", Shows::Tiering),
+    ("log.remote.copy.lag.ms", "1000", Shows::Tiering),
     ("log.retention.bytes", "1000000", Shows::Partition),
     ("log.retention.ms", "15000", Shows::Partition),
     ("log.roll.jitter.ms", "16", Shows::Partition),
@@ -108,6 +115,14 @@ const TABLE: &[(&str, &str, Shows)] = &[
     ("num.recovery.threads.per.data.dir", "3", Shows::NextStart),
     ("num.replica.fetchers", "2", Shows::Fetchers),
     ("producer.id.expiration.ms", "1000", Shows::Producers),
+    ("remote.fetch.max.wait.ms", "100", Shows::Tiering),
+    ("remote.list.offsets.request.timeout.ms", "100", Shows::Tiering),
+    ("remote.log.manager.copier.thread.pool.size", "7", Shows::Tiering),
+    ("remote.log.manager.copy.max.bytes.per.second", "1000", Shows::Tiering),
+    ("remote.log.manager.expiration.thread.pool.size", "7", Shows::Tiering),
+    ("remote.log.manager.fetch.max.bytes.per.second", "1000", Shows::Tiering),
+    ("remote.log.reader.threads", "7", Shows::Tiering),
+    ("remote.storage.cache.bytes", "100000000", Shows::Tiering),
     ("transaction.partition.verification.enable", "false", Shows::Verification),
     ("unclean.leader.election.enable", "true", Shows::Elections),
 ];
@@ -124,6 +139,10 @@ const DELETE: i8 = 1;
 /// Changes keys for one broker, or for all where `broker` is empty. -> the error
 async fn alter(client: &mut Client, broker: &str, changes: &[(&str, i8, &str)]) -> i16 {
     let of_broker = 4;
+    alter_resource(client, of_broker, broker, changes).await
+}
+
+async fn alter_resource(client: &mut Client, kind: i8, name: &str, changes: &[(&str, i8, &str)]) -> i16 {
     let config = |&(key, op, value): &(&str, i8, &str)| {
         AlterableConfig::default()
             .with_name(StrBytes::from_string(key.to_owned()))
@@ -131,8 +150,8 @@ async fn alter(client: &mut Client, broker: &str, changes: &[(&str, i8, &str)]) 
             .with_value(Some(StrBytes::from_string(value.to_owned())))
     };
     let resource = AlterConfigsResource::default()
-        .with_resource_type(of_broker)
-        .with_resource_name(StrBytes::from_string(broker.to_owned()))
+        .with_resource_type(kind)
+        .with_resource_name(StrBytes::from_string(name.to_owned()))
         .with_configs(changes.iter().map(config).collect());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     client.call(1, &request).await.expect("an answer").responses[0].error_code
@@ -157,6 +176,7 @@ fn seen(node: &Node, shows: Shows) -> String {
         | Shows::ConsumerGroups
         | Shows::ShareGroups
         | Shows::Metrics
+        | Shows::Tiering
         | Shows::Refused => String::new(),
     }
 }
@@ -211,6 +231,27 @@ fn what_changes_while_the_node_runs_is_seen() {
                     assert_eq!(alter(&mut client, "", &[(other, DELETE, "")]).await, 0, "{other}");
                 }
             }
+        }
+    });
+}
+
+#[test]
+fn tiering_settings_apply_without_a_restart() {
+    let properties = ["remote.log.storage.system.enable=true", "remote.storage.url=s3://bucket"];
+    on_a_node_with(&properties, |machine, mut client| async move {
+        let of_topic = 2;
+        assert_eq!(
+            alter_resource(&mut client, of_topic, "t", &[("remote.storage.enable", SET, "true")]).await,
+            0
+        );
+        let partition = machine.node().unwrap().broker.replicas.partition("t", 0).unwrap();
+        soon("the topic is tiered", || partition.is_tiered()).await;
+        for (key, value, _) in TABLE.iter().filter(|(.., shows)| *shows == Shows::Tiering) {
+            let before = partition.describe_tiering();
+            assert_eq!(alter(&mut client, "", &[(key, SET, value)]).await, 0, "{key}");
+            soon(&format!("{key} applies"), || partition.describe_tiering() != before).await;
+            assert_eq!(alter(&mut client, "", &[(key, DELETE, "")]).await, 0, "{key}");
+            soon(&format!("{key} has its default"), || partition.describe_tiering() == before).await;
         }
     });
 }

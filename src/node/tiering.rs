@@ -170,3 +170,11 @@ impl TopicDeleter {
         Ok(())
     }
 }
+
+#[cfg(test)]
+impl super::Node {
+    /// The replicas, for tests that check the health and the gauges of tiered storage.
+    pub(crate) fn replicas(&self) -> Arc<crate::replica::ReplicaManager> {
+        Arc::clone(&self.broker.replicas)
+    }
+}

@@ -63,7 +63,7 @@ pub use settings::PartitionSettings;
 pub(crate) use stats::Traffic;
 pub use throttle::UNLIMITED as UNLIMITED_RATE;
 pub(crate) use tiering::{
-    Activity, RemoteLogMetadata, TierOffset, Tiering, TieringError, TieringStatus, TopicTieringStatus,
+    Activity, RemoteLogMetadata, TierOffset, Tiering, TieringError, TopicTieringStatus,
 };
 pub use upkeep::assignments::AssignReplicasToDirs;
 pub use upkeep::cleaner::CleanerSettings;

@@ -81,7 +81,7 @@ impl Quota {
     }
 
     /// The rate, if there is one. Looks at nothing else, so a broker without one pays nothing.
-    fn limited(&self) -> Option<i64> {
+    pub(super) fn limited(&self) -> Option<i64> {
         Some(self.rate.load(Ordering::Acquire)).filter(|rate| *rate != UNLIMITED)
     }
 

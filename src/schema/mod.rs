@@ -37,6 +37,10 @@ pub mod transactions;
 
 use kafka_protocol::protocol::StrBytes;
 
+/// A tagged field of DescribeCluster that Kafka ignores. In a request, it asks what is wrong with the broker's remote storage. The
+/// response has the field, in UTF-8, if something is.
+pub(crate) const REMOTE_STORAGE_PROBLEM_TAG: i32 = 10_000;
+
 /// A copy of `text`, as messages of the wire have it.
 pub fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())

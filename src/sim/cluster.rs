@@ -12,6 +12,7 @@ mod internal_corruption;
 mod latency;
 mod metadata_disk;
 mod security;
+pub(super) mod tiering;
 mod voter_change;
 
 use std::cell::OnceCell;
@@ -26,6 +27,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::security::SecurityPlan;
+use self::tiering::TieringPlan;
 use super::client::Client;
 use super::clock::SimClock;
 use super::cluster_options::{
@@ -43,6 +45,7 @@ use super::node::{BLOCK_BYTES, LOG_DIRS, Machine, PORT, host_name, is_for_want_o
 use super::old_release::{asked_anew, asked_by_log};
 use super::route::Place;
 use super::runner::{Clients, FAULT_PATIENCE, Outcome, PROGRESS, by_itself, check_all, play, progress};
+use super::workload::sized::SizedTopic;
 use super::workload::{Context, ends, in_sync, room};
 use crate::env::Tasks;
 use crate::metadata::supported;
@@ -155,6 +158,7 @@ impl Cluster {
             let mut machine = Machine::in_cluster(options, id, &cluster_id, &net, rng.split());
             plan.iter().for_each(|plan| episodes::configure(&mut machine, options, plan));
             security.iter().for_each(|security| security.configure(&mut machine));
+            TieringPlan::of(&options.base).iter().for_each(|tiering| tiering.configure(&mut machine));
             machine.disk.set_block_bytes(BLOCK_BYTES);
             machine.clock.jump(options.skews[id as usize - 1]);
             let (model, images) = (model.clone(), images.clone());
@@ -190,9 +194,22 @@ impl Cluster {
 
     async fn with_clients(&mut self, clients: &mut Clients) -> Result<(), String> {
         let cx = clients.cx.clone();
-        match self.plan.clone() {
-            Some(plan) => self.suffer_with_episodes(&plan, &cx).await?,
-            None => self.suffer(&cx).await?,
+        let (tiering, mut sized) = (TieringPlan::of(&self.options.base), SizedTopic::new(&cx));
+        let store = self.clients.store();
+        let suffering = Box::pin(async {
+            match self.plan.clone() {
+                Some(plan) => self.suffer_with_episodes(&plan, &cx).await,
+                None => self.suffer(&cx).await,
+            }
+        });
+        match tiering {
+            Some(tiering) => tokio::select! {
+                biased;
+                outcome = suffering => outcome?,
+                never = tiering.disturb(&store, &cx.model) => never,
+                never = sized.produce() => never,
+            },
+            None => suffering.await?,
         }
         self.violation()?;
         self.heal();
@@ -208,6 +225,9 @@ impl Cluster {
         self.while_all_are_well(|model, _| check_all(model, &cx)).await?;
         if self.options.base.rots {
             self.while_all_are_well(|_, _| self.scrub(&cx)).await?;
+        }
+        if tiering.is_some() {
+            self.while_all_are_well(|model, _| tiering::wait_for_cleanup(&store, &sized, model)).await?;
         }
         // A node takes its disk for full for seconds after it has room again, and its replicas may have left the in-sync set only since
         // that was looked at. Nobody writes any more, and all is read: who is in sync now has everything.
@@ -252,6 +272,7 @@ impl Cluster {
 
     fn heal(&mut self) {
         self.model.note("all is healed");
+        self.clients.store().set_faults(Vec::new());
         for member in &self.members {
             member.machine.heal();
             member.machine.net.mend_all();

@@ -28,8 +28,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
+use super::store::SimStore;
 use crate::client::connector::SaslLogin;
 use crate::env::net::{BoxFuture, Conn, Listener, Net, SecuredConn};
+use crate::env::object_store::{Bucket, ObjectStore};
 use crate::types::Rng;
 
 /// The most bytes under way in one direction of a connection.
@@ -71,6 +73,7 @@ struct State {
     latencies: BTreeMap<(HostId, HostId), Duration>,
     /// Ports whose connections between different hosts carry nothing.
     blocked_ports: BTreeSet<u16>,
+    store: Arc<SimStore>,
 }
 
 impl State {
@@ -171,6 +174,7 @@ impl SimNet {
             slow: BTreeMap::new(),
             latencies: BTreeMap::new(),
             blocked_ports: BTreeSet::new(),
+            store: Arc::new(SimStore::new()),
         };
         SimNet { state: Arc::new(Mutex::new(state)), own: 0, login: None }
     }
@@ -181,6 +185,11 @@ impl SimNet {
         let own = HostId::try_from(state.hosts.len()).expect("networks are small");
         state.hosts.push(name.to_owned());
         SimNet { state: Arc::clone(&self.state), own, login: None }
+    }
+
+    /// The object store on this network.
+    pub(crate) fn store(&self) -> Arc<SimStore> {
+        Arc::clone(&self.state.lock().store)
     }
 
     /// The same host with another login for simulated clients.
@@ -294,6 +303,10 @@ impl SimNet {
 }
 
 impl Net for SimNet {
+    fn object_store(&self, _bucket: &Bucket) -> io::Result<Arc<dyn ObjectStore>> {
+        Ok(self.store())
+    }
+
     fn listen<'a>(&'a self, _host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let mut state = self.state.lock();

@@ -104,6 +104,11 @@ impl Cache {
         }
     }
 
+    #[cfg(test)]
+    pub(super) fn capacity(&self) -> u64 {
+        self.0.lock().capacity
+    }
+
     pub(super) fn bytes(&self) -> u64 {
         self.0.lock().bytes
     }

@@ -26,8 +26,8 @@ pub(super) enum Index {
     Offset,
     Time,
     ProducerSnapshot,
-    LeaderEpoch,
-    Transaction,
+    /// The leader epochs come before it. They are read from the segment's metadata instead.
+    Transaction = 4,
 }
 
 const INDEX_NAMES: [&str; 5] = ["offset", "timestamp", "producerSnapshot", "leaderEpoch", "transaction"];

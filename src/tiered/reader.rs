@@ -63,6 +63,11 @@ impl RemoteReader {
         self.cache.set_capacity(capacity);
     }
 
+    #[cfg(test)]
+    pub(crate) fn cache_capacity(&self) -> u64 {
+        self.cache.capacity()
+    }
+
     pub(crate) fn cached_bytes(&self) -> u64 {
         self.cache.bytes()
     }

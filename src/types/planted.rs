@@ -83,6 +83,9 @@ pub enum TieringBug {
 }
 
 impl TieringBug {
+    /// Every bug.
+    pub const ALL: [TieringBug; 2] = [TieringBug::DeletesBeforeRecorded, TieringBug::CountsBothTiers];
+
     /// True if this bug is planted in what runs on the calling thread.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn is_planted(self) -> bool {

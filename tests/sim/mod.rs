@@ -2,6 +2,7 @@
 
 mod cluster;
 mod episodes;
+mod tiering;
 
 use ottla::sim::options::{Ending, Life, Options};
 use ottla::sim::runner::{Outcome, run};

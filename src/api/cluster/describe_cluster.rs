@@ -10,7 +10,7 @@ use crate::metadata::versions::CONTROLLER_REGISTRATION;
 use crate::metadata::{Endpoint, MetadataImage};
 use crate::schema::api::describe_cluster_response::DescribeClusterBroker;
 use crate::schema::api::{DescribeClusterRequest, DescribeClusterResponse};
-use crate::schema::text;
+use crate::schema::{REMOTE_STORAGE_PROBLEM_TAG, text};
 use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
@@ -67,12 +67,18 @@ impl Api for DescribeCluster {
             }
             true => 0,
         };
-        let response = DescribeClusterResponse::default()
+        let mut response = DescribeClusterResponse::default()
             .with_error_message(None)
             .with_cluster_id(text(&cx.broker.cluster_id))
             .with_controller_id(BrokerId(if controller_is_told { controller } else { -1 }))
             .with_brokers(nodes)
             .with_cluster_authorized_operations(operations);
+        if request.unknown_tagged_fields.contains_key(&REMOTE_STORAGE_PROBLEM_TAG)
+            && cx.authorize(Operation::Describe, Resource::Cluster)
+            && let Some(problem) = cx.broker.replicas.tiering_problem()
+        {
+            response.unknown_tagged_fields.insert(REMOTE_STORAGE_PROBLEM_TAG, problem.into());
+        }
         if cx.version < ENDPOINT_TYPES_FROM { response } else { response.with_endpoint_type(here) }
     }
 }

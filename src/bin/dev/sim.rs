@@ -9,7 +9,7 @@ use ottla::sim::options::Options;
 use ottla::sim::runner::Outcome;
 use ottla::sim::sabotage::Sabotage;
 use ottla::sim::{cluster, runner};
-use ottla::types::Bug;
+use ottla::types::{Bug, TieringBug};
 
 /// How many lines of the trace of a failed run are shown.
 const TRACE_LINES: usize = 60;
@@ -40,6 +40,9 @@ pub(crate) struct Args {
     /// Plants a bug in every node, to see whether it is found
     #[arg(long, value_parser = |name: &str| named(&Bug::ALL, name))]
     bug: Option<Bug>,
+    /// Plants a bug in tiered storage, which seeds 600000 to 699999 use
+    #[arg(long, requires = "cluster", value_parser = |name: &str| named(&TieringBug::ALL, name))]
+    tiering_bug: Option<TieringBug>,
     /// Shows all that happened in each run
     #[arg(long)]
     trace: bool,
@@ -123,7 +126,10 @@ pub(crate) fn run(args: &Args) -> bool {
             println!("{shown}");
         }
         let once = || match &of_cluster {
-            Some(options) => cluster::run(options),
+            Some(options) => {
+                TieringBug::plant(args.tiering_bug);
+                cluster::run(options)
+            }
             None => runner::run(&options),
         };
         let mut outcome = once();
@@ -149,7 +155,8 @@ pub(crate) fn run(args: &Args) -> bool {
                 let from = outcome.trace.len().saturating_sub(TRACE_LINES);
                 outcome.trace[from..].iter().for_each(|line| println!("{line}"));
             }
-            println!("seed {}: {violation}\n  again: {}", options.seed, outcome.command());
+            let bug = args.tiering_bug.map(|bug| format!(" --tiering-bug {bug:?}")).unwrap_or_default();
+            println!("seed {}: {violation}\n  again: {}{bug}", options.seed, outcome.command());
             if !args.keep_going {
                 break;
             }

@@ -5,6 +5,7 @@ mod groups;
 mod node;
 mod replicas;
 mod requests;
+mod tiering;
 
 use super::exposition::Exposition;
 use super::snapshot::Snapshot;
@@ -15,6 +16,7 @@ pub(super) fn all(snapshot: &Snapshot, out: &mut Exposition<'_>) -> std::fmt::Re
     controller::write(snapshot, out)?;
     if snapshot.broker.config.is_broker {
         replicas::write(snapshot, out)?;
+        tiering::write(snapshot, out)?;
         groups::write(snapshot, out)?;
     }
     Ok(())

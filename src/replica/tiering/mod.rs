@@ -38,7 +38,7 @@ pub(crate) use lookup::TierOffset;
 pub(crate) use reads::PendingRead;
 pub(super) use reads::RemoteRead;
 pub(super) use remote_log::RemoteLog;
-pub(crate) use status::{Activity, TieringStatus, TopicTieringStatus};
+pub(crate) use status::{Activity, TopicTieringStatus};
 
 /// The cache releases what has not been read for so long.
 const CACHE_IDLE: Duration = Duration::from_secs(300);
@@ -79,7 +79,7 @@ impl TieringError {
 }
 
 /// The broker's settings that tasks read each time.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct TieringSettings {
     pub(crate) interval: Duration,
     pub(crate) fetch_wait: Duration,
@@ -304,5 +304,17 @@ impl Partition {
         if config.is_enabled || remote.may_have_segments() {
             remote.spawn_once(self, Activity::Cleanup, cleanup::run);
         }
+    }
+}
+
+#[cfg(test)]
+impl Partition {
+    /// The dynamic settings of tiered storage that are in effect.
+    pub(crate) fn describe_tiering(&self) -> String {
+        let remote = self.remote.get().unwrap();
+        let (tiering, reader) = (&remote.tiering, &remote.tiering.backend().unwrap().reader);
+        let pools = [tiering.copiers.size(), tiering.cleaners.size(), reader.downloads.size()];
+        let rates = [tiering.copy_quota.limited(), tiering.fetch_quota.limited()];
+        format!("{:?}", (remote.config(), tiering.settings(), pools, rates, reader.cache_capacity()))
     }
 }

@@ -17,6 +17,7 @@ pub mod produce;
 pub mod reassign;
 pub mod room;
 pub mod share;
+pub(super) mod sized;
 pub mod topics;
 mod transactional;
 pub mod transform;
@@ -36,6 +37,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use self::fetch::{Answer, Fetch, Sessions, sources_of, unreadable};
+use super::cluster::tiering::TieringPlan;
 use super::logs::is_rotten;
 use super::model::{Event, KEPT, Model, OUTPUTS, Slot, Value, topic_name};
 use super::net::SimNet;
@@ -139,7 +141,17 @@ impl Context {
 
     /// True if topics have settings of their own, so that metadata must not make them.
     fn makes_topics(&self) -> bool {
-        self.options.segment_bytes.is_some() || self.options.compacts
+        self.options.segment_bytes.is_some() || self.options.compacts || self.tiering().is_some()
+    }
+
+    fn tiering(&self) -> Option<TieringPlan> {
+        TieringPlan::of(&self.options).filter(|_| self.is_cluster())
+    }
+
+    /// The node to connect to next.
+    fn next_place(&self) -> Place {
+        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        self.places[turn % self.places.len()].clone()
     }
 
     /// The name of a member across restarts, where members are static.
@@ -206,9 +218,7 @@ impl Context {
     /// tried again.
     async fn connect(&self) -> Option<Routed> {
         let ready = async {
-            let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-            let place = self.places[turn % self.places.len()].clone();
-            let mut client = Routed::connect(&self.net, place, self.patience()).await?;
+            let mut client = Routed::connect(&self.net, self.next_place(), self.patience()).await?;
             let topics = self.topics();
             let answer = client.ask(&topics, !self.makes_topics()).await?;
             let mut all = answer.topics.len() == topics.len();
@@ -278,14 +288,27 @@ impl Context {
         let segment_bytes =
             self.options.segment_bytes.map(|bytes| ("internal.segment.bytes", bytes.to_string()));
         let policy = (topic == KEPT).then(|| ("cleanup.policy", "compact".to_owned()));
-        let configs = segment_bytes.into_iter().chain(policy).map(|(name, value)| {
+        let tiering =
+            self.tiering().filter(|_| topic != KEPT).into_iter().flat_map(TieringPlan::topic_configs);
+        let configs = segment_bytes.into_iter().chain(policy).chain(tiering).collect();
+        self.create_topic(client, topic, self.options.partitions, configs).await
+    }
+
+    async fn create_topic(
+        &self,
+        client: &mut Routed,
+        topic: u32,
+        partitions: i32,
+        configs: Vec<(&'static str, String)>,
+    ) -> io::Result<()> {
+        let configs = configs.into_iter().map(|(name, value)| {
             CreatableTopicConfig::default()
                 .with_name(StrBytes::from_static_str(name))
                 .with_value(Some(StrBytes::from_string(value)))
         });
         let wanted = CreatableTopic::default()
             .with_name(kafka_topic(topic))
-            .with_num_partitions(self.options.partitions)
+            .with_num_partitions(partitions)
             .with_replication_factor(self.replication())
             .with_configs(configs.collect());
         let request =

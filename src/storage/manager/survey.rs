@@ -39,7 +39,11 @@ impl DirSurvey {
             match classify(&entry.name) {
                 DirKind::Log(partition) => logs.push(LogSurvey::read(disk, partition, path)),
                 DirKind::Unknown => unknown_directories.push(path),
-                DirKind::Delete | DirKind::Future(_) | DirKind::Stray | DirKind::Metadata => {}
+                DirKind::Delete
+                | DirKind::Future(_)
+                | DirKind::Stray
+                | DirKind::Metadata
+                | DirKind::Tiering => {}
             }
         }
         Ok(DirSurvey {
