@@ -30,6 +30,7 @@ pub mod route;
 pub mod runner;
 pub mod sabotage;
 pub mod storage;
+mod store;
 pub mod workload;
 
 #[cfg(test)]
@@ -63,6 +64,14 @@ mod secured;
 #[cfg(test)]
 #[path = "slow_cluster_test.rs"]
 mod slow_cluster;
+
+#[cfg(test)]
+#[path = "tiered_test.rs"]
+mod tiered;
+
+#[cfg(test)]
+#[path = "tiered_rig_test.rs"]
+mod tiered_rig;
 
 #[cfg(test)]
 #[path = "voters_test.rs"]

@@ -22,9 +22,11 @@ use super::runner::runtime;
 use crate::cli::Environment;
 use crate::cli::start::{StartArgs, prepare};
 use crate::env::net::BoxFuture;
+use crate::env::object_store::{Bucket, ObjectStore};
 use crate::env::{Conn, Env, Listener, Net, Seeds, Tasks};
 use crate::metadata::MetadataImage;
 use crate::node::Node;
+use crate::replica::ReplicaManager;
 use crate::schema::api::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use crate::schema::api::produce_request::{PartitionProduceData, TopicProduceData};
 use crate::schema::api::{BrokerId, CreateTopicsRequest, ProduceRequest, TopicName};
@@ -63,6 +65,10 @@ impl Net for BackoffNet {
 
     fn resolve<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>> {
         self.0.resolve(host)
+    }
+
+    fn object_store(&self, bucket: &Bucket) -> io::Result<Arc<dyn ObjectStore>> {
+        self.0.object_store(bucket)
     }
 
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Conn>>> {
@@ -113,7 +119,9 @@ impl Conn for BackoffConn {
 pub(super) struct Host {
     pub(super) net: SimNet,
     pub(super) clock: Arc<SimClock>,
-    disk: SimDisk,
+    pub(super) disk: SimDisk,
+    /// Properties that replace the defaults from the node's next start on.
+    pub(super) properties: Mutex<Vec<&'static str>>,
     running: Mutex<Option<(Tasks, Node)>>,
 }
 
@@ -128,6 +136,21 @@ pub(super) struct Scenario {
 
 /// Runs `script` on a cluster that has the topic `t` on brokers 1, 2 and 3, and `solo` on broker 1, which leads both.
 pub(super) fn with_controllers(controllers: &[NodeId], script: impl AsyncFnOnce(&Scenario)) {
+    with_properties(controllers, &[], async |scenario| {
+        scenario.create_topic("t", &BROKERS).await;
+        scenario.create_topic("solo", &[1]).await;
+        // A new controller gives brokers longer sessions at first.
+        sleep(ms(10_000)).await;
+        Box::pin(script(scenario)).await;
+    });
+}
+
+/// Runs `script` on a cluster without topics, whose nodes have these `key=value` properties. The last value of a key counts.
+pub(super) fn with_properties(
+    controllers: &[NodeId],
+    properties: &[&'static str],
+    script: impl AsyncFnOnce(&Scenario),
+) {
     runtime(1).block_on(Box::pin(async {
         let net = SimNet::new(Rng::new(3), 2);
         let mut hosts = BTreeMap::new();
@@ -136,16 +159,13 @@ pub(super) fn with_controllers(controllers: &[NodeId], script: impl AsyncFnOnce(
                 net: net.host(&host_name(id)),
                 clock: Arc::new(SimClock::new()),
                 disk: SimDisk::new(),
+                properties: Mutex::new(properties.to_vec()),
                 running: Mutex::default(),
             });
         }
         let (controllers, clients, rng) = (controllers.to_vec(), net.host("client"), Mutex::new(Rng::new(5)));
         let scenario = Scenario { hosts, controllers, clients, healed: Healed::default(), rng };
         join_all(scenario.hosts.keys().map(|id| scenario.start(*id))).await;
-        scenario.create_topic("t", &BROKERS).await;
-        scenario.create_topic("solo", &[1]).await;
-        // A new controller gives brokers longer sessions at first.
-        sleep(ms(10_000)).await;
         Box::pin(script(&scenario)).await;
         join_all(scenario.hosts.keys().map(|id| scenario.kill(*id))).await;
     }));
@@ -180,7 +200,9 @@ impl Scenario {
         // Records have the timestamp 0, so retention would delete them.
         let common =
             ["log.dirs=/data", "min.insync.replicas=2", "acks.all.durability=fsync", "log.retention.ms=-1"];
-        overrides.extend(common.map(str::to_owned));
+        let properties = common.into_iter().chain(host.properties.lock().clone());
+        let properties: BTreeMap<_, _> = properties.map(|it| it.split_once('=').unwrap()).collect();
+        overrides.extend(properties.iter().map(|(key, value)| format!("{key}={value}")));
         let cluster_id = Some("4L6g3nShT-eMCtK--X86sw".to_owned());
         let arguments = StartArgs { overrides, cluster_id, ..StartArgs::default() };
         let setup = prepare(&env, &arguments, &Environment::new()).unwrap();
@@ -197,6 +219,29 @@ impl Scenario {
             tasks.kill();
             tasks.ended().await;
         }
+    }
+
+    /// Shuts a node down gracefully.
+    pub(super) async fn stop(&self, id: NodeId) {
+        let (tasks, node) = self.hosts[&id].running.lock().take().unwrap();
+        Box::pin(node.stop()).await.unwrap();
+        tasks.kill();
+        tasks.ended().await;
+        self.kill(id).await;
+    }
+
+    /// Kills a node, which loses an arbitrary part of what it has not synced.
+    pub(super) async fn lose_power(&self, id: NodeId) {
+        self.kill(id).await;
+        self.hosts[&id].disk.crash(&mut self.rng.lock());
+    }
+
+    pub(super) fn is_running(&self, id: NodeId) -> bool {
+        self.hosts.get(&id).is_some_and(|host| host.running.lock().is_some())
+    }
+
+    pub(super) fn replicas(&self, id: NodeId) -> Arc<ReplicaManager> {
+        self.hosts[&id].running.lock().as_ref().unwrap().1.replicas()
     }
 
     pub(super) fn tasks(&self, id: NodeId) -> Tasks {
