@@ -140,6 +140,9 @@ impl Cache {
                 let actual = bytes.len() as u64 + ENTRY_BYTES;
                 let estimate = std::mem::replace(&mut entry.bytes, actual);
                 state.bytes = state.bytes - estimate + actual;
+                if actual > estimate && !state.make_space(0, true) {
+                    state.remove(key);
+                }
             }
             Err(_) => state.remove(key),
         }

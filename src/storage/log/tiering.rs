@@ -275,3 +275,7 @@ impl Log {
         started
     }
 }
+
+#[cfg(test)]
+#[path = "tiering_test.rs"]
+mod tests;
