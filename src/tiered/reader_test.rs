@@ -247,6 +247,7 @@ async fn many_readers_make_progress_with_a_tiny_cache() {
             }
         };
         tokio::select! {
+            biased;
             _ = readers => {}
             () = watch => panic!("the readers are stuck with a cache of {cache_bytes} bytes"),
         }

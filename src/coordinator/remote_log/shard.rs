@@ -20,6 +20,7 @@ pub(super) enum PartitionDeletion {
     Finished = 2,
 }
 
+#[expect(clippy::large_enum_variant, reason = "nearly every command is a request")]
 pub(crate) enum Command {
     Request(RemoteLogRequest),
     /// Rejects further uploads of the partition.

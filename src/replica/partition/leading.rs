@@ -257,7 +257,10 @@ impl Partition {
 impl State {
     /// The epoch in which this broker leads, for whoever does not believe in another one; -1 believes nothing (KIP-320).
     /// A broker that does not lead judges the epoch first, as in Kafka: that says whose news of the leader is older.
-    pub(in crate::replica) fn check_leader_epoch(&self, believed: LeaderEpoch) -> Result<LeaderEpoch, ErrorCode> {
+    pub(in crate::replica) fn check_leader_epoch(
+        &self,
+        believed: LeaderEpoch,
+    ) -> Result<LeaderEpoch, ErrorCode> {
         if let Role::NotLeader { epoch, .. } = self.role {
             check_epoch(believed, epoch)?;
         }

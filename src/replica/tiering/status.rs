@@ -114,18 +114,16 @@ impl Tiering {
             }
         };
         let message = format!("{}: {error}", activity.failure(partition.map(Arc::as_ref)));
-        match &error {
+        let damaged = match &error {
             TieringError::Remote(RemoteError::Missing(object) | RemoteError::Corrupt { object, .. }) => {
-                if self.monitor.repeats.is_due(object) {
-                    tracing::error!("{message}");
-                }
+                Some(object.to_string())
             }
-            TieringError::Gap(_)
-                if self.monitor.repeats.is_due(&activity.failure(partition.map(Arc::as_ref))) =>
-            {
-                tracing::error!("{message}")
-            }
-            _ if self.monitor.repeats.is_due(&activity.failure(None)) => tracing::warn!("{message}"),
+            TieringError::Gap(_) => Some(activity.failure(partition.map(Arc::as_ref))),
+            _ => None,
+        };
+        match damaged {
+            Some(subject) if self.monitor.repeats.is_due(&subject) => tracing::error!("{message}"),
+            None if self.monitor.repeats.is_due(&activity.failure(None)) => tracing::warn!("{message}"),
             _ => {}
         }
         let memory = self.problem_memory();

@@ -162,7 +162,7 @@ impl Log {
         self.forget_durable(0)?;
         self.recent.clear();
         (self.settled, self.settled_size) = (None, 0);
-        // The last one first: what a crash leaves begins where the log began, and can be followed on.
+        // The last one first: what a kill leaves begins where the log began, and can be followed on. A power loss may leave a later start.
         for segment in self.segments.split_off(0).into_iter().rev() {
             self.remove_files(segment.base, 0, true)?;
         }
