@@ -106,6 +106,23 @@ impl AdminClient {
         })
     }
 
+    /// Sends a private RPC. It is not retried. ApiVersions does not list these, and a node that lacks one closes the connection.
+    pub(crate) async fn call_private<R: Request>(
+        &self,
+        target: Target,
+        request: &R,
+    ) -> Result<R::Response, AdminError> {
+        let link = self.link(target).await?;
+        let response =
+            link.connection.call(0, request, Instant::now() + self.timeout + RESPONSE_MARGIN).await;
+        response.map_err(|error| match (error, api_name(R::KEY), &link.address) {
+            (CallError::Lost(why), api, address) => AdminError::Disconnected(format!(
+                "{address} closed the connection during {api} ({why}). Apache Kafka and older ottla releases do not support this request"
+            )),
+            (error, api, address) => AdminError::Disconnected(format!("{api} at {address} failed: {error}")),
+        })
+    }
+
     /// The version that [`AdminClient::call`] uses, for requests whose fields depend on it.
     pub(crate) async fn version<R: Request>(
         &self,

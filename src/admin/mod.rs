@@ -1,16 +1,20 @@
-//! A Kafka client for the command-line tools. It uses only the public protocol, so it also works against Apache Kafka.
+//! A Kafka client for the command-line tools. It also works against Apache Kafka, except where it calls a private RPC.
 //!
 //! [`AdminClient`] connects, negotiates versions and finds leaders and coordinators. Each other module has the operations on one kind of
 //! resource, and returns data instead of printing it.
 
 pub(crate) mod acls;
+pub(crate) mod activity;
 mod balance_plan;
 mod client;
 pub(crate) mod cluster;
 pub(crate) mod configs;
 pub(crate) mod consumer;
+pub(crate) mod deleted_topics;
 mod error;
+pub(crate) mod explain;
 mod fetching;
+pub(crate) mod group_control;
 mod group_member;
 pub(crate) mod group_offsets;
 pub(crate) mod groups;

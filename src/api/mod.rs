@@ -22,6 +22,7 @@ pub mod groups;
 pub mod internal_topics;
 mod large_requests;
 mod mutation_quota;
+pub(crate) mod operations;
 mod producer_ids;
 mod rate_limit;
 pub mod registry;

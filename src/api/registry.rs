@@ -48,7 +48,7 @@ use super::transactions::{
     AddOffsetsToTxn, AddPartitionsToTxn, DescribeTransactions, EndTxn, InitProducerId, ListTransactions,
     TxnOffsetCommit, WriteTxnMarkers,
 };
-use super::{Answer, Begun, On, Served, Wait, forwarding};
+use super::{Answer, Begun, On, Served, Wait, forwarding, operations};
 use crate::wire::guard;
 use crate::wire::header::RequestHeader;
 
@@ -186,6 +186,15 @@ pub static PRIVATE: &[Entry] = &[
     entry::<DescribeLag>(),
     entry::<RemoteLog>(),
     entry::<LocalStart>(),
+    entry::<operations::describe_group_activity::DescribeGroupActivity>(),
+    entry::<operations::control_group::ControlGroup>(),
+    entry::<operations::describe_partition_activity::DescribePartitionActivity>(),
+    entry::<operations::explain_access::ExplainAccess>(),
+    entry::<operations::list_deleted_topics::ListDeletedTopics>(),
+    entry::<operations::restore_topic::RestoreTopic>(),
+    entry::<operations::act_as_user::ActAsUser>(),
+    entry::<operations::describe_node_activity::DescribeNodeActivity>(),
+    entry::<operations::list_group_summaries::ListGroupSummaries>(),
 ];
 
 /// Every other API of Kafka, and why it is not served.

@@ -76,3 +76,11 @@ mod tiered_rig;
 #[cfg(test)]
 #[path = "voters_test.rs"]
 mod voters;
+
+#[cfg(test)]
+#[path = "group_control_test.rs"]
+mod group_control;
+
+#[cfg(test)]
+#[path = "topic_restore_test.rs"]
+mod topic_restore;

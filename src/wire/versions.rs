@@ -79,6 +79,15 @@ pub const PRIVATE_APIS: &[ApiVersion] = &[
     private(10_011, "DescribeLag"),
     private(10_012, "RemoteLog"),
     private(10_013, "LocalStart"),
+    private(10_020, "DescribeGroupActivity"),
+    private(10_021, "ControlGroup"),
+    private(10_022, "DescribePartitionActivity"),
+    private(10_023, "ExplainAccess"),
+    private(10_024, "ListDeletedTopics"),
+    private(10_025, "RestoreTopic"),
+    private(10_026, "ActAsUser"),
+    private(10_027, "DescribeNodeActivity"),
+    private(10_028, "ListGroupSummaries"),
 ];
 
 macro_rules! apis {

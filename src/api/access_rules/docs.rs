@@ -3,6 +3,7 @@
 
 use super::table::RULES;
 use super::{AccessRule, Check, Denial};
+use crate::api::On;
 use crate::api::registry::{APIS, PRIVATE};
 use crate::security::acl::ResourceType;
 use crate::types::ErrorCode;
@@ -61,5 +62,7 @@ fn the_acl_page_lists_the_enforced_rules() {
 fn every_rule_belongs_to_one_served_api() {
     let served: Vec<i16> = APIS.iter().chain(PRIVATE).map(|entry| entry.key).collect();
     assert_eq!(RULES.iter().map(|rule| rule.key).collect::<Vec<_>>(), served);
-    assert!(PRIVATE.iter().all(|entry| AccessRule::of(entry.key).rejection.is_some()));
+    let mut between_nodes =
+        PRIVATE.iter().filter(|entry| matches!(entry.on, On::InterBroker | On::Controller));
+    assert!(between_nodes.all(|entry| AccessRule::of(entry.key).rejection.is_some()));
 }

@@ -6,7 +6,7 @@ use super::Denial::{self, Each, Next, Omitted, Other, Whole};
 use super::{AccessRule, Check};
 use crate::api::Response;
 use crate::schema::api;
-use crate::schema::messages::{describe_lag, raft, remote_log, replica_synced};
+use crate::schema::messages::{self, describe_lag, raft, remote_log, replica_synced};
 use crate::security::acl::Operation::{
     self, Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
     DescribeTokens, IdempotentWrite, Read, Write,
@@ -342,4 +342,31 @@ pub(super) const RULES: &[AccessRule] = &[
     nodes_only!(describe_lag::DescribeLagRequest),
     nodes_only!(remote_log::RemoteLogRequest),
     nodes_only!(remote_log::LocalStartRequest),
+    rule(
+        messages::describe_group_activity::DescribeGroupActivityRequest::KEY,
+        &[check(Describe, Group, Whole), check(Describe, Topic, Omitted)],
+    ),
+    rule(
+        messages::control_group::ControlGroupRequest::KEY,
+        &[check(Read, Group, Whole), check(Read, Topic, Whole).when("for each topic whose offsets change")],
+    ),
+    rule(
+        messages::describe_partition_activity::DescribePartitionActivityRequest::KEY,
+        &[check(Describe, Topic, Whole), check(Read, Topic, Omitted).when("for its producers")],
+    ),
+    rule(messages::explain_access::ExplainAccessRequest::KEY, &[check(Describe, Cluster, Whole)]),
+    rule(messages::list_deleted_topics::ListDeletedTopicsRequest::KEY, &[check(Describe, Topic, Omitted)]),
+    rule(
+        messages::restore_topic::RestoreTopicRequest::KEY,
+        &[check(Create, Cluster, Next), check(Create, Topic, Whole)],
+    ),
+    nodes_only!(messages::act_as_user::ActAsUserRequest),
+    rule(
+        messages::describe_node_activity::DescribeNodeActivityRequest::KEY,
+        &[check(Describe, Cluster, Whole)],
+    ),
+    rule(
+        messages::list_group_summaries::ListGroupSummariesRequest::KEY,
+        &[check(Describe, Cluster, Next), check(Describe, Group, Omitted), check(Describe, Topic, Omitted)],
+    ),
 ];

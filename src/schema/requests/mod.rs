@@ -119,6 +119,15 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10011 => &messages::describe_lag::DescribeLagRequest::LAYOUT,
         10012 => &messages::remote_log::RemoteLogRequest::LAYOUT,
         10013 => &messages::remote_log::LocalStartRequest::LAYOUT,
+        10020 => &messages::describe_group_activity::DescribeGroupActivityRequest::LAYOUT,
+        10021 => &messages::control_group::ControlGroupRequest::LAYOUT,
+        10022 => &messages::describe_partition_activity::DescribePartitionActivityRequest::LAYOUT,
+        10023 => &messages::explain_access::ExplainAccessRequest::LAYOUT,
+        10024 => &messages::list_deleted_topics::ListDeletedTopicsRequest::LAYOUT,
+        10025 => &messages::restore_topic::RestoreTopicRequest::LAYOUT,
+        10026 => &messages::act_as_user::ActAsUserRequest::LAYOUT,
+        10027 => &messages::describe_node_activity::DescribeNodeActivityRequest::LAYOUT,
+        10028 => &messages::list_group_summaries::ListGroupSummariesRequest::LAYOUT,
         _ => return None,
     })
 }

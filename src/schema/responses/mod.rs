@@ -118,6 +118,15 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10011 => &messages::describe_lag::DescribeLagResponse::LAYOUT,
         10012 => &messages::remote_log::RemoteLogResponse::LAYOUT,
         10013 => &messages::remote_log::LocalStartResponse::LAYOUT,
+        10020 => &messages::describe_group_activity::DescribeGroupActivityResponse::LAYOUT,
+        10021 => &messages::control_group::ControlGroupResponse::LAYOUT,
+        10022 => &messages::describe_partition_activity::DescribePartitionActivityResponse::LAYOUT,
+        10023 => &messages::explain_access::ExplainAccessResponse::LAYOUT,
+        10024 => &messages::list_deleted_topics::ListDeletedTopicsResponse::LAYOUT,
+        10025 => &messages::restore_topic::RestoreTopicResponse::LAYOUT,
+        10026 => &messages::act_as_user::ActAsUserResponse::LAYOUT,
+        10027 => &messages::describe_node_activity::DescribeNodeActivityResponse::LAYOUT,
+        10028 => &messages::list_group_summaries::ListGroupSummariesResponse::LAYOUT,
         _ => return None,
     })
 }

@@ -1,0 +1,1 @@
+//! Connected clients, recent load and group summaries, from private RPCs.

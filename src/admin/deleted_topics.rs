@@ -1,0 +1,1 @@
+//! Lists and restores topics in their deletion grace period.

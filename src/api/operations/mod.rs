@@ -1,0 +1,11 @@
+//! The private RPCs behind the console, `ottla explain`, and the commands that go beyond Kafka.
+
+pub(crate) mod act_as_user;
+pub(crate) mod control_group;
+pub(crate) mod describe_group_activity;
+pub(crate) mod describe_node_activity;
+pub(crate) mod describe_partition_activity;
+pub(crate) mod explain_access;
+pub(crate) mod list_deleted_topics;
+pub(crate) mod list_group_summaries;
+pub(crate) mod restore_topic;

@@ -1,0 +1,1 @@
+//! Running groups are paused, rewound and resumed while their coordinator fails.

@@ -1,0 +1,1 @@
+//! Deleted topics are restored while nodes fail.
