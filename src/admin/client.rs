@@ -16,6 +16,7 @@ use super::{Address, AdminError, ClientSettings, KafkaError};
 use crate::client::connector::Connector;
 use crate::client::{CallError, Connection, ConnectionSettings};
 use crate::config::endpoint::SecurityProtocol;
+use crate::env::net::BoxFuture;
 use crate::env::{Env, Net as _};
 use crate::schema::api::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::types::NodeId;
@@ -45,6 +46,19 @@ pub(crate) struct Link {
     pub(crate) api_versions: ApiVersionsResponse,
 }
 
+/// Opens connections by other means than bootstrap servers and client settings.
+pub(crate) trait Dialer: Send + Sync {
+    fn dial(&self, target: Target) -> BoxFuture<'_, Result<Dialed, AdminError>>;
+}
+
+/// A connection that is authenticated and has not negotiated versions yet.
+pub(crate) struct Dialed {
+    pub(crate) connection: Connection,
+    /// The address that errors name.
+    pub(crate) address: Address,
+    pub(crate) session_lifetime: Option<Duration>,
+}
+
 /// A client for one command. A broker serves the requests of a connection in turn, so work that runs beside long fetches needs a
 /// client of its own.
 pub(crate) struct AdminClient {
@@ -53,6 +67,8 @@ pub(crate) struct AdminClient {
     protocol: SecurityProtocol,
     client_id: Arc<str>,
     bootstrap: Vec<Address>,
+    /// If set, it opens all connections, in place of `connector`.
+    dialer: Option<Box<dyn Dialer>>,
     timeout: Duration,
     links: Mutex<BTreeMap<Target, Arc<Link>>>,
     /// The advertised addresses from the last metadata.
@@ -68,12 +84,28 @@ impl AdminClient {
             protocol: settings.protocol()?,
             client_id: settings.get("client.id").unwrap_or("ottla-cli").into(),
             bootstrap: settings.bootstrap()?,
+            dialer: None,
             timeout: settings.timeout()?,
             links: Mutex::default(),
             brokers: Mutex::default(),
         };
         client.link(Target::Any).await?;
         Ok(client)
+    }
+
+    /// A client whose connections `dialer` opens when they are first needed.
+    pub(crate) fn with_dialer(env: &Env, dialer: Box<dyn Dialer>, timeout: Duration) -> AdminClient {
+        AdminClient {
+            env: env.clone(),
+            connector: Connector::new(Arc::clone(&env.net), "", None, None),
+            protocol: SecurityProtocol::Plaintext,
+            client_id: Arc::default(),
+            bootstrap: Vec::new(),
+            dialer: Some(dialer),
+            timeout,
+            links: Mutex::default(),
+            brokers: Mutex::default(),
+        }
     }
 
     /// The timeout of one operation, for the `timeout_ms` fields of requests.
@@ -96,7 +128,7 @@ impl AdminClient {
             (CallError::Encode(why), api, address) => {
                 AdminError::Other(format!("{address} supports {api} only up to version {version}, which cannot carry this request: {why}"))
             }
-            (CallError::Lost(why), api, address) if matches!(self.protocol, SecurityProtocol::Plaintext | SecurityProtocol::Ssl) => {
+            (CallError::Lost(why), api, address) if self.may_lack_sasl() => {
                 AdminError::Disconnected(format!(
                     "{address} closed the connection during {api} ({why}). If its listener uses SASL, pass the client settings with \
                      --command-config"
@@ -104,6 +136,10 @@ impl AdminClient {
             }
             (error, api, address) => AdminError::Disconnected(format!("{api} at {address} failed: {error}")),
         })
+    }
+
+    fn may_lack_sasl(&self) -> bool {
+        self.dialer.is_none() && matches!(self.protocol, SecurityProtocol::Plaintext | SecurityProtocol::Ssl)
     }
 
     /// Sends a private RPC. It is not retried. ApiVersions does not list these, and a node that lacks one closes the connection.
@@ -172,9 +208,15 @@ impl AdminClient {
         if let Some(link) = self.links.lock().get(&target).filter(is_usable) {
             return Ok(Arc::clone(link));
         }
-        let link = Arc::new(match target {
-            Target::Any => self.open_bootstrap().await?,
-            Target::Broker(id) => self.open_broker(id).await?,
+        let link = Arc::new(match (&self.dialer, target) {
+            (Some(dialer), _) => {
+                let dialed = dialer.dial(target).await?;
+                let address = dialed.address.clone();
+                let failed = |why| AdminError::Unreachable(format!("Cannot connect to {address}: {why}"));
+                Link::negotiate(dialed, Instant::now() + CONNECT_TIMEOUT, failed).await?
+            }
+            (None, Target::Any) => self.open_bootstrap().await?,
+            (None, Target::Broker(id)) => self.open_broker(id).await?,
         });
         self.links.lock().insert(target, Arc::clone(&link));
         Ok(link)
@@ -250,6 +292,20 @@ impl AdminClient {
         let settings =
             ConnectionSettings { client_id: Arc::clone(&self.client_id), ..ConnectionSettings::default() };
         let connection = Connection::new(secured.conn, &self.env.tasks, settings);
+        let dialed =
+            Dialed { connection, address: address.clone(), session_lifetime: secured.session_lifetime };
+        Link::negotiate(dialed, deadline, mismatch).await
+    }
+}
+
+impl Link {
+    /// Asks for the supported versions. `failed` turns the cause of a failure into the error.
+    async fn negotiate(
+        dialed: Dialed,
+        deadline: Instant,
+        failed: impl FnOnce(String) -> AdminError,
+    ) -> Result<Link, AdminError> {
+        let Dialed { connection, address, session_lifetime } = dialed;
         let request = ApiVersionsRequest {
             client_software_name: StrBytes::from_static_str("ottla"),
             client_software_version: StrBytes::from_static_str(env!("CARGO_PKG_VERSION")),
@@ -257,10 +313,10 @@ impl AdminClient {
         };
         // Every broker since Kafka 2.4 supports version 3.
         let api_versions =
-            connection.call(3, &request, deadline).await.map_err(|error| mismatch(error.to_string()))?;
+            connection.call(3, &request, deadline).await.map_err(|error| failed(error.to_string()))?;
         KafkaError::check(api_versions.error_code, None)?;
-        let replace_at = secured.session_lifetime.map(|lifetime| Instant::now() + lifetime * 3 / 4);
-        Ok(Link { connection, replace_at, address: address.clone(), api_versions })
+        let replace_at = session_lifetime.map(|lifetime| Instant::now() + lifetime * 3 / 4);
+        Ok(Link { connection, replace_at, address, api_versions })
     }
 }
 

@@ -34,7 +34,7 @@ pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod users;
 
-pub(crate) use client::{AdminClient, Target};
+pub(crate) use client::{AdminClient, Dialed, Dialer, Target};
 pub(crate) use error::{AdminError, KafkaError};
 pub(crate) use routing::CoordinatorKind;
 pub(crate) use settings::{Address, ClientSettings};

@@ -69,7 +69,8 @@ impl Entry {
     pub(super) fn is_served(&self, broker: &Broker, connection: &ConnectionInfo) -> bool {
         let listener = &connection.listener;
         listener.serves(self.on)
-            && (self.on != On::InterBroker || listener.is_for_brokers(&broker.config))
+            && (self.on != On::InterBroker
+                || (listener.is_for_brokers(&broker.config) && !connection.is_console_user))
             && (connection.stats.is_some() || !CLIENT_METRICS.contains(&self.key))
     }
 }
@@ -244,6 +245,9 @@ pub(crate) fn start(broker: &Arc<Broker>, connection: &Arc<ConnectionInfo>, fram
         return close(why);
     }
     let cx = RequestContext::new(Arc::clone(broker), Arc::clone(connection), header);
+    if let Some(stats) = &connection.stats {
+        stats.note_client_id(&cx.client_id);
+    }
     match Observation::begin(&cx, request_bytes) {
         None => dispatch(broker, connection, cx, name, body),
         Some(observation) => observation.follow(dispatch(broker, connection, cx, name, body)),

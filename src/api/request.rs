@@ -24,6 +24,7 @@ use super::throttle::Throttling;
 use super::topics::JustFenced;
 use super::transactions::{MarkerSenders, TxnVerifier};
 use crate::client::ToBrokers;
+use crate::config::endpoint::SecurityProtocol;
 use crate::config::{BrokerConfig, Layers};
 use crate::controller::{ActiveController, Asker};
 use crate::coordinator::group::shard::GroupShard;
@@ -94,6 +95,10 @@ pub struct ConnectionInfo {
     pub(crate) session: Option<Box<Session>>,
     /// Set once the client has authenticated. Re-authentication cannot change it.
     pub(crate) authenticated: OnceLock<Principal>,
+    /// Set by ActAsUser. It takes this connection's place from the next request on.
+    pub(crate) successor: OnceLock<Arc<ConnectionInfo>>,
+    /// True if the console of a node has opened the connection for one of its users.
+    pub(crate) is_console_user: bool,
     /// The principal of a client that has not authenticated.
     anonymous: Principal,
     /// The effects of client quotas.
@@ -133,6 +138,8 @@ impl ConnectionInfo {
             session: sasl.map(|server| Box::new(Session::new(server))),
             security,
             authenticated: OnceLock::new(),
+            successor: OnceLock::new(),
+            is_console_user: false,
             anonymous: Principal::new(Arc::clone(&listener.principal)),
             listener,
             peer,
@@ -161,6 +168,32 @@ impl ConnectionInfo {
         connection.session = None;
         connection.is_forwarded = true;
         connection
+    }
+
+    /// A connection with the rights of `principal` at `address`, as a client of the listener with the name `listener` has them.
+    pub(crate) fn of_console_user(
+        security: Arc<NodeSecurity>,
+        listener: &str,
+        principal: Principal,
+        address: IpAddr,
+    ) -> ConnectionInfo {
+        // As on any PLAINTEXT listener, delegation tokens cannot be requested. A token would outlive the console session.
+        let listener = ListenerInfo {
+            name: listener.into(),
+            security_protocol: SecurityProtocol::Plaintext as i16,
+            is_controller: false,
+            principal: Arc::clone(principal.text()),
+        };
+        let mut connection = ConnectionInfo::secured(Arc::new(listener), SocketAddr::new(address, 0), security);
+        connection.authenticated = OnceLock::from(principal);
+        connection.session = None;
+        connection.is_console_user = true;
+        connection
+    }
+
+    /// The connection as its next request will see it.
+    pub(crate) fn current(&self) -> &ConnectionInfo {
+        self.successor.get().map_or(self, |successor| successor)
     }
 
     pub(super) fn is_follower(&self) -> bool {

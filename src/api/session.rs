@@ -68,6 +68,16 @@ impl Session {
         Session { server, state: Mutex::new(state) }
     }
 
+    /// The session of a connection that takes the place of this session's connection. It expires at the same time.
+    pub(super) fn inherited(&self) -> Session {
+        let (own, session) = (self.state.lock(), Session::new(Arc::clone(&self.server)));
+        session.state.lock().phase = match own.phase {
+            Phase::Authenticated { expires_at } => Phase::Authenticated { expires_at },
+            _ => Phase::Closed,
+        };
+        session
+    }
+
     pub(crate) fn server(&self) -> &SaslServer {
         &self.server
     }

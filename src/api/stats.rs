@@ -3,15 +3,17 @@
 //! Each connection records into one of several stripes, so threads rarely wait for each other. A scrape adds the stripes up.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
 
-use super::Served;
 use super::client_metrics::ClientMetrics;
-use super::data::Fetch;
+use super::data::{Fetch, Produce};
+use super::{ConnectionInfo, Served};
 use crate::telemetry::Histogram;
+use crate::telemetry::text::shortened;
 use crate::types::{ErrorCode, Rng};
 use crate::wire::versions;
 
@@ -20,6 +22,8 @@ const STRIPES: usize = 16;
 const SOFTWARE_KINDS_MAX: usize = 500;
 const OTHER_SOFTWARE: &str = "other";
 const UNKNOWN_SOFTWARE: &str = "unknown";
+/// A connection keeps this much of its client id.
+const CLIENT_ID_BYTES_MAX: usize = 256;
 /// Above the highest version of any API.
 const VERSIONS: usize = 32;
 /// Above the highest public API key.
@@ -43,6 +47,7 @@ pub(crate) const PHASES: usize = Phase::Total as usize + 1;
 pub(crate) struct RequestKind(u8);
 
 impl RequestKind {
+    pub(crate) const PRODUCE: RequestKind = RequestKind(<Produce as Served>::KEY as u8);
     pub(crate) const FETCH: RequestKind = RequestKind(<Fetch as Served>::KEY as u8);
     pub(crate) const FETCH_CONSUMER: RequestKind = RequestKind(PUBLIC_KEYS as u8);
     pub(crate) const FETCH_FOLLOWER: RequestKind = RequestKind(PUBLIC_KEYS as u8 + 1);
@@ -121,9 +126,21 @@ struct PaddedStripe(Mutex<Stripe>);
 /// The listener of a connection, and the software name and version of its client.
 pub(crate) type ConnectionKind = [Arc<str>; 3];
 
+/// The lag of all groups that a broker coordinates, which the monitor computes periodically.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct LagTotals {
+    pub(crate) records: i64,
+    pub(crate) seconds_max: f64,
+    /// When a scrape or the console last read the lag.
+    pub(crate) read_at: Option<Instant>,
+}
+
 pub(crate) struct RequestStats {
     stripes: [PaddedStripe; STRIPES],
-    next_stripe: AtomicUsize,
+    next_number: AtomicUsize,
+    /// The open connections, the oldest first.
+    open: Mutex<BTreeMap<usize, Weak<ConnectionInfo>>>,
+    pub(crate) lag: Mutex<LagTotals>,
     connections: Mutex<BTreeMap<ConnectionKind, u64>>,
     /// Responses that are ready but that their sockets have not accepted yet.
     pub(crate) queued_responses: AtomicUsize,
@@ -135,7 +152,9 @@ impl RequestStats {
     pub(crate) fn new(rng: Rng) -> RequestStats {
         RequestStats {
             stripes: Default::default(),
-            next_stripe: AtomicUsize::new(0),
+            next_number: AtomicUsize::new(0),
+            open: Mutex::default(),
+            lag: Mutex::default(),
             connections: Mutex::default(),
             queued_responses: AtomicUsize::new(0),
             client_metrics: ClientMetrics::new(rng),
@@ -161,6 +180,13 @@ impl RequestStats {
         self.connections.lock().clone()
     }
 
+    /// The open connections, the oldest first.
+    pub(crate) fn open_connections(&self) -> impl Iterator<Item = Arc<ConnectionInfo>> + use<> {
+        // They are upgraded without the lock, because dropping the last reference to a connection takes it.
+        let open: Vec<_> = self.open.lock().values().cloned().collect();
+        open.into_iter().filter_map(|connection| connection.upgrade())
+    }
+
     /// Counts a connection, and returns the kind under which it is counted.
     fn add_connection(&self, mut kind: ConnectionKind) -> ConnectionKind {
         let mut connections = self.connections.lock();
@@ -184,7 +210,10 @@ impl RequestStats {
 /// The part of [`RequestStats`] that belongs to one connection.
 pub(crate) struct ConnectionStats {
     pub(crate) node: Arc<RequestStats>,
-    stripe: usize,
+    number: usize,
+    pub(crate) opened: Instant,
+    /// From the first request that has one.
+    client_id: OnceLock<Box<str>>,
     kind: Mutex<ConnectionKind>,
 }
 
@@ -192,13 +221,36 @@ impl ConnectionStats {
     pub(crate) fn new(node: &Arc<RequestStats>, listener: &Arc<str>) -> ConnectionStats {
         let kind =
             node.add_connection([Arc::clone(listener), UNKNOWN_SOFTWARE.into(), UNKNOWN_SOFTWARE.into()]);
-        let stripe = node.next_stripe.fetch_add(1, Ordering::Relaxed) % STRIPES;
-        ConnectionStats { node: Arc::clone(node), stripe, kind: Mutex::new(kind) }
+        ConnectionStats {
+            node: Arc::clone(node),
+            number: node.next_number.fetch_add(1, Ordering::Relaxed),
+            opened: Instant::now(),
+            client_id: OnceLock::new(),
+            kind: Mutex::new(kind),
+        }
+    }
+
+    /// Adds a connection to [`RequestStats::open_connections`] until it is dropped.
+    pub(crate) fn list(connection: &Arc<ConnectionInfo>) {
+        if let Some(stats) = &connection.stats {
+            stats.node.open.lock().insert(stats.number, Arc::downgrade(connection));
+        }
+    }
+
+    #[inline]
+    pub(super) fn note_client_id(&self, client_id: &str) {
+        if !client_id.is_empty() {
+            self.client_id.get_or_init(|| shortened(client_id, CLIENT_ID_BYTES_MAX).into());
+        }
+    }
+
+    pub(super) fn client_id(&self) -> &str {
+        self.client_id.get().map_or("", |client_id| client_id)
     }
 
     #[inline]
     pub(crate) fn stripe(&self) -> MutexGuard<'_, Stripe> {
-        self.node.stripes[self.stripe].0.lock()
+        self.node.stripes[self.number % STRIPES].0.lock()
     }
 
     pub(super) fn set_software(&self, name: &str, version: &str) {
@@ -211,6 +263,7 @@ impl ConnectionStats {
 impl Drop for ConnectionStats {
     fn drop(&mut self) {
         self.node.remove_connection(self.kind.get_mut());
+        self.node.open.lock().remove(&self.number);
     }
 }
 

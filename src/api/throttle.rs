@@ -193,7 +193,8 @@ fn is_node_api(cx: &RequestContext) -> bool {
         24 => cx.version >= 4,
         // WriteTxnMarkers, Raft, AlterPartition, Envelope, registrations and heartbeats, producer ids, directories, share state.
         27 | 52..=54 | 56 | 58 | 59 | 62 | 63 | 67 | 70 | 73 | 82..=87 => true,
-        key => super::registry::find_private(key).is_some(),
+        key => super::registry::find_private(key)
+            .is_some_and(|api| matches!(api.on, super::On::Controller | super::On::InterBroker)),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Authenticates HTTP requests with the listener's certificates and SASL mechanisms, and authorizes them with the node's ACLs.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ use crate::security::sasl::SaslServer;
 use crate::security::{NodeSecurity, Principal};
 
 /// The logins in progress at once. With the delay, this bounds both password guesses and the CPU time of SCRAM.
-const LOGINS_MAX: usize = 4;
-const FAILURE_DELAY: Duration = Duration::from_millis(100);
+pub(super) const LOGINS_MAX: usize = 4;
+pub(super) const FAILURE_DELAY: Duration = Duration::from_millis(100);
 
 /// The other end of a connection.
 #[derive(Clone)]
@@ -71,21 +71,23 @@ impl Access {
         } else {
             return Err(malformed());
         };
-        result.map_err(|error| error.to_string())
+        result.map(|login| login.principal).map_err(|error| error.to_string())
     }
+}
 
-    fn may_describe_cluster(&self, client: &Client, principal: &Principal) -> bool {
-        let context = AuthorizationContext {
-            principal,
-            address: client.peer.ip(),
-            api_key: -1,
-            listener: LISTENER_NAME,
-            client_id: "",
-        };
-        let authorizer = self.security.authorizer.as_ref();
-        authorizer
-            .is_none_or(|it| it.authorize(context, Operation::Describe, Resource::Cluster, Purpose::Enforce))
-    }
+/// Asks the node's authorizer, if it has one.
+pub(super) fn may_describe_cluster(
+    security: &NodeSecurity,
+    principal: &Principal,
+    address: IpAddr,
+    purpose: Purpose,
+) -> bool {
+    let context =
+        AuthorizationContext { principal, address, api_key: -1, listener: LISTENER_NAME, client_id: "" };
+    security
+        .authorizer
+        .as_ref()
+        .is_none_or(|it| it.authorize(context, Operation::Describe, Resource::Cluster, purpose))
 }
 
 /// Guards the routes that reveal the names of topics, groups and clients.
@@ -108,7 +110,9 @@ pub(super) async fn require_describe_cluster(
             )
                 .into_response()
         }
-        Some(principal) if !access.may_describe_cluster(&client, &principal) => {
+        Some(principal)
+            if !may_describe_cluster(&access.security, &principal, client.peer.ip(), Purpose::Enforce) =>
+        {
             let why = "CLUSTER_AUTHORIZATION_FAILED: this route needs Describe on the cluster. Set http.security.protocol so that \
                        clients can authenticate, and add an ACL for the principal\n";
             (StatusCode::FORBIDDEN, why).into_response()

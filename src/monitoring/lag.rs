@@ -9,18 +9,18 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use crate::api::Broker;
-use crate::api::data::describe_lag;
+use crate::api::data::ask_leader_for_lag;
+use crate::api::stats::RequestStats;
 use crate::coordinator::group::state::GroupId;
 use crate::coordinator::group::summary::{GroupSummary, summarize};
 use crate::metadata::{MetadataImage, Topic};
-use crate::schema::messages::describe_lag::{DescribeLagRequest, LagQuery, LagResult};
+use crate::schema::messages::describe_lag::{DescribeLagRequest, LagQuery};
 use crate::types::{Ms, NodeId, Offset, PartitionIndex, TopicId, TopicName};
 
-const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timestamps are read from the disk, so they are only looked up this long after a scrape.
+/// Timestamps are read from the disk, so they are only looked up this long after a scrape or the console has read the lag.
 const SCRAPED_LATELY: Duration = Duration::from_secs(600);
 
 /// The groups of this broker after the last round.
@@ -59,16 +59,15 @@ type PartitionKey = (TopicId, PartitionIndex);
 #[derive(Default)]
 pub(super) struct Lag {
     report: Mutex<Arc<GroupsReport>>,
-    last_scrape: Mutex<Option<Instant>>,
 }
 
 impl Lag {
-    pub(super) fn report(&self) -> Arc<GroupsReport> {
-        *self.last_scrape.lock() = Some(Instant::now());
+    pub(super) fn report(&self, stats: &RequestStats) -> Arc<GroupsReport> {
+        stats.lag.lock().read_at = Some(Instant::now());
         Arc::clone(&self.report.lock())
     }
 
-    pub(super) async fn run(&self, broker: &Broker) {
+    pub(super) async fn run(&self, broker: &Broker, stats: &RequestStats) {
         let number = |key| broker.layers.load().number(key).unsigned_abs();
         let mut known = BTreeMap::new();
         loop {
@@ -82,10 +81,11 @@ impl Lag {
                     report.add(&image, summary, &mut capacity);
                 }
             }
-            let wants_timestamps = self.last_scrape.lock().is_some_and(|at| at.elapsed() < SCRAPED_LATELY);
+            let wants_timestamps = stats.lag.lock().read_at.is_some_and(|at| at.elapsed() < SCRAPED_LATELY);
             known =
                 refresh(broker, &image, committed_offsets(&image, &report), known, wants_timestamps).await;
             report.fill_in(&image, &known, broker.clock.now());
+            report.publish_totals(stats);
             *self.report.lock() = Arc::new(report);
         }
     }
@@ -119,6 +119,15 @@ impl GroupsReport {
         };
         let topics = existing().map(topic_lag).collect();
         self.groups.push(GroupLag { id: summary.group.id, members: summary.members, topics });
+    }
+
+    fn publish_totals(&self, stats: &RequestStats) {
+        let lags = self.groups.iter().flat_map(|group| &group.topics).flat_map(|(_, partitions)| partitions);
+        let records =
+            lags.clone().filter_map(|lag| lag.records).fold(0, |sum: i64, it| sum.saturating_add(it.max(0)));
+        let seconds_max = lags.filter_map(|lag| lag.seconds).fold(0.0, f64::max);
+        let mut totals = stats.lag.lock();
+        (totals.records, totals.seconds_max) = (records, seconds_max);
     }
 
     fn fill_in(&mut self, image: &MetadataImage, known: &BTreeMap<PartitionKey, Known>, now: Ms) {
@@ -189,7 +198,8 @@ async fn refresh(
         }
         known.insert((topic_id, partition), entry);
     }
-    let results = join_all(requests.iter().map(|(leader, request)| ask(broker, *leader, request))).await;
+    let results =
+        join_all(requests.iter().map(|(leader, request)| ask_leader_for_lag(broker, *leader, request))).await;
     for (request, results) in requests.values().zip(results) {
         for (query, result) in
             request.partitions.iter().zip(results).filter(|(_, result)| result.high_watermark >= 0)
@@ -202,16 +212,4 @@ async fn refresh(
         }
     }
     known
-}
-
-async fn ask(broker: &Broker, leader: NodeId, request: &DescribeLagRequest) -> Vec<LagResult> {
-    let response = if leader == broker.config.node_id {
-        timeout(LEADER_TIMEOUT, describe_lag(broker, request.clone())).await.ok()
-    } else {
-        let response = broker.brokers.call(leader, "lag", 0, request, Instant::now() + LEADER_TIMEOUT).await;
-        response
-            .inspect_err(|error| tracing::debug!("DescribeLag request to broker {leader} failed: {error}"))
-            .ok()
-    };
-    response.map(|response| response.partitions).unwrap_or_default()
 }

@@ -70,7 +70,7 @@ impl Monitor {
         self.disks.start(env, broker);
         if broker.config.is_broker {
             let (monitor, broker) = (Arc::clone(self), Arc::clone(broker));
-            env.tasks.spawn("consumer lag", async move { monitor.lag.run(&broker).await });
+            env.tasks.spawn("consumer lag", async move { monitor.lag.run(&broker, &monitor.requests).await });
         }
     }
 

@@ -69,7 +69,7 @@ impl Snapshot {
             replicas,
             quorum,
             is_active_controller: is_leader && controller.is_some_and(ControllerStats::is_active),
-            groups: monitor.lag.report(),
+            groups: monitor.lag.report(&monitor.requests),
             load,
             earlier: monitor.window.lock().advance(&now),
             now,

@@ -214,6 +214,10 @@ impl Connection {
         self.place.occupy().await;
         loop {
             self.end_handshake();
+            // ActAsUser waits alone, so no later request has begun with the rights of the node.
+            if let Some(successor) = self.info.successor.get() {
+                self.info = Arc::clone(successor);
+            }
             self.begin_requests();
             if self.handshake.as_mut().is_some_and(|handshake| !handshake.reserve(self.inbox.buffered())) {
                 return Err(Ending::Unauthenticated(

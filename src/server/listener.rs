@@ -143,6 +143,7 @@ impl Server {
                 let mut info = ConnectionInfo::secured(Arc::clone(&self.info), peer, Arc::clone(&security));
                 info.stats = stats.as_ref().map(|stats| Arc::new(ConnectionStats::new(stats, &self.info.name)));
                 let info = Arc::new(info);
+                ConnectionStats::list(&info);
                 let Some(permit) = admitted else {
                     let why = "its address has reached max.connections.per.ip";
                     registry::log_refusal(&broker, &info, why);
@@ -161,7 +162,7 @@ impl Server {
                     )
                     .await;
                     drop(permit);
-                    connection_ended(&broker, &net, &info, settings.stopping.is_given());
+                    connection_ended(&broker, &net, info.current(), settings.stopping.is_given());
                 });
             }
         });

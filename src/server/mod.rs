@@ -6,6 +6,7 @@
 mod closing;
 mod connection;
 mod handshake;
+mod in_process;
 mod limits;
 mod listener;
 mod memory;
@@ -13,6 +14,7 @@ mod response;
 mod timing;
 
 pub use connection::{ConnectionSettings, serve};
+pub(crate) use in_process::connect_in_process;
 pub use limits::{ConnectionLimits, ConnectionPermit, Entrance, Most, Place};
 pub use listener::{ListenerSettings, Server};
 pub use memory::RequestMemory;

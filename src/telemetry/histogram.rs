@@ -77,6 +77,12 @@ impl Histogram {
         0.0
     }
 
+    /// The upper bound in microseconds and the count of each bucket that is not empty.
+    pub(crate) fn used_buckets(&self) -> impl Iterator<Item = (u64, u64)> {
+        let buckets = self.buckets.iter().enumerate().filter(|(_, count)| **count > 0);
+        buckets.map(|(bucket, count)| (lower_bound(bucket + 1), *count))
+    }
+
     /// The upper bound in seconds and the count of each exported bucket. The counts are not cumulative.
     pub(crate) fn exported_buckets(&self) -> Vec<(f64, u64)> {
         let mut start = 0;

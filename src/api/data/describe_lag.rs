@@ -1,13 +1,17 @@
 //! DescribeLag: high watermarks and record timestamps for the lag metrics. A private RPC between brokers.
 
 use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
 
 use crate::api::{Api, Broker, On, RequestContext};
 use crate::schema::messages::describe_lag::{DescribeLagRequest, DescribeLagResponse, LagQuery, LagResult};
-use crate::types::{ErrorCode, TopicId};
+use crate::types::{ErrorCode, NodeId, TopicId};
 
 /// The most timestamps that one request reads from the disk.
 const LAG_LOOKUPS_MAX: usize = 2000;
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Key 10011.
 pub(crate) struct DescribeLag;
@@ -23,8 +27,24 @@ impl Api for DescribeLag {
     }
 }
 
-/// Serves the request, which may also come from this broker itself.
-pub(crate) async fn describe_lag(broker: &Broker, request: DescribeLagRequest) -> DescribeLagResponse {
+/// Sends `request` to `leader`, which may be this broker. The result is empty if the leader does not respond.
+pub(crate) async fn ask_leader_for_lag(
+    broker: &Broker,
+    leader: NodeId,
+    request: &DescribeLagRequest,
+) -> Vec<LagResult> {
+    let response = if leader == broker.config.node_id {
+        timeout(LEADER_TIMEOUT, describe_lag(broker, request.clone())).await.ok()
+    } else {
+        let response = broker.brokers.call(leader, "lag", 0, request, Instant::now() + LEADER_TIMEOUT).await;
+        response
+            .inspect_err(|error| tracing::debug!("DescribeLag request to broker {leader} failed: {error}"))
+            .ok()
+    };
+    response.map(|response| response.partitions).unwrap_or_default()
+}
+
+async fn describe_lag(broker: &Broker, request: DescribeLagRequest) -> DescribeLagResponse {
     let replicas = Arc::clone(&broker.replicas);
     let mut lookups_left = LAG_LOOKUPS_MAX;
     let describe = move |query: LagQuery| {

@@ -17,7 +17,7 @@ mod replica_synced;
 
 pub(super) use access::RejectedTopics;
 pub use delete_records::DeleteRecords;
-pub(crate) use describe_lag::{DescribeLag, describe_lag};
+pub(crate) use describe_lag::{DescribeLag, ask_leader_for_lag};
 pub use describe_producers::DescribeProducers;
 pub use fetch::Fetch;
 pub use list_offsets::ListOffsets;

@@ -1,7 +1,14 @@
-//! ActAsUser: a private RPC.
+//! ActAsUser: turns a connection between nodes into a client connection of a console user. A private RPC.
+//!
+//! Dispatch has checked ClusterAction. The switch cannot be undone, because the new connection is not served any inter-broker RPC.
 
-use crate::api::{Api, On, RequestContext};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use crate::api::{Api, ConnectionInfo, On, RequestContext};
+use crate::config::BrokerConfig;
 use crate::schema::messages::act_as_user::{ActAsUserRequest, ActAsUserResponse};
+use crate::security::{ListenerSecurity, NodeSecurity, Principal};
 use crate::types::ErrorCode;
 
 /// Key 10026.
@@ -13,7 +20,39 @@ impl Api for ActAsUser {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const ON: On = On::InterBroker;
 
-    async fn handle(_cx: &RequestContext, _request: ActAsUserRequest) -> ActAsUserResponse {
-        ActAsUserResponse { error_code: ErrorCode::UnsupportedVersion.code() }
+    async fn handle(cx: &RequestContext, request: ActAsUserRequest) -> ActAsUserResponse {
+        ActAsUserResponse { error_code: switch(cx, &request).err().unwrap_or(ErrorCode::None).code() }
     }
+}
+
+fn switch(cx: &RequestContext, request: &ActAsUserRequest) -> Result<(), ErrorCode> {
+    let (own, config) = (&cx.connection, &cx.broker.config);
+    // While a cluster is being secured, the console of a node that is still open must not get around this broker's authentication.
+    if !request.has_logged_in && is_secured(config, cx.security()) {
+        return Err(ErrorCode::SaslAuthenticationFailed);
+    }
+    if !request.principal.contains(':') {
+        return Err(ErrorCode::InvalidPrincipalType);
+    }
+    let address: IpAddr = request.address.parse().map_err(|_| ErrorCode::InvalidRequest)?;
+    let is_known = config.broker_listeners.iter().any(|it| it.listener == request.listener);
+    let listener = if is_known { request.listener.as_str() } else { &own.listener.name };
+    let principal = Principal::new(request.principal.as_str());
+    let mut user = ConnectionInfo::of_console_user(Arc::clone(&own.security), listener, principal, address);
+    user.session = own.session.as_ref().map(|session| Box::new(session.inherited()));
+    user.stats.clone_from(&own.stats);
+    own.successor.set(Arc::new(user)).map_err(|_| ErrorCode::InvalidRequest)?;
+    cx.audit_changes([format!("connection acts as {} from {address}", request.principal)]);
+    Ok(())
+}
+
+/// True if the node has an authorizer, or a broker listener that requires authentication.
+pub(crate) fn is_secured(config: &BrokerConfig, security: &NodeSecurity) -> bool {
+    let mut listeners =
+        config.broker_listeners.iter().filter_map(|it| security.listeners.get(it.listener.as_str()));
+    security.authorizer.is_some() || listeners.any(requires_authentication)
+}
+
+pub(crate) fn requires_authentication(listener: &ListenerSecurity) -> bool {
+    listener.sasl.is_some() || listener.tls.as_ref().is_some_and(|tls| tls.requires_certificate())
 }

@@ -1,4 +1,6 @@
-//! The groups of a shard and their committed offsets, for metrics.
+//! The groups of a shard and their committed offsets, for metrics and the console.
+
+use std::collections::BTreeSet;
 
 use super::command::{ListGroups, ListedGroup};
 use super::shard::{Soft, handle_list};
@@ -31,4 +33,20 @@ pub(crate) fn summarize(hard: &Hard, soft: &Soft) -> Vec<GroupSummary> {
         .into_iter()
         .map(summary)
         .collect()
+}
+
+/// [`summarize`], with the topics that the members of each group subscribe to.
+pub(crate) fn summarize_with_subscriptions(
+    hard: &Hard,
+    soft: &Soft,
+) -> Vec<(GroupSummary, BTreeSet<TopicName>)> {
+    let with_topics = |summary: GroupSummary| {
+        let topics = match hard.groups.get(&summary.group.id).filter(|_| summary.members > 0) {
+            Some(Group::Consumer(group)) => group.subscribed_topics(),
+            Some(Group::Share(group)) => group.subscribed().cloned().collect(),
+            _ => BTreeSet::new(),
+        };
+        (summary, topics)
+    };
+    summarize(hard, soft).into_iter().map(with_topics).collect()
 }

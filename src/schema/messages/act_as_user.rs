@@ -1,14 +1,18 @@
-//! [`ActAsUserRequest`], a private RPC.
+//! [`ActAsUserRequest`], a private RPC between nodes: the console hands a connection over to one of its users.
 
 message! {
-    /// The request.
+    /// The user and the IP address of the browser. Responses will name the brokers' addresses on `listener`. `has_logged_in` is false
+    /// if the sender's console requires no login.
     ActAsUserRequest [0] flexible [0+] {
-        id: i32, [0+];
+        principal: String, [0+];
+        address: String, [0+];
+        listener: String, [0+];
+        has_logged_in: bool, [0+];
     }
 }
 
 message! {
-    /// The response.
+    /// Without an error, every later request on the connection is the user's.
     ActAsUserResponse [0] flexible [0+] {
         error_code: i16, [0+];
     }

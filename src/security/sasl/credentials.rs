@@ -1,5 +1,8 @@
 //! Checks credentials that arrive in one piece, as in an HTTP `Authorization` header, with the mechanisms of a listener.
 
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 
 use super::SaslServer;
@@ -9,36 +12,90 @@ use super::plain::PlainClient;
 use super::scram::{ScramClient, ScramHash};
 use super::secret::Secret;
 use crate::env::Seeds;
+use crate::metadata::MetadataImage;
+use crate::metadata::scram::ScramCredential;
 use crate::security::Principal;
+use crate::types::Ms;
 
 /// SCRAM needs two messages, and no other mechanism here needs more.
 const MESSAGES_MAX: usize = 2;
 
+/// A successful check of a credential. It does not contain the password or the token.
+pub(crate) struct Login {
+    pub(crate) principal: Principal,
+    pub(crate) mechanism: &'static str,
+    expires_at: Option<Ms>,
+    scram: Option<UsedCredential>,
+}
+
+/// The SCRAM credential that a login was checked against.
+struct UsedCredential {
+    image: Arc<ArcSwap<MetadataImage>>,
+    hash: ScramHash,
+    credential: Option<Arc<ScramCredential>>,
+}
+
+impl Login {
+    /// A login with a client certificate, which every TLS handshake checks again.
+    pub(crate) fn of_certificate(principal: Principal) -> Login {
+        Login { principal, mechanism: "SSL", expires_at: None, scram: None }
+    }
+
+    pub(crate) fn is_by_certificate(&self) -> bool {
+        self.mechanism == "SSL"
+    }
+
+    /// False once the credential has expired, or was changed or deleted.
+    pub(crate) fn is_valid(&self, now: Ms) -> bool {
+        let is_unchanged = |used: &UsedCredential| {
+            let image = used.image.load();
+            let current = image.scram().get(self.principal.name(), used.hash.code());
+            current.is_some() && current == used.credential.as_ref()
+        };
+        self.expires_at.is_none_or(|at| now < at) && self.scram.as_ref().is_none_or(is_unchanged)
+    }
+}
+
 impl SaslServer {
+    pub(crate) fn accepts_password(&self) -> bool {
+        self.enabled.iter().any(|it| it.name == "PLAIN" || it.name.starts_with("SCRAM-"))
+    }
+
+    pub(crate) fn accepts_token(&self) -> bool {
+        self.find("OAUTHBEARER").is_some()
+    }
+
     /// Tries PLAIN and SCRAM, as far as they are enabled. SCRAM costs a key derivation, so the caller limits the rate.
     pub(crate) async fn check_password(
         &self,
         seeds: &Seeds,
         user: &str,
         password: &str,
-    ) -> Result<Principal, AuthenticationError> {
+    ) -> Result<Login, AuthenticationError> {
         let credentials =
             || Credentials { username: user.to_owned(), password: Secret::new(password), is_token: false };
-        let scram = |hash: ScramHash| -> (_, Box<dyn ClientMechanism>) {
-            (hash.mechanism_name(), Box::new(ScramClient::new(seeds.clone(), hash, credentials())))
-        };
-        let plain: Box<dyn ClientMechanism> = Box::new(PlainClient::new(&credentials()));
         let mut result = Err(AuthenticationError::public("neither PLAIN nor SCRAM is enabled"));
-        for (name, client) in [("PLAIN", plain), scram(ScramHash::Sha512), scram(ScramHash::Sha256)] {
-            if let Some(server) = self.begin(name).filter(|_| result.is_err()) {
-                result = exchange(&*client, server).await;
-            }
+        for hash in [None, Some(ScramHash::Sha512), Some(ScramHash::Sha256)] {
+            let mechanism = hash.map_or("PLAIN", ScramHash::mechanism_name);
+            let Some(server) = self.begin(mechanism).filter(|_| result.is_err()) else { continue };
+            let client: Box<dyn ClientMechanism> = match hash {
+                Some(hash) => Box::new(ScramClient::new(seeds.clone(), hash, credentials())),
+                None => Box::new(PlainClient::new(&credentials())),
+            };
+            // It is read before the exchange, so that a login with the old password cannot adopt a new credential.
+            let scram = hash.map(|hash| UsedCredential {
+                image: Arc::clone(&self.image),
+                hash,
+                credential: self.image.load().scram().get(user, hash.code()).cloned(),
+            });
+            let principal = exchange(&*client, server).await;
+            result = principal.map(|principal| Login { principal, mechanism, expires_at: None, scram });
         }
         result
     }
 
     /// Validates a token with OAUTHBEARER.
-    pub(crate) async fn check_token(&self, token: &str) -> Result<Principal, AuthenticationError> {
+    pub(crate) async fn check_token(&self, token: &str) -> Result<Login, AuthenticationError> {
         let mut server = self
             .begin("OAUTHBEARER")
             .ok_or_else(|| AuthenticationError::public("OAUTHBEARER is not enabled"))?;
@@ -46,8 +103,8 @@ impl SaslServer {
         for message in
             [Bytes::from(format!("n,,\x01auth=Bearer {token}\x01\x01")), Bytes::from_static(b"\x01")]
         {
-            if let ServerStep::Authenticated { principal, .. } = server.step(&message).await? {
-                return Ok(principal);
+            if let ServerStep::Authenticated { principal, expires_at, .. } = server.step(&message).await? {
+                return Ok(Login { principal, mechanism: "OAUTHBEARER", expires_at, scram: None });
             }
         }
         Err(incomplete())

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
+pub(crate) use self::credentials::Login;
 use self::jaas::{LoginContext, ModuleKind};
 use self::mechanism::{ClientMechanism, ServerExchange, ServerMechanism};
 use self::plain::{PlainClient, PlainServer};
@@ -34,6 +35,8 @@ pub(crate) struct SaslServer {
     /// In the order of `sasl.enabled.mechanisms`.
     enabled: Vec<EnabledMechanism>,
     receive_bytes_max: usize,
+    /// Holds the SCRAM credentials.
+    image: Arc<ArcSwap<MetadataImage>>,
 }
 
 struct EnabledMechanism {
@@ -82,7 +85,7 @@ impl SaslServer {
             let max_reauth_ms = config.parse("connections.max.reauth.ms")?.filter(|ms: &i64| *ms > 0);
             enabled.push(EnabledMechanism { name: mechanism.name(), server, max_reauth_ms });
         }
-        Ok(Arc::new(SaslServer { enabled, receive_bytes_max: settings::receive_bytes_max(config)? }))
+        Ok(Arc::new(SaslServer { enabled, receive_bytes_max: settings::receive_bytes_max(config)?, image }))
     }
 
     pub(crate) fn mechanisms(&self) -> Vec<String> {

@@ -142,6 +142,10 @@ fn system_roots() -> Vec<rustls::pki_types::CertificateDer<'static>> {
 }
 
 impl Configs {
+    pub(super) fn requires_certificate(&self) -> bool {
+        self.settings.client_auth == ClientAuth::Required
+    }
+
     pub(super) fn has_truststore(&self) -> bool {
         self.truststore_fingerprint.is_some()
     }

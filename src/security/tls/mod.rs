@@ -105,6 +105,11 @@ impl TlsContext {
         Ok((conn, Some(Principal::user(&name))))
     }
 
+    /// True if `ssl.client.auth=required` is in effect.
+    pub(crate) fn requires_certificate(&self) -> bool {
+        self.configs.load().requires_certificate()
+    }
+
     /// Runs the client's handshake with the node at `host`.
     pub(crate) async fn connect(&self, conn: Box<dyn Conn>, host: &str) -> io::Result<Box<dyn Conn>> {
         let config = Arc::clone(&self.configs.load().client);
