@@ -12,10 +12,10 @@ use crate::schema::text;
 /// Kafka's names for one field of an ACL, indexed by protocol code.
 pub(crate) struct Names(&'static [&'static str]);
 
-const RESOURCE_TYPES: Names =
+pub(crate) const RESOURCE_TYPES: Names =
     Names(&["UNKNOWN", "ANY", "TOPIC", "GROUP", "CLUSTER", "TRANSACTIONAL_ID", "DELEGATION_TOKEN", "USER"]);
 pub(crate) const PATTERN_TYPES: Names = Names(&["UNKNOWN", "ANY", "MATCH", "LITERAL", "PREFIXED"]);
-const PERMISSIONS: Names = Names(&["UNKNOWN", "ANY", "DENY", "ALLOW"]);
+pub(crate) const PERMISSIONS: Names = Names(&["UNKNOWN", "ANY", "DENY", "ALLOW"]);
 pub(crate) const OPERATIONS: Names = Names(&[
     "UNKNOWN",
     "ANY",
@@ -36,11 +36,11 @@ pub(crate) const OPERATIONS: Names = Names(&[
 ]);
 
 impl Names {
-    fn name(&self, code: i8) -> &'static str {
+    pub(crate) fn name(&self, code: i8) -> &'static str {
         usize::try_from(code).ok().and_then(|code| self.0.get(code)).unwrap_or(&self.0[0])
     }
 
-    fn code(&self, name: &str) -> i8 {
+    pub(crate) fn code(&self, name: &str) -> i8 {
         self.0.iter().zip(0..).find(|(known, _)| **known == name).map_or(0, |(_, code)| code)
     }
 
@@ -53,6 +53,37 @@ impl Names {
             .copied()
             .find(|it| plain(it) == plain(word))
             .ok_or_else(|| format!("use one of {}", known.join(", ")))
+    }
+}
+
+/// The operations that Kafka checks on a type of resource. An ACL for another operation would have no effect.
+pub(crate) fn supported_operations(resource_type: &str) -> &'static [&'static str] {
+    match resource_type {
+        "TOPIC" => &[
+            "ALL",
+            "READ",
+            "WRITE",
+            "CREATE",
+            "DESCRIBE",
+            "DELETE",
+            "ALTER",
+            "DESCRIBE_CONFIGS",
+            "ALTER_CONFIGS",
+        ],
+        "GROUP" => &["ALL", "READ", "DESCRIBE", "DELETE", "DESCRIBE_CONFIGS", "ALTER_CONFIGS"],
+        "CLUSTER" => &[
+            "ALL",
+            "CREATE",
+            "CLUSTER_ACTION",
+            "DESCRIBE_CONFIGS",
+            "ALTER_CONFIGS",
+            "IDEMPOTENT_WRITE",
+            "ALTER",
+            "DESCRIBE",
+        ],
+        "TRANSACTIONAL_ID" => &["ALL", "DESCRIBE", "WRITE", "TWO_PHASE_COMMIT"],
+        "USER" => &["ALL", "CREATE_TOKENS", "DESCRIBE_TOKENS"],
+        _ => &["ALL", "DESCRIBE"],
     }
 }
 

@@ -19,7 +19,7 @@ use crate::config::endpoint::SecurityProtocol;
 use crate::env::net::BoxFuture;
 use crate::env::{Env, Net as _};
 use crate::schema::api::{ApiVersionsRequest, ApiVersionsResponse};
-use crate::types::NodeId;
+use crate::types::{Ms, NodeId};
 use crate::wire::versions;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -111,6 +111,11 @@ impl AdminClient {
     /// The timeout of one operation, for the `timeout_ms` fields of requests.
     pub(crate) fn timeout_ms(&self) -> i32 {
         i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX)
+    }
+
+    /// The time on this machine, in milliseconds since the Unix epoch.
+    pub(crate) fn now(&self) -> Ms {
+        self.env.clock.now()
     }
 
     /// Sends `request` in the newest of `versions` that the node supports. It is not retried.

@@ -94,6 +94,8 @@ enum Command {
     Consume(commands::consume::ConsumeArgs),
     /// Describe, check and balance the cluster
     Cluster(commands::cluster::ClusterArgs),
+    /// Find out why a group, a partition, a topic or an access decision is as it is
+    Explain(commands::explain::ExplainArgs),
     /// List, start and cancel partition reassignments
     Reassign(commands::reassign::ReassignArgs),
     /// Print or verify segment files, offline
@@ -218,6 +220,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Produce(args) => Ok(commands::produce::run(&env, &environment, &args)),
         Command::Consume(args) => Ok(commands::consume::run(&env, &environment, &args)),
         Command::Cluster(args) => Ok(commands::cluster::run(&env, &environment, &args)),
+        Command::Explain(args) => Ok(commands::explain::run(&env, &environment, &args)),
         Command::Reassign(args) => Ok(commands::reassign::run(&env, &environment, &args)),
         Command::Log(args) => Ok(commands::log::run(&env, &environment, &args)),
         Command::Completions { shell } => {

@@ -166,6 +166,15 @@ impl Partition {
         }
     }
 
+    /// Whether the leader rate and the follower rate are set and apply to this replica.
+    pub(super) fn throttles_in_effect(&self) -> (bool, bool) {
+        let Throttles { leader, follower, .. } = &self.shared.throttles;
+        (
+            leader.limited().is_some() && self.throttles_leader(),
+            follower.limited().is_some() && self.throttles_follower(),
+        )
+    }
+
     fn throttles_leader(&self) -> bool {
         holds(&self.settings.load().leader_throttled, self.index(), self.shared.node_id)
     }

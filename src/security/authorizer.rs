@@ -2,6 +2,7 @@
 //!
 //! A decision takes no lock: it reads the current index, which [`Authorizer::update`] replaces when ACLs change.
 
+mod explain;
 mod logger;
 
 use std::collections::BTreeSet;

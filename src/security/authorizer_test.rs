@@ -5,12 +5,13 @@ use uuid::Uuid;
 use super::*;
 use crate::config::Props;
 use crate::metadata::MetadataDelta;
+use crate::schema::messages::explain_access::{Basis, Relation};
 use crate::schema::metadata::{AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord};
 use crate::security::acl::Operation::{
     All, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
 };
 use crate::security::acl::Permission::{Allow, Deny};
-use crate::security::acl::{PatternType, Permission};
+use crate::security::acl::{AccessQuery, PatternType, Permission};
 use crate::types::Rng;
 
 fn configured(settings: &[(&str, &str)]) -> Result<Option<Arc<Authorizer>>, SecurityConfigError> {
@@ -196,6 +197,32 @@ fn naive_decision(
             || (is_open && of_resource.clone().count() == 0))
 }
 
+/// The explanation has the same decision, and the ACLs that it calls matching justify that decision.
+fn check_explanation(
+    authorizer: &Authorizer,
+    context: AuthorizationContext<'_>,
+    operation: Operation,
+    resource: Resource<'_>,
+    is_allowed: bool,
+) {
+    let query =
+        AccessQuery { principal: context.principal.text(), address: context.address, operation, resource };
+    let explained = authorizer.explain(&query).unwrap();
+    let basis = Basis::from_code(explained.basis).unwrap();
+    assert_eq!(basis.allows(), is_allowed, "{query:?}");
+    let permissions =
+        |relation| explained.acls.iter().filter(move |it| it.is(relation)).map(|it| it.permission_type);
+    let expected = match basis {
+        Basis::DenyAcl => Some(Deny as i8),
+        Basis::AllowAcl => Some(Allow as i8),
+        _ => None,
+    };
+    assert_eq!(permissions(Relation::Decides).next(), expected, "{query:?}");
+    let acls = authorizer.indexed.lock();
+    let matching = acls.iter().filter(|(_, acl)| query.relation(acl) == Some(Relation::AlsoMatches));
+    assert_eq!(matching.map(|(_, acl)| acl.permission_type).min(), expected, "{query:?}");
+}
+
 /// CVE-2024-27309: removing one ACL of several hid the others.
 #[test]
 fn decisions_equal_those_of_a_list_after_random_changes() {
@@ -252,6 +279,7 @@ fn decisions_equal_those_of_a_list_after_random_changes() {
                     authorizer.authorize(context, operation, Resource::of(kind, resource), Purpose::Filter);
                 assert_eq!(found, naive(operation, resource), "seed {seed}, step {step}");
                 outcomes[usize::from(found)] += 1;
+                check_explanation(&authorizer, context, operation, Resource::of(kind, resource), found);
                 // No ACL names a resource with a z, so these names stand for all that share their prefix.
                 let mut names = NAMES.iter().flat_map(|name| [(*name).to_owned(), format!("{name}z")]);
                 let expected = naive(Write, "z") || names.any(|name| naive(Write, &name));

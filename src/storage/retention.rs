@@ -1,5 +1,8 @@
 //! Which segments may go, by age, by size and by log start offset (pure).
 
+mod holds;
+
+pub(crate) use self::holds::holds;
 use super::LogConfig;
 use crate::types::{Ms, Offset};
 

@@ -1,6 +1,15 @@
 //! Answers "why?" about a group, a partition, a topic or an access decision, for `ottla explain` and the console.
 
+mod access;
 pub(crate) mod group;
+mod partition;
+mod probe;
+pub(crate) mod text;
+mod topic;
+
+pub(crate) use access::{AccessQuestion, explain_access};
+pub(crate) use partition::explain_partition;
+pub(crate) use topic::explain_topic;
 
 /// The answer to one question.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,4 +39,45 @@ pub(crate) enum Severity {
     Problem,
     Warning,
     Info,
+}
+
+impl Explanation {
+    /// Findings of one severity keep their order.
+    pub(crate) fn new(subject: String, mut findings: Vec<Finding>) -> Explanation {
+        findings.sort_by_key(|finding| finding.severity);
+        Explanation { subject, findings }
+    }
+}
+
+impl Finding {
+    pub(crate) fn new(
+        code: &'static str,
+        severity: Severity,
+        cause: impl Into<String>,
+        evidence: Vec<String>,
+        next_step: impl Into<String>,
+    ) -> Finding {
+        Finding { code, severity, cause: cause.into(), evidence, next_step: next_step.into() }
+    }
+
+    /// Says what could not be checked, so that the absence of other findings is not taken for health.
+    fn incomplete(evidence: Vec<String>) -> Finding {
+        Finding::new(
+            "INCOMPLETE",
+            Severity::Warning,
+            "Some checks could not run, so a cause may be missing.",
+            evidence,
+            "Resolve what the evidence names, then ask again.",
+        )
+    }
+}
+
+impl Severity {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Severity::Problem => "problem",
+            Severity::Warning => "warning",
+            Severity::Info => "info",
+        }
+    }
 }

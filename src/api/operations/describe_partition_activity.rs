@@ -1,9 +1,14 @@
-//! DescribePartitionActivity: a private RPC.
+//! DescribePartitionActivity: the state of this broker's replicas of a topic, and what keeps their segments. A private RPC.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::api::{Api, On, RequestContext};
+use crate::replica::CleanerSettings;
 use crate::schema::messages::describe_partition_activity::{
-    DescribePartitionActivityRequest, DescribePartitionActivityResponse,
+    DescribePartitionActivityRequest, DescribePartitionActivityResponse, PARTITIONS_MAX, ReplicaActivity,
 };
+use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
 /// Key 10022.
@@ -16,9 +21,39 @@ impl Api for DescribePartitionActivity {
     const ON: On = On::Broker;
 
     async fn handle(
-        _cx: &RequestContext,
-        _request: DescribePartitionActivityRequest,
+        cx: &RequestContext,
+        request: DescribePartitionActivityRequest,
     ) -> DescribePartitionActivityResponse {
-        DescribePartitionActivityResponse { error_code: ErrorCode::UnsupportedVersion.code() }
+        let sees_all_transactions =
+            cx.security().authorizer.as_ref().is_none_or(|it| it.is_super_user(cx.principal().text()));
+        match describe(cx, request).await {
+            Ok(replicas) => {
+                DescribePartitionActivityResponse { error_code: 0, sees_all_transactions, replicas }
+            }
+            Err(error) => {
+                DescribePartitionActivityResponse { error_code: error.code(), ..Default::default() }
+            }
+        }
     }
+}
+
+async fn describe(
+    cx: &RequestContext,
+    request: DescribePartitionActivityRequest,
+) -> Result<Vec<ReplicaActivity>, ErrorCode> {
+    if !cx.authorize(Operation::Describe, Resource::Topic(&request.topic)) {
+        return Err(ErrorCode::TopicAuthorizationFailed);
+    }
+    if request.partitions.len() > PARTITIONS_MAX {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let broker = Arc::clone(&cx.broker);
+    let topic = broker.replicas.topic(&request.topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let described = cx.broker.tasks.run_blocking(move || {
+        let has_cleaner =
+            broker.config.log_cleaner_enable && CleanerSettings::from(&**broker.layers.load()).passes_max > 0;
+        let partitions = BTreeSet::from_iter(request.partitions);
+        broker.replicas.describe_activity(&topic, &partitions, request.includes_holds, has_cleaner)
+    });
+    described.await.ok_or(ErrorCode::BrokerNotAvailable)
 }

@@ -1,7 +1,10 @@
-//! ExplainAccess: a private RPC.
+//! ExplainAccess: how the authorizer decides an operation of any principal. A private RPC.
 
 use crate::api::{Api, On, RequestContext};
-use crate::schema::messages::explain_access::{ExplainAccessRequest, ExplainAccessResponse};
+use crate::schema::messages::explain_access::{
+    Basis, ExplainAccessRequest, ExplainAccessResponse, NAME_BYTES_MAX,
+};
+use crate::security::acl::{AccessQuery, Operation, Resource, ResourceType};
 use crate::types::ErrorCode;
 
 /// Key 10023.
@@ -13,7 +16,35 @@ impl Api for ExplainAccess {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const ON: On = On::Broker;
 
-    async fn handle(_cx: &RequestContext, _request: ExplainAccessRequest) -> ExplainAccessResponse {
-        ExplainAccessResponse { error_code: ErrorCode::UnsupportedVersion.code() }
+    async fn handle(cx: &RequestContext, request: ExplainAccessRequest) -> ExplainAccessResponse {
+        let failed =
+            |error: ErrorCode| ExplainAccessResponse { error_code: error.code(), ..Default::default() };
+        explain(cx, request).await.unwrap_or_else(failed)
     }
+}
+
+async fn explain(
+    cx: &RequestContext,
+    request: ExplainAccessRequest,
+) -> Result<ExplainAccessResponse, ErrorCode> {
+    if !cx.authorize(Operation::Describe, Resource::Cluster) {
+        return Err(ErrorCode::ClusterAuthorizationFailed);
+    }
+    let (Some(operation), Some(kind), Ok(address), ..=NAME_BYTES_MAX) = (
+        Operation::from_code(request.operation),
+        ResourceType::from_code(request.resource_type),
+        request.host.parse(),
+        request.principal.len().max(request.resource_name.len()),
+    ) else {
+        return Err(ErrorCode::InvalidRequest);
+    };
+    let Some(authorizer) = cx.security().authorizer.clone() else {
+        return Ok(ExplainAccessResponse { basis: Basis::NoAuthorizer as i8, ..Default::default() });
+    };
+    // The search for near misses scans every ACL.
+    let explained = cx.broker.tasks.run_blocking(move || {
+        let resource = Resource::of(kind, &request.resource_name);
+        authorizer.explain(&AccessQuery { principal: &request.principal, address, operation, resource })
+    });
+    explained.await.flatten().ok_or(ErrorCode::BrokerNotAvailable)
 }

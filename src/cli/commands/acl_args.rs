@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::admin::acls::{self, Acl, OPERATIONS, PATTERN_TYPES, Pattern};
+use crate::admin::acls::{self, Acl, OPERATIONS, PATTERN_TYPES, Pattern, supported_operations};
 use crate::admin::{AdminClient, AdminError};
 
 const CLUSTER_NAME: &str = "kafka-cluster";
@@ -91,37 +91,6 @@ impl PatternArgs {
     fn required(&self) -> Result<Vec<Pattern>, AdminError> {
         let missing = "Name a resource with --topic, --group, --cluster, --transactional-id, --delegation-token or --user-principal";
         Some(self.patterns()).filter(|it| !it.is_empty()).ok_or_else(|| AdminError::Usage(missing.to_owned()))
-    }
-}
-
-/// The operations that Kafka checks on a type of resource. An ACL for another operation would have no effect.
-fn supported_operations(resource_type: &str) -> &'static [&'static str] {
-    match resource_type {
-        "TOPIC" => &[
-            "ALL",
-            "READ",
-            "WRITE",
-            "CREATE",
-            "DESCRIBE",
-            "DELETE",
-            "ALTER",
-            "DESCRIBE_CONFIGS",
-            "ALTER_CONFIGS",
-        ],
-        "GROUP" => &["ALL", "READ", "DESCRIBE", "DELETE", "DESCRIBE_CONFIGS", "ALTER_CONFIGS"],
-        "CLUSTER" => &[
-            "ALL",
-            "CREATE",
-            "CLUSTER_ACTION",
-            "DESCRIBE_CONFIGS",
-            "ALTER_CONFIGS",
-            "IDEMPOTENT_WRITE",
-            "ALTER",
-            "DESCRIBE",
-        ],
-        "TRANSACTIONAL_ID" => &["ALL", "DESCRIBE", "WRITE", "TWO_PHASE_COMMIT"],
-        "USER" => &["ALL", "CREATE_TOKENS", "DESCRIBE_TOKENS"],
-        _ => &["ALL", "DESCRIBE"],
     }
 }
 

@@ -6,6 +6,7 @@ pub(super) mod cluster;
 pub(super) mod configs;
 pub(super) mod connection;
 pub(super) mod consume;
+pub(super) mod explain;
 pub(super) mod groups;
 mod interrupt;
 pub(super) mod log;

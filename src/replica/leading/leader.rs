@@ -132,6 +132,11 @@ impl Follower {
         has_all && (counted == self.log_end || counted == leader_end || recent(self.synced_up_at))
     }
 
+    /// The time since the follower's last fetch, and since it was last caught up. `None` if that has not happened in this epoch.
+    pub(in crate::replica) fn ms_since_progress(&self, now: Ms) -> [Option<Ms>; 2] {
+        [self.fetched_at, self.caught_up_at].map(|at| (at != NEVER).then(|| (now - at).max(0)))
+    }
+
     /// How far it is behind, for people.
     fn in_words(&self, leader_end: Offset, now: Ms) -> String {
         let node = self.node;

@@ -8,6 +8,7 @@
 //! disk), `leading` (who leads, and who is in sync), `high_watermark` (what may be read), `transactions` and `queries` (what else one can
 //! ask). What else is done to a partition stands in the folders beside this one.
 
+mod activity;
 mod append;
 mod high_watermark;
 mod leading;

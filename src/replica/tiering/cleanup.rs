@@ -160,10 +160,7 @@ impl Cleanup {
                 return Ok(());
             };
             let end = log.log_end_offset();
-            segments.extend([
-                first.info,
-                SegmentInfo { base: end, end, size: first.bytes_after, largest_timestamp: Ms::MAX },
-            ]);
+            segments.extend(local_tier(&first, end));
             let expired = &segments[..retention::deletable(&segments, log.config(), log_start, end, now)];
             log.expire_remote(expired.last().map(|last| last.end).max(deleted_to).unwrap_or(log_start));
             Ok(())
@@ -275,7 +272,15 @@ impl Cleanup {
     }
 }
 
-fn exceeds_local_retention(first: &LocalSegment, config: &TopicTiering, now: Ms) -> bool {
+/// The local segments as the retention of both tiers sees them: the first one, and the rest as one that never expires.
+pub(super) fn local_tier(first: &LocalSegment, log_end: Offset) -> [SegmentInfo; 2] {
+    [
+        first.info,
+        SegmentInfo { base: log_end, end: log_end, size: first.bytes_after, largest_timestamp: Ms::MAX },
+    ]
+}
+
+pub(super) fn exceeds_local_retention(first: &LocalSegment, config: &TopicTiering, now: Ms) -> bool {
     let by_age = config.local_retention_ms >= 0 && first.age(now) > config.local_retention_ms;
     let by_size = u64::try_from(config.local_retention_bytes).is_ok_and(|limit| first.bytes_after >= limit);
     first.info.end > first.info.base && (by_age || by_size)

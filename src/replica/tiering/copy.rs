@@ -89,7 +89,7 @@ async fn copy_next(remote: &Arc<RemoteLog>, partition: &Arc<Partition>) -> Resul
 }
 
 /// Either `remote.copy.lag.ms` or `remote.copy.lag.bytes` makes a segment due (KIP-1241).
-fn has_reached_copy_lag(segment: &LocalSegment, config: &TopicTiering, now: Ms) -> bool {
+pub(super) fn has_reached_copy_lag(segment: &LocalSegment, config: &TopicTiering, now: Ms) -> bool {
     let by_age =
         config.copy_lag_ms == 0 || (config.copy_lag_ms > 0 && segment.age(now) >= config.copy_lag_ms);
     by_age || u64::try_from(config.copy_lag_bytes).is_ok_and(|lag| segment.bytes_after >= lag)

@@ -9,6 +9,7 @@
 mod bootstrap;
 mod cleanup;
 mod copy;
+mod holds;
 mod lookup;
 mod reads;
 mod remote_log;

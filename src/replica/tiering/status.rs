@@ -135,6 +135,15 @@ impl Tiering {
         }
     }
 
+    /// True if this broker has no usable store, or if the last probe, or the last upload or deletion for `partition`, failed.
+    pub(super) fn has_problem_with(&self, partition: &Arc<PartitionKey>) -> bool {
+        let of_partition = |activity| (activity, Some(Arc::clone(partition)));
+        let keys = [(Activity::Probe, None), of_partition(Activity::Copy), of_partition(Activity::Cleanup)];
+        let (memory, problems) = (self.problem_memory(), self.monitor.problems.lock());
+        self.backend.is_err()
+            || keys.iter().any(|key| problems.get(key).is_some_and(|(at, _)| at.elapsed() <= memory))
+    }
+
     /// How long a failure counts if its activity does not run again. A retry can take that long to fail.
     fn problem_memory(&self) -> Duration {
         10 * self.settings().interval + self.store().map_or(Duration::ZERO, |store| 2 * store.timeout())

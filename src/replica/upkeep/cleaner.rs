@@ -125,6 +125,11 @@ impl Cleaner {
         *self.stopped.write() = true;
     }
 
+    /// How many compactions of a log have failed in a row.
+    pub(in crate::replica) fn failures(&self, name: &TopicPartition) -> u32 {
+        self.state.lock().resting.get(name).map_or(0, |rest| rest.failures)
+    }
+
     fn busy(&self) -> usize {
         self.state.lock().busy.len()
     }

@@ -15,8 +15,8 @@ use super::trie::{Trie, Value};
 use super::{Operation, PatternType, Permission, Resource, ResourceType};
 use crate::metadata::acls::Acl;
 
-const ANY_RESOURCE: &str = "*";
-const ANY_PRINCIPAL: &str = "User:*";
+pub(super) const ANY_RESOURCE: &str = "*";
+pub(super) const ANY_PRINCIPAL: &str = "User:*";
 /// Ends the principal in a client key. It does not occur in UTF-8.
 const END_OF_PRINCIPAL: u8 = 0xff;
 
@@ -205,12 +205,12 @@ fn allowed_key(id: Uuid, acl: &Acl) -> (i8, i8, Arc<str>, Uuid) {
     (acl.resource_type, acl.operation, Arc::clone(&acl.principal), id)
 }
 
-fn bit(operation: Operation) -> u16 {
+pub(super) fn bit(operation: Operation) -> u16 {
     1 << operation as u16
 }
 
 /// An ALLOW also decides the operations that it implies. A DENY does not.
-fn decided_operations(code: i8, is_allow: bool) -> u16 {
+pub(super) fn decided_operations(code: i8, is_allow: bool) -> u16 {
     use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
     match Operation::from_code(code) {
         None => 0,

@@ -3,11 +3,13 @@
 mod codes;
 mod host;
 mod index;
+mod relation;
 mod trie;
 
 pub(crate) use codes::{Operation, PatternType, Permission, ResourceType};
 pub(crate) use host::{HostKind, JavaAddress, check_host};
 pub(crate) use index::{AclIndex, Match};
+pub(crate) use relation::AccessQuery;
 
 /// What an operation acts on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

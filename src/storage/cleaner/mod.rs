@@ -22,12 +22,14 @@
 //! `transactions` and `filter` (what stays), `output` (writing). How segments are swapped stands with the log, in `log/swap`.
 
 mod filter;
+pub(in crate::storage) mod holds;
 mod offset_map;
 mod output;
 pub(in crate::storage) mod plan;
 mod records;
 mod source;
 mod superseded;
+pub(in crate::storage) mod tombstones;
 mod transactions;
 
 use std::collections::VecDeque;

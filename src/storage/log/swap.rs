@@ -15,7 +15,10 @@
 use std::sync::Arc;
 
 use super::{Log, files};
+use crate::schema::messages::describe_partition_activity::Hold;
+use crate::storage::cleaner::holds::{self, Bounds};
 use crate::storage::cleaner::plan::{self, SegmentInfo};
+use crate::storage::cleaner::tombstones::TombstoneScan;
 use crate::storage::cleaner::{Begin, CleanerMemory, Cleaning, Dirty, Ready};
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{CLEANED, Files, INDEX, LOG, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX};
@@ -55,12 +58,35 @@ impl Log {
         Ok(self.dirty_of(&closed, high_watermark, now))
     }
 
+    /// Why the log is not compacted further, and where to look for tombstones. `None` if it is empty or is not to be compacted.
+    pub(crate) fn compaction_hold(
+        &mut self,
+        high_watermark: Offset,
+        now: Ms,
+    ) -> Result<Option<(Hold, TombstoneScan)>, StorageError> {
+        if !self.config.cleanup.compact {
+            return Ok(None);
+        }
+        self.ready()?;
+        let found = self.closed_segments(now);
+        let (mut segments, bounds) = (self.after_read(found)?, self.cleaner_bounds(high_watermark));
+        let active_bytes = self.segments.active().map_or(0, |active| u64::from(active.size));
+        let hold = holds::hold(&segments, active_bytes, bounds, &self.config.compaction, now);
+        segments.retain(|segment| Some(segment.base) < bounds.cleaned_to);
+        Ok(hold.map(|hold| (hold, TombstoneScan { dir: self.dir.clone(), path: self.path.clone(), segments })))
+    }
+
     fn dirty_of(&self, closed: &[SegmentInfo], high_watermark: Offset, now: Ms) -> Option<Dirty> {
+        let Bounds { cleaned_to, start, stable, .. } = self.cleaner_bounds(high_watermark);
+        plan::dirty(closed, cleaned_to, start, stable.min(self.synced), &self.config.compaction, now)
+    }
+
+    fn cleaner_bounds(&self, high_watermark: Offset) -> Bounds {
         let cleaned_to = self.dir.cleaned_to(&self.tp).filter(|&to| to <= self.end);
-        let stable = self.producers.stable_below(high_watermark).min(self.synced);
+        let stable = self.producers.stable_below(high_watermark);
         // A power loss takes back a start that is not durable. What was before it is then there again, and so must be what deletes it.
         let start = self.dir.marks(&self.tp).map_or(0, |marks| marks.durable_start.min(self.start));
-        plan::dirty(closed, cleaned_to, start, stable, &self.config.compaction, now)
+        Bounds { cleaned_to, start, stable, high_watermark }
     }
 
     fn closed_segments(&mut self, now: Ms) -> Result<Vec<SegmentInfo>, StorageError> {

@@ -1,6 +1,7 @@
 //! What goes from the front: the log start offset moves over records, and the files below it go later.
 
 use super::{Log, files};
+use crate::schema::messages::describe_partition_activity::Hold;
 use crate::storage::fault::{At, ReadError, StorageError};
 use crate::storage::files::{DELETED, Files, LOG, OF_SEGMENT, SNAPSHOT};
 use crate::storage::retention::{self, SegmentInfo};
@@ -120,7 +121,22 @@ impl Log {
         }
     }
 
+    /// Why retention keeps the first segment.
+    pub(crate) fn retention_holds(&mut self, high_watermark: Offset, now: Ms) -> Result<Vec<Hold>, StorageError> {
+        self.ready()?;
+        let first = self.segments.get_mut(0).map_or(Ok(None), |first| first.first_timestamp(files!(self)));
+        let oldest = self.after_read(first)?.unwrap_or(-1);
+        let infos = self.retention_segments(now);
+        let (infos, start) = (self.after_read(infos)?, self.start.max(self.next_start));
+        Ok(retention::holds(&infos, &self.config, start, high_watermark, oldest, now))
+    }
+
     fn count_old(&mut self, now: Ms, high_watermark: Offset) -> Result<usize, StorageError> {
+        let (infos, start) = (self.retention_segments(now)?, self.start.max(self.next_start));
+        Ok(retention::deletable(&infos, &self.config, start, high_watermark, now))
+    }
+
+    fn retention_segments(&mut self, now: Ms) -> Result<Vec<SegmentInfo>, StorageError> {
         let interval = self.config.index_interval_bytes;
         let cx = files!(self);
         let ends: Vec<Offset> = (0..self.segments.len()).map(|i| self.segments.end_of(i, self.end)).collect();
@@ -148,10 +164,8 @@ impl Log {
                 largest_timestamp,
             });
         }
-        let start = self.start.max(self.next_start);
-        let count = retention::deletable(&infos, &self.config, start, high_watermark, now);
         self.segments.limit_open_files(usize::MAX);
-        Ok(count)
+        Ok(infos)
     }
 
     /// Moves the log start offset to where retention wants it if the checkpoint on disk says so, and removes the files

@@ -1,0 +1,110 @@
+//! `ottla explain`.
+
+use std::cell::Cell;
+use std::process::ExitCode;
+
+use serde_json::json;
+
+use super::output::Output;
+use super::{CommonArgs, Context};
+use crate::admin::AdminError;
+use crate::admin::explain::{
+    AccessQuestion, Explanation, Severity, explain_access, explain_partition, explain_topic,
+};
+use crate::cli::Environment;
+use crate::env::Env;
+use crate::types::PartitionIndex;
+
+/// The exit status of an answer that has a problem. It differs from that of a command that failed.
+const PROBLEM_STATUS: u8 = 3;
+
+#[derive(clap::Args)]
+#[command(after_help = "The exit status is 3 if the answer has a problem, such as a denied access.")]
+pub(in crate::cli) struct ExplainArgs {
+    #[command(subcommand)]
+    subject: Subject,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(clap::Subcommand)]
+enum Subject {
+    /// Why a partition has no leader, is under-replicated, or blocks read_committed consumers
+    Partition {
+        /// The partition, such as orders-0
+        #[arg(value_name = "TOPIC-PARTITION")]
+        partition: String,
+    },
+    /// Why retention, compaction or tiering has not freed a topic's disk space
+    Topic {
+        /// The topic
+        topic: String,
+    },
+    /// Which ACL allows or denies an operation
+    Access {
+        /// The principal, such as User:alice
+        principal: String,
+        /// The operation, such as Read, Write or Describe
+        operation: String,
+        /// topic:NAME, group:NAME, transactional-id:NAME, delegation-token:ID, user:PRINCIPAL or cluster
+        resource: String,
+        /// The client's IP address [default: one that no ACL names]
+        #[arg(long, value_name = "ADDRESS")]
+        host: Option<String>,
+    },
+}
+
+pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &ExplainArgs) -> ExitCode {
+    let has_problem = Cell::new(false);
+    let status = super::run(env, environment, &args.common, async |context| {
+        let explanation = explain(context, &args.subject).await?;
+        has_problem.set(explanation.findings.iter().any(|it| it.severity == Severity::Problem));
+        print(context.out, &explanation);
+        Ok(())
+    });
+    if has_problem.get() { ExitCode::from(PROBLEM_STATUS) } else { status }
+}
+
+async fn explain(context: &Context<'_>, subject: &Subject) -> Result<Explanation, AdminError> {
+    match subject {
+        Subject::Partition { partition } => {
+            let (topic, index) = split_partition(partition)?;
+            explain_partition(&context.connect().await?, topic, index).await
+        }
+        Subject::Topic { topic } => explain_topic(&context.connect().await?, topic).await,
+        Subject::Access { principal, operation, resource, host } => {
+            let question = AccessQuestion::parse(principal, operation, resource, host.as_deref())?;
+            explain_access(&context.connect().await?, &question).await
+        }
+    }
+}
+
+/// Other commands write `orders:0`, so that is accepted too.
+fn split_partition(text: &str) -> Result<(&str, PartitionIndex), AdminError> {
+    let split = text.rsplit_once(['-', ':']).and_then(|(topic, index)| Some((topic, index.parse().ok()?)));
+    split.ok_or_else(|| {
+        AdminError::Usage(format!("Invalid partition {text}: use TOPIC-PARTITION, as in orders-0"))
+    })
+}
+
+fn print(out: &Output, explanation: &Explanation) {
+    let findings = explanation.findings.iter().map(|it| {
+        json!({
+            "code": it.code,
+            "severity": it.severity.name(),
+            "cause": it.cause,
+            "evidence": it.evidence,
+            "next_step": it.next_step,
+        })
+    });
+    out.result(&json!({ "subject": explanation.subject, "findings": Vec::from_iter(findings) }), |out| {
+        out.line(&explanation.subject);
+        for finding in &explanation.findings {
+            out.line("");
+            out.line(&format!("[{}] {}", finding.severity.name(), finding.code));
+            out.line(&format!("  {}", finding.cause));
+            finding.evidence.iter().for_each(|line| out.line(&format!("    - {line}")));
+            out.line(&format!("  Next: {}", finding.next_step));
+        }
+    });
+}

@@ -1,0 +1,102 @@
+//! Reports why the authorizer decides as it does. Nothing is granted, so nothing is logged.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::{AuthorizationContext, Authorizer, Rule};
+use crate::metadata::acls::Acl;
+use crate::schema::messages::explain_access::{
+    Basis, ExplainAccessResponse, RELATED_MAX, RelatedAcl, Relation,
+};
+use crate::security::Principal;
+use crate::security::acl::{AccessQuery, AclIndex};
+use crate::security::audit::AuditLog;
+
+impl Authorizer {
+    pub(crate) fn is_super_user(&self, principal: &str) -> bool {
+        self.super_users.contains(principal)
+    }
+
+    /// `None` until the ACLs are loaded. It scans every ACL.
+    pub(crate) fn explain(&self, query: &AccessQuery<'_>) -> Option<ExplainAccessResponse> {
+        let principal = Principal::new(query.principal);
+        let fixed = self.rule_without_acls(context(&principal, query));
+        // An update holds this lock while it replaces the index, so the two agree.
+        let indexed = self.indexed.lock();
+        let (acls, index) = (indexed.clone(), self.index.load_full());
+        drop(indexed);
+        let rule = fixed.unwrap_or_else(|| {
+            self.rule(&index, context(&principal, query), query.operation, query.resource)
+        });
+        self.report(rule, acls.by_resource().map(|(acl, _)| &**acl), query)
+    }
+
+    /// The decision of an authorizer that has only these ACLs, and no super users.
+    pub(crate) fn explain_with(acls: &[Arc<Acl>], query: &AccessQuery<'_>) -> Option<ExplainAccessResponse> {
+        let mut index = AclIndex::default();
+        (1..).zip(acls).for_each(|(id, acl)| index.insert(Uuid::from_u128(id), acl));
+        let authorizer = Authorizer::new(BTreeSet::new(), false, AuditLog::default());
+        let principal = Principal::new(query.principal);
+        let rule = authorizer.rule(&index, context(&principal, query), query.operation, query.resource);
+        authorizer.report(rule, acls.iter().map(|acl| &**acl), query)
+    }
+
+    fn report<'a>(
+        &self,
+        rule: Rule<'_>,
+        acls: impl Iterator<Item = &'a Acl>,
+        query: &AccessQuery<'_>,
+    ) -> Option<ExplainAccessResponse> {
+        let (basis, deciding) = match rule {
+            Rule::NotLoaded => return None,
+            Rule::SuperUser => (Basis::SuperUser, None),
+            Rule::DefaultAllow => (Basis::DefaultAllow, None),
+            Rule::DefaultDeny => (Basis::DefaultDeny, None),
+            Rule::AllowAcl(acl) => (Basis::AllowAcl, Some(acl)),
+            Rule::DenyAcl(acl) => (Basis::DenyAcl, Some(acl)),
+        };
+        let is_relevant = |relation: &Relation| match relation {
+            Relation::Decides | Relation::AlsoMatches => true,
+            Relation::OtherHost => basis != Basis::SuperUser,
+            Relation::SameResource => basis == Basis::DefaultDeny && self.allows_without_acls,
+            _ => basis == Basis::DefaultDeny,
+        };
+        // Each permission has its own limit, so that many ALLOWs cannot hide a DENY.
+        let (mut related, mut omitted) = (BTreeMap::<_, Vec<RelatedAcl>>::new(), 0_i32);
+        for acl in acls {
+            let relation = if deciding == Some(acl) { Some(Relation::Decides) } else { query.relation(acl) };
+            let Some(relation) = relation.filter(is_relevant) else { continue };
+            let listed = related.entry((relation, acl.permission_type)).or_default();
+            if listed.len() < RELATED_MAX {
+                listed.push(related_acl(relation, acl));
+            } else {
+                omitted = omitted.saturating_add(1);
+            }
+        }
+        Some(ExplainAccessResponse {
+            error_code: 0,
+            basis: basis as i8,
+            allows_without_acls: self.allows_without_acls,
+            acls: related.into_values().flatten().collect(),
+            omitted,
+        })
+    }
+}
+
+fn context<'a>(principal: &'a Principal, query: &AccessQuery<'_>) -> AuthorizationContext<'a> {
+    AuthorizationContext { principal, address: query.address, api_key: -1, listener: "", client_id: "" }
+}
+
+fn related_acl(relation: Relation, acl: &Acl) -> RelatedAcl {
+    RelatedAcl {
+        relation: relation as i8,
+        resource_name: acl.resource_name.to_string(),
+        pattern_type: acl.pattern_type,
+        principal: acl.principal.to_string(),
+        host: acl.host.to_string(),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+    }
+}
