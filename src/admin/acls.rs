@@ -44,6 +44,11 @@ impl Names {
         self.0.iter().zip(0..).find(|(known, _)| **known == name).map_or(0, |(_, code)| code)
     }
 
+    /// The names that an ACL can have. The others occur only in filters.
+    pub(crate) fn concrete(&self) -> Vec<&'static str> {
+        self.0.iter().copied().filter(|name| !["UNKNOWN", "ANY", "MATCH"].contains(name)).collect()
+    }
+
     /// Accepts `DescribeConfigs`, `describe-configs` and `DESCRIBE_CONFIGS` alike.
     pub(crate) fn parse(&self, word: &str) -> Result<&'static str, String> {
         let plain = |word: &str| word.trim().replace(['-', '_'], "").to_ascii_uppercase();

@@ -7,15 +7,13 @@ use std::time::Duration;
 use regex::Regex;
 use tokio::time::{Instant, sleep};
 
-use super::fetching::{self, EARLIEST, LATEST};
+use super::fetching::{self, EARLIEST, FetchOptions, LATEST};
 use super::group_member::{GroupMember, Positions};
 use super::leaders::{Leaders, check_partition, missing_partition, missing_topic};
-use super::record::{self, StoredRecord};
+use super::record::StoredRecord;
 use super::{AdminClient, AdminError};
 use crate::schema::api::fetch_response::PartitionData;
 use crate::types::{ErrorCode, Ms, Offset, PartitionIndex, TopicPartition};
-use crate::wire::batch::{BatchError, batches};
-use crate::wire::control::ControlType;
 
 /// The interval of heartbeats, commits and checks for new partitions.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -303,10 +301,12 @@ impl<'a> Consumer<'a> {
         // A broker fills the response in request order, so a fixed order would starve the last partitions.
         wanted.rotate_left(first);
         let (mut errors, mut out_of_range) = (Vec::new(), Vec::new());
-        for result in
-            fetching::fetch(self.client, &self.leaders, &wanted, max_wait_ms, self.options.read_committed)
-                .await
-        {
+        let options = FetchOptions {
+            max_wait_ms,
+            partition_bytes: fetching::PARTITION_BYTES,
+            read_committed: self.options.read_committed,
+        };
+        for result in fetching::fetch(self.client, &self.leaders, &wanted, options).await {
             match result {
                 Ok((partition, data)) if data.error_code == ErrorCode::OffsetOutOfRange.code() => {
                     out_of_range.push(partition)
@@ -359,48 +359,17 @@ impl<'a> Consumer<'a> {
         data: PartitionData,
         position: &mut Offset,
     ) -> io::Result<Option<String>> {
-        let mut upcoming_aborts =
-            data.aborted_transactions.filter(|_| self.options.read_committed).unwrap_or_default();
-        upcoming_aborts.sort_by_key(|aborted| std::cmp::Reverse(aborted.first_offset));
-        let mut aborted_producers = BTreeSet::new();
         let end = self.ends.get(partition).copied().unwrap_or(Offset::MAX);
-        for batch in batches(data.records.as_deref().unwrap_or_default()) {
-            let batch = match batch {
-                Ok(batch) => batch,
-                // A response may end with part of a batch.
-                Err(BatchError::Truncated { .. }) => break,
-                Err(error) => return Ok(Some(error.to_string())),
-            };
-            let header = batch.header();
-            while let Some(aborted) =
-                upcoming_aborts.pop_if(|aborted| aborted.first_offset <= header.last_offset())
-            {
-                aborted_producers.insert(aborted.producer_id.0);
+        let (options, mut written) = (self.options, Ok(()));
+        let mut write = |record: &StoredRecord<'_>| {
+            if options.max_records.is_some_and(|max| self.count >= max) {
+                return false;
             }
-            let is_aborted = header.is_transactional() && aborted_producers.contains(&header.producer_id());
-            let records = match record::records(&batch, &mut self.buffer) {
-                Ok(records) => records,
-                Err(why) => return Ok(Some(why)),
-            };
-            for record in records {
-                let record = match record {
-                    Ok(record) => record,
-                    Err(why) => return Ok(Some(why)),
-                };
-                if header.is_control() {
-                    if record.key == Some(&ControlType::Abort.key()) {
-                        aborted_producers.remove(&header.producer_id());
-                    }
-                } else if !is_aborted && (*position..end).contains(&record.offset) {
-                    if self.options.max_records.is_some_and(|max| self.count >= max) {
-                        return Ok(None);
-                    }
-                    self.sink.write(partition, &record)?;
-                    (self.count, *position) = (self.count + 1, record.offset + 1);
-                }
-            }
-            *position = header.next_offset().min(end).max(*position);
-        }
-        Ok(None)
+            written = self.sink.write(partition, record);
+            self.count += u64::from(written.is_ok());
+            written.is_ok()
+        };
+        let read = fetching::read(data, options.read_committed, position, end, &mut self.buffer, &mut write);
+        written.map(|()| read.err())
     }
 }

@@ -1,22 +1,25 @@
 //! The requests with which a consumer reads partitions: ListOffsets and Fetch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
 use super::group_member::Positions;
 use super::leaders::{Leaders, by_topic, check_partition};
+use super::record::{self, StoredRecord};
 use super::{AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::fetch_request::{FetchPartition, FetchTopic};
 use crate::schema::api::fetch_response::PartitionData;
 use crate::schema::api::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::schema::api::{FetchRequest, ListOffsetsRequest};
 use crate::types::{Ms, NodeId, Offset, TopicPartition};
+use crate::wire::batch::{BatchError, batches};
+use crate::wire::control::ControlType;
 
 pub(super) const LATEST: Ms = -1;
 pub(super) const EARLIEST: Ms = -2;
-const PARTITION_BYTES: i32 = 1 << 20;
+pub(super) const PARTITION_BYTES: i32 = 1 << 20;
 const RESPONSE_BYTES: i32 = 32 << 20;
 
 /// The first offset of each partition at or after `timestamp`, or -1 if there is none.
@@ -64,20 +67,27 @@ pub(super) async fn list_offsets(
     offsets.await
 }
 
+#[derive(Clone, Copy)]
+pub(super) struct FetchOptions {
+    pub(super) max_wait_ms: i32,
+    pub(super) partition_bytes: i32,
+    pub(super) read_committed: bool,
+}
+
 /// Fetches from all leaders at once. A leader that fails does not hold up the partitions of the others.
 pub(super) async fn fetch(
     client: &AdminClient,
     leaders: &Leaders,
     positions: &[(&TopicPartition, &Offset)],
-    max_wait_ms: i32,
-    read_committed: bool,
+    options: FetchOptions,
 ) -> Vec<Result<(TopicPartition, PartitionData), AdminError>> {
+    let FetchOptions { max_wait_ms, partition_bytes, read_committed } = options;
     let (mut by_leader, mut results) = (BTreeMap::<NodeId, Vec<_>>::new(), Vec::new());
     for &(partition, offset) in positions {
         let item = FetchPartition::default()
             .with_partition(partition.partition)
             .with_fetch_offset(*offset)
-            .with_partition_max_bytes(PARTITION_BYTES);
+            .with_partition_max_bytes(partition_bytes);
         match leaders.of(partition) {
             Ok(leader) => by_leader.entry(leader).or_default().push((partition, item)),
             Err(error) => results.push(Err(error)),
@@ -113,4 +123,50 @@ pub(super) async fn fetch(
         }
     }
     results
+}
+
+/// Passes the records from `position` to `end` to `take`, and advances `position`. A record for which `take` returns false stays
+/// unread, as does everything after it. Fails with the reason if a batch cannot be read.
+pub(super) fn read(
+    data: PartitionData,
+    read_committed: bool,
+    position: &mut Offset,
+    end: Offset,
+    buffer: &mut Vec<u8>,
+    take: &mut dyn FnMut(&StoredRecord<'_>) -> bool,
+) -> Result<(), String> {
+    let mut upcoming_aborts = data.aborted_transactions.filter(|_| read_committed).unwrap_or_default();
+    upcoming_aborts.sort_by_key(|aborted| std::cmp::Reverse(aborted.first_offset));
+    let mut aborted_producers = BTreeSet::new();
+    for batch in batches(data.records.as_deref().unwrap_or_default()) {
+        let batch = match batch {
+            _ if *position >= end => break,
+            Ok(batch) => batch,
+            // A response may end with part of a batch.
+            Err(BatchError::Truncated { .. }) => break,
+            Err(error) => return Err(error.to_string()),
+        };
+        let header = batch.header();
+        while let Some(aborted) =
+            upcoming_aborts.pop_if(|aborted| aborted.first_offset <= header.last_offset())
+        {
+            aborted_producers.insert(aborted.producer_id.0);
+        }
+        let is_aborted = header.is_transactional() && aborted_producers.contains(&header.producer_id());
+        for record in record::records(&batch, buffer)? {
+            let record = record?;
+            if header.is_control() {
+                if record.key == Some(&ControlType::Abort.key()) {
+                    aborted_producers.remove(&header.producer_id());
+                }
+            } else if !is_aborted && (*position..end).contains(&record.offset) {
+                if !take(&record) {
+                    return Ok(());
+                }
+                *position = record.offset + 1;
+            }
+        }
+        *position = header.next_offset().min(end).max(*position);
+    }
+    Ok(())
 }

@@ -2,9 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::join_all;
+
+use super::items::{Partition, TopicPartitions};
+use super::topics::Topic;
 use super::{AdminClient, AdminError, KafkaError, Target};
+use crate::schema::api::describe_log_dirs_request::DescribableLogDirTopic;
 use crate::schema::api::describe_log_dirs_response::DescribeLogDirsResult;
 use crate::schema::api::{BrokerId, DescribeLogDirsRequest};
+use crate::schema::text;
 use crate::types::{NodeId, TopicPartition};
 
 pub(crate) struct PartitionState {
@@ -37,7 +43,7 @@ pub(crate) async fn partition_states(client: &AdminClient) -> Result<PartitionSt
 }
 
 /// The log directories of `broker`, with the sizes of their partitions if `with_partitions` is set.
-pub(super) async fn log_dirs(
+pub(crate) async fn log_dirs(
     client: &AdminClient,
     broker: NodeId,
     with_partitions: bool,
@@ -65,4 +71,44 @@ pub(crate) async fn replica_sizes(
         }
     }
     sizes
+}
+
+/// The size of a partition in each tier.
+pub(crate) struct LogSize {
+    pub(crate) local_bytes: u64,
+    /// `None` unless the partition is tiered.
+    pub(crate) remote_bytes: Option<u64>,
+}
+
+/// The size of each partition of `topics` at its leader, and the error of a leader whose partitions are missing.
+pub(crate) async fn leader_sizes(
+    client: &AdminClient,
+    topics: &[Topic],
+) -> (BTreeMap<Partition, LogSize>, Option<AdminError>) {
+    let mut led: BTreeMap<NodeId, TopicPartitions> = BTreeMap::new();
+    for topic in topics {
+        for (leader, index) in topic.partitions.iter().filter_map(|it| Some((it.leader?, it.index))) {
+            led.entry(leader).or_default().entry(topic.name.clone()).or_default().push(index);
+        }
+    }
+    let calls = led.into_iter().map(|(leader, topics)| async move {
+        let topics = topics
+            .into_iter()
+            .map(|(name, partitions)| DescribableLogDirTopic { topic: text(&name).into(), partitions });
+        let request = DescribeLogDirsRequest { topics: Some(topics.collect()) };
+        let response = client.call(Target::Broker(leader), 1..=4, &request).await?;
+        KafkaError::check(response.error_code, None)?;
+        Ok(response.results)
+    });
+    let (mut sizes, mut failure) = (BTreeMap::new(), None);
+    for dirs in join_all(calls).await {
+        for topic in dirs.map_err(|error| failure = Some(error)).iter().flatten().flat_map(|dir| &dir.topics)
+        {
+            for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
+                let size = LogSize { local_bytes: it.partition_size.max(0) as u64, remote_bytes: None };
+                sizes.insert((topic.name.to_string(), it.partition_index), size);
+            }
+        }
+    }
+    (sizes, failure)
 }

@@ -16,7 +16,9 @@ use super::{AdminClient, AdminError, KafkaError, Target};
 use crate::env::Env;
 use crate::schema::api::produce_request::{PartitionProduceData, TopicProduceData};
 use crate::schema::api::{InitProducerIdRequest, ProduceRequest};
-use crate::types::{ErrorCode, NodeId, ProducerEpoch, ProducerId, TopicPartition, murmur2};
+use crate::types::{
+    ErrorCode, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicPartition, murmur2,
+};
 use crate::wire::compress::{Codec, Compression};
 use crate::wire::records::BatchBuilder;
 
@@ -54,6 +56,7 @@ pub(crate) struct Producer<'a> {
     sticky_partition: usize,
     sticky_bytes: usize,
     acknowledged: u64,
+    last_batch: Option<(PartitionIndex, Offset)>,
 }
 
 impl<'a> Producer<'a> {
@@ -91,12 +94,18 @@ impl<'a> Producer<'a> {
             sticky_partition: env.seeds.rng().below(1 << 16) as usize,
             sticky_bytes: 0,
             acknowledged: 0,
+            last_batch: None,
         })
     }
 
     /// The number of records that brokers have acknowledged.
     pub(crate) fn acknowledged(&self) -> u64 {
         self.acknowledged
+    }
+
+    /// The partition and the base offset of the batch that was acknowledged last.
+    pub(crate) fn last_batch(&self) -> Option<(PartitionIndex, Offset)> {
+        self.last_batch
     }
 
     /// The number of partitions of `topic`, which the broker creates if `auto.create.topics.enable` is set.
@@ -195,6 +204,9 @@ impl<'a> Producer<'a> {
             {
                 for result in &topic.partition_responses {
                     let partition = TopicPartition::new(topic.name.as_str(), result.index);
+                    if result.error_code == 0 {
+                        self.last_batch = Some((result.index, result.base_offset));
+                    }
                     let message =
                         result.record_errors.first().and_then(|it| it.batch_index_error_message.as_deref());
                     errors.extend(

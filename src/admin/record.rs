@@ -1,5 +1,9 @@
 //! Records as the commands see them, and their extraction from batches.
 
+pub(crate) mod format;
+pub(crate) mod scan;
+pub(crate) mod time;
+
 use std::sync::Arc;
 
 use crate::types::{Ms, Offset, PartitionIndex};
@@ -40,6 +44,15 @@ pub(crate) struct StoredRecord<'a> {
     pub(crate) key: Option<&'a [u8]>,
     pub(crate) value: Option<&'a [u8]>,
     pub(crate) headers: Headers<'a>,
+}
+
+impl StoredRecord<'_> {
+    /// About the encoded size, before compression.
+    fn size(&self) -> usize {
+        let len = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+        let headers: usize = self.headers.map(|(key, value)| key.len() + len(value) + 10).sum();
+        len(self.key) + len(self.value) + headers + 36
+    }
 }
 
 /// Verifies the checksum of `batch` and iterates over its records, which are decompressed into `buffer` if necessary.

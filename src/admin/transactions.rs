@@ -37,30 +37,41 @@ pub(crate) async fn list(
     states: &[String],
     producer_ids: &[i64],
 ) -> Result<Vec<TransactionListing>, AdminError> {
-    let request = ListTransactionsRequest::default()
-        .with_state_filters(states.iter().map(|it| text(it)).collect())
-        .with_producer_id_filters(producer_ids.iter().map(|id| (*id).into()).collect());
     let attempts = client.retrying(async || {
         let mut listed = Vec::new();
         for coordinator in client.broker_ids().await? {
-            let response = client.call(Target::Broker(coordinator), 0..=1, &request).await?;
-            KafkaError::check(response.error_code, None)?;
-            if let Some(state) = response.unknown_state_filters.first() {
-                return Err(AdminError::Usage(format!(
-                    "Invalid transaction state {state}: use Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit or CompleteAbort"
-                )));
-            }
-            listed.extend(response.transaction_states.iter().map(|it| TransactionListing {
-                id: it.transactional_id.to_string(),
-                coordinator,
-                producer_id: it.producer_id.0,
-                state: it.transaction_state.to_string(),
-            }));
+            listed.extend(list_at(client, coordinator, states, producer_ids).await?);
         }
         listed.sort_by(|a, b| a.id.cmp(&b.id));
         Ok(listed)
     });
     attempts.await
+}
+
+/// The transactional ids of one coordinator. It is not retried.
+pub(crate) async fn list_at(
+    client: &AdminClient,
+    coordinator: NodeId,
+    states: &[String],
+    producer_ids: &[i64],
+) -> Result<Vec<TransactionListing>, AdminError> {
+    let request = ListTransactionsRequest::default()
+        .with_state_filters(states.iter().map(|it| text(it)).collect())
+        .with_producer_id_filters(producer_ids.iter().map(|id| (*id).into()).collect());
+    let response = client.call(Target::Broker(coordinator), 0..=1, &request).await?;
+    KafkaError::check(response.error_code, None)?;
+    if let Some(state) = response.unknown_state_filters.first() {
+        return Err(AdminError::Usage(format!(
+            "Invalid transaction state {state}: use Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit or CompleteAbort"
+        )));
+    }
+    let listed = response.transaction_states.iter().map(|it| TransactionListing {
+        id: it.transactional_id.to_string(),
+        coordinator,
+        producer_id: it.producer_id.0,
+        state: it.transaction_state.to_string(),
+    });
+    Ok(listed.collect())
 }
 
 pub(crate) async fn describe(client: &AdminClient, id: &str) -> Result<Transaction, AdminError> {

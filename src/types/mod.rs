@@ -3,6 +3,7 @@
 //! Everything may import this module; it imports nothing of ours.
 
 mod allowance;
+mod calendar;
 mod error_code;
 mod ids;
 mod murmur2;
@@ -11,6 +12,7 @@ mod rng;
 mod transaction_version;
 
 pub(crate) use allowance::Allowance;
+pub(crate) use calendar::{Civil, civil};
 pub use error_code::ErrorCode;
 pub use ids::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicName,

@@ -10,11 +10,10 @@ use super::{CommonArgs, Context, record_format};
 use crate::admin::AdminError;
 use crate::admin::consumer::{Consumer, ConsumerOptions, RecordSink, Start};
 use crate::admin::record::StoredRecord;
+use crate::admin::record::time::parse_time;
 use crate::cli::Environment;
-use crate::cli::logging::civil;
 use crate::env::Env;
-use crate::telemetry::text::json_line;
-use crate::types::{Ms, PartitionIndex, TopicPartition};
+use crate::types::{PartitionIndex, TopicPartition};
 
 /// A part of a record that is printed on its line.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -81,9 +80,7 @@ async fn consume(context: &Context<'_>, args: &ConsumeArgs) -> Result<(), AdminE
     let start = match (args.offset, &args.since) {
         (Some(offset @ 0..), _) => Start::Offset(offset),
         (Some(offset), _) => Start::BeforeEnd(offset.saturating_neg()),
-        (_, Some(time)) => Start::Time(parse_time(time, context.env.clock.now()).ok_or_else(|| {
-            AdminError::Usage(format!("Invalid time {time}: use 2026-01-31T08:00:00Z, milliseconds since 1970, or an age such as 15m"))
-        })?),
+        (_, Some(time)) => Start::Time(parse_time(time, context.env.clock.now())?),
         _ if args.from_beginning || args.until_end => Start::Beginning,
         _ => Start::End,
     };
@@ -104,33 +101,6 @@ async fn consume(context: &Context<'_>, args: &ConsumeArgs) -> Result<(), AdminE
     print_records(context, &options, LineFormat { fields: args.print.clone(), ..LineFormat::default() })
         .await
         .map(drop)
-}
-
-/// Parses an RFC 3339 date or time (UTC unless it has an offset), milliseconds since 1970, or an age.
-fn parse_time(text: &str, now: Ms) -> Option<Ms> {
-    for (unit, ms) in [("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)] {
-        if let Some(count) = text.strip_suffix(unit) {
-            return Some((now - Ms::from(count.parse::<u32>().ok()?) * ms).max(0));
-        }
-    }
-    if let Ok(ms) = text.parse::<u64>() {
-        return ms.try_into().ok();
-    }
-    let pattern =
-        r"^(\d{4})-(\d\d)-(\d\d)(?:[T ](\d\d):(\d\d)(?::(\d\d)(?:\.(\d+))?)?(?:Z|([+-])(\d\d):(\d\d))?)?$";
-    let parts = regex::Regex::new(&pattern.replace(r"\d", "[0-9]")).ok()?.captures(text)?;
-    let part = |index| parts.get(index).map_or("", |it| it.as_str());
-    let [year, month, day, hour, minute, second, zone_hour, zone_minute] =
-        [1, 2, 3, 4, 5, 6, 9, 10].map(|index| part(index).parse::<Ms>().unwrap_or(0));
-    // Years begin in March here, so that the leap day is their last.
-    let (y, m) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = y * 365 + y / 4 - y / 100 + y / 400 + (153 * m + 2) / 5 + day - 719_469;
-    let local = (((days * 24 + hour) * 60 + minute) * 60 + second) * 1_000
-        + format!("{:0<3.3}", part(7)).parse::<Ms>().ok()?;
-    let zone = (zone_hour * 60 + zone_minute) * if part(8) == "-" { -60_000 } else { 60_000 };
-    let parsed = civil(local);
-    ([parsed.month, parsed.day, parsed.hour, parsed.minute] == [month, day, hour, minute])
-        .then_some((local - zone).max(0))
 }
 
 /// How a record is printed without `--json`.
@@ -188,9 +158,7 @@ impl RecordSink for RecordPrinter<'_> {
     fn write(&mut self, partition: &TopicPartition, record: &StoredRecord<'_>) -> io::Result<()> {
         let RecordPrinter { out, stdout, is_terminal, format } = self;
         if out.is_json() {
-            let mut json = record_format::to_json(record);
-            (json["topic"], json["partition"]) = ((*partition.topic).into(), partition.partition.into());
-            return writeln!(stdout, "{}", json_line(&json));
+            return writeln!(stdout, "{}", record_format::to_line(partition, record));
         }
         let write_bytes = |stdout: &mut BufWriter<Stdout>, bytes: Option<&[u8]>| match bytes {
             Some(bytes) if *is_terminal => record_format::write_escaped(stdout, bytes),

@@ -16,7 +16,6 @@ mod password;
 pub(super) mod produce;
 pub(super) mod quotas;
 pub(super) mod reassign;
-mod record_format;
 mod report;
 mod startup_wait;
 pub(super) mod topics;
@@ -29,6 +28,7 @@ use std::process::ExitCode;
 use self::connection::ConnectionArgs;
 use self::output::Output;
 use super::Environment;
+use crate::admin::record::format as record_format;
 use crate::admin::{AdminClient, AdminError, ClientSettings};
 use crate::env::Env;
 

@@ -73,7 +73,7 @@ fn write_totals(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Result {
 }
 
 fn write_partitions(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Result {
-    let mut each = |metric: &'static Metric, value: fn(&ReplicaStatus) -> Option<i64>| {
+    let mut each = |metric: &'static Metric, value: fn(&ReplicaStatus) -> Option<i64>| -> fmt::Result {
         let mut family = out.family(metric)?;
         for (topic, replicas) in &snapshot.replicas {
             for (index, value) in replicas.iter().filter_map(|(index, status)| Some((*index, value(status)?)))

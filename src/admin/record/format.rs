@@ -6,8 +6,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::admin::record::{NewRecord, StoredRecord};
-use crate::telemetry::text::escaped;
+use super::{NewRecord, StoredRecord};
+use crate::telemetry::text::{escaped, json_line};
+use crate::types::TopicPartition;
 
 fn bytes_to_json(bytes: Option<&[u8]>) -> Value {
     bytes.map_or(Value::Null, |bytes| {
@@ -28,7 +29,7 @@ fn bytes_from_json(field: &str, value: &Value) -> Result<Option<Vec<u8>>, String
 }
 
 /// The fields of `record`, without its topic and partition.
-pub(super) fn to_json(record: &StoredRecord<'_>) -> Value {
+pub(crate) fn to_json(record: &StoredRecord<'_>) -> Value {
     let headers = record
         .headers
         .map(|(key, value)| json!({ "key": bytes_to_json(Some(key)), "value": bytes_to_json(value) }));
@@ -41,8 +42,15 @@ pub(super) fn to_json(record: &StoredRecord<'_>) -> Value {
     })
 }
 
+/// A record as one line of the JSON format, without the line break.
+pub(crate) fn to_line(partition: &TopicPartition, record: &StoredRecord<'_>) -> String {
+    let mut json = to_json(record);
+    (json["topic"], json["partition"]) = ((*partition.topic).into(), partition.partition.into());
+    json_line(&json)
+}
+
 /// Parses a line of the JSON format. Unknown fields are rejected, so that arbitrary JSON does not turn into tombstones.
-pub(super) fn from_json(line: &[u8]) -> Result<NewRecord, String> {
+pub(crate) fn from_json(line: &[u8]) -> Result<NewRecord, String> {
     let json: Value =
         serde_json::from_slice(line).map_err(|error| format!("invalid JSON at column {}", error.column()))?;
     let fields = json.as_object().filter(|fields| fields.contains_key("value"));
@@ -94,7 +102,7 @@ pub(super) fn from_json(line: &[u8]) -> Result<NewRecord, String> {
 }
 
 /// Writes `bytes` with escapes in place of control characters and invalid UTF-8.
-pub(super) fn write_escaped(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn write_escaped(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
     bytes
         .utf8_chunks()
         .try_for_each(|chunk| write!(out, "{}{}", escaped(chunk.valid()), chunk.invalid().escape_ascii()))

@@ -1,0 +1,324 @@
+//! Shows the bytes of a record as JSON, text or hex, truncated to what a page can hold.
+
+use std::fmt::Write as _;
+
+use askama::Template;
+
+use super::text::{self, Url, is_hidden};
+use crate::admin::record::StoredRecord;
+use crate::types::{Ms, Offset, TopicPartition};
+
+/// The bytes of a key or a value in the summary line of a record.
+const SUMMARY_BYTES: usize = 160;
+/// Deeper levels of JSON are not indented further, because indentation grows with the square of the depth.
+const INDENT_LEVELS_MAX: usize = 12;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    Json,
+    Text,
+    Hex,
+}
+
+impl Format {
+    /// `None` leaves the choice to each value.
+    pub(super) fn parse(name: &str) -> Option<Format> {
+        [Format::Json, Format::Text, Format::Hex].into_iter().find(|it| it.name().eq_ignore_ascii_case(name))
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Format::Json => "JSON",
+            Format::Text => "text",
+            Format::Hex => "hex",
+        }
+    }
+}
+
+/// Text in runs that each have a class.
+#[derive(Default, Template)]
+#[template(path = "runs.html")]
+struct Runs {
+    runs: Vec<(&'static str, String)>,
+}
+
+impl askama::filters::HtmlSafe for Runs {}
+
+impl Runs {
+    fn run(&mut self, class: &'static str) -> &mut String {
+        if self.runs.last().is_none_or(|(last, _)| *last != class) {
+            self.runs.push((class, String::new()));
+        }
+        let last = self.runs.len() - 1;
+        &mut self.runs[last].1
+    }
+
+    /// Hidden characters and invalid UTF-8 become marked escapes. `kept` lists the control characters that stay.
+    fn push(&mut self, class: &'static str, bytes: &[u8], kept: &[char]) {
+        for chunk in bytes.utf8_chunks() {
+            for c in chunk.valid().chars() {
+                match is_hidden(c) && !kept.contains(&c) {
+                    true => self.run("escape").extend(c.escape_default()),
+                    false => self.run(class).push(c),
+                }
+            }
+            if !chunk.invalid().is_empty() {
+                self.run("escape").extend(chunk.invalid().escape_ascii().map(char::from));
+            }
+        }
+    }
+
+    /// Indents JSON without parsing it, so numbers, key order and duplicate keys stay as they were written.
+    fn push_json(&mut self, json: &[u8]) {
+        let (mut rest, mut depth, mut previous) = (json.trim_ascii_start(), 0usize, 0);
+        while let Some(&first) = rest.first() {
+            let (token, after) = rest.split_at(json_token_length(rest));
+            rest = after.trim_ascii_start();
+            let (closes, has_opened) = (b"}]".contains(&first), b"{[".contains(&previous));
+            depth = (depth + usize::from(has_opened)).saturating_sub(closes.into());
+            if closes != has_opened || previous == b',' {
+                _ = write!(self.run(""), "\n{:1$}", "", 2 * depth.min(INDENT_LEVELS_MAX));
+            } else if previous == b':' {
+                self.run("").push(' ');
+            }
+            let class = match first {
+                b'"' if rest.starts_with(b":") => "json-key",
+                b'"' | b'{' | b'}' | b'[' | b']' | b',' | b':' => "",
+                _ => "json-literal",
+            };
+            self.push(class, token, &[]);
+            previous = first;
+        }
+    }
+
+    fn push_hex(&mut self, bytes: &[u8]) {
+        let out = self.run("");
+        for (line, chunk) in bytes.chunks(16).enumerate() {
+            let printable = chunk.iter().map(|&it| if matches!(it, b' '..=b'~') { it as char } else { '.' });
+            _ = writeln!(out, "{:06x}  {:47}  {}", 16 * line, hex(chunk), printable.collect::<String>());
+        }
+    }
+}
+
+/// The length of the token with which `json` begins. It is not 0 unless `json` is empty.
+fn json_token_length(json: &[u8]) -> usize {
+    let is_delimiter = |byte: &u8| b"{}[],:\"".contains(byte) || byte.is_ascii_whitespace();
+    if let [b'"', text @ ..] = json {
+        let mut is_escaped = false;
+        let is_end = |byte: &u8| {
+            let is_end = !is_escaped && *byte == b'"';
+            is_escaped = !is_escaped && *byte == b'\\';
+            is_end
+        };
+        return text.iter().position(is_end).map_or(json.len(), |end| end + 2);
+    }
+    json.iter().position(is_delimiter).map_or(json.len(), |end| end.max(1))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(" ")
+}
+
+/// At most `bytes_max` bytes, which do not end within a character.
+fn prefix(bytes: &[u8], bytes_max: usize) -> &[u8] {
+    let is_boundary = |at: &usize| bytes.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80);
+    let end = bytes.len().min(bytes_max);
+    &bytes[..(end.saturating_sub(3)..=end).rev().find(is_boundary).unwrap_or(end)]
+}
+
+/// The beginning of a key, a value or a header.
+struct Excerpt {
+    bytes: Vec<u8>,
+    /// `None` for null.
+    length: Option<usize>,
+}
+
+impl Excerpt {
+    fn new(bytes: Option<&[u8]>, bytes_max: usize) -> Excerpt {
+        Excerpt {
+            bytes: prefix(bytes.unwrap_or_default(), bytes_max).to_vec(),
+            length: bytes.map(<[u8]>::len),
+        }
+    }
+
+    fn is_truncated(&self) -> bool {
+        self.length.is_some_and(|length| length > self.bytes.len())
+    }
+
+    fn is_json(&self) -> bool {
+        let parsed = serde_json::from_slice::<serde_json::Value>(&self.bytes);
+        parsed.map_or_else(|error| error.is_eof() && self.is_truncated(), |_| true)
+    }
+
+    fn is_binary(&self) -> bool {
+        let controls = self.bytes.iter().filter(|it| it.is_ascii_control() && !it.is_ascii_whitespace());
+        str::from_utf8(&self.bytes).is_err() || controls.count() * 8 > self.bytes.len()
+    }
+
+    fn format(&self, wanted: Option<Format>) -> Format {
+        match wanted {
+            None if self.is_binary() => Format::Hex,
+            None if matches!(self.bytes.trim_ascii_start(), [b'{' | b'[', ..]) && self.is_json() => {
+                Format::Json
+            }
+            Some(Format::Json) if self.is_json() => Format::Json,
+            Some(Format::Hex) => Format::Hex,
+            _ => Format::Text,
+        }
+    }
+
+    fn push_line(&self, out: &mut Runs, wanted: Option<Format>, bytes_max: usize) {
+        let shown = prefix(&self.bytes, bytes_max);
+        match self.length {
+            None => out.run("muted").push_str("null"),
+            Some(0) => out.run("muted").push_str("empty"),
+            _ if wanted.map_or_else(|| self.is_binary(), |it| it == Format::Hex) => {
+                out.run("").push_str(&hex(shown))
+            }
+            _ => out.push("", shown, &[]),
+        }
+        if self.length > Some(shown.len()) {
+            out.run("muted").push('…');
+        }
+    }
+
+    fn section(&self, title: &'static str, wanted: Option<Format>) -> Section {
+        let (format, mut body) = (self.format(wanted), Runs::default());
+        let Some(length) = self.length.filter(|length| *length > 0) else {
+            self.push_line(&mut body, wanted, 0);
+            return Section { title, note: String::new(), class: "text", body };
+        };
+        match format {
+            Format::Json => body.push_json(&self.bytes),
+            Format::Text => body.push("", &self.bytes, &['\n', '\t']),
+            Format::Hex => body.push_hex(&self.bytes),
+        }
+        let mut note = format!("{}, {}", text::size(length as u64), format.name());
+        if wanted.is_some_and(|wanted| wanted != format) {
+            note += " (not valid JSON)";
+        }
+        if self.is_truncated() {
+            _ = write!(note, ", truncated to the first {}", text::size(self.bytes.len() as u64));
+        }
+        Section { title, note, class: if format == Format::Hex { "hex" } else { "text" }, body }
+    }
+}
+
+struct Section {
+    title: &'static str,
+    note: String,
+    class: &'static str,
+    body: Runs,
+}
+
+/// As much of a record as a page shows.
+#[derive(Template)]
+#[template(path = "record.html")]
+pub(super) struct RecordView {
+    partition: TopicPartition,
+    offset: Offset,
+    timestamp: Ms,
+    key: Excerpt,
+    value: Excerpt,
+    headers: Vec<[Excerpt; 2]>,
+    header_count: usize,
+    format: Option<Format>,
+    /// True in a list, where a record is one line until it is opened.
+    is_listed: bool,
+}
+
+impl askama::filters::HtmlSafe for RecordView {}
+
+impl RecordView {
+    pub(super) fn new(
+        partition: &TopicPartition,
+        record: &StoredRecord<'_>,
+        format: Option<Format>,
+        is_listed: bool,
+    ) -> RecordView {
+        let (bytes_max, headers_max) = if is_listed { (4 << 10, 20) } else { (256 << 10, 200) };
+        let header = |(key, value)| [Some(key), value].map(|bytes| Excerpt::new(bytes, bytes_max / 32));
+        RecordView {
+            partition: partition.clone(),
+            offset: record.offset,
+            timestamp: record.timestamp,
+            key: Excerpt::new(record.key, bytes_max / 4),
+            value: Excerpt::new(record.value, bytes_max),
+            headers: record.headers.take(headers_max).map(header).collect(),
+            header_count: record.headers.len(),
+            format,
+            is_listed,
+        }
+    }
+
+    pub(super) fn time(&self) -> String {
+        text::time(self.timestamp)
+    }
+
+    fn url(&self, path: &'static str) -> Url {
+        Url::topic(path, &self.partition.topic)
+            .with("partition", &self.partition.partition.to_string())
+            .with("offset", &self.offset.to_string())
+    }
+
+    fn summary(&self) -> [Runs; 2] {
+        [&self.key, &self.value].map(|excerpt| {
+            let mut line = Runs::default();
+            excerpt.push_line(&mut line, self.format, SUMMARY_BYTES);
+            line
+        })
+    }
+
+    fn sections(&self) -> Vec<Section> {
+        // A key is rarely JSON, so asking for JSON leaves its format open.
+        let key_format = self.format.filter(|format| *format != Format::Json);
+        let mut sections =
+            vec![self.key.section("Key", key_format), self.value.section("Value", self.format)];
+        if self.header_count > 0 {
+            let mut body = Runs::default();
+            for [key, value] in &self.headers {
+                body.push("json-key", &key.bytes, &[]);
+                body.run("").push_str(if key.is_truncated() { "…: " } else { ": " });
+                value.push_line(&mut body, key_format, usize::MAX);
+                body.run("").push('\n');
+            }
+            let note = match self.headers.len() {
+                shown if shown < self.header_count => format!("the first {shown} of {}", self.header_count),
+                _ => String::new(),
+            };
+            sections.push(Section { title: "Headers", note, class: "text", body });
+        }
+        sections
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown(bytes: &[u8], bytes_max: usize, wanted: Option<Format>) -> (String, String) {
+        let section = Excerpt::new(Some(bytes), bytes_max).section("", wanted);
+        (section.body.runs.into_iter().map(|(_, text)| text).collect(), section.note)
+    }
+
+    #[test]
+    fn json_is_indented_without_changing_its_tokens() {
+        let (text, _) = shown(br#"{"z":12345678901234567890123.10, "a":[{},"x\\\",:"],"z":[]}"#, 100, None);
+        let lines =
+            ["{", r#"  "z": 12345678901234567890123.10,"#, r#"  "a": ["#, "    {},", r#"    "x\\\",:""#];
+        assert_eq!(text, lines.join("\n") + "\n  ],\n  \"z\": []\n}");
+    }
+
+    #[test]
+    fn a_truncated_value_keeps_its_format_and_whole_characters() {
+        let (text, note) = shown("{\"a\":\"€€€\"}".as_bytes(), 10, None);
+        assert_eq!((&*text, &*note), ("{\n  \"a\": \"€", "17 B, JSON, truncated to the first 9 B"));
+    }
+
+    #[test]
+    fn other_bytes_are_shown_as_hex_or_with_escapes() {
+        assert!(shown(b"\xff\0A", 100, None).0.starts_with("000000  ff 00 41  "));
+        let (text, note) = shown(b"\xff\x1b\xe2\x80\xae<b>", 100, Some(Format::Json));
+        assert_eq!((&*text, &*note), (r"\xff\u{1b}\u{202e}<b>", "8 B, text (not valid JSON)"));
+    }
+}
