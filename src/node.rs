@@ -216,9 +216,12 @@ impl Node {
         security::follow_key_stores(env, &security, &changes);
         let limits = dynamic_config::connection_limits(env, changes, &config).await;
         let mut reception = Reception::new(env, &broker, Arc::clone(&security), limits);
-        if let Some(monitor) = &monitoring.0 {
+        if let Some(monitor) = &monitoring.monitor {
             monitor.attach(env, &broker);
             reception.stats = Some(Arc::clone(&monitor.requests));
+        }
+        if let Some(console) = &monitoring.console {
+            console.attach(reception.console_backend(&to_brokers));
         }
         reception.open_vital(to_controller);
         voter_life::begin(&vital, setup, &quorum)?;
@@ -295,6 +298,11 @@ impl Node {
     /// Where clients reach it, with the ports that were really bound.
     pub fn endpoints(&self) -> &[Endpoint] {
         &self.endpoints
+    }
+
+    /// The address of the web console, if the node serves it.
+    pub(crate) fn console_url(&self) -> Option<&str> {
+        self.monitoring.console.as_deref().map(crate::http::Console::url)
     }
 
     /// The metadata as far as this node knows it.

@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use self::secure::Credentials;
+use super::start::CONSOLE_LINE;
 use super::{CliError, overrides, say};
 use crate::config::Props;
 use crate::config::directories::{DirectoryError, MetaProperties};
@@ -262,7 +263,7 @@ async fn supervise(
         });
     }
     drop(lines);
-    let mut serving = 0;
+    let (mut serving, mut console) = (0, None);
     loop {
         tokio::select! {
             biased;
@@ -272,11 +273,16 @@ async fn supervise(
             line = printed.recv() => {
                 let Some((id, line)) = line else { return Ok(ExitCode::SUCCESS) };
                 say(&format!("[{id}] {line}"));
+                if let Some(at) = line.find(CONSOLE_LINE).filter(|_| id == 1) {
+                    // In the JSON log format, a quote follows the address.
+                    console = line[at..].split('"').next().map(str::to_owned);
+                }
                 serving += usize::from(line.contains(READY_LINE));
                 if serving == members.len() && line.contains(READY_LINE) {
                     if args.secure {
                         say(&Credentials::in_dir(&args.data_dir).instructions(members));
                     }
+                    console.iter().for_each(|line| say(line));
                     say(&format!("The cluster serves: --bootstrap-server {}", bootstrap_servers(members)));
                 }
             }

@@ -30,6 +30,8 @@ use crate::quorum::METADATA_LOG_DIR;
 use crate::storage::dir::LOCK_FILE;
 use crate::types::{Ms, uuid_to_base64};
 
+/// The line with the address of the console begins with this.
+pub(super) const CONSOLE_LINE: &str = "The console is at ";
 /// How long calls that block may go on after the node has stopped.
 const STOP_PATIENCE: Duration = Duration::from_secs(2);
 /// Port of the node without configuration.
@@ -156,6 +158,9 @@ async fn serve(env: &Env, setup: &Setup, announcement: &Announcement) -> Result<
         // The banner could not know it yet.
         let addresses: Vec<String> = node.endpoints().iter().map(ToString::to_string).collect();
         tracing::info!("Advertised listeners: {}", addresses.join(", "));
+    }
+    if let Some(url) = node.console_url() {
+        tracing::info!("{CONSOLE_LINE}{url}");
     }
     crate::env::process::release_startup_pages();
     tracing::info!("{READY_LINE}");

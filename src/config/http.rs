@@ -1,7 +1,9 @@
 //! The settings of the HTTP listener.
 
+use std::time::Duration;
+
 use super::endpoint::{SecurityProtocol, split_host_port};
-use super::property::one_line;
+use super::property::{one_line, split_list};
 use super::{ConfigError, Layers};
 
 pub(crate) struct HttpSettings {
@@ -11,6 +13,46 @@ pub(crate) struct HttpSettings {
     /// `http.listener.fallback`.
     pub(crate) may_move: bool,
     pub(crate) protocol: SecurityProtocol,
+    /// `None` if the console is disabled.
+    pub(crate) console: Option<ConsoleSettings>,
+}
+
+/// The `http.console.*` settings.
+#[derive(Clone)]
+pub(crate) struct ConsoleSettings {
+    pub(crate) allows_remote: bool,
+    pub(crate) allows_plaintext_login: bool,
+    /// Names and `*.domain` patterns.
+    pub(crate) allowed_hosts: Vec<String>,
+    pub(crate) session_idle: Duration,
+    pub(crate) session_max: Duration,
+}
+
+impl ConsoleSettings {
+    fn read(layers: &Layers) -> Result<ConsoleSettings, ConfigError> {
+        const HOSTS_KEY: &str = "http.console.allowed.hosts";
+        let mut allowed_hosts = split_list(layers.file_value(HOSTS_KEY).unwrap_or_default());
+        allowed_hosts.retain(|host| !host.is_empty());
+        let is_valid = |host: &&String| {
+            let name = host.strip_prefix("*.").unwrap_or(host);
+            !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
+        };
+        if let Some(host) = allowed_hosts.iter().find(|host| !is_valid(host)) {
+            return Err(ConfigError::Conflict(format!(
+                "Invalid value {} for configuration {HOSTS_KEY}: use host names without a scheme or port, such as \
+                 kafka.example.com or *.example.com",
+                one_line(host)
+            )));
+        }
+        let duration = |key| Duration::from_millis(layers.number(key).unsigned_abs());
+        Ok(ConsoleSettings {
+            allows_remote: layers.boolean("http.console.allow.remote"),
+            allows_plaintext_login: layers.boolean("http.console.allow.plaintext.login"),
+            allowed_hosts,
+            session_idle: duration("http.console.session.idle.ms"),
+            session_max: duration("http.console.session.max.ms"),
+        })
+    }
 }
 
 impl HttpSettings {
@@ -34,6 +76,10 @@ impl HttpSettings {
             port,
             may_move,
             protocol: protocol.unwrap_or(SecurityProtocol::Plaintext),
+            console: layers
+                .boolean("http.console.enable")
+                .then(|| ConsoleSettings::read(layers))
+                .transpose()?,
         }))
     }
 

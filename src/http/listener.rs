@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Body;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use tokio::task::JoinHandle;
@@ -16,6 +17,7 @@ use tower_service::Service as _;
 
 use super::LISTENER_NAME;
 use super::access::Client;
+use super::console::Console;
 use crate::env::http_io::{HttpIo, HttpTimer};
 use crate::env::{Conn, Env, Listener};
 use crate::monitoring::Monitor;
@@ -51,9 +53,9 @@ impl HttpListener {
     }
 
     /// Serves requests until the node's tasks end.
-    pub(crate) fn start(self, env: &Env, monitor: &Arc<Monitor>) {
+    pub(crate) fn start(self, env: &Env, monitor: &Arc<Monitor>, console: Option<Arc<Console>>) {
         let tls = monitor.security.listeners.get(LISTENER_NAME).and_then(|listener| listener.tls.clone());
-        let (router, tasks) = (super::routes::router(env, monitor), env.tasks.clone());
+        let (router, tasks) = (super::routes::router(env, monitor, console.is_some()), env.tasks.clone());
         env.tasks.spawn("HTTP listener", async move {
             let mut connections = VecDeque::<JoinHandle<()>>::new();
             loop {
@@ -68,7 +70,7 @@ impl HttpListener {
                 {
                     oldest.abort();
                 }
-                let serving = serve(conn, tls.clone(), router.clone());
+                let serving = serve(conn, tls.clone(), router.clone(), console.clone());
                 connections.push_back(tasks.spawn("HTTP connection", async move {
                     if let Err(error) = serving.await {
                         tracing::debug!("An HTTP connection failed: {error}");
@@ -79,15 +81,27 @@ impl HttpListener {
     }
 }
 
-async fn serve(conn: Box<dyn Conn>, tls: Option<Arc<TlsContext>>, router: Router) -> io::Result<()> {
+async fn serve(
+    conn: Box<dyn Conn>,
+    tls: Option<Arc<TlsContext>>,
+    router: Router,
+    console: Option<Arc<Console>>,
+) -> io::Result<()> {
     let peer = conn.peer_addr()?;
     let (conn, certificate) = match tls {
         Some(tls) => timeout(HEAD_TIMEOUT, tls.accept(conn)).await??,
         None => (conn, None),
     };
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
-        request.extensions_mut().insert(Client { peer, certificate: certificate.clone() });
-        router.clone().call(request)
+        let client = Client { peer, certificate: certificate.clone() };
+        let (mut router, console) = (router.clone(), console.clone());
+        async move {
+            if let Some(console) = console.filter(|_| Console::owns(request.uri().path())) {
+                return Ok(Box::pin(console.serve(&client, request.map(Body::new))).await);
+            }
+            request.extensions_mut().insert(client);
+            router.call(request).await
+        }
     });
     let mut builder = http1::Builder::new();
     // Health checks that use nc close their sending side after the request.

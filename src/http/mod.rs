@@ -1,12 +1,14 @@
-//! The HTTP listener of a node, with `/metrics` and the health checks.
+//! The HTTP listener of a node, with the console, `/metrics` and the health checks.
 //!
 //! [`listener`] accepts connections and bounds them, [`access`] authenticates and authorizes requests with the node's own mechanisms and
-//! ACLs, and [`routes`] serves them.
+//! ACLs, and [`routes`] serves them. The [`console`] has its own login and guards.
 
 mod access;
+mod console;
 mod listener;
 mod routes;
 
+pub(crate) use console::{Backend, Console};
 pub(crate) use listener::HttpListener;
 
 /// The name under which the listener has its settings, as in `listener.name.http.ssl.client.auth`. Kafka listeners have upper-case names.

@@ -7,7 +7,7 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{from_fn_with_state, map_response};
-use axum::response::{IntoResponse as _, Response};
+use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::get;
 use bytes::Bytes;
 use serde_json::json;
@@ -15,6 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::access::{Access, require_describe_cluster};
+use super::console;
 use crate::env::Env;
 use crate::monitoring::health::{Reason, Verdict};
 use crate::monitoring::{Encoding, Monitor};
@@ -33,7 +34,7 @@ struct Shared {
     scrape_turn: Arc<Semaphore>,
 }
 
-pub(super) fn router(env: &Env, monitor: &Arc<Monitor>) -> Router {
+pub(super) fn router(env: &Env, monitor: &Arc<Monitor>, has_console: bool) -> Router {
     let access = Access::new(Arc::clone(&monitor.security), env.seeds.clone());
     let (unsent_bytes, scrape_turn) =
         (Arc::new(Semaphore::new(UNSENT_BYTES_MAX)), Arc::new(Semaphore::new(1)));
@@ -51,10 +52,18 @@ pub(super) fn router(env: &Env, monitor: &Arc<Monitor>) -> Router {
         // Probes carry no credentials, and these routes reveal only the state of the process.
         .route("/health/live", get(async || health(&Verdict::default())))
         .route("/health/ready", get(async |State(it): State<Shared>| health(&it.monitor.readiness())))
-        .route("/", get(async || INDEX))
+        .route("/", get(move |headers: HeaderMap| async move { index(&headers, has_console) }))
         .fallback(async || (StatusCode::NOT_FOUND, format!("Not found. The routes are:\n{INDEX}")))
         .layer(map_response(add_common_headers))
         .with_state(Shared { monitor: Arc::clone(monitor), unsent_bytes, scrape_turn })
+}
+
+fn index(headers: &HeaderMap, has_console: bool) -> Response {
+    if has_console && console::wants_page(headers) {
+        Redirect::to(console::HOME).into_response()
+    } else {
+        INDEX.into_response()
+    }
 }
 
 async fn add_common_headers(mut response: Response) -> Response {

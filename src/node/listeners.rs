@@ -170,6 +170,15 @@ impl Reception {
         }
     }
 
+    /// What the console needs to send requests to this node, and through `to_brokers` to the others.
+    pub(super) fn console_backend(&self, to_brokers: &Env) -> crate::http::Backend {
+        crate::http::Backend {
+            broker: Arc::clone(&self.broker),
+            connections: Arc::new(self.settings.clone()),
+            to_brokers: Arc::clone(&to_brokers.net),
+        }
+    }
+
     /// Takes in no connection and no request any more.
     pub(super) fn close(&self) {
         self.settings.stopping.give();

@@ -6,13 +6,16 @@ use super::NodeError;
 use crate::config::Setup;
 use crate::config::http::HttpSettings;
 use crate::env::Env;
-use crate::http::HttpListener;
+use crate::http::{Console, HttpListener};
 use crate::monitoring::{Monitor, NodeState};
 use crate::security::NodeSecurity;
 
-/// The metrics and health checks of a node. It does nothing on a node without an HTTP listener.
+/// The console, metrics and health checks of a node. It does nothing on a node without an HTTP listener.
 #[derive(Default)]
-pub(super) struct Monitoring(pub(super) Option<Arc<Monitor>>);
+pub(super) struct Monitoring {
+    pub(super) monitor: Option<Arc<Monitor>>,
+    pub(super) console: Option<Arc<Console>>,
+}
 
 impl Monitoring {
     pub(super) async fn start(
@@ -38,12 +41,13 @@ impl Monitoring {
             listener.address
         );
         let monitor = Monitor::new(env, Arc::clone(security));
-        listener.start(env, &monitor);
-        Ok(Monitoring(Some(monitor)))
+        let console = Console::new(env, &setup.config, &settings, listener.address, &monitor);
+        listener.start(env, &monitor, console.clone());
+        Ok(Monitoring { monitor: Some(monitor), console })
     }
 
     pub(super) fn set_state(&self, state: NodeState) {
-        self.0.iter().for_each(|monitor| monitor.set_state(state));
+        self.monitor.iter().for_each(|monitor| monitor.set_state(state));
     }
 }
 

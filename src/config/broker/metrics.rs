@@ -21,7 +21,19 @@ properties! {
     "controller.quota.window.num", Int, Is("11"), AtLeast(1), ReadOnly;
     /// Length of such a window.
     "controller.quota.window.size.seconds", Int, Is("1"), AtLeast(1), ReadOnly;
-    /// HOST:PORT for `/metrics` and the health checks. Empty for no HTTP listener.
+    /// Whether the console takes credentials over HTTP without TLS from other machines, as behind a proxy that terminates TLS.
+    "http.console.allow.plaintext.login", Boolean, Is("false"), Any, ReadOnly;
+    /// Whether the console of a cluster without authentication serves other machines. Whoever reaches it can change everything.
+    "http.console.allow.remote", Boolean, Is("false"), Any, ReadOnly;
+    /// Host names under which browsers may open the console, besides localhost, IP addresses and the node's advertised hosts. `*.example.com` matches subdomains.
+    "http.console.allowed.hosts", List, Is(""), Any, ReadOnly;
+    /// Whether the HTTP listener serves the web console at `/console`.
+    "http.console.enable", Boolean, Is("true"), Any, ReadOnly;
+    /// How long a console session lasts without a request.
+    "http.console.session.idle.ms", Long, Is("1800000"), AtLeast(1000), ReadOnly;
+    /// How long a console session lasts after its login.
+    "http.console.session.max.ms", Long, Is("43200000"), AtLeast(1000), ReadOnly;
+    /// HOST:PORT for the console, `/metrics` and the health checks. Empty for no HTTP listener.
     "http.listener", String, Is(""), Any, ReadOnly;
     /// Whether the HTTP listener takes a free port if its own is in use, instead of failing the start.
     "http.listener.fallback", Boolean, Is("false"), Any, ReadOnly;

@@ -1,0 +1,128 @@
+//! The web console, under `/console`.
+//!
+//! The console has no rights of its own. Every page sends ordinary requests in the name of its user ([`dialer`]), so the brokers apply
+//! their ACLs, quotas and audit log. [`gate`] takes each HTTP request through the [`guards`] and the [`login`] to the [`pages`].
+//! Nothing runs until a browser asks for a page, and the last task ends when the [`clients`] have been idle for a while.
+
+mod clients;
+mod context;
+mod cookies;
+mod dialer;
+mod forms;
+mod gate;
+mod guards;
+mod login;
+mod login_limit;
+mod login_methods;
+mod pages;
+mod sessions;
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+
+use tokio::sync::Semaphore;
+
+use self::clients::ClientPool;
+use self::context::ConsoleSession;
+use self::cookies::Cookies;
+use self::forms::FormFields;
+use self::gate::Routers;
+pub(super) use self::guards::wants_page;
+use self::login::LoginView;
+use self::login_limit::LoginLimit;
+use self::sessions::Sessions;
+use crate::admin::Address;
+use crate::api::Broker;
+use crate::config::BrokerConfig;
+use crate::config::http::{ConsoleSettings, HttpSettings};
+use crate::env::{Env, Net};
+use crate::monitoring::Monitor;
+use crate::server::ConnectionSettings;
+
+/// The path of the first page. All other paths of the console are below it.
+pub(super) const HOME: &str = "/console";
+/// The page requests that a node serves at once. Each may hold a thread, a form and a response.
+const REQUESTS_MAX: usize = 32;
+
+/// The parts of a node that exist only once its logs are open.
+pub(crate) struct Backend {
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) connections: Arc<ConnectionSettings>,
+    /// Connects to inter-broker listeners with the node's credentials.
+    pub(crate) to_brokers: Arc<dyn Net>,
+}
+
+/// The console of one node.
+pub(crate) struct Console {
+    env: Env,
+    /// Its `allowed_hosts` include the node's own names.
+    settings: ConsoleSettings,
+    has_tls: bool,
+    url: String,
+    monitor: Arc<Monitor>,
+    backend: OnceLock<Arc<Backend>>,
+    routers: OnceLock<Routers>,
+    cookies: Cookies,
+    sessions: Sessions,
+    login_limit: LoginLimit,
+    clients: Arc<ClientPool>,
+    requests: Arc<Semaphore>,
+    /// The CSRF token while no login is required. Only a page of the console's own origin can read it.
+    open_csrf_token: OnceLock<String>,
+}
+
+impl Console {
+    /// Returns `None` if the console is disabled. `address` is the one that the HTTP listener has bound.
+    pub(crate) fn new(
+        env: &Env,
+        config: &BrokerConfig,
+        http: &HttpSettings,
+        address: SocketAddr,
+        monitor: &Arc<Monitor>,
+    ) -> Option<Arc<Console>> {
+        let mut settings = http.console.clone()?;
+        let advertised = config.advertised_listeners.iter().chain(&config.advertised_controller_listeners);
+        let advertised: Vec<String> = advertised.filter_map(|endpoint| endpoint.host.clone()).collect();
+        let has_tls = http.scheme() == "https";
+        let host = match address.ip() {
+            // A certificate is issued for the advertised name.
+            ip if ip.is_unspecified() => {
+                advertised.first().filter(|_| has_tls).map_or("localhost", String::as_str)
+            }
+            IpAddr::V4(Ipv4Addr::LOCALHOST) => "localhost",
+            _ => &http.host,
+        };
+        let url =
+            format!("{}://{}{HOME}", http.scheme(), Address { host: host.to_owned(), port: address.port() });
+        settings.allowed_hosts.extend(advertised.into_iter().chain([http.host.clone()]));
+        Some(Arc::new(Console {
+            env: env.clone(),
+            has_tls,
+            url,
+            monitor: Arc::clone(monitor),
+            backend: OnceLock::new(),
+            routers: OnceLock::new(),
+            cookies: Cookies::new(config.node_id, address.port(), has_tls),
+            sessions: Sessions::new(settings.session_idle, settings.session_max),
+            login_limit: LoginLimit::default(),
+            clients: Arc::default(),
+            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            open_csrf_token: OnceLock::new(),
+            settings,
+        }))
+    }
+
+    pub(crate) fn attach(&self, backend: Backend) {
+        self.backend.get_or_init(|| Arc::new(backend));
+    }
+
+    /// The address to open in a browser.
+    pub(crate) fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// True for the paths that the console serves.
+    pub(super) fn owns(path: &str) -> bool {
+        path.strip_prefix(HOME).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+}

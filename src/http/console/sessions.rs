@@ -1,0 +1,127 @@
+//! The sessions of logged-in users. They exist only in this node's memory, and expire when they are looked up, so no timer runs.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::cookies::new_token;
+use crate::env::Seeds;
+use crate::security::sasl::Login;
+use crate::types::Ms;
+
+const SESSIONS_MAX: usize = 1024;
+/// One user cannot evict the sessions of all others by logging in repeatedly.
+const SESSIONS_PER_USER_MAX: usize = 32;
+const REQUESTS_PER_SESSION_MAX: usize = 8;
+
+pub(super) struct Session {
+    pub(super) login: Login,
+    pub(super) csrf_token: String,
+    pub(super) requests: Arc<Semaphore>,
+    key: Key,
+    created: Instant,
+    last_used: Mutex<Instant>,
+}
+
+/// The hash of a session id, so that the time of a lookup reveals nothing about other ids.
+type Key = [u8; 32];
+
+fn key_of(id: &str) -> Key {
+    Sha256::digest(id).into()
+}
+
+pub(super) struct Sessions {
+    idle_max: Duration,
+    age_max: Duration,
+    by_key: Mutex<BTreeMap<Key, Arc<Session>>>,
+}
+
+impl Sessions {
+    pub(super) fn new(idle_max: Duration, age_max: Duration) -> Sessions {
+        Sessions { idle_max, age_max, by_key: Mutex::default() }
+    }
+
+    /// Returns the id of the new session. At a limit, it evicts the session that has been unused for longest.
+    pub(super) fn create(&self, seeds: &Seeds, login: Login, now: Ms) -> io::Result<String> {
+        let (id, csrf_token, created) = (new_token(seeds)?, new_token(seeds)?, Instant::now());
+        let mut sessions = self.by_key.lock();
+        sessions.retain(|_, session| self.is_valid(session, now));
+        let is_own = |session: &&Arc<Session>| session.login.principal == login.principal;
+        let has_most = sessions.values().filter(is_own).count() >= SESSIONS_PER_USER_MAX;
+        let candidates =
+            sessions.values().filter(|it| if has_most { is_own(it) } else { sessions.len() >= SESSIONS_MAX });
+        if let Some(evicted) = candidates.min_by_key(|it| *it.last_used.lock()).map(|it| it.key) {
+            sessions.remove(&evicted);
+        }
+        let (key, requests) = (key_of(&id), Arc::new(Semaphore::new(REQUESTS_PER_SESSION_MAX)));
+        sessions.insert(
+            key,
+            Arc::new(Session { login, csrf_token, requests, key, created, last_used: Mutex::new(created) }),
+        );
+        Ok(id)
+    }
+
+    /// Finds a valid session, and counts that as its use.
+    pub(super) fn find(&self, id: &str, now: Ms) -> Option<Arc<Session>> {
+        let session = Arc::clone(self.by_key.lock().get(&key_of(id))?);
+        if !self.is_valid(&session, now) {
+            self.end(&session);
+            return None;
+        }
+        *session.last_used.lock() = Instant::now();
+        Some(session)
+    }
+
+    pub(super) fn end(&self, session: &Session) {
+        self.by_key.lock().remove(&session.key);
+    }
+
+    fn is_valid(&self, session: &Session, now: Ms) -> bool {
+        session.created.elapsed() < self.age_max
+            && session.last_used.lock().elapsed() < self.idle_max
+            && session.login.is_valid(now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::security::Principal;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    fn log_in(sessions: &Sessions, user: &str) -> String {
+        sessions.create(&Seeds::os(), Login::of_certificate(Principal::user(user)), 0).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_session_ends_when_it_is_idle_or_old() {
+        let sessions = Sessions::new(2 * MINUTE, 5 * MINUTE);
+        let (idle, busy) = (log_in(&sessions, "alice"), log_in(&sessions, "alice"));
+        for minute in 1..=5 {
+            advance(MINUTE).await;
+            assert_eq!(sessions.find(&busy, 0).is_some(), minute < 5, "{minute}");
+            assert!(minute != 2 || sessions.find(&idle, 0).is_none());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn repeated_logins_evict_only_the_users_own_sessions_and_the_total_is_bounded() {
+        let sessions = Sessions::new(MINUTE, MINUTE);
+        let (alice, first) = (log_in(&sessions, "alice"), log_in(&sessions, "bob"));
+        advance(Duration::from_secs(1)).await;
+        (0..2 * SESSIONS_PER_USER_MAX).for_each(|_| drop(log_in(&sessions, "bob")));
+        assert_eq!(sessions.by_key.lock().len(), 1 + SESSIONS_PER_USER_MAX);
+        assert!(sessions.find(&alice, 0).is_some() && sessions.find(&first, 0).is_none());
+        (0..SESSIONS_MAX).for_each(|user| drop(log_in(&sessions, &user.to_string())));
+        assert_eq!(sessions.by_key.lock().len(), SESSIONS_MAX);
+    }
+}
