@@ -1,14 +1,17 @@
 //! Lists, describes and deletes classic, consumer, share and streams groups.
 
+use std::collections::BTreeSet;
+
 use bytes::{Buf as _, Bytes};
 
+use super::group_control::Member;
 use super::items::{Partition, has_code, only};
 use super::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
 use crate::schema::api::{
     ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest,
     ShareGroupDescribeRequest, StreamsGroupDescribeRequest,
 };
-use crate::schema::consumer_protocol::ConsumerProtocolAssignment;
+use crate::schema::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use crate::schema::text;
 use crate::types::{ErrorCode, NodeId};
 
@@ -49,6 +52,10 @@ pub(crate) struct Group {
     pub(crate) assignor: String,
     pub(crate) coordinator: NodeId,
     pub(crate) members: Vec<GroupMember>,
+    /// Such as `consumer` or `connect`. Only a classic group that has had members has one.
+    pub(crate) protocol_type: String,
+    /// The topics that members name. A classic group reports them only while it is stable.
+    pub(crate) subscribed_topics: BTreeSet<String>,
 }
 
 pub(crate) struct GroupMember {
@@ -60,6 +67,10 @@ pub(crate) struct GroupMember {
 }
 
 impl GroupMember {
+    pub(crate) fn identity(&self) -> Member {
+        Member { id: self.id.clone(), client_id: self.client_id.clone(), host: self.host.clone() }
+    }
+
     fn new(
         id: &str,
         instance_id: Option<&str>,
@@ -142,7 +153,13 @@ async fn load(client: &AdminClient, group: &mut Group) -> Result<(), AdminError>
                 return Err(ErrorCode::GroupIdNotFound.into());
             }
             (group.state, group.assignor) = (found.group_state.to_string(), found.protocol_data.to_string());
+            group.protocol_type = found.protocol_type.to_string();
             for it in found.members {
+                if group.protocol_type == "consumer" {
+                    group
+                        .subscribed_topics
+                        .extend(classic_subscription(it.member_metadata).unwrap_or_default());
+                }
                 let assignment = (found.protocol_type.as_str() == "consumer")
                     .then(|| classic_assignment(it.member_assignment))
                     .flatten();
@@ -165,6 +182,7 @@ async fn load(client: &AdminClient, group: &mut Group) -> Result<(), AdminError>
             KafkaError::check(found.error_code, found.error_message.as_deref())?;
             (group.state, group.assignor) = (found.group_state.to_string(), found.assignor_name.to_string());
             for it in found.members {
+                group.subscribed_topics.extend(it.subscribed_topic_names.iter().map(|it| it.to_string()));
                 let assignment = it
                     .assignment
                     .topic_partitions
@@ -189,6 +207,7 @@ async fn load(client: &AdminClient, group: &mut Group) -> Result<(), AdminError>
             KafkaError::check(found.error_code, found.error_message.as_deref())?;
             (group.state, group.assignor) = (found.group_state.to_string(), found.assignor_name.to_string());
             for it in found.members {
+                group.subscribed_topics.extend(it.subscribed_topic_names.iter().map(|it| it.to_string()));
                 let assignment = it
                     .assignment
                     .topic_partitions
@@ -214,6 +233,9 @@ async fn load(client: &AdminClient, group: &mut Group) -> Result<(), AdminError>
             (group.state, group.assignor) =
                 (found.group_state.to_string(), found.assignor_name.unwrap_or_default().to_string());
             let subtopologies = found.topology.and_then(|it| it.subtopologies).unwrap_or_default();
+            group
+                .subscribed_topics
+                .extend(subtopologies.iter().flat_map(|it| &it.source_topics).map(|it| it.to_string()));
             for it in found.members {
                 // An active task consumes the partition with its number from each source topic of its subtopology.
                 let mut assignment = Vec::new();
@@ -239,6 +261,12 @@ async fn load(client: &AdminClient, group: &mut Group) -> Result<(), AdminError>
         }
     }
     Ok(())
+}
+
+/// Every version of the subscription begins with the fields of version 0.
+fn classic_subscription(mut bytes: Bytes) -> Option<Vec<String>> {
+    bytes.try_get_i16().ok()?;
+    Some(ConsumerProtocolSubscription::decode(&mut bytes, 0).ok()?.topics)
 }
 
 /// Every version of the assignment begins with the fields of version 0.

@@ -1,1 +1,136 @@
-//! Why a group rebalanced, and why it is not advancing.
+//! Explains why a group rebalanced, and why it does not advance.
+
+mod membership;
+mod partitions;
+mod progress;
+mod rebalances;
+
+use std::collections::BTreeSet;
+
+use super::text::last_argument;
+use super::{Explanation, Finding, Severity};
+use crate::admin::group_control::{self, GroupActivity};
+use crate::admin::groups::{self, Group};
+use crate::admin::items::has_code;
+use crate::admin::{AdminClient, AdminError};
+use crate::telemetry::text::counted;
+use crate::types::{ErrorCode, Ms};
+
+/// A longer list ends with a count.
+const EVIDENCE_MAX: usize = 10;
+/// A delay counts as a stall after three intervals of the default auto-commit.
+const STALL_MS: Ms = 15_000;
+
+/// What is known about the group.
+struct Facts {
+    group: Group,
+    /// `None` if the coordinator is Apache Kafka or an older release.
+    activity: Option<GroupActivity>,
+    now_ms: Ms,
+}
+
+impl Facts {
+    /// The group as the last argument of a command.
+    fn argument(&self) -> String {
+        last_argument(&self.group.id)
+    }
+
+    fn age(&self, time_ms: Ms) -> Ms {
+        self.now_ms.saturating_sub(time_ms).max(0)
+    }
+
+    fn is_held(&self) -> bool {
+        self.activity.as_ref().is_some_and(|it| it.control.is_some())
+    }
+}
+
+/// Like [`Finding::new`], with a bound on the evidence: a group may have thousands of partitions.
+fn finding(
+    code: &'static str,
+    severity: Severity,
+    cause: impl Into<String>,
+    mut evidence: Vec<String>,
+    next_step: impl Into<String>,
+) -> Finding {
+    if evidence.len() > EVIDENCE_MAX {
+        let more = evidence.len() - EVIDENCE_MAX;
+        evidence.truncate(EVIDENCE_MAX);
+        evidence.push(format!("{more} more"));
+    }
+    Finding::new(code, severity, cause, evidence, next_step)
+}
+
+/// A group that lags is watched for a few seconds, to see whether its offsets move.
+pub(crate) async fn explain_group(client: &AdminClient, group: &str) -> Result<Explanation, AdminError> {
+    let subject = format!("Group {group}");
+    let described = groups::describe(client, group).await;
+    if has_code(&described, ErrorCode::GroupIdNotFound) {
+        return Ok(Explanation { subject, findings: vec![not_found()] });
+    }
+    let (described, activity) = (described?, group_control::activity(client, group).await?);
+    let now_ms = activity.as_ref().map_or_else(|| client.now(), |it| it.now_ms);
+    let facts = Facts { group: described, activity, now_ms };
+
+    let offsets = partitions::load(client, &facts).await?;
+    let mut findings = membership::findings(&facts, &offsets);
+    findings.extend(partitions::findings(&facts, &offsets));
+    findings.extend(progress::findings(client, &facts, &offsets).await?);
+    findings.extend(rebalances::findings(&facts));
+    if findings.iter().all(|it| it.severity == Severity::Info) {
+        findings.insert(0, no_problem(&facts, &offsets));
+    }
+    if facts.activity.is_none() {
+        findings.push(limited_evidence(&facts));
+    }
+    Ok(Explanation::new(subject, findings))
+}
+
+fn not_found() -> Finding {
+    finding(
+        "GROUP_NOT_FOUND",
+        Severity::Problem,
+        "The group does not exist.",
+        vec!["Its coordinator has no members and no offsets for it.".to_owned()],
+        "Compare the consumers' group.id with `ottla groups list`. An empty group is deleted when its offsets expire \
+         (offsets.retention.minutes).",
+    )
+}
+
+fn no_problem(facts: &Facts, offsets: &partitions::GroupOffsets) -> Finding {
+    let group = &facts.group;
+    let topics: BTreeSet<_> = offsets.partitions.keys().map(|it| &it.0).collect();
+    let evidence = vec![
+        format!(
+            "The {} group is {} with {}.",
+            group.group_type.name(),
+            group.state,
+            counted(group.members.len(), "member")
+        ),
+        format!(
+            "Its lag is {} in {} of {}.",
+            offsets.total_lag(),
+            counted(offsets.partitions.len(), "partition"),
+            counted(topics.len(), "topic")
+        ),
+    ];
+    finding(
+        "NO_PROBLEM_FOUND",
+        Severity::Info,
+        "Nothing keeps the group from advancing.",
+        evidence,
+        "No action is needed.",
+    )
+}
+
+fn limited_evidence(facts: &Facts) -> Finding {
+    finding(
+        "LIMITED_EVIDENCE",
+        Severity::Info,
+        "The causes of rebalances, commit times and rejected commits are unknown.",
+        vec![format!(
+            "Broker {}, the coordinator, is Apache Kafka or an older ottla release, so only the public protocol was used.",
+            facts.group.coordinator
+        )],
+        "Search that broker's log for the group's name.",
+    )
+}

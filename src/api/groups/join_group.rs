@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::access::check_group;
-use super::{ask_and_wait, invalid_group, kept, kept_option, mismatched, text, text_option};
+use super::{ask_and_wait, invalid_group, kept, kept_option, mismatched, reason_of, text, text_option};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::{Join, Joined, Protocol};
 use crate::coordinator::group::{Command, Reply};
@@ -62,9 +62,10 @@ impl Api for JoinGroup {
             requires_known_member_id: cx.version >= REQUIRES_MEMBER_ID_FROM,
             can_skip_assignment: cx.version >= SKIP_ASSIGNMENT_FROM,
         });
+        let reason = reason_of(request.reason.as_ref());
         // Its memory is not kept while others are waited for.
         drop(request);
-        match ask_and_wait(cx, &group, command).await {
+        match ask_and_wait(cx, &group, command, reason).await {
             Ok(Reply::Join(joined)) => answer(cx, joined),
             Ok(other) => answer(cx, Joined::error(mismatched(&other), member)),
             Err(refused) => answer(cx, Joined::error(refused.error_code(), member)),

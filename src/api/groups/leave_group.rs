@@ -1,7 +1,7 @@
 //! LeaveGroup: members leave, or an administrator has them leave.
 
 use super::access::check_group;
-use super::{ask, invalid_group, kept, kept_option, mismatched, text, text_option};
+use super::{ask_with, invalid_group, kept, kept_option, mismatched, reason_of, text, text_option};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::{Leave, Left};
 use crate::coordinator::group::{Command, Reply};
@@ -37,7 +37,8 @@ impl Api for LeaveGroup {
             }
         };
         let command = Command::Leave(Leave { group: kept(&request.group_id), members });
-        match ask(cx, &request.group_id, command).await {
+        let reason = request.members.iter().find_map(|member| reason_of(member.reason.as_ref()));
+        match ask_with(cx, &request.group_id, command, None, reason).await {
             Ok(Reply::Leave(left)) if cx.version < BATCHED_FROM => {
                 failed(left.first().map_or(ErrorCode::UnknownServerError, |left| left.error))
             }

@@ -48,6 +48,8 @@ pub use sync_group::SyncGroup;
 pub use unmade_topics::UnmadeTopics;
 
 use crate::api::RequestContext;
+use crate::coordinator::group::consumer::access::TopicAccess;
+use crate::coordinator::group::shard::Soft;
 use crate::coordinator::group::state::GroupId;
 use crate::coordinator::group::{Command, Reply};
 use crate::coordinator::routing::{self, CONSUMER_OFFSETS};
@@ -69,16 +71,46 @@ pub(super) async fn ask(cx: &RequestContext, group: &str, command: Command) -> R
 
 /// Like [`ask`], for commands that may start the resolution of regular expressions: the shard also gets the client's access to topics.
 async fn ask_as_member(cx: &RequestContext, group: &str, command: Command) -> Result<Reply, Refused> {
-    let Some(access) = access::topic_access(cx) else { return ask(cx, group, command).await };
-    let partition = partition_of(cx, group)?;
-    cx.broker.groups.request_prepared(partition, command, Box::new(|soft| soft.set_sender(access))).await
+    ask_with(cx, group, command, access::topic_access(cx), None).await
+}
+
+/// Like [`ask`], with what the command has no field for: the client's access to topics, and its reason to join or leave (KIP-800).
+async fn ask_with(
+    cx: &RequestContext,
+    group: &str,
+    command: Command,
+    access: Option<TopicAccess>,
+    reason: Option<Arc<str>>,
+) -> Result<Reply, Refused> {
+    if access.is_none() && reason.is_none() {
+        return ask(cx, group, command).await;
+    }
+    let prepare = Box::new(move |soft: &mut Soft| {
+        if let Some(access) = access {
+            soft.set_sender(access);
+        }
+        if let Some(reason) = reason {
+            soft.set_reason(reason);
+        }
+    });
+    cx.broker.groups.request_prepared(partition_of(cx, group)?, command, prepare).await
+}
+
+/// The reason in a JoinGroup or LeaveGroup request, if it has one.
+fn reason_of(reason: Option<&StrBytes>) -> Option<Arc<str>> {
+    reason.filter(|reason| !reason.is_empty()).map(kept)
 }
 
 /// The same for who may have to wait for other members: for no longer than this node goes on.
-async fn ask_and_wait(cx: &RequestContext, group: &str, command: Command) -> Result<Reply, Refused> {
+async fn ask_and_wait(
+    cx: &RequestContext,
+    group: &str,
+    command: Command,
+    reason: Option<Arc<str>>,
+) -> Result<Reply, Refused> {
     tokio::select! {
         biased;
-        reply = ask_as_member(cx, group, command) => reply,
+        reply = ask_with(cx, group, command, access::topic_access(cx), reason) => reply,
         () = cx.connection.fetch_waiter.ended() => Err(Refused::NotCoordinator),
     }
 }

@@ -52,7 +52,7 @@ impl Api for SyncGroup {
         });
         // Its memory is not kept while the leader is waited for.
         drop(request);
-        match ask_and_wait(cx, &group, command).await {
+        match ask_and_wait(cx, &group, command, None).await {
             Ok(Reply::Sync(synced)) => answer(synced),
             Ok(other) => answer(Synced::error(mismatched(&other))),
             // The round that the member has joined is lost, and it has to join again. Java's consumers do not expect to hear of a load

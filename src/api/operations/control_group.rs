@@ -1,8 +1,24 @@
-//! ControlGroup: a private RPC.
+//! ControlGroup: one step of a pause, a resume or a live seek.
 
+use std::sync::Arc;
+
+use crate::api::groups::access::{check_group, topic_to_commit};
+use crate::api::groups::partition_of;
 use crate::api::{Api, On, RequestContext};
-use crate::schema::messages::control_group::{ControlGroupRequest, ControlGroupResponse};
+use crate::coordinator::group::command::{CommitPartition, CommitTopic, Refusal};
+use crate::coordinator::group::control::{self, ControlOutcome, ControlRequest};
+use crate::coordinator::runtime::Refused;
+use crate::metadata::MetadataImage;
+use crate::schema::messages::control_group::{
+    ControlAction, ControlGroupRequest, ControlGroupResponse, SeekPartition, SeekTopic,
+};
+use crate::security::acl::Operation;
+use crate::telemetry::text::shortened;
 use crate::types::ErrorCode;
+
+/// Bounds a principal in the control record, and a name in an error message.
+const NAME_BYTES_MAX: usize = 255;
+const MESSAGE_BYTES_MAX: usize = 1024;
 
 /// Key 10021.
 pub(crate) struct ControlGroup;
@@ -13,7 +29,59 @@ impl Api for ControlGroup {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const ON: On = On::Broker;
 
-    async fn handle(_cx: &RequestContext, _request: ControlGroupRequest) -> ControlGroupResponse {
-        ControlGroupResponse { error_code: ErrorCode::UnsupportedVersion.code() }
+    async fn handle(cx: &RequestContext, request: ControlGroupRequest) -> ControlGroupResponse {
+        match control(cx, request).await {
+            Ok(ControlOutcome { token, was_paused, owners }) => {
+                ControlGroupResponse { token, was_paused, owners, error_message: None, error_code: 0 }
+            }
+            Err(Refusal { error, message }) => ControlGroupResponse {
+                error_code: error.code(),
+                error_message: message.map(|it| shortened(&it, MESSAGE_BYTES_MAX).into_owned()),
+                ..Default::default()
+            },
+        }
     }
+}
+
+async fn control(cx: &RequestContext, request: ControlGroupRequest) -> Result<ControlOutcome, Refusal> {
+    check_group(cx, Operation::Read, &request.group_id)?;
+    let action = ControlAction::from_id(request.action).ok_or_else(|| {
+        Refusal::new(ErrorCode::InvalidRequest, format!("Unknown action {}", request.action))
+    })?;
+    let image = cx.broker.image();
+    let topics = request.topics.iter().map(|topic| commit_topic(cx, &image, topic));
+    let request = ControlRequest {
+        topics: topics.collect::<Result<_, _>>()?,
+        group: request.group_id.into(),
+        action,
+        token: request.token,
+        principal: shortened(cx.principal().text(), NAME_BYTES_MAX).into(),
+    };
+    let partition = partition_of(cx, &request.group).map_err(Refused::error_code)?;
+    let outcome =
+        cx.broker.groups.call(partition, |hard, soft, cx, out| control::handle(hard, soft, cx, request, out));
+    outcome.await.map_err(Refused::error_code)?
+}
+
+fn commit_topic(
+    cx: &RequestContext,
+    image: &MetadataImage,
+    topic: &SeekTopic,
+) -> Result<CommitTopic, Refusal> {
+    let name = shortened(&topic.name, NAME_BYTES_MAX);
+    let found = topic_to_commit(cx, image, None, &topic.name)
+        .map_err(|error| Refusal::new(error, format!("Cannot move the offsets of topic {name}")))?;
+    let partition = |&SeekPartition { index, offset }: &SeekPartition| match found.partition(index) {
+        None => Err(Refusal::new(
+            ErrorCode::UnknownTopicOrPartition,
+            format!("Topic {name} has no partition {index}"),
+        )),
+        Some(_) if offset < 0 => Err(Refusal::new(
+            ErrorCode::InvalidRequest,
+            format!("The offset {offset} of {name}-{index} is negative"),
+        )),
+        Some(_) => Ok(CommitPartition { index, offset, leader_epoch: -1, metadata: Arc::default() }),
+    };
+    let partitions = topic.partitions.iter().map(partition).collect::<Result<_, _>>()?;
+    Ok(CommitTopic { name: found.name.clone(), id: found.id, partitions })
 }

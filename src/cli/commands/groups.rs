@@ -1,6 +1,8 @@
 //! `ottla groups`.
 
-use std::collections::BTreeMap;
+mod control;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -8,12 +10,14 @@ use super::output::{Confirmation, Output};
 use super::report::{cell, elements, in_partition, partition_name};
 use super::values::{self, TopicSelection};
 use super::{CommonArgs, Context};
+use crate::admin::explain::text::last_argument;
+use crate::admin::group_control::{self, GroupActivity};
 use crate::admin::group_offsets::{self, ResetTo};
 use crate::admin::groups::{self, Group, GroupType};
-use crate::admin::items::{Partition, PartitionResults, by_topic, item_error};
+use crate::admin::items::{ItemResult, Partition, PartitionResults, by_topic, item_error};
 use crate::admin::{AdminClient, AdminError, KafkaError};
 use crate::telemetry::text::counted;
-use crate::types::{ErrorCode, Ms};
+use crate::types::{ErrorCode, Ms, NodeId};
 
 #[derive(clap::Args)]
 pub(in crate::cli) struct GroupsArgs {
@@ -51,6 +55,26 @@ enum Action {
         to: ResetArgs,
         #[command(flatten)]
         confirmation: Confirmation,
+    },
+    /// Take all partitions from a group's consumers, which keep running, until it is resumed
+    Pause {
+        /// The group
+        group: String,
+        #[command(flatten)]
+        timeout: control::RevokeTimeout,
+    },
+    /// Give a paused group its partitions back
+    Resume {
+        /// The group
+        group: String,
+    },
+    /// Move the offsets of a group that is stopped or paused, or with --live of one that is running
+    #[command(mut_group("ResetArgs", |group| group.required(true)))]
+    Seek(control::SeekArgs),
+    /// Show the recent rebalances of a group, with their causes
+    History {
+        /// The group
+        group: String,
     },
     /// Delete groups that have no members, with their offsets
     Delete {
@@ -139,6 +163,10 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &GroupsArgs) -> Result<(
         Action::ResetOffsets { group, topic, to, confirmation } => {
             reset(cx, client, group, topic, to.target(cx.env.clock.now())?, *confirmation).await
         }
+        Action::Pause { group, timeout } => control::pause(cx, client, group, *timeout).await,
+        Action::Resume { group } => control::resume(cx, client, group).await,
+        Action::Seek(args) => control::seek(cx, client, args).await,
+        Action::History { group } => control::history(cx, client, group).await,
         Action::Delete { groups, confirmation } => delete(cx, client, groups, *confirmation).await,
         Action::DeleteOffsets { group, topic, confirmation } => {
             delete_offsets(cx, client, group, topic, *confirmation).await
@@ -152,11 +180,12 @@ async fn describe(cx: &Context<'_>, client: &AdminClient, ids: &[String]) -> Res
     } else {
         ids.to_vec()
     };
-    let mut items = Vec::new();
+    let (mut items, mut without_activity) = (Vec::new(), BTreeSet::new());
     for id in ids {
-        items.push(group_item(cx.out, client, &id).await.unwrap_or_else(|error| {
+        items.push(group_item(cx.out, client, &id, &mut without_activity).await.unwrap_or_else(|error| {
             json!({
                 "group": id, "type": null, "state": null, "assignor": null, "coordinator": null, "lag": null, "members": [], "offsets": [],
+                "paused": null, "pause": null,
                 "error": cx.out.item_error(Some(&item_error(error))),
             })
         }));
@@ -167,6 +196,15 @@ async fn describe(cx: &Context<'_>, client: &AdminClient, ids: &[String]) -> Res
                 out.line("");
             }
             out.field_table(vec![item], &["group", "type", "state", "assignor", "coordinator", "lag"]);
+            if let (Some(id), Some(principal)) = (item["group"].as_str(), item["pause"]["principal"].as_str())
+            {
+                let state = if item["paused"] == true { "Paused" } else { "Being paused or moved" };
+                out.line("");
+                out.line(&format!(
+                    "{state} by {principal}. Resume it with `ottla groups resume {}`",
+                    last_argument(id)
+                ));
+            }
             let members = ["member_id", "instance_id", "client_id", "host", "assignment"];
             let offsets = ["topic", "partition", "offset", "end_offset", "lag", "member_id"];
             for (rows, columns) in
@@ -184,8 +222,20 @@ async fn describe(cx: &Context<'_>, client: &AdminClient, ids: &[String]) -> Res
     Ok(())
 }
 
-async fn group_item(out: &Output, client: &AdminClient, id: &str) -> Result<Value, AdminError> {
+/// `without_activity` has the coordinators that cannot pause groups. Each is asked once, because it closes the connection.
+async fn group_item(
+    out: &Output,
+    client: &AdminClient,
+    id: &str,
+    without_activity: &mut BTreeSet<NodeId>,
+) -> Result<Value, AdminError> {
     let group = groups::describe(client, id).await?;
+    let is_consuming = group.state == "Stable" && group.members.iter().any(|it| !it.assignment.is_empty());
+    let mut activity = None;
+    if !is_consuming && !without_activity.contains(&group.coordinator) {
+        activity = group_control::activity(client, id).await?;
+        without_activity.extend(activity.is_none().then_some(group.coordinator));
+    }
     let positions = group_offsets::positions(client, &group).await?;
     let members = group.members.iter().map(|it| {
         json!({ "member_id": it.id, "instance_id": it.instance_id, "client_id": it.client_id, "host": it.host, "assignment": by_topic(&it.assignment) })
@@ -200,6 +250,8 @@ async fn group_item(out: &Output, client: &AdminClient, id: &str) -> Result<Valu
     Ok(json!({
         "group": id, "type": group.group_type.name(), "state": group.state, "assignor": group.assignor, "coordinator": group.coordinator,
         "lag": positions.values().filter_map(|it| it.lag).reduce(i64::saturating_add),
+        "paused": activity.as_ref().is_some_and(GroupActivity::is_paused),
+        "pause": control::pause_field(activity.as_ref().and_then(|it| it.control.as_ref())),
         "members": members.collect::<Value>(), "offsets": offsets.collect::<Value>(), "error": null,
     }))
 }
@@ -216,6 +268,59 @@ pub(in crate::cli) async fn partitions_to_reset(
     values::selected_partitions(client, topics).await
 }
 
+/// The previous and the new offset of each partition.
+type Plan = BTreeMap<Partition, (Option<i64>, ItemResult<i64>)>;
+
+async fn selected_targets(
+    client: &AdminClient,
+    group: &Group,
+    topics: &[TopicSelection],
+    to: ResetTo,
+) -> Result<BTreeMap<Partition, ResetTo>, AdminError> {
+    let partitions = partitions_to_reset(client, group, topics).await?;
+    if partitions.is_empty() {
+        return Err(AdminError::Other(format!(
+            "Group {} has no offsets. Name the topics to reset with --topic",
+            group.id
+        )));
+    }
+    Ok(partitions.into_iter().map(|it| (it, to)).collect())
+}
+
+/// Shows the new offsets, and asks whether `action` may go ahead.
+fn confirm_offsets(
+    cx: &Context<'_>,
+    plan: &Plan,
+    offsets: &BTreeMap<Partition, i64>,
+    confirmation: Confirmation,
+    action: &str,
+) -> Result<(), AdminError> {
+    if !confirmation.yes {
+        for (partition @ (topic, index), new) in offsets {
+            cx.out.note(&format!("{topic}-{index}: {} -> {new}", cell(&json!(plan[partition].0))));
+        }
+    }
+    cx.out.confirm(confirmation, &format!("{action} in {}?", counted(offsets.len(), "partition")))
+}
+
+/// Prints the outcome of a plan. `fields` has the other fields of the JSON output.
+fn print_offsets(cx: &Context<'_>, plan: &Plan, mut results: PartitionResults<()>, mut fields: Value) {
+    let items = plan.iter().map(|(partition, (previous, new))| {
+        let result = new.clone().and(results.remove(partition).unwrap_or(Ok(())));
+        cx.out.item(
+            in_partition(partition, json!({ "previous_offset": previous, "offset": new.as_ref().ok() })),
+            &result,
+        )
+    });
+    fields["offsets"] = items.collect();
+    cx.out.result(&fields, |out| {
+        out.item_table(elements(&fields["offsets"]), &["topic", "partition", "previous_offset", "offset"]);
+        if fields["dry_run"] == true {
+            out.note("Dry run: no offset was changed");
+        }
+    });
+}
+
 async fn reset(
     cx: &Context<'_>,
     client: &AdminClient,
@@ -225,51 +330,18 @@ async fn reset(
     confirmation: Confirmation,
 ) -> Result<(), AdminError> {
     let group = group_offsets::inactive_group(client, id).await?;
-    let partitions = partitions_to_reset(client, &group, topics).await?;
-    if partitions.is_empty() {
-        return Err(AdminError::Other(format!(
-            "Group {id} has no offsets. Name the topics to reset with --topic"
-        )));
-    }
-    let plan =
-        group_offsets::plan_reset(client, &group, &partitions.into_iter().map(|it| (it, to)).collect())
-            .await?;
+    let targets = selected_targets(client, &group, topics, to).await?;
+    let plan = group_offsets::plan_reset(client, &group, &targets).await?;
     let offsets: BTreeMap<_, _> = plan
         .iter()
         .filter_map(|(partition, (_, new))| Some((partition.clone(), new.clone().ok()?)))
         .collect();
     let mut results = PartitionResults::new();
     if !confirmation.dry_run && !offsets.is_empty() {
-        if !confirmation.yes {
-            for (partition, new) in &offsets {
-                cx.out.note(&format!(
-                    "{}-{}: {} -> {new}",
-                    partition.0,
-                    partition.1,
-                    cell(&json!(plan[partition].0))
-                ));
-            }
-        }
-        cx.out.confirm(
-            confirmation,
-            &format!("Reset the offsets of group {id} in {}?", counted(offsets.len(), "partition")),
-        )?;
+        confirm_offsets(cx, &plan, &offsets, confirmation, &format!("Reset the offsets of group {id}"))?;
         results = group_offsets::commit(client, &group, &offsets).await?;
     }
-    let items = plan.iter().map(|(partition, (previous, new))| {
-        let result = new.clone().and(results.remove(partition).unwrap_or(Ok(())));
-        cx.out.item(
-            in_partition(partition, json!({ "previous_offset": previous, "offset": new.as_ref().ok() })),
-            &result,
-        )
-    });
-    let items: Vec<_> = items.collect();
-    cx.out.result(&json!({ "offsets": items, "dry_run": confirmation.dry_run }), |out| {
-        out.item_table(&items, &["topic", "partition", "previous_offset", "offset"]);
-        if confirmation.dry_run {
-            out.note("Dry run: no offset was changed");
-        }
-    });
+    print_offsets(cx, &plan, results, json!({ "dry_run": confirmation.dry_run }));
     Ok(())
 }
 

@@ -7,12 +7,16 @@
 //!
 //! [`modern`] is what the newer protocols have in common: [`consumer`] is the one of KIP-848, with its assignors in
 //! [`assign`], [`share`] that of KIP-932, [`streams`] that of KIP-1071.
+//!
+//! `control` pauses, resumes and seeks running groups, and `activity` keeps their recent rebalances.
 
+pub(crate) mod activity;
 pub mod assign;
 pub mod classic;
 pub mod command;
 pub mod config;
 pub mod consumer;
+pub(crate) mod control;
 pub mod describe;
 pub mod modern;
 pub mod offsets;

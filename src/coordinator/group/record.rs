@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::command::Refusal;
 use super::consumer::ConsumerRecord;
+use super::control::state::{self as control, CONTROL_TOPIC, Control};
 use super::share::ShareGroupRecord;
 use super::state::{ClassicMetadata, CommittedOffset, GroupId, MemberMetadata};
 use super::streams::StreamsRecord;
@@ -89,6 +90,11 @@ impl LogRecord for GroupRecord {
                 wire::GroupMetadataKey { group: group.to_string() },
                 metadata.as_ref().map(group_value),
             ),
+            GroupRecord::Offset { group, topic, offset, .. } if **topic == *CONTROL_TOPIC => {
+                let key = wire::control::GroupControlKey { group: group.clone() };
+                let value = offset.as_ref().map(|offset| Control::from_offset(offset).into_value());
+                return Ok(wire::control::encode(&key, value.as_ref(), out)?);
+            }
             GroupRecord::Offset { group, topic, partition, offset } => wire::GroupRecord::OffsetCommit(
                 wire::OffsetCommitKey { group: group.clone(), topic: topic.clone(), partition: *partition },
                 offset.as_ref().map(offset_value),
@@ -110,7 +116,9 @@ impl LogRecord for GroupRecord {
             Wire::GroupMetadata(key, value) => {
                 Some(GroupRecord::Group { group: key.group.into(), metadata: value.map(group_of) })
             }
-            Wire::Unknown { .. } => None,
+            Wire::Unknown { key, value } => {
+                wire::control::decode(key, value)?.map(|(key, value)| control::record(&key.group, value))
+            }
             of_shares @ (Wire::ShareGroupMetadata(..)
             | Wire::ShareGroupMemberMetadata(..)
             | Wire::ShareGroupTargetAssignmentMetadata(..)

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::activity::Activity;
 use super::classic::{ClassicGroup, State, Step};
 use super::command::{
     Beaten, Command, ConsumerHeartbeat, DescribedGroup, Join, Joined, Left, ListGroups, ListedGroup,
@@ -10,15 +11,17 @@ use super::command::{
 };
 use super::config::GroupConfigs;
 use super::consumer::turn::{After, Turn};
+use super::control::state::{CONTROL_TOPIC, Control};
 use super::modern::timers::{Watch, Watches};
 use super::modern::{JOIN_EPOCH, TopicIdPartition};
 use super::record::{GroupRecord, check_sizes};
 use super::state::{ClassicMetadata, Group, GroupId, Hard};
 use super::streams::command::{StreamsBeat, StreamsHeartbeat};
 use super::timers::{Timer, TimerId, Timers};
-use super::{consumer, describe, offsets, share, streams};
+use super::{consumer, control, describe, offsets, share, streams};
 use crate::coordinator::shard::{Cx, Entry, Output, Shard, TEXT_BYTES_MAX, Ticket};
 use crate::metadata::{MetadataDelta, MetadataImage};
+use crate::schema::messages::describe_group_activity::RebalanceCause;
 use crate::types::{ErrorCode, Ms, Offset};
 
 /// The group coordinator's state machine.
@@ -34,7 +37,10 @@ pub struct Soft {
     watches: Watches,
     consumers: consumer::live::Live,
     streams: streams::turn::Lives,
-    timers: Timers,
+    pub(super) timers: Timers,
+    pub(super) activity: Activity,
+    /// When the hold on a group, or the fence after its seek, expires.
+    pub(super) control_timers: BTreeMap<GroupId, Option<TimerId>>,
     expiry: Option<TimerId>,
     /// When share coordinators were last asked to begin positions of a group, or to delete some.
     positions_asked: BTreeMap<GroupId, Ms>,
@@ -45,7 +51,7 @@ pub struct Soft {
 
 impl Soft {
     /// The classic group of that name, live; `None` if there is none.
-    fn live(&mut self, hard: &Hard, id: &GroupId) -> Option<ClassicGroup> {
+    pub(super) fn live(&mut self, hard: &Hard, id: &GroupId) -> Option<ClassicGroup> {
         match self.groups.remove(id) {
             Some(group) => Some(group),
             None => hard.classic(id).map(|metadata| ClassicGroup::from_metadata(id.clone(), metadata)),
@@ -53,7 +59,10 @@ impl Soft {
     }
 
     /// Puts a group back. One that nobody is in is not kept: its record says all.
-    fn put(&mut self, group: ClassicGroup) {
+    pub(super) fn put(&mut self, mut group: ClassicGroup) {
+        if !group.events.is_empty() {
+            self.activity.record_classic(&group.id, std::mem::take(&mut group.events));
+        }
         if !group.is(State::Empty) || !group.pending_joins.is_empty() {
             self.groups.insert(group.id.clone(), group);
         }
@@ -114,8 +123,14 @@ impl Soft {
     }
 
     /// For a change to a consumer group.
-    fn turn<'a, 'c>(&'a mut self, cx: &'a mut Cx<'c, GroupConfigs>, out: &'a mut Out) -> Turn<'a, 'c> {
-        Turn { timers: &mut self.timers, watches: &mut self.watches, live: &mut self.consumers, cx, out }
+    fn turn<'a, 'c>(
+        &'a mut self,
+        hard: &'a Hard,
+        cx: &'a mut Cx<'c, GroupConfigs>,
+        out: &'a mut Out,
+    ) -> Turn<'a, 'c> {
+        let Soft { timers, watches, consumers: live, .. } = self;
+        Turn { hard, timers, watches, live, cx, out }
     }
 
     /// For a change to a streams group.
@@ -134,6 +149,7 @@ impl Soft {
         let mut step = Step { timers: &mut self.timers, cx, out };
         step.touch_all(&mut group);
         if rebalance {
+            group.record_cause(RebalanceCause::MemberLeft, None, step.cx.now);
             step.prepare_rebalance(&mut group, "the last member with the consumer protocol has left");
         }
         self.put(*group);
@@ -142,6 +158,11 @@ impl Soft {
     /// Names the client that sent the next command.
     pub(crate) fn set_sender(&mut self, sender: consumer::access::TopicAccess) {
         self.consumers.subscribers.set_sender(sender);
+    }
+
+    /// Passes the reason that the client gave for the next command, a JoinGroup or LeaveGroup (KIP-800).
+    pub(crate) fn set_reason(&mut self, reason: Arc<str>) {
+        self.activity.request_reason = Some(reason);
     }
 
     /// Members of the newer protocols that are watched, for tests.
@@ -174,18 +195,19 @@ impl Shard for GroupShard {
         out: &mut Out,
     ) {
         let unknown = ErrorCode::UnknownMemberId;
+        let may_rebalance = !matches!(command, Command::Commit(_) | Command::Delete(_));
         match command {
             Command::Join(join) => handle_join(hard, soft, cx, ticket, join, out),
             Command::Sync(sync) if let Some(group) = hard.consumer(&sync.group) => {
-                let synced = soft.turn(cx, out).classic_sync(group, &sync);
+                let synced = soft.turn(hard, cx, out).classic_sync(group, &sync);
                 out.reply(ticket, Reply::Sync(synced));
             }
             Command::Heartbeat(beat) if let Some(group) = hard.consumer(&beat.group) => {
-                let error = soft.turn(cx, out).classic_heartbeat(group, &beat);
+                let error = soft.turn(hard, cx, out).classic_heartbeat(group, &beat);
                 out.reply(ticket, Reply::Heartbeat(error));
             }
             Command::Leave(leave) if let Some(group) = hard.consumer(&leave.group) => {
-                let (left, after) = soft.turn(cx, out).classic_leave(group, leave);
+                let (left, after) = soft.turn(hard, cx, out).classic_leave(group, leave);
                 out.reply(ticket, Reply::Leave(left));
                 soft.settle(cx, out, after);
             }
@@ -199,12 +221,15 @@ impl Shard for GroupShard {
             }
             Command::Resolved(id, resolution) => {
                 if let Some(group) = hard.consumer(&id) {
-                    soft.turn(cx, out).resolved(&id, group, resolution);
+                    soft.turn(hard, cx, out).resolved(&id, group, resolution);
                 }
                 out.reply(ticket, Reply::Resolved);
             }
-            Command::Sync(sync) => match soft.live(hard, &sync.group) {
+            Command::Sync(mut sync) => match soft.live(hard, &sync.group) {
                 Some(mut group) => {
+                    if hard.is_held(&sync.group) {
+                        control::classic::withhold_partitions(&mut sync);
+                    }
                     Step { timers: &mut soft.timers, cx, out }.sync(&mut group, ticket, sync);
                     soft.put(group);
                 }
@@ -319,6 +344,11 @@ impl Shard for GroupShard {
                 out.reply(ticket, Reply::StreamsTopology(kept));
             }
         }
+        if may_rebalance && !out.records.is_empty() {
+            control::classic::mark_held_generations(hard, &mut out.records);
+            soft.activity.observe(hard, &out.records, None, cx.now);
+        }
+        soft.activity.request_reason = None;
     }
 
     fn replay(hard: &mut Hard, at: Offset, entry: Entry<GroupRecord>) {
@@ -326,6 +356,9 @@ impl Shard for GroupShard {
             Entry::EndTxn { producer, committed } => hard.end_transaction(producer.id, committed),
             Entry::Record { producer, record } => match record {
                 GroupRecord::Group { group, metadata } => hard.put_group(&group, metadata),
+                GroupRecord::Offset { group, topic, offset, .. } if *topic == *CONTROL_TOPIC => {
+                    hard.put_control(group, offset.as_ref().map(Control::from_offset));
+                }
                 GroupRecord::Offset { group, topic, partition, offset } => {
                     let offset = offset.map(|offset| super::state::CommittedOffset { at, ..offset });
                     hard.put_offset(producer.map(|p| p.id), &group, &topic, partition, offset);
@@ -348,7 +381,7 @@ impl Shard for GroupShard {
             | GroupRecord::Consumer(_)
             | GroupRecord::Share(_)
             | GroupRecord::Streams(_) => true,
-            GroupRecord::Offset { .. } => false,
+            GroupRecord::Offset { topic, .. } => **topic == *CONTROL_TOPIC,
         }
     }
 
@@ -361,7 +394,7 @@ impl Shard for GroupShard {
             let metadata = match group {
                 Group::Classic(metadata) => metadata,
                 Group::Consumer(group) => {
-                    soft.turn(cx, &mut out).loaded(id, group);
+                    soft.turn(hard, cx, &mut out).loaded(id, group);
                     continue;
                 }
                 Group::Share(group) => {
@@ -383,7 +416,12 @@ impl Shard for GroupShard {
             let mut group = ClassicGroup::from_metadata(id.clone(), metadata);
             let mut step = Step { timers: &mut soft.timers, cx: &mut *cx, out: &mut out };
             step.touch_all(&mut group);
-            if metadata.leader.is_none() || group.members().len() > step.cx.config.max_size {
+            if hard.is_held(id) {
+                // The stored generation may be the one from before the hold.
+                group.record_cause(RebalanceCause::Other, None, step.cx.now);
+                step.prepare_rebalance(&mut group, "the loaded group is paused or being moved");
+            } else if metadata.leader.is_none() || group.members().len() > step.cx.config.max_size {
+                group.record_cause(RebalanceCause::Other, None, step.cx.now);
                 step.prepare_rebalance(
                     &mut group,
                     "the loaded group has no leader or exceeds group.max.size",
@@ -392,6 +430,7 @@ impl Shard for GroupShard {
             soft.put(group);
         }
         debug_assert!(out.records.is_empty() && out.replies.is_empty(), "nobody has joined yet");
+        control::loaded(hard, soft, cx);
         schedule_expiry(soft, cx);
     }
 
@@ -430,11 +469,14 @@ impl Shard for GroupShard {
         match &timer {
             Timer::Expiry => {
                 expire(hard, soft, cx, out);
+                soft.activity.expire(cx.now, |id| hard.groups.contains_key(id));
+                control::log_paused_groups(hard, cx.now);
                 schedule_expiry(soft, cx);
             }
+            Timer::Control(id) => return control::expired(hard, soft, cx, id, out),
             Timer::Member(id, member, watch) => match hard.groups.get(id) {
                 Some(Group::Consumer(group)) => {
-                    let after = soft.turn(cx, out).out_of_time(id, group, member, *watch);
+                    let after = soft.turn(hard, cx, out).out_of_time(id, group, member, *watch);
                     soft.settle(cx, out, after);
                 }
                 Some(Group::Share(group)) => {
@@ -451,7 +493,7 @@ impl Shard for GroupShard {
             },
             Timer::Regexes(id) => {
                 if let Some(group) = hard.consumer(id) {
-                    soft.turn(cx, out).resolve(id, group);
+                    soft.turn(hard, cx, out).resolve(id, group);
                 }
             }
             Timer::Start(id) => {
@@ -464,6 +506,12 @@ impl Shard for GroupShard {
             }
             Timer::Join(id) => soft.time_out(cx, out, id, |step, group| step.join_timeout(group)),
             Timer::Sync(id) => soft.time_out(cx, out, id, |step, group| step.sync_timeout(group)),
+        }
+        control::classic::mark_held_generations(hard, &mut out.records);
+        match timer {
+            Timer::Member(.., missed) => soft.activity.observe(hard, &out.records, Some(missed), cx.now),
+            Timer::Start(_) => soft.activity.observe(hard, &out.records, None, cx.now),
+            _ => {}
         }
     }
 }
@@ -498,9 +546,14 @@ fn handle_join(
         out.reply(ticket, refuse(ErrorCode::UnknownServerError, &join.member));
         return;
     }
+    if hard.is_held(&join.group) && !control::steerable::may_join_held_group(&join) {
+        // Clients retry this error, so they join when the group is resumed.
+        out.reply(ticket, refuse(ErrorCode::CoordinatorLoadInProgress, &join.member));
+        return;
+    }
     match hard.groups.get(&join.group) {
         Some(Group::Consumer(group)) if group.members().len() > 0 => {
-            let (joined, after) = soft.turn(cx, out).classic_join(group, &join);
+            let (joined, after) = soft.turn(hard, cx, out).classic_join(group, &join);
             out.reply(ticket, Reply::Join(joined));
             soft.settle(cx, out, after);
             return;
@@ -545,12 +598,12 @@ fn handle_consumer_heartbeat(
     out: &mut Out,
 ) -> Result<Beaten, Refusal> {
     if beat.epoch < JOIN_EPOCH {
-        let (beaten, after) = soft.turn(cx, out).leave(hard, beat)?;
+        let (beaten, after) = soft.turn(hard, cx, out).leave(hard, beat)?;
         soft.settle(cx, out, after);
         return Ok(beaten);
     }
     let mut classic = soft.live(hard, &beat.group);
-    let beaten = soft.turn(cx, out).heartbeat(hard, &mut classic, beat);
+    let beaten = soft.turn(hard, cx, out).heartbeat(hard, &mut classic, beat);
     if let Some(classic) = classic {
         soft.put(classic);
     }
@@ -568,15 +621,28 @@ fn handle_commit(
     if longest > TEXT_BYTES_MAX {
         return Err(ErrorCode::InvalidRequest);
     }
-    match hard.groups.get(&commit.group) {
-        Some(Group::Consumer(group)) => consumer::offsets::check_commit(group, &commit, cx.cluster)?,
-        Some(Group::Streams(group)) => streams::offsets::check_commit(group, &commit)?,
+    let stored = hard.groups.get(&commit.group);
+    let fenced = hard.control(&commit.group).map(|it| control::fence::check_commit(hard, soft, it, &commit));
+    let allowed = fenced.unwrap_or(Ok(())).and_then(|()| match stored {
+        Some(Group::Consumer(group)) => consumer::offsets::check_commit(group, &commit, cx.cluster),
+        Some(Group::Streams(group)) => streams::offsets::check_commit(group, &commit),
         // Its positions are not committed.
-        Some(Group::Share(_)) => return Err(ErrorCode::GroupIdNotFound),
+        Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
         Some(Group::Classic(_)) | None => {
-            soft.peek(hard, &commit.group, |group| offsets::check_commit(group, &commit))?;
+            soft.peek(hard, &commit.group, |group| offsets::check_commit(group, &commit))
         }
+    });
+    match (allowed, stored) {
+        (Err(error), Some(group)) => {
+            let member = (&commit.member, group.member_identity(&commit.member));
+            soft.activity.record_rejection(&commit.group, member, error, cx.now);
+        }
+        // A group that never had members is known by its record.
+        (_, None | Some(Group::Classic(ClassicMetadata { protocol_type: None, .. }))) => {}
+        (Ok(()), _) if commit.generation < 0 => soft.activity.record_non_member_commit(&commit, cx.now),
+        (Ok(()), _) => {}
     }
+    allowed?;
     if let Some(group) = soft.groups.get_mut(&commit.group)
         && !commit.is_transactional()
     {
@@ -635,6 +701,8 @@ fn handle_delete(hard: &Hard, soft: &mut Soft, id: &GroupId, out: &mut Out) -> E
     }
     offsets::delete_all(hard, id, &mut out.records);
     offsets::forget(hard, id, &mut out.records);
+    control::forget(hard, soft, id, out);
+    soft.activity.forget(id);
     soft.drop_group(id);
     soft.positions_asked.remove(id);
     soft.first_positions.remove(id);
@@ -697,6 +765,10 @@ fn handle_streams_heartbeat(
     out: &mut Out,
 ) -> Result<Box<StreamsBeat>, Refusal> {
     let id = &beat.group;
+    if hard.is_held(id) {
+        let why = "The group is paused. Resume it with `ottla groups resume`.";
+        return Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, why));
+    }
     let (group, converts) = match hard.groups.get(id) {
         None => (None, false),
         Some(Group::Streams(group)) => (Some(&**group), false),
@@ -734,7 +806,7 @@ fn schedule_expiry(soft: &mut Soft, cx: &Cx<'_, GroupConfigs>) {
 /// Forgets offsets that nobody has wanted for long, and groups that nobody is in and that have none.
 fn expire(hard: &Hard, soft: &mut Soft, cx: &Cx<'_, GroupConfigs>, out: &mut Out) {
     let mut forgotten = Vec::new();
-    for (id, group) in &hard.groups {
+    for (id, group) in hard.groups.iter().filter(|(id, _)| !hard.is_held(id)) {
         let (all_gone, is_empty) = soft.peek(hard, id, |live| {
             let all_gone = offsets::expire(hard, id, live, cx.config, cx.now, &mut out.records);
             let is_empty = match group {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::classic::MemberId;
 use super::command::Refusal;
 use super::consumer::{ConsumerGroup, ConsumerRecord};
+use super::control::Control;
 use super::pending::Pending;
 use super::share::{ShareGroup, ShareGroupRecord};
 use super::streams::{StreamsGroup, StreamsRecord};
@@ -102,6 +103,8 @@ pub struct CommittedOffset {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Offsets {
     groups: BTreeMap<GroupId, TopicOffsets>,
+    /// The groups whose offsets an operator has frozen or moved.
+    controls: BTreeMap<GroupId, Control>,
 }
 
 /// One group's offsets.
@@ -189,6 +192,31 @@ impl Hard {
             Some(Group::Streams(group)) => Some(group),
             Some(Group::Classic(_) | Group::Consumer(_) | Group::Share(_)) | None => None,
         }
+    }
+
+    pub(super) fn control(&self, group: &str) -> Option<&Control> {
+        self.offsets.controls.get(group)
+    }
+
+    pub(super) fn controls(&self) -> impl Iterator<Item = (&GroupId, &Control)> {
+        self.offsets.controls.iter()
+    }
+
+    /// True if the group's members are assigned nothing, because it is paused or a pause or seek is in progress.
+    pub(super) fn is_held(&self, group: &str) -> bool {
+        self.control(group).is_some_and(Control::is_held)
+    }
+
+    /// True if an operator has paused the group.
+    pub(crate) fn is_paused(&self, group: &str) -> bool {
+        self.control(group).is_some_and(Control::is_paused)
+    }
+
+    pub(super) fn put_control(&mut self, group: GroupId, control: Option<Control>) {
+        match control {
+            Some(control) => self.offsets.controls.insert(group, control),
+            None => self.offsets.controls.remove(&group),
+        };
     }
 
     /// Refuses what is asked of a group that is not there, or not of this `kind`.

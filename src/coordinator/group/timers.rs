@@ -22,6 +22,8 @@ pub(super) enum Timer {
     Regexes(GroupId),
     /// The first members of a streams group have been waited for.
     Start(GroupId),
+    /// An operator's hold on a group, or the fence after a seek, expires.
+    Control(GroupId),
     /// Time to look for expired offsets.
     Expiry,
 }

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::replies::ReplyTo;
 use super::shard_task::ShardTask;
 use super::{Refused, SharedLog};
-use crate::coordinator::shard::{Shard, Work};
+use crate::coordinator::shard::{Cx, Output, Shard, Work};
 use crate::env::{Clock, Env, Seeds, Tasks};
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::replica::{TxnEnd, Verification};
@@ -43,6 +43,11 @@ pub(super) type Metadata = (MetadataImage, Arc<MetadataDelta>);
 /// Passes the shard something about a command's sender that is not part of the command.
 pub(crate) type Prepare<S> = Box<dyn FnOnce(&mut <S as Shard>::Soft) + Send>;
 
+/// A command in the form of a function. See [`Coordinator::call`].
+pub(super) type Call<S> = Box<
+    dyn FnOnce(&<S as Shard>::Hard, &mut <S as Shard>::Soft, &mut Cx<'_, <S as Shard>::Config>, &mut Output<S>) + Send,
+>;
+
 /// What is on its way to a shard.
 pub(super) enum Envelope<S: Shard> {
     /// A command. `verification` is of the transaction that its records will be part of, if of any.
@@ -51,6 +56,8 @@ pub(super) enum Envelope<S: Shard> {
     Prepared { command: S::Command, prepare: Prepare<S>, to: ReplyTo<S::Reply> },
     /// A read of the state that no client sees, so it does not wait for replication.
     Inspect(Box<dyn FnOnce(&S::Hard, &S::Soft) + Send>),
+    /// A command that is not one of [`Shard::Command`].
+    Call { call: Call<S>, to: ReplyTo<()> },
     /// The end of a transaction in the shard's partition.
     EndTxn { end: TxnEnd, to: ReplyTo<()> },
 }
@@ -196,6 +203,20 @@ impl<S: Shard> Coordinator<S> {
         let envelope = Envelope::Inspect(Box::new(move |hard, soft| drop(to.send(read(hard, soft)))));
         self.send(partition, None, envelope).await.ok()?;
         result.await.ok()
+    }
+
+    /// Like [`Coordinator::request`], for the commands of private RPCs, which must not become part of the public [`Shard::Command`].
+    /// The result of `decide` is returned once its records and all earlier ones are replicated.
+    pub(crate) async fn call<R: Send + 'static>(
+        &self,
+        partition: PartitionIndex,
+        decide: impl FnOnce(&S::Hard, &mut S::Soft, &mut Cx<'_, S::Config>, &mut Output<S>) -> R + Send + 'static,
+    ) -> Result<R, Refused> {
+        let ((to, replicated), (decided, result)) = (oneshot::channel(), oneshot::channel());
+        let call: Call<S> = Box::new(move |hard, soft, cx, out| drop(decided.send(decide(hard, soft, cx, out))));
+        self.send(partition, None, Envelope::Call { call, to }).await?;
+        replicated.await.unwrap_or(Err(Refused::NotCoordinator))?;
+        result.await.map_err(|_| Refused::NotCoordinator)
     }
 
     /// As [`Coordinator::request`], for what all shards are asked: `None` if the partition is another broker's now, which answers for it.

@@ -18,6 +18,8 @@ pub(super) enum Held<R> {
     Reply(ReplyTo<R>, R),
     /// That the end of a transaction is written.
     TxnEnded(ReplyTo<()>),
+    /// That the result of a call may be revealed.
+    Called(ReplyTo<()>),
 }
 
 impl<R> Held<R> {
@@ -25,14 +27,14 @@ impl<R> Held<R> {
     fn send(self) {
         let _gone = match self {
             Held::Reply(to, reply) => to.send(Ok(reply)).is_err(),
-            Held::TxnEnded(to) => to.send(Ok(())).is_err(),
+            Held::TxnEnded(to) | Held::Called(to) => to.send(Ok(())).is_err(),
         };
     }
 
     fn refuse(self, why: Refused) {
         let _gone = match self {
             Held::Reply(to, _) => to.send(Err(why)).is_err(),
-            Held::TxnEnded(to) => to.send(Err(why)).is_err(),
+            Held::TxnEnded(to) | Held::Called(to) => to.send(Err(why)).is_err(),
         };
     }
 }

@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::mailbox::{Coordinator, Envelope, Metadata};
+use super::mailbox::{Call, Coordinator, Envelope, Metadata};
 use super::replies::{Held, Replies, ReplyTo};
 use super::{Refused, SharedLog, append, loader};
 use crate::coordinator::shard::{Cx, Entry, Output, Producer, Shard, Ticket};
@@ -256,7 +256,7 @@ impl<S: Shard> ShardTask<S> {
             Envelope::Command { command, .. } | Envelope::Prepared { command, .. } => {
                 S::shares_append(&self.hard, command)
             }
-            Envelope::EndTxn { .. } | Envelope::Inspect(_) => false,
+            Envelope::EndTxn { .. } | Envelope::Inspect(_) | Envelope::Call { .. } => false,
         }
     }
 
@@ -273,6 +273,7 @@ impl<S: Shard> ShardTask<S> {
                 read(&self.hard, &self.soft);
                 return true;
             }
+            Envelope::Call { call, to } => return self.call(call, to),
             Envelope::EndTxn { end, to } => return self.end_transaction(&end, to),
         };
         let shares = S::shares_append(&self.hard, &command);
@@ -296,6 +297,24 @@ impl<S: Shard> ShardTask<S> {
             return true;
         }
         self.append_shared() && self.carry_out(out, verification, Some(ticket))
+    }
+
+    /// Decides and carries out a [`Coordinator::call`]. False if the partition is not led any more.
+    fn call(&mut self, call: Call<S>, to: ReplyTo<()>) -> bool {
+        if !self.append_shared() {
+            return false;
+        }
+        let mut out = Output::default();
+        self.with_cx(|hard, soft, cx| call(hard, soft, cx, &mut out));
+        debug_assert!(out.work.is_empty(), "a call starts no work");
+        let mut decided = Decided::nothing();
+        decided.add(out, None);
+        let outcome = self.try_append(decided);
+        match outcome {
+            Ok(()) => self.replies.hold(self.written, Held::Called(to)),
+            Err(why) => _ = to.send(Err(why)),
+        }
+        outcome != Err(Refused::NotCoordinator)
     }
 
     /// Appends and replays the end of a transaction. False if the partition is not led any more.
@@ -374,7 +393,11 @@ impl<S: Shard> ShardTask<S> {
         true
     }
 
-    fn append(&mut self, mut decided: Decided<S>) -> bool {
+    fn append(&mut self, decided: Decided<S>) -> bool {
+        self.try_append(decided) != Err(Refused::NotCoordinator)
+    }
+
+    fn try_append(&mut self, mut decided: Decided<S>) -> Result<(), Refused> {
         let mirrored = decided.records.iter().any(S::is_mirrored);
         let mut written = 0;
         let (replies, asked) = (std::mem::take(&mut decided.replies), std::mem::take(&mut decided.asked));
@@ -388,23 +411,20 @@ impl<S: Shard> ShardTask<S> {
                 Ok(()) | Err(_) => self.replies.hold(self.written, Held::Reply(to, reply)),
             }
         }
-        let Err(why) = outcome else { return true };
+        let Err(why) = outcome else { return Ok(()) };
         // Who waits for what was to follow from these records waits for nothing.
         for (_, ticket) in asked.into_iter().filter(|(needed, _)| *needed > written) {
             if let Some(to) = self.parked.remove(&ticket) {
                 let _ = to.send(Err(why));
             }
         }
-        if why == Refused::NotCoordinator {
-            return false;
-        }
-        if mirrored {
+        if mirrored && why != Refused::NotCoordinator {
             // What is not in the log runs ahead of it: fall back to what the log says. Whoever is parked asks again.
             self.soft = S::Soft::default();
             self.refuse_parked(Refused::NotAvailable);
             self.with_cx(|hard, soft, cx| S::loaded(hard, soft, cx));
         }
-        true
+        Err(why)
     }
 
     /// Counts in `done` the records that are in the log and replayed, also where it fails.

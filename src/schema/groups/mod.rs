@@ -9,6 +9,7 @@
 
 mod classic;
 mod consumer;
+pub(crate) mod control;
 mod share;
 mod streams;
 

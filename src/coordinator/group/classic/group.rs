@@ -6,10 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Member, MemberId};
+use crate::coordinator::group::activity::{self, ClassicEvent};
 use crate::coordinator::group::command::{Joined, Protocol, Synced};
 use crate::coordinator::group::state::{ClassicMetadata, GroupId};
 use crate::coordinator::group::timers::TimerId;
 use crate::coordinator::shard::Ticket;
+use crate::schema::messages::describe_group_activity::RebalanceCause;
 use crate::types::{ErrorCode, Ms};
 
 /// The protocol type of consumers, whose metadata the coordinator can read.
@@ -78,6 +80,8 @@ pub struct ClassicGroup {
     pub(super) initial_delay: Option<InitialDelay>,
     pub(in super::super) join_timer: Option<TimerId>,
     pub(in super::super) sync_timer: Option<TimerId>,
+    /// What the current command adds to the group's history.
+    pub(in super::super) events: Vec<ClassicEvent>,
 }
 
 impl ClassicGroup {
@@ -102,6 +106,7 @@ impl ClassicGroup {
             initial_delay: None,
             join_timer: None,
             sync_timer: None,
+            events: Vec::new(),
         };
         let protocol = metadata.protocol.clone().unwrap_or_else(|| Arc::from(""));
         for member in &metadata.members {
@@ -177,6 +182,21 @@ impl ClassicGroup {
         assert!(allowed, "group {} cannot go from {:?} to {state:?}", self.id, self.state);
         self.state = state;
         self.state_timestamp = Some(now);
+        if matches!(state, State::Stable | State::Empty) {
+            self.events.push(ClassicEvent::Settled(now));
+        }
+    }
+
+    /// Records a cause of the next generation. A member that is being removed must still be in the group.
+    pub(in super::super) fn record_cause(&mut self, cause: RebalanceCause, member: Option<&str>, now: Ms) {
+        let member = member.and_then(|id| self.member(id)).map(Member::identity).unwrap_or_default();
+        let generation = self.generation.wrapping_add(1).max(0);
+        self.events.push(ClassicEvent::Cause(activity::entry(cause, generation, member, now)));
+    }
+
+    /// True if the member has not fetched its assignment of the current generation.
+    pub(in super::super) fn awaits_sync(&self, id: &str) -> bool {
+        self.pending_syncs.contains(id)
     }
 
     /// Who is in it, by id.
@@ -464,7 +484,7 @@ impl ClassicGroup {
 
 /// The topics in a consumer's subscription: version, then an array of names; what later versions append is not looked
 /// at. `None` if the bytes do not say so.
-fn subscribed_topics(metadata: &[u8]) -> Option<Vec<String>> {
+pub(super) fn subscribed_topics(metadata: &[u8]) -> Option<Vec<String>> {
     let (_version, rest) = metadata.split_first_chunk::<2>()?;
     let (count, mut rest) = rest.split_first_chunk::<4>()?;
     let count = i32::from_be_bytes(*count);

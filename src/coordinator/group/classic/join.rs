@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::group::ClassicGroup;
+use super::group::{ClassicGroup, subscribed_topics};
 use super::{Member, MemberId, State, Step};
 use crate::coordinator::group::command::{Join, Joined, Synced};
+use crate::coordinator::group::control::classic::is_revoking;
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::shard::Ticket;
+use crate::schema::messages::describe_group_activity::RebalanceCause;
 use crate::types::ErrorCode;
 
 /// How long a JoinGroup of a member without a session may stay parked, as in Kafka.
@@ -86,6 +88,9 @@ impl Step<'_, '_> {
                 self.joined(ticket, joined);
             }
             State::PreparingRebalance | State::CompletingRebalance | State::Stable => {
+                if !group.is(State::PreparingRebalance) {
+                    group.record_cause(rejoin_cause(group, &join), Some(&id), self.cx.now);
+                }
                 group.update(&id, join.protocols, join.rebalance_timeout_ms, join.session_timeout_ms);
                 self.park_join(group, &id, ticket);
                 self.rebalance_or_complete(group, &format!("{id} joins again"));
@@ -113,6 +118,9 @@ impl Step<'_, '_> {
             group.new_member_added = true;
         }
         group.add(member, &join.protocol_type);
+        if !group.is(State::PreparingRebalance) {
+            group.record_cause(RebalanceCause::MemberJoined, Some(&id), self.cx.now);
+        }
         // It cannot send heartbeats before it knows its id, and a client that hung up is not seen while its request is
         // parked; so a bound of its own keeps the ghosts of retries from filling the group.
         self.expect_within(group, &id, NEW_MEMBER_JOIN_TIMEOUT_MS);
@@ -164,10 +172,31 @@ impl Step<'_, '_> {
         match group.state() {
             // In the sync phase the leader may be assigning to the old id already.
             State::Stable | State::CompletingRebalance => {
+                group.record_cause(RebalanceCause::MemberJoined, Some(&id), self.cx.now);
                 self.prepare_rebalance(group, &format!("member {id} replaces static member {old}"));
             }
             State::PreparingRebalance | State::Empty => self.complete_join_if_all_came(group),
         }
+    }
+}
+
+/// Why a member of the current generation joins again, as far as its metadata shows.
+fn rejoin_cause(group: &ClassicGroup, join: &Join) -> RebalanceCause {
+    let member = group.member(&join.member).filter(|_| group.is_of_consumers());
+    let Some(member) = member else { return RebalanceCause::MemberRejoined };
+    let [before, after] = [&member.protocols, &join.protocols].map(|protocols| {
+        let topics = protocols.first().and_then(|protocol| subscribed_topics(&protocol.metadata));
+        topics.map(std::collections::BTreeSet::from_iter)
+    });
+    if before != after {
+        RebalanceCause::SubscriptionChanged
+    } else if is_revoking(member) {
+        RebalanceCause::PartitionsRevoked
+    } else if group.is_leader(&member.id) {
+        // The leader watches the partition counts for the whole group.
+        RebalanceCause::MetadataChanged
+    } else {
+        RebalanceCause::MemberRejoined
     }
 }
 

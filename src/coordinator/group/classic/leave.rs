@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{ClassicGroup, MemberId, State, Step};
 use crate::coordinator::group::command::{Leave, Left, Reply};
 use crate::coordinator::shard::Ticket;
+use crate::schema::messages::describe_group_activity::RebalanceCause;
 use crate::types::ErrorCode;
 
 impl Step<'_, '_> {
@@ -47,6 +48,7 @@ impl Step<'_, '_> {
                 member.clone()
             }
         };
+        group.record_cause(RebalanceCause::MemberLeft, Some(&id), self.cx.now);
         self.remove_member(group, &id, ErrorCode::UnknownMemberId);
         Ok(())
     }

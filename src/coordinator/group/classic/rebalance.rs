@@ -9,6 +9,7 @@ use crate::coordinator::group::command::{Joined, Reply, Synced};
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::timers::Timer;
 use crate::coordinator::shard::Ticket;
+use crate::schema::messages::describe_group_activity::RebalanceCause;
 use crate::types::{ErrorCode, Ms};
 
 /// How often it is looked whether static members have come, where they allow less time than that.
@@ -192,6 +193,7 @@ impl Step<'_, '_> {
             );
         }
         for id in &missing {
+            group.record_cause(RebalanceCause::RebalanceTimeout, Some(id), self.cx.now);
             self.remove_member(group, id, ErrorCode::UnknownMemberId);
         }
         if !group.elect_joined_leader() && group.members().len() > 0 {
@@ -233,6 +235,7 @@ impl Step<'_, '_> {
         let silent = std::mem::take(&mut group.pending_syncs);
         let why = format!("{} members did not send SyncGroup within the rebalance timeout", silent.len());
         for id in silent {
+            group.record_cause(RebalanceCause::RebalanceTimeout, Some(&id), self.cx.now);
             self.remove_member(group, &id, ErrorCode::UnknownMemberId);
         }
         self.prepare_rebalance(group, &why);
@@ -270,6 +273,7 @@ impl Step<'_, '_> {
             "Removing member {id} from group {}: session.timeout.ms ({session_timeout_ms}) expired",
             group.id
         );
+        group.record_cause(RebalanceCause::SessionTimeout, Some(id), self.cx.now);
         self.remove_member(group, id, ErrorCode::UnknownMemberId);
         match group.state() {
             State::Stable | State::CompletingRebalance => {

@@ -8,6 +8,7 @@ use super::{ClassicGroup, MemberId, State, Step};
 use crate::coordinator::group::command::{Heartbeat, Reply, Sync, Synced};
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::shard::Ticket;
+use crate::schema::messages::describe_group_activity::RebalanceCause;
 use crate::types::ErrorCode;
 
 impl Step<'_, '_> {
@@ -53,6 +54,7 @@ impl Step<'_, '_> {
         let record = GroupRecord::Group { group: group.id.clone(), metadata: Some(metadata) };
         if !self.is_writable(&record) {
             self.refuse_syncs(group, ErrorCode::UnknownServerError);
+            group.record_cause(RebalanceCause::Other, None, self.cx.now);
             self.prepare_rebalance(group, "the assignment exceeds the maximum record size");
             return;
         }

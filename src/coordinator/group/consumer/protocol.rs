@@ -12,11 +12,19 @@ use crate::schema::consumer_protocol::{
 };
 
 /// What a member subscribes to; `None` if the bytes do not say. Versions that are newer than ours begin as ours do.
-pub(super) fn subscription(bytes: &Bytes) -> Option<ConsumerProtocolSubscription> {
+pub(in super::super) fn subscription(bytes: &Bytes) -> Option<ConsumerProtocolSubscription> {
     let mut bytes = bytes.clone();
     let version = bytes.try_get_i16().ok().filter(|version| *version >= 0)?;
     let version = version.min(ConsumerProtocolSubscription::HIGHEST_VERSION);
     ConsumerProtocolSubscription::decode(&mut bytes, version).ok()
+}
+
+/// The version and the fields of an assignment. A newer version begins with the known fields.
+pub(in super::super) fn decode_assignment(bytes: &Bytes) -> Option<(i16, ConsumerProtocolAssignment)> {
+    let mut bytes = bytes.clone();
+    let version = bytes.try_get_i16().ok().filter(|version| *version >= 0)?;
+    let version = version.min(ConsumerProtocolAssignment::HIGHEST_VERSION);
+    Some((version, ConsumerProtocolAssignment::decode(&mut bytes, version).ok()?))
 }
 
 /// Why a classic group cannot become a consumer group if somebody's bytes cannot be read.
@@ -33,11 +41,7 @@ pub(super) fn assignment(
     if bytes.is_empty() {
         return Ok(Vec::new());
     }
-    let mut bytes = bytes.clone();
-    let version = bytes.try_get_i16().ok().filter(|version| *version >= 0);
-    let version = version.map(|version| version.min(ConsumerProtocolAssignment::HIGHEST_VERSION));
-    let decoded = version.and_then(|version| ConsumerProtocolAssignment::decode(&mut bytes, version).ok());
-    let decoded = decoded.ok_or(MALFORMED)?;
+    let (_, decoded) = decode_assignment(bytes).ok_or(MALFORMED)?;
     if decoded.user_data.is_some_and(|data| !data.is_empty()) {
         return Err(CUSTOM_ASSIGNOR);
     }

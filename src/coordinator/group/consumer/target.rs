@@ -9,7 +9,7 @@ use super::state::ConsumerGroup;
 use super::tombstones::record;
 use crate::coordinator::group::assign::{self, Assignor, Candidate, Sizes};
 use crate::coordinator::group::classic::MemberId;
-use crate::coordinator::group::modern::Partitions;
+use crate::coordinator::group::modern::{Partitions, hash};
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::state::GroupId;
 use crate::metadata::MetadataImage;
@@ -54,6 +54,13 @@ pub(super) struct Changed<'a> {
     pub(super) replaces: Option<&'a MemberId>,
 }
 
+/// The hash of a group's topics. That of a held group is inverted: a coordinator that ignores the hold, such as Kafka or an older
+/// release, then sees changed metadata and assigns the partitions again, instead of keeping the empty target for no visible reason.
+pub(in super::super) fn metadata_hash(topics: &BTreeSet<TopicName>, image: &MetadataImage, is_held: bool) -> i64 {
+    let hash = hash::group_hash(topics.iter(), image);
+    if is_held { !hash } else { hash }
+}
+
 /// The assignor that most of `votes` are for; of equals the first that the broker has.
 pub(super) fn preferred(votes: &BTreeMap<Arc<str>, usize>, available: &[Assignor]) -> Assignor {
     let count = |assignor: &Assignor| votes.get(assignor.name()).copied().unwrap_or(0);
@@ -84,7 +91,7 @@ pub(super) fn compute(
     id: &GroupId,
     group: &ConsumerGroup,
     changed: &Changed<'_>,
-    (epoch, now): (i32, Ms),
+    (epoch, now, is_held): (i32, Ms, bool),
     available: &[Assignor],
     image: &MetadataImage,
     records: &mut Vec<GroupRecord>,
@@ -100,7 +107,7 @@ pub(super) fn compute(
     let mut sizes = Sizes::new();
     let mut candidates = Vec::with_capacity(members.len());
     for &(id, member, had_by) in &members {
-        let topics = ids.of(&member.subscription);
+        let topics = if is_held { Arc::default() } else { ids.of(&member.subscription) };
         for &topic in topics.iter() {
             if let (false, Some(found)) = (sizes.contains_key(&topic), image.topics().get_by_id(topic)) {
                 sizes.insert(topic, found.iter().count() as i32);

@@ -8,17 +8,16 @@ use super::member::{Member, MemberState};
 use super::plan::{Effects, Plan, subscribed_topics};
 use super::record::{Change, ResolvedRegex};
 use super::state::ConsumerGroup;
-use super::target::TopicIds;
+use super::target::{TopicIds, metadata_hash};
 use super::tombstones::{forget_member, record};
 use super::{convert, regex, settings};
 use crate::coordinator::group::classic::{ClassicGroup, MemberId};
 use crate::coordinator::group::command::Command;
 use crate::coordinator::group::config::GroupConfigs;
-use crate::coordinator::group::modern::hash;
 use crate::coordinator::group::modern::timers::{Watch, Watches};
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::shard::GroupShard;
-use crate::coordinator::group::state::GroupId;
+use crate::coordinator::group::state::{GroupId, Hard};
 use crate::coordinator::group::timers::{Timer, Timers};
 use crate::coordinator::shard::{Cx, Output};
 use crate::metadata::MetadataImage;
@@ -26,6 +25,7 @@ use crate::types::Ms;
 
 /// What a change may use.
 pub(in super::super) struct Turn<'a, 'c> {
+    pub(in super::super) hard: &'a Hard,
     pub(in super::super) timers: &'a mut Timers,
     pub(in super::super) watches: &'a mut Watches,
     pub(in super::super) live: &'a mut Live,
@@ -66,6 +66,7 @@ impl Turn<'_, '_> {
             live,
             new_topics_at,
             has_other_subscribers,
+            is_held: self.hard.is_held(id),
             records,
             effects,
         };
@@ -148,7 +149,7 @@ impl Turn<'_, '_> {
             }
         }
         let topics = subscribed_topics(group, &members, None);
-        let metadata_hash = hash::group_hash(topics.iter(), self.cx.cluster);
+        let metadata_hash = metadata_hash(&topics, self.cx.cluster, self.hard.is_held(id));
         let epoch = group.epochs.group + 1;
         records.push(record(id, Change::Epoch(Some((epoch, metadata_hash)))));
         if gone.len() == group.members().len() {
@@ -224,7 +225,7 @@ impl Turn<'_, '_> {
             topics.extend(found);
             records.push(resolved);
         }
-        let metadata_hash = hash::group_hash(topics.iter(), self.cx.cluster);
+        let metadata_hash = metadata_hash(&topics, self.cx.cluster, self.hard.is_held(id));
         if bump || metadata_hash != group.epochs.metadata_hash {
             records.push(record(id, Change::Epoch(Some((group.epochs.group + 1, metadata_hash)))));
         }

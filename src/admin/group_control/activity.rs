@@ -1,0 +1,146 @@
+//! What an ottla coordinator knows about a group beyond the public protocol. All times are on the coordinator's clock.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::{AwaitedStep, RebalanceCause, call_coordinator};
+use crate::admin::items::{Partition, has_code};
+use crate::admin::{AdminClient, AdminError, KafkaError};
+use crate::schema::messages::describe_group_activity::{
+    DescribeGroupActivityRequest, DescribeGroupActivityResponse, MemberIdentity,
+};
+use crate::types::{ErrorCode, Ms};
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct GroupActivity {
+    pub(crate) now_ms: Ms,
+    pub(crate) control: Option<GroupControl>,
+    /// The newest first. The history starts when the broker becomes the group's coordinator.
+    pub(crate) rebalances: Vec<Rebalance>,
+    pub(crate) waiting_for: Vec<(Member, AwaitedStep)>,
+    pub(crate) rejected_commits: Vec<RejectedCommits>,
+    pub(crate) last_commits: BTreeMap<Partition, Ms>,
+    /// The producer whose open transaction has an offset for the partition.
+    pub(crate) pending_offsets: BTreeMap<Partition, i64>,
+}
+
+/// An operator withholds the group's partitions.
+#[derive(Clone, Debug)]
+pub(crate) struct GroupControl {
+    /// False while a pause or seek is in progress.
+    pub(crate) is_paused: bool,
+    pub(crate) since_ms: Ms,
+    pub(crate) principal: String,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Rebalance {
+    pub(crate) time_ms: Ms,
+    /// The generation or group epoch that the rebalance leads to.
+    pub(crate) epoch: i32,
+    pub(crate) cause: RebalanceCause,
+    pub(crate) member: Option<Member>,
+    /// The client's own words.
+    pub(crate) reason: Option<String>,
+    /// `None` while the rebalance is in progress.
+    pub(crate) duration_ms: Option<Ms>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Member {
+    pub(crate) id: String,
+    pub(crate) client_id: String,
+    pub(crate) host: String,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct RejectedCommits {
+    /// `None` for a client that commits without a member id.
+    pub(crate) member: Option<Member>,
+    pub(crate) error: ErrorCode,
+    pub(crate) count: i32,
+    pub(crate) last_time_ms: Ms,
+}
+
+impl From<&MemberIdentity> for Member {
+    fn from(it: &MemberIdentity) -> Member {
+        Member {
+            id: it.id.to_string(),
+            client_id: it.client_id.to_string(),
+            host: it.client_host.to_string(),
+        }
+    }
+}
+
+impl fmt::Display for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.id)?;
+        match self.host.trim_start_matches('/') {
+            "" => Ok(()),
+            host => write!(f, " (client {} at {host})", self.client_id),
+        }
+    }
+}
+
+impl GroupActivity {
+    pub(crate) fn is_paused(&self) -> bool {
+        self.control.as_ref().is_some_and(|it| it.is_paused)
+    }
+}
+
+/// Returns `None` if the coordinator is Apache Kafka or an older release.
+pub(crate) async fn activity(client: &AdminClient, group: &str) -> Result<Option<GroupActivity>, AdminError> {
+    let request = DescribeGroupActivityRequest { group_id: group.to_owned() };
+    let attempts = client.retrying(async || {
+        let response = call_coordinator(client, group, &request).await?;
+        KafkaError::check(response.error_code, None)?;
+        Ok(response)
+    });
+    let response = attempts.await;
+    if has_code(&response, ErrorCode::UnsupportedVersion) {
+        return Ok(None);
+    }
+    Ok(Some(from_response(&response?)))
+}
+
+fn from_response(response: &DescribeGroupActivityResponse) -> GroupActivity {
+    let member = |it: &MemberIdentity| (!it.id.is_empty()).then(|| Member::from(it));
+    let rebalances = response.rebalances.iter().map(|it| Rebalance {
+        time_ms: it.time_ms,
+        epoch: it.epoch,
+        cause: RebalanceCause::from_id(it.cause),
+        member: member(&it.member),
+        reason: (!it.reason.is_empty()).then(|| it.reason.to_string()),
+        duration_ms: (it.duration_ms >= 0).then_some(it.duration_ms.into()),
+    });
+    let rejected_commits = response.rejected_commits.iter().map(|it| RejectedCommits {
+        member: member(&it.member),
+        error: ErrorCode::from_answer(it.error_code),
+        count: it.count,
+        last_time_ms: it.last_time_ms,
+    });
+    let awaited =
+        response.awaited_members.iter().map(|it| (Member::from(&it.member), AwaitedStep::from_id(it.step)));
+    let mut activity = GroupActivity {
+        now_ms: response.now_ms,
+        control: (response.held_since_ms >= 0).then(|| GroupControl {
+            is_paused: response.is_paused,
+            since_ms: response.held_since_ms,
+            principal: response.held_by.to_string(),
+        }),
+        rebalances: rebalances.collect(),
+        waiting_for: awaited.collect(),
+        rejected_commits: rejected_commits.collect(),
+        ..GroupActivity::default()
+    };
+    for topic in &response.topics {
+        for it in &topic.partitions {
+            let partition = || (topic.name.to_string(), it.index);
+            activity.last_commits.extend((it.commit_time_ms >= 0).then(|| (partition(), it.commit_time_ms)));
+            activity
+                .pending_offsets
+                .extend((it.pending_producer_id >= 0).then(|| (partition(), it.pending_producer_id)));
+        }
+    }
+    activity
+}

@@ -1,0 +1,198 @@
+//! The recent rebalances and rejected commits of each group, for `ottla explain group` and the console.
+//!
+//! This is soft state: it is bounded, and starts empty after a failover. Heartbeats and commits that change nothing do not touch it.
+
+mod describe;
+mod epochs;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub(crate) use describe::describe;
+
+use super::classic;
+use super::command::OffsetCommit;
+use super::consumer;
+use super::state::GroupId;
+use crate::schema::messages::describe_group_activity::{
+    AwaitedMember, AwaitedStep, MemberIdentity, RebalanceCause, RebalanceEntry, RejectedCommits,
+};
+use crate::telemetry::text::shortened;
+use crate::types::{ErrorCode, Ms};
+
+pub(super) const REBALANCES_MAX: usize = 16;
+/// Pairs of a member and an error.
+const REJECTIONS_MAX: usize = 4;
+pub(super) const AWAITED_MEMBERS_MAX: usize = 100;
+/// Ids and reasons come from clients, and may have 32 KiB each.
+pub(super) const TEXT_BYTES_MAX: usize = 255;
+/// Older entries are dropped, except for a group's last rebalance.
+const RETENTION_MS: Ms = 24 * 3_600_000;
+/// How long a client that commits without being a member is assumed to be running.
+const NON_MEMBER_ACTIVE_MS: Ms = 60_000;
+
+/// The activity of all groups of a shard.
+#[derive(Debug, Default)]
+pub(super) struct Activity {
+    groups: BTreeMap<GroupId, History>,
+    /// The reason in the JoinGroup or LeaveGroup request that is being handled (KIP-800).
+    pub(super) request_reason: Option<Arc<str>>,
+}
+
+#[derive(Debug, Default)]
+struct History {
+    /// The oldest first.
+    rebalances: Vec<RebalanceEntry>,
+    rejections: Vec<RejectedCommits>,
+    /// When a member of a consumer, share or streams group last moved towards its target.
+    progress_at: Ms,
+    /// When the last two commits of clients that are not members arrived, the newer first.
+    non_member_commits: [Ms; 2],
+}
+
+/// What happened to a classic group during one command.
+#[derive(Debug)]
+pub(super) enum ClassicEvent {
+    Cause(RebalanceEntry),
+    /// The group became stable or empty at this time.
+    Settled(Ms),
+}
+
+pub(super) fn bounded(text: &Arc<str>) -> Arc<str> {
+    if text.len() <= TEXT_BYTES_MAX { text.clone() } else { shortened(text, TEXT_BYTES_MAX).into() }
+}
+
+pub(super) fn identity(id: &Arc<str>, client_id: &Arc<str>, client_host: &Arc<str>) -> MemberIdentity {
+    MemberIdentity { id: bounded(id), client_id: bounded(client_id), client_host: bounded(client_host) }
+}
+
+pub(super) fn entry(cause: RebalanceCause, epoch: i32, member: MemberIdentity, now: Ms) -> RebalanceEntry {
+    RebalanceEntry {
+        time_ms: now,
+        epoch,
+        cause: cause as i8,
+        member,
+        reason: Arc::default(),
+        duration_ms: -1,
+    }
+}
+
+pub(super) fn awaited(member: MemberIdentity, step: AwaitedStep) -> AwaitedMember {
+    AwaitedMember { member, step: step as i8 }
+}
+
+impl classic::Member {
+    pub(super) fn identity(&self) -> MemberIdentity {
+        identity(&self.id, &self.client_id, &self.client_host)
+    }
+}
+
+impl consumer::Member {
+    pub(super) fn identity(&self, id: &Arc<str>) -> MemberIdentity {
+        identity(id, &self.subscription.client_id, &self.subscription.client_host)
+    }
+}
+
+/// Appends without spare capacity, because most groups have one or two entries.
+fn push_bounded<T>(entries: &mut Vec<T>, entry: T, max: usize) {
+    if entries.len() >= max {
+        entries.remove(0);
+    }
+    entries.reserve_exact(1);
+    entries.push(entry);
+}
+
+/// Sets the duration of the rebalances that were in progress.
+fn settle(rebalances: &mut [RebalanceEntry], at: Ms) {
+    for entry in rebalances.iter_mut().filter(|it| it.duration_ms < 0) {
+        entry.duration_ms = i32::try_from(at.saturating_sub(entry.time_ms).max(0)).unwrap_or(i32::MAX);
+    }
+}
+
+/// Corrects the cause of an entry with the reason that its client gave.
+fn apply_reason(entry: &mut RebalanceEntry, reason: &Arc<str>) {
+    entry.reason = bounded(reason);
+    let cause = match RebalanceCause::from_id(entry.cause) {
+        // The Java consumer sends "consumer poll timeout has expired."
+        RebalanceCause::MemberLeft if reason.contains("poll timeout") => RebalanceCause::PollIntervalExceeded,
+        RebalanceCause::MetadataChanged if !entry.member.id.is_empty() && !reason.contains("metadata") => {
+            RebalanceCause::MemberRejoined
+        }
+        cause => cause,
+    };
+    entry.cause = cause as i8;
+}
+
+impl Activity {
+    fn history(&mut self, id: &GroupId) -> &mut History {
+        self.groups.entry(id.clone()).or_default()
+    }
+
+    fn push(&mut self, id: &GroupId, mut entry: RebalanceEntry) {
+        // A request can also end a rebalance that evicts other members.
+        let is_eviction = entry.cause == RebalanceCause::RebalanceTimeout as i8;
+        if let Some(reason) = self.request_reason.as_ref().filter(|_| !is_eviction) {
+            apply_reason(&mut entry, reason);
+        }
+        push_bounded(&mut self.history(id).rebalances, entry, REBALANCES_MAX);
+    }
+
+    pub(super) fn record_classic(&mut self, id: &GroupId, events: Vec<ClassicEvent>) {
+        for event in events {
+            match event {
+                ClassicEvent::Cause(entry) => self.push(id, entry),
+                ClassicEvent::Settled(at) => settle(&mut self.history(id).rebalances, at),
+            }
+        }
+    }
+
+    /// The group must exist, or clients could fill the memory with invented names. `member` is `None` if it is not in the group.
+    pub(super) fn record_rejection(
+        &mut self,
+        id: &GroupId,
+        (member_id, member): (&Arc<str>, Option<MemberIdentity>),
+        error: ErrorCode,
+        now: Ms,
+    ) {
+        let (history, member_id) = (self.history(id), bounded(member_id));
+        let removed =
+            || history.rebalances.iter().find(|it| it.member.id == member_id).map(|it| it.member.clone());
+        let member =
+            member.or_else(removed).unwrap_or(MemberIdentity { id: member_id, ..Default::default() });
+        let known = history
+            .rejections
+            .iter()
+            .position(|it| it.member.id == member.id && it.error_code == error.code());
+        let count = known.map_or(0, |at| history.rejections.remove(at).count).saturating_add(1);
+        let rejections = RejectedCommits { member, error_code: error.code(), count, last_time_ms: now };
+        push_bounded(&mut history.rejections, rejections, REJECTIONS_MAX);
+    }
+
+    pub(super) fn record_non_member_commit(&mut self, commit: &OffsetCommit, now: Ms) {
+        let times = &mut self.history(&commit.group).non_member_commits;
+        // A single plain commit is usually an admin client's reset.
+        *times = [now, if commit.is_transactional() { now } else { times[0] }];
+    }
+
+    pub(super) fn has_non_member_committer(&self, id: &str, now: Ms) -> bool {
+        let is_recent = |at: &Ms| *at > 0 && (0..NON_MEMBER_ACTIVE_MS).contains(&now.saturating_sub(*at));
+        self.groups.get(id).is_some_and(|history| history.non_member_commits.iter().all(is_recent))
+    }
+
+    pub(super) fn forget(&mut self, id: &str) {
+        self.groups.remove(id);
+    }
+
+    /// Drops old entries, and the groups that no longer exist.
+    pub(super) fn expire(&mut self, now: Ms, exists: impl Fn(&str) -> bool) {
+        let oldest = now.saturating_sub(RETENTION_MS);
+        self.groups.retain(|id, history| {
+            let old = history.rebalances.iter().rev().skip(1).filter(|it| it.time_ms < oldest).count();
+            history.rebalances.drain(..old);
+            history.rebalances.shrink_to_fit();
+            history.rejections.retain(|it| it.last_time_ms >= oldest);
+            history.rejections.shrink_to_fit();
+            exists(id)
+        });
+    }
+}

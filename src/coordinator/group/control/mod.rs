@@ -1,0 +1,25 @@
+//! Pause, resume and live seek.
+//!
+//! An operation first holds the group: every member is assigned nothing, and revokes its partitions as in any rebalance. Once no
+//! member owns a partition, the hold becomes a pause, or the offsets are rewritten and the hold ends. Members then fetch the committed
+//! offsets with their next assignment.
+//!
+//! Invariants:
+//! * Offsets are rewritten only while no member owns a partition, in the live group and in the log.
+//! * A hold expires unless its client renews it, so a client that dies leaves the group running.
+//! * The records of a held group make a coordinator that ignores [`Control`] assign the partitions again.
+
+pub(super) mod classic;
+pub(super) mod fence;
+mod ownership;
+pub(super) mod state;
+pub(super) mod steerable;
+mod steps;
+
+pub(super) use state::{Control, Phase};
+pub(crate) use steps::{ControlOutcome, ControlRequest, handle};
+pub(super) use steps::{expired, forget, loaded, log_paused_groups};
+
+#[cfg(test)]
+#[path = "control_test.rs"]
+mod tests;
