@@ -193,8 +193,8 @@ pub(crate) fn kafka_class_path() -> Result<String, String> {
 fn java() -> Result<(), String> {
     let (jars, classes) = (kafka_class_path()?, compat().join("java-classes"));
     build_java_messages()?;
-    let programs =
-        ["Tools", "ShareClient", "StreamsApp"].map(|name| format!("compat-tests/java/{name}.java"));
+    let programs = ["Tools", "ShareClient", "StreamsApp", "GroupConsumers"]
+        .map(|name| format!("compat-tests/java/{name}.java"));
     let made_from: Vec<PathBuf> =
         programs.iter().map(PathBuf::from).chain([PathBuf::from("compat-tests/java/pom.xml")]).collect();
     once("java-classes", &made_from, &classes, || {

@@ -45,7 +45,12 @@ pub(crate) type Prepare<S> = Box<dyn FnOnce(&mut <S as Shard>::Soft) + Send>;
 
 /// A command in the form of a function. See [`Coordinator::call`].
 pub(super) type Call<S> = Box<
-    dyn FnOnce(&<S as Shard>::Hard, &mut <S as Shard>::Soft, &mut Cx<'_, <S as Shard>::Config>, &mut Output<S>) + Send,
+    dyn FnOnce(
+            &<S as Shard>::Hard,
+            &mut <S as Shard>::Soft,
+            &mut Cx<'_, <S as Shard>::Config>,
+            &mut Output<S>,
+        ) + Send,
 >;
 
 /// What is on its way to a shard.
@@ -213,7 +218,8 @@ impl<S: Shard> Coordinator<S> {
         decide: impl FnOnce(&S::Hard, &mut S::Soft, &mut Cx<'_, S::Config>, &mut Output<S>) -> R + Send + 'static,
     ) -> Result<R, Refused> {
         let ((to, replicated), (decided, result)) = (oneshot::channel(), oneshot::channel());
-        let call: Call<S> = Box::new(move |hard, soft, cx, out| drop(decided.send(decide(hard, soft, cx, out))));
+        let call: Call<S> =
+            Box::new(move |hard, soft, cx, out| drop(decided.send(decide(hard, soft, cx, out))));
         self.send(partition, None, Envelope::Call { call, to }).await?;
         replicated.await.unwrap_or(Err(Refused::NotCoordinator))?;
         result.await.map_err(|_| Refused::NotCoordinator)

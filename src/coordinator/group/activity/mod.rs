@@ -196,3 +196,7 @@ impl Activity {
         });
     }
 }
+
+#[cfg(test)]
+#[path = "activity_test.rs"]
+mod tests;

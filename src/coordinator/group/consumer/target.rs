@@ -56,7 +56,11 @@ pub(super) struct Changed<'a> {
 
 /// The hash of a group's topics. That of a held group is inverted: a coordinator that ignores the hold, such as Kafka or an older
 /// release, then sees changed metadata and assigns the partitions again, instead of keeping the empty target for no visible reason.
-pub(in super::super) fn metadata_hash(topics: &BTreeSet<TopicName>, image: &MetadataImage, is_held: bool) -> i64 {
+pub(in super::super) fn metadata_hash(
+    topics: &BTreeSet<TopicName>,
+    image: &MetadataImage,
+    is_held: bool,
+) -> i64 {
     let hash = hash::group_hash(topics.iter(), image);
     if is_held { !hash } else { hash }
 }

@@ -21,5 +21,8 @@ pub(crate) use steps::{ControlOutcome, ControlRequest, handle};
 pub(super) use steps::{expired, forget, loaded, log_paused_groups};
 
 #[cfg(test)]
+#[path = "shard_test.rs"]
+pub(super) mod test_shard;
+#[cfg(test)]
 #[path = "control_test.rs"]
 mod tests;

@@ -1,0 +1,112 @@
+use super::*;
+use crate::coordinator::group::Command;
+use crate::coordinator::group::command::{ConsumerHeartbeat, Join, Leave, ShareHeartbeat};
+use crate::coordinator::group::control::test_shard::{TestShard, heartbeat, join};
+
+/// The cause, epoch and duration of each entry, the oldest first.
+fn history(shard: &TestShard) -> Vec<(&'static str, i32, i32)> {
+    let rebalances = shard.activity().rebalances.into_iter().rev();
+    rebalances.map(|it| (RebalanceCause::from_id(it.cause).code(), it.epoch, it.duration_ms)).collect()
+}
+
+#[test]
+fn a_consumer_group_names_the_cause_and_duration_of_each_epoch() {
+    let mut shard = TestShard::new();
+    shard.beat(heartbeat("a", 0, &[]));
+    shard.pass(1000);
+    shard.beat(heartbeat("b", 0, &[]));
+    let kept = shard.beat(heartbeat("a", 2, &[0, 1])).1;
+    assert_eq!(history(&shard), [("MEMBER_JOINED", 2, 0), ("MEMBER_JOINED", 3, -1)]);
+    assert_eq!(&*shard.activity().awaited_members[0].member.id, "a");
+    shard.pass(300);
+    shard.beat(heartbeat("a", 2, &kept));
+    shard.beat(heartbeat("b", 3, &[]));
+    shard.pass(1000);
+    shard.beat(ConsumerHeartbeat { names: Some(vec!["other".into()]), ..heartbeat("b", 3, &[]) });
+    shard.beat(heartbeat("b", -1, &[]));
+    shard.pass(60_000);
+    let later = [
+        ("MEMBER_JOINED", 3, 300),
+        ("SUBSCRIPTION_CHANGED", 4, 44_000),
+        ("MEMBER_LEFT", 5, 44_000),
+        ("SESSION_TIMEOUT", 6, 0),
+    ];
+    assert_eq!(history(&shard)[1..], later);
+    assert_eq!(
+        shard.activity().rebalances[0].member,
+        identity(&"a".into(), &"client".into(), &"/host".into())
+    );
+}
+
+#[test]
+fn a_classic_group_names_the_member_that_it_evicts_and_the_reason_of_one_that_leaves() {
+    let mut shard = TestShard::new();
+    let first = shard.rebalance(join("", "range", &[]), b"").0.member;
+    shard.rebalance(join(&first, "range", &[]), b"");
+    assert!(
+        shard.send(Command::Join(Join { client_id: "second".into(), ..join("", "range", &[]) })).is_none()
+    );
+    assert_eq!(shard.activity().awaited_members[0].member.id, first);
+    shard.pass(11_000);
+    assert_eq!(shard.commit(&first, 2, 1), Err(ErrorCode::UnknownMemberId));
+    let activity = shard.activity();
+    assert_eq!(activity.rejected_commits[0].member, activity.rebalances[0].member);
+    shard.soft.set_reason("consumer poll timeout has expired.".into());
+    shard.send(Command::Leave(Leave {
+        group: "g".into(),
+        members: vec![(activity.rebalances[1].member.id.clone(), None)],
+    }));
+    let causes = [
+        ("MEMBER_JOINED", 1, 0),
+        ("METADATA_CHANGED", 2, 0),
+        ("MEMBER_JOINED", 3, 11_000),
+        ("REBALANCE_TIMEOUT", 3, 0),
+        ("POLL_INTERVAL_EXCEEDED", 4, 0),
+    ];
+    assert_eq!(history(&shard), causes);
+}
+
+#[test]
+fn a_share_group_has_a_history() {
+    let mut shard = TestShard::new();
+    let (client_id, client_host, names) = ("c".into(), "/h".into(), Some(vec!["t".into()]));
+    let beat = ShareHeartbeat {
+        group: "g".into(),
+        member: "m".into(),
+        member_epoch: 0,
+        rack_id: None,
+        names,
+        client_id,
+        client_host,
+    };
+    shard.send(Command::ShareHeartbeat(beat));
+    shard.pass(60_000);
+    assert_eq!(history(&shard), [("MEMBER_JOINED", 2, 0), ("SESSION_TIMEOUT", 3, 0)]);
+}
+
+#[test]
+fn the_history_is_bounded_and_ends_with_its_group() {
+    let mut shard = TestShard::new();
+    assert_eq!(shard.commit("m", 1, 1), Err(ErrorCode::GroupIdNotFound));
+    assert!(shard.soft.activity.groups.is_empty());
+    shard.commit("", -1, 1).unwrap();
+    for n in 0..50 {
+        let member = format!("{n}{}", "m".repeat(10_000));
+        shard.beat(heartbeat(&member, 0, &[]));
+        shard.beat(heartbeat(&member, -1, &[]));
+        (0..3).for_each(|_| assert!(shard.commit(&member, 1, 1).is_err()));
+    }
+    let activity = shard.activity();
+    assert_eq!(
+        (activity.rebalances.len(), activity.rejected_commits.len()),
+        (REBALANCES_MAX, REJECTIONS_MAX)
+    );
+    assert_eq!(
+        (activity.rebalances[0].member.id.len(), activity.rejected_commits[0].count),
+        (TEXT_BYTES_MAX, 3)
+    );
+    shard.pass(2 * RETENTION_MS);
+    assert_eq!((shard.activity().rebalances.len(), shard.activity().rejected_commits.len()), (1, 0));
+    shard.pass(shard.config.offsets_retention_ms);
+    assert!(shard.hard.groups.is_empty() && shard.soft.activity.groups.is_empty());
+}
