@@ -26,8 +26,9 @@ pub(super) const LOGOUT_PATH: &str = "/console/logout";
 const NEEDS_TLS: &str = "This connection is not encrypted, so the console accepts no credentials on it. Set http.security.protocol to \
                          SSL or SASL_SSL, or connect through an SSH tunnel. Behind a proxy that terminates TLS, set \
                          http.console.allow.plaintext.login=true.";
-const NO_METHOD: &str = "This cluster is secured, but the console has no way to check who you are. Set http.security.protocol to \
-                         SASL_SSL with SCRAM, PLAIN or OAUTHBEARER, or to SSL with a client certificate in your browser.";
+const NO_METHOD: &str = "This cluster is secured, but the console has no way to check who you are. It needs a client listener with \
+                         SCRAM, PLAIN or OAUTHBEARER, or a client certificate in your browser and http.security.protocol=SSL. With an \
+                         authorizer, http.security.protocol=SASL_SSL works too.";
 const NO_METHOD_ON_CONTROLLER: &str = "This node is only a controller, and has no client listener whose users could log in. Open \
                                        /console on the HTTP listener of a broker.";
 
@@ -141,9 +142,7 @@ impl Visit<'_> {
 
     fn methods(&self) -> LoginMethods {
         match self.is_confidential() {
-            true => {
-                LoginMethods::of(&self.backend.broker.config, &self.console.monitor.security, self.client)
-            }
+            true => LoginMethods::of(&self.backend.broker, &self.console.monitor.security, self.client),
             false => LoginMethods::default(),
         }
     }

@@ -9,9 +9,15 @@ use crate::config::endpoint::SecurityProtocol;
 use crate::http::LISTENER_NAME;
 use crate::http::access::Client;
 use crate::security::sasl::SaslServer;
+use crate::security::tls::TlsContext;
 use crate::security::{ListenerSecurity, NodeSecurity, Principal};
 
 pub(super) fn requires_login(broker: &Broker, security: &NodeSecurity) -> bool {
+    is_cluster_secured(broker, security)
+        || security.listeners.get(LISTENER_NAME).is_some_and(requires_authentication)
+}
+
+fn is_cluster_secured(broker: &Broker, security: &NodeSecurity) -> bool {
     // A controller has no client listeners, so it goes by those of the brokers. It cannot tell whether an SSL listener requires
     // certificates.
     let brokers_are_secured = || {
@@ -19,9 +25,22 @@ pub(super) fn requires_login(broker: &Broker, security: &NodeSecurity) -> bool {
         let mut endpoints = image.brokers().iter().flat_map(|it| &it.endpoints);
         endpoints.any(|it| it.security_protocol != SecurityProtocol::Plaintext as i16)
     };
-    is_secured(&broker.config, security)
-        || security.listeners.get(LISTENER_NAME).is_some_and(requires_authentication)
-        || (!broker.config.is_broker && brokers_are_secured())
+    is_secured(&broker.config, security) || (!broker.config.is_broker && brokers_are_secured())
+}
+
+/// Leaves out a listener that only brokers use. Its users must not be able to log in from wherever the console is reachable.
+fn client_listeners<'a>(
+    config: &'a BrokerConfig,
+    security: &'a NodeSecurity,
+) -> impl Iterator<Item = &'a ListenerSecurity> {
+    let is_for_clients =
+        |name: &&str| config.broker_listeners.len() == 1 || *name != config.inter_broker_listener_name;
+    let names = config.broker_listeners.iter().map(|it| it.listener.as_str()).filter(is_for_clients);
+    names.filter_map(|name| security.listeners.get(name))
+}
+
+fn certificate_check(listener: &ListenerSecurity) -> Option<&TlsContext> {
+    listener.tls.as_deref().filter(|tls| tls.requires_certificate())
 }
 
 /// The credentials with which one browser can log in.
@@ -33,24 +52,26 @@ pub(super) struct LoginMethods {
 }
 
 impl LoginMethods {
-    pub(super) fn of(config: &BrokerConfig, security: &NodeSecurity, client: &Client) -> LoginMethods {
-        // As on a Kafka listener with SASL, a certificate alone is not enough.
-        if let Some(server) = security.listeners.get(LISTENER_NAME).and_then(|it| it.sasl.clone()) {
+    pub(super) fn of(broker: &Broker, security: &NodeSecurity, client: &Client) -> LoginMethods {
+        let http = security.listeners.get(LISTENER_NAME).cloned().unwrap_or_default();
+        // Without an authorizer every user may do everything. A credential that exists only for scraping metrics must not then open
+        // a cluster whose listeners would reject it.
+        let accepts_http_users = security.authorizer.is_some() || !is_cluster_secured(broker, security);
+        if let Some(server) = http.sasl.clone().filter(|_| accepts_http_users) {
             return LoginMethods { servers: vec![server], certificate: None };
         }
-        // The users of a listener that only brokers use must not be able to log in from wherever the console is reachable.
-        let is_for_clients =
-            |name: &&str| config.broker_listeners.len() == 1 || *name != config.inter_broker_listener_name;
-        // A password alone must not replace a password and a certificate.
-        let sasl_alone = |listener: &ListenerSecurity| {
-            listener
-                .sasl
-                .clone()
-                .filter(|_| !listener.tls.as_ref().is_some_and(|tls| tls.requires_certificate()))
+        // A password alone must not replace a password and a certificate, nor the other way round.
+        let listeners = || client_listeners(&broker.config, security);
+        let servers = listeners()
+            .filter(|it| certificate_check(it).is_none())
+            .filter_map(|it| it.sasl.clone())
+            .collect();
+        let mut certificate_checks = listeners().filter(|it| it.sasl.is_none()).filter_map(certificate_check);
+        let accepts_certificate = |tls: &Arc<TlsContext>| {
+            accepts_http_users || certificate_checks.any(|it| it.has_truststore_of(tls))
         };
-        let names = config.broker_listeners.iter().map(|it| it.listener.as_str()).filter(is_for_clients);
-        let servers = names.filter_map(|name| sasl_alone(security.listeners.get(name)?)).collect();
-        LoginMethods { servers, certificate: client.certificate.clone() }
+        let has_certificate_login = http.sasl.is_none() && http.tls.as_ref().is_some_and(accepts_certificate);
+        LoginMethods { servers, certificate: client.certificate.clone().filter(|_| has_certificate_login) }
     }
 
     pub(super) fn accepts_password(&self) -> bool {

@@ -146,6 +146,10 @@ impl Configs {
         self.settings.client_auth == ClientAuth::Required
     }
 
+    pub(super) fn has_truststore_of(&self, other: &Configs) -> bool {
+        self.truststore_fingerprint == other.truststore_fingerprint
+    }
+
     pub(super) fn has_truststore(&self) -> bool {
         self.truststore_fingerprint.is_some()
     }

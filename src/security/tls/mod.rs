@@ -110,6 +110,11 @@ impl TlsContext {
         self.configs.load().requires_certificate()
     }
 
+    /// True if both listeners trust the same issuers.
+    pub(crate) fn has_truststore_of(&self, other: &TlsContext) -> bool {
+        self.configs.load().has_truststore_of(&other.configs.load())
+    }
+
     /// Runs the client's handshake with the node at `host`.
     pub(crate) async fn connect(&self, conn: Box<dyn Conn>, host: &str) -> io::Result<Box<dyn Conn>> {
         let config = Arc::clone(&self.configs.load().client);
