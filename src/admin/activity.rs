@@ -1,4 +1,4 @@
-//! What only ottla reports: a broker's counters and connected clients, and pages of groups with their lag.
+//! What only ottla reports: a broker's counters, connected clients and remote sizes, and pages of groups with their lag.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use crate::schema::messages::describe_node_activity::{
     DescribeNodeActivityRequest, DescribeNodeActivityResponse, LatencyBucket,
 };
 use crate::schema::messages::list_group_summaries::{ListGroupSummariesRequest, SummarizedGroup};
-use crate::types::{Ms, NodeId};
+use crate::types::{Ms, NodeId, TopicPartition};
 
 /// The counters of one broker. Rates and percentiles follow from the difference of two samples.
 #[derive(Clone, Default)]
@@ -75,6 +75,7 @@ pub(crate) struct GroupRow {
     pub(crate) kind: String,
     pub(crate) protocol_type: String,
     pub(crate) state: String,
+    pub(crate) is_paused: bool,
     /// True if the user may list the group but not describe it. It has no members, topics or lag here.
     pub(crate) is_restricted: bool,
     pub(crate) members: usize,
@@ -119,6 +120,7 @@ impl AdminClient {
         let request = DescribeNodeActivityRequest {
             clients_max: to_wire(limit.max(1)),
             client_filter: filter.to_owned(),
+            ..Default::default()
         };
         let response = self.node_activity(broker, &request).await?;
         if !response.is_monitored {
@@ -127,6 +129,21 @@ impl AdminClient {
             )));
         }
         Ok(ConnectedClients { total: from_wire(response.matching_clients), clients: response.clients })
+    }
+
+    /// The bytes in remote storage of the tiered partitions that `broker` leads, of one topic or of all.
+    pub(crate) async fn remote_sizes(
+        &self,
+        broker: NodeId,
+        topic: Option<&str>,
+    ) -> Result<BTreeMap<TopicPartition, u64>, AdminError> {
+        let request = DescribeNodeActivityRequest {
+            with_remote_sizes: true,
+            topic: topic.unwrap_or_default().to_owned(),
+            ..Default::default()
+        };
+        let sizes = self.node_activity(broker, &request).await?.remote_sizes.into_iter();
+        Ok(sizes.map(|it| (TopicPartition::new(it.topic, it.partition), it.bytes.cast_unsigned())).collect())
     }
 
     async fn node_activity(
@@ -204,6 +221,7 @@ impl GroupRow {
             kind: group.kind,
             protocol_type: group.protocol_type.to_string(),
             state: group.state,
+            is_paused: group.is_paused,
             is_restricted: group.members < 0,
             members: from_wire(group.members),
             coordinator,

@@ -8,7 +8,7 @@ use crate::api::stats::{Phase, RequestKind, RequestStats};
 use crate::api::{Api, Broker, ConnectionInfo, On, RequestContext};
 use crate::replica::Traffic;
 use crate::schema::messages::describe_node_activity::{
-    ConnectedClient, DescribeNodeActivityRequest, DescribeNodeActivityResponse, LatencyBucket,
+    ConnectedClient, DescribeNodeActivityRequest, DescribeNodeActivityResponse, LatencyBucket, RemoteSize,
 };
 use crate::security::acl::{Operation, Resource};
 use crate::telemetry::text::shortened;
@@ -43,6 +43,9 @@ impl Api for DescribeNodeActivity {
             (Arc::clone(&cx.broker), cx.connection.stats.as_ref().map(|it| Arc::clone(&it.node)));
         let describe = move || {
             let mut response = traffic(&broker);
+            if request.with_remote_sizes {
+                response.remote_sizes = remote_sizes(&broker, &request.topic);
+            }
             if let Some(stats) = stats {
                 add_requests(&mut response, &stats);
                 add_clients(&mut response, &stats, &request);
@@ -65,6 +68,24 @@ fn traffic(broker: &Broker) -> DescribeNodeActivityResponse {
         records_in: totals[Traffic::MessagesIn as usize].cast_signed(),
         ..Default::default()
     }
+}
+
+/// As with DescribeLogDirs, Describe on the cluster reveals the names and sizes of all partitions.
+fn remote_sizes(broker: &Broker, topic: &str) -> Vec<RemoteSize> {
+    let topics = if topic.is_empty() {
+        broker.replicas.topics()
+    } else {
+        Vec::from_iter(broker.replicas.topic(topic))
+    };
+    let mut sizes = Vec::new();
+    for topic in topics {
+        sizes.extend(topic.iter().filter_map(|partition| {
+            let bytes = partition.remote_bytes()?.cast_signed();
+            let size = RemoteSize { topic: Arc::clone(&topic.name), partition: partition.index(), bytes };
+            partition.status()?.is_leader.then_some(size)
+        }));
+    }
+    sizes
 }
 
 fn add_requests(response: &mut DescribeNodeActivityResponse, stats: &RequestStats) {

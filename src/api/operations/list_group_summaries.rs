@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 
 use crate::api::data::ask_leader_for_lag;
 use crate::api::{Api, Broker, On, RequestContext};
-use crate::coordinator::group::summary::{GroupSummary, summarize_with_subscriptions};
+use crate::coordinator::group::summary::{GroupOverview, overview};
 use crate::metadata::MetadataImage;
 use crate::schema::messages::describe_lag::{DescribeLagRequest, LagQuery};
 use crate::schema::messages::list_group_summaries::{
@@ -37,11 +37,11 @@ impl Api for ListGroupSummaries {
     async fn handle(cx: &RequestContext, request: ListGroupSummariesRequest) -> ListGroupSummariesResponse {
         let (broker, filter) = (&cx.broker, Filter::new(cx, &request));
         let (mut rows, mut error) = (Vec::new(), ErrorCode::None);
+        let topic = (!request.topic.is_empty()).then(|| TopicName::from(request.topic.as_str()));
         for shard in broker.groups.partitions() {
-            match broker.groups.inspect(shard, summarize_with_subscriptions).await {
-                Some(groups) => {
-                    rows.extend(groups.into_iter().filter_map(|(group, topics)| filter.row(group, topics)))
-                }
+            let topic = topic.clone();
+            match broker.groups.inspect(shard, move |hard, soft| overview(hard, soft, topic.as_ref())).await {
+                Some(groups) => rows.extend(groups.into_iter().filter_map(|group| filter.row(group))),
                 None if broker.groups.partitions().contains(&shard) => {
                     error = ErrorCode::CoordinatorLoadInProgress
                 }
@@ -99,7 +99,8 @@ impl<'a> Filter<'a> {
         }
     }
 
-    fn row(&self, summary: GroupSummary, mut topics: BTreeSet<TopicName>) -> Option<Row> {
+    fn row(&self, group: GroupOverview) -> Option<Row> {
+        let GroupOverview { summary, subscribed: mut topics, is_paused } = group;
         let (listed, wanted_topic) = (summary.group, self.request.topic.as_str());
         let is_wanted = (self.ids.is_empty() || self.ids.contains(&*listed.id))
             && (self.lowercase_name.is_empty() || listed.id.to_lowercase().contains(&self.lowercase_name));
@@ -133,6 +134,7 @@ impl<'a> Filter<'a> {
             (group.kind, group.state) = (listed.kind.to_owned(), listed.state.to_owned());
             group.protocol_type = listed.protocol_type;
             group.members = if may_describe { summary.members as i32 } else { -1 };
+            group.is_paused = is_paused && may_describe;
             group.topic_count = topics.len() as i32;
             group.topics = topics.into_iter().take(TOPICS_MAX).collect();
         }

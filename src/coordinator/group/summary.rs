@@ -35,18 +35,32 @@ pub(crate) fn summarize(hard: &Hard, soft: &Soft) -> Vec<GroupSummary> {
         .collect()
 }
 
-/// [`summarize`], with the topics that the members of each group subscribe to.
-pub(crate) fn summarize_with_subscriptions(
-    hard: &Hard,
-    soft: &Soft,
-) -> Vec<(GroupSummary, BTreeSet<TopicName>)> {
-    let with_topics = |summary: GroupSummary| {
-        let topics = match hard.groups.get(&summary.group.id).filter(|_| summary.members > 0) {
+/// A group as the console lists it.
+pub(crate) struct GroupOverview {
+    pub(crate) summary: GroupSummary,
+    pub(crate) subscribed: BTreeSet<TopicName>,
+    pub(crate) is_paused: bool,
+}
+
+/// [`summarize`], with the topics that each group's members subscribe to. Classic and streams groups are only asked about `topic`.
+pub(crate) fn overview(hard: &Hard, soft: &Soft, topic: Option<&TopicName>) -> Vec<GroupOverview> {
+    let overview = |summary: GroupSummary| {
+        let id = &summary.group.id;
+        let classic_reads = |topic: &&TopicName| {
+            soft.peek(hard, id, |it| {
+                it.is_some_and(|it| it.knows_subscriptions() && it.is_subscribed_to(topic))
+            })
+        };
+        let subscribed = match hard.groups.get(id) {
+            _ if summary.members == 0 => BTreeSet::new(),
             Some(Group::Consumer(group)) => group.subscribed_topics(),
             Some(Group::Share(group)) => group.subscribed().cloned().collect(),
-            _ => BTreeSet::new(),
+            Some(Group::Streams(group)) => {
+                topic.filter(|it| group.is_subscribed_to(it)).into_iter().cloned().collect()
+            }
+            Some(Group::Classic(_)) | None => topic.filter(classic_reads).into_iter().cloned().collect(),
         };
-        (summary, topics)
+        GroupOverview { subscribed, is_paused: hard.is_paused(id), summary }
     };
-    summarize(hard, soft).into_iter().map(with_topics).collect()
+    summarize(hard, soft).into_iter().map(overview).collect()
 }

@@ -202,7 +202,7 @@ impl<S: Shard> Coordinator<S> {
     pub(crate) async fn inspect<R: Send + 'static>(
         &self,
         partition: PartitionIndex,
-        read: fn(&S::Hard, &S::Soft) -> R,
+        read: impl FnOnce(&S::Hard, &S::Soft) -> R + Send + 'static,
     ) -> Option<R> {
         let (to, result) = oneshot::channel();
         let envelope = Envelope::Inspect(Box::new(move |hard, soft| drop(to.send(read(hard, soft)))));

@@ -66,6 +66,11 @@ impl LocalState {
 }
 
 impl Partition {
+    /// The bytes in remote storage, which only the leader measures. `None` if the partition is not tiered.
+    pub(crate) fn remote_bytes(&self) -> Option<u64> {
+        Some(self.remote.get()?.state.lock().gauges.remote_bytes)
+    }
+
     /// Blocks if the log has not been opened yet.
     pub(super) fn local_state(&self) -> Result<LocalState, TieringError> {
         let mut state = self.lock();

@@ -1,16 +1,21 @@
 //! [`DescribeNodeActivityRequest`], a private RPC: the traffic of a broker and the clients that are connected to it.
 
+use std::sync::Arc;
+
 message! {
     /// Asks for the counters, and for the `clients_max` oldest connections with `client_filter` in one of their texts, ignoring case.
+    /// `with_remote_sizes` adds the sizes of the tiered partitions that the broker leads: those of `topic`, or all if it is empty.
     DescribeNodeActivityRequest [0] flexible [0+] {
         clients_max: i32, [0+];
         client_filter: String, [0+];
+        with_remote_sizes: bool, [0+];
+        topic: String, [0+];
     }
 }
 
 message! {
     /// The counts of bytes, records and requests are cumulative since the broker started. The lag is that of the groups that the broker
-    /// coordinates. A broker without an HTTP listener is not monitored: it reports only bytes and records.
+    /// coordinates. A broker without an HTTP listener is not monitored: it reports only bytes, records and sizes.
     DescribeNodeActivityResponse [0] flexible [0+] {
         error_code: i16, [0+];
         is_monitored: bool, [0+];
@@ -27,6 +32,16 @@ message! {
         fetch_latency: Vec<LatencyBucket>, [0+];
         matching_clients: i32, [0+];
         clients: Vec<ConnectedClient>, [0+];
+        remote_sizes: Vec<RemoteSize>, [0+];
+    }
+}
+
+structure! {
+    /// The bytes of a partition in remote storage.
+    RemoteSize {
+        topic: Arc<str>, [0+];
+        partition: i32, [0+];
+        bytes: i64, [0+];
     }
 }
 

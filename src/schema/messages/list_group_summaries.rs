@@ -33,6 +33,7 @@ structure! {
         kind: String, [0+];
         protocol_type: Arc<str>, [0+];
         state: String, [0+];
+        is_paused: bool, [0+];
         members: i32, [0+];
         topics: Vec<Arc<str>>, [0+];
         topic_count: i32, [0+];
