@@ -51,6 +51,8 @@ pub(crate) enum GroupOrder {
 
 #[derive(Clone, Default)]
 pub(crate) struct GroupQuery {
+    /// Selects one group.
+    pub(crate) id: Option<String>,
     /// Case is ignored.
     pub(crate) name_contains: String,
     /// Selects the groups that subscribe to this topic or have offsets for it, and restricts their lag to it.
@@ -162,7 +164,7 @@ impl AdminClient {
         let request = ListGroupSummariesRequest {
             name_contains: query.name_contains.clone(),
             topic: query.topic.clone().unwrap_or_default(),
-            group_ids: Vec::new(),
+            group_ids: query.id.as_deref().map(Arc::from).into_iter().collect(),
             order_by_lag: query.order == GroupOrder::Lag,
             with_details: query.skip == 0,
             limit: to_wire(query.skip.saturating_add(query.limit)),
