@@ -273,9 +273,9 @@ async fn supervise(
             line = printed.recv() => {
                 let Some((id, line)) = line else { return Ok(ExitCode::SUCCESS) };
                 say(&format!("[{id}] {line}"));
-                if let Some(at) = line.find(CONSOLE_LINE).filter(|_| id == 1) {
-                    // In the JSON log format, a quote follows the address.
-                    console = line[at..].split('"').next().map(str::to_owned);
+                if let Some((_, rest)) = line.split_once(CONSOLE_LINE).filter(|_| id == 1) {
+                    // The name of the logger follows the address, or a quote in the JSON log format.
+                    console = rest.split([' ', '"']).next().map(|url| format!("{CONSOLE_LINE}{url}"));
                 }
                 serving += usize::from(line.contains(READY_LINE));
                 if serving == members.len() && line.contains(READY_LINE) {
