@@ -67,7 +67,7 @@ impl Finding {
             Severity::Warning,
             "Some checks could not run, so a cause may be missing.",
             evidence,
-            "Resolve what the evidence names, then ask again.",
+            "Resolve what the evidence names if you can, then ask again.",
         )
     }
 }

@@ -69,11 +69,10 @@ async fn gather(
         });
         activities.insert(broker, activity);
     }
-    let replicas = found.replica_nodes.iter().map(|id| Replica {
-        broker: id.0,
-        is_listed_offline: found.offline_replicas.contains(id),
-        activity: activities.remove(&id.0),
-    });
+    let replicas = found
+        .replica_nodes
+        .iter()
+        .map(|id| Replica::new(id.0, found.offline_replicas.contains(id), activities.remove(&id.0)));
     let mut facts = PartitionFacts {
         topic: topic.to_owned(),
         index,

@@ -243,10 +243,8 @@ fn per_partition_limit(
             settings.line(&["retention.bytes", "segment.bytes"]),
         ],
         format!(
-            "To keep about {} in all, run `ottla configs set {} retention.bytes={}`. That deletes records.",
-            bytes(limit),
-            option("--topic", topic),
-            limit / count
+            "Divide the size for the whole topic by {count}, and set that with `ottla configs set {} retention.bytes=BYTES`. That deletes records.",
+            option("--topic", topic)
         ),
     ))
 }

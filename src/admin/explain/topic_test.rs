@@ -32,7 +32,7 @@ fn a_thousand_partitions_give_a_short_answer_that_names_the_largest() {
         held.evidence[1].starts_with("t-999 on broker 1: 999 B")
             && held.evidence[1].ends_with("it expires in 59 min")
     );
-    assert!(limit.next_step.contains("`ottla configs set --topic t retention.bytes=2`"));
+    assert!(limit.evidence[0].contains("1000 partitions may keep 1.9 MiB"));
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn what_was_not_checked_is_not_called_empty() {
 #[test]
 fn every_reason_has_its_own_documented_code() {
     let found =
-        findings("t", 22, &[report(&[], HoldReason::ALL.into_iter().map(|reason| Hold::new(reason, 1)))]);
+        findings("t", 21, &[report(&[], HoldReason::ALL.into_iter().map(|reason| Hold::new(reason, 1)))]);
     let codes: BTreeSet<_> = found.iter().map(|finding| finding.code).collect();
     assert_eq!(codes.len(), HoldReason::ALL.len());
     let page = include_str!("../../../docs/reference/explain.md");

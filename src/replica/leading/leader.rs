@@ -132,9 +132,14 @@ impl Follower {
         has_all && (counted == self.log_end || counted == leader_end || recent(self.synced_up_at))
     }
 
-    /// The time since the follower's last fetch, and since it was last caught up. `None` if that has not happened in this epoch.
+    /// The time since the follower's last fetch, and since it was last caught up. `None` if that is not known.
     pub(in crate::replica) fn ms_since_progress(&self, now: Ms) -> [Option<Ms>; 2] {
         [self.fetched_at, self.caught_up_at].map(|at| (at != NEVER).then(|| (now - at).max(0)))
+    }
+
+    /// How many offsets the leader has appended since the follower's last fetch. `None` if there was none in this epoch.
+    pub(in crate::replica) fn appended_since_fetch(&self, leader_end: Offset) -> Option<i64> {
+        (self.leader_end_then != UNKNOWN).then(|| leader_end - self.leader_end_then)
     }
 
     /// How far it is behind, for people.

@@ -86,6 +86,7 @@ impl Partition {
         activity.is_disk_full = self.has_no_room();
         activity.high_watermark = state.high_watermark;
         (activity.throttles_followers, activity.is_throttled) = self.throttles_in_effect();
+        let log_end = state.log_if_any().map_or(0, |log| log.log_end_offset());
         match &state.role {
             Role::Offline => return Err(ErrorCode::KafkaStorageError),
             Role::Gone(error) => return Err(*error),
@@ -102,6 +103,7 @@ impl Partition {
                         broker: follower.node,
                         log_end_offset: follower.log_end,
                         fetched_ms_ago,
+                        appended_since_fetch: follower.appended_since_fetch(log_end).unwrap_or(-1),
                         caught_up_ms_ago,
                     }
                 });

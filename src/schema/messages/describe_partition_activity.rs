@@ -52,12 +52,12 @@ structure! {
 }
 
 structure! {
-    /// A follower as its leader sees it. The offset is -1 until it has fetched, and a time is -1 if the event has not happened in this
-    /// leader epoch.
+    /// A follower as its leader sees it. A value is -1 if the leader does not know it.
     FollowerActivity {
         broker: i32, [0+];
         log_end_offset: i64, [0+], default -1;
         fetched_ms_ago: i64, [0+], default -1;
+        appended_since_fetch: i64, [0+], default -1;
         caught_up_ms_ago: i64, [0+], default -1;
     }
 }
@@ -101,21 +101,20 @@ pub(crate) enum HoldReason {
     CompactionFailed = 12,
     DirtyRatio = 13,
     CompactionLag = 14,
-    /// Only the active segment has uncompacted records.
+    /// Only the active segment has uncompacted records. `segment_bytes` is the size of the closed segments.
     UncompactedActiveSegment = 15,
-    Compacted = 16,
     /// At least `count` tombstones survived compaction. `age_ms` is the time since the earliest delete horizon.
-    Tombstones = 17,
-    RemoteStorageUnavailable = 18,
-    CopyDisabled = 19,
-    CopyDelayed = 20,
+    Tombstones = 16,
+    RemoteStorageUnavailable = 17,
+    CopyDisabled = 18,
+    CopyDelayed = 19,
     /// `count` closed segments await their upload.
-    CopyLagging = 21,
-    LocalRetention = 22,
+    CopyLagging = 20,
+    LocalRetention = 21,
 }
 
 impl HoldReason {
-    pub(crate) const ALL: [HoldReason; 22] = [
+    pub(crate) const ALL: [HoldReason; 21] = [
         HoldReason::RetentionDue,
         HoldReason::NoDeletePolicy,
         HoldReason::RetentionUnlimited,
@@ -131,7 +130,6 @@ impl HoldReason {
         HoldReason::DirtyRatio,
         HoldReason::CompactionLag,
         HoldReason::UncompactedActiveSegment,
-        HoldReason::Compacted,
         HoldReason::Tombstones,
         HoldReason::RemoteStorageUnavailable,
         HoldReason::CopyDisabled,

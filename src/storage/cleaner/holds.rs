@@ -27,13 +27,12 @@ pub(in crate::storage) fn hold(
     let dirty =
         |stable, settings| plan::dirty(closed, bounds.cleaned_to, bounds.start, stable, settings, now);
     let due = |stable, settings| dirty(stable, settings).filter(|dirty| dirty.is_due(settings));
-    let bytes_from = |from| closed.iter().filter(|it| it.end > from).map(|it| u64::from(it.size)).sum();
+    let bytes_from =
+        |from| closed.iter().filter(|it| it.end > from).map(|it| u64::from(it.size)).sum::<u64>();
     let Some(all) = dirty(Offset::MAX, &without_lag) else {
-        return match (active_bytes, bytes_from(Offset::MIN)) {
-            (0, 0) => None,
-            (0, clean_bytes) => Some(Hold::new(HoldReason::Compacted, clean_bytes)),
-            _ => Some(Hold::new(HoldReason::UncompactedActiveSegment, active_bytes)),
-        };
+        let hold = Hold::new(HoldReason::UncompactedActiveSegment, active_bytes);
+        return (!closed.is_empty() || active_bytes > 0)
+            .then(|| Hold { segment_bytes: bytes_from(Offset::MIN) as i64, ..hold });
     };
     let reason = if due(bounds.stable, settings).is_some() {
         HoldReason::CompactionDue
@@ -79,7 +78,6 @@ mod tests {
             (10, 15, 45, 0, 7, (OpenTransaction, 300)),
             (10, 25, 25, 0, 7, (HighWatermark, 300)),
             (40, 45, 45, 0, 7, (UncompactedActiveSegment, 7)),
-            (40, 40, 40, 0, 0, (Compacted, 400)),
         ] {
             let bounds = Bounds { cleaned_to: Some(cleaned_to), start: 0, stable, high_watermark };
             let settings = Compaction { lag_ms_min, ..Compaction::default() };

@@ -39,6 +39,20 @@ pub(super) struct Replica {
 }
 
 impl Replica {
+    /// Metadata lists a broker for a while after it was fenced. Its replicas are listed as offline then, although no log has failed.
+    pub(super) fn new(
+        broker: NodeId,
+        is_listed_offline: bool,
+        activity: Option<Result<ReplicaActivity, ProbeError>>,
+    ) -> Replica {
+        let is_fenced = is_listed_offline
+            && matches!(
+                activity,
+                Some(Err(ProbeError::Unreachable(_)) | Ok(ReplicaActivity { error_code: 0, .. }))
+            );
+        Replica { broker, is_listed_offline, activity: activity.filter(|_| !is_fenced) }
+    }
+
     fn report(&self) -> Option<&ReplicaActivity> {
         self.activity.as_ref()?.as_ref().ok()
     }
@@ -253,9 +267,7 @@ impl PartitionFacts {
         let Some((leader, follower)) = self.leader_activity().zip(self.follower(broker)) else {
             return Vec::new();
         };
-        let ago = |ms: Ms| {
-            if ms < 0 { "never under this leader".to_owned() } else { format!("{} ago", duration(ms)) }
-        };
+        let ago = |event: &str, ms: Ms| (ms >= 0).then(|| format!("{event}: {} ago", duration(ms)));
         let own_end = self
             .replicas
             .iter()
@@ -267,12 +279,13 @@ impl PartitionFacts {
             let count = leader.log_end_offset.saturating_sub(end).max(0);
             format!("It is {count} offsets behind the leader's log end offset {}", leader.log_end_offset)
         });
-        let times = format!(
-            "Last fetch: {}. Last caught up: {}",
-            ago(follower.fetched_ms_ago),
-            ago(follower.caught_up_ms_ago)
-        );
-        behind.into_iter().chain([times]).collect()
+        let fetched = match ago("Last fetch", follower.fetched_ms_ago) {
+            Some(when) => {
+                format!("{when}. The leader has appended {} offsets since", follower.appended_since_fetch)
+            }
+            None => "It has not fetched from this leader".to_owned(),
+        };
+        behind.into_iter().chain([fetched]).chain(ago("Last caught up", follower.caught_up_ms_ago)).collect()
     }
 
     fn replica_finding(&self, replica: &Replica, severity: Severity) -> Option<Finding> {

@@ -9,6 +9,7 @@ fn facts(isr: &[NodeId], fetched_ms_ago: Ms) -> PartitionFacts {
             broker,
             log_end_offset,
             fetched_ms_ago,
+            appended_since_fetch: 0,
             caught_up_ms_ago: fetched_ms_ago,
         };
         let activity = ReplicaActivity {
@@ -93,4 +94,20 @@ fn without_the_private_rpc_the_settings_decide_and_the_gap_is_reported() {
     facts.settings.0.insert(MIN_ISR.to_owned(), "2".to_owned());
     assert_eq!(codes(&facts), ["UNDER_MIN_ISR", "REPLICA_LAGGING", "REPLICA_LAGGING"]);
     assert!(facts.gaps().len() == 3 && facts.may_have_open_transactions());
+}
+
+#[test]
+fn a_broker_that_was_just_fenced_has_no_failed_log_directory() {
+    let failed =
+        ReplicaActivity { error_code: ErrorCode::KafkaStorageError.code(), ..ReplicaActivity::default() };
+    for (activity, expected) in [
+        (Err(ProbeError::Unreachable("no response".to_owned())), "REPLICA_OFFLINE"),
+        (Ok(ReplicaActivity::default()), "REPLICA_OFFLINE"),
+        (Ok(failed), "LOG_DIRECTORY_FAILED"),
+        (Err(ProbeError::Unsupported), "LOG_DIRECTORY_FAILED"),
+    ] {
+        let mut facts = facts(&[1, 2], 10);
+        facts.replicas[2] = Replica::new(3, true, Some(activity));
+        assert_eq!(codes(&facts), ["UNDER_REPLICATED", expected]);
+    }
 }

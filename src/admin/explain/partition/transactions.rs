@@ -55,7 +55,7 @@ pub(super) async fn findings(
         if owned.is_empty() {
             return Ok(Vec::new());
         }
-        // A transaction that has ended since the first look would pass for a hanging one.
+        // A transaction that has ended since the first request would pass for a hanging one.
         let (open, now) = (open_transactions(client, &partition).await?, client.now());
         let start = |it: &ProducerState| (it.producer_id, it.current_txn_start_offset);
         owned.retain(|(_, producer)| open.iter().any(|it| start(it) == start(producer)));

@@ -78,7 +78,7 @@ pub(super) fn of(reason: HoldReason, topic: &str, largest: &HeldPartition<'_>) -
         HoldReason::DeletedRecords => (
             "DELETED_RECORDS_IN_SEGMENT",
             Info,
-            "Deleted records stay on the disk until their segment has rolled and lies wholly below the log start offset.",
+            "Deleted records stay on the disk until their segment has rolled and is wholly below the log start offset.",
             &["segment.ms", "segment.bytes"],
             format!("Delete up to the end of the segment, or roll segments sooner with {}.", set("segment.bytes=BYTES")),
         ),
@@ -142,13 +142,6 @@ pub(super) fn of(reason: HoldReason, topic: &str, largest: &HeldPartition<'_>) -
             "All uncompacted records are in the active segment, which is compacted only after it has rolled.",
             &["segment.ms", "segment.bytes", "max.compaction.lag.ms"],
             format!("Roll segments sooner with {}. It takes effect at the next write.", set("segment.ms=MS")),
-        ),
-        HoldReason::Compacted => (
-            "FULLY_COMPACTED",
-            Info,
-            "The log is fully compacted: what remains is the latest record of each key.",
-            &[],
-            "To remove a key, produce a tombstone: a record with that key and a null value.".to_owned(),
         ),
         HoldReason::Tombstones => (
             "TOMBSTONES_RETAINED",
@@ -267,11 +260,12 @@ pub(super) fn detail(reason: HoldReason, held: &HeldPartition<'_>) -> Option<Str
         HoldReason::LocalRetention => {
             vec![Some(segment), newest, until("may leave the disk", "local.retention.ms")]
         }
-        HoldReason::NoDeletePolicy
-        | HoldReason::RetentionUnlimited
-        | HoldReason::CleanerDisabled
-        | HoldReason::UncompactedActiveSegment
-        | HoldReason::Compacted => return None,
+        HoldReason::NoDeletePolicy | HoldReason::RetentionUnlimited | HoldReason::CleanerDisabled => {
+            return None;
+        }
+        HoldReason::UncompactedActiveSegment => {
+            vec![Some(format!("the closed segments are compacted and have {}", bytes(hold.segment_bytes)))]
+        }
     };
     Some(parts.into_iter().flatten().collect::<Vec<_>>().join(", "))
 }
