@@ -266,6 +266,7 @@ impl Node {
                 tracing::warn!("{warning}");
             }
             replicas.settle_doubles(&publisher.image())?;
+            replicas.sort_logs_at_start(&publisher.image());
             monitoring.set_state(NodeState::Recovery);
             recover_logs(env, &logs, publisher.image(), &layers).await;
             leadership::start(&to_brokers, &broker, begun.epoch);

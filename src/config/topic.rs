@@ -30,6 +30,10 @@ properties! {
     "compression.zstd.level", Int, Is("3"), Between(-131_072, 22), ClusterWide;
     /// How long compaction keeps a tombstone, so that a consumer reading from the start still sees the deletion.
     "delete.retention.ms", Long, Is("86400000"), AtLeast(0), ClusterWide;
+    /// How long the topic can be restored with `ottla topics restore` after it is deleted; 0 deletes it permanently.
+    "deletion.grace.ms", Long, Is("0"), AtLeast(0), ClusterWide;
+    /// Whether DeleteTopics is rejected for this topic.
+    "deletion.protection.enable", Boolean, Is("false"), Any, ClusterWide;
     /// Whether share groups may use this topic as their dead-letter queue.
     "errors.deadletterqueue.group.enable", Boolean, Is("false"), Any, ClusterWide;
     /// How long a deleted segment's files stay on disk under another name.
@@ -105,6 +109,8 @@ pub(crate) const BROKER_SYNONYMS: &[(&str, &[&str])] = &[
     ("compression.type", &["compression.type"]),
     ("compression.zstd.level", &["compression.zstd.level"]),
     ("delete.retention.ms", &["log.cleaner.delete.retention.ms"]),
+    ("deletion.grace.ms", &["topic.deletion.grace.ms"]),
+    ("deletion.protection.enable", &["topic.deletion.protection.enable"]),
     ("file.delete.delay.ms", &["log.segment.delete.delay.ms"]),
     ("flush.messages", &["log.flush.interval.messages"]),
     ("flush.ms", &["log.flush.interval.ms", "log.flush.scheduler.interval.ms"]),

@@ -58,6 +58,18 @@ impl ActiveController {
         }
     }
 
+    /// Commits a restore or a purge on the controller of this process.
+    pub(crate) async fn submit_for_deleted_topic(
+        &self,
+        command: super::DeletedTopicCommand,
+        deadline: Instant,
+    ) -> Result<(), ControllerError> {
+        match &self.local {
+            Some(local) => local.submit_for_deleted_topic(command, deadline).await,
+            None => Err(ControllerError::NotController(self.leadership.borrow().leader)),
+        }
+    }
+
     /// Waits until the controller of this process, if it has one, has ended.
     pub async fn ended_here(&self) {
         match &self.local {

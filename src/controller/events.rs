@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 
 use crate::config::{broker, client_metrics, group, topic};
+use crate::env::Clock;
 use crate::metadata::configs::{ConfigResource, ResourceType};
+use crate::metadata::deleted_topics;
 use crate::metadata::{MetadataDelta, MetadataImage, NO_LEADER};
 use crate::quorum::Publisher;
 use crate::telemetry::text::{counted, id_list, shortened};
@@ -34,11 +36,12 @@ impl ControllerStats {
     }
 }
 
-pub(super) fn follow(publisher: &Publisher, stats: Arc<ControllerStats>) {
+pub(super) fn follow(publisher: &Publisher, stats: Arc<ControllerStats>, clock: Arc<dyn Clock>) {
     publisher.subscribe(Box::new(move |delta, image| {
         if stats.is_active() && !delta.is_snapshot {
             delta.brokers.iter().for_each(|id| log_broker(&delta.before, image, *id));
             log_topics(delta, image);
+            log_purges(delta, image, &*clock);
             log_configs(delta, image);
             log_partitions(delta, image, &stats);
         }
@@ -74,10 +77,23 @@ fn log_topics(delta: &MetadataDelta, image: &MetadataImage) {
         let (name, id) = (&topic.name, uuid_to_base64(topic.id.0));
         let partitions = counted(topic.partitions.len(), "partition");
         let replicas = topic.partition(0).map_or(0, |partition| partition.replicas.len());
-        tracing::info!("Created topic {name} with id {id}, {partitions} and replication factor {replicas}");
+        match delta.before.deleted_topic(topic.id) {
+            Some(deleted) if deleted.name != *name => {
+                tracing::info!("Restored topic {} as {name} with id {id} and {partitions}", deleted.name);
+            }
+            Some(_) => tracing::info!("Restored topic {name} with id {id} and {partitions}"),
+            None => tracing::info!(
+                "Created topic {name} with id {id}, {partitions} and replication factor {replicas}"
+            ),
+        }
     }
     for (id, name) in delta.topics_deleted.iter().take(LINES_MAX) {
-        tracing::info!("Deleted topic {name} with id {}", uuid_to_base64(id.0));
+        match image.deleted_topic(*id).map(|kept| kept.expires_at - kept.deleted_at) {
+            Some(grace_ms) => tracing::info!(
+                "Deleted topic {name} with id {id}. `ottla topics restore` can bring it back for deletion.grace.ms ({grace_ms})"
+            ),
+            None => tracing::info!("Deleted topic {name} with id {id}"),
+        }
     }
     for (verb, count) in [("Created", delta.topics_created.len()), ("Deleted", delta.topics_deleted.len())] {
         if count > LINES_MAX {
@@ -86,9 +102,26 @@ fn log_topics(delta: &MetadataDelta, image: &MetadataImage) {
     }
 }
 
+/// Every permanent deletion gets a line, however many there are.
+fn log_purges(delta: &MetadataDelta, image: &MetadataImage, clock: &dyn Clock) {
+    let is_gone = |id: &_| image.deleted_topic(*id).is_none() && image.topics().get_by_id(*id).is_none();
+    for topic in
+        delta.deleted_topics_changed().filter(is_gone).filter_map(|id| delta.before.deleted_topic(id))
+    {
+        let why = if topic.expires_at <= clock.now() {
+            "its grace period has ended"
+        } else {
+            "a client requested it"
+        };
+        tracing::info!("Purged the deleted topic {} with id {}: {why}", topic.name, topic.id);
+    }
+}
+
 fn log_configs(delta: &MetadataDelta, image: &MetadataImage) {
-    let exists =
-        |it: &&ConfigResource| it.kind != ResourceType::Topic || image.topics().get(&it.name).is_some();
+    let exists = |it: &&ConfigResource| match it.kind {
+        ResourceType::Topic => image.topics().get(&it.name).is_some(),
+        kind => kind != deleted_topics::RESOURCE_TYPE,
+    };
     for resource in delta.configs.iter().filter(exists).take(LINES_MAX) {
         let (old, new) = (delta.before.configs().of(resource), image.configs().of(resource));
         let set = new.iter().filter(|(key, value)| old.get(*key) != Some(*value));

@@ -22,10 +22,9 @@ use crate::quorum::{Leadership, PROPOSAL_BYTES_MAX, ProposeError, Quorum};
 use crate::schema::metadata::MetadataRecord;
 use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, Ms, NodeId, Rng};
 
-use super::AccessCommand;
 use super::command::{ApiError, Command, Reply};
 use super::decide::access::{AccessFacts, tokens};
-use super::decide::{self, BYTES_PER_COMMAND_MAX, Facts, Rules, elr};
+use super::decide::{self, BYTES_PER_COMMAND_MAX, Facts, Rules, deletion, elr};
 use super::events::{self, ControllerStats};
 use super::gone;
 use super::liveness::{LEASE_ALONE_MS, Liveness};
@@ -33,6 +32,7 @@ use super::outage::Outage;
 use super::stalls::Stalls;
 use super::taken::Taken;
 use super::waits;
+use super::{AccessCommand, DeletedTopicCommand};
 
 /// Commands that may wait; more are refused at once.
 const QUEUE_MAX: usize = 4096;
@@ -53,6 +53,8 @@ const FIRST_ROUND_TRIPS: u32 = 4;
 const TICKS_PER_SESSION: u32 = 8;
 /// Brokers that a new controller asks at once whether they are there; the sessions of others end by themselves.
 const PROBES_MAX: usize = 256;
+/// How often the grace periods are checked while any deleted topic is kept.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// After a barrier that failed for reasons that pass.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
@@ -103,6 +105,8 @@ enum Queued {
     Cluster(Command),
     /// Its reply has a channel of its own. [`Reply::Done`] confirms the commit.
     Access(AccessCommand),
+    /// Like [`Queued::Access`].
+    DeletedTopic(DeletedTopicCommand),
 }
 
 /// The way to the controller of this node. Clones share it.
@@ -160,6 +164,15 @@ impl ControllerHandle {
         self.enqueue(Queued::Access(command), deadline).await.map(|_done| ())
     }
 
+    /// [`ControllerHandle::submit`] for a restore or a purge.
+    pub(crate) async fn submit_for_deleted_topic(
+        &self,
+        command: DeletedTopicCommand,
+        deadline: Instant,
+    ) -> Result<(), ControllerError> {
+        self.enqueue(Queued::DeletedTopic(command), deadline).await.map(|_done| ())
+    }
+
     async fn enqueue(&self, command: Queued, deadline: Instant) -> Result<Reply, ControllerError> {
         let (answer, answered) = oneshot::channel();
         match self.queue.try_send(Waiting::new(command, answer)) {
@@ -199,7 +212,7 @@ pub fn start(env: &Env, quorum: Quorum, config: ControllerConfig) -> ControllerH
     let rests = Arc::new(AtomicBool::new(false));
     let (tells_end, old_leases_end) = watch::channel(None);
     let stats = Arc::<ControllerStats>::default();
-    events::follow(quorum.publisher(), Arc::clone(&stats));
+    events::follow(quorum.publisher(), Arc::clone(&stats), Arc::clone(&env.clock));
     let controller = Controller {
         stats: Arc::clone(&stats),
         env: env.clone(),
@@ -247,6 +260,8 @@ struct Active {
     rounds: [Round; 2],
     /// When expired delegation tokens are removed next; `None` if never.
     next_token_sweep: Option<Instant>,
+    /// When the grace periods of deleted topics are checked next, if any are kept.
+    next_expiry_check: Instant,
     stalls: Stalls,
     /// When the last command arrived.
     asked_at: Ms,
@@ -409,7 +424,18 @@ impl Controller {
         let stalls = Stalls::new(Arc::clone(&self.env.clock), tick);
         let (asked_at, certain_at) = (self.monotonic_ms(), Instant::now());
         let (rounds, next_token_sweep) = (self.rounds(), self.next_token_sweep());
-        Ok(Active { epoch, image, live, rounds, next_token_sweep, stalls, asked_at, certain_at })
+        let next_expiry_check = Instant::now();
+        Ok(Active {
+            epoch,
+            image,
+            live,
+            rounds,
+            next_token_sweep,
+            next_expiry_check,
+            stalls,
+            asked_at,
+            certain_at,
+        })
     }
 
     /// The broker that runs beside this controller; -1 if none does. One of the same id that was here before has to be given up as
@@ -487,7 +513,9 @@ impl Controller {
             });
             let session_ends = at_or_never(next_check);
             let rounds = active.rounds.iter().filter_map(|round| round.next);
-            let next_round = at_or_never(rounds.chain(active.next_token_sweep).min());
+            let next_expiry_check = active.image.has_deleted_topics().then_some(active.next_expiry_check);
+            let next_round =
+                at_or_never(rounds.chain(active.next_token_sweep).chain(next_expiry_check).min());
             let mut batch: Vec<Waiting> = Vec::new();
             // Everything that had come by this time is in the batch, or was served before.
             let mut heard_by = None;
@@ -524,7 +552,8 @@ impl Controller {
             let done = (batch.is_empty() || self.serve(active, batch).await)
                 && self.end_sessions(active, heard_by).await
                 && self.hold_rounds(active).await
-                && self.sweep_tokens(active).await;
+                && self.sweep_tokens(active).await
+                && self.expire_deleted_topics(active).await;
             if !done {
                 return Ok(());
             }
@@ -621,6 +650,21 @@ impl Controller {
         true
     }
 
+    /// Purges a batch of the deleted topics whose grace period has ended, if a check is due. False as [`Controller::serve`].
+    async fn expire_deleted_topics(&mut self, active: &mut Active) -> bool {
+        if !active.image.has_deleted_topics() || active.next_expiry_check > Instant::now() {
+            return true;
+        }
+        active.next_expiry_check = Instant::now() + EXPIRY_CHECK_INTERVAL;
+        let now = self.env.clock.now();
+        if active.image.deleted_topics().all(|topic| topic.expires_at > now) {
+            return true;
+        }
+        let (command, _expired) =
+            DeletedTopicCommand::new(|facts, now| Ok((deletion::expire(facts, now), ())));
+        self.serve(active, vec![Waiting::new(Queued::DeletedTopic(command), oneshot::channel().0)]).await
+    }
+
     /// Decides commands and has what comes of it committed, in as few entries as their size allows. False if a proposal
     /// failed, after which nothing is known.
     async fn serve(&mut self, active: &mut Active, batch: Vec<Waiting>) -> bool {
@@ -633,6 +677,7 @@ impl Controller {
             let result = match command {
                 Queued::Cluster(command) => self.decide_one(active, &command, &mut pending),
                 Queued::Access(command) => self.decide_access(active, command, &mut pending),
+                Queued::DeletedTopic(command) => self.decide_deleted_topic(active, command, &mut pending),
             };
             self.stats.queue_time.lock().record(started - queued_at);
             self.stats.processing_time.lock().record(started.elapsed());
@@ -666,11 +711,30 @@ impl Controller {
             next_offset: active.image.offset() + 1,
             rules: &self.config.rules,
         };
-        let decision = decide::decide(&facts, command, &mut self.rng)?;
+        let decision = decide::decide_at(&facts, command, self.env.clock.now(), &mut self.rng)?;
         active.stage(decision.records, pending, &self.stats)?;
         let (now, own) = (self.monotonic_ms(), self.own_broker());
         active.live.note(command, &decision.reply, &active.image, now, own);
         Ok(decision.reply)
+    }
+
+    /// [`Controller::decide_one`] for a restore, a purge or an expiry.
+    fn decide_deleted_topic(
+        &self,
+        active: &mut Active,
+        command: DeletedTopicCommand,
+        pending: &mut Vec<MetadataRecord>,
+    ) -> Result<Reply, ControllerError> {
+        let facts = Facts {
+            image: &active.image,
+            live: &active.live,
+            monotonic_ms: self.monotonic_ms(),
+            next_offset: active.image.offset() + 1,
+            rules: &self.config.rules,
+        };
+        let records = command.decide(&facts, self.env.clock.now())?;
+        active.stage(records, pending, &self.stats)?;
+        Ok(Reply::Done)
     }
 
     /// [`Controller::decide_one`] for an access command.

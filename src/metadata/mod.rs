@@ -12,6 +12,7 @@ pub mod apply;
 pub mod brokers;
 pub mod checkpoint_file;
 pub mod configs;
+pub(crate) mod deleted_topics;
 pub mod delta;
 pub mod features;
 pub mod image;

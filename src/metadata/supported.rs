@@ -3,6 +3,7 @@
 //! A level says what may be written and spoken in the cluster; whether an API is served is `api::registry`'s to say.
 
 use super::brokers::FeatureRange;
+use super::deleted_topics;
 use super::features::METADATA_VERSION;
 use super::versions::{METADATA_VERSION_MAX, METADATA_VERSION_MIN};
 
@@ -42,7 +43,8 @@ pub fn supported(name: &str) -> Option<&'static SupportedFeature> {
 
 /// What this release can do, as its nodes say it of themselves.
 pub fn features() -> Vec<FeatureRange> {
-    SUPPORTED.iter().map(|feature| FeatureRange::new(feature.name, feature.min, feature.max)).collect()
+    let kafkas = SUPPORTED.iter().map(|feature| FeatureRange::new(feature.name, feature.min, feature.max));
+    kafkas.chain([FeatureRange::new(deleted_topics::FEATURE, 0, 1)]).collect()
 }
 
 /// Why a node that can do `features` cannot go on where the metadata have a feature at `level`; `None` if it can. It would take what

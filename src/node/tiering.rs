@@ -107,7 +107,7 @@ impl TopicDeleter {
                 for key in
                     self.coordinator.inspect(shard, |state, ()| state.partitions()).await.unwrap_or_default()
                 {
-                    if self.image.load().topics().get_by_id(key.topic_id).is_some() {
+                    if self.is_needed(&key) {
                         continue;
                     }
                     // The first round only notes the partition: the image may be about to catch up with the coordinator's election.
@@ -121,6 +121,12 @@ impl TopicDeleter {
             }
             missing_since = missing;
         }
+    }
+
+    /// True if the partition's topic exists or can be restored. One image answers both, because a restore moves the topic between them.
+    fn is_needed(&self, key: &PartitionKey) -> bool {
+        let image = self.image.load();
+        image.topics().get_by_id(key.topic_id).is_some() || image.deleted_topic(key.topic_id).is_some()
     }
 
     /// Deletes the partition's objects. It is forgotten only once no request of an interrupted upload can still arrive.

@@ -25,6 +25,8 @@ pub(crate) struct StoredMetadata {
     pub(crate) is_changing_voters: bool,
     /// True if the log ends inside a metadata transaction (KIP-868).
     pub(crate) is_in_transaction: bool,
+    /// True if a deleted topic was kept for a restore in the newest snapshot or at any point after it.
+    pub(crate) has_kept_deleted_topics: bool,
     pub(crate) has_torn_tail: bool,
     pub(crate) has_quorum_state: bool,
 }
@@ -43,7 +45,12 @@ impl StoredMetadata {
         if let Some(id) = newest {
             applier.restore(snapshot::read(disk, &dir, id)?);
         }
-        let found = scan(disk, &dir, newest, |payload, epoch| applier.apply(payload, epoch).map(drop))?;
+        let mut has_kept_deleted_topics = applier.image().has_deleted_topics();
+        let found = scan(disk, &dir, newest, |payload, epoch| {
+            applier.apply(payload, epoch)?;
+            has_kept_deleted_topics |= applier.image().has_deleted_topics();
+            Ok(())
+        })?;
         let voters = applier.voters();
         Ok((found.end_offset > 0).then(|| StoredMetadata {
             image: applier.image().clone(),
@@ -53,6 +60,7 @@ impl StoredMetadata {
             is_changing_voters: voters.is_some_and(|set| set.get_joint_config().len() > 1),
             voters: voters.map(|set| set.voter_ids().map(|id| id.0).collect()),
             is_in_transaction: applier.in_transaction(),
+            has_kept_deleted_topics,
             has_torn_tail: found.has_torn_tail,
             has_quorum_state: disk.exists(&dir.join(quorum_state::FILE_NAME)),
         }))

@@ -9,6 +9,7 @@ use imbl::Vector;
 use parking_lot::{Mutex, RwLock};
 
 use super::following::fetcher::Fetchers;
+use super::kept_logs::KeptLogs;
 use super::leading::follower_waits::FollowerWaits;
 use super::leading::lease::Lease;
 use super::partition::Partition;
@@ -33,6 +34,7 @@ pub struct ReplicaManager {
     pub(super) cleaner: Arc<Cleaner>,
     follower_waits: FollowerWaits,
     pub(super) moves: Arc<Moves>,
+    pub(super) kept_logs: Arc<KeptLogs>,
     /// What was written down of high watermarks; read when the first partition with followers is opened.
     pub(super) high_watermarks: OnceLock<BTreeMap<TopicPartition, Offset>>,
     /// What this run has written down of them last, by log directory, and when that was.
@@ -114,6 +116,7 @@ impl ReplicaManager {
             cleaner: Arc::default(),
             follower_waits: FollowerWaits::default(),
             moves,
+            kept_logs: Arc::default(),
             high_watermarks: OnceLock::new(),
             written_high_watermarks: Mutex::default(),
             settings_of,

@@ -17,6 +17,7 @@ mod decompression;
 mod fetch_plan;
 mod following;
 mod journal_syncer;
+mod kept_logs;
 mod lanes;
 mod leading;
 mod manager;

@@ -9,10 +9,12 @@ use std::sync::atomic::Ordering;
 
 use uuid::Uuid;
 
+use super::kept_logs::{is_restored, kept_directory};
 use super::manager::{ReplicaManager, Slot, TopicReplicas};
 use super::partition::Partition;
 use super::settings::PartitionSettings;
 use super::upkeep::damage::may_be_fetched_again;
+use crate::config::remote_storage::is_true;
 use crate::metadata::topics::directory;
 use crate::metadata::{
     ConfigResource, MetadataDelta, MetadataImage, Partition as Registration, ResourceType, Topic,
@@ -33,12 +35,16 @@ impl ReplicaManager {
             self.shared.brokers.store(Arc::new(image.brokers().clone()));
         }
         self.shared.predecessors.note(self.node_id, image, delta);
-        for (id, name) in &delta.topics_deleted {
-            self.delete_topic(*id, name);
-        }
+        let deleted =
+            delta.topics_deleted.iter().filter_map(|(id, name)| self.delete_topic(image, *id, name));
+        self.update_kept_logs(image, delta, &deleted.collect::<Vec<_>>());
         for (id, changed) in &delta.partitions {
             if let Some(topic) = image.topics().get_by_id(*id) {
-                self.update_topic(image, topic, changed);
+                let is_restored = is_restored(delta, *id);
+                self.update_topic(image, topic, changed, is_restored);
+                if is_restored {
+                    self.report_open_transactions(*id);
+                }
             }
         }
         if !delta.brokers.is_empty() {
@@ -73,7 +79,13 @@ impl ReplicaManager {
     }
 
     /// Costs what has changed, however many partitions the topic has.
-    fn update_topic(&self, image: &MetadataImage, topic: &Topic, changed: &BTreeSet<PartitionIndex>) {
+    fn update_topic(
+        &self,
+        image: &MetadataImage,
+        topic: &Topic,
+        changed: &BTreeSet<PartitionIndex>,
+        is_restored: bool,
+    ) {
         let known = self.topic_by_id(topic.id);
         let mut partitions = known.map(|known| known.partitions.clone()).unwrap_or_default();
         // What a log tells out of order is part of the topic only once those before it have come.
@@ -96,7 +108,7 @@ impl ReplicaManager {
                     let (settings, tiering) = settings.get_or_insert_with(|| {
                         ((self.settings_of)(image, &topic.name), self.topic_tiering(image, &topic.name))
                     });
-                    let slot = self.open(topic, index, registration, settings);
+                    let slot = self.open(image, (topic, index), registration, settings, is_restored);
                     if let Slot::Here(partition) = &slot {
                         partition.set_tiering(*tiering);
                     }
@@ -136,13 +148,18 @@ impl ReplicaManager {
 
     fn open(
         &self,
-        topic: &Topic,
-        index: i32,
+        image: &MetadataImage,
+        (topic, index): (&Topic, PartitionIndex),
         registration: &Registration,
         settings: &PartitionSettings,
+        is_restored: bool,
     ) -> Slot {
         let name = TopicPartition::new(Arc::clone(&topic.name), index);
-        let is_new_here = self.is_caught_up.load(Ordering::Acquire);
+        if self.logs.is_unrestored(topic.id, index) {
+            tracing::error!("Partition {name} is offline on this broker: its kept log could not be restored");
+            return Slot::Offline;
+        }
+        let is_new_here = !is_restored && self.is_caught_up.load(Ordering::Acquire);
         let needed = needed_dir(registration, self.node_id);
         // Were it made anew, the others would take it for what they all have lost. Kafka's brokers refuse it as well.
         if !is_new_here && let Some(fault) = self.logs.may_be_out_of_reach(&name, needed) {
@@ -161,9 +178,16 @@ impl ReplicaManager {
             );
             return Slot::Damaged;
         }
+        let is_tiered = is_restored && {
+            let own = image.configs().of(&ConfigResource::topic(Arc::clone(&topic.name)));
+            is_true(own.get("remote.storage.enable").map(|it| &**it))
+        };
+        let kept_high_watermark = self.logs.prepare_restored(&name, topic.id, is_tiered);
         let preferred = self.moves.remembered(&name);
         let open = || self.logs.log(&name, topic.id, Arc::clone(&settings.log), preferred.as_deref());
         let opened = open().or_else(|fault| match fault {
+            // A kept log that could not be renamed must not become a stray.
+            StorageError::TopicId { found, .. } if self.is_kept(image, found, index) => Err(fault),
             // A topic of the same name was deleted while this broker was away, or the power went before anything was durable.
             StorageError::TopicId { .. } => {
                 self.logs.set_aside(&name, self.rng.lock().uuid())?;
@@ -181,7 +205,8 @@ impl ReplicaManager {
             Ok(log) => {
                 let identity = (Arc::clone(&topic.name), topic.id, index);
                 // Where there is one replica, what is readable follows from what is there.
-                let known = (registration.replicas.len() > 1).then(|| self.known_high_watermark(&name));
+                let known = (registration.replicas.len() > 1)
+                    .then(|| kept_high_watermark.or_else(|| self.known_high_watermark(&name)));
                 let shared = Arc::clone(&self.shared);
                 let partition = Partition::new(shared, identity, log, known.flatten(), settings.clone());
                 self.go_on_moving(&partition);
@@ -221,7 +246,9 @@ impl ReplicaManager {
     /// [`StorageError::Twice`] if `image` has a replica in none of its directories.
     pub fn settle_doubles(&self, image: &MetadataImage) -> Result<(), StorageError> {
         let named = |name: &TopicPartition, id: TopicId| {
-            let topic = image.topics().get_by_id(id)?;
+            let Some(topic) = image.topics().get_by_id(id) else {
+                return kept_directory(image, id, name.partition, self.node_id);
+            };
             let partition = topic.partition(name.partition).filter(|p| p.is_on(self.node_id))?;
             Some(partition.directory_of(self.node_id).unwrap_or(directory::UNASSIGNED))
         };
@@ -238,6 +265,9 @@ impl ReplicaManager {
             return;
         }
         let is_here = |name: &TopicPartition, id: Option<TopicId>| {
+            if id.is_some_and(|id| self.is_kept(image, id, name.partition)) {
+                return true;
+            }
             // One that has lost its id, and is still here, may have what nobody else has.
             let topic = match id {
                 Some(id) => image.topics().get_by_id(id),
@@ -254,11 +284,12 @@ impl ReplicaManager {
         }
     }
 
-    fn known_high_watermark(&self, name: &TopicPartition) -> Option<Offset> {
+    pub(super) fn known_high_watermark(&self, name: &TopicPartition) -> Option<Offset> {
         self.high_watermarks.get_or_init(|| self.logs.read_high_watermarks()).get(name).copied()
     }
 
-    fn delete_topic(&self, id: TopicId, name: &str) {
+    /// Returns the topic's replicas if their logs are to be kept.
+    fn delete_topic(&self, image: &MetadataImage, id: TopicId, name: &str) -> Option<Arc<TopicReplicas>> {
         let gone = {
             let mut topics = self.topics.write();
             let gone = topics.by_id.remove(&id);
@@ -269,9 +300,14 @@ impl ReplicaManager {
             gone
         };
         self.shared.stats.remove_topic(id);
-        let Some(gone) = gone else { return };
+        let gone = gone?;
+        // The same change may restore the topic.
+        if image.deleted_topic(id).is_some() || image.topics().get_by_id(id).is_some() {
+            return Some(gone);
+        }
         tracing::debug!("Deleting the replicas of deleted topic {name}");
         self.drop_logs(&gone.name, gone.iter(), ErrorCode::UnknownTopicOrPartition);
+        None
     }
 
     /// Deletes the logs of partitions that are not here any more. From here on their requests are refused with `error`.

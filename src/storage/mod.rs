@@ -55,7 +55,7 @@ pub(crate) use manager::REMOTE_STORAGE_DIR;
 pub use manager::{
     ConfigOf, Damage, Due, Examined, Manager, ManagerConfig, RecoveryProgress, Retired, StoppedDir,
 };
-pub(crate) use manager::{DirSurvey, LogSurvey};
+pub(crate) use manager::{DirSurvey, LogFate, LogSurvey};
 pub use segment::AbortedTxn;
 pub use slice::{FileSlice, first_damage};
 

@@ -3,6 +3,7 @@
 use crate::api::session;
 use crate::api::{Answer, Api, On, RequestContext, Response, registry};
 use crate::controller::decide::features::kraft_version;
+use crate::metadata::deleted_topics;
 use crate::metadata::supported::KRAFT_VERSION;
 use crate::schema::api::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use crate::schema::api::{ApiVersionsRequest, ApiVersionsResponse};
@@ -55,6 +56,7 @@ impl Api for ApiVersions {
             .broker
             .features
             .iter()
+            .filter(|feature| &*feature.name != deleted_topics::FEATURE)
             .filter(|feature| feature.min > 0 || cx.version >= LEVEL_ZERO_FROM)
             .map(|feature| SupportedFeatureKey {
                 name: text(&feature.name),
@@ -66,7 +68,7 @@ impl Api for ApiVersions {
         let voters = (KRAFT_VERSION, kraft_version(&image, &cx.broker.layers.load()));
         let others = image.features().iter().map(|(name, level)| (&**name, level));
         response.finalized_features = others
-            .filter(|(name, _)| *name != KRAFT_VERSION)
+            .filter(|(name, _)| *name != KRAFT_VERSION && *name != deleted_topics::FEATURE)
             .chain(Some(voters).filter(|(_, level)| *level > 0))
             .map(|(name, level)| FinalizedFeatureKey {
                 name: text(name),

@@ -56,7 +56,7 @@ impl Api for DeleteTopics {
             cx.audit_changes(
                 outcomes.iter().filter_map(|(_, outcome)| outcome.as_ref().ok()).map(|(name, _)| &**name),
             );
-            answers.extend(outcomes.into_iter().map(deleted));
+            answers.extend(outcomes.into_iter().map(|outcome| deleted(note_protection(cx, outcome))));
         }
         // The order must depend only on what the response shows, or it would reveal which topics exist.
         answers.sort_by(|a, b| (&a.name, a.topic_id).cmp(&(&b.name, b.topic_id)));
@@ -96,6 +96,20 @@ type Outcome = (TopicRef, Result<(TopicName, TopicId), ApiError>);
 
 fn all_failed(topics: Vec<TopicRef>, error: &ApiError) -> Vec<Outcome> {
     topics.into_iter().map(|topic| (topic, Err(error.clone()))).collect()
+}
+
+/// Logs that a protected topic was not deleted, because responses before version 5 have no message. Versions that do not know
+/// `TOPIC_DELETION_DISABLED` get another error that is not retriable.
+fn note_protection(cx: &RequestContext, mut outcome: Outcome) -> Outcome {
+    if let Err(error @ ApiError { code: ErrorCode::TopicDeletionDisabled, .. }) = &mut outcome.1 {
+        if cx.broker.repeats.is_due("protected topic") {
+            tracing::warn!("Rejected DeleteTopics: {}", error.message.as_deref().unwrap_or_default());
+        }
+        if cx.version < DISABLED_CODE_FROM {
+            error.code = ErrorCode::PolicyViolation;
+        }
+    }
+    outcome
 }
 
 fn deleted((topic, outcome): Outcome) -> DeletableTopicResult {

@@ -1,5 +1,7 @@
 //! `ottla topics`.
 
+mod deleted;
+
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
@@ -30,6 +32,9 @@ enum Action {
         /// Include internal topics
         #[arg(long)]
         internal: bool,
+        /// List the deleted topics that can be restored instead
+        #[arg(long, conflicts_with = "internal")]
+        deleted: bool,
     },
     /// Show the partitions, offsets and configuration overrides of topics
     Describe {
@@ -63,6 +68,10 @@ enum Action {
         #[command(flatten)]
         confirmation: Confirmation,
     },
+    /// Bring back a deleted topic with its records, within its deletion.grace.ms
+    Restore(deleted::RestoreArgs),
+    /// Remove a deleted topic permanently before its deletion.grace.ms ends, to free disk space
+    Purge(deleted::PurgeArgs),
     /// Delete the oldest records of partitions
     DeleteRecords(DeleteRecordsArgs),
 }
@@ -114,7 +123,8 @@ struct DeleteRecordsArgs {
 pub(in crate::cli) async fn run(cx: &Context<'_>, args: &TopicsArgs) -> Result<(), AdminError> {
     let client = &cx.connect().await?;
     match &args.action {
-        Action::List { internal } => {
+        Action::List { deleted: true, .. } => deleted::list(cx, client).await?,
+        Action::List { internal, .. } => {
             let topics = topics::describe(client, None).await?;
             let items: Vec<_> =
                 topics.iter().filter(|it| *internal || !it.is_internal).map(|it| summary(cx, it)).collect();
@@ -135,6 +145,8 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &TopicsArgs) -> Result<(
         Action::Delete { topics, if_exists, confirmation } => {
             delete(cx, client, topics, *if_exists, *confirmation).await?
         }
+        Action::Restore(args) => deleted::restore(cx, client, args).await,
+        Action::Purge(args) => deleted::purge(cx, client, args).await?,
         Action::DeleteRecords(args) => delete_records(cx, client, args).await?,
     }
     Ok(())
@@ -243,6 +255,7 @@ async fn delete(
             ),
         )?;
     }
+    let ids: Vec<_> = topics.iter().map(|it| it.id.clone()).collect();
     let mut items = Vec::new();
     for topic in topics {
         let result = match topic.error {
@@ -252,7 +265,10 @@ async fn delete(
         };
         items.push(cx.out.item(json!({ "name": topic.name }), &result));
     }
-    cx.out.changes("topics", &items, confirmation.dry_run, ["delete", "Deleted"], &topic_name);
+    if !confirmation.dry_run && items.iter().any(|item| item["error"].is_null()) {
+        deleted::add_expiry(client, &mut items, &ids).await;
+    }
+    cx.out.changes("topics", &items, confirmation.dry_run, ["delete", "Deleted"], &deleted::with_expiry);
     Ok(())
 }
 

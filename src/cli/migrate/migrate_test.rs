@@ -329,6 +329,30 @@ async fn the_way_back_depends_on_the_kafka_release_and_warns_of_ottlas_settings(
 }
 
 #[tokio::test]
+async fn kept_deleted_topics_block_the_way_back_until_a_snapshot_has_none() {
+    let (node, level) =
+        (StoppedNode::new(), |level| feature(crate::metadata::deleted_topics::FEATURE, level));
+    let header = "name=orders deleted=5 expires=9 offset=3 partitions=1 replicas=1";
+    node.add_metadata(&[level(1), config(101, "AAAAAAAAAAAAAAAAAAAABw", "topic", header)]);
+    assert_findings(&node.check(KAFKA_4_3, &[]).await.blockers, &[("DELETED_TOPICS", "orders")]);
+
+    node.add_metadata(&[
+        level(1),
+        level(0),
+        config(TOPIC, "alpha", "deletion.protection.enable", "true"),
+        config(BROKER, "", "topic.deletion.grace.ms", "1000"),
+    ]);
+    node.add_log("orders-0.00000000000000000000000000000007.0_1_1_clean-kept", None, &[]);
+    let report = node.check(KAFKA_4_3, &[]).await;
+    let mut blockers = report.blockers;
+    blockers.sort_by(|a, b| a.message.cmp(&b.message));
+    assert_findings(&blockers, &[("DELETED_TOPICS", "orders-0."), ("DELETED_TOPICS", "cannot replay")]);
+    let expected =
+        [("DURABILITY", "fsync"), ("NO_EFFECT", "topic.deletion.grace.ms"), ("OTTLA_TOPIC_CONFIG", "alpha")];
+    assert_findings(&report.warnings, &expected);
+}
+
+#[tokio::test]
 async fn a_broker_that_does_not_know_the_voters_cannot_go_back() {
     let broker = [
         ("process.roles", "broker"),

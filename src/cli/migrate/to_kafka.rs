@@ -1,6 +1,6 @@
 //! Checks that a Kafka release can open what ottla has written, and reports the settings that Kafka does not have.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::NodeSettings;
@@ -13,13 +13,14 @@ use crate::config::file;
 use crate::config::topic::Durability;
 use crate::env::Disk;
 use crate::metadata::ResourceType;
+use crate::metadata::deleted_topics;
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::supported::KRAFT_VERSION;
 use crate::quorum::StoredMetadata;
 use crate::storage::DirSurvey;
 
 /// The prefixes of the broker settings that only ottla has.
-const OTTLA_PREFIXES: [&str; 9] = [
+const OTTLA_PREFIXES: [&str; 10] = [
     "acks.all.durability",
     "audit.log.",
     "broker.lease.ms",
@@ -29,9 +30,11 @@ const OTTLA_PREFIXES: [&str; 9] = [
     "metrics.consumer.lag.",
     "metrics.kafka.exporter.",
     "remote.storage.",
+    "topic.deletion.",
 ];
 /// The topic settings that only ottla has.
-const OTTLA_TOPIC_KEYS: [&str; 1] = ["acks.all.durability"];
+const OTTLA_TOPIC_KEYS: [&str; 3] =
+    ["acks.all.durability", "deletion.grace.ms", "deletion.protection.enable"];
 /// Features that Kafka supports at level 1 before a new cluster has them, and the `metadata.version` of the first such release.
 const OPT_IN_FEATURES: [(&str, i16); 3] =
     [(KRAFT_VERSION, 21), ("eligible.leader.replicas.version", 23), ("share.version", 27)];
@@ -56,6 +59,14 @@ pub(super) fn check_directories(
                 message,
                 "Start ottla and shut it down gracefully. Do not delete the journal.",
             );
+        }
+        if !survey.kept_logs.is_empty() {
+            let logs: Vec<String> = survey.kept_logs.iter().map(|path| path.display().to_string()).collect();
+            let message =
+                format!("Kafka does not start with the kept logs of deleted topics: {}.", some_names(&logs));
+            let next_step =
+                "Restore or purge these topics, and let this broker run until the directories are gone.";
+            report.block("DELETED_TOPICS", message, next_step);
         }
         let unknown = survey.unknown_directories.iter().filter(|path| !path.ends_with(REMOTE_INDEX_CACHE));
         let unknown: Vec<String> = unknown.map(|path| path.display().to_string()).collect();
@@ -93,7 +104,7 @@ pub(super) fn check_metadata(
     report: &mut Report,
 ) {
     let release = kafka_release(metadata_version);
-    for (name, level) in feature_levels(stored) {
+    for (name, level) in feature_levels(stored).filter(|(name, _)| *name != deleted_topics::FEATURE) {
         let max = highest_level(name, metadata_version);
         if level > max {
             let message = format!("{name} is at level {level}, but {release} supports at most level {max}.");
@@ -102,6 +113,7 @@ pub(super) fn check_metadata(
             report.block("FEATURE_LEVEL", message, next_step);
         }
     }
+    check_deleted_topics(stored, report);
     if stored.is_changing_voters {
         let next_step =
             "Start the controllers with ottla, which completes it, and shut them down gracefully.";
@@ -131,6 +143,33 @@ pub(super) fn check_metadata(
             );
             report.warn("OTTLA_TOPIC_CONFIG", message);
         }
+    }
+}
+
+fn check_deleted_topics(stored: &StoredMetadata, report: &mut Report) {
+    let names: Vec<String> = stored.image.deleted_topics().map(|topic| topic.name.to_string()).collect();
+    if !names.is_empty() {
+        let message = format!(
+            "Kafka does not start while deleted topics are kept for a restore: {}.",
+            some_names(&names)
+        );
+        report.block(
+            "DELETED_TOPICS",
+            message,
+            "Run ottla topics restore or ottla topics purge for each of them.",
+        );
+    } else if stored.has_kept_deleted_topics {
+        report.block(
+            "DELETED_TOPICS",
+            "The metadata log has records of deleted topics that were kept for a restore, and Kafka cannot replay them.",
+            "Run this node with metadata.log.max.snapshot.interval.ms=1000 until it has written a new metadata snapshot.",
+        );
+    }
+    let defaults =
+        stored.image.configs().iter().filter(|(resource, _)| resource.kind == ResourceType::Broker);
+    let keys: BTreeSet<_> = defaults.flat_map(|(_, values)| values.keys()).collect();
+    for key in keys.into_iter().filter(|key| key.starts_with("topic.deletion.")) {
+        report.warn("NO_EFFECT", format!("The dynamic configuration {key} has no effect in Kafka."));
     }
 }
 

@@ -70,6 +70,10 @@ properties! {
     /// Maximum time that starting may take before the node gives up.
     "server.max.startup.time.ms", Long, Is("9223372036854775807"), AtLeast(0), ReadOnly, internal,
         ignored: "start-up has no time limit";
+    /// How long a deleted topic can be restored, unless it sets `deletion.grace.ms`. The active controller's value counts.
+    "topic.deletion.grace.ms", Long, Is("0"), AtLeast(0), ClusterWide;
+    /// Whether DeleteTopics is rejected for topics that do not set `deletion.protection.enable`. The active controller's value counts.
+    "topic.deletion.protection.enable", Boolean, Is("false"), Any, ClusterWide;
     /// Whether versions that are not final are offered.
     "unstable.api.versions.enable", Boolean, Is("false"), Any, ReadOnly, internal,
         ignored: "only stable API versions are served";

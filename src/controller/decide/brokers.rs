@@ -16,7 +16,7 @@ use crate::types::{BrokerEpoch, ErrorCode, NodeId};
 
 use super::super::command::{ApiError, BrokerHeartbeat, BrokerRegistration, ControllerRegistration, Reply};
 use super::change::{Change, Electorate, LEADER_STAYS};
-use super::{Decision, Facts, directories};
+use super::{Decision, Facts, deletion, directories};
 
 pub(super) fn register(facts: &Facts<'_>, wanted: &BrokerRegistration) -> Result<Decision, ApiError> {
     if wanted.cluster_id != facts.rules.cluster_id {
@@ -52,7 +52,9 @@ pub(super) fn register(facts: &Facts<'_>, wanted: &BrokerRegistration) -> Result
                 dir => wanted.log_dirs.contains(&dir),
             };
             let is_clean = old.epoch == wanted.previous_epoch;
-            gone(facts, old.id, |p| is_clean && p.directory_of(old.id).is_none_or(is_here))
+            let mut records = gone(facts, old.id, |p| is_clean && p.directory_of(old.id).is_none_or(is_here));
+            records.extend(deletion::distrust(facts, old.id).filter(|_| !is_clean));
+            records
         }
         None => Vec::new(),
     };
@@ -183,6 +185,7 @@ pub(super) fn unregister(facts: &Facts<'_>, id: NodeId) -> Result<Decision, ApiE
         return Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, message));
     };
     let mut records = gone(facts, id, |_| false);
+    records.extend(deletion::distrust(facts, id));
     records.push(UnregisterBrokerRecord { broker_id: id, broker_epoch: broker.epoch }.into());
     Ok(Decision { records, reply: Reply::Done })
 }

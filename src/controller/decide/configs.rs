@@ -11,7 +11,9 @@ use crate::types::{ErrorCode, NodeId};
 
 use super::super::command::{ApiError, ConfigChange, ConfigOp, Reply};
 use super::topics::invalid_name;
-use super::{Decision, Facts, RECORDS_PER_COMMAND_MAX, check_size, elr, features, reassign, too_large};
+use super::{
+    Decision, Facts, RECORDS_PER_COMMAND_MAX, check_size, deletion, elr, features, reassign, too_large,
+};
 
 pub(super) fn alter_incrementally(
     facts: &Facts<'_>,
@@ -227,7 +229,7 @@ pub(super) fn validate(facts: &Facts<'_>, resource: &ConfigResource, values: &Pr
             alter::validate(&facts.layers(), kind, &current, values)?;
         }
     }
-    Ok(())
+    deletion::check_settings(facts, &current, values)
 }
 
 /// Rejects a changed `sasl.jaas.config` that is malformed or names an unknown login module, such as the JNDI one.

@@ -2,6 +2,7 @@
 
 use crate::config::Layers;
 use crate::metadata::MetadataImage;
+use crate::metadata::deleted_topics;
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::supported::KRAFT_VERSION;
 use crate::metadata::versions::ELIGIBLE_LEADER_REPLICAS;
@@ -62,6 +63,9 @@ fn check(facts: &Facts<'_>, update: &FeatureUpdate, metadata_version: i16) -> Re
     if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(kind) {
         return invalid("The controller does not support the given upgrade type.".to_owned());
     }
+    if name == deleted_topics::FEATURE {
+        return invalid("The controller sets this level while deleted topics are kept.".to_owned());
+    }
     if *level < 0 {
         return invalid("A feature version cannot be less than 0.".to_owned());
     }
@@ -115,7 +119,7 @@ fn check_metadata_version(level: i16, current: i16, kind: i8) -> Result<(), ApiE
 }
 
 /// Which node cannot do `level`, in Kafka's words; `None` if all can.
-fn not_supported(facts: &Facts<'_>, name: &str, level: i16) -> Option<String> {
+pub(super) fn not_supported(facts: &Facts<'_>, name: &str, level: i16) -> Option<String> {
     let brokers = facts.image.brokers().iter().map(|b| (format!("Broker {}", b.id), &b.features));
     let me = facts.rules.node_id;
     let controllers = facts

@@ -7,6 +7,7 @@ pub(crate) mod access;
 pub mod brokers;
 pub mod change;
 pub mod configs;
+pub(crate) mod deletion;
 pub mod directories;
 pub mod elections;
 pub mod elr;
@@ -14,6 +15,7 @@ pub mod features;
 pub mod partitions;
 pub mod producer_ids;
 pub mod reassign;
+pub(crate) mod restore;
 pub mod topics;
 
 use uuid::Uuid;
@@ -76,7 +78,20 @@ pub struct Decision {
     pub reply: Reply,
 }
 
-/// Decides one command. An error writes nothing.
+/// [`decide`] at the time `now` of the wall clock, at which the grace period of a deleted topic begins.
+pub(crate) fn decide_at(
+    facts: &Facts<'_>,
+    command: &Command,
+    now: Ms,
+    rng: &mut Rng,
+) -> Result<Decision, ApiError> {
+    match command {
+        Command::DeleteTopics(topics) => deletion::delete(facts, topics, Some(now)),
+        other => decide(facts, other, rng),
+    }
+}
+
+/// Decides one command. An error writes nothing. It has no wall clock, so it rejects the deletion of a topic that has a grace period.
 pub fn decide(facts: &Facts<'_>, command: &Command, rng: &mut Rng) -> Result<Decision, ApiError> {
     // What happens to a broker concerns all its partitions, however many: there is no smaller step. Neither is there for the
     // configuration of all topics, whose own records are counted where they are made.
@@ -93,7 +108,7 @@ pub fn decide(facts: &Facts<'_>, command: &Command, rng: &mut Rng) -> Result<Dec
     );
     let decision = match command {
         Command::CreateTopics { topics, validate_only } => topics::create(facts, topics, *validate_only, rng),
-        Command::DeleteTopics(topics) => topics::delete(facts, topics),
+        Command::DeleteTopics(topics) => deletion::delete(facts, topics, None),
         Command::CreatePartitions { topics, validate_only } => {
             partitions::create(facts, topics, *validate_only, rng)
         }

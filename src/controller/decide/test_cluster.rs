@@ -2,12 +2,13 @@
 
 use uuid::Uuid;
 
-use super::{Facts, Rules, decide, elr};
+use super::{Facts, Rules, decide_at, elr};
 use crate::config::Layers;
 use crate::config::test_props::props;
 use crate::controller::command::*;
 use crate::controller::liveness::Liveness;
 use crate::controller::taken::Taken;
+use crate::metadata::deleted_topics;
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::supported::features;
 use crate::metadata::{
@@ -27,6 +28,8 @@ pub(super) struct Cluster {
     taken: Taken,
     /// What the clock of the sessions says.
     pub(super) monotonic_ms: Ms,
+    /// The wall clock.
+    pub(super) now: Ms,
     pub(super) rules: Rules,
     pub(super) rng: Rng,
     pub(super) records: Vec<MetadataRecord>,
@@ -70,6 +73,7 @@ impl Cluster {
             live: Liveness::new(LEASE_MS, 9000),
             taken: Taken::default(),
             monotonic_ms: 0,
+            now: 1_700_000_000_000,
             rules,
             rng: Rng::new(1),
             records: Vec::new(),
@@ -84,7 +88,7 @@ impl Cluster {
         cluster
     }
 
-    fn apply(&mut self, records: Vec<MetadataRecord>) {
+    pub(super) fn apply(&mut self, records: Vec<MetadataRecord>) {
         let mut delta = MetadataDelta::from(&self.image);
         for record in &records {
             self.image.apply(record, &mut delta).unwrap();
@@ -94,15 +98,21 @@ impl Cluster {
         self.records.extend(records);
     }
 
-    pub(super) fn run(&mut self, command: Command) -> Result<Reply, ApiError> {
-        let facts = Facts {
+    pub(super) fn facts(&self) -> Facts<'_> {
+        Facts {
             image: &self.image,
             live: &self.live,
             monotonic_ms: self.monotonic_ms,
             next_offset: self.image.offset() + 1,
             rules: &self.rules,
-        };
-        let decision = decide(&facts, &command, &mut self.rng)?;
+        }
+    }
+
+    pub(super) fn run(&mut self, command: Command) -> Result<Reply, ApiError> {
+        let mut rng = self.rng.clone();
+        let decision = decide_at(&self.facts(), &command, self.now, &mut rng);
+        self.rng = rng;
+        let decision = decision?;
         self.apply(decision.records);
         let now = self.monotonic_ms;
         self.live.note(&command, &decision.reply, &self.image, now, self.rules.node_id);
@@ -152,6 +162,7 @@ impl Cluster {
             features: vec![
                 FeatureRange::new(METADATA_VERSION, 0, LEVEL),
                 FeatureRange::new(elr::FEATURE, 0, 1),
+                FeatureRange::new(deleted_topics::FEATURE, 0, 1),
             ],
             rack: None,
             log_dirs: log_dirs.iter().copied().map(Uuid::from_u128).collect(),

@@ -7,10 +7,10 @@ use uuid::Uuid;
 use crate::config::ConfigError;
 use crate::metadata::snapshot::partition_record;
 use crate::metadata::{ConfigResource, Partition, ResourceType};
-use crate::schema::metadata::{ConfigRecord, MetadataRecord, RemoveTopicRecord, TopicRecord};
+use crate::schema::metadata::{ConfigRecord, MetadataRecord, TopicRecord};
 use crate::types::{CLUSTER_METADATA, ErrorCode, NodeId, PartitionIndex, Rng, TopicId};
 
-use super::super::command::{ApiError, CreatedConfigs, CreatedTopic, NewTopic, Reply, TopicRef};
+use super::super::command::{ApiError, CreatedConfigs, CreatedTopic, NewTopic, Reply};
 use super::super::placement;
 use super::{Decision, Facts, RECORDS_PER_COMMAND_MAX, check_count, configs};
 
@@ -78,28 +78,34 @@ fn partitions_wanted(facts: &Facts<'_>, topic: &NewTopic) -> usize {
     }
 }
 
+/// Checks that a new or restored topic can have this name.
+pub(super) fn check_new_name(facts: &Facts<'_>, name: &str) -> Result<(), ApiError> {
+    // Here, for not only CreateTopics leads here: brokers make topics that clients ask about.
+    if name == CLUSTER_METADATA {
+        let message = format!("Creation of internal topic {CLUSTER_METADATA} is prohibited.");
+        return Err(ApiError::new(ErrorCode::InvalidRequest, message));
+    }
+    let topics = facts.image.topics();
+    if topics.get(name).is_some() {
+        let message = format!("Topic '{name}' already exists.");
+        return Err(ApiError::new(ErrorCode::TopicAlreadyExists, message));
+    }
+    if let Some(why) = invalid_name(name) {
+        return Err(ApiError::new(ErrorCode::InvalidTopicException, why));
+    }
+    if let Some(other) = topics.colliding(name) {
+        let message = format!("Topic '{name}' collides with existing topic: {other}");
+        return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
+    }
+    Ok(())
+}
+
 fn create_one(
     facts: &Facts<'_>,
     topic: &NewTopic,
     rng: &mut Rng,
 ) -> Result<(CreatedTopic, Vec<MetadataRecord>), ApiError> {
-    // Here, for not only CreateTopics leads here: brokers make topics that clients ask about.
-    if topic.name == CLUSTER_METADATA {
-        let message = format!("Creation of internal topic {CLUSTER_METADATA} is prohibited.");
-        return Err(ApiError::new(ErrorCode::InvalidRequest, message));
-    }
-    let topics = facts.image.topics();
-    if topics.get(&topic.name).is_some() {
-        let message = format!("Topic '{}' already exists.", topic.name);
-        return Err(ApiError::new(ErrorCode::TopicAlreadyExists, message));
-    }
-    if let Some(why) = invalid_name(&topic.name) {
-        return Err(ApiError::new(ErrorCode::InvalidTopicException, why));
-    }
-    if let Some(other) = topics.colliding(&topic.name) {
-        let message = format!("Topic '{}' collides with existing topic: {other}", topic.name);
-        return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
-    }
+    check_new_name(facts, &topic.name)?;
     let nulls: Vec<&str> =
         topic.configs.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name.as_str()).collect();
     if !nulls.is_empty() {
@@ -277,26 +283,6 @@ pub(super) fn check_manual(
 /// Those of `replicas` that may be in sync from the start.
 pub(super) fn active(facts: &Facts<'_>, replicas: &[NodeId]) -> Vec<NodeId> {
     replicas.iter().copied().filter(|&broker| facts.image.is_active(broker)).collect()
-}
-
-pub(super) fn delete(facts: &Facts<'_>, topics: &[TopicRef]) -> Result<Decision, ApiError> {
-    let mut records = Vec::new();
-    let mut answers = Vec::with_capacity(topics.len());
-    let mut deleted: BTreeSet<TopicId> = BTreeSet::new();
-    for wanted in topics {
-        let found = match wanted {
-            TopicRef::Name(name) => facts.image.topics().get(name).ok_or(ErrorCode::UnknownTopicOrPartition),
-            TopicRef::Id(id) => facts.image.topics().get_by_id(*id).ok_or(ErrorCode::UnknownTopicId),
-        };
-        let answer = found.map(|topic| (topic.name.clone(), topic.id)).map_err(ApiError::from);
-        if let Ok((_, id)) = &answer
-            && deleted.insert(*id)
-        {
-            records.push(RemoveTopicRecord { topic_id: id.0 }.into());
-        }
-        answers.push((wanted.clone(), answer));
-    }
-    Ok(Decision { records, reply: Reply::DeleteTopics(answers) })
 }
 
 impl From<ConfigError> for ApiError {

@@ -12,6 +12,11 @@ use crate::telemetry::text::id_list;
 use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
 
 impl Partition {
+    /// Rejects every request from here on, because the topic is deleted. The log stays open until it is given up.
+    pub(in crate::replica) fn mark_deleted(&self) {
+        drop(self.refuse_all(ErrorCode::UnknownTopicOrPartition));
+    }
+
     /// Takes the role that the metadata gives this broker. What is older than what is known is passed over.
     pub(in crate::replica) fn become_what(self: &Arc<Self>, registration: &Arc<Registration>) {
         let mut state = self.state.lock();

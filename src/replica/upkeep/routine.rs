@@ -86,6 +86,7 @@ impl ReplicaManager {
         self.cleaner.stop();
         self.checkpoint_high_watermarks();
         self.leave_moves();
+        self.finish_kept_logs();
         let topics = self.topics();
         let partitions = topics.iter().flat_map(|topic| topic.iter());
         let logs = partitions.filter_map(|partition| partition.give_up_log_to_close());

@@ -1,5 +1,6 @@
 //! What the names of the directories in a log directory say.
 
+use super::kept::KeptName;
 use crate::storage::files::FUTURE;
 use crate::types::{CLUSTER_METADATA, PartitionIndex, TopicPartition};
 
@@ -15,6 +16,8 @@ pub(super) enum DirKind {
     /// A copy of the log.
     Future(TopicPartition),
     Stray,
+    /// The log of a deleted topic that can be restored.
+    Kept(KeptName),
     /// The metadata log, which belongs to the quorum.
     Metadata,
     /// A directory of tiered storage.
@@ -40,6 +43,9 @@ pub(super) fn classify(name: &str) -> DirKind {
         {
             return kind(log);
         }
+    }
+    if let Some(kept) = KeptName::parse(name) {
+        return DirKind::Kept(kept);
     }
     parse(name).map_or(DirKind::Unknown, DirKind::Log)
 }

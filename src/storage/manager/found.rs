@@ -6,6 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::dir_name::{DirKind, classify};
+use super::kept::KeptLog;
 use super::moves::set_moved_aside;
 use super::{Entry, Manager, ManagerConfig, State, topic_id_in};
 use crate::env::Disk;
@@ -56,6 +57,7 @@ impl Manager {
                     state.doubles.values_mut().for_each(|(_, logs)| logs.retain(|log| is_open(&log.dir)));
                     state.doubles.retain(|_, (_, logs)| !logs.is_empty());
                     state.futures.retain(|_, (dir, _)| is_open(dir));
+                    state.kept.retain(|log| is_open(&log.dir));
                     manager.unusable.push((path.clone(), error));
                 }
             }
@@ -132,6 +134,7 @@ impl Manager {
                     other.doom(Ms::MIN, unfinished);
                 }
             }
+            DirKind::Kept(name) => state.kept.push(KeptLog { dir: dir.clone(), name }),
             DirKind::Stray => {
                 tracing::warn!("Ignoring the stray log {}. Delete it if it is not needed", path.display())
             }
@@ -151,6 +154,9 @@ impl Manager {
                     clean: clean && point.is_some(),
                     recovery_point: point.unwrap_or(0),
                     start,
+                    topic_id: None,
+                    kept_high_watermark: None,
+                    is_tiered: false,
                 };
                 add_log(state, tp, entry, name)?;
             }

@@ -11,6 +11,7 @@
 //!   a log on its way to this directory, which begins its way anew ([`Manager::take_future`]), or goes where no topic has it any
 //!   more. `….<uuid>-stray`: set aside, because no topic has it any more ([`Manager::set_strays_aside`]) or it was about to be deleted after
 //!   a move, or what was damaged of a log ([`StoppedDir::mend`]); left alone until the operator removes it.
+//!   `…-kept`: the log of a deleted topic that can be restored (`kept`).
 //!   `__cluster_metadata-0` is not the manager's. Anything else is left alone with a warning.
 //! * A log belongs to the topic whose id is in its `partition.metadata`, and to no other of that name. The id is durable before
 //!   any record in it counts as durable. So a log without one has nothing that anybody was promised to keep: it is nobody's and is
@@ -31,6 +32,7 @@ mod closing;
 mod dir_name;
 mod doubles;
 mod found;
+mod kept;
 mod mend;
 mod moves;
 mod old_format;
@@ -40,7 +42,7 @@ mod repair;
 mod survey;
 mod upkeep;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -53,11 +55,12 @@ use super::files::{Files, LOG};
 use super::log::Log;
 use super::log::moving::{is_marked, unmark};
 use super::{LogConfig, checkpoint};
-use crate::types::{BrokerEpoch, CLUSTER_METADATA, Ms, Offset, TopicId, TopicPartition};
+use crate::types::{BrokerEpoch, CLUSTER_METADATA, Ms, Offset, PartitionIndex, TopicId, TopicPartition};
 use doubles::twice;
 
 pub(crate) use dir_name::REMOTE_STORAGE_DIR;
 pub(super) use dir_name::is_log_dir_name;
+pub(crate) use kept::LogFate;
 pub use mend::{Damage, Examined, StoppedDir};
 pub use recovery::{ConfigOf, RecoveryProgress};
 pub use removal::Retired;
@@ -100,6 +103,12 @@ struct Entry {
     clean: bool,
     recovery_point: Offset,
     start: Option<Offset>,
+    /// The id in the log's directory, once it has been read.
+    topic_id: Option<TopicId>,
+    /// Set if the log's topic was deleted with a grace period: the high watermark at that time, or -1.
+    kept_high_watermark: Option<Offset>,
+    /// True if the log's topic is being restored, and has `remote.storage.enable`.
+    is_tiered: bool,
 }
 
 #[derive(Default)]
@@ -116,6 +125,10 @@ struct State {
     recovered: BTreeMap<TopicPartition, Result<Log, StorageError>>,
     /// Copies of logs that were on their way to another directory, which one, and their paths.
     futures: BTreeMap<TopicPartition, (Arc<LogDir>, PathBuf)>,
+    /// The logs of deleted topics that can be restored.
+    kept: Vec<kept::KeptLog>,
+    /// The restored partitions whose logs could not be renamed.
+    unrestored: BTreeSet<(TopicId, PartitionIndex)>,
     last_tick: Ms,
     last_points: Ms,
     last_recent: Ms,
@@ -240,7 +253,10 @@ impl Manager {
             return Err(entry.dir.offline());
         }
         let path = entry.dir.path_of(tp);
-        let found = entry.dir.watch(topic_id_in(&entry.dir, &path))?.unwrap_or(TopicId::NIL);
+        let found = match entry.topic_id {
+            Some(id) => id,
+            None => entry.dir.watch(topic_id_in(&entry.dir, &path))?.unwrap_or(TopicId::NIL),
+        };
         if found != topic_id {
             if self.take_namesake(tp, found, topic_id) {
                 return self.log(tp, topic_id, config, preferred);
@@ -255,7 +271,7 @@ impl Manager {
         let recovered = self.state.lock().recovered.remove(tp);
         let mut log = match recovered {
             Some(log) => log?,
-            None => open_log(tp, &entry, topic_id, config.clone(), self.is_tiered(tp))?,
+            None => open_log(tp, &entry, topic_id, config.clone(), entry.is_tiered || self.is_tiered(tp))?,
         };
         log.set_config(config);
         log.topic_id = topic_id;

@@ -199,7 +199,7 @@ fn is_unmade(disk: &dyn Disk, path: &Path) -> Result<bool, StorageError> {
 /// Takes its name from the directory of a log that is to be deleted, and gives back the new one. Where there is no room for that, which
 /// is where logs are deleted to make some, the log goes at once and for good: what stayed would pass for records of the next log of that
 /// name.
-fn take_away(
+pub(super) fn take_away(
     dir: &LogDir,
     from: &Path,
     tp: &TopicPartition,

@@ -16,6 +16,8 @@ pub(crate) struct DirSurvey {
     pub(crate) logs: Vec<LogSurvey>,
     /// Subdirectories whose names are not those of logs.
     pub(crate) unknown_directories: Vec<PathBuf>,
+    /// The logs of deleted topics that were kept for a restore.
+    pub(crate) kept_logs: Vec<PathBuf>,
     pub(crate) has_journal: bool,
     pub(crate) was_shut_down_cleanly: bool,
 }
@@ -33,12 +35,13 @@ pub(crate) struct LogSurvey {
 impl DirSurvey {
     /// Reads directory listings, small files and the first bytes of each log. Blocks.
     pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<DirSurvey, StorageError> {
-        let (mut logs, mut unknown_directories) = (Vec::new(), Vec::new());
+        let (mut logs, mut unknown_directories, mut kept_logs) = (Vec::new(), Vec::new(), Vec::new());
         for entry in disk.list(dir).at(dir)?.into_iter().filter(|entry| entry.is_dir) {
             let path = dir.join(&entry.name);
             match classify(&entry.name) {
                 DirKind::Log(partition) => logs.push(LogSurvey::read(disk, partition, path)),
                 DirKind::Unknown => unknown_directories.push(path),
+                DirKind::Kept(_) => kept_logs.push(path),
                 DirKind::Delete
                 | DirKind::Future(_)
                 | DirKind::Stray
@@ -49,6 +52,7 @@ impl DirSurvey {
         Ok(DirSurvey {
             logs,
             unknown_directories,
+            kept_logs,
             has_journal: has_journal_files(disk, dir),
             was_shut_down_cleanly: checkpoint::read_clean_shutdown(disk, dir)?.is_some(),
         })

@@ -1,0 +1,171 @@
+//! Keeps the logs of deleted topics during their grace period, and brings them back for a restore.
+//!
+//! A deleted partition rejects requests at once. Closing its log waits for the disk, so a background task does that. A metadata change
+//! that creates or restores a topic may need the log or its name, and first finishes whatever is pending.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use super::manager::{ReplicaManager, TopicReplicas};
+use super::partition::Partition;
+use crate::metadata::{MetadataDelta, MetadataImage};
+use crate::storage::{LogFate, Manager as LogManager};
+use crate::types::{NodeId, Offset, PartitionIndex, Rng, TopicId, TopicPartition};
+
+/// The work on kept logs that is pending on this broker.
+#[derive(Default)]
+pub(super) struct KeptLogs {
+    pending: Mutex<Pending>,
+    /// Held while logs are closed and renamed. It is locked before `pending`.
+    working: Mutex<()>,
+}
+
+#[derive(Default)]
+struct Pending {
+    /// Deleted partitions whose logs are still open.
+    partitions: Vec<Arc<Partition>>,
+    /// The newest image, if the logs have not been sorted by it, and the source of unique directory names.
+    image: Option<(MetadataImage, Rng)>,
+    /// True from the start of the broker until its first metadata change.
+    is_starting: bool,
+}
+
+impl KeptLogs {
+    /// Does all pending work, and waits for the work in progress. Blocks.
+    fn finish(
+        &self,
+        logs: &LogManager,
+        me: NodeId,
+        high_watermark: impl Fn(&TopicPartition) -> Option<Offset>,
+    ) {
+        let _working = self.working.lock();
+        let (partitions, image) = {
+            let mut pending = self.pending.lock();
+            (std::mem::take(&mut pending.partitions), pending.image.take())
+        };
+        let Some((image, mut rng)) = image else { return };
+        let close = |partition: &Arc<Partition>| {
+            Some((partition.give_up_log_to_close()?, partition.high_watermark()))
+        };
+        logs.close_to_keep(partitions.iter().filter_map(close).collect());
+        logs.sort_logs(|id, index| fate(&image, me, id, index), high_watermark, || rng.uuid());
+    }
+}
+
+fn fate(image: &MetadataImage, me: NodeId, id: TopicId, index: PartitionIndex) -> LogFate {
+    let Some(topic) = image.topics().get_by_id(id) else {
+        return if image.deleted_topic(id).is_some() { LogFate::Kept } else { LogFate::Gone };
+    };
+    match topic.partition(index).filter(|partition| partition.is_on(me)) {
+        Some(partition) => LogFate::Live(Arc::clone(&topic.name), partition.directory_of(me)),
+        None => LogFate::Gone,
+    }
+}
+
+/// True if `delta` brings back the topic `id`.
+pub(super) fn is_restored(delta: &MetadataDelta, id: TopicId) -> bool {
+    delta.topics_created.contains_key(&id)
+        && (delta.topics_deleted.contains_key(&id) || delta.before.deleted_topic(id).is_some())
+}
+
+/// The log directory that the replica on `me` had when the topic `id` was deleted, if the topic can be restored.
+pub(super) fn kept_directory(
+    image: &MetadataImage,
+    id: TopicId,
+    index: PartitionIndex,
+    me: NodeId,
+) -> Option<Uuid> {
+    let state = image.deleted_topic(id)?.state(image)?;
+    let partition = state.partitions.get(usize::try_from(index).ok()?)?;
+    partition.directories.get(partition.replicas.iter().position(|node| *node == me)?).copied()
+}
+
+impl ReplicaManager {
+    /// True if a log with this topic id is still needed although it could not be given the right name.
+    pub(super) fn is_kept(&self, image: &MetadataImage, id: TopicId, index: PartitionIndex) -> bool {
+        image.deleted_topic(id).is_some() || self.logs.is_unrestored(id, index)
+    }
+
+    /// Catches up on the deletions, restores and purges that happened while this broker was down. Call it before the logs are recovered,
+    /// which goes by their names, with an image that is as new as the broker's registration. Blocks.
+    pub(crate) fn sort_logs_at_start(&self, image: &MetadataImage) {
+        let image = Some((image.clone(), self.rng.lock().split()));
+        *self.kept_logs.pending.lock() = Pending { partitions: Vec::new(), image, is_starting: true };
+        self.kept_logs.finish(&self.logs, self.node_id, |name| self.known_high_watermark(name));
+    }
+
+    /// Applies `delta` to the kept logs. `deleted` are the topics that it deletes and whose logs are to be kept.
+    pub(super) fn update_kept_logs(
+        &self,
+        image: &MetadataImage,
+        delta: &MetadataDelta,
+        deleted: &[Arc<TopicReplicas>],
+    ) {
+        let partitions: Vec<_> = deleted.iter().flat_map(|topic| topic.iter()).cloned().collect();
+        for partition in &partitions {
+            if let Some(fetchers) = self.fetchers.get() {
+                fetchers.leave(partition.topic_id(), partition.index());
+            }
+            partition.mark_deleted();
+        }
+        let (is_starting, has_work) = {
+            let mut pending = self.kept_logs.pending.lock();
+            let is_starting = std::mem::take(&mut pending.is_starting);
+            let has_work =
+                is_starting || !deleted.is_empty() || delta.deleted_topics_changed().next().is_some();
+            if has_work {
+                pending.partitions.extend(partitions);
+                pending.image = Some((image.clone(), self.rng.lock().split()));
+            }
+            (is_starting, has_work)
+        };
+        if is_starting {
+            self.kept_logs.finish(&self.logs, self.node_id, |name| self.known_high_watermark(name));
+        } else if !delta.topics_created.is_empty() {
+            let restores = delta.topics_created.keys().any(|id| is_restored(delta, *id));
+            if restores && self.is_caught_up.load(Ordering::Acquire) {
+                // The checkpoint may still have the high watermark of another topic that had the name.
+                self.checkpoint_high_watermarks();
+            }
+            self.finish_kept_logs();
+        } else if has_work {
+            let (kept, logs) = (Arc::clone(&self.kept_logs), Arc::clone(&self.logs));
+            let (me, tasks) = (self.node_id, self.env.tasks.clone());
+            self.env.tasks.spawn("keep logs", async move {
+                tasks.run_blocking(move || kept.finish(&logs, me, |_| None)).await;
+            });
+        }
+    }
+
+    /// Closes and renames the logs of deleted topics that are still open. Blocks.
+    pub(super) fn finish_kept_logs(&self) {
+        self.kept_logs.finish(&self.logs, self.node_id, |_| None);
+    }
+
+    /// Warns of the open transactions in the partitions of a restored topic that this broker leads. Their markers may have been dropped
+    /// while the topic was deleted.
+    pub(super) fn report_open_transactions(&self, id: TopicId) {
+        let Some(topic) = self.topic_by_id(id) else { return };
+        let report = move || {
+            for partition in topic.iter().filter(|partition| partition.leader_epoch().is_some()) {
+                let producers = partition.producers().unwrap_or_default();
+                let open = producers.iter().filter_map(|(id, it)| Some((it.current_txn_first_offset?, *id)));
+                if let Some((offset, producer)) = open.min() {
+                    tracing::warn!(
+                        "The restored partition {} has an open transaction of producer {producer} at offset {offset}. If it ended while \
+                         the topic was deleted, it blocks read_committed consumers: run `ottla txn find-hanging {} --older-than 0s`",
+                        partition.name(),
+                        topic.name
+                    );
+                }
+            }
+        };
+        let tasks = self.env.tasks.clone();
+        self.env.tasks.spawn("check restored transactions", async move {
+            tasks.run_blocking(report).await;
+        });
+    }
+}
