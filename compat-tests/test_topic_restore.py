@@ -105,7 +105,7 @@ def test_a_protected_topic_is_not_deleted(cluster, cli, name):
     # librdkafka's version of DeleteTopics has no error message, so the controller logs it.
     until("the rejection is logged", lambda: f"Topic '{name}' is protected" in cluster.active_controller().since_start())
     assert "set deletion.protection.enable=false" in cli.run("topics", "delete", name, "--yes", status=1).stderr
-    cli.run("configs", "set", "topic", name, "deletion.protection.enable=false")
+    cli.run("configs", "set", "--topic", name, "deletion.protection.enable=false")
     assert cli.run("topics", "delete", name, "--yes").stdout == f"Deleted topic {name}\n"
     assert cli.errors("topics", "restore", name) == ["UNKNOWN_TOPIC_ID"]
 
@@ -199,7 +199,7 @@ def test_a_transaction_that_ended_while_the_topic_was_deleted_is_reported(cluste
     assert [note for note in restored["notes"] if f"`ottla {command}`" in note], restored
     cli.run(*command.split(), "--yes")
     fill(cluster, name, [b"after"])
-    assert records(cluster, name) == [b"before", b"after"]
+    assert [it.value() for it in records(cluster, name)] == [b"before", b"after"]
 
 
 def test_listing_restoring_and_purging_need_acls(cluster, cli, name, tmp_path):
