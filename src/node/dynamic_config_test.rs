@@ -40,6 +40,8 @@ enum Shows {
     NextStart,
     /// In elections, which the controller holds; has a test of its own.
     Elections,
+    /// In the controller's next decision about DeleteTopics; has a test of its own.
+    Deletion,
     /// In consumer groups and streams groups, when they next assign: they read it from the cluster's configuration each time.
     ConsumerGroups,
     /// In share groups, when they next assign or give a record up.
@@ -123,6 +125,8 @@ const TABLE: &[(&str, &str, Shows)] = &[
     ("remote.log.manager.fetch.max.bytes.per.second", "1000", Shows::Tiering),
     ("remote.log.reader.threads", "7", Shows::Tiering),
     ("remote.storage.cache.bytes", "100000000", Shows::Tiering),
+    ("topic.deletion.grace.ms", "0", Shows::Deletion),
+    ("topic.deletion.protection.enable", "false", Shows::Deletion),
     ("transaction.partition.verification.enable", "false", Shows::Verification),
     ("unclean.leader.election.enable", "true", Shows::Elections),
 ];
@@ -173,6 +177,7 @@ fn seen(node: &Node, shows: Shows) -> String {
         | Shows::Verification
         | Shows::NextStart
         | Shows::Elections
+        | Shows::Deletion
         | Shows::ConsumerGroups
         | Shows::ShareGroups
         | Shows::Metrics

@@ -5,10 +5,12 @@ use std::path::Path;
 use super::applier::Applier;
 use super::log::scan;
 use super::publish::Publisher;
+use super::types::Payload;
 use super::{METADATA_LOG_DIR, QuorumError, quorum_state, snapshot};
 use crate::env::Disk;
-use crate::metadata::MetadataImage;
 use crate::metadata::supported::features;
+use crate::metadata::{MetadataImage, deleted_topics};
+use crate::schema::metadata::MetadataRecord;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 
 /// A metadata log as it is on disk.
@@ -31,6 +33,15 @@ pub(crate) struct StoredMetadata {
     pub(crate) has_quorum_state: bool,
 }
 
+/// True if an entry sets the feature level of deleted topics. The same entry may lower it again.
+fn keeps_deleted_topics(payload: &Payload) -> bool {
+    let Payload::Normal(records) = payload else { return false };
+    records.0.iter().any(|value| {
+        let record = MetadataRecord::decode(value.clone());
+        matches!(record, Ok(MetadataRecord::FeatureLevel(level)) if level.name == deleted_topics::FEATURE)
+    })
+}
+
 impl StoredMetadata {
     /// Reads the metadata log in `log_dir`. Returns `None` if it has no records. Blocks.
     pub(crate) fn read(disk: &dyn Disk, log_dir: &Path) -> Result<Option<StoredMetadata>, QuorumError> {
@@ -47,9 +58,8 @@ impl StoredMetadata {
         }
         let mut has_kept_deleted_topics = applier.image().has_deleted_topics();
         let found = scan(disk, &dir, newest, |payload, epoch| {
-            applier.apply(payload, epoch)?;
-            has_kept_deleted_topics |= applier.image().has_deleted_topics();
-            Ok(())
+            has_kept_deleted_topics |= keeps_deleted_topics(payload);
+            applier.apply(payload, epoch).map(drop)
         })?;
         let voters = applier.voters();
         Ok((found.end_offset > 0).then(|| StoredMetadata {

@@ -57,7 +57,7 @@ impl Client {
 
     /// The bytes of a request, of which the next [`Client::send`] tells the id.
     pub fn encode<R: Request>(&self, version: i16, request: &R) -> io::Result<BytesMut> {
-        let api = versions::api(R::KEY).ok_or(io::ErrorKind::InvalidInput)?;
+        let api = versions::known(R::KEY).ok_or(io::ErrorKind::InvalidInput)?;
         let mut out = BytesMut::new();
         let begun = frame::begin(&mut out);
         encode_request(&mut out, api, version, self.next_id + 1, Some(self.id));
@@ -84,7 +84,7 @@ impl Client {
 
     /// The answer to a request of type `R`; answers come in the order of the requests.
     pub async fn receive<R: Request>(&mut self, version: i16, id: i32) -> io::Result<R::Response> {
-        let api = versions::api(R::KEY).ok_or(io::ErrorKind::InvalidInput)?;
+        let api = versions::known(R::KEY).ok_or(io::ErrorKind::InvalidInput)?;
         let mut answer = timeout(self.patience, self.frame()).await??;
         let answered = decode_response(&mut answer, api.response_header_version(version))
             .map_err(|e| io::Error::other(e.to_string()))?;

@@ -1,6 +1,7 @@
 //! Deletes and restores topics while nodes stop, lose power and fail over.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 use std::path::Path;
 
 use futures_util::future::{join, join_all};
@@ -25,7 +26,18 @@ const CONTROLLER: NodeId = 4;
 /// The acknowledged value at each offset.
 type Acked = BTreeMap<Offset, String>;
 
-impl Scenario {
+/// A scenario with the operations that these tests need.
+struct Cluster<'a>(&'a Scenario);
+
+impl Deref for Cluster<'_> {
+    type Target = Scenario;
+
+    fn deref(&self) -> &Scenario {
+        self.0
+    }
+}
+
+impl Cluster<'_> {
     async fn eventually<T>(&self, what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
         let deadline = Instant::now() + ms(60_000);
         loop {
@@ -143,9 +155,10 @@ impl Scenario {
 fn with_topic(
     controllers: &[NodeId],
     properties: &[&'static str],
-    script: impl AsyncFnOnce(&Scenario, &mut Acked),
+    script: impl AsyncFnOnce(&Cluster<'_>, &mut Acked),
 ) {
-    with_properties(controllers, &[&[GRACE], properties].concat(), async |cluster| {
+    with_properties(controllers, &[&[GRACE], properties].concat(), async |scenario| {
+        let cluster = &Cluster(scenario);
         cluster.create_topic("t", &BROKERS).await;
         let registered =
             async || (cluster.image(1).controllers().iter().count() == controllers.len()).then_some(());
@@ -267,7 +280,7 @@ fn a_leader_that_loses_unsynced_records_before_the_restore_does_not_lead() {
 #[test]
 fn a_power_loss_of_the_whole_cluster_during_a_deletion_or_a_restore_loses_nothing() {
     with_topic(&BROKERS, &[], async |cluster, acked| {
-        let mut outcomes = std::collections::BTreeSet::new();
+        let mut outcomes = BTreeSet::new();
         for delay in [1, 3, 5, 8, 12, 17, 25, 40, 200] {
             let _interrupted = timeout(ms(delay), cluster.delete("t")).await;
             cluster.power_cycle_all().await;
@@ -331,27 +344,28 @@ async fn let_cleanups_run(rig: &Rig<'_>) {
 #[test]
 fn a_tiered_topic_keeps_its_remote_segments_until_it_is_purged() {
     with_tiering(&[GRACE], async |rig| {
+        let cluster = Cluster(rig);
         rig.create_offloaded(&BROKERS).await;
-        rig.delete("t").await;
+        cluster.delete("t").await;
         let_cleanups_run(rig).await;
-        assert_eq!(rig.restore_or_purge("u", false).await, Err(ErrorCode::InvalidRequest));
-        rig.restore_as("").await;
+        assert_eq!(cluster.restore_or_purge("u", false).await, Err(ErrorCode::InvalidRequest));
+        cluster.restore_as("").await;
         rig.assert_log(0..10).await;
 
         // Broker 1 keeps a log that needs recovery, which must not take the offloaded records for deleted.
         rig.kill(1).await;
-        rig.delete("t").await;
+        cluster.delete("t").await;
         rig.start(1).await;
-        rig.restore_as("").await;
+        cluster.restore_as("").await;
         rig.until_isr_has(1).await;
         rig.elect(1).await;
         let_cleanups_run(rig).await;
         rig.assert_log(0..10).await;
 
-        rig.delete("t").await;
-        assert_eq!(rig.restore_or_purge("", true).await, Ok(()));
+        cluster.delete("t").await;
+        assert_eq!(cluster.restore_or_purge("", true).await, Ok(()));
         rig.until_store_has(&[]).await;
-        rig.until_kept([0; 3]).await;
+        cluster.until_kept([0; 3]).await;
         assert_eq!(rig.lines.with("Purged the deleted topic t").len(), 1);
     });
 }
@@ -359,14 +373,15 @@ fn a_tiered_topic_keeps_its_remote_segments_until_it_is_purged() {
 #[test]
 fn the_log_start_offset_and_an_open_transaction_survive_a_restore() {
     with_tiering(&[GRACE], async |rig| {
+        let cluster = Cluster(rig);
         rig.create(&BROKERS, &["remote.storage.enable=false"]).await;
         rig.produce(2).await;
         rig.delete_records(1).await;
         let mut txn = rig.begin("open").await;
         rig.produce_in(&mut txn).await;
-        rig.delete("t").await;
-        rig.until_kept([1; 3]).await;
-        rig.restore_as("").await;
+        cluster.delete("t").await;
+        cluster.until_kept([1; 3]).await;
+        cluster.restore_as("").await;
         let is_reported =
             async || !rig.lines.with("The restored partition t-0 has an open transaction").is_empty();
         rig.until("the leader reports the transaction", is_reported).await;

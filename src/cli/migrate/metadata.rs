@@ -8,7 +8,7 @@ use super::report::Report;
 use crate::config::BrokerConfig;
 use crate::env::Disk;
 use crate::metadata::supported::KRAFT_VERSION;
-use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
+use crate::metadata::{ConfigResource, MetadataImage, ResourceType, deleted_topics};
 use crate::quorum::{METADATA_LOG_DIR, StoredMetadata};
 
 pub(super) fn check(disk: &dyn Disk, config: &BrokerConfig, report: &mut Report) -> Option<StoredMetadata> {
@@ -53,6 +53,8 @@ pub(super) fn check(disk: &dyn Disk, config: &BrokerConfig, report: &mut Report)
 /// The features above level 0. `kraft.version` is among them although the image does not have it.
 pub(super) fn feature_levels(stored: &StoredMetadata) -> impl Iterator<Item = (&str, i16)> {
     let levels = stored.image.features().iter().map(|(name, level)| (&**name, level));
+    // Deleted topics have a finding of their own.
+    let levels = levels.filter(|(name, _)| *name != deleted_topics::FEATURE);
     levels.chain(stored.voters.is_some().then_some((KRAFT_VERSION, 1)))
 }
 

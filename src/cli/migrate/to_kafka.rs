@@ -13,7 +13,6 @@ use crate::config::file;
 use crate::config::topic::Durability;
 use crate::env::Disk;
 use crate::metadata::ResourceType;
-use crate::metadata::deleted_topics;
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::supported::KRAFT_VERSION;
 use crate::quorum::StoredMetadata;
@@ -104,7 +103,7 @@ pub(super) fn check_metadata(
     report: &mut Report,
 ) {
     let release = kafka_release(metadata_version);
-    for (name, level) in feature_levels(stored).filter(|(name, _)| *name != deleted_topics::FEATURE) {
+    for (name, level) in feature_levels(stored) {
         let max = highest_level(name, metadata_version);
         if level > max {
             let message = format!("{name} is at level {level}, but {release} supports at most level {max}.");

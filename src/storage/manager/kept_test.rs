@@ -152,10 +152,10 @@ fn a_log_that_cannot_be_restored_stays_kept_and_is_reported() {
     let manager = open(&disk);
     manager.close_to_keep(vec![(old_log(&manager), 5)]);
     sort(&manager, None);
-    disk.set_room_for_names(false);
+    disk.set_room_for_files(false);
     sort(&manager, Some("a"));
     assert!(manager.is_unrestored(OLD, 0));
-    disk.set_room_for_names(true);
+    disk.set_room_for_files(true);
     sort(&manager, Some("a"));
     assert_eq!((manager.is_unrestored(OLD, 0), offsets(&manager, "a")), (false, (2, 5)));
 }
