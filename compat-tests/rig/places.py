@@ -49,6 +49,8 @@ def missing(what):
         return "Debian's Prometheus is not installed"
     if what == "minio" and not MINIO.exists():
         return "MinIO is not installed (`cargo dev test` installs it from conda-forge if micromamba is on the PATH)"
+    if what == "browser" and not shutil.which("chromium"):
+        return "Chromium is not installed (apt-get install chromium)"
     if what == "go" and not GO_CLIENT.exists():
         return "no Go: the Go client is not built"
     if what in ("network", "disks"):

@@ -73,18 +73,11 @@ pub(crate) async fn replica_sizes(
     sizes
 }
 
-/// The size of a partition in each tier.
-pub(crate) struct LogSize {
-    pub(crate) local_bytes: u64,
-    /// `None` unless the partition is tiered.
-    pub(crate) remote_bytes: Option<u64>,
-}
-
-/// The size of each partition of `topics` at its leader, and the error of a leader whose partitions are missing.
+/// The local size of each partition of `topics` at its leader, and the error of a leader whose partitions are missing.
 pub(crate) async fn leader_sizes(
     client: &AdminClient,
     topics: &[Topic],
-) -> (BTreeMap<Partition, LogSize>, Option<AdminError>) {
+) -> (BTreeMap<Partition, u64>, Option<AdminError>) {
     let mut led: BTreeMap<NodeId, TopicPartitions> = BTreeMap::new();
     for topic in topics {
         for (leader, index) in topic.partitions.iter().filter_map(|it| Some((it.leader?, it.index))) {
@@ -105,8 +98,7 @@ pub(crate) async fn leader_sizes(
         for topic in dirs.map_err(|error| failure = Some(error)).iter().flatten().flat_map(|dir| &dir.topics)
         {
             for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
-                let size = LogSize { local_bytes: it.partition_size.max(0) as u64, remote_bytes: None };
-                sizes.insert((topic.name.to_string(), it.partition_index), size);
+                sizes.insert((topic.name.to_string(), it.partition_index), it.partition_size.max(0) as u64);
             }
         }
     }

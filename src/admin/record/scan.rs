@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout};
 
 use super::StoredRecord;
 use crate::admin::fetching::{self, FetchOptions};
+use crate::admin::items::{Partition, by_topic};
 use crate::admin::leaders::{Leaders, check_partition, missing_partition, missing_topic};
 use crate::admin::{AdminClient, AdminError};
 use crate::schema::api::fetch_response::PartitionData;
@@ -188,6 +189,43 @@ impl Scan<'_> {
         }
         records
     }
+}
+
+/// The timestamp of the first record in each range, or `None` if a range has only transaction markers. A partition that cannot be
+/// read is left out.
+pub(crate) async fn first_timestamps(
+    client: &AdminClient,
+    ranges: BTreeMap<Partition, Range<Offset>>,
+) -> Result<BTreeMap<Partition, Option<Ms>>, AdminError> {
+    let leaders =
+        Leaders::fetch(client, Some(&Vec::from_iter(by_topic(ranges.keys()).into_keys())), false).await?;
+    let mut pending = BTreeMap::from_iter(
+        ranges.into_iter().map(|((topic, index), it)| (TopicPartition::new(topic, index), it)),
+    );
+    let options = FetchOptions { max_wait_ms: 500, partition_bytes: 64 << 10, read_committed: false };
+    let (mut found, mut buffer, mut has_moved) = (BTreeMap::new(), Vec::new(), true);
+    // A response has a batch beyond the limit only for its first partition, so large batches take several rounds.
+    while std::mem::take(&mut has_moved) {
+        let wanted: Vec<_> = pending.iter().map(|(partition, range)| (partition, &range.start)).collect();
+        for (partition, data) in
+            fetching::fetch(client, &leaders, &wanted, options).await.into_iter().flatten()
+        {
+            let Some(range) = pending.remove(&partition).filter(|_| data.error_code == 0) else { continue };
+            let (mut position, mut timestamp) = (range.start, None);
+            let mut take = |record: &StoredRecord<'_>| {
+                timestamp = Some(record.timestamp);
+                false
+            };
+            let read = fetching::read(data, false, &mut position, range.end, &mut buffer, &mut take);
+            has_moved |= timestamp.is_some() || position > range.start;
+            if timestamp.is_some_and(|ms| ms >= 0) || position >= range.end {
+                found.insert((partition.topic.to_string(), partition.partition), timestamp);
+            } else if read.is_ok() && timestamp.is_none() {
+                pending.insert(partition, position..range.end);
+            }
+        }
+    }
+    Ok(found)
 }
 
 struct Budget {

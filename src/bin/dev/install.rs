@@ -42,6 +42,7 @@ pub(crate) fn all() -> Vec<Missing> {
         ("Kerberos", kerberos),
         ("Prometheus", prometheus),
         ("MinIO", minio),
+        ("Chromium", || need(&["chromium"], &["chromium"])),
         ("Java clients and tools", java),
         ("Go clients", go),
         ("Node client", node),

@@ -113,6 +113,14 @@ pub(super) async fn new(cx: &Context) -> Outcome<Reply> {
 
 pub(super) async fn create(cx: &Context) -> Outcome<Reply> {
     let acl = requested(cx)?;
+    let supported = acls::supported_operations(acl.pattern.resource_type);
+    if !supported.contains(&acl.operation) {
+        let (operation, kind) = (acl.operation, acl.pattern.resource_type);
+        return Err(invalid(format!(
+            "{operation} has no effect on a {kind}: use one of {}",
+            supported.join(", ")
+        )));
+    }
     for result in acls::create(&cx.client, std::slice::from_ref(&acl)).await? {
         result.needs("Alter", Resource::Cluster)?;
     }

@@ -99,7 +99,11 @@ impl<'a> Form<'a> {
 
     /// A form that reloads the current page with its fields as the query.
     pub(super) fn filter(cx: &'a Context, submit: &'static str) -> Form<'a> {
-        let form = Form::post(cx, Url::new(cx.url.path()), submit);
+        Form::get(cx, cx.url.path(), submit)
+    }
+
+    pub(super) fn get(cx: &'a Context, path: &'static str, submit: &'static str) -> Form<'a> {
+        let form = Form::post(cx, Url::new(path), submit);
         Form { is_post: false, class: "toolbar", hidden: Vec::new(), submit_class: "", ..form }
     }
 

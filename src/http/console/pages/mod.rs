@@ -3,10 +3,17 @@
 
 mod acls;
 mod assets;
+mod clients;
 mod context;
+mod deleted_topics;
+mod explain;
 mod failure;
 mod form;
+mod group;
+mod group_reset;
+mod groups;
 mod layout;
+mod overview;
 mod produce;
 mod quotas;
 mod record_view;
@@ -51,6 +58,12 @@ impl From<Page> for Reply {
     }
 }
 
+impl From<Url> for Reply {
+    fn from(next: Url) -> Reply {
+        Reply::Other(Redirect::to(&next.to_string()).into_response())
+    }
+}
+
 impl From<Value> for Reply {
     fn from(json: Value) -> Reply {
         Reply::Other(([(header::CONTENT_TYPE, "application/json")], json_line(&json)).into_response())
@@ -64,27 +77,24 @@ enum Done {
     Saved,
     Deleted,
     Produced,
-    Paused,
     Resumed,
     OffsetsReset,
     Aborted,
 }
 
 impl Done {
-    const MESSAGES: [&str; 8] = [
+    const MESSAGES: [&str; 7] = [
         "Created.",
         "The change is saved.",
         "Deleted.",
         "The record is written.",
-        "The group is paused. Its members stay connected, but have no partitions.",
         "The group is resumed.",
         "The offsets are reset.",
         "The transaction is aborted.",
     ];
 
     fn then(self, next: Url) -> Reply {
-        let next = next.with("done", &(self as usize).to_string());
-        Reply::Other(Redirect::to(&next.to_string()).into_response())
+        next.with("done", &(self as usize).to_string()).into()
     }
 }
 

@@ -2,7 +2,10 @@
 
 use super::context::{Context, Pending};
 use super::failure::Outcome;
-use super::{Reply, acls, produce, quotas, records, settings, topic, topics, transactions, users};
+use super::{
+    Reply, acls, clients, deleted_topics, explain, group, group_reset, groups, overview, produce, quotas,
+    records, settings, topic, topics, transactions, users,
+};
 
 type Handler = fn(&Context) -> Pending<'_, Outcome<Reply>>;
 
@@ -26,10 +29,18 @@ macro_rules! route {
 
 /// The record routes take POST as well, because the cursor of a topic with many partitions does not fit in a URL.
 pub(super) static ROUTES: &[Route] = &[
+    route!("", overview::show),
+    route!("/broker", overview::broker),
+    Route { is_for_script: true, ..route!("/counters", overview::counters) },
     route!("/topics", topics::list),
     route!("/topics/new", topics::new, topics::create),
+    route!("/topics/deleted", deleted_topics::list),
+    route!("/topics/restore", deleted_topics::restore_form, deleted_topics::restore),
+    route!("/topics/purge", deleted_topics::purge_form, deleted_topics::purge),
     route!("/topic", topic::partitions),
+    route!("/topic/groups", groups::of_topic),
     route!("/topic/producers", transactions::producers),
+    route!("/topic/explain", explain::topic),
     route!("/topic/settings", settings::list),
     route!("/topic/setting", settings::edit, settings::save),
     route!("/topic/grow", topic::grow_form, topic::grow),
@@ -40,8 +51,18 @@ pub(super) static ROUTES: &[Route] = &[
     Route { is_for_script: true, ..route!("/topic/records/export", records::export, records::export) },
     route!("/topic/record", records::show),
     route!("/topic/record/download", records::download),
+    route!("/groups", groups::list),
+    route!("/group", group::offsets),
+    route!("/group/members", group::members),
+    route!("/group/rebalances", group::rebalances),
+    route!("/group/explain", explain::group),
+    route!("/group/pause", group::pause_form, group::pause),
+    route!("/group/resume", group::resume_form, group::resume),
+    route!("/group/delete", group::delete_form, group::delete),
+    route!("/group/reset", group_reset::form, group_reset::submit),
     route!("/transactions", transactions::list),
     route!("/transaction", transactions::show, transactions::abort),
+    route!("/clients", clients::list),
     route!("/acls", acls::list),
     route!("/acls/new", acls::new, acls::create),
     route!("/acls/delete", acls::delete_form, acls::delete),
@@ -51,4 +72,7 @@ pub(super) static ROUTES: &[Route] = &[
     route!("/quotas", quotas::list),
     route!("/quotas/new", quotas::new, quotas::create),
     route!("/quotas/edit", quotas::edit, quotas::save),
+    route!("/explain", explain::index, explain::choose),
+    route!("/explain/partition", explain::partition),
+    route!("/explain/access", explain::access),
 ];

@@ -1,6 +1,8 @@
 //! One topic: its partitions, and the forms that grow and delete it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
 
 use super::context::{Context, promptly, propagated};
 use super::failure::{Failure, Needs as _, Outcome, Resource, invalid};
@@ -9,7 +11,7 @@ use super::text::{self, Url};
 use super::view::{Card, Cell, Facts, Notice, Page, Span, Table, Tone, row};
 use super::{Done, Reply, settings};
 use crate::admin::items::{Partition, PartitionResults};
-use crate::admin::partition_states::{LogSize, leader_sizes};
+use crate::admin::partition_states::leader_sizes;
 use crate::admin::topics::{self, EARLIEST, LATEST, PartitionState, Topic};
 use crate::admin::{AdminError, KafkaError};
 use crate::types::ErrorCode;
@@ -68,7 +70,7 @@ pub(super) fn explain_url(topic: &str, partition: i32) -> Url {
 pub(super) struct LogDetails {
     starts: PartitionResults<i64>,
     ends: PartitionResults<i64>,
-    sizes: BTreeMap<Partition, LogSize>,
+    sizes: BTreeMap<Partition, u64>,
     gaps: Vec<(&'static str, Failure)>,
 }
 
@@ -109,8 +111,8 @@ impl LogDetails {
         [&self.starts, &self.ends].map(|offsets| offsets.get(&key)?.as_ref().ok().copied())
     }
 
-    fn size(&self, topic: &Topic, partition: &PartitionState) -> Option<&LogSize> {
-        self.sizes.get(&(topic.name.clone(), partition.index))
+    fn size(&self, topic: &Topic, partition: &PartitionState) -> Option<u64> {
+        self.sizes.get(&(topic.name.clone(), partition.index)).copied()
     }
 
     /// `None` unless every partition is known, because a partial sum would mislead.
@@ -120,12 +122,17 @@ impl LogDetails {
     }
 
     pub(super) fn local_bytes(&self, topic: &Topic) -> Option<u64> {
-        topic.partitions.iter().map(|it| Some(self.size(topic, it)?.local_bytes)).sum()
+        topic.partitions.iter().map(|it| self.size(topic, it)).sum()
     }
+}
 
-    fn remote_bytes(&self, topic: &Topic) -> Option<u64> {
-        topic.partitions.iter().map(|it| self.size(topic, it)?.remote_bytes).sum()
-    }
+/// The bytes in remote storage of each tiered partition, and whether every leader has reported them.
+async fn remote_sizes(cx: &Context, topic: &Topic) -> (BTreeMap<i32, u64>, bool) {
+    let leaders = BTreeSet::from_iter(topic.partitions.iter().map(|it| it.leader));
+    let ask = |leader: &i32| promptly(Box::pin(cx.client.remote_sizes(*leader, Some(&topic.name))));
+    let results = join_all(leaders.iter().flatten().map(ask)).await;
+    let is_complete = !leaders.contains(&None) && results.iter().all(Result::is_ok);
+    (results.into_iter().flatten().flatten().map(|(it, bytes)| (it.partition, bytes)).collect(), is_complete)
 }
 
 fn replica_badges(partition: &PartitionState) -> Cell {
@@ -139,6 +146,11 @@ fn replica_badges(partition: &PartitionState) -> Cell {
 pub(super) async fn partitions(cx: &Context) -> Outcome<Reply> {
     let topic = load(cx).await?;
     let details = LogDetails::load(cx, std::slice::from_ref(&topic)).await;
+    let (remote, is_complete) = remote_sizes(cx, &topic).await;
+    let remote_total = match remote.values().copied().reduce(u64::saturating_add) {
+        None if is_complete => Span::muted("Not tiered"),
+        total => Span::size(total.filter(|_| is_complete)),
+    };
     let pager = cx.pager(topic.partitions.len());
     let shown = &topic.partitions[pager.rows()];
     let columns = [
@@ -163,8 +175,8 @@ pub(super) async fn partitions(cx: &Context) -> Outcome<Reply> {
             Span::text(&text::list(&it.isr)).class("nowrap"),
             Span::id(start),
             Span::id(end),
-            Span::size(size.map(|it| it.local_bytes)),
-            Span::size(size.and_then(|it| it.remote_bytes)),
+            Span::size(size),
+            Span::size(remote.get(&it.index).copied()),
             vec![Span::link("Records", records), Span::link("Explain", explain_url(&topic.name, it.index))],
         ]);
     }
@@ -175,7 +187,7 @@ pub(super) async fn partitions(cx: &Context) -> Outcome<Reply> {
         ("Replication factor", Span::count(topic.replication_factor())),
         ("Offsets", Span::number(details.offset_count(&topic))),
         ("Local size", Span::size(details.local_bytes(&topic))),
-        ("Remote size", Span::size(details.remote_bytes(&topic))),
+        ("Remote size", remote_total),
     ]);
     let card = Card::new("Partitions")
         .note(&format!("Sizes are those of the leaders. The topic id is `{}`.", topic.id))

@@ -1,0 +1,132 @@
+"""A node's console in Chromium. Every page that is shown is checked for script errors, CSP violations and injected elements."""
+import contextlib
+import shutil
+import threading
+import urllib.parse
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from .broker import Broker
+from .wait import until
+
+# It ends an attribute and a text area, runs a script in two ways, and is a path, a query and a fragment.
+MARKUP = """"'></textarea><img id=injected src=x onerror=alert(1)><script>alert(2)</script>/../?a=b#c&lt;"""
+FLAGS = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-first-run", "--disable-quic", "--disable-gpu"]
+WATCH_POLICY = "document.addEventListener('securitypolicyviolation', event => console.error('CSP violation: ' + event.violatedDirective))"
+COUNT_INJECTED = "document.querySelectorAll('#injected, main img, body script, [onerror]').length"
+
+
+@contextlib.contextmanager
+def chromium() -> Iterator[Any]:
+    from playwright.sync_api import sync_playwright
+
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=FLAGS)
+        yield browser
+        browser.close()
+
+
+class Console:
+    """One tab with cookies of its own. `options` are those of Playwright's `new_context`."""
+
+    def __init__(self, browser: Any, node: Broker, **options: Any) -> None:
+        self.base = f"http://{node.properties['http.listener']}/console"
+        self.context = browser.new_context(**{"viewport": {"width": 1360, "height": 900}, **options})
+        self.context.set_default_timeout(60_000)
+        self.context.add_init_script(WATCH_POLICY)
+        self.page = self.context.new_page()
+        self.faults: list[str] = []
+        self.page.on("pageerror", lambda error: self.faults.append(f"script error: {error}"))
+        self.page.on("dialog", self._on_dialog)
+        self.page.on("console", self._on_message)
+        self.page.on("request", self._on_request)
+
+    def _on_dialog(self, dialog: Any) -> None:
+        self.faults.append(f"dialog: {dialog.message}")
+        dialog.dismiss()
+
+    def _on_message(self, message: Any) -> None:
+        # Chromium logs the status of a rejected form as an error.
+        is_status = message.text.startswith("Failed to load resource") and "/assets/" not in message.location["url"]
+        if message.type == "error" and not is_status:
+            self.faults.append(message.text)
+
+    def _on_request(self, request: Any) -> None:
+        if not request.url.startswith((self.base, "blob:")):
+            self.faults.append(f"request outside the console: {request.url}")
+
+    def text(self) -> str:
+        """The text of the page, once it has passed the checks."""
+        text, injected = self.page.evaluate(f"[document.querySelector('main').innerText, {COUNT_INJECTED}]")
+        assert not injected and not self.faults, (self.page.url, injected, self.faults)
+        return str(text)
+
+    def open(self, path: str = "", **query: object) -> str:
+        self.page.goto(self.base + path + ("?" + urllib.parse.urlencode(query) if query else ""))
+        return self.text()
+
+    def click(self, name: str, row: str | None = None) -> str:
+        """Follows the link or presses the button with this text, in the table row that contains `row` if one is given."""
+        scope = self.page.locator("main tbody tr").filter(has_text=row).first if row else self.page.locator("main")
+        with self.page.expect_navigation():
+            scope.get_by_text(name, exact=True).and_(self.page.locator("a, button")).last.click()
+        return self.text()
+
+    def submit(self, button: str, **fields: object) -> str:
+        for name, value in fields.items():
+            field = self.page.locator(f"main [name='{name}']:not([type=hidden])")
+            if isinstance(value, bool):
+                field.set_checked(value)
+            elif field.evaluate("it => it.tagName") == "SELECT":
+                field.select_option(str(value))
+            else:
+                field.fill(str(value))
+        return self.click(button)
+
+    def log_in(self, user: str, password: str) -> str:
+        self.open()
+        return self.submit("Log in", user=user, password=password)
+
+    def rows(self, selector: str = "main tbody tr") -> list[list[str]]:
+        script = "rows => rows.map(row => [...row.children].map(cell => cell.textContent.trim().replace(/\\s+/g, ' ')))"
+        return list(self.page.eval_on_selector_all(selector, script))
+
+    def records(self) -> list[tuple[int, int, str, str]]:
+        """The partition, offset, key and value in the summary of each listed record."""
+        return [(int(partition.split()[1]), int(offset.split()[1]), key, value) for _, partition, offset, key, value in self.rows(".record summary")]
+
+    def shows(self, text: str) -> None:
+        """Waits until the script has put a text on the page."""
+        until(f"the page shows {text}", lambda: text in self.text())
+
+    def reload_until(self, what: str, condition: Callable[[str], object]) -> None:
+        def check() -> object:
+            if condition(self.text()):
+                return True
+            self.page.goto(self.page.url)
+            return False
+
+        until(what, check, every=0.1)
+
+    def close(self) -> None:
+        self.context.close()
+        assert not self.faults, self.faults
+
+
+class Background:
+    """Repeats a step of a client in a thread."""
+
+    def __init__(self, step: Callable[[], object], close: Callable[[], object]) -> None:
+        self.stopping = threading.Event()
+
+        def run() -> None:
+            while not self.stopping.is_set():
+                step()
+            close()
+
+        self.thread = threading.Thread(target=run, daemon=True)
+        self.thread.start()
+
+    def end(self) -> None:
+        self.stopping.set()
+        self.thread.join()

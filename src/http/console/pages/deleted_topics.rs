@@ -1,0 +1,101 @@
+//! The topics that are kept for a grace period after their deletion.
+
+use super::context::{Context, propagated};
+use super::failure::{Needs as _, Outcome, Resource, invalid};
+use super::form::{Field, Form};
+use super::text::Url;
+use super::view::{Card, Notice, Page, Span, Table, Tone, row};
+use super::{Done, Reply, topic, topics as topic_list};
+use crate::admin::deleted_topics::{self, RestoreOptions};
+use crate::admin::topics;
+use crate::types::{TopicId, uuid_from_base64};
+
+pub(super) async fn list(cx: &Context) -> Outcome<Reply> {
+    let mut deleted = deleted_topics::list(&cx.client, None).await?;
+    deleted.retain(|it| cx.matches(&[&it.name]));
+    let pager = cx.pager(deleted.len());
+    let shown = &deleted[pager.rows()];
+    let empty =
+        "No deleted topic can be restored. A topic is kept after its deletion if it has `deletion.grace.ms`.";
+    let columns = ["Name", "Topic id", "#Partitions", "#Replicas", "Deleted (UTC)", "#Kept for", ""];
+    let mut table = Table::new(&columns, cx.empty(empty)).paged(pager);
+    for it in shown {
+        let url = Url::topic("/topics/restore", &it.name).with("id", &it.id.to_string());
+        table.push(row![
+            Span::text(&it.name),
+            Span::code(&it.id.to_string()),
+            Span::number(Some(it.partition_count.into())),
+            Span::number(Some(it.replication_factor.into())),
+            Span::time(it.deleted_at_ms),
+            Span::duration(Some(it.expires_at_ms.saturating_sub(cx.session.now()))),
+            vec![Span::link("Restore", url.clone()), Span::link("Purge", url.at("/topics/purge"))],
+        ]);
+    }
+    Ok(topic_list::frame().with(&Card::default().with(&Form::search(cx, "Topic name")).with(&table)).into())
+}
+
+fn topic_id(cx: &Context) -> Outcome<TopicId> {
+    uuid_from_base64(cx.text("id"))
+        .map(TopicId)
+        .ok_or_else(|| invalid("Invalid topic id: choose a topic in the list"))
+}
+
+fn subpage(cx: &Context, action: &str) -> Page {
+    Page::new(&format!("{action} {}", cx.text("topic")))
+        .under("Topics", Url::new("/topics"))
+        .under("Deleted", Url::new("/topics/deleted"))
+}
+
+pub(super) async fn restore_form(cx: &Context) -> Outcome<Reply> {
+    let retention = "Raise it if the records are older than the topic's `retention.ms`. Use -1 for no limit.";
+    let form = Form::post(cx, cx.url.clone(), "Restore topic")
+        .field(
+            Field::text("name", "New name")
+                .placeholder("Unchanged")
+                .hint("Enter one if another topic has taken the name."),
+        )
+        .field(Field::text("retention", "Retention in milliseconds").placeholder("Unchanged").hint(retention))
+        .cancel(Url::new("/topics/deleted"));
+    Ok(subpage(cx, "Restore").with(&Card::default().with(&form)).into())
+}
+
+pub(super) async fn restore(cx: &Context) -> Outcome<Reply> {
+    let name = cx.text("topic");
+    let new_name = Some(cx.text("name").trim()).filter(|name| !name.is_empty());
+    let options = RestoreOptions {
+        id: Some(topic_id(cx)?),
+        new_name: new_name.map(str::to_owned),
+        retention_ms: cx.number("retention")?,
+        dry_run: false,
+    };
+    let restored = deleted_topics::restore(&cx.client, name, &options).await?;
+    propagated(&|| Box::pin(async { topics::partitions(&cx.client, &restored.name, &[]).await.is_ok() }))
+        .await;
+    let done = Notice::new(Tone::Good, &format!("Topic {} is restored", restored.name), "");
+    let mut page = subpage(cx, "Restore")
+        .with(&done.link(Span::link("Open the topic", Url::topic("/topic", &restored.name))));
+    for note in deleted_topics::restore_notes(&cx.client, &restored).await {
+        page.add(&Notice::new(Tone::Neutral, "", &note));
+    }
+    Ok(page.into())
+}
+
+pub(super) async fn purge_form(cx: &Context) -> Outcome<Reply> {
+    let warning =
+        Notice::new(Tone::Warning, "This cannot be undone", "The records are removed from every broker now.");
+    let form = Form::post(cx, cx.url.clone(), "Purge topic").field(topic::confirmation(cx.text("topic")));
+    let card = Card::default().with(&form.dangerous().cancel(Url::new("/topics/deleted")));
+    Ok(subpage(cx, "Purge").with(&warning).with(&card).into())
+}
+
+pub(super) async fn purge(cx: &Context) -> Outcome<Reply> {
+    let (name, id) = (topic::check_confirmation(cx)?, topic_id(cx)?);
+    deleted_topics::purge(&cx.client, name, Some(id), false).await.needs("Delete", Resource::Topic(name))?;
+    let is_gone = || async {
+        deleted_topics::list(&cx.client, Some(name))
+            .await
+            .map_or(true, |all| all.iter().all(|it| it.id != id))
+    };
+    propagated(&|| Box::pin(is_gone())).await;
+    Ok(Done::Deleted.then(Url::new("/topics/deleted")))
+}
