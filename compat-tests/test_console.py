@@ -245,14 +245,14 @@ def test_a_search_finds_keys_values_and_headers(console, events):
 
 def test_a_search_and_an_export_continue_beyond_the_budget_of_one_request(console, cluster):
     create_topics(cluster, "bulky", config={"compression.type": "zstd"})
-    fill(cluster, "bulky", [b"needle", *[b"x" * 500_000] * 40, b"needle"])
-    for start, offsets in [("newest", [41, 0]), ("oldest", [0, 41])]:
+    fill(cluster, "bulky", [b"needle", b"x" * 300_000, *[b"x" * 200_000] * 104, b"needle"])
+    for start, offsets in [("newest", [106, 0]), ("oldest", [0, 106])]:
         console.open("/topic/records", topic="bulky", q="needle", **{"from": start})
-        console.shows("Read 42 of 42 offsets; 2 shown.")
+        console.shows("Read 107 of 107 offsets; 2 shown.")
         assert [offset for _, offset, *_ in console.records()] == offsets
     with console.page.expect_download() as download:
         console.page.click("#scan-export")
-    assert [json.loads(line)["offset"] for line in download.value.path().read_text().splitlines()] == [0, 41]
+    assert [json.loads(line)["offset"] for line in download.value.path().read_text().splitlines()] == [0, 106]
     assert "truncated to the first 256.0 KiB" in console.open("/topic/record", topic="bulky", partition=0, offset=1)
 
 

@@ -32,7 +32,7 @@ class Console:
     def __init__(self, browser: Any, node: Broker, **options: Any) -> None:
         self.base = f"http://{node.properties['http.listener']}/console"
         self.context = browser.new_context(**{"viewport": {"width": 1360, "height": 900}, **options})
-        self.context.set_default_timeout(60_000)
+        self.context.set_default_timeout(15_000)
         self.context.add_init_script(WATCH_POLICY)
         self.page = self.context.new_page()
         self.faults: list[str] = []

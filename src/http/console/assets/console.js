@@ -160,7 +160,7 @@ function setUpRecords(root) {
   const [form, list, status, stop, more, exporter] = ["scan", "record-list", "scan-status", "scan-stop", "scan-more", "scan-export"].map(byId);
   const progress = form.querySelector("progress");
   const cursor = form.elements.cursor;
-  const total = Number(root.dataset.total);
+  const total = Number(form.elements.total.value);
   const step = (path, fields) => request(`/console/topic/records/${path}${location.search}`, { csrf: form.elements.csrf.value, ...fields });
   let isStopped = false;
 

@@ -105,11 +105,7 @@ fn subpage(title: &str) -> Page {
 pub(super) async fn new(cx: &Context) -> Outcome<Reply> {
     let mut form = Form::post(cx, Url::new("/quotas/new"), "Add quota").cancel(Url::new("/quotas"));
     for (kind, label, default) in ENTITY_TYPES {
-        let every = Field::new(
-            "checkbox",
-            default,
-            &format!("The default for every {}", kind.replace('-', " ").replace("ip", "address")),
-        );
+        let every = Field::new("checkbox", default, &format!("{label}: all that have no quota of their own"));
         form = form.field(Field::text(kind, label)).field(every);
     }
     let form = QUOTAS

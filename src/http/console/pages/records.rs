@@ -71,7 +71,8 @@ impl<'a> Query<'a> {
 
     /// All offsets that the query selects at this moment, and a warning for each reason why some are missing.
     async fn extent(&self) -> Outcome<(Cursor, Vec<String>)> {
-        let (cx, from) = (self.cx, self.cx.text("from"));
+        // A cursor already has its start, and an age would move it with every step.
+        let (cx, from) = (self.cx, if self.cx.is_set("cursor") { "" } else { self.cx.text("from") });
         if ["offset", "time"].contains(&from) && !cx.is_set("at") {
             return Err(invalid(format!("Enter the {from} at which to start")));
         }
@@ -180,7 +181,8 @@ async fn first_step(cx: &Context) -> Outcome<(RecordList<'_>, Vec<String>)> {
     let (extent, mut problems) = query.extent().await?;
     let step = query.views(&query.remaining(&extent)?, true).await?;
     problems.extend(warnings(&step.errors));
-    let (total, left) = (extent.offsets(), step.rest.offsets());
+    let (total, left) = (cx.number("total")?.unwrap_or(extent.offsets()), step.rest.offsets());
+    let read = total.saturating_sub(left);
     let (mode, empty) = match &query.pattern {
         _ if query.is_live() => ("live", "New records appear here as they are produced."),
         _ if total == 0 => ("browse", "There are no records in this range. Produce one, or start earlier."),
@@ -192,7 +194,12 @@ async fn first_step(cx: &Context) -> Outcome<(RecordList<'_>, Vec<String>)> {
         csrf: &cx.session.csrf_token,
         url: &cx.url,
         mode,
-        status: format!("Read {} of {} offsets.", text::number(total - left), text::number(total)),
+        status: format!(
+            "Read {} of {} offsets; {} shown.",
+            text::number(read),
+            text::number(total),
+            step.records.len()
+        ),
         records: step.records,
         rest: if query.is_live() { extent } else { step.rest },
         total,
@@ -241,7 +248,10 @@ pub(super) async fn export(cx: &Context) -> Outcome<Reply> {
 async fn single(cx: &Context) -> Outcome<(Query<'_>, Cursor)> {
     let (query, offset) = (Query::new(cx)?, cx.required_number::<Offset>("offset")?.max(0));
     let cursor = Cursor([(cx.required_number("partition")?, offset..offset.saturating_add(1))].into());
-    let (extent, _) = query.extent().await?;
+    let (extent, problems) = query.extent().await?;
+    if !problems.is_empty() {
+        return Err(KafkaError::new(ErrorCode::LeaderNotAvailable, "The partition has no leader").into());
+    }
     Ok((query, cursor.within(&extent)))
 }
 
