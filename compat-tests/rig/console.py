@@ -97,7 +97,7 @@ class Console:
 
     def shows(self, text: str) -> None:
         """Waits until the script has put a text on the page."""
-        until(f"the page shows {text}", lambda: text in self.text())
+        until(f"the page shows {text}", lambda: text in self.text(), 20)
 
     def reload_until(self, what: str, condition: Callable[[str], object]) -> None:
         def check() -> object:
@@ -106,7 +106,7 @@ class Console:
             self.page.goto(self.page.url)
             return False
 
-        until(what, check, every=0.1)
+        until(what, check, 20, every=0.1)
 
     def close(self) -> None:
         self.context.close()

@@ -33,7 +33,8 @@ fn versions(cx: &Context, clients: &[(i32, ConnectedClient)]) -> Card {
         let link = (!name.is_empty()).then(|| Span::link("Show", Url::new("/clients").with("q", name)));
         table.push(row![software(name), Span::text(version), Span::count(*count), Vec::from_iter(link)]);
     }
-    let card = Card::new("Software").with(&table);
+    let card =
+        Card::new("Software").note("Brokers and old clients do not report their software.").with(&table);
     if counts.len() > VERSIONS_SHOWN {
         card.note(&format!("The {VERSIONS_SHOWN} most used of {} versions.", counts.len()))
     } else {
@@ -80,7 +81,7 @@ pub(super) async fn list(cx: &Context) -> Outcome<Reply> {
         table.push(row![
             if it.client_id.is_empty() { Span::none() } else { Span::text(&it.client_id) },
             Span::text(&it.principal),
-            vec![software(&it.software_name), Span::muted(&it.software_version)],
+            vec![software(&it.software_name), Span::muted(&it.software_version).class("muted nowrap")],
             Span::code(&it.address),
             Span::text(&it.listener),
             Span::id(Some((*broker).into())),

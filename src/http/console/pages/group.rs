@@ -9,6 +9,7 @@ use super::form::Form;
 use super::text::{self, Url, named};
 use super::view::{Card, Cell, Facts, Notice, Page, Span, Table, Tone, row};
 use super::{Done, Reply, groups as group_list};
+use crate::admin::activity::GroupQuery;
 use crate::admin::group_control::{self, GroupActivity};
 use crate::admin::group_offsets::{self, Position};
 use crate::admin::groups::{self, Group, GroupMember, GroupType};
@@ -122,12 +123,10 @@ pub(super) async fn offsets(cx: &Context) -> Outcome<Reply> {
         ]);
     }
     let lags = positions.iter().filter_map(|(_, it)| it.lag);
-    // Only the rows of this page have been looked up.
-    let is_complete = positions
-        .iter()
-        .all(|(partition, it)| it.lag.is_none_or(|lag| lag <= 0) || ages.contains_key(partition));
-    let longest = ages.values().copied().chain(lags.clone().map(|_| 0)).max();
-    let longest = Span::duration(longest.filter(|_| is_complete));
+    let query = GroupQuery { id: Some(group.id.clone()), limit: 1, ..GroupQuery::default() };
+    let summary =
+        promptly(Box::pin(cx.client.group_summaries(&query))).await.ok().and_then(|mut it| it.groups.pop());
+    let longest = summary.as_ref().map_or_else(Span::none, group_list::lag_time);
     let tiles = Facts::tiles(vec![
         ("Lag", Span::number(lags.map(|lag| lag.max(0)).reduce(i64::saturating_add))),
         ("Longest lag time", longest),

@@ -19,7 +19,7 @@ pub(super) fn state(state: &str) -> Span {
     Span::badge(tone, state)
 }
 
-fn lag_time(row: &GroupRow) -> Span {
+pub(super) fn lag_time(row: &GroupRow) -> Span {
     Span::duration(row.lag_seconds.map(|seconds| (seconds * 1000.0) as i64))
 }
 
@@ -49,6 +49,7 @@ async fn with_groups(cx: &Context, mut page: Page, topic: Option<&str>) -> Outco
         order: if cx.text("order") == "lag" { GroupOrder::Lag } else { GroupOrder::Name },
         skip: cx.pager(i32::MAX as usize).rows().start,
         limit: Pager::ROWS,
+        id: None,
     };
     let mut found = cx.client.group_summaries(&query).await?;
     let pager = cx.pager(found.total);

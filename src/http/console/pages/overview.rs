@@ -179,6 +179,14 @@ pub(super) async fn broker(cx: &Context) -> Outcome<Reply> {
     let mut page = Page::new(&format!("Broker {id}"))
         .under("Overview", Url::new(""))
         .action(Span::button("Clients", Url::new("/clients").with("broker", &id.to_string())));
+    if let Ok(counters) = promptly(Box::pin(cx.client.node_counters(id))).await {
+        page.add(&Facts::tiles(vec![
+            ("Connections", Span::number(counters.connections.try_into().ok())),
+            ("Records in since the start", Span::number(counters.records_in.try_into().ok())),
+            ("Bytes in", Span::size(Some(counters.bytes_in))),
+            ("Bytes out", Span::size(Some(counters.bytes_out))),
+        ]));
+    }
     match promptly(Box::pin(log_dirs(&cx.client, id, false))).await.needs("Describe", Resource::Cluster) {
         Ok(dirs) => {
             let mut table = Table::new(
