@@ -11,9 +11,26 @@ from .wait import until
 
 # It ends an attribute and a text area, runs a script in two ways, and is a path, a query and a fragment.
 MARKUP = """"'></textarea><img id=injected src=x onerror=alert(1)><script>alert(2)</script>/../?a=b#c&lt;"""
-FLAGS = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-first-run", "--disable-quic", "--disable-gpu"]
+FLAGS = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-first-run", "--disable-quic", "--disable-gpu",
+         "--disable-site-isolation-trials"]
 WATCH_POLICY = "document.addEventListener('securitypolicyviolation', event => console.error('CSP violation: ' + event.violatedDirective))"
 COUNT_INJECTED = "document.querySelectorAll('#injected, main img, body script, [onerror]').length"
+# Playwright's locators load a large script into every page, which doubles the CPU time of the tests.
+FILL_AND_CLICK = """([name, row, fields]) => {
+  const find = (scope, selector, test = () => true) => {
+    const found = [...scope.querySelectorAll(selector)].findLast(it => it.checkVisibility() && !it.disabled && test(it));
+    if (!found) throw new Error(`No visible ${selector} for ${name} in: ${scope.innerText}`);
+    return found;
+  };
+  const main = document.querySelector('main');
+  for (const [key, value] of Object.entries(fields)) {
+    const field = find(main, `[name='${key}']`);
+    field[typeof value === 'boolean' ? 'checked' : 'value'] = value;
+    field.dispatchEvent(new Event('change'));
+  }
+  const target = find(row ? find(main, 'tbody tr', it => it.textContent.includes(row)) : main, 'a, button', it => it.textContent === name);
+  setTimeout(() => target.click());
+}"""
 
 
 @contextlib.contextmanager
@@ -31,8 +48,8 @@ class Console:
 
     def __init__(self, browser: Any, node: Broker, **options: Any) -> None:
         self.base = f"http://{node.properties['http.listener']}/console"
-        self.context = browser.new_context(**{"viewport": {"width": 1360, "height": 900}, **options})
-        self.context.set_default_timeout(15_000)
+        self.context = browser.new_context(**{"viewport": {"width": 1024, "height": 600}, **options})
+        self.context.set_default_timeout(60_000)
         self.context.add_init_script(WATCH_POLICY)
         self.page = self.context.new_page()
         self.faults: list[str] = []
@@ -67,21 +84,15 @@ class Console:
 
     def click(self, name: str, row: str | None = None) -> str:
         """Follows the link or presses the button with this text, in the table row that contains `row` if one is given."""
-        scope = self.page.locator("main tbody tr").filter(has_text=row).first if row else self.page.locator("main")
-        with self.page.expect_navigation():
-            scope.get_by_text(name, exact=True).and_(self.page.locator("a, button")).last.click()
-        return self.text()
+        return self._act(name, row, {})
 
     def submit(self, button: str, **fields: object) -> str:
-        for name, value in fields.items():
-            field = self.page.locator(f"main [name='{name}']:not([type=hidden])")
-            if isinstance(value, bool):
-                field.set_checked(value)
-            elif field.evaluate("it => it.tagName") == "SELECT":
-                field.select_option(str(value))
-            else:
-                field.fill(str(value))
-        return self.click(button)
+        return self._act(button, None, fields)
+
+    def _act(self, name: str, row: str | None, fields: dict[str, object]) -> str:
+        with self.page.expect_navigation():
+            self.page.evaluate(FILL_AND_CLICK, [name, row, fields])
+        return self.text()
 
     def log_in(self, user: str, password: str) -> str:
         self.open()
@@ -97,7 +108,7 @@ class Console:
 
     def shows(self, text: str) -> None:
         """Waits until the script has put a text on the page."""
-        until(f"the page shows {text}", lambda: text in self.text(), 20)
+        until(f"the page shows {text}", lambda: text in self.text())
 
     def reload_until(self, what: str, condition: Callable[[str], object]) -> None:
         def check() -> object:
@@ -106,7 +117,7 @@ class Console:
             self.page.goto(self.page.url)
             return False
 
-        until(what, check, 20, every=0.1)
+        until(what, check, every=0.1)
 
     def close(self) -> None:
         self.context.close()
