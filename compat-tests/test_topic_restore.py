@@ -130,11 +130,8 @@ def test_a_topic_is_restored_record_by_record_after_a_restart(cluster, cli, name
     assert (entry["id"], entry["partition_count"], entry["replication_factor"]) == (old_layout[0], 4, 3)
     until("no node lists the topic", lambda: all(name not in listed(node) for node in cluster.nodes))
     until("the group's offsets are deleted", lambda: not committed(cluster, name, name))
-    cluster.active_controller().kill()
-    for node in cluster.nodes:
-        if node.alive():
-            node.process.terminate()
-    until("the nodes stop", lambda: not any(node.alive() for node in cluster.nodes))
+    assert cluster.nodes[0].stop()[0] == 0
+    cluster.kill()
     check = Cli().run("migrate", "check", "--config", cluster.nodes[0].config, "--to", "kafka", "--json", status=None)
     assert [it["code"] for it in json.loads(check.stdout)["blockers"] if name in it["message"]] == ["DELETED_TOPICS"] * 2
     cluster.start()
