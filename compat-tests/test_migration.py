@@ -34,7 +34,9 @@ TOPICS = ["orders", "payments"]
 PROTOCOLS = ["classic", "consumer"]
 # The ConfigSource values of a topic's, a broker's and all brokers' dynamic configuration.
 DYNAMIC_SOURCES = (1, 2, 3)
-CLIENT = {"reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200, "metadata.recovery.strategy": "none", "log_level": 0}
+# Metadata omits brokers that are shutting down, so a client may forget all of them during a move. It then needs librdkafka's default
+# `metadata.recovery.strategy`, which returns to the bootstrap servers.
+CLIENT = {"reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200, "log_level": 0}
 SETTINGS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",
