@@ -27,6 +27,7 @@ pub mod checkpoint;
 mod cleaner;
 mod config;
 pub mod dir;
+pub(crate) mod evicted_batches;
 mod fault;
 mod files;
 mod journal;

@@ -12,6 +12,7 @@ use crate::replica::partition::{Partition, fault_code};
 use crate::schema::messages::remote_log::{LocalStartRequest, LocalStartResponse};
 use crate::schema::remote_log::SegmentLeaderEpochEntry;
 use crate::storage::LocalStart;
+use crate::storage::evicted_batches::EvictedBatches;
 use crate::storage::leader_epochs::LeaderEpochs;
 use crate::storage::producer_state::ProducerState;
 use crate::types::{ErrorCode, LeaderEpoch, Offset, TopicId};
@@ -41,6 +42,7 @@ impl ReplicaManager {
                 .map(|it| SegmentLeaderEpochEntry { leader_epoch: it.epoch, offset: it.start_offset })
                 .collect(),
             producer_snapshot: start.producers.to_bytes().into(),
+            evicted_batches: EvictedBatches::below(&start.producers, start.offset).to_bytes().into(),
         })
     }
 }
@@ -75,9 +77,10 @@ impl Partition {
         let (own_start, own_end) = self.log_offsets();
         let (log_start, offset) = (response.log_start_offset.max(own_start), response.offset);
         let producers = ProducerState::from_bytes(&response.producer_snapshot, offset);
-        let (Ok(producers), true) = (producers, offset > own_end && offset > log_start) else {
+        let (Ok(mut producers), true) = (producers, offset > own_end && offset > log_start) else {
             return self.followed_view(epoch);
         };
+        EvictedBatches::from_bytes(&response.evicted_batches).unwrap_or_default().add_to(&mut producers);
         let mut epochs = LeaderEpochs::new();
         response.epochs.iter().for_each(|entry| _ = epochs.assign(entry.leader_epoch, entry.offset));
         epochs.truncate_from_start(log_start);

@@ -111,7 +111,7 @@ impl Cleanup {
             }
             let now = self.now();
             let evict = move |partition: &Arc<Partition>| {
-                eviction.sync()?;
+                eviction.prepare()?;
                 if !partition.unless_moving(|log| log.evict(&eviction, now))? {
                     return Err(TieringError::Superseded);
                 }

@@ -47,13 +47,15 @@ message! {
 }
 
 message! {
-    /// The offset at which the follower starts, with the leader epochs before it and the producer snapshot at it.
+    /// The offset at which the follower starts, with the leader epochs before it, the producer snapshot at it, and the
+    /// producers' earlier batches.
     LocalStartResponse [0] flexible [0+] {
         error_code: i16, [0+];
         log_start_offset: i64, [0+];
         offset: i64, [0+];
         epochs: Vec<SegmentLeaderEpochEntry>, [0+];
         producer_snapshot: Bytes, [0+];
+        evicted_batches: Bytes, [0+];
     }
 }
 

@@ -23,6 +23,7 @@ use crate::env::disk::OpenMode;
 use crate::storage::LogConfig;
 use crate::storage::checkpoint::PARTITION_METADATA;
 use crate::storage::dir::LogDir;
+use crate::storage::evicted_batches::EvictedBatches;
 use crate::storage::fault::{At, ReadError, StorageError, synced, unless_full};
 use crate::storage::files::{FUTURE, Files, MOVED};
 use crate::storage::producer_state::ProducerState;
@@ -100,7 +101,11 @@ impl Log {
         let cut = cut.min(end);
         let begins_with = if copied.min(cut) < first {
             let known = read_snapshot(files!(self), first);
-            Some(self.after(known)?.unwrap_or_else(|| ProducerState::new(first)))
+            let mut producers = self.after(known)?.unwrap_or_else(|| ProducerState::new(first));
+            if self.is_tiered {
+                EvictedBatches::below(&self.producers, first).add_to(&mut producers);
+            }
+            Some(producers)
         } else {
             None
         };
@@ -134,7 +139,8 @@ impl Log {
         if let Some(producers) = begins_with {
             self.truncate_fully_and_start_at(from)?;
             self.producers = producers;
-            let taken = self.take_snapshot(from);
+            let evicted = EvictedBatches::below(&self.producers, from);
+            let taken = self.take_snapshot(from).and_then(|()| evicted.write(&**self.dir.disk(), &self.path));
             self.after(taken)?;
         } else if self.end != from {
             return Ok(0);

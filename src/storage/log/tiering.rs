@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::{LEADER_EPOCHS, Log, files};
 use crate::env::disk::{OpenMode, replace_file};
 use crate::storage::dir::LogDir;
+use crate::storage::evicted_batches::EvictedBatches;
 use crate::storage::fault::{At, StorageError, synced};
 use crate::storage::files::{DELETED, Files, LOG, SNAPSHOT};
 use crate::storage::leader_epochs::LeaderEpochs;
@@ -47,7 +48,7 @@ pub(crate) struct LocalStart {
     pub(crate) producers: ProducerState,
 }
 
-/// The removal of a log's first segment: [`Eviction::sync`], [`Log::evict`], [`Eviction::sync`], [`Log::finish_eviction`].
+/// The removal of a log's first segment: [`Eviction::prepare`], [`Log::evict`], [`Eviction::sync`], [`Log::finish_eviction`].
 ///
 /// A power loss may undo any rename that is not synced. The syncs keep it from restoring a segment before a gap, or a segment without
 /// its transaction index. They do not need the log, so appends continue meanwhile.
@@ -56,9 +57,16 @@ pub(crate) struct Eviction {
     path: Box<Path>,
     base: Offset,
     generation: u32,
+    batches: EvictedBatches,
 }
 
 impl Eviction {
+    /// Makes durable what recovery needs once the segment is gone. Blocks.
+    pub(crate) fn prepare(&self) -> Result<(), StorageError> {
+        self.dir.watch(self.batches.write(&**self.dir.disk(), &self.path))?;
+        self.sync()
+    }
+
     /// Recovery treats a first segment above the recovery point as data loss, so the recovery points are written too. Blocks.
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
         self.dir.write_recent_points()?;
@@ -182,7 +190,8 @@ impl Log {
             self.after(emptied)?;
         }
         let (dir, path) = (Arc::clone(&self.dir), self.path.clone());
-        Ok(Some(Eviction { dir, path, base, generation: self.generation }))
+        let batches = EvictedBatches::below(&self.producers, next);
+        Ok(Some(Eviction { dir, path, base, generation: self.generation, batches }))
     }
 
     /// A segment below the log start offset is left to [`Log::reap`], which waits until that offset is durable.
@@ -233,7 +242,8 @@ impl Log {
         let segment = self.segments.get(self.segments.floor(offset));
         let offset = segment.map_or(self.start, |segment| segment.base);
         let snapshot = read_snapshot(files!(self), offset);
-        let producers = self.after(snapshot)?.unwrap_or_else(|| ProducerState::new(offset));
+        let mut producers = self.after(snapshot)?.unwrap_or_else(|| ProducerState::new(offset));
+        EvictedBatches::below(&self.producers, offset).add_to(&mut producers);
         let mut epochs = self.epochs.clone();
         epochs.truncate_from_end(offset);
         Ok(LocalStart { log_start: self.log_start_offset(), offset, epochs, producers })
@@ -260,6 +270,7 @@ impl Log {
         let snapshot = files!(self).open(start.offset, SNAPSHOT, OpenMode::Create)?;
         snapshot.write_at(0, &[IoSlice::new(&start.producers.to_bytes())]).at(&path)?;
         synced(snapshot.sync(), &path)?;
+        EvictedBatches::below(&start.producers, start.offset).write(&**self.dir.disk(), &self.path)?;
         let path = self.path.join(LEADER_EPOCHS);
         replace_file(&**self.dir.disk(), &path, start.epochs.to_text().as_bytes()).at(&path)?;
         self.forget_durable(0)?;

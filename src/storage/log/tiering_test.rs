@@ -62,7 +62,7 @@ fn bases(log: &Log) -> Vec<Offset> {
 fn evict(log: &mut Log, count: usize) -> Result<(), StorageError> {
     for base in bases(log).into_iter().take(count) {
         let eviction = log.begin_eviction(base)?.expect("the log is durable");
-        eviction.sync()?;
+        eviction.prepare()?;
         assert!(log.evict(&eviction, NOW)?);
         eviction.sync()?;
         log.finish_eviction(&eviction, NOW)?;
@@ -204,6 +204,50 @@ fn a_power_loss_during_a_restart_at_the_leaders_local_start_leaves_an_intact_log
             assert!(found == LOG_START || old_bases[1..].contains(&found), "{context}: {found}..{end}");
         }
     });
+}
+
+#[test]
+fn the_last_five_batches_of_a_producer_outlive_their_segments() {
+    let retained = |log: &Log| {
+        let batches = log.producers.producer(7).unwrap().batches().iter();
+        batches.map(|batch| (batch.last_sequence, batch.last_offset)).collect::<Vec<_>>()
+    };
+    let restarted = |disk: &SimDisk| {
+        disk.crash(&mut Rng::new(1));
+        open(disk)
+    };
+    let (leader_disk, follower_disk) = (SimDisk::new(), SimDisk::new());
+    let (manager, mut log) = filled(&leader_disk, TRANSACTIONS);
+    let expected = retained(&log);
+    assert_eq!(expected.len(), 5);
+    log.roll_now(NOW).unwrap();
+    log.sync_now().unwrap();
+    let closed = bases(&log).len() - 1;
+    evict(&mut log, closed).unwrap();
+    drop((manager, log));
+    let (_manager, mut leader) = restarted(&leader_disk);
+    assert_eq!((bases(&leader), retained(&leader)), (vec![END], expected.clone()));
+
+    let (manager, mut follower) = filled(&follower_disk, 3);
+    assert!(follower.restart_at(leader.local_start_at(0).unwrap()).unwrap());
+    assert_eq!(retained(&follower), expected);
+    drop((manager, follower));
+    assert_eq!(retained(&restarted(&follower_disk).1), expected);
+}
+
+#[test]
+fn corrupt_evicted_batches_are_rejected() {
+    let batches = EvictedBatches::below(&filled(&SimDisk::new(), TRANSACTIONS).1.producers, END);
+    let bytes = batches.to_bytes();
+    assert_eq!(EvictedBatches::from_bytes(&bytes), Some(batches));
+    for at in 0..bytes.len() {
+        let mut flipped = bytes.clone();
+        flipped[at] ^= 1;
+        assert_eq!(
+            (EvictedBatches::from_bytes(&flipped), EvictedBatches::from_bytes(&bytes[..at])),
+            (None, None)
+        );
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ use super::chunks::Headers;
 use super::tail::Walked;
 use crate::env::File;
 use crate::env::disk::{OpenMode, read_exact_at, read_file};
+use crate::storage::evicted_batches::EvictedBatches;
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{Files, LOG, SNAPSHOT};
 use crate::storage::log::{Log, files};
@@ -51,6 +52,9 @@ pub(in crate::storage) fn replay(log: &mut Log, walked: &Walked) -> Result<(), S
     let from = state.end_offset();
     let interval = log.config.index_interval_bytes;
     recall_batches(files, &mut log.segments, interval, &mut state);
+    if log.is_tiered && state.misses_batches(None) {
+        EvictedBatches::read(files.disk, files.dir).add_to(&mut state);
+    }
     let mut aborted: Vec<(usize, Vec<AbortedTxn>)> = Vec::new();
     // Also a segment of which no record has survived may have an index with transactions that never were.
     if from < log.end || walked.from <= log.end {
