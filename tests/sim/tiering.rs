@@ -38,6 +38,16 @@ fn clients_read_from_a_store_that_fails() {
 }
 
 #[test]
+fn a_late_retry_of_an_evicted_batch_is_a_duplicate() {
+    must_be_well(&run_with(600_186, None));
+}
+
+#[test]
+fn a_new_replica_does_not_stall_the_other_partitions_of_its_fetcher() {
+    must_be_well(&run_with(600_132, None));
+}
+
+#[test]
 fn a_tiered_run_is_reproducible() {
     assert_eq!(run_with(FIRST_SEED, None).first_difference(&run_with(FIRST_SEED, None)), None);
 }

@@ -101,6 +101,8 @@ struct Ways {
 struct RemoteLeader {
     ways: Arc<Ways>,
     leader: NodeId,
+    /// Also carries the loop's other requests. The loop fetches nothing while it waits for them, so the TLS and SASL handshakes of another
+    /// connection would stall all of its partitions.
     lane: &'static str,
 }
 
@@ -185,8 +187,8 @@ impl LeaderEndpoint for RemoteLeader {
         Box::pin(async move {
             let [first, last] = messages::bounds_requests(self.ways.me.node_id, asked);
             // The log start is requested last, so that retention has the least time to move it before the next fetch.
-            let last = self.call(ASK_LANE, BOUNDS_VERSION, &last).await?;
-            let first = self.call(ASK_LANE, BOUNDS_VERSION, &first).await?;
+            let last = self.call(self.lane, BOUNDS_VERSION, &last).await?;
+            let first = self.call(self.lane, BOUNDS_VERSION, &first).await?;
             Ok(messages::bounds_answer(asked, &[first, last]))
         })
     }
@@ -196,7 +198,7 @@ impl LeaderEndpoint for RemoteLeader {
         request: LocalStartRequest,
     ) -> BoxFuture<'_, Result<LocalStartResponse, EndpointError>> {
         Box::pin(async move {
-            let response = self.call(ASK_LANE, 0, &request).await?;
+            let response = self.call(self.lane, 0, &request).await?;
             match response.error_code {
                 0 => Ok(response),
                 code => Err(EndpointError(ErrorCode::from_answer(code).to_string())),
