@@ -130,7 +130,9 @@ def test_others_take_over_while_a_disk_is_full(whole, name, whose, record_proper
 
 def test_where_all_disks_are_full_everything_can_be_read_and_goes_on_once_there_is_room(whole, name):
     topic, load = under_load(whole, name)
-    disks = [disk_of(node, topic) for node in whole.nodes]
+    # The leader's disk fills last. Otherwise a follower takes over, and its high watermark cannot advance below min.insync.replicas.
+    leader = whole.until_led(topic)
+    disks = [disk_of(node, topic) for node in sorted(whole.nodes, key=lambda node: node is leader)]
     for disk in disks:
         disk.fill()
     until("nobody takes anything", lambda: load.times[-1] < time.monotonic() - 2)
