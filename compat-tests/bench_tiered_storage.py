@@ -123,8 +123,14 @@ def tail_latencies_ms(node: Broker, topic: str) -> list[float]:
     return latencies
 
 
+def set_policy(pid: int, policy: int) -> None:
+    """Sets the scheduling policy of a process's threads. New threads inherit it."""
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        os.sched_setscheduler(int(thread.name), policy, os.sched_param(0))
+
+
 @contextmanager
-def repeating(transfer: Transfer | None) -> Iterator[None]:
+def repeating(transfer: Transfer | None, policy: int) -> Iterator[None]:
     """Repeats a transfer in another process, so that it does not share the interpreter lock with the tail reader."""
     if transfer is None:
         yield
@@ -133,6 +139,7 @@ def repeating(transfer: Transfer | None) -> Iterator[None]:
     stop = context.Event()
 
     def repeat() -> None:
+        set_policy(os.getpid(), policy)
         while not stop.is_set():
             transfer()
 
@@ -162,11 +169,11 @@ def measure_throughput(scans: dict[str, Transfer], downloads: dict[str, Transfer
         print(f"{name}: {medians[name]:.0f} MiB/s ({min(values):.0f}-{max(values):.0f}){shares}")
 
 
-def measure_tail(node: Broker, topic: str, loads: dict[str, Transfer | None], rounds: int) -> None:
+def measure_tail(node: Broker, topic: str, loads: dict[str, Transfer | None], rounds: int, policy: int) -> None:
     latencies: dict[str, list[float]] = {name: [] for name in loads}
     for _ in range(rounds):
         for name, load in loads.items():
-            with repeating(load):
+            with repeating(load, policy):
                 latencies[name] += tail_latencies_ms(node, topic)
     p99 = {name: statistics.quantiles(values, n=100)[98] for name, values in latencies.items()}
     for name, values in latencies.items():
@@ -194,8 +201,12 @@ def measure(node: Broker, minio: Minio, cache_bytes: int, rounds: int) -> None:
         "beside the scan": partial(scan, node, end, MIB),
         "beside the download": partial(download, minio, objects, READ_AHEAD),
     }
-    for topic in TAILS:
-        measure_tail(node, topic, loads, rounds)
+    # In production, the store and the scanning consumer do not take CPU time from the broker. SCHED_IDLE approximates that.
+    for name, policy in (("normal", os.SCHED_OTHER), ("idle", os.SCHED_IDLE)):
+        print(f"MinIO and the client of the transfer run at {name} priority")
+        set_policy(minio.process.pid, policy)
+        for topic in TAILS:
+            measure_tail(node, topic, loads, rounds, policy)
     print(f"resident memory: {idle / MIB:.0f} MiB before the scans, peak {(peak_rss(node) - idle) / MIB:.0f} MiB above that")
 
 

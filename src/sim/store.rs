@@ -162,7 +162,8 @@ impl ObjectStore for SimStore {
             if range.start >= size {
                 return Err(io::Error::other("the range starts after the end of the object"));
             }
-            Ok(object.slice(range.start as usize..range.end.min(size) as usize))
+            // A copy, as from a real store: the cache does not evict bytes that are shared.
+            Ok(Bytes::copy_from_slice(&object[range.start as usize..range.end.min(size) as usize]))
         })
     }
 

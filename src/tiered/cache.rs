@@ -42,6 +42,14 @@ struct Entry {
     used: Instant,
 }
 
+impl Entry {
+    /// Whether a download or a response holds the content, so that evicting it would free no memory.
+    fn is_in_use(&self) -> bool {
+        Arc::strong_count(&self.content) > 1
+            || self.content.get().is_some_and(|it| !it.is_empty() && !it.is_unique())
+    }
+}
+
 #[derive(Default)]
 struct State {
     capacity: u64,
@@ -79,7 +87,7 @@ impl State {
             {
                 break;
             }
-            if Arc::strong_count(&entry.content) == 1 {
+            if !entry.is_in_use() {
                 victims.push(*key);
                 remaining -= entry.bytes;
             }
@@ -180,8 +188,11 @@ impl Cache {
 
     pub(super) fn remove_idle(&self, idle_for: Duration) {
         let mut state = self.0.lock();
-        let idle =
-            state.entries.iter().filter(|(_, entry)| entry.used.elapsed() >= idle_for).map(|(key, _)| *key);
+        let idle = state
+            .entries
+            .iter()
+            .filter(|(_, entry)| entry.used.elapsed() >= idle_for && !entry.is_in_use())
+            .map(|(key, _)| *key);
         idle.collect::<Vec<_>>().into_iter().for_each(|key| state.remove(key));
     }
 }

@@ -51,6 +51,17 @@ async fn the_least_recently_used_blocks_are_evicted_to_keep_the_bound() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_block_stays_counted_while_a_response_shares_it() {
+    let cache = cache_for(1);
+    let response = get(&cache, block(0), 1).await.unwrap().slice(..10);
+    cache.mark_read(block(0));
+    cache.remove_idle(Duration::ZERO);
+    assert_eq!((get(&cache, block(1), 2).await, cache.bytes()), (None, SIZE + ENTRY_BYTES));
+    drop(response);
+    assert_eq!(get(&cache, block(1), 2).await, Some(content(2)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_manifest_that_is_larger_than_its_estimate_does_not_exceed_the_bound() {
     let cache = cache_for(1);
     let large = Bytes::from(vec![1; 5 * SIZE as usize]);

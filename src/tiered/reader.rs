@@ -26,6 +26,9 @@ use crate::types::{Ms, Offset};
 const READ_AHEAD_CHUNKS: u64 = 4;
 /// The least that is scanned at once. It covers the distance from an index entry to the wanted batch.
 const WINDOW_BYTES_MIN: usize = 16 << 10;
+/// A response shares the memory of a cached block only if it spans at least an eighth of it. The cache cannot evict the block until the
+/// response is sent, so smaller ones are copied.
+const SHARED_FRACTION_MIN: u64 = 8;
 const MANIFEST_BYTES_ESTIMATE: u64 = 1024;
 /// The ends of so many reads are remembered.
 const POSITIONS_MAX: usize = 4096;
@@ -112,9 +115,12 @@ impl RemoteReader {
             let len = needed.max(bytes_max).max(WINDOW_BYTES_MIN) as u64;
             let parts = self.log_bytes(segment, &manifest, start..segment.size.min(start + len)).await?;
             let scan = scan.clone();
-            // The window is a copy: a slice would keep its block in memory after the cache has evicted it.
+            let shared_bytes_min = (self.block_bytes(&manifest) / SHARED_FRACTION_MIN) as usize;
             let scanned = self.blocking(move || {
-                let window = Bytes::from(parts.concat());
+                let window = match parts.as_slice() {
+                    [only] if only.len() >= shared_bytes_min => only.clone(),
+                    _ => Bytes::from(parts.concat()),
+                };
                 (scan.run(&window, &mut cursor), window, cursor)
             });
             let (scanned, window, moved) = scanned.await?;
