@@ -128,6 +128,7 @@ impl Generator<'_> {
                 self.length(out, Some(bytes.len()), 4);
                 out.extend(bytes);
             }
+            Kind::Bool if name == "purge" => out.push(u8::from(self.variant == Variant::Node)),
             Kind::Bool => out.push(u8::from(!["validate_only", "verify_only", "remove"].contains(&name))),
             Kind::Float64 => out.put_f64(1000.0),
             Kind::Uuid => {

@@ -15,7 +15,7 @@ use super::Node;
 use super::data_acls::{SECURED, allow};
 use super::test_node::{make_topic, on_a_node_with};
 use crate::api::registry::{self, APIS, PRIVATE};
-use crate::api::{Answer, ConnectionInfo, ListenerInfo, Part};
+use crate::api::{Answer, ConnectionInfo, ListenerInfo, On, Part};
 use crate::security::acl::{Operation, Resource};
 use crate::sim::client::Client;
 use crate::types::{ErrorCode, Offset};
@@ -57,6 +57,8 @@ impl Call {
     fn reports_denial(self) -> bool {
         match self.key {
             16..=18 | 36 | 38..=41 | 66 => false,
+            // ListDeletedTopics and ListGroupSummaries.
+            10_024 | 10_028 => false,
             // DescribeLogDirs had no error code of its own.
             35 => self.version >= 3,
             // DescribeCluster.
@@ -266,8 +268,10 @@ fn all_rights_on_topics_groups_and_transactions_give_none_on_the_cluster() {
             27, 29, 30, 31, 34, 35, 43, 45, 46, 48, 49, 50, 51, 55, 56, 57, 58, 59, 62, 63, 64, 67, 70, 73,
             74,
         ];
-        let of_cluster =
-            of_cluster.into_iter().chain(80..=87).chain([94]).chain(PRIVATE.iter().map(|entry| entry.key));
+        let between_nodes =
+            PRIVATE.iter().filter(|entry| matches!(entry.on, On::InterBroker | On::Controller));
+        let private = between_nodes.map(|entry| entry.key).chain([10_023, 10_027]);
+        let of_cluster = of_cluster.into_iter().chain(80..=87).chain([94]).chain(private);
         assert_eq!(of_cluster.filter(|key| !denied.contains(key)).collect::<Vec<_>>(), [0_i16; 0]);
         assert!(
             [0, 19, 20, 21, 22, 26, 28, 37, 44, 47].iter().all(|key| effective.contains(key)),

@@ -358,7 +358,12 @@ pub(super) const RULES: &[AccessRule] = &[
     rule(messages::list_deleted_topics::ListDeletedTopicsRequest::KEY, &[check(Describe, Topic, Omitted)]),
     rule(
         messages::restore_topic::RestoreTopicRequest::KEY,
-        &[check(Create, Cluster, Next), check(Create, Topic, Whole)],
+        &[
+            check(Create, Cluster, Next),
+            check(Create, Topic, Whole).when("to restore"),
+            check(Read, Topic, Whole).when("on the old name, to restore under a new one"),
+            check(Delete, Topic, Whole).when("to purge"),
+        ],
     ),
     nodes_only!(messages::act_as_user::ActAsUserRequest),
     rule(

@@ -48,6 +48,26 @@ pub mod write_share_group_state_response;
 pub mod write_txn_markers_request;
 pub mod write_txn_markers_response;
 
+// The private RPCs for operating a cluster. The macros declare public items.
+#[allow(unreachable_pub)]
+pub(crate) mod act_as_user;
+#[allow(unreachable_pub)]
+pub(crate) mod control_group;
+#[allow(unreachable_pub)]
+pub(crate) mod describe_group_activity;
+#[allow(unreachable_pub)]
+pub(crate) mod describe_node_activity;
+#[allow(unreachable_pub)]
+pub(crate) mod describe_partition_activity;
+#[allow(unreachable_pub)]
+pub(crate) mod explain_access;
+#[allow(unreachable_pub)]
+pub(crate) mod list_deleted_topics;
+#[allow(unreachable_pub)]
+pub(crate) mod list_group_summaries;
+#[allow(unreachable_pub)]
+pub(crate) mod restore_topic;
+
 pub use add_raft_voter_request::AddRaftVoterRequest;
 pub use add_raft_voter_response::AddRaftVoterResponse;
 pub use api_versions_request::ApiVersionsRequest;
@@ -84,21 +104,3 @@ pub use write_share_group_state_request::WriteShareGroupStateRequest;
 pub use write_share_group_state_response::WriteShareGroupStateResponse;
 pub use write_txn_markers_request::WriteTxnMarkersRequest;
 pub use write_txn_markers_response::WriteTxnMarkersResponse;
-#[allow(unreachable_pub)] // The macros declare public items.
-pub(crate) mod act_as_user;
-#[allow(unreachable_pub)] // The macros declare public items.
-pub(crate) mod control_group;
-#[allow(unreachable_pub)] // The macros declare public items.
-pub(crate) mod describe_group_activity;
-#[allow(unreachable_pub)] // The macros declare public items.
-pub(crate) mod describe_node_activity;
-#[allow(unreachable_pub)] // The macros declare public items.
-pub(crate) mod describe_partition_activity;
-#[allow(unreachable_pub)] // The macros declare public items.
-pub(crate) mod explain_access;
-#[allow(unreachable_pub)] // The macros declare public items.
-pub(crate) mod list_deleted_topics;
-#[allow(unreachable_pub)] // The macros declare public items.
-pub(crate) mod list_group_summaries;
-#[allow(unreachable_pub)] // The macros declare public items.
-pub(crate) mod restore_topic;
