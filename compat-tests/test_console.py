@@ -13,6 +13,7 @@ from rig.console import MARKUP, Background, Console, chromium
 from rig.load import Load, fill
 from rig.logins import JAVA_SECURITY
 from rig.prometheus import enable_http
+from rig.remote_storage import TIERING
 from rig.streams import StreamsApp
 from rig.wait import until
 
@@ -49,7 +50,11 @@ def running(request, cluster):
 
 @pytest.fixture(scope="module")
 def cluster(request):
-    yield from running(request, Cluster("console-open", properties=PROMPT))
+    made = Cluster("console-open", properties=PROMPT | TIERING)
+    (made.dir / "store").mkdir()
+    for node in made.nodes:
+        node.properties["remote.storage.url"] = f"file://{made.dir}/store"
+    yield from running(request, made)
 
 
 @pytest.fixture(scope="module")
@@ -163,6 +168,8 @@ def test_a_topic_is_created_altered_protected_deleted_and_restored(console, clus
     console.click("Change the protection")
     console.submit("Save", value="false")
     assert "You can restore it for 10 min" in console.click("Delete topic")
+    console.open("/topic/delete", topic="life", confirm="life")
+    assert console.page.input_value("[name=confirm]") == ""
     assert "The confirmation does not match" in console.submit("Delete topic", confirm="lif")
     console.submit("Delete topic", confirm="life")
     assert "life" not in [row[0] for row in console.rows()]
@@ -178,6 +185,15 @@ def test_a_topic_is_created_altered_protected_deleted_and_restored(console, clus
     console.click("Purge", row="life-2")
     assert "No deleted topic can be restored" in console.submit("Purge topic", confirm="life-2")
     assert "Topic life-2 does not exist" in console.open("/topic", topic="life-2")
+
+
+def test_a_tiered_topic_shows_its_remote_size_and_records(console, cluster):
+    create_topics(cluster, "tiered", config={"remote.storage.enable": "true", "segment.bytes": str(1 << 20), "local.retention.bytes": "1"})
+    fill(cluster, "tiered", [b"x" * 600_000] * 3)
+    console.open("/topic", topic="tiered")
+    console.reload_until("two segments are copied", lambda _: console.rows()[0][7] == "1.1 MiB")
+    console.click("Records")
+    assert [offset for _, offset, *_ in console.records()] == [2, 1, 0]
 
 
 def test_lists_are_searched_and_paged(console, cluster):
@@ -254,6 +270,14 @@ def test_a_search_and_an_export_continue_beyond_the_budget_of_one_request(consol
         console.page.click("#scan-export")
     assert [json.loads(line)["offset"] for line in download.value.path().read_text().splitlines()] == [0, 106]
     assert "truncated to the first 256.0 KiB" in console.open("/topic/record", topic="bulky", partition=0, offset=1)
+
+
+def test_a_batch_that_decompresses_beyond_the_limit_is_reported(console, cluster):
+    create_topics(cluster, "inflated")
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "compression.type": "zstd", "message.max.bytes": 40 << 20})
+    producer.produce("inflated", bytes(33 << 20))
+    assert producer.flush(60) == 0
+    assert "Cannot read inflated-0 at offset 0" in console.open("/topic/records", topic="inflated")
 
 
 def test_foreign_bytes_stay_text_and_are_exported_without_loss(console, cluster):

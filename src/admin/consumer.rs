@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::fetching::{self, EARLIEST, FetchOptions, LATEST};
 use super::group_member::{GroupMember, Positions};
 use super::leaders::{Leaders, check_partition, missing_partition, missing_topic};
-use super::record::StoredRecord;
+use super::record::{BATCH_BYTES_MAX, StoredRecord};
 use super::{AdminClient, AdminError};
 use crate::schema::api::fetch_response::PartitionData;
 use crate::types::{ErrorCode, Ms, Offset, PartitionIndex, TopicPartition};
@@ -369,7 +369,15 @@ impl<'a> Consumer<'a> {
             self.count += u64::from(written.is_ok());
             written.is_ok()
         };
-        let read = fetching::read(data, options.read_committed, position, end, &mut self.buffer, &mut write);
+        let read = fetching::read(
+            data,
+            options.read_committed,
+            position,
+            end,
+            &mut self.buffer,
+            BATCH_BYTES_MAX,
+            &mut write,
+        );
         written.map(|()| read.err())
     }
 }

@@ -133,6 +133,7 @@ pub(super) fn read(
     position: &mut Offset,
     end: Offset,
     buffer: &mut Vec<u8>,
+    batch_bytes_max: usize,
     take: &mut dyn FnMut(&StoredRecord<'_>) -> bool,
 ) -> Result<(), String> {
     let mut upcoming_aborts = data.aborted_transactions.filter(|_| read_committed).unwrap_or_default();
@@ -153,7 +154,7 @@ pub(super) fn read(
             aborted_producers.insert(aborted.producer_id.0);
         }
         let is_aborted = header.is_transactional() && aborted_producers.contains(&header.producer_id());
-        for record in record::records(&batch, buffer)? {
+        for record in record::records_within(&batch, buffer, batch_bytes_max)? {
             let record = record?;
             if header.is_control() {
                 if record.key == Some(&ControlType::Abort.key()) {

@@ -60,13 +60,22 @@ pub(crate) fn records<'a>(
     batch: &Batch<'a>,
     buffer: &'a mut Vec<u8>,
 ) -> Result<impl Iterator<Item = Result<StoredRecord<'a>, String>> + use<'a>, String> {
+    records_within(batch, buffer, BATCH_BYTES_MAX)
+}
+
+/// [`records`], which fails if they decompress to more than `bytes_max`.
+pub(super) fn records_within<'a>(
+    batch: &Batch<'a>,
+    buffer: &'a mut Vec<u8>,
+    bytes_max: usize,
+) -> Result<impl Iterator<Item = Result<StoredRecord<'a>, String>> + use<'a>, String> {
     batch.verify_checksum().map_err(|error| error.to_string())?;
     let header = batch.header();
     let codec = Codec::from_number(header.compression())
         .ok_or_else(|| format!("unknown compression type {}", header.compression()))?;
     buffer.clear();
-    let payload = compress::plain(codec, batch.payload(), BATCH_BYTES_MAX, buffer)
-        .map_err(|error| error.to_string())?;
+    let payload =
+        compress::plain(codec, batch.payload(), bytes_max, buffer).map_err(|error| error.to_string())?;
     let is_log_append_time = header.is_log_append_time();
     Ok(Records::new(payload, header.records_count()).map(move |record| {
         let record = record.map_err(|error| error.to_string())?;

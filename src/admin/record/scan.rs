@@ -21,6 +21,8 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// What one round of fetches asks for, over all partitions.
 const ROUND_BYTES: usize = 4 << 20;
 const PARTITION_BYTES_MIN: usize = 4 << 10;
+/// Scans run inside a node, several at once, so a batch gets less memory than in a command.
+const DECOMPRESSED_BYTES_MAX: usize = 32 << 20;
 
 /// A range of offsets in each partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -216,7 +218,15 @@ pub(crate) async fn first_timestamps(
                 timestamp = Some(record.timestamp);
                 false
             };
-            let read = fetching::read(data, false, &mut position, range.end, &mut buffer, &mut take);
+            let read = fetching::read(
+                data,
+                false,
+                &mut position,
+                range.end,
+                &mut buffer,
+                DECOMPRESSED_BYTES_MAX,
+                &mut take,
+            );
             has_moved |= timestamp.is_some() || position > range.start;
             if timestamp.is_some_and(|ms| ms >= 0) || position >= range.end {
                 found.insert((partition.topic.to_string(), partition.partition), timestamp);
@@ -314,11 +324,18 @@ impl<T> PartitionReader<T> {
             }
             true
         };
-        let read =
-            fetching::read(data, scan.read_committed, &mut self.position, self.unread.end, buffer, &mut take);
+        let read = fetching::read(
+            data,
+            scan.read_committed,
+            &mut self.position,
+            self.unread.end,
+            buffer,
+            DECOMPRESSED_BYTES_MAX,
+            &mut take,
+        );
         if let Err(why) = read {
             return Err(AdminError::Other(format!(
-                "Cannot read {} at offset {}: {why}",
+                "Cannot read {} at offset {}: {why}. Start after this batch, or read it with `ottla consume`",
                 self.partition, self.position
             )));
         }

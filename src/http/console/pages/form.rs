@@ -113,9 +113,12 @@ impl<'a> Form<'a> {
     }
 
     pub(super) fn field(mut self, mut field: Field) -> Form<'a> {
-        if let Some(sent) = self.cx.fields.get(field.name).filter(|_| field.kind != "password") {
+        // A link must not fill in a confirmation, or supply a value for a check box that the user has cleared.
+        let is_refilled = field.kind != "password" && field.name != "confirm";
+        if let Some(sent) = self.cx.fields.get(field.name).filter(|_| is_refilled) {
             field.value = sent.to_owned();
         }
+        self.action = self.action.without(field.name);
         self.fields.push(field);
         self
     }

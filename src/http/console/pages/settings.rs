@@ -118,7 +118,7 @@ pub(super) async fn edit(cx: &Context) -> Outcome<Reply> {
         "true" | "false" => Field::choice("value", "Value", &["true", "false"]),
         _ => Field::text("value", "Value"),
     };
-    let form = Form::post(cx, cx.url.clone(), "Save").field(field.value(current));
+    let form = Form::post(cx, cx.url.clone().without("remove"), "Save").field(field.value(current));
     let card = Card::default()
         .with(&Facts::list(vec![("Source", source(&entry))]))
         .with(&form.cancel(Url::topic("/topic/settings", name)));
