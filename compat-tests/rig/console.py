@@ -29,7 +29,7 @@ FILL_AND_CLICK = """([name, row, fields]) => {
     field.dispatchEvent(new Event('change'));
   }
   const target = find(row ? find(main, 'tbody tr', it => it.textContent.includes(row)) : main, 'a, button', it => it.textContent === name);
-  setTimeout(() => target.click());
+  target.click();
 }"""
 
 
