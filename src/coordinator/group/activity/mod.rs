@@ -46,8 +46,10 @@ struct History {
     rejections: Vec<RejectedCommits>,
     /// When a member of a consumer, share or streams group last moved towards its target.
     progress_at: Ms,
-    /// When the last two commits of clients that are not members arrived, the newer first.
+    /// When the last two plain commits of clients that are not members arrived, the newer first.
     non_member_commits: [Ms; 2],
+    /// When a transaction that names no member last committed.
+    unnamed_txn_commit: Ms,
 }
 
 /// What happened to a classic group during one command.
@@ -169,14 +171,20 @@ impl Activity {
     }
 
     pub(super) fn record_non_member_commit(&mut self, commit: &OffsetCommit, now: Ms) {
-        let times = &mut self.history(&commit.group).non_member_commits;
-        // A single plain commit is usually an admin client's reset.
-        *times = [now, if commit.is_transactional() { now } else { times[0] }];
+        let history = self.history(&commit.group);
+        if commit.is_transactional() {
+            history.unnamed_txn_commit = now;
+        } else {
+            history.non_member_commits = [now, history.non_member_commits[0]];
+        }
     }
 
-    pub(super) fn has_non_member_committer(&self, id: &str, now: Ms) -> bool {
+    /// A single plain commit is usually an admin client's reset, and a group that has members rejects them anyway.
+    pub(super) fn has_non_member_committer(&self, id: &str, is_empty: bool, now: Ms) -> bool {
         let is_recent = |at: &Ms| *at > 0 && (0..NON_MEMBER_ACTIVE_MS).contains(&now.saturating_sub(*at));
-        self.groups.get(id).is_some_and(|history| history.non_member_commits.iter().all(is_recent))
+        self.groups.get(id).is_some_and(|it| {
+            is_recent(&it.unnamed_txn_commit) || (is_empty && it.non_member_commits.iter().all(is_recent))
+        })
     }
 
     pub(super) fn forget(&mut self, id: &str) {

@@ -271,6 +271,10 @@ fn groups_that_cannot_be_steered_are_rejected_with_the_reason() {
     shard.pass(60_000);
     shard.commit("", -1, 1).unwrap();
     assert_eq!(shard.control(Check), 0, "one reset by an admin client is no obstacle");
+    shard.commit("", -1, 2).unwrap();
+    assert!(rejection(&mut shard).contains("without being a member"));
+    shard.beat(heartbeat("m", 0, &[]));
+    assert_eq!(shard.control(Check), 0, "a group with members rejects such commits");
 
     let mut shard = TestShard::new();
     let (client_id, client_host, names) = ("c".into(), "/h".into(), Some(vec!["t".into()]));
