@@ -149,6 +149,28 @@ def test_a_member_that_the_group_waits_for(cluster, consumers, start, name, prot
     slow.stall()
     start(protocol)
     expect(cluster, name, "WAITING_FOR_MEMBER", slow.name, "rejoin" if protocol is CLASSIC else "revoke")
+    with subprocess.Popen([places.OTTLA, "groups", "pause", name, "-b", cluster.bootstrap], stderr=subprocess.DEVNULL) as pause:
+        try:
+            expect(cluster, name, "GROUP_REVOKING", "User:ANONYMOUS")
+        finally:
+            pause.terminate()
+
+
+@pytest.mark.java
+def test_members_that_rejoin(cluster, consumers, start, name):
+    cooperative = {**CLASSIC, "partition.assignment.strategy": "org.apache.kafka.clients.consumer.CooperativeStickyAssignor"}
+    first = start(cooperative, client=consumers.java).until_owning()
+    start(cooperative, client=consumers.java).until_owning()
+    expect(cluster, name, "PARTITIONS_REVOKED", first.name)
+    first.tell("rejoin")
+    expect(cluster, name, "MEMBER_REJOINED", first.name, "the test says so")
+
+
+def test_an_assignor_that_leaves_a_member_idle(cluster, start, name):
+    create_topics(cluster, f"{name}-a", f"{name}-b", assignment=[[1]])
+    for _ in range(2):
+        start({**CLASSIC, "partition.assignment.strategy": "range"}, f"^{name}-.")
+    expect(cluster, name, "IDLE_MEMBERS", "range", "2 members share 2 partitions")
 
 
 def test_a_client_that_restarts_repeatedly(cluster, start, name):
@@ -164,6 +186,11 @@ def test_a_paused_group_and_rejected_commits(cluster, start, name):
     expect(cluster, name, "COMMITS_REJECTED", "not a member", "UNKNOWN_MEMBER_ID")
     ottla(cluster, "groups", "pause", name)
     assert f"ottla groups resume {name}" in expect(cluster, name, "GROUP_PAUSED", "User:ANONYMOUS")["GROUP_PAUSED"]["next_step"]
+    ottla(cluster, "groups", "resume", name)
+    # The group has no offsets yet, so the seek takes its partitions from the subscription.
+    ottla(cluster, "groups", "seek", name, "--live", "--to-earliest", "--yes")
+    assert committed(cluster, name) == {0: 0, 1: 0}
+    assert {"OPERATOR_REVOKED", "OPERATOR_RESUMED", "OPERATOR_SEEK"} <= findings(cluster, name).keys()
 
 
 def test_a_missing_topic(cluster, start, name):

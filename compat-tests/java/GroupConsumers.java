@@ -16,7 +16,7 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 /**
  * Runs many slow consumers in one JVM.
  *
- * <p>Input lines: "start NAME TOPIC KEY=VALUE...", "stall NAME", "poll NAME" and "close NAME". Output lines: "NAME record PARTITION OFFSET",
+ * <p>Input lines: "start NAME TOPIC KEY=VALUE...", "stall NAME", "poll NAME", "rejoin NAME" and "close NAME". Output lines: "NAME record PARTITION OFFSET",
  * "NAME owns PARTITION...", "NAME stalled" and "NAME failed ERROR".
  */
 public class GroupConsumers {
@@ -56,7 +56,9 @@ public class GroupConsumers {
             });
             String owned = "";
             for (String order; !(order = ORDERS.get(name)).equals("close"); ) {
-                if (order.equals("stall")) {
+                if (ORDERS.replace(name, "rejoin", "poll")) {
+                    consumer.enforceRebalance("the test says so");
+                } else if (order.equals("stall")) {
                     if (ORDERS.replace(name, "stall", "stalled")) {
                         System.out.println(name + " stalled");
                     }

@@ -114,8 +114,9 @@ class Consumers:
 
     def java(self, group: str, topic: str, settings: Settings) -> JavaMember:
         if self.jvm is None:
+            command = places.java_program("GroupConsumers", "-Xmx256M")
             with open(self.log, "ab") as log:
-                self.jvm = subprocess.Popen(places.java_program("GroupConsumers", "-Xmx256M"), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
+                self.jvm = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
             threading.Thread(target=self._read, args=(self.jvm,), daemon=True).start()
         settings = self._settings(group, {"max.poll.records": 1, "fetch.max.wait.ms": 100, **settings})
         member = JavaMember(settings["client.id"], self.offsets[group])

@@ -183,8 +183,10 @@ async fn stalls(
 ) -> Result<Vec<Finding>, AdminError> {
     let mut findings = Vec::new();
     let mut silent = Vec::new();
+    // A member that works through one partition may leave its others alone for a while, so members are judged as a whole.
+    let last_commits = last_commits_by_member(facts);
     lagging.retain(|partition, it| {
-        let last_commit = facts.activity.as_ref().and_then(|it| it.last_commits.get(*partition).copied());
+        let last_commit = owner_id(it).and_then(|id| last_commits.get(id).copied());
         let silence =
             last_commit.max(assigned_at(facts)).map(|at| facts.age(at)).filter(|ms| *ms >= STALL_MS);
         silent.extend(silence.map(|ms| {
@@ -202,10 +204,10 @@ async fn stalls(
         ));
     }
     let started = Instant::now();
-    let moved = watch(client, facts, &lagging).await?;
+    let advancing = watch(client, facts, &lagging).await?;
     let watched = duration(Ms::try_from(started.elapsed().as_millis()).unwrap_or(Ms::MAX));
     let (moving, stuck): (Vec<_>, Vec<_>) =
-        lagging.into_iter().partition(|(partition, _)| moved.contains(*partition));
+        lagging.into_iter().partition(|(_, it)| advancing.contains(&owner_id(it)));
     if !stuck.is_empty() {
         findings.push(finding(
             "OFFSET_NOT_MOVING",
@@ -231,30 +233,41 @@ async fn stalls(
     Ok(findings)
 }
 
-/// Returns the partitions whose offsets move. It stops as soon as each partition has had another commit.
-async fn watch(
+/// Returns the members that move an offset. It stops as soon as each member has committed again.
+async fn watch<'a>(
     client: &AdminClient,
     facts: &Facts,
-    partitions: &Selection<'_>,
-) -> Result<BTreeSet<Partition>, AdminError> {
-    let (started, mut open, mut moved) = (Instant::now(), partitions.clone(), BTreeSet::new());
-    while !open.is_empty() && started.elapsed() < WATCH {
+    partitions: &Selection<'a>,
+) -> Result<BTreeSet<Option<&'a str>>, AdminError> {
+    let (started, mut advancing) = (Instant::now(), BTreeSet::new());
+    let mut silent: BTreeSet<_> = partitions.values().copied().map(owner_id).collect();
+    while !silent.is_empty() && started.elapsed() < WATCH {
         sleep(WATCH_INTERVAL).await;
         let activity = match facts.activity {
             Some(_) => group_control::activity(client, &facts.group.id).await?,
             None => None,
         };
         let committed = group_offsets::committed(client, &facts.group).await?;
-        let has_moved = |partition: &Partition, it: &PartitionOffsets| {
-            committed.get(partition).and_then(|it| it.offset) != it.committed
-        };
-        moved.extend(
-            partitions.iter().filter(|(partition, it)| has_moved(partition, it)).map(|it| (*it.0).clone()),
-        );
-        open.retain(|partition, _| {
-            let last_commit = activity.as_ref().and_then(|it| it.last_commits.get(*partition));
-            !moved.contains(*partition) && last_commit.is_none_or(|at| *at <= facts.now_ms)
-        });
+        for (&partition, &it) in partitions {
+            let has_moved = committed.get(partition).and_then(|it| it.offset) != it.committed;
+            let last_commit = activity.as_ref().and_then(|it| it.last_commits.get(partition));
+            advancing.extend(has_moved.then(|| owner_id(it)));
+            if has_moved || last_commit.is_some_and(|at| *at > facts.now_ms) {
+                silent.remove(&owner_id(it));
+            }
+        }
     }
-    Ok(moved)
+    Ok(advancing)
+}
+
+fn owner_id(partition: &PartitionOffsets) -> Option<&str> {
+    partition.owner.as_ref().map(|it| it.id.as_str())
+}
+
+fn last_commits_by_member(facts: &Facts) -> BTreeMap<&str, Ms> {
+    let last_commits = facts.group.members.iter().filter_map(|member| {
+        let commits = &facts.activity.as_ref()?.last_commits;
+        Some((member.id.as_str(), *member.assignment.iter().filter_map(|it| commits.get(it)).max()?))
+    });
+    last_commits.collect()
 }

@@ -1,6 +1,6 @@
 //! `ottla groups pause`, `resume`, `seek` and `history`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -8,8 +8,10 @@ use serde_json::{Value, json};
 use super::{ResetArgs, confirm_offsets, print_offsets, reset, selected_targets};
 use crate::admin::explain::text::{duration, last_argument};
 use crate::admin::group_control::{self, GroupControl, GroupOperation, REVOKE_TIMEOUT};
-use crate::admin::items::{PartitionResults, has_code};
-use crate::admin::{AdminClient, AdminError, group_offsets, groups};
+use crate::admin::group_offsets::{self, ResetTo};
+use crate::admin::groups::{self, Group};
+use crate::admin::items::{Partition, PartitionResults, has_code};
+use crate::admin::{AdminClient, AdminError, topics};
 use crate::cli::commands::Context;
 use crate::cli::commands::interrupt::interrupted;
 use crate::cli::commands::output::Confirmation;
@@ -36,7 +38,7 @@ pub(super) struct SeekArgs {
     /// Move the offsets while the consumers run: they revoke their partitions, and get them back at the new offsets
     #[arg(long)]
     live: bool,
-    /// A topic, or some of its partitions; may be repeated [default: wherever the group has offsets]
+    /// A topic, or some of its partitions; may be repeated [default: the group's topics]
     #[arg(short, long, value_name = "TOPIC[:0,1]", value_parser = values::topic_selection)]
     topic: Vec<TopicSelection>,
     #[command(flatten)]
@@ -108,7 +110,7 @@ pub(super) async fn seek(cx: &Context<'_>, client: &AdminClient, args: &SeekArgs
             "Group {id} has running consumers. Pass --live to move its offsets while they run, or pause it first"
         )));
     }
-    let targets = selected_targets(client, &group, &args.topic, to).await?;
+    let targets = seek_targets(client, &group, &args.topic, to).await?;
     group_control::check(client, id, &targets.keys().cloned().collect::<Vec<_>>()).await?;
     let (mut plan, mut is_paused) =
         (group_offsets::plan_reset(client, &group, &targets).await?, operation.was_paused);
@@ -132,6 +134,31 @@ pub(super) async fn seek(cx: &Context<'_>, client: &AdminClient, args: &SeekArgs
         ));
     }
     Ok(())
+}
+
+/// A running group may consume partitions in which it has not committed yet. They move too, unless the target needs an offset.
+async fn seek_targets(
+    client: &AdminClient,
+    group: &Group,
+    selection: &[TopicSelection],
+    to: ResetTo,
+) -> Result<BTreeMap<Partition, ResetTo>, AdminError> {
+    let assigned = group.members.iter().flat_map(|it| &it.assignment).map(|it| &it.0);
+    let names: BTreeSet<String> = group.subscribed_topics.iter().chain(assigned).cloned().collect();
+    if !selection.is_empty() || names.is_empty() || matches!(to, ResetTo::Shift(_) | ResetTo::Current) {
+        return selected_targets(client, group, selection, to).await;
+    }
+    let mut partitions: Vec<Partition> = group_offsets::committed(client, group).await?.into_keys().collect();
+    for topic in topics::describe(client, Some(&Vec::from_iter(names))).await? {
+        partitions.extend(topic.partitions.iter().map(|it| (topic.name.clone(), it.index)));
+    }
+    if partitions.is_empty() {
+        return Err(AdminError::Other(format!(
+            "Group {} has no offsets, and its topics do not exist",
+            group.id
+        )));
+    }
+    Ok(partitions.into_iter().map(|it| (it, to)).collect())
 }
 
 pub(super) async fn history(cx: &Context<'_>, client: &AdminClient, id: &str) -> Result<(), AdminError> {

@@ -63,7 +63,7 @@ fn a_seek_waits_for_the_revocation_and_outlasts_stale_commits() {
         shard.pass(FENCE_MS / 10);
         shard.beat(heartbeat("m", 4, &[0, 1]));
     }
-    assert_eq!((shard.hard.control("g"), shard.commit("m", 2, 60)), (None, Err(StaleMemberEpoch)));
+    assert_eq!((shard.hard.control("g").cloned(), shard.commit("m", 2, 60)), (None, Err(StaleMemberEpoch)));
 }
 
 #[test]
