@@ -8,6 +8,7 @@ use serde_json::json;
 use super::output::Output;
 use super::{CommonArgs, Context};
 use crate::admin::AdminError;
+use crate::admin::explain::group::explain_group;
 use crate::admin::explain::{
     AccessQuestion, Explanation, Severity, explain_access, explain_partition, explain_topic,
 };
@@ -29,6 +30,11 @@ pub(in crate::cli) struct ExplainArgs {
 
 #[derive(clap::Subcommand)]
 enum Subject {
+    /// Why a group rebalanced, and why it is not advancing
+    Group {
+        /// The group id
+        group: String,
+    },
     /// Why a partition has no leader, is under-replicated, or blocks read_committed consumers
     Partition {
         /// The partition, such as orders-0
@@ -67,6 +73,7 @@ pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &ExplainAr
 
 async fn explain(context: &Context<'_>, subject: &Subject) -> Result<Explanation, AdminError> {
     match subject {
+        Subject::Group { group } => explain_group(&context.connect().await?, group).await,
         Subject::Partition { partition } => {
             let (topic, index) = split_partition(partition)?;
             explain_partition(&context.connect().await?, topic, index).await
