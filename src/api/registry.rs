@@ -355,8 +355,12 @@ mod tests {
         assert!(declared.iter().map(|api| api.key).eq(PRIVATE.iter().map(|entry| entry.key)));
         for entry in PRIVATE {
             assert!(find(entry.key).is_none(), "{} is one of Kafka's", entry.key);
-            // Those of controllers come first, then those of brokers; none is on a listener that is for clients alone.
-            let on = if entry.key < ReplicaSynced::KEY { On::Controller } else { On::InterBroker };
+            let on = match entry.key {
+                ..ReplicaSynced::KEY => On::Controller,
+                ReplicaSynced::KEY..=LocalStart::KEY | operations::act_as_user::ActAsUser::KEY => On::InterBroker,
+                operations::restore_topic::RestoreTopic::KEY => On::Both,
+                _ => On::Broker,
+            };
             assert_eq!(entry.on, on, "{}", entry.key);
         }
         assert!(APIS.iter().all(|entry| entry.on != On::InterBroker), "what is for brokers alone is private");

@@ -112,9 +112,7 @@ fn authorize(
     request: &RestoreTopicRequest,
     new_name: Option<&String>,
 ) -> Result<(), ApiError> {
-    let may = |operation: Operation| {
-        cx.authorized_operations(Resource::Topic(&request.name)) & (1 << operation as i32) != 0
-    };
+    let may = |operation: Operation| cx.authorize(operation, Resource::Topic(&request.name));
     let require = |is_allowed: bool, what: &str| match is_allowed {
         true => Ok(()),
         false => Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, what)),

@@ -48,24 +48,24 @@ pub mod write_share_group_state_response;
 pub mod write_txn_markers_request;
 pub mod write_txn_markers_response;
 
-// The private RPCs for operating a cluster. The macros declare public items.
-#[allow(unreachable_pub)]
+// The private RPCs for operating a cluster. The macros declare public items, not all of which are used.
+#[allow(unreachable_pub, dead_code)]
 pub(crate) mod act_as_user;
-#[allow(unreachable_pub)]
+#[allow(unreachable_pub, dead_code)]
 pub(crate) mod control_group;
-#[allow(unreachable_pub)]
+#[allow(unreachable_pub, dead_code)]
 pub(crate) mod describe_group_activity;
-#[allow(unreachable_pub)]
+#[allow(unreachable_pub, dead_code)]
 pub(crate) mod describe_node_activity;
-#[allow(unreachable_pub)]
+#[allow(unreachable_pub, dead_code)]
 pub(crate) mod describe_partition_activity;
-#[allow(unreachable_pub)]
+#[allow(unreachable_pub, dead_code)]
 pub(crate) mod explain_access;
-#[allow(unreachable_pub)]
+#[allow(unreachable_pub, dead_code)]
 pub(crate) mod list_deleted_topics;
-#[allow(unreachable_pub)]
+#[allow(unreachable_pub, dead_code)]
 pub(crate) mod list_group_summaries;
-#[allow(unreachable_pub)]
+#[allow(unreachable_pub, dead_code)]
 pub(crate) mod restore_topic;
 
 pub use add_raft_voter_request::AddRaftVoterRequest;
