@@ -29,7 +29,8 @@ pub(super) fn owners(hard: &Hard, soft: &Soft, id: &GroupId) -> Vec<AwaitedMembe
 
 fn consumer_owners(group: &ConsumerGroup) -> Vec<AwaitedMember> {
     let owners = group.members().filter(|(id, member)| {
-        !has_left(member) && !(member.held().is_empty() && group.target(id).is_empty())
+        let has_partitions = !member.held().is_empty() || !group.target(id).is_empty();
+        has_partitions && !has_left(member)
     });
     let owners = owners.take(AWAITED_MEMBERS_MAX);
     owners.map(|(id, member)| awaited(member.identity(id), AwaitedStep::Revoke)).collect()
