@@ -352,7 +352,7 @@ pub(super) const RULES: &[AccessRule] = &[
     ),
     rule(
         messages::describe_partition_activity::DescribePartitionActivityRequest::KEY,
-        &[check(Describe, Topic, Whole), check(Read, Topic, Omitted).when("for its producers")],
+        &[check(Describe, Topic, Whole)],
     ),
     rule(messages::explain_access::ExplainAccessRequest::KEY, &[check(Describe, Cluster, Whole)]),
     rule(messages::list_deleted_topics::ListDeletedTopicsRequest::KEY, &[check(Describe, Topic, Omitted)]),

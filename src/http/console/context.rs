@@ -82,6 +82,12 @@ impl ConsoleSession {
         Ok(client)
     }
 
+    /// Runs `scan` once few enough other scans of records are running on this node.
+    pub(super) async fn in_scan_turn<T>(&self, scan: impl Future<Output = T>) -> T {
+        let _turn = self.console.scans.acquire().await;
+        scan.await
+    }
+
     /// The cluster's health as this node sees it. Returns `None` unless the user may describe the cluster.
     pub(super) async fn health(&self) -> Option<Verdict> {
         let (monitor, User { principal, address, .. }) = (&self.console.monitor, &self.user);

@@ -43,6 +43,8 @@ use crate::server::ConnectionSettings;
 pub(super) const HOME: &str = "/console";
 /// The page requests that a node serves at once. Each may hold a thread, a form and a response.
 const REQUESTS_MAX: usize = 32;
+/// The scans of records that run at once. Each may hold a decompressed batch of 32 MiB.
+const SCANS_MAX: usize = 8;
 
 /// The parts of a node that exist only once its logs are open.
 pub(crate) struct Backend {
@@ -67,6 +69,7 @@ pub(crate) struct Console {
     login_limit: LoginLimit,
     clients: Arc<ClientPool>,
     requests: Arc<Semaphore>,
+    scans: Semaphore,
     /// The CSRF token while no login is required. Only a page of the console's own origin can read it.
     open_csrf_token: OnceLock<String>,
 }
@@ -107,6 +110,7 @@ impl Console {
             login_limit: LoginLimit::default(),
             clients: Arc::default(),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            scans: Semaphore::new(SCANS_MAX),
             open_csrf_token: OnceLock::new(),
             settings,
         }))

@@ -114,7 +114,8 @@ impl<'a> Query<'a> {
 
     /// A step that only failed is an error. Otherwise its errors are warnings.
     async fn step<T>(&self, cursor: &Cursor, select: Select<'_, T>) -> Outcome<Step<T>> {
-        let step = self.scan.step(cursor, select).await.and_then(|step| match step.errors.first() {
+        let step = self.cx.session.in_scan_turn(self.scan.step(cursor, select)).await;
+        let step = step.and_then(|step| match step.errors.first() {
             Some(error) if step.rest.offsets() == cursor.offsets() => Err(error.clone()),
             _ => Ok(step),
         });
