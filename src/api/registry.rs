@@ -357,8 +357,11 @@ mod tests {
             assert!(find(entry.key).is_none(), "{} is one of Kafka's", entry.key);
             let on = match entry.key {
                 ..ReplicaSynced::KEY => On::Controller,
-                ReplicaSynced::KEY..=LocalStart::KEY | operations::act_as_user::ActAsUser::KEY => On::InterBroker,
-                operations::restore_topic::RestoreTopic::KEY => On::Both,
+                ReplicaSynced::KEY..=LocalStart::KEY | operations::act_as_user::ActAsUser::KEY => {
+                    On::InterBroker
+                }
+                operations::list_deleted_topics::ListDeletedTopics::KEY
+                | operations::restore_topic::RestoreTopic::KEY => On::Both,
                 _ => On::Broker,
             };
             assert_eq!(entry.on, on, "{}", entry.key);

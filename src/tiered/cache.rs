@@ -43,10 +43,9 @@ struct Entry {
 }
 
 impl Entry {
-    /// Whether a download or a response holds the content, so that evicting it would free no memory.
-    fn is_in_use(&self) -> bool {
-        Arc::strong_count(&self.content) > 1
-            || self.content.get().is_some_and(|it| !it.is_empty() && !it.is_unique())
+    /// Whether a response shares the content, so that evicting it would free no memory.
+    fn is_shared(&self) -> bool {
+        self.content.get().is_some_and(|it| !it.is_empty() && !it.is_unique())
     }
 }
 
@@ -87,7 +86,7 @@ impl State {
             {
                 break;
             }
-            if !entry.is_in_use() {
+            if Arc::strong_count(&entry.content) == 1 && !entry.is_shared() {
                 victims.push(*key);
                 remaining -= entry.bytes;
             }
@@ -191,7 +190,7 @@ impl Cache {
         let idle = state
             .entries
             .iter()
-            .filter(|(_, entry)| entry.used.elapsed() >= idle_for && !entry.is_in_use())
+            .filter(|(_, entry)| entry.used.elapsed() >= idle_for && !entry.is_shared())
             .map(|(key, _)| *key);
         idle.collect::<Vec<_>>().into_iter().for_each(|key| state.remove(key));
     }
