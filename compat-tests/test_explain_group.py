@@ -1,8 +1,10 @@
 """`ottla explain group`: each cause is provoked with real clients, and the output must name it."""
 import json
+import signal
 import subprocess
 import sys
 import time
+from contextlib import contextmanager
 
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
@@ -121,15 +123,53 @@ def test_changed_subscriptions_and_topics(cluster, start, name, protocol):
     expect(cluster, name, "METADATA_CHANGED")
 
 
-def test_a_member_that_crashes(cluster, name):
-    settings = {**CLASSIC, "bootstrap.servers": cluster.bootstrap, "group.id": name, "client.id": "crashing", "session.timeout.ms": 1000}
-    script = f"import confluent_kafka as k\nc = k.Consumer({settings})\nc.subscribe(['{EMPTY}'])\nwhile True: c.poll(1)"
+@contextmanager
+def member_process(cluster, group, topic, settings, on_revoke="None"):
+    """A member in a process of its own, which has completed its first rebalance. It is killed at the end."""
+    settings = {**settings, "bootstrap.servers": cluster.bootstrap, "group.id": group}
+    script = (f"import os, signal, confluent_kafka as k\nc = k.Consumer({settings})\n"
+              f"c.subscribe(['{topic}'], on_revoke=lambda *_: {on_revoke})\nwhile True: c.poll(0.1)")
     with subprocess.Popen([*DIES_WITH_US, sys.executable, "-c", script]) as client:
         try:
-            expect(cluster, name, "MEMBER_JOINED", "took")
+            expect(cluster, group, "MEMBER_JOINED", "took")
+            yield client
         finally:
             client.kill()
+
+
+def test_a_member_that_crashes(cluster, name):
+    with member_process(cluster, name, EMPTY, {**CLASSIC, "client.id": "crashing", "session.timeout.ms": 1000}):
+        pass
     expect(cluster, name, "SESSION_TIMEOUT", "crashing", severity="warning")
+
+
+def test_a_member_that_freezes_while_it_revokes(cluster, start, name):
+    settings = {**CONSUMER, "client.id": "freezing", "max.poll.interval.ms": 3000}
+    with member_process(cluster, name, EMPTY, settings, on_revoke="os.kill(os.getpid(), signal.SIGSTOP)"):
+        start(CONSUMER)
+        expect(cluster, name, "REBALANCE_TIMEOUT", "freezing", severity="warning")
+
+
+def test_a_rebalance_in_which_no_member_has_to_revoke(cluster, start, name):
+    create_topics(cluster, name, assignment=[[1]])
+    with member_process(cluster, name, EMPTY, CONSUMER) as frozen:
+        frozen.send_signal(signal.SIGSTOP)
+        start(CONSUMER, name)
+        expect(cluster, name, "REBALANCE_IN_PROGRESS", "Reconciling with 2 members")
+
+
+def test_an_assignment_that_the_coordinator_cannot_store(cluster, start, name):
+    ottla(cluster, "configs", "set", "--topic", "__consumer_offsets", "max.message.bytes=2000")
+    try:
+        start({**CLASSIC, "client.id": "x" * 1000})
+        expect(cluster, name, "COORDINATOR_REBALANCE")
+    finally:
+        ottla(cluster, "configs", "set", "--topic", "__consumer_offsets", "max.message.bytes=1048588")
+
+
+def test_a_topic_that_cannot_be_checked(cluster, start, name):
+    start(CONSUMER, "not a name")
+    expect(cluster, name, "INCOMPLETE", "not a name", "INVALID_TOPIC_EXCEPTION")
 
 
 @pytest.mark.java
