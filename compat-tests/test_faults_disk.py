@@ -132,9 +132,11 @@ def test_where_all_disks_are_full_everything_can_be_read_and_goes_on_once_there_
     topic, load = under_load(whole, name)
     # The leader's disk fills last. Otherwise a follower takes over, and its high watermark cannot advance below min.insync.replicas.
     leader = whole.until_led(topic)
-    disks = [disk_of(node, topic) for node in sorted(whole.nodes, key=lambda node: node is leader)]
-    for disk in disks:
+    disks = [disk_of(node, topic) for node in [*whole.others(leader), leader]]
+    for disk in disks[:-1]:
         disk.fill()
+    until("the followers leave the ISR", lambda: whole.in_sync(topic, count=1, nodes=[leader]))
+    disks[-1].fill()
     until("nobody takes anything", lambda: load.times[-1] < time.monotonic() - 2)
     check(whole, topic, list(load.acked))
     for disk in disks:
