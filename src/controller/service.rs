@@ -704,13 +704,7 @@ impl Controller {
         command: &Command,
         pending: &mut Vec<MetadataRecord>,
     ) -> Result<Reply, ControllerError> {
-        let facts = Facts {
-            image: &active.image,
-            live: &active.live,
-            monotonic_ms: self.monotonic_ms(),
-            next_offset: active.image.offset() + 1,
-            rules: &self.config.rules,
-        };
+        let facts = facts(active, &self.config.rules, self.monotonic_ms());
         let decision = decide::decide_at(&facts, command, self.env.clock.now(), &mut self.rng)?;
         active.stage(decision.records, pending, &self.stats)?;
         let (now, own) = (self.monotonic_ms(), self.own_broker());
@@ -725,13 +719,7 @@ impl Controller {
         command: DeletedTopicCommand,
         pending: &mut Vec<MetadataRecord>,
     ) -> Result<Reply, ControllerError> {
-        let facts = Facts {
-            image: &active.image,
-            live: &active.live,
-            monotonic_ms: self.monotonic_ms(),
-            next_offset: active.image.offset() + 1,
-            rules: &self.config.rules,
-        };
+        let facts = facts(active, &self.config.rules, self.monotonic_ms());
         let records = command.decide(&facts, self.env.clock.now())?;
         active.stage(records, pending, &self.stats)?;
         Ok(Reply::Done)
@@ -846,6 +834,12 @@ impl Controller {
 
 fn millis(ms: Ms) -> Duration {
     Duration::from_millis(ms.max(0).unsigned_abs())
+}
+
+/// The state on which the next command is decided.
+fn facts<'a>(active: &'a Active, rules: &'a Rules, monotonic_ms: Ms) -> Facts<'a> {
+    let (image, live) = (&active.image, &active.live);
+    Facts { image, live, monotonic_ms, next_offset: image.offset() + 1, rules }
 }
 
 /// Answers, if anybody still waits.
