@@ -1,6 +1,6 @@
 use super::*;
 use crate::coordinator::group::Command;
-use crate::coordinator::group::command::{ConsumerHeartbeat, Join, Leave, ShareHeartbeat};
+use crate::coordinator::group::command::{ConsumerHeartbeat, Join, Leave};
 use crate::coordinator::group::control::test_shard::{TestShard, heartbeat, join};
 
 /// The cause, epoch and duration of each entry, the oldest first.
@@ -69,17 +69,7 @@ fn a_classic_group_names_the_member_that_it_evicts_and_the_reason_of_one_that_le
 #[test]
 fn a_share_group_has_a_history() {
     let mut shard = TestShard::new();
-    let (client_id, client_host, names) = ("c".into(), "/h".into(), Some(vec!["t".into()]));
-    let beat = ShareHeartbeat {
-        group: "g".into(),
-        member: "m".into(),
-        member_epoch: 0,
-        rack_id: None,
-        names,
-        client_id,
-        client_host,
-    };
-    shard.send(Command::ShareHeartbeat(beat));
+    shard.join_share_group();
     shard.pass(60_000);
     assert_eq!(history(&shard), [("MEMBER_JOINED", 2, 0), ("SESSION_TIMEOUT", 3, 0)]);
 }

@@ -1,6 +1,6 @@
 use super::steps::{FENCE_MS, HOLD_LEASE_MS};
 use super::test_shard::{TOKEN, TestShard, heartbeat, join};
-use crate::coordinator::group::command::{ConsumerHeartbeat, Join, Leave, ShareHeartbeat};
+use crate::coordinator::group::command::{ConsumerHeartbeat, Join, Leave};
 use crate::coordinator::group::{Command, GroupShard, Reply};
 use crate::coordinator::shard::{Entry, Producer, Shard as _};
 use crate::schema::groups as wire;
@@ -277,16 +277,6 @@ fn groups_that_cannot_be_steered_are_rejected_with_the_reason() {
     assert_eq!(shard.control(Check), 0, "a group with members rejects such commits");
 
     let mut shard = TestShard::new();
-    let (client_id, client_host, names) = ("c".into(), "/h".into(), Some(vec!["t".into()]));
-    let beat = ShareHeartbeat {
-        group: "g".into(),
-        member: "m".into(),
-        member_epoch: 0,
-        rack_id: None,
-        names,
-        client_id,
-        client_host,
-    };
-    shard.send(Command::ShareHeartbeat(beat));
+    shard.join_share_group();
     assert!(rejection(&mut shard).contains("share group"));
 }

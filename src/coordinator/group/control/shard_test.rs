@@ -5,7 +5,8 @@ use uuid::Uuid;
 
 use super::{ControlOutcome, ControlRequest};
 use crate::coordinator::group::command::{
-    CommitPartition, CommitTopic, ConsumerHeartbeat, Join, Joined, OffsetCommit, Protocol, Refusal, Sync,
+    CommitPartition, CommitTopic, ConsumerHeartbeat, Join, Joined, OffsetCommit, Protocol, Refusal,
+    ShareHeartbeat, Sync,
 };
 use crate::coordinator::group::consumer::protocol::decode_assignment;
 use crate::coordinator::group::record::GroupRecord;
@@ -216,6 +217,20 @@ impl TestShard {
 
     pub(in super::super) fn activity(&self) -> DescribeGroupActivityResponse {
         activity::describe(&self.hard, &self.soft, &"g".into(), self.now).unwrap()
+    }
+
+    pub(in super::super) fn join_share_group(&mut self) {
+        let (client_id, client_host, names) = ("c".into(), "/h".into(), Some(vec!["t".into()]));
+        let beat = ShareHeartbeat {
+            group: "g".into(),
+            member: "m".into(),
+            member_epoch: 0,
+            rack_id: None,
+            names,
+            client_id,
+            client_host,
+        };
+        self.send(Command::ShareHeartbeat(beat));
     }
 
     /// Returns the member's epoch and partitions.
