@@ -20,7 +20,7 @@ pub(crate) struct Explanation {
     pub(crate) findings: Vec<Finding>,
 }
 
-/// One cause. Its texts may contain foreign text, which whoever prints them must escape.
+/// One cause. Its texts may contain foreign text, which the CLI and the console must escape.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
     /// A stable name for scripts, such as `OPEN_TRANSACTION`.

@@ -23,7 +23,7 @@ properties! {
     "controller.quota.window.size.seconds", Int, Is("1"), AtLeast(1), ReadOnly;
     /// Whether the console takes credentials over HTTP without TLS from other machines, as behind a proxy that terminates TLS.
     "http.console.allow.plaintext.login", Boolean, Is("false"), Any, ReadOnly;
-    /// Whether the console of a cluster without authentication serves other machines. Whoever reaches it can change everything.
+    /// Whether the console of a cluster without authentication serves other machines. Any client that reaches it can change everything.
     "http.console.allow.remote", Boolean, Is("false"), Any, ReadOnly;
     /// Host names under which browsers may open the console, besides localhost, IP addresses and the node's advertised hosts. `*.example.com` matches subdomains.
     "http.console.allowed.hosts", List, Is(""), Any, ReadOnly;

@@ -133,7 +133,7 @@ impl Manager {
 
     /// Gives the logs that are not in use the names that `fate` calls for: it keeps those of deleted topics, returns those of restored
     /// topics to where [`Manager::log`] finds them, and deletes kept logs that are no longer needed. `high_watermark` returns the
-    /// checkpointed one of a log. Nobody may ask for the affected logs meanwhile. Blocks.
+    /// checkpointed one of a log. No caller may open the affected logs meanwhile. Blocks.
     pub(crate) fn sort_logs(
         &self,
         fate: impl Fn(TopicId, PartitionIndex) -> LogFate,
@@ -243,13 +243,13 @@ impl Manager {
         }
     }
 
-    /// The logs that nobody has asked for and that have a topic id. Each id is read once.
+    /// The logs that are not open and that have a topic id. Each id is read once.
     fn identify_found(&self) -> Vec<(TopicPartition, TopicId, Entry)> {
         let state = &mut *self.state.lock();
         let mut logs = state.namesakes.clone();
         for (tp, entry) in &mut state.found {
             if entry.topic_id.is_none() && !entry.dir.is_failed() {
-                // Whoever asks for the log meets the error again.
+                // Opening the log reports the error again.
                 entry.topic_id = topic_id_in(&entry.dir, &entry.dir.path_of(tp)).ok().flatten();
             }
             logs.extend(entry.topic_id.map(|id| (tp.clone(), id, entry.clone())));
