@@ -70,7 +70,7 @@ pub(super) async fn at_leaders<T>(
         }
         for (leader, partitions) in led {
             match send(Target::Broker(leader), by_topic(partitions.iter().copied())).await.map_err(item_error) {
-                Ok(more) => results.extend(more),
+                Ok(more) => results.extend(more.into_iter().map(|(it, result)| (it, result.map_err(leader_error)))),
                 Err(error) => results.extend(partitions.into_iter().map(|it| (it.clone(), Err(error.clone())))),
             }
         }
@@ -81,6 +81,18 @@ pub(super) async fn at_leaders<T>(
     match attempts.await {
         Err(error) if results.is_empty() => Err(error),
         _ => Ok(results),
+    }
+}
+
+/// A leader that does not know a partition which Metadata has just listed has yet to learn of it. If the topic is deleted instead, the
+/// next Metadata response reports that.
+fn leader_error(error: KafkaError) -> KafkaError {
+    match error.code {
+        ErrorCode::UnknownTopicOrPartition => KafkaError::new(
+            ErrorCode::NotLeaderOrFollower,
+            "The leader's metadata does not have the partition yet",
+        ),
+        _ => error,
     }
 }
 

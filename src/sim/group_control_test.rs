@@ -2,7 +2,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
@@ -10,18 +9,16 @@ use futures_util::future::join_all;
 use kafka_protocol::protocol::{Request, StrBytes};
 use tokio::time::{sleep, timeout};
 
-use super::clock::SimClock;
 use super::cluster_options::ClusterOptions;
-use super::disk::SimDisk;
 use super::net::SimNet;
-use super::node::{Machine, PORT, host_name};
+use super::node::Machine;
 use super::runner::runtime;
+use super::scenario::{BROKERS, connect_admin};
 use crate::admin::group_control::{self, REVOKE_TIMEOUT};
 use crate::admin::group_offsets::{self, ResetTo};
 use crate::admin::groups::Group;
 use crate::admin::topics::{self, NewTopic};
-use crate::admin::{AdminClient, AdminError, ClientSettings, CoordinatorKind, KafkaError, Target};
-use crate::env::{Env, Seeds, Tasks};
+use crate::admin::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
 use crate::schema::api::join_group_request::JoinGroupRequestProtocol;
 use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use crate::schema::api::produce_request::{PartitionProduceData, TopicProduceData};
@@ -238,17 +235,7 @@ impl Consumer<'_> {
 }
 
 async fn connect(net: &SimNet, host: &str) -> AdminClient {
-    let env = Env {
-        clock: Arc::new(SimClock::new()),
-        disk: Arc::new(SimDisk::new()),
-        net: Arc::new(net.host(host)),
-        seeds: Seeds::from_seed(1),
-        tasks: Tasks::simulated(),
-    };
-    let servers = [1, 2, 3].map(|id| format!("{}:{PORT}", host_name(id))).join(",");
-    let settings =
-        ClientSettings { props: [("bootstrap.servers".to_owned(), servers)].into(), ..Default::default() };
-    AdminClient::connect(&env, &settings).await.unwrap()
+    connect_admin(net.host(host), &BROKERS).await
 }
 
 async fn start_cluster(net: &SimNet) -> Vec<Machine> {

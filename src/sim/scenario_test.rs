@@ -19,6 +19,7 @@ use super::disk::SimDisk;
 use super::net::SimNet;
 use super::node::{CONTROLLER_PORT, PORT, host_name};
 use super::runner::runtime;
+use crate::admin::{AdminClient, ClientSettings};
 use crate::cli::Environment;
 use crate::cli::start::{StartArgs, prepare};
 use crate::env::net::BoxFuture;
@@ -277,6 +278,11 @@ impl Scenario {
         Client::connect_to(&self.clients, &host_name(id), PORT).await.unwrap()
     }
 
+    /// The CLI's client, with broker `id` as its bootstrap server.
+    pub(super) async fn admin(&self, id: NodeId) -> AdminClient {
+        connect_admin(self.clients.clone(), &[id]).await
+    }
+
     pub(super) async fn create_topic(&self, topic: &'static str, replicas: &[NodeId]) {
         let replicas = replicas.iter().copied().map(BrokerId).collect();
         let topic = CreatableTopic::default()
@@ -303,6 +309,19 @@ impl Scenario {
         }
         began.elapsed()
     }
+}
+
+pub(super) async fn connect_admin(net: SimNet, bootstrap: &[NodeId]) -> AdminClient {
+    let env = Env {
+        clock: Arc::new(SimClock::new()),
+        disk: Arc::new(SimDisk::new()),
+        net: Arc::new(net),
+        seeds: Seeds::from_seed(1),
+        tasks: Tasks::simulated(),
+    };
+    let servers: Vec<String> = bootstrap.iter().map(|id| format!("{}:{PORT}", host_name(*id))).collect();
+    let props = [("bootstrap.servers".to_owned(), servers.join(","))].into();
+    AdminClient::connect(&env, &ClientSettings { props, ..Default::default() }).await.unwrap()
 }
 
 pub(super) fn outcome<T>(error_code: i16, value: T) -> Result<T, ErrorCode> {

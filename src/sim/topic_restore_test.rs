@@ -9,8 +9,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::scenario::{BROKERS, Scenario, ms, name, outcome, with_properties};
 use super::tiered_rig::{Rig, with_tiering};
+use crate::admin::deleted_topics::{self, RestoreOptions};
 use crate::env::Disk as _;
 use crate::metadata::NO_LEADER;
+use crate::quorum::OBSERVER_TASK;
 use crate::schema::api::fetch_request::{FetchPartition, FetchTopic};
 use crate::schema::api::produce_request::{PartitionProduceData, TopicProduceData};
 use crate::schema::api::{DeleteTopicsRequest, FetchRequest, ProduceRequest};
@@ -189,6 +191,24 @@ fn a_topic_that_is_deleted_under_load_returns_with_every_acknowledged_record() {
             cluster.restore_as("").await;
             cluster.assert_intact("t", acked).await;
         }
+    });
+}
+
+#[test]
+fn the_check_after_a_restore_waits_for_a_leader_whose_metadata_lags() {
+    with_topic(&[CONTROLLER], &[], async |cluster, _| {
+        cluster.delete("t").await;
+        cluster.until_kept([1; 3]).await;
+        cluster.tasks(1).pause_task(OBSERVER_TASK);
+        let admin = cluster.admin(2).await;
+        let restored = deleted_topics::restore(&admin, "t", &RestoreOptions::default()).await.unwrap();
+        assert_eq!(cluster.state(2, "t").0, 1);
+        let catch_up = async {
+            sleep(ms(500)).await;
+            cluster.tasks(1).resume();
+        };
+        let (notes, ()) = join(deleted_topics::restore_notes(&admin, &restored), catch_up).await;
+        assert!(notes.iter().all(|note| !note.contains("hanging")), "{notes:?}");
     });
 }
 
