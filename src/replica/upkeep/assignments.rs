@@ -250,10 +250,13 @@ impl ReplicaManager {
     fn is_waited_for(&self, image: &MetadataImage, topic: &Topic, registration: &Registration) -> bool {
         let may_lead = registration.isr.iter().chain(registration.elr.iter());
         let known = registration.directory_of(self.node_id);
-        // A fenced broker stops being eligible if it returns from a crash. Once it is unfenced, this is checked again.
-        let is_fenced = |node| image.brokers().get(node).is_some_and(|broker| broker.fenced);
+        // A replica that cannot take over now stops being eligible if it returns from a crash. Once it is unfenced, this is checked again.
+        let is_unavailable = |node| {
+            image.brokers().get(node).is_some_and(|broker| !broker.is_active())
+                || image.is_dir_offline(registration, node)
+        };
         !self.logs.has_all_dirs()
-            && may_lead.copied().all(|node| node == self.node_id || is_fenced(node))
+            && may_lead.copied().all(|node| node == self.node_id || is_unavailable(node))
             && self.logs.dirs().iter().any(|dir| dir.id() == known)
             && !(self.settings_of)(image, &topic.name).unclean_elections
     }

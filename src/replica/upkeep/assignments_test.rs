@@ -210,21 +210,26 @@ async fn a_replica_without_records_leads_again_once_another_directory_is_back() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_without_records_is_not_lost_while_the_only_other_eligible_one_is_fenced() {
-    let disk = SimDisk::new();
-    disk.open(Path::new("/d1"), OpenMode::Create).unwrap();
-    disk.settle();
-    let mut broker = Broker::start(&disk);
-    broker
-        .publish(vec![RegisterBrokerRecord { broker_id: OTHER, fenced: true, ..Default::default() }.into()]);
-    broker.publish(Broker::topic("a", D0, ME));
-    let eligible = PartitionChangeRecord { eligible_leader_replicas: Some(vec![OTHER]), ..led_by("a", ME) };
-    broker.publish(vec![eligible.into()]);
-    assert_eq!(broker.heard().await, []);
-    broker.publish(vec![
-        BrokerRegistrationChangeRecord { broker_id: OTHER, fenced: -1, ..Default::default() }.into(),
-    ]);
-    assert_eq!(broker.heard().await, [('a', directory::LOST)]);
+async fn a_replica_without_records_is_not_lost_while_the_only_other_eligible_one_cannot_lead() {
+    let available = RegisterBrokerRecord { broker_id: OTHER, fenced: false, ..Default::default() };
+    for unavailable in [
+        RegisterBrokerRecord { fenced: true, ..available.clone() },
+        RegisterBrokerRecord { in_controlled_shutdown: true, ..available.clone() },
+        RegisterBrokerRecord { log_dirs: vec![D1], ..available.clone() },
+    ] {
+        let disk = SimDisk::new();
+        disk.open(Path::new("/d1"), OpenMode::Create).unwrap();
+        disk.settle();
+        let mut broker = Broker::start(&disk);
+        broker.publish(vec![unavailable.clone().into()]);
+        broker.publish(Broker::topic("a", D0, ME));
+        let eligible =
+            PartitionChangeRecord { eligible_leader_replicas: Some(vec![OTHER]), ..led_by("a", ME) };
+        broker.publish(vec![eligible.into()]);
+        assert_eq!(broker.heard().await, [], "{unavailable:?}");
+        broker.publish(vec![RegisterBrokerRecord { broker_epoch: 1, ..available.clone() }.into()]);
+        assert_eq!(broker.heard().await, [('a', directory::LOST)]);
+    }
 }
 
 #[tokio::test(start_paused = true)]
