@@ -184,7 +184,8 @@ impl ConnectionInfo {
             is_controller: false,
             principal: Arc::clone(principal.text()),
         };
-        let mut connection = ConnectionInfo::secured(Arc::new(listener), SocketAddr::new(address, 0), security);
+        let mut connection =
+            ConnectionInfo::secured(Arc::new(listener), SocketAddr::new(address, 0), security);
         connection.authenticated = OnceLock::from(principal);
         connection.session = None;
         connection.is_console_user = true;

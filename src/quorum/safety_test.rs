@@ -484,3 +484,18 @@ fn a_leader_that_is_often_starved_of_cpu_is_not_replaced() {
         assert_eq!([1, 2, 3].map(|id| cluster.epoch(id)), [epoch; 3]);
     });
 }
+
+#[test]
+fn a_replaced_leader_does_not_lead_while_its_leadership_channel_lags() {
+    simulate(260..262, async |rng| {
+        let cluster = Cluster::started(3, rng).await;
+        let old = cluster.leader().await;
+        cluster.machines[&old].running.as_ref().unwrap().0.tasks.pause_task(start::LEADERSHIP_TASK);
+        cluster.cut.lock().insert(old);
+        let new = cluster.leader_of(&cluster.followers(old)).await;
+        cluster.cut.lock().clear();
+        until("the old leader follows", || cluster.quorum(old).describe().leader == Some(new)).await;
+        assert!(cluster.quorum(old).leadership().borrow().is_me);
+        assert!(!cluster.quorum(old).leads_for_certain());
+    });
+}

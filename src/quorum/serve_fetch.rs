@@ -25,6 +25,7 @@ use crate::schema::api::{
 use crate::types::{CLUSTER_METADATA, ErrorCode, LeaderEpoch, NodeId, Offset, TopicId};
 
 use super::snapshot;
+use super::start::is_leader;
 use super::types::term_of;
 use super::{Heard, Quorum, ReplicaInfo, VoterPart};
 
@@ -156,7 +157,8 @@ impl Quorum {
         let seen = metrics.borrow_watched();
         let is_alone = seen.membership_config.membership().voter_ids().nth(1).is_none();
         let heard = seen.last_quorum_acked.as_ref().is_none_or(|at| at.elapsed() <= part.leader_lease);
-        if is_alone || heard { Ok(part) } else { Err(ErrorCode::NotLeaderOrFollower) }
+        // `leadership` lags behind the metrics, and a follower's metrics have no acknowledgement that could expire.
+        if is_leader(&seen) && (is_alone || heard) { Ok(part) } else { Err(ErrorCode::NotLeaderOrFollower) }
     }
 
     /// True if this node leads and a majority has heard it lately, so that nobody else can be elected yet. What is said

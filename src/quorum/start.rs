@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::{Config, Raft, ServerState, SnapshotPolicy};
+use openraft::{Config, Raft, RaftMetrics, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -140,7 +140,7 @@ impl Quorum {
             raft.trigger().elect(false).await.map_err(|e| stopped(&e))?;
         }
         let (fails, failure) = watch::channel(None);
-        let leadership = watch_raft(env, &raft, config.node_id, fails.clone());
+        let leadership = watch_raft(env, &raft, fails.clone());
         let part = VoterPart {
             raft,
             log,
@@ -377,23 +377,30 @@ fn end_with_the_node(env: &Env, raft: &Raft<TypeConfig, StateMachine>) {
     }));
 }
 
+/// True if the node whose metrics these are is the elected leader.
+pub(super) fn is_leader(metrics: &RaftMetrics<TypeConfig>) -> bool {
+    // Writing the very first entry looks like leading term 0, in which nobody is elected.
+    metrics.state == ServerState::Leader
+        && metrics.current_leader == Some(metrics.id)
+        && metrics.current_term > 0
+}
+
+/// Copies openraft's view of the leadership into a channel.
+pub(super) const LEADERSHIP_TASK: &str = "metadata-quorum-watch";
+
 /// Follows openraft's metrics.
 fn watch_raft(
     env: &Env,
     raft: &Raft<TypeConfig, StateMachine>,
-    me: NodeId,
     fails: watch::Sender<Option<String>>,
 ) -> watch::Receiver<Leadership> {
     let mut metrics = raft.metrics();
     let (leads, leadership) = watch::channel(Leadership::default());
-    env.tasks.spawn("metadata-quorum-watch", async move {
+    env.tasks.spawn(LEADERSHIP_TASK, async move {
         loop {
             let now = {
                 let seen = metrics.borrow_watched();
-                // Writing the very first entry looks like leading term 0, in which nobody is elected.
-                let is_me = seen.state == ServerState::Leader
-                    && seen.current_leader == Some(RaftId(me))
-                    && seen.current_term > 0;
+                let is_me = is_leader(&seen);
                 if let Err(e) = &seen.running_state {
                     fails.send_replace(Some(e.to_string()));
                 }
