@@ -338,7 +338,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
         let end = self.with_log(|log| log.index_within(start, end, REPLICATED_BYTES));
-        self.entries(start, end).await
+        let mut entries = self.entries(start, end).await?;
+        // The first entries can be purged during the read, and the others would not follow the request's previous entry.
+        if entries.first().is_some_and(|first| first.log_id.index() != start) {
+            entries.clear();
+        }
+        Ok(entries)
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

@@ -45,6 +45,8 @@ use super::types::{
 
 /// The version of all messages.
 const VERSION: i16 = 0;
+/// The connection that carries entries. Heartbeats and snapshots have their own.
+const REPLICATION_LANE: &str = "raft";
 /// Bytes of a snapshot in one message.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
 /// What has to be on a disk before it is answered, entries or a vote, is given so long at least.
@@ -212,7 +214,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: RaftId, node: &Voter) -> Peer {
-        self.peer(target, node, "raft")
+        self.peer(target, node, REPLICATION_LANE)
     }
 
     async fn new_heartbeat_client(&mut self, target: RaftId, node: &Voter) -> Peer {
@@ -330,6 +332,15 @@ impl Peer {
         Ok(())
     }
 
+    /// True if a replication stream has no entries to send because its next entry is purged. That happens when a snapshot replaces the
+    /// stream's task, and openraft's stream takes a new task only once it has caught up or failed. Without an error it would send empty
+    /// requests, and the follower would receive no records until the next election.
+    fn is_stuck_on_purged_entries(&self, rpc: &AppendRequest) -> bool {
+        self.lane == REPLICATION_LANE
+            && rpc.entries.is_empty()
+            && rpc.prev_log_id < self.links.log.with_log(|log| log.purged())
+    }
+
     /// Logs once that the follower no longer has entries that it has acknowledged. openraft replicates them again.
     fn report_lost_entries(&self, follower: (NodeId, Uuid)) {
         let Some((_, Some(last))) = self.links.acknowledged.lock().remove(&follower) else { return };
@@ -438,6 +449,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: AppendRequest,
         _option: RPCOption,
     ) -> Result<AppendResponse, RPCError<TypeConfig>> {
+        if self.is_stuck_on_purged_entries(&rpc) {
+            return Err(RPCError::Network(NetworkError::from_string("the entries to replicate are purged")));
+        }
         // They were read from the log, and there each has one.
         let records = batches_of(&rpc.entries).ok_or_else(|| unreachable("an entry without its batch"))?;
         let request = RaftAppendEntriesRequest {

@@ -499,3 +499,29 @@ fn a_replaced_leader_does_not_lead_while_its_leadership_channel_lags() {
         assert!(!cluster.quorum(old).leads_for_certain());
     });
 }
+
+#[test]
+fn replication_continues_after_a_snapshot_overtakes_a_stream_that_backs_off() {
+    // The delays cover one heartbeat interval: a heartbeat must find the shorter log within the stream's backoff.
+    for delay_ms in (0..250).step_by(25) {
+        simulate(262..264, async |rng| {
+            let mut cluster = Cluster::started(3, rng).await;
+            let leader = cluster.leader().await;
+            cluster.wait_until_named().await;
+            let follower = cluster.followers(leader)[0];
+            cluster.assert_same().await;
+            let copy = cluster.backup(follower);
+            cluster.propose(leader, 3).await;
+            cluster.assert_same().await;
+            sleep(Duration::from_millis(delay_ms)).await;
+            cluster.stop(follower).await;
+            cluster.machines.insert(follower, copy);
+            cluster.propose(leader, 3).await;
+            cluster.quorum(leader).snapshot().await.unwrap();
+            cluster.start(follower).await;
+            sleep(Duration::from_secs(1)).await;
+            let last = cluster.propose(leader, 1).await;
+            cluster.wait_for(&[follower], last).await;
+        });
+    }
+}

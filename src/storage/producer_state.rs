@@ -543,7 +543,9 @@ impl ProducerState {
     pub(super) fn prepend_batch(&mut self, id: ProducerId, epoch: ProducerEpoch, batch: BatchMetadata) {
         let Some(entry) = self.producers.get_mut(&id).filter(|entry| entry.epoch == epoch) else { return };
         let next_sequence = batch.last_sequence.checked_add(1).unwrap_or(0);
-        let follows = |it: &BatchMetadata| it.first_sequence() == next_sequence && it.first_offset() > batch.last_offset;
+        let follows = |it: &BatchMetadata| {
+            it.first_sequence() == next_sequence && it.first_offset() > batch.last_offset
+        };
         if usize::from(entry.batch_count) < BATCHES_RETAINED && entry.batches().first().is_some_and(follows) {
             entry.batches.rotate_right(1);
             entry.batches[0] = batch;

@@ -49,6 +49,9 @@ pub(crate) struct Args {
     /// Shows what the node logs, on stderr, from this level on
     #[arg(long, value_name = "LEVEL", num_args = 0..=1, default_missing_value = "info")]
     log: Option<tracing::Level>,
+    /// With --log, the level for the Raft library
+    #[arg(long, default_value = "error")]
+    raft_log: tracing::Level,
     /// Goes on after a failure
     #[arg(long)]
     keep_going: bool,
@@ -89,7 +92,7 @@ fn difference(first: &Outcome, once: impl Fn() -> Outcome + Sync) -> Option<Stri
 /// -> whether every run went well
 pub(crate) fn run(args: &Args) -> bool {
     if let Some(level) = args.log {
-        let filter = tracing_subscriber::EnvFilter::new(format!("{level},openraft=error"));
+        let filter = tracing_subscriber::EnvFilter::new(format!("{level},openraft={}", args.raft_log));
         tracing_subscriber::fmt().with_writer(std::io::stderr).without_time().with_env_filter(filter).init();
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -73,7 +73,8 @@ impl Log {
         let active_bytes = self.segments.active().map_or(0, |active| u64::from(active.size));
         let hold = holds::hold(&segments, active_bytes, bounds, &self.config.compaction, now);
         segments.retain(|segment| Some(segment.base) < bounds.cleaned_to);
-        Ok(hold.map(|hold| (hold, TombstoneScan { dir: self.dir.clone(), path: self.path.clone(), segments })))
+        Ok(hold
+            .map(|hold| (hold, TombstoneScan { dir: self.dir.clone(), path: self.path.clone(), segments })))
     }
 
     fn dirty_of(&self, closed: &[SegmentInfo], high_watermark: Offset, now: Ms) -> Option<Dirty> {

@@ -122,7 +122,11 @@ impl Log {
     }
 
     /// Why retention keeps the first segment.
-    pub(crate) fn retention_holds(&mut self, high_watermark: Offset, now: Ms) -> Result<Vec<Hold>, StorageError> {
+    pub(crate) fn retention_holds(
+        &mut self,
+        high_watermark: Offset,
+        now: Ms,
+    ) -> Result<Vec<Hold>, StorageError> {
         self.ready()?;
         let first = self.segments.get_mut(0).map_or(Ok(None), |first| first.first_timestamp(files!(self)));
         let oldest = self.after_read(first)?.unwrap_or(-1);
