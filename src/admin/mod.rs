@@ -29,6 +29,7 @@ pub(crate) mod record;
 mod routing;
 pub(crate) mod segment_scan;
 mod settings;
+pub(crate) mod text;
 pub(crate) mod throttles;
 pub(crate) mod topics;
 pub(crate) mod transactions;

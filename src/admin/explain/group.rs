@@ -7,11 +7,11 @@ mod rebalances;
 
 use std::collections::BTreeSet;
 
-use super::text::last_argument;
 use super::{Explanation, Finding, Severity};
 use crate::admin::group_control::{self, GroupActivity};
 use crate::admin::groups::{self, Group};
 use crate::admin::items::has_code;
+use crate::admin::text::last_argument;
 use crate::admin::{AdminClient, AdminError};
 use crate::telemetry::text::counted;
 use crate::types::{ErrorCode, Ms};

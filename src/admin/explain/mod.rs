@@ -4,7 +4,6 @@ mod access;
 pub(crate) mod group;
 mod partition;
 mod probe;
-pub(crate) mod text;
 mod topic;
 
 pub(crate) use access::{AccessQuestion, explain_access};

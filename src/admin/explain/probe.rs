@@ -6,10 +6,10 @@ use std::time::Duration;
 use kafka_protocol::protocol::Request;
 use tokio::time::timeout;
 
-use super::text::{bytes, duration};
 use crate::admin::configs::ConfigKind;
 use crate::admin::items::only;
 use crate::admin::leaders::missing_topic;
+use crate::admin::text::{bytes, duration};
 use crate::admin::{AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::DescribeConfigsRequest;
 use crate::schema::api::describe_configs_request::DescribeConfigsResource;

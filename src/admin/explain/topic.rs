@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 
 use super::probe::{self, ProbeError, QUICK, SLOW, Settings, replica_failure};
-use super::text::{bytes, last_argument, option};
 use super::{Explanation, Finding, Severity};
 use crate::admin::configs::ConfigKind;
 use crate::admin::partition_states::replica_sizes;
+use crate::admin::text::{bytes, last_argument, option};
 use crate::admin::{AdminClient, AdminError, Target, cluster};
 use crate::schema::messages::describe_partition_activity::{
     Hold, HoldReason, PARTITIONS_MAX, ReplicaActivity,

@@ -2,8 +2,8 @@
 
 use super::AccessQuestion;
 use crate::admin::acls::{OPERATIONS, PATTERN_TYPES, PERMISSIONS};
-use crate::admin::explain::text::option;
 use crate::admin::explain::{Finding, Severity};
+use crate::admin::text::option;
 use crate::schema::messages::explain_access::{Basis, ExplainAccessResponse, RelatedAcl, Relation};
 use crate::security::acl::{Operation, PatternType, Permission, ResourceType};
 

@@ -2,10 +2,10 @@
 
 use super::partitions::GroupOffsets;
 use super::{Facts, STALL_MS, finding};
-use crate::admin::explain::text::duration;
 use crate::admin::explain::{Finding, Severity};
 use crate::admin::group_control::{AwaitedStep, GroupActivity, GroupControl};
 use crate::admin::groups::GroupType;
+use crate::admin::text::duration;
 use crate::telemetry::text::counted;
 use crate::types::Ms;
 

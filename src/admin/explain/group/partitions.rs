@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Facts, finding};
-use crate::admin::explain::text::last_argument;
 use crate::admin::explain::{Finding, Severity};
 use crate::admin::group_control::Member;
 use crate::admin::items::Partition;
+use crate::admin::text::last_argument;
 use crate::admin::topics::{self, EARLIEST, LATEST};
 use crate::admin::{AdminClient, AdminError, group_offsets};
 use crate::types::ErrorCode;

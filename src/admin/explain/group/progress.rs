@@ -7,10 +7,10 @@ use tokio::time::{Instant, sleep};
 
 use super::partitions::{GroupOffsets, PartitionOffsets};
 use super::{Facts, STALL_MS, finding};
-use crate::admin::explain::text::{duration, last_argument};
 use crate::admin::explain::{Finding, Severity};
 use crate::admin::groups::GroupType;
 use crate::admin::items::Partition;
+use crate::admin::text::{duration, last_argument};
 use crate::admin::{AdminClient, AdminError, group_control, group_offsets, topics, transactions};
 use crate::types::Ms;
 

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Facts, finding};
-use crate::admin::explain::text::duration;
 use crate::admin::explain::{Finding, Severity};
 use crate::admin::group_control::{Rebalance, RebalanceCause};
 use crate::admin::groups::GroupType;
+use crate::admin::text::duration;
 use crate::types::Ms;
 
 /// Of older rebalances only the last is reported.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::admin::explain::probe::{ProbeError, Settings, replica_failure};
-use crate::admin::explain::text::{bytes, duration, last_argument, option};
 use crate::admin::explain::{Finding, Severity};
+use crate::admin::text::{bytes, duration, last_argument, option};
 use crate::schema::messages::describe_partition_activity::{FollowerActivity, ReplicaActivity};
 use crate::telemetry::text::id_list;
 use crate::types::{ErrorCode, Ms, NodeId, PartitionIndex};

@@ -2,9 +2,9 @@
 
 use super::replicas::PartitionFacts;
 use crate::admin::explain::probe::{self, SLOW};
-use crate::admin::explain::text::{duration, last_argument, option};
 use crate::admin::explain::{Finding, Severity};
 use crate::admin::items::{Partition, has_code, only};
+use crate::admin::text::{duration, last_argument, option};
 use crate::admin::transactions::{self, Transaction};
 use crate::admin::{AdminClient, AdminError, KafkaError, topics};
 use crate::schema::api::describe_producers_response::ProducerState;

@@ -2,7 +2,7 @@
 
 use super::HeldPartition;
 use crate::admin::explain::Severity::{self, Info, Problem, Warning};
-use crate::admin::explain::text::{bytes, duration, last_argument, option};
+use crate::admin::text::{bytes, duration, last_argument, option};
 use crate::schema::messages::describe_partition_activity::{HoldReason, UNKNOWN_AGE};
 use crate::telemetry::text::counted;
 use crate::types::Ms;

@@ -6,11 +6,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{ResetArgs, confirm_offsets, print_offsets, reset, selected_targets};
-use crate::admin::explain::text::{duration, last_argument};
 use crate::admin::group_control::{self, GroupControl, GroupOperation, REVOKE_TIMEOUT};
 use crate::admin::group_offsets::{self, ResetTo};
 use crate::admin::groups::{self, Group};
 use crate::admin::items::{Partition, PartitionResults, has_code};
+use crate::admin::text::{duration, last_argument};
 use crate::admin::{AdminClient, AdminError, topics};
 use crate::cli::commands::Context;
 use crate::cli::commands::interrupt::interrupted;

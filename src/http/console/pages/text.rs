@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write as _};
 
-use crate::admin::explain::text as units;
+use crate::admin::text as units;
 use crate::telemetry::text::is_unsafe;
 use crate::types::{Ms, civil};
 

@@ -1,4 +1,4 @@
-//! Numbers and commands as the findings show them.
+//! Durations, sizes and shell commands as the CLI and the console show them.
 
 use std::fmt::Write as _;
 
