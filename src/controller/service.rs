@@ -7,11 +7,13 @@
 //!
 //! Invariant: after a commit the published image is the working copy.
 
+mod handle;
+mod periodic;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -22,16 +24,17 @@ use crate::quorum::{Leadership, PROPOSAL_BYTES_MAX, ProposeError, Quorum};
 use crate::schema::metadata::MetadataRecord;
 use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, Ms, NodeId, Rng};
 
+pub use self::handle::{ControllerError, ControllerHandle};
+use self::periodic::Round;
 use super::command::{ApiError, Command, Reply};
-use super::decide::access::{AccessFacts, tokens};
-use super::decide::{self, BYTES_PER_COMMAND_MAX, Facts, Rules, deletion, elr};
+use super::decide::access::AccessFacts;
+use super::decide::{self, BYTES_PER_COMMAND_MAX, Facts, Rules, elr};
 use super::events::{self, ControllerStats};
 use super::gone;
 use super::liveness::{LEASE_ALONE_MS, Liveness};
 use super::outage::Outage;
 use super::stalls::Stalls;
 use super::taken::Taken;
-use super::waits;
 use super::{AccessCommand, DeletedTopicCommand};
 
 /// Commands that may wait; more are refused at once.
@@ -53,39 +56,8 @@ const FIRST_ROUND_TRIPS: u32 = 4;
 const TICKS_PER_SESSION: u32 = 8;
 /// Brokers that a new controller asks at once whether they are there; the sessions of others end by themselves.
 const PROBES_MAX: usize = 256;
-/// How often the grace periods are checked while any deleted topic is kept.
-const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// After a barrier that failed for reasons that pass.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
-
-/// Why a command was not done.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum ControllerError {
-    /// Another node is the active controller, as far as this one knows, or none is. For NOT_CONTROLLER. The command may
-    /// have been done all the same if it was being written when leadership was lost.
-    #[error("no active controller was found")]
-    NotController(Option<NodeId>),
-    /// No answer came in time. It may still be done.
-    #[error("the request to the controller timed out")]
-    TimedOut,
-    /// Too many commands wait.
-    #[error("the controller's event queue is full")]
-    Busy,
-    /// The command was refused.
-    #[error(transparent)]
-    Refused(#[from] ApiError),
-}
-
-impl ControllerError {
-    /// The error as the protocol answers it.
-    pub fn to_api_error(&self) -> ApiError {
-        match self {
-            ControllerError::NotController(_) => ErrorCode::NotController.into(),
-            ControllerError::TimedOut | ControllerError::Busy => ErrorCode::RequestTimedOut.into(),
-            ControllerError::Refused(error) => error.clone(),
-        }
-    }
-}
 
 type Answer = oneshot::Sender<Result<Reply, ControllerError>>;
 
@@ -107,85 +79,6 @@ enum Queued {
     Access(AccessCommand),
     /// Like [`Queued::Access`].
     DeletedTopic(DeletedTopicCommand),
-}
-
-/// The way to the controller of this node. Clones share it.
-#[derive(Clone)]
-pub struct ControllerHandle {
-    queue: mpsc::Sender<Waiting>,
-    rests: Arc<AtomicBool>,
-    /// Every broker that is heard as usual is heard within it.
-    all_heard: Duration,
-    /// See [`ControllerHandle::old_leases_ended`]; `None` until this controller has been active.
-    old_leases_end: watch::Receiver<Option<Instant>>,
-    pub(super) stats: Arc<ControllerStats>,
-}
-
-impl ControllerHandle {
-    /// Waits until the controller has ended. While the node lives that is a bug: without it the cluster would have a leader
-    /// of its quorum that decides nothing.
-    pub async fn ended(&self) {
-        self.queue.closed().await;
-    }
-
-    /// For a controller that is about to stop, and is the only voter: from now on it decides nothing any more, and the brokers that it
-    /// hears may lead for [`LEASE_ALONE_MS`] without it. Returns once all have been heard that are heard as usual.
-    pub async fn rest(&self) {
-        self.rests.store(true, Ordering::Release);
-        tokio::time::sleep(self.all_heard).await;
-    }
-
-    /// Waits until no broker has a lease any more that this node's last process may have given it for the time without a controller.
-    /// Nobody else may be elected before: another controller knows nothing of those leases, and would let others lead too early.
-    pub async fn old_leases_ended(&self) {
-        let mut known = self.old_leases_end.clone();
-        // Where the controller has ended the node is going down.
-        let end = known.wait_for(Option::is_some).await.ok().and_then(|end| *end);
-        if let Some(end) = end {
-            tokio::time::sleep_until(end).await;
-        }
-    }
-
-    /// Has a command done. Returns when it is committed and applied here, so the image already shows it.
-    ///
-    /// # Errors
-    ///
-    /// See [`ControllerError`]. After `deadline` the command may still be done, but nobody hears of it.
-    pub async fn submit(&self, command: Command, deadline: Instant) -> Result<Reply, ControllerError> {
-        self.enqueue(Queued::Cluster(command), deadline).await
-    }
-
-    /// [`ControllerHandle::submit`] for ACLs, quotas, SCRAM credentials and tokens.
-    pub(crate) async fn submit_access(
-        &self,
-        command: AccessCommand,
-        deadline: Instant,
-    ) -> Result<(), ControllerError> {
-        self.enqueue(Queued::Access(command), deadline).await.map(|_done| ())
-    }
-
-    /// [`ControllerHandle::submit`] for a restore or a purge.
-    pub(crate) async fn submit_for_deleted_topic(
-        &self,
-        command: DeletedTopicCommand,
-        deadline: Instant,
-    ) -> Result<(), ControllerError> {
-        self.enqueue(Queued::DeletedTopic(command), deadline).await.map(|_done| ())
-    }
-
-    async fn enqueue(&self, command: Queued, deadline: Instant) -> Result<Reply, ControllerError> {
-        let (answer, answered) = oneshot::channel();
-        match self.queue.try_send(Waiting::new(command, answer)) {
-            Ok(()) => {}
-            Err(mpsc::error::TrySendError::Full(_)) => return Err(ControllerError::Busy),
-            Err(mpsc::error::TrySendError::Closed(_)) => return Err(ControllerError::NotController(None)),
-        }
-        match tokio::time::timeout_at(deadline, answered).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(_the_controller_ended)) => Err(ControllerError::NotController(None)),
-            Err(_elapsed) => Err(ControllerError::TimedOut),
-        }
-    }
 }
 
 /// What the controller goes by.
@@ -299,21 +192,6 @@ impl Active {
         self.image = after;
         pending.extend(records);
         Ok(())
-    }
-}
-
-/// Something that the controller does by itself from time to time.
-struct Round {
-    what: Command,
-    every: Duration,
-    /// `None` if never.
-    next: Option<Instant>,
-}
-
-impl Round {
-    fn new(what: Command, every: Option<Duration>) -> Round {
-        let next = every.map(|every| Instant::now() + every);
-        Round { what, every: every.unwrap_or_default(), next }
     }
 }
 
@@ -600,69 +478,6 @@ impl Controller {
             batch.push(Waiting::new(command, oneshot::channel().0));
         }
         batch.is_empty() || self.serve(active, batch).await
-    }
-
-    /// Does what is due. False as [`Controller::serve`].
-    async fn hold_rounds(&mut self, active: &mut Active) -> bool {
-        let now = Instant::now();
-        for at in 0..active.rounds.len() {
-            let round = &active.rounds[at];
-            if round.next.is_none_or(|next| next > now) {
-                continue;
-            }
-            let (answer, mut answered) = oneshot::channel();
-            let waiting = Waiting::new(Queued::Cluster(round.what.clone()), answer);
-            if !self.serve(active, vec![waiting]).await {
-                return false;
-            }
-            // The rest follows at once, after what others have asked for meanwhile.
-            let more = matches!(answered.try_recv(), Ok(Ok(Reply::Elections { more: true })));
-            let round = &mut active.rounds[at];
-            round.next = Some(if more { now } else { now + round.every });
-            // What no election has helped, every few minutes.
-            if !more && matches!(round.what, Command::ElectUncleanLeaders) {
-                if let Some(said) = waits::leaderless(&active.image) {
-                    tracing::warn!("{said}");
-                }
-                if let Some(said) = waits::reassigned(&active.image) {
-                    tracing::info!("{said}");
-                }
-            }
-        }
-        true
-    }
-
-    /// Removes a batch of expired delegation tokens if a sweep is due. False as [`Controller::serve`].
-    async fn sweep_tokens(&mut self, active: &mut Active) -> bool {
-        if active.next_token_sweep.is_none_or(|next| next > Instant::now()) {
-            return true;
-        }
-        let (command, mut removed) = AccessCommand::new(|facts| tokens::remove_expired(facts));
-        let (answer, mut committed) = oneshot::channel();
-        if !self.serve(active, vec![Waiting::new(Queued::Access(command), answer)]).await {
-            return false;
-        }
-        match (committed.try_recv(), removed.try_recv()) {
-            // The sweep stays due, so the next batch follows the commands that have arrived meanwhile.
-            (Ok(Ok(_)), Ok(count @ 1..)) => tracing::info!("Removed {count} expired delegation tokens"),
-            _ => active.next_token_sweep = self.next_token_sweep(),
-        }
-        true
-    }
-
-    /// Purges a batch of the deleted topics whose grace period has ended, if a check is due. False as [`Controller::serve`].
-    async fn expire_deleted_topics(&mut self, active: &mut Active) -> bool {
-        if !active.image.has_deleted_topics() || active.next_expiry_check > Instant::now() {
-            return true;
-        }
-        active.next_expiry_check = Instant::now() + EXPIRY_CHECK_INTERVAL;
-        let now = self.env.clock.now();
-        if active.image.deleted_topics().all(|topic| topic.expires_at > now) {
-            return true;
-        }
-        let (command, _expired) =
-            DeletedTopicCommand::new(|facts, now| Ok((deletion::expire(facts, now), ())));
-        self.serve(active, vec![Waiting::new(Queued::DeletedTopic(command), oneshot::channel().0)]).await
     }
 
     /// Decides commands and has what comes of it committed, in as few entries as their size allows. False if a proposal

@@ -1,0 +1,95 @@
+//! The active controller's periodic work: leader elections, expired delegation tokens and deleted topics.
+
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::{Active, Controller, Queued, Waiting};
+use crate::controller::command::{Command, Reply};
+use crate::controller::decide::access::tokens;
+use crate::controller::decide::deletion;
+use crate::controller::{AccessCommand, DeletedTopicCommand, waits};
+
+/// How often the grace periods are checked while any deleted topic is kept.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Something that the controller does by itself from time to time.
+pub(super) struct Round {
+    what: Command,
+    every: Duration,
+    /// `None` if never.
+    pub(super) next: Option<Instant>,
+}
+
+impl Round {
+    pub(super) fn new(what: Command, every: Option<Duration>) -> Round {
+        let next = every.map(|every| Instant::now() + every);
+        Round { what, every: every.unwrap_or_default(), next }
+    }
+}
+
+impl Controller {
+    /// Does what is due. False as [`Controller::serve`].
+    pub(super) async fn hold_rounds(&mut self, active: &mut Active) -> bool {
+        let now = Instant::now();
+        for at in 0..active.rounds.len() {
+            let round = &active.rounds[at];
+            if round.next.is_none_or(|next| next > now) {
+                continue;
+            }
+            let (answer, mut answered) = oneshot::channel();
+            let waiting = Waiting::new(Queued::Cluster(round.what.clone()), answer);
+            if !self.serve(active, vec![waiting]).await {
+                return false;
+            }
+            // The rest follows at once, after what others have asked for meanwhile.
+            let more = matches!(answered.try_recv(), Ok(Ok(Reply::Elections { more: true })));
+            let round = &mut active.rounds[at];
+            round.next = Some(if more { now } else { now + round.every });
+            // What no election has helped, every few minutes.
+            if !more && matches!(round.what, Command::ElectUncleanLeaders) {
+                if let Some(said) = waits::leaderless(&active.image) {
+                    tracing::warn!("{said}");
+                }
+                if let Some(said) = waits::reassigned(&active.image) {
+                    tracing::info!("{said}");
+                }
+            }
+        }
+        true
+    }
+
+    /// Removes a batch of expired delegation tokens if a sweep is due. False as [`Controller::serve`].
+    pub(super) async fn sweep_tokens(&mut self, active: &mut Active) -> bool {
+        if active.next_token_sweep.is_none_or(|next| next > Instant::now()) {
+            return true;
+        }
+        let (command, mut removed) = AccessCommand::new(|facts| tokens::remove_expired(facts));
+        let (answer, mut committed) = oneshot::channel();
+        if !self.serve(active, vec![Waiting::new(Queued::Access(command), answer)]).await {
+            return false;
+        }
+        match (committed.try_recv(), removed.try_recv()) {
+            // The sweep stays due, so the next batch follows the commands that have arrived meanwhile.
+            (Ok(Ok(_)), Ok(count @ 1..)) => tracing::info!("Removed {count} expired delegation tokens"),
+            _ => active.next_token_sweep = self.next_token_sweep(),
+        }
+        true
+    }
+
+    /// Purges a batch of the deleted topics whose grace period has ended, if a check is due. False as [`Controller::serve`].
+    pub(super) async fn expire_deleted_topics(&mut self, active: &mut Active) -> bool {
+        if !active.image.has_deleted_topics() || active.next_expiry_check > Instant::now() {
+            return true;
+        }
+        active.next_expiry_check = Instant::now() + EXPIRY_CHECK_INTERVAL;
+        let now = self.env.clock.now();
+        if active.image.deleted_topics().all(|topic| topic.expires_at > now) {
+            return true;
+        }
+        let (command, _expired) =
+            DeletedTopicCommand::new(|facts, now| Ok((deletion::expire(facts, now), ())));
+        self.serve(active, vec![Waiting::new(Queued::DeletedTopic(command), oneshot::channel().0)]).await
+    }
+}
