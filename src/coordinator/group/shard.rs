@@ -598,12 +598,12 @@ fn handle_consumer_heartbeat(
     out: &mut Out,
 ) -> Result<Beaten, Refusal> {
     if beat.epoch < JOIN_EPOCH {
-        let (beaten, after) = soft.turn(hard, cx, out).leave(hard, beat)?;
+        let (beaten, after) = soft.turn(hard, cx, out).leave(beat)?;
         soft.settle(cx, out, after);
         return Ok(beaten);
     }
     let mut classic = soft.live(hard, &beat.group);
-    let beaten = soft.turn(hard, cx, out).heartbeat(hard, &mut classic, beat);
+    let beaten = soft.turn(hard, cx, out).heartbeat(&mut classic, beat);
     if let Some(classic) = classic {
         soft.put(classic);
     }

@@ -26,12 +26,11 @@ impl Turn<'_, '_> {
     /// A member joins or stays. `classic` is the live group if it is a classic one, and is taken if it is no more.
     pub(in super::super) fn heartbeat(
         &mut self,
-        hard: &Hard,
         classic: &mut Option<ClassicGroup>,
         beat: &ConsumerHeartbeat,
     ) -> Result<Beaten, Refusal> {
         check(self, beat)?;
-        let (group, records) = find(self, hard, classic.as_ref(), beat)?;
+        let (group, records) = find(self, classic.as_ref(), beat)?;
         let id = match &*beat.member {
             "" => MemberId::from(uuid_to_base64(self.cx.rng.kafka_uuid())),
             _ => group.entry(&beat.member).map_or_else(|| beat.member.clone(), |(id, _)| id.clone()),
@@ -63,13 +62,9 @@ impl Turn<'_, '_> {
     }
 
     /// A member leaves, for good or, if it is static, for a while.
-    pub(in super::super) fn leave(
-        &mut self,
-        hard: &Hard,
-        beat: &ConsumerHeartbeat,
-    ) -> Result<(Beaten, After), Refusal> {
+    pub(in super::super) fn leave(&mut self, beat: &ConsumerHeartbeat) -> Result<(Beaten, After), Refusal> {
         check(self, beat)?;
-        let group = hard.consumer(&beat.group).ok_or_else(|| not_found(beat, hard))?;
+        let group = self.hard.consumer(&beat.group).ok_or_else(|| not_found(beat, self.hard))?;
         let (id, member) = match &beat.instance_id {
             None => group.entry(&beat.member).ok_or_else(|| members::unknown(&beat.group, &beat.member))?,
             Some(instance_id) => {
@@ -193,12 +188,11 @@ fn not_found(beat: &ConsumerHeartbeat, hard: &Hard) -> Refusal {
 /// The group that a heartbeat is for, and the records that make it one. A classic group that is empty gives way to who
 /// joins; one of consumers becomes a consumer group with their members, if that is allowed (KIP-848's online upgrade).
 fn find<'h>(
-    turn: &Turn<'_, '_>,
-    hard: &'h Hard,
+    turn: &Turn<'h, '_>,
     classic: Option<&ClassicGroup>,
     beat: &ConsumerHeartbeat,
 ) -> Result<(Cow<'h, ConsumerGroup>, Vec<GroupRecord>), Refusal> {
-    let joins = beat.epoch == JOIN_EPOCH;
+    let (hard, joins) = (turn.hard, beat.epoch == JOIN_EPOCH);
     match hard.groups.get(&beat.group) {
         Some(Group::Consumer(group)) => Ok((Cow::Borrowed(group), Vec::new())),
         None if joins => Ok((Cow::Owned(ConsumerGroup::default()), Vec::new())),
