@@ -74,7 +74,7 @@ def dump(cluster, topic):
     """Every field of every record, by partition."""
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "dump", "enable.auto.commit": False, "enable.partition.eof": True,
                          "fetch.wait.max.ms": 20})
-    found = {index: [] for index in consumer.list_topics(topic, 30).topics[topic].partitions}
+    found = {index: [] for index in until(f"{topic} is listed", lambda: consumer.list_topics(topic, 30).topics[topic].partitions)}
     consumer.assign([TopicPartition(topic, index, -2) for index in found])
     unfinished = set(found)
 
