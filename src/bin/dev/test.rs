@@ -169,14 +169,15 @@ fn simulate_and_fuzz(fuzzers: Option<Result<PathBuf, String>>) -> (Tally, Tally)
     (simulated, fuzzed)
 }
 
-/// Runs the instruction counts, the linters and both installs.
+/// Runs the instruction counts, both installs and the linters.
 fn run_checks() -> Tally {
     #[cfg(target_os = "linux")]
     let counts = crate::bench::check_parts();
     #[cfg(not(target_os = "linux"))]
     let counts = Outcome::Skipped("the baseline is for Linux".to_owned());
     let mut tally = Tally::default();
-    let all = [("instruction counts", counts)].into_iter().chain(lint::check()).chain(check_install::check());
+    // The linters come last, because they can use a second core when nothing else is left, and the installs cannot.
+    let all = [("instruction counts", counts)].into_iter().chain(check_install::check()).chain(lint::check());
     for (name, outcome) in all {
         outcome.report(name);
         tally.record(name, outcome);
