@@ -254,7 +254,10 @@ def test_a_follower_that_does_not_fetch(cluster, cli, name):
     write(cluster.node(1), name, [0], producer=producer)
     cluster.node(2).pause()
     try:
-        write(cluster.node(1), name, [0] * 5, producer=producer)
+        # Not `write`: librdkafka may send its Metadata request to the paused node.
+        for _ in range(5):
+            producer.produce(name, b"x", partition=0)
+        assert producer.flush(60) == 0
         until("the ISR shrinks", lambda: cluster.in_sync(name, 1, nodes=[cluster.node(1)]))
         impatient = Explain(*cli.connection, "--api-timeout-ms", 1000)
         impatient.expect(("partition", f"{name}-0"), UNDER_REPLICATED=r"lacks the replicas \[2\]",
