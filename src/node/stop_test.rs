@@ -10,8 +10,9 @@ use tokio::runtime::Builder;
 use tokio::time::{Instant, sleep};
 
 use super::test_node::{name, on_a_node, produce, records};
+use crate::controller::command::{BrokerHeartbeat, Command, LogDirsState};
 use crate::schema::api::create_topics_request::CreatableTopic;
-use crate::schema::api::{ApiVersionsRequest, CreateTopicsRequest};
+use crate::schema::api::{ApiVersionsRequest, CreateTopicsRequest, MetadataRequest};
 use crate::sim::client::Client;
 use crate::sim::cluster_options::ClusterOptions;
 use crate::sim::net::{SimNet, WINDOW_BYTES};
@@ -174,6 +175,39 @@ fn the_last_of_nodes_that_stop_together_does_not_wait_for_a_majority() {
             stopped.unwrap();
         }
         assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+    });
+}
+
+#[test]
+fn metadata_lists_the_responding_broker_while_all_are_fenced() {
+    on_a_node(|machine, mut client| async move {
+        let node = machine.node().unwrap();
+        let id = node.broker.config.node_id;
+        let shutdown = BrokerHeartbeat {
+            id,
+            epoch: node.image().brokers().get(id).unwrap().epoch,
+            current_offset: node.image().offset(),
+            want_fence: false,
+            want_shut_down: true,
+            dirs: LogDirsState::default(),
+        };
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while node.image().brokers().unfenced().count() > 0 {
+            assert!(Instant::now() < deadline, "the broker is not fenced");
+            node.broker
+                .controller
+                .submit(Command::BrokerHeartbeat(shutdown.clone()), deadline)
+                .await
+                .unwrap();
+            sleep(Duration::from_millis(100)).await;
+        }
+        // This outlasts the 3 s for which a broker that has died stays listed.
+        for _ in 0..5 {
+            let response = client.call(12, &MetadataRequest::default().with_topics(None)).await.unwrap();
+            assert_eq!(response.brokers.iter().map(|broker| broker.node_id.0).collect::<Vec<_>>(), [id]);
+            assert_eq!((response.controller_id.0, response.topics[0].partitions[0].leader_id.0), (-1, -1));
+            sleep(Duration::from_secs(1)).await;
+        }
     });
 }
 

@@ -14,6 +14,7 @@ use crate::api::internal_topics::is_internal;
 use crate::api::{Api, On, RequestContext};
 use crate::controller::decide::topics::invalid_name;
 use crate::metadata::MetadataImage;
+use crate::metadata::brokers::Broker;
 use crate::metadata::topics::{NO_LEADER, Partition, Topic};
 use crate::schema::api::metadata_request::MetadataRequestTopic;
 use crate::schema::api::metadata_response::{
@@ -292,22 +293,26 @@ fn is_offline(image: &MetadataImage, listener: &str, partition: &Partition, repl
 
 /// The brokers that can be reached through the listener that the client came in by, and those that could a moment ago: see
 /// [`JustFenced`](super::JustFenced).
+///
+/// If all are fenced, this broker lists itself. librdkafka forgets every broker that a response omits, and with none left it may never
+/// return to its bootstrap servers.
 fn brokers(cx: &RequestContext, image: &MetadataImage) -> Vec<MetadataResponseBroker> {
     let just_fenced = cx.broker.just_fenced.named();
     let named = image.brokers().iter().filter(|broker| !broker.fenced || just_fenced.contains(&broker.id));
-    let reachable = named.filter_map(|broker| {
+    let entry = |broker: &Arc<Broker>| {
         let endpoint = broker.endpoint(&cx.connection.listener.name)?;
-        Some((broker, endpoint))
-    });
-    reachable
-        .map(|(broker, endpoint)| {
-            MetadataResponseBroker::default()
-                .with_node_id(BrokerId(broker.id))
-                .with_host(text(&endpoint.host))
-                .with_port(i32::from(endpoint.port))
-                .with_rack(broker.rack.as_deref().map(text))
-        })
-        .collect()
+        let entry = MetadataResponseBroker::default()
+            .with_node_id(BrokerId(broker.id))
+            .with_host(text(&endpoint.host))
+            .with_port(i32::from(endpoint.port))
+            .with_rack(broker.rack.as_deref().map(text));
+        Some(entry)
+    };
+    let mut listed: Vec<_> = named.filter_map(entry).collect();
+    if listed.is_empty() {
+        listed.extend(image.brokers().get(cx.broker.config.node_id).and_then(entry));
+    }
+    listed
 }
 
 #[cfg(test)]
