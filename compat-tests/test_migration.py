@@ -1,6 +1,6 @@
 """A three-node Kafka cluster continues on ottla with the same directories and configuration files, goes back, and moves once more.
 
-The clients stay connected throughout. Every record is compared with what its producer sent and where it was acknowledged.
+The clients keep running throughout. Every record is compared with what its producer sent and where it was acknowledged.
 """
 import json
 import signal
@@ -24,8 +24,9 @@ from confluent_kafka.admin import (
 
 from rig import places
 from rig.admin import answered, create_topics
-from rig.broker import CLUSTER_ID, Broker, free_port
+from rig.broker import CLUSTER_ID, Broker
 from rig.cluster import Cluster
+from rig.gate import Gate
 from rig.java import Tools
 from rig.wait import until
 
@@ -34,9 +35,7 @@ TOPICS = ["orders", "payments"]
 PROTOCOLS = ["classic", "consumer"]
 # The ConfigSource values of a topic's, a broker's and all brokers' dynamic configuration.
 DYNAMIC_SOURCES = (1, 2, 3)
-# Metadata omits brokers that are shutting down, so a client may forget all of them during a move. It then needs librdkafka's default
-# `metadata.recovery.strategy`, which returns to the bootstrap servers.
-CLIENT = {"reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200, "log_level": 0}
+CLIENT = {"reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200, "metadata.recovery.strategy": "none", "log_level": 0}
 SETTINGS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",
@@ -110,12 +109,12 @@ class Migration:
 
     def __init__(self, cluster: Cluster, tools: Tools) -> None:
         self.cluster, self.tools = cluster, tools
-        self.user_ports = [free_port() for _ in cluster.nodes]
+        self.gates = [Gate() for _ in cluster.nodes]
         self.acknowledged: dict[Position, Record] = {}
         self.uncommitted: set[Position] = set()
         self.members: list[Member] = []
-        for node, port in zip(cluster.nodes, self.user_ports, strict=True):
-            for key in ("listeners", "advertised.listeners"):
+        for node, gate in zip(cluster.nodes, self.gates, strict=True):
+            for key, port in (("listeners", gate.target_port), ("advertised.listeners", gate.port)):
                 node.properties[key] += f",USERS://{node.host}:{port}"
             node.properties["metadata.log.max.record.bytes.between.snapshots"] = 700 * cluster.number(node)
             node.write_config()
@@ -128,7 +127,7 @@ class Migration:
     def client(self, user: str | None = None) -> dict[str, Any]:
         if user is None:
             return CLIENT | {"bootstrap.servers": self.cluster.bootstrap}
-        return CLIENT | {"bootstrap.servers": ",".join(f"127.0.0.1:{port}" for port in self.user_ports), "security.protocol": "SASL_PLAINTEXT",
+        return CLIENT | {"bootstrap.servers": ",".join(f"127.0.0.1:{gate.port}" for gate in self.gates), "security.protocol": "SASL_PLAINTEXT",
                          "sasl.mechanism": "SCRAM-SHA-256", "sasl.username": user, "sasl.password": f"{user}-secret"}
 
     def start_kafka_with_a_late_controller(self) -> None:
@@ -141,6 +140,16 @@ class Migration:
         until("all brokers accept connections", lambda: all(node.accepts() for node in self.cluster.nodes))
         admin = AdminClient(self.client())
         until("all brokers are unfenced", lambda: len(admin.list_topics(timeout=60).brokers) == 3)
+        self.admit_clients()
+
+    def admit_clients(self) -> None:
+        for gate in self.gates:
+            gate.open()
+
+    def block_clients(self) -> None:
+        """librdkafka drops the brokers that Metadata omits as they shut down. It may never reconnect if none is left, and can deadlock on any."""
+        for gate in self.gates:
+            gate.close()
 
     def add_user(self, name: str) -> None:
         self.tool("kafka-configs", "--alter", "--user", name, "--add-config", f"SCRAM-SHA-256=[password={name}-secret]")
@@ -241,6 +250,7 @@ class Migration:
     def move_to(self, kind: str) -> list[dict[str, Any]]:
         """Follows the guide, and asserts that the state and the records are unchanged. Returns what each node's check says carries over."""
         before = self.state()
+        self.block_clients()
         self.stop()
         reports = []
         for node in self.cluster.nodes:
@@ -252,6 +262,7 @@ class Migration:
         self.cluster.start()
         assert kind == "kafka" or all("Imported Kafka's metadata log" in node.since_start() for node in self.cluster.nodes)
         self.cluster.until_in_sync(*before["topics"])
+        self.admit_clients()
         end = self.cluster.quorum()["high_watermark"]
         until("every controller has the metadata log", lambda: all(v["log_end_offset"] >= end for v in self.cluster.quorum()["current_voters"]))
         assert self.state() == before
@@ -320,6 +331,7 @@ def test_a_three_node_cluster_moves_to_ottla_and_back(ends: Callable[[Cluster], 
     assert [member.rebalances for member in migration.members] == [1, 1]
     for member in migration.members:
         member.consumer.close()
+    migration.block_clients()
 
 
 @pytest.mark.ottla_only("the command is ottla's")
