@@ -111,7 +111,6 @@ pub(super) fn run_node(env: &Env, setup: &Setup, announcement: &Announcement) ->
     }
     open_files::allow_all();
     open_files::reserve_descriptor_table();
-    crate::env::release_unused_histogram_tables();
     let no_threads = |e: io::Error| CliError::Other(format!("cannot start threads: {e}"));
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -162,7 +161,6 @@ async fn serve(env: &Env, setup: &Setup, announcement: &Announcement) -> Result<
     if let Some(url) = node.console_url() {
         tracing::info!("{CONSOLE_LINE}{url}");
     }
-    crate::env::process::release_startup_pages();
     tracing::info!("{READY_LINE}");
     for line in &announcement.ready_lines {
         tracing::info!("{line}");

@@ -29,7 +29,6 @@ mod thread_yield;
 use std::sync::Arc;
 
 pub use allocator::Allocator;
-pub(crate) use allocator::release_unused_histogram_tables;
 pub(crate) use backend::IoBackend;
 pub use clock::Clock;
 pub use disk::{Disk, File};

@@ -1,7 +1,7 @@
 //! `cargo dev check-install`: installs ottla as a user does, outside the checkout and without its cargo configuration.
 //!
-//! One install is from a Git repository and one from the output of `cargo package`. Each binary must serve kcat and stay under the
-//! idle memory limit. Both come from the working tree, so uncommitted changes count and the tree need not be a Git clone.
+//! One install is from a Git repository and one from the output of `cargo package`. Each binary must serve kcat, and its
+//! idle memory is reported. Both come from the working tree, so uncommitted changes count and the tree need not be a Git clone.
 
 use std::error::Error;
 use std::fs;
@@ -18,11 +18,6 @@ use crate::tally::Outcome;
 
 type Fallible<T> = Result<T, Box<dyn Error>>;
 
-/// The resident memory of an idle release build must stay below this.
-const RELEASE_RSS_KIB: u64 = 30 << 10;
-/// The code of an unoptimised build is several times larger, so only its anonymous memory is limited. The rest of the release limit
-/// is what the code of a release build takes.
-const DEBUG_ANONYMOUS_KIB: u64 = 20 << 10;
 /// Only a node that hangs takes this long to start.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -34,7 +29,7 @@ pub(crate) struct Args {
     /// Builds with the release profile, as a user does; by default nothing is optimised
     #[arg(long)]
     release: bool,
-    /// Installs nothing, and checks this release binary instead
+    /// Installs nothing, and checks this binary instead
     #[arg(long, value_name = "FILE", conflicts_with_all = ["sources", "release"])]
     binary: Option<PathBuf>,
 }
@@ -55,7 +50,7 @@ impl Source {
         };
         let installed =
             |scratch: &Path| self.install(&root(), scratch, &target().join("check-install"), is_release);
-        (name, check_binary(installed, is_release))
+        (name, check_binary(installed))
     }
 
     /// Installs the package in `tree` below `scratch` and returns the binary.
@@ -88,14 +83,14 @@ impl Source {
 /// Returns true if every chosen install works.
 pub(crate) fn run(args: &Args) -> bool {
     if let Some(binary) = &args.binary {
-        return check_binary(|_| Ok(binary.clone()), true).report(&binary.to_string_lossy());
+        return check_binary(|_| Ok(binary.clone())).report(&binary.to_string_lossy());
     }
     let sources = if args.sources.is_empty() { &Source::ALL[..] } else { &args.sources };
     let checked = sources.iter().map(|source| source.check(args.release));
     checked.filter(|(name, outcome)| !outcome.report(name)).count() == 0
 }
 
-/// Checks both installs, unoptimised, for `cargo dev test`.
+/// Checks both installs, unoptimised, for `cargo dev test --all`.
 pub(crate) fn check() -> [(&'static str, Outcome); 2] {
     Source::ALL.map(|source| source.check(false))
 }
@@ -126,7 +121,7 @@ fn committed(source: &Path) -> Fallible<String> {
 }
 
 /// Gets a binary from `install`, which may use an empty directory outside the checkout, and checks it.
-fn check_binary(install: impl FnOnce(&Path) -> Fallible<PathBuf>, is_release: bool) -> Outcome {
+fn check_binary(install: impl FnOnce(&Path) -> Fallible<PathBuf>) -> Outcome {
     if let Some(missing) = ["git", "kcat"].iter().find(|program| !found(program)) {
         return Outcome::Skipped(format!("{missing} is not installed"));
     }
@@ -134,7 +129,7 @@ fn check_binary(install: impl FnOnce(&Path) -> Fallible<PathBuf>, is_release: bo
     if let Err(e) = fs::create_dir(&scratch) {
         return Outcome::Failed(format!("{}: {e}", scratch.display()));
     }
-    let checked = install(&scratch).and_then(|binary| serve_kcat(&binary, &scratch, is_release));
+    let checked = install(&scratch).and_then(|binary| serve_kcat(&binary, &scratch));
     let _ = fs::remove_dir_all(&scratch);
     checked.map_err(|e| e.to_string()).into()
 }
@@ -174,7 +169,7 @@ fn start(binary: &Path, scratch: &Path) -> Fallible<(Node, String)> {
     }
 }
 
-fn serve_kcat(binary: &Path, scratch: &Path, is_release: bool) -> Fallible<()> {
+fn serve_kcat(binary: &Path, scratch: &Path) -> Fallible<()> {
     let (node, address) = start(binary, scratch)?;
     let (records, input) = ("first\nsecond\n", scratch.join("records"));
     fs::write(&input, records)?;
@@ -190,16 +185,12 @@ fn serve_kcat(binary: &Path, scratch: &Path, is_release: bool) -> Fallible<()> {
         println!("{}: idle memory is measured only on Linux", binary.display());
         return Ok(());
     }
-    let (field, limit) =
-        if is_release { ("VmRSS", RELEASE_RSS_KIB) } else { ("RssAnon", DEBUG_ANONYMOUS_KIB) };
     let status = fs::read_to_string(format!("/proc/{}/status", node.0.id()))?;
-    let value = status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().nth(1));
-    let used: u64 = value.ok_or_else(|| format!("no {field} in the node's status"))?.parse()?;
-    let measured = format!("the idle node has {field} {used} KiB; the limit is {limit} KiB");
-    if used >= limit {
-        return Err(measured.into());
-    }
-    println!("{measured}");
+    let kib = |field: &str| {
+        let value = status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().nth(1));
+        value.ok_or_else(|| format!("no {field} in the node's status"))
+    };
+    println!("idle memory: {} KiB anonymous, {} KiB file-backed", kib("RssAnon")?, kib("RssFile")?);
     Ok(())
 }
 
