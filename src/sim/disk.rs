@@ -9,7 +9,7 @@
 //! Every call has a number ([`SimDisk::calls`]). [`SimDisk::lose_power_at`] makes the call of that number,
 //! and all after it, fail until the crash, so that a test can end a workload at each of its calls in turn.
 //! Other faults: a limited capacity (`ENOSPC` after a part of the write), I/O errors by path and kind of
-//! call, a failed sync, and bit rot.
+//! call, a failed sync, a shortage of file descriptors, and bit rot.
 //!
 //! A failed sync behaves as on Linux. The sectors that it should have written are marked clean: reads return them from the page cache,
 //! also after [`SimDisk::kill`], and later syncs succeed without writing them. Only a new write makes a sector dirty again. The file keeps
@@ -28,6 +28,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::descriptors::DescriptorShortage;
 use crate::env::disk::{DirEntry, Disk, File, LockGuard, Metadata, OpenMode};
 use crate::types::{Ms, Rng};
 
@@ -189,6 +190,7 @@ struct State {
     has_room_for_syncs: bool,
     is_in_memory: bool,
     faults: Vec<Fault>,
+    descriptors: DescriptorShortage,
     locks: BTreeSet<Ino>,
     now: Ms,
     log: Option<Vec<String>>,
@@ -218,6 +220,7 @@ impl SimDisk {
             has_room_for_syncs: true,
             is_in_memory: true,
             faults: Vec::new(),
+            descriptors: DescriptorShortage::default(),
             locks: BTreeSet::new(),
             now: 0,
             log: None,
@@ -296,6 +299,17 @@ impl SimDisk {
     /// Adds a fault.
     pub fn inject(&self, fault: Fault) {
         self.state.lock().faults.push(fault);
+    }
+
+    /// Lets `after` more calls that need a file descriptor succeed, and fails the next `times` with `EMFILE`: opening or locking a file,
+    /// and listing, syncing or removing a directory. `u64::MAX` fails all of them, and 0 ends the shortage.
+    pub(crate) fn run_out_of_descriptors(&self, after: u64, times: u64) {
+        self.state.lock().descriptors.set(after, times);
+    }
+
+    /// How many calls have failed with `EMFILE`.
+    pub(crate) fn descriptor_failures(&self) -> u64 {
+        self.state.lock().descriptors.failures()
     }
 
     /// Takes all faults away.
@@ -762,6 +776,7 @@ impl Disk for SimDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let name = path.to_string_lossy().into_owned();
         let mut state = self.state.lock();
+        state.descriptors.allocate()?;
         let go = state.begin(Call::Name, &name)?;
         let (dir, last) = state.parent(path)?;
         let ino = match (state.step(dir, &last), mode) {
@@ -821,6 +836,7 @@ impl Disk for SimDisk {
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
+        state.descriptors.allocate()?;
         let go = state.begin(Call::Name, &path.to_string_lossy())?;
         let (dir, last) = state.parent(path)?;
         let ino = state.step(dir, &last)?;
@@ -856,6 +872,7 @@ impl Disk for SimDisk {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
+        state.descriptors.allocate()?;
         let go = state.begin(Call::SyncDir, &path.to_string_lossy())?;
         let ino = state.find(path)?;
         if let Go::DoAndFail = go {
@@ -892,6 +909,7 @@ impl Disk for SimDisk {
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let mut state = self.state.lock();
+        state.descriptors.allocate()?;
         let go = state.begin(Call::Read, &path.to_string_lossy())?;
         let ino = state.find(path)?;
         let Some(Node::Dir(dir)) = state.nodes.get(&ino) else {

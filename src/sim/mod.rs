@@ -14,6 +14,7 @@ pub mod client;
 pub mod clock;
 pub mod cluster;
 pub mod cluster_options;
+mod descriptors;
 pub mod disk;
 pub mod fault_plan;
 pub mod images;

@@ -28,6 +28,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
+use super::descriptors::DescriptorShortage;
 use super::store::SimStore;
 use crate::client::connector::SaslLogin;
 use crate::env::net::{BoxFuture, Conn, Listener, Net, SecuredConn};
@@ -73,6 +74,7 @@ struct State {
     latencies: BTreeMap<(HostId, HostId), Duration>,
     /// Ports whose connections between different hosts carry nothing.
     blocked_ports: BTreeSet<u16>,
+    descriptors: BTreeMap<HostId, DescriptorShortage>,
     store: Arc<SimStore>,
 }
 
@@ -174,6 +176,7 @@ impl SimNet {
             slow: BTreeMap::new(),
             latencies: BTreeMap::new(),
             blocked_ports: BTreeSet::new(),
+            descriptors: BTreeMap::new(),
             store: Arc::new(SimStore::new()),
         };
         SimNet { state: Arc::new(Mutex::new(state)), own: 0, login: None }
@@ -269,6 +272,21 @@ impl SimNet {
         }
     }
 
+    /// Lets `after` more calls of `accept` and `connect` on this host succeed, and fails the next `times` with `EMFILE`. A connection
+    /// that is not accepted stays in the backlog. `u64::MAX` fails all of them, and 0 ends the shortage.
+    pub(crate) fn run_out_of_descriptors(&self, after: u64, times: u64) {
+        self.state.lock().descriptors.entry(self.own).or_default().set(after, times);
+    }
+
+    /// How many calls on this host have failed with `EMFILE`.
+    pub(crate) fn descriptor_failures(&self) -> u64 {
+        self.state.lock().descriptors.get(&self.own).map_or(0, DescriptorShortage::failures)
+    }
+
+    fn allocate_descriptor(&self) -> io::Result<()> {
+        self.state.lock().descriptors.get_mut(&self.own).map_or(Ok(()), DescriptorShortage::allocate)
+    }
+
     fn latency(&self, to: HostId) -> Duration {
         self.state.lock().latencies.get(&(self.own, to)).copied().unwrap_or_default()
     }
@@ -352,6 +370,7 @@ impl Net for SimNet {
 
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Conn>>> {
         Box::pin(async move {
+            self.allocate_descriptor()?;
             let to = self.state.lock().find(host, self.own).ok_or(io::ErrorKind::NotFound)?;
             sleep(self.delay(to) + 2 * self.latency(to)).await;
             while self.is_cut(self.own, to) || self.is_cut(to, self.own) || self.is_blocked(to, port) {
@@ -383,6 +402,9 @@ impl Listener for SimListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<Box<dyn Conn>>> {
         Box::pin(async move {
             loop {
+                if !self.backlog.waiting.lock().is_empty() {
+                    self.net.allocate_descriptor()?;
+                }
                 if let Some(conn) = self.backlog.waiting.lock().pop_front() {
                     return Ok(Box::new(conn) as Box<dyn Conn>);
                 }

@@ -1,0 +1,39 @@
+//! A shortage of file descriptors in a simulated process.
+
+use std::io;
+
+/// `EMFILE` on Linux and macOS.
+const TOO_MANY_OPEN_FILES: i32 = 24;
+
+/// Decides which of the calls that need a new descriptor fail. Descriptors that are already open keep working.
+#[derive(Clone, Copy, Default)]
+pub(super) struct DescriptorShortage {
+    /// How many calls still succeed first.
+    after: u64,
+    /// How many calls fail after those.
+    times: u64,
+    /// How many calls have failed so far.
+    failures: u64,
+}
+
+impl DescriptorShortage {
+    pub(super) fn set(&mut self, after: u64, times: u64) {
+        (self.after, self.times) = (after, times);
+    }
+
+    pub(super) fn failures(&self) -> u64 {
+        self.failures
+    }
+
+    /// Counts a call that needs a descriptor.
+    pub(super) fn allocate(&mut self) -> io::Result<()> {
+        if self.after > 0 {
+            self.after -= 1;
+        } else if self.times > 0 {
+            self.times -= 1;
+            self.failures += 1;
+            return Err(io::Error::from_raw_os_error(TOO_MANY_OPEN_FILES));
+        }
+        Ok(())
+    }
+}
