@@ -10,6 +10,7 @@ mod broker_life;
 mod coordinators;
 mod dynamic_config;
 mod isr_changes;
+mod key_stores;
 mod leadership;
 mod listeners;
 mod log_dirs;
@@ -18,6 +19,7 @@ mod monitoring;
 mod quorum_part;
 mod remote_log_client;
 mod security;
+mod security_view;
 mod share_upkeep;
 #[cfg(test)]
 #[path = "node/fixture_test.rs"]
@@ -160,7 +162,7 @@ impl Node {
 
         let publisher = Publisher::new();
         let subscriptions = publisher.subscriptions();
-        let security::Secured { security, to_brokers, to_controllers } =
+        let security::Secured { security, to_brokers, to_controllers, catch_up } =
             Box::pin(security::start(env, setup, &publisher)).await?;
         let monitoring = Monitoring::start(env, setup, &security).await?;
         let vital = to_controllers.vital();
@@ -213,7 +215,6 @@ impl Node {
         Box::pin(tiering::attach(env, &broker, &remote_logs)).await;
         dynamic_config::follow_replication(env, changes.clone(), &replicas);
         broker.txn_verifier.coordinate_here(in_process(&broker));
-        security::follow_key_stores(env, &security, &changes);
         let limits = dynamic_config::connection_limits(env, changes, &config).await;
         let mut reception = Reception::new(env, &broker, Arc::clone(&security), limits);
         if let Some(monitor) = &monitoring.monitor {
@@ -227,16 +228,8 @@ impl Node {
         voter_life::begin(&vital, setup, &quorum)?;
         if config.is_controller {
             let registration = quorum_part::controller_registration(env, setup, &features);
-            if security.authorizer.is_some() {
-                let (security, publisher) = (Arc::clone(&security), publisher.clone());
-                let load = security::load_acls_on_controller(
-                    security,
-                    publisher,
-                    config.node_id,
-                    registration.incarnation,
-                );
-                env.tasks.spawn("ACL loading", load);
-            }
+            let incarnation = registration.incarnation;
+            catch_up.complete_on_controller(env, &publisher, config.node_id, incarnation);
             let is_registered = config.is_alone() && {
                 let register = quorum_part::register_controller(&controller, &registration);
                 while_taking_part(&quorum, Box::pin(register)).await?
@@ -244,7 +237,11 @@ impl Node {
             if !is_registered {
                 let (controller, publisher) = (controller.clone(), publisher.clone());
                 let register = quorum_part::register_controller_in_time(controller, publisher, registration);
-                env.tasks.spawn("controller registration", register);
+                let catch_up = catch_up.clone();
+                env.tasks.spawn("controller registration", async move {
+                    register.await;
+                    catch_up.on_controller_registered(incarnation);
+                });
             }
         }
 
@@ -261,7 +258,7 @@ impl Node {
             let begins = Box::pin(BrokerLife::begin(&config, around, registration));
             let begun = life.insert(while_taking_part(&quorum, begins).await??);
             // The image has caught up with the registration.
-            security::set_acls_loaded(&security);
+            catch_up.complete().await?;
             if let Some(warning) = listeners::shared_place(&publisher.image(), config.node_id) {
                 tracing::warn!("{warning}");
             }

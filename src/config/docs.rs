@@ -33,7 +33,8 @@ misspelt security setting, such as `ssl.client.auht` or a listener prefix in upp
 Kafka does not have `acks.all.durability` and `log.journal.*` ([durability](durability.md)), `broker.lease.ms` ([leases](../architecture/leases.md)),
 `audit.log.*` ([audit log](acls.md#the-audit-log)), `http.*`, `metrics.consumer.lag.*` and `metrics.kafka.exporter.enable`
 ([monitoring](../guides/monitoring.md)), the broker settings `remote.storage.*` ([tiered storage](../guides/tiered-storage.md)),
-`deletion.*` and `topic.deletion.*` ([topic deletion](../guides/topic-deletion.md)), `connection.authentication.timeout.ms` or `conformance.listener.principals`.
+`deletion.*` and `topic.deletion.*` ([topic deletion](../guides/topic-deletion.md)), `ssl.dynamic.config.enable` ([TLS](tls.md#after-a-restart)),
+`connection.authentication.timeout.ms` or `conformance.listener.principals`.
 
 *Update* is Kafka's dynamic update mode: `read-only` needs a restart, and `per-broker` and `cluster-wide` settings can be changed with
 `kafka-configs.sh`.

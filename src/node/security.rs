@@ -1,14 +1,14 @@
-//! Builds the security of a node from its configuration, and keeps it current with the metadata and the key store files.
+//! Builds the security of a node from its configuration and its stored metadata.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use tokio::sync::watch;
 use uuid::Uuid;
 
+use super::key_stores::{KeyStores, TlsSettings};
+use super::security_view::{self, SecurityView};
 use super::{NodeError, quorum_part};
 use crate::client::connector::{Connector, SaslLogin};
 use crate::config::endpoint::SecurityProtocol;
@@ -21,14 +21,12 @@ use crate::schema::metadata::MetadataRecord;
 use crate::security::audit::AuditLog;
 use crate::security::authorizer::Authorizer;
 use crate::security::quota::ClientQuotas;
+use crate::security::sasl::mechanism::ClientMechanism;
 use crate::security::sasl::{self, SaslServer};
 use crate::security::tls::{TlsContext, TlsUsage};
 use crate::security::token::TokenKey;
 use crate::security::{ListenerConfig, ListenerSecurity, NodeSecurity, SecurityConfigError};
 use crate::types::NodeId;
-
-/// How often key and trust store files are checked for changes.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// What a node enforces, and how it connects to other nodes.
 pub(super) struct Secured {
@@ -37,15 +35,18 @@ pub(super) struct Secured {
     pub(super) to_brokers: Env,
     /// For pools of connections to the controller listener.
     pub(super) to_controllers: Env,
+    pub(super) catch_up: SecurityCatchUp,
 }
 
 /// Reads key stores and JAAS files, and subscribes to the metadata. Any setting that cannot be honoured fails the start.
 pub(super) async fn start(env: &Env, setup: &Setup, publisher: &Publisher) -> Result<Secured, NodeError> {
     let config = &setup.config;
-    let mut builder = Builder { env, setup, layers: Arc::new(setup.layers.clone()), credentials: None };
-    let Listeners { listeners, to_brokers, to_controllers } = load_listeners(&mut builder).await?;
+    let (stored, tls) = load_stored(env, setup).await?;
+    let mut builder = Builder { env, setup, layers: Arc::new(setup.layers.clone()), tls, credentials: None };
+    let Listeners { listeners, to_brokers, to_controllers, controller_login } =
+        load_listeners(&mut builder).await?;
 
-    let Builder { layers, credentials, .. } = builder;
+    let Builder { layers, tls, credentials, .. } = builder;
     let every_listener = || config.listeners.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let audit = AuditLog::from_config(env, &layers).map_err(|e| invalid(&every_listener(), &e))?;
     let authorizer =
@@ -60,13 +61,18 @@ pub(super) async fn start(env: &Env, setup: &Setup, publisher: &Publisher) -> Re
     if config.controller_listener_names.iter().all(is_plaintext) {
         set_acls_loaded(&security);
     }
-    subscribe(publisher, Arc::clone(&security), credentials);
-    Ok(Secured { security, to_brokers, to_controllers })
+    let view =
+        SecurityView::new(config.node_id, Arc::clone(&security), credentials.unwrap_or_default(), stored);
+    let key_stores = KeyStores::follow(env, setup, &security, tls, view.settings());
+    view.follow(&env.tasks, publisher);
+    let catch_up = SecurityCatchUp { security: Arc::clone(&security), view, key_stores, controller_login };
+    Ok(Secured { security, to_brokers, to_controllers, catch_up })
 }
 
 /// Returns the errors with which [`start`] would fail. It does not open the audit log, so it writes nothing.
 pub(crate) async fn check(env: &Env, setup: &Setup) -> Vec<NodeError> {
-    let mut builder = Builder { env, setup, layers: Arc::new(setup.layers.clone()), credentials: None };
+    let tls = TlsSettings::of(&setup.layers);
+    let mut builder = Builder { env, setup, layers: Arc::new(setup.layers.clone()), tls, credentials: None };
     let listeners = load_listeners(&mut builder).await.err();
     let authorizer = Authorizer::from_config(&setup.layers, AuditLog::default()).err();
     listeners.into_iter().chain(authorizer.map(|e| invalid("Authorizer", &e))).collect()
@@ -77,6 +83,7 @@ struct Listeners {
     listeners: BTreeMap<Arc<str>, ListenerSecurity>,
     to_brokers: Env,
     to_controllers: Env,
+    controller_login: Option<Arc<dyn ClientMechanism>>,
 }
 
 async fn load_listeners(builder: &mut Builder<'_>) -> Result<Listeners, NodeError> {
@@ -101,17 +108,18 @@ async fn load_listeners(builder: &mut Builder<'_>) -> Result<Listeners, NodeErro
         let name = crate::http::LISTENER_NAME;
         listeners.insert(name.into(), builder.listener(name, http.protocol, true, false).await?);
     }
-    let to_controllers =
+    let (to_controllers, controller_login) =
         builder.connector(controller_listener, &listeners, "sasl.mechanism.controller.protocol").await?;
-    let to_brokers =
+    let (to_brokers, _) =
         builder.connector(broker_listener, &listeners, "sasl.mechanism.inter.broker.protocol").await?;
-    Ok(Listeners { listeners, to_brokers, to_controllers })
+    Ok(Listeners { listeners, to_brokers, to_controllers, controller_login })
 }
 
 struct Builder<'a> {
     env: &'a Env,
     setup: &'a Setup,
     layers: Arc<Layers>,
+    tls: TlsSettings,
     /// The image that SASL logins are checked against, once a listener needs it.
     credentials: Option<Arc<ArcSwap<MetadataImage>>>,
 }
@@ -127,10 +135,11 @@ impl Builder<'_> {
         let config = ListenerConfig::new(Arc::clone(&self.layers), name);
         let mut listener = ListenerSecurity::default();
         if matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl) {
-            let (env, config) = (self.env.clone(), config.clone());
+            let failed = |error| self.tls.start_error(name, error);
+            let (env, config) = (self.env.clone(), self.tls.listener(name).map_err(failed)?);
             let usage = TlsUsage { accepts, connects, has_sasl: has_sasl(protocol) };
             let loaded = self.env.tasks.run_blocking(move || TlsContext::new(&env, &config, usage)).await;
-            listener.tls = Some(loaded.ok_or(NodeError::Stopped)?.map_err(|e| invalid(name, &e))?);
+            listener.tls = Some(loaded.ok_or(NodeError::Stopped)?.map_err(failed)?);
         }
         if accepts && has_sasl(protocol) {
             let credentials = match self.credentials.clone() {
@@ -149,8 +158,8 @@ impl Builder<'_> {
         name: Option<&str>,
         listeners: &BTreeMap<Arc<str>, ListenerSecurity>,
         mechanism_key: &str,
-    ) -> Result<Env, NodeError> {
-        let Some(name) = name else { return Ok(self.env.clone()) };
+    ) -> Result<(Env, Option<Arc<dyn ClientMechanism>>), NodeError> {
+        let Some(name) = name else { return Ok((self.env.clone(), None)) };
         let config = ListenerConfig::new(Arc::clone(&self.layers), name);
         let mut login = None;
         if has_sasl(protocol_of(self.setup, name)) {
@@ -170,12 +179,13 @@ impl Builder<'_> {
             login = Some(SaslLogin { name: mechanism_name, mechanism });
         }
         let tls = listeners.get(name).and_then(|listener| listener.tls.clone());
+        let mechanism = login.as_ref().map(|login| Arc::clone(&login.mechanism));
         let net: Arc<dyn Net> = Arc::new(Connector::new(Arc::clone(&self.env.net), name, tls, login));
-        Ok(Env { net, ..self.env.clone() })
+        Ok((Env { net, ..self.env.clone() }, mechanism))
     }
 }
 
-fn invalid(listener: &str, error: &SecurityConfigError) -> NodeError {
+pub(super) fn invalid(listener: &str, error: &SecurityConfigError) -> NodeError {
     NodeError::Listen {
         endpoint: listener.to_owned(),
         source: io::Error::new(io::ErrorKind::InvalidInput, error.to_string()),
@@ -212,75 +222,92 @@ fn bootstrap_credentials(env: &Env, setup: &Setup) -> Result<MetadataImage, Node
     Ok(image)
 }
 
-fn subscribe(
-    publisher: &Publisher,
-    security: Arc<NodeSecurity>,
-    credentials: Option<Arc<ArcSwap<MetadataImage>>>,
-) {
-    publisher.subscribe(Box::new(move |_, image| {
-        if let Some(authorizer) = &security.authorizer {
-            authorizer.update(image);
-        }
-        security.quotas.update(image);
-        // The first controller writes metadata.version and the bootstrap credentials in one batch.
-        if let Some(credentials) = &credentials
-            && image.features().iter().any(|(name, _)| &**name == "metadata.version")
-        {
-            credentials.store(Arc::clone(image));
-        }
-    }));
+/// True if the node authenticates or authorizes anything, and so needs its stored metadata before the first connection.
+fn is_secured(setup: &Setup) -> Result<bool, NodeError> {
+    let config = &setup.config;
+    let own = config.listeners.iter().map(|endpoint| endpoint.protocol);
+    let of_controllers = config.controller_listener_names.iter().map(|name| protocol_of(setup, name));
+    let http = super::monitoring::settings(setup)?.map(|http| http.protocol);
+    Ok(own.chain(of_controllers).chain(http).any(|protocol| protocol != SecurityProtocol::Plaintext)
+        || setup.layers.file_value("authorizer.class.name").is_some_and(|class| !class.trim().is_empty()))
+}
+
+/// The newest metadata on the disk, and the TLS settings that follow from them.
+async fn load_stored(env: &Env, setup: &Setup) -> Result<(Arc<MetadataImage>, TlsSettings), NodeError> {
+    if !is_secured(setup)? {
+        return Ok((Arc::default(), TlsSettings::of(&setup.layers)));
+    }
+    let (disk, dir) = (Arc::clone(&env.disk), setup.metadata_directory.path.clone());
+    let (file, node_id) = (setup.layers.clone(), setup.config.node_id);
+    let load = move || {
+        let image = security_view::read_stored(&disk, &dir)?;
+        let tls = TlsSettings::resolve(&*disk, &file, node_id, image.configs());
+        Ok((Arc::new(image), tls))
+    };
+    env.tasks.run_blocking(load).await.ok_or(NodeError::Stopped)?
 }
 
 /// Lets ACLs decide. Before this, only super users are allowed anything, because a DENY may still be missing.
-pub(super) fn set_acls_loaded(security: &NodeSecurity) {
+fn set_acls_loaded(security: &NodeSecurity) {
     if let Some(authorizer) = &security.authorizer {
         authorizer.set_loaded();
     }
 }
 
-/// A controller has caught up once its image shows the registration of this process.
-pub(super) async fn load_acls_on_controller(
+/// Moves the security of a starting node from what its disk knows to what the cluster knows.
+#[derive(Clone)]
+pub(super) struct SecurityCatchUp {
     security: Arc<NodeSecurity>,
-    publisher: Publisher,
-    node_id: NodeId,
-    incarnation: Uuid,
-) {
-    let has_caught_up = |image: &MetadataImage| {
-        let is_registered = image.controllers().get(node_id).is_some_and(|it| it.incarnation == incarnation);
-        let cannot_register =
-            !image.brokers().is_empty() && image.features().metadata_version() < CONTROLLER_REGISTRATION;
-        is_registered || cannot_register
-    };
-    let mut image = publisher.image();
-    while !has_caught_up(&image) {
-        image = publisher.wait_for(image.offset() + 1).await;
-    }
-    set_acls_loaded(&security);
+    view: Arc<SecurityView>,
+    key_stores: Option<Arc<KeyStores>>,
+    controller_login: Option<Arc<dyn ClientMechanism>>,
 }
 
-/// Reloads key and trust stores when a file or a dynamic setting changes.
-pub(super) fn follow_key_stores(env: &Env, security: &NodeSecurity, layers: &watch::Receiver<Arc<Layers>>) {
-    for (name, listener) in &security.listeners {
-        let Some(tls) = listener.tls.clone() else { continue };
-        let (name, tasks, mut layers) = (Arc::clone(name), env.tasks.clone(), layers.clone());
-        env.tasks.spawn("key store reload", async move {
-            let mut last_error = None;
-            loop {
-                let config = ListenerConfig::new(layers.borrow_and_update().clone(), &name);
-                let tls = Arc::clone(&tls);
-                let Some(reloaded) = tasks.run_blocking(move || tls.reload(&config)).await else { return };
-                match &reloaded {
-                    Ok(true) => tracing::info!("Reloaded the key store and trust store of listener {name}"),
-                    Err(e) if last_error.as_ref() != Some(e) => {
-                        tracing::error!("Listener {name} keeps its previous certificates: {e}");
-                    }
-                    Ok(false) | Err(_) => {}
-                }
-                last_error = reloaded.err();
-                if let Ok(Err(_node_stopped)) = tokio::time::timeout(RELOAD_INTERVAL, layers.changed()).await
-                {
-                    return;
-                }
+impl SecurityCatchUp {
+    /// Call this when the image shows the registration of this process.
+    pub(super) async fn complete(&self) -> Result<(), NodeError> {
+        self.view.discard_stored();
+        set_acls_loaded(&self.security);
+        match &self.key_stores {
+            Some(key_stores) => key_stores.catch_up().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Call this when the active controller has accepted the registration of this node's controller.
+    pub(super) fn on_controller_registered(&self, incarnation: Uuid) {
+        if let Some(credential) = self.controller_login.as_ref().and_then(|login| login.scram_credential()) {
+            self.view.accept_node_login(incarnation, credential.into());
+        }
+    }
+
+    /// Completes in the background once the image shows the registration of this node's controller.
+    pub(super) fn complete_on_controller(
+        &self,
+        env: &Env,
+        publisher: &Publisher,
+        node_id: NodeId,
+        incarnation: Uuid,
+    ) {
+        if self.security.authorizer.is_none() && self.key_stores.is_none() {
+            return;
+        }
+        let has_caught_up = move |image: &MetadataImage| {
+            let is_registered =
+                image.controllers().get(node_id).is_some_and(|it| it.incarnation == incarnation);
+            let cannot_register =
+                !image.brokers().is_empty() && image.features().metadata_version() < CONTROLLER_REGISTRATION;
+            is_registered || cannot_register
+        };
+        let (catch_up, publisher) = (self.clone(), publisher.clone());
+        env.tasks.spawn("security catch-up", async move {
+            let mut image = publisher.image();
+            // An old part of the log can have a metadata.version without registrations.
+            while !has_caught_up(&image) || catch_up.view.is_ahead_of(&image) {
+                image = publisher.wait_for(image.offset() + 1).await;
+            }
+            if let Err(e) = catch_up.complete().await {
+                tracing::error!("Controller {node_id} keeps the certificates that it started with: {e}");
             }
         });
     }

@@ -19,7 +19,7 @@ use crate::quorum::StoredMetadata;
 use crate::storage::DirSurvey;
 
 /// The prefixes of the broker settings that only ottla has.
-const OTTLA_PREFIXES: [&str; 10] = [
+const OTTLA_PREFIXES: [&str; 11] = [
     "acks.all.durability",
     "audit.log.",
     "broker.lease.ms",
@@ -28,6 +28,7 @@ const OTTLA_PREFIXES: [&str; 10] = [
     "log.journal.",
     "metrics.consumer.lag.",
     "metrics.kafka.exporter.",
+    "ssl.dynamic.config.enable",
     "remote.storage.",
     "topic.deletion.",
 ];

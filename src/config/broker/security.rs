@@ -161,6 +161,8 @@ properties! {
     /// Whether clients must, may or need not present a certificate. SASL_SSL listeners only obey it with their listener
     /// prefix.
     "ssl.client.auth", String, Is("none"), OneOf(&["required", "requested", "none"]), PerBroker;
+    /// Whether dynamic `ssl.*` settings override the file. Turn it off to start a node whose dynamic stores are unusable.
+    "ssl.dynamic.config.enable", Boolean, Is("true"), Any, ReadOnly;
     /// TLS versions that are offered.
     "ssl.enabled.protocols", List, Is("TLSv1.2,TLSv1.3"), Any, PerBroker;
     /// How another node's certificate is matched with its host name; empty for not at all.

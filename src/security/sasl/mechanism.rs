@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::env::net::BoxFuture;
+use crate::schema::metadata::UserScramCredentialRecord;
 use crate::security::Principal;
 use crate::types::Ms;
 
@@ -71,6 +72,11 @@ pub(crate) trait ClientMechanism: Send + Sync {
         &'a self,
         host: &'a str,
     ) -> BoxFuture<'a, Result<(Box<dyn ClientExchange>, Bytes), AuthenticationError>>;
+
+    /// The SCRAM credential with which a server accepts this login. `None` before the first exchange, and for other mechanisms.
+    fn scram_credential(&self) -> Option<UserScramCredentialRecord> {
+        None
+    }
 }
 
 pub(crate) trait ClientExchange: Send {

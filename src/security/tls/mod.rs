@@ -61,22 +61,7 @@ impl TlsContext {
         config: &ListenerConfig,
         usage: TlsUsage,
     ) -> Result<Arc<TlsContext>, SecurityConfigError> {
-        let mut configs = Inputs::read(env, config, usage)?.build(env)?;
-        if usage.accepts
-            && usage.connects
-            && let Err(why) = configs.check_connects_to(&configs)
-        {
-            let why = format!(
-                "a node with these TLS settings cannot connect to another node with the same settings: {why}"
-            );
-            // Kafka checks only the inter-broker listener. A single controller never connects to another one.
-            let controller_listeners = config.list("controller.listener.names");
-            if !controller_listeners.iter().any(|name| name.eq_ignore_ascii_case(config.listener())) {
-                return Err(config.error(configs.keystore_key, why));
-            }
-            configs.warnings.push(why);
-        }
-        log_warnings(config, &configs);
+        let configs = first_configs(env, config, usage, Inputs::read(env, config, usage)?)?;
         Ok(Arc::new(TlsContext {
             env: env.clone(),
             usage,
@@ -140,6 +125,16 @@ impl TlsContext {
         Ok(true)
     }
 
+    /// Uses `config` for new connections with the checks of a start, whatever was in use before. Blocks.
+    pub(crate) fn reset(&self, config: &ListenerConfig) -> Result<(), SecurityConfigError> {
+        let inputs = Inputs::read(&self.env, config, self.usage)?;
+        if !inputs.are_those_of(&self.configs.load()) {
+            self.configs.store(Arc::new(first_configs(&self.env, config, self.usage, inputs)?));
+            tracing::info!("Loaded the current key store and trust store of listener {}", config.listener());
+        }
+        Ok(())
+    }
+
     /// `None` if nothing has changed.
     fn replacement(&self, config: &ListenerConfig) -> Result<Option<Configs>, SecurityConfigError> {
         let old = self.configs.load_full();
@@ -174,6 +169,32 @@ impl TlsContext {
         }
         Ok(Some(new))
     }
+}
+
+/// Builds configurations that replace none, so they only have to work with themselves.
+fn first_configs(
+    env: &Env,
+    config: &ListenerConfig,
+    usage: TlsUsage,
+    inputs: Inputs<'_>,
+) -> Result<Configs, SecurityConfigError> {
+    let mut configs = inputs.build(env)?;
+    if usage.accepts
+        && usage.connects
+        && let Err(why) = configs.check_connects_to(&configs)
+    {
+        let why = format!(
+            "a node with these TLS settings cannot connect to another node with the same settings: {why}"
+        );
+        // Kafka checks only the inter-broker listener. A single controller never connects to another one.
+        let controller_listeners = config.list("controller.listener.names");
+        if !controller_listeners.iter().any(|name| name.eq_ignore_ascii_case(config.listener())) {
+            return Err(config.error(configs.keystore_key, why));
+        }
+        configs.warnings.push(why);
+    }
+    log_warnings(config, &configs);
+    Ok(configs)
 }
 
 fn log_warnings(config: &ListenerConfig, configs: &Configs) {

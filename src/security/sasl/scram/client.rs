@@ -13,6 +13,7 @@ use super::messages::{NO_CHANNEL_BINDING, ServerFinal, ServerFirst, escape_name}
 use super::{ITERATIONS_MAX, ITERATIONS_MIN, ScramHash, ScramKeys, nonce, xor};
 use crate::env::Seeds;
 use crate::env::net::BoxFuture;
+use crate::schema::metadata::UserScramCredentialRecord;
 use crate::security::sasl::jaas::Credentials;
 use crate::security::sasl::mechanism::{AuthenticationError, ClientExchange, ClientMechanism, quoted};
 use crate::security::sasl::secret::Secret;
@@ -59,6 +60,19 @@ impl ClientMechanism for ScramClient {
         Box::pin(async {
             let nonce = nonce(&self.seeds).map_err(|e| AuthenticationError::public(e.to_string()))?;
             Ok(self.begin_with_nonce(nonce))
+        })
+    }
+
+    fn scram_credential(&self) -> Option<UserScramCredentialRecord> {
+        let Login { hash, credentials, keys } = &*self.login;
+        let (salt, iterations, keys) = keys.lock().back().cloned()?;
+        (!credentials.is_token).then(|| UserScramCredentialRecord {
+            name: credentials.username.clone(),
+            mechanism: hash.code(),
+            salt: salt.into(),
+            stored_key: Bytes::copy_from_slice(keys.stored_key.expose()),
+            server_key: Bytes::copy_from_slice(keys.server_key.expose()),
+            iterations: iterations.get().cast_signed(),
         })
     }
 }
