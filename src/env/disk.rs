@@ -92,6 +92,11 @@ pub trait Disk: Send + Sync {
         let _: &Path = path;
         Ok(false)
     }
+    /// Overrides how many logs are synced one by one before [`Disk::sync_all`] is used. The simulator varies it.
+    fn synced_one_by_one_max(&self) -> Option<usize> {
+        None
+    }
+
     /// Bytes free for this process on the file system that holds `path`.
     fn free_space(&self, path: &Path) -> io::Result<u64>;
     /// Bytes in all on the file system that holds `path`.

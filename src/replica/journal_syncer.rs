@@ -124,7 +124,7 @@ impl JournalSyncer {
 
     /// Syncs the logs, all with one sync of the file system if they are many. Their small appends go on through the journal meanwhile.
     fn sync_logs(&self, partitions: Vec<Arc<Partition>>) {
-        let at_once = partitions.len() > SYNCED_ONE_BY_ONE_MAX;
+        let at_once = self.dir.are_many(partitions.len(), SYNCED_ONE_BY_ONE_MAX);
         let mut shared = Vec::new();
         for partition in partitions {
             match partition.begin_checkpoint_sync(&self.dir) {

@@ -99,7 +99,7 @@ impl LogDir {
         &self,
         segments: &BTreeSet<(TopicPartition, Offset)>,
     ) -> Result<(), StorageError> {
-        if segments.len() > SYNCED_ONE_BY_ONE_MAX && self.sync_file_system()? {
+        if self.are_many(segments.len(), SYNCED_ONE_BY_ONE_MAX) && self.sync_file_system()? {
             return Ok(());
         }
         for (tp, base) in segments {
@@ -110,6 +110,11 @@ impl LogDir {
             }
         }
         Ok(())
+    }
+
+    /// True if `count` logs are worth a sync of the whole file system.
+    pub(crate) fn are_many(&self, count: usize, one_by_one_max: usize) -> bool {
+        count > self.disk.synced_one_by_one_max().unwrap_or(one_by_one_max)
     }
 
     /// Syncs every file at once. Returns false where that is impossible. Blocks.

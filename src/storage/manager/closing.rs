@@ -44,7 +44,7 @@ impl Manager {
             let (here, others): (Vec<_>, Vec<_>) =
                 jobs.into_iter().partition(|(log, _): &(Log, SyncJob)| Arc::ptr_eq(log.log_dir(), dir));
             jobs = others;
-            let at_once = here.len() > self.config.synced_one_by_one_max;
+            let at_once = dir.are_many(here.len(), self.config.synced_one_by_one_max);
             let synced = if at_once { sync_all(dir, &here) } else { Ok(false) };
             let (at_once, failed) = (matches!(synced, Ok(true)), synced.is_err());
             keep_first(&mut outcome, synced.map(drop));
