@@ -3,6 +3,8 @@
 //! Calls are plain and may block: appends and index reads go to the page cache and are short; a sync or a read that may
 //! be cold goes through [`super::Tasks::run_blocking`]. Nothing is durable before the file is synced *and*, for a new or
 //! renamed name, its directory is ([`Disk::sync_dir`]); the simulator drops whatever was not.
+//!
+//! A call waits out a shortage of descriptors or kernel memory, unless its caller has opted to fail (see the `shortage` module).
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -87,7 +89,7 @@ pub trait Disk: Send + Sync {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>>;
     /// Makes everything durable on the file system that holds the directory `path`, and on those that links in it lead to: content and
     /// names, of every file. Worth it where very many files would have to be synced one by one. False where it can't be done; then sync
-    /// them one by one. Blocks.
+    /// them one by one. It may miss a failed write, so a file counts as durable only after [`File::confirm_sync`]. Blocks.
     fn sync_all(&self, path: &Path) -> io::Result<bool> {
         let _: &Path = path;
         Ok(false)
@@ -124,6 +126,13 @@ pub trait File: Send + Sync + fmt::Debug {
     /// Makes the content durable, with as much of the metadata as reading it back needs (`fdatasync`). Blocks. After an
     /// error the content must be taken for lost: never sync again and believe it.
     fn sync(&self) -> io::Result<()>;
+    /// Takes the place of [`File::sync`] after [`Disk::sync_all`] of `dir` has returned true. Fails if a write to this file was lost,
+    /// and syncs a file that is on another file system. Blocks.
+    fn confirm_sync(&self, dir: &Path) -> io::Result<()> {
+        let _: &Path = dir;
+        Ok(())
+    }
+
     /// Has the system remember the file from here on, for [`File::is_intact`]. Where it cannot, nothing happens.
     fn mark_intact(&self);
     /// True if the system has had the file in its memory ever since [`File::mark_intact`], in this process or an earlier one: all that
@@ -148,7 +157,12 @@ pub trait File: Send + Sync + fmt::Debug {
     }
     /// Brings the bytes of the range into memory. May block.
     fn prefetch(&self, offset: u64, len: u64) -> io::Result<()>;
-    /// The descriptor, for `sendfile`; `None` in the simulator.
+    /// Calls [`super::Conn::try_send_file`] for this file. Returns `None` if it has no descriptor.
+    fn try_send(&self, conn: &dyn super::Conn, offset: u64, len: usize) -> Option<io::Result<usize>> {
+        self.as_fd().map(|fd| conn.try_send_file(fd, offset, len))
+    }
+
+    /// The descriptor, which then stays open for as long as the file; `None` in the simulator.
     fn as_fd(&self) -> Option<BorrowedFd<'_>>;
 
     /// The content of a file that exists only in memory, so that it can be sent without a copy.

@@ -5,8 +5,10 @@
 
 mod allocator;
 mod backend;
+mod blocking_pool;
 pub mod clock;
 pub mod disk;
+mod file_cache;
 #[cfg(feature = "gssapi")]
 pub(crate) mod gss;
 pub(crate) mod http_io;
@@ -21,6 +23,7 @@ mod os_object_store;
 pub(crate) mod process;
 mod read_buffer;
 pub mod rng;
+pub(crate) mod shortage;
 pub mod signal;
 mod stealable;
 pub mod tasks;

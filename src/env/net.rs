@@ -63,6 +63,9 @@ pub trait Listener: Send + Sync {
     fn accept(&self) -> BoxFuture<'_, io::Result<Box<dyn Conn>>>;
     /// Where it listens.
     fn local_addr(&self) -> io::Result<SocketAddr>;
+
+    /// Declares that only nodes connect here. They take precedence over clients when file descriptors are scarce.
+    fn reserve_for_nodes(&mut self) {}
 }
 
 /// A connection.

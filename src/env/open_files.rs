@@ -1,13 +1,14 @@
-//! How many files and sockets the process may have open.
+//! How many files and sockets the process may have open, and how they share that limit.
 
 use std::os::fd::RawFd;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// What connections leave to the logs: one in so many.
-const SPARE_SHARE: u64 = 8;
-/// And no more than this.
-const SPARE_MAX: u64 = 1000;
+/// Descriptors that every node has outside the budget: the standard streams, the runtimes, listeners and lock files.
+const FIXED_DESCRIPTORS: usize = 32;
+/// The upper bound of the spare descriptors, and of those that connections leave to files that do not exist yet.
+const RESERVE_MAX: usize = 500;
 /// A table of this many descriptors takes 256 KiB of kernel memory.
 const RESERVED_DESCRIPTORS: u64 = 32_768;
 /// The soft limit that macOS always grants.
@@ -36,15 +37,52 @@ pub(crate) fn reserve_descriptor_table() {
     let _ = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), highest);
 }
 
-/// The first descriptor that is not for connections. The lowest that is free is always given next, so nearly all are in use when that one
-/// is; and a log that cannot open its next file takes its whole directory out of use.
-pub(super) fn first_spare() -> RawFd {
-    getrlimit(Resource::Nofile).current.map_or(RawFd::MAX, first_spare_of)
+/// The soft limit. It is read each time, because `prlimit` changes it while the process runs.
+fn limit() -> usize {
+    getrlimit(Resource::Nofile).current.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX)
 }
 
-fn first_spare_of(allowed: u64) -> RawFd {
-    let spare = (allowed / SPARE_SHARE).min(SPARE_MAX);
-    RawFd::try_from(allowed - spare).unwrap_or(RawFd::MAX)
+/// Names the limit for an operator.
+pub(super) fn describe_limit() -> String {
+    format!("the limit of {} open files (LimitNOFILE, ulimit -n)", limit())
+}
+
+/// The budget of this process.
+pub(super) static BUDGET: Budget = Budget::new(limit);
+
+/// Divides the descriptors between files and connections. Each side may use what the other leaves, and is entitled to half.
+pub(super) struct Budget {
+    pub(super) limit: fn() -> usize,
+    /// The files in use, whether or not they have a descriptor at the moment.
+    pub(super) files: AtomicUsize,
+    /// Accepted and outgoing connections.
+    pub(super) connections: AtomicUsize,
+}
+
+impl Budget {
+    pub(super) const fn new(limit: fn() -> usize) -> Budget {
+        Budget { limit, files: AtomicUsize::new(0), connections: AtomicUsize::new(0) }
+    }
+
+    /// The rest is spare, for directories, name lookups and the sockets of libraries.
+    fn shared(&self) -> usize {
+        let limit = (self.limit)();
+        limit - (FIXED_DESCRIPTORS + (limit / 8).min(RESERVE_MAX)).min(limit / 2)
+    }
+
+    pub(super) fn open_files_max(&self) -> usize {
+        let shared = self.shared();
+        shared.saturating_sub(self.connections.load(Ordering::Relaxed)).max(file_reserve(shared))
+    }
+
+    pub(super) fn connections_max(&self) -> usize {
+        let shared = self.shared();
+        shared - (self.files.load(Ordering::Relaxed) + file_reserve(shared)).min(shared / 2)
+    }
+}
+
+fn file_reserve(shared: usize) -> usize {
+    (shared / 8).min(RESERVE_MAX)
 }
 
 #[cfg(test)]
@@ -52,8 +90,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_leave_some_files() {
-        let of = [1024, 1 << 20, u64::MAX].map(first_spare_of);
-        assert_eq!(of, [896, (1 << 20) - 1000, RawFd::MAX]);
+    fn neither_files_nor_connections_starve_the_other() {
+        let budget = Budget::new(|| 1024);
+        assert_eq!((budget.open_files_max(), budget.connections_max()), (864, 756));
+        budget.connections.store(756, Ordering::Relaxed);
+        assert_eq!(budget.open_files_max(), 108);
+        budget.files.store(5000, Ordering::Relaxed);
+        assert_eq!(budget.connections_max(), 432);
+        assert_eq!(Budget::new(|| 0).connections_max(), 0);
     }
 }

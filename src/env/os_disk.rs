@@ -11,9 +11,9 @@ mod portable;
 use std::io::{self, IoSlice};
 use std::marker::PhantomData;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rustix::fs::{Access, FlockOperation};
@@ -24,6 +24,9 @@ pub(super) use self::linux::Linux;
 use self::mark::IntactMark;
 pub(super) use self::portable::Portable;
 use super::disk::{DirEntry, Disk, File, LockGuard, Metadata, OpenMode};
+use super::file_cache::{CachedFile, FILES, FileOptions};
+use super::net::Conn;
+use super::shortage::retry;
 
 /// How many slices one `pwritev` takes at most (`IOV_MAX` on Linux and macOS).
 const SLICES_PER_WRITE_MAX: usize = 1024;
@@ -45,6 +48,11 @@ pub(super) trait Platform: std::fmt::Debug + Send + Sync + 'static {
     fn sync_directory(dir: &std::fs::File) -> io::Result<()>;
     /// Makes the whole file system of `path` durable. Returns false if that is impossible or errors would go unreported.
     fn sync_file_system(path: &Path) -> io::Result<bool>;
+
+    /// Fails if a write-back of the file has failed since this descriptor last reported one.
+    fn check_write_back(file: &std::fs::File) -> io::Result<()> {
+        Self::sync_data(file)
+    }
     /// Excludes Kafka from a file that the caller has locked with `flock`. Java takes record locks, which on Linux do not conflict
     /// with `flock`, so Kafka and ottla could otherwise write to the same logs.
     fn lock_for_java(file: &std::fs::File) -> io::Result<()>;
@@ -72,7 +80,29 @@ impl<P> OsDisk<P> {
 }
 
 #[derive(Debug)]
-struct OsFile<P>(std::fs::File, IntactMark<P>);
+struct OsFile<P> {
+    cached: Arc<CachedFile>,
+    mark: IntactMark<P>,
+    /// Keeps the descriptor open that [`File::as_fd`] has lent.
+    pinned: OnceLock<Arc<std::fs::File>>,
+}
+
+impl<P: Platform> OsFile<P> {
+    fn new(path: &Path, file: std::fs::File, mode: OpenMode) -> OsFile<P> {
+        let options = FileOptions {
+            is_writable: mode != OpenMode::Read,
+            tune: P::tune,
+            sync: |file| IntactMark::<P>::new().sync(file, || P::sync_data(file)),
+        };
+        OsFile { cached: FILES.insert(path, file, options), mark: IntactMark::new(), pinned: OnceLock::new() }
+    }
+
+    fn set_mark(&self, is_intact: bool) {
+        if let Ok(file) = self.cached.get() {
+            self.mark.set(&file, is_intact);
+        }
+    }
+}
 
 struct OsLock(#[allow(dead_code)] std::fs::File);
 
@@ -95,55 +125,48 @@ fn open_options(mode: OpenMode) -> std::fs::OpenOptions {
 
 impl<P: Platform> Disk for OsDisk<P> {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        let file = open_options(mode).open(path)?;
-        P::tune(&file);
-        Ok(Arc::new(OsFile::<P>(file, IntactMark::new())))
+        let file = FILES.acquire(|| open_options(mode).open(path))?;
+        Ok(Arc::new(OsFile::<P>::new(path, file, mode)))
     }
 
     fn open_secret(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        let file = open_options(mode).mode(SECRET_MODE).open(path)?;
+        let file = FILES.acquire(|| open_options(mode).mode(SECRET_MODE).open(path))?;
         if mode != OpenMode::Read && file.metadata()?.permissions().mode() & 0o077 != 0 {
             // This fails for another user's file and on file systems without modes. The node must still be able to use its data there.
             let _ = file.set_permissions(std::fs::Permissions::from_mode(SECRET_MODE));
         }
-        P::tune(&file);
-        Ok(Arc::new(OsFile::<P>(file, IntactMark::new())))
+        Ok(Arc::new(OsFile::<P>::new(path, file, mode)))
     }
 
     fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
-        std::fs::canonicalize(path)
+        retry(|| std::fs::canonicalize(path))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        std::fs::create_dir_all(path)
+        retry(|| std::fs::create_dir_all(path))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        std::fs::remove_file(path)
+        FILES.unlink(path, || retry(|| std::fs::remove_file(path)))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        if path.is_symlink() {
-            // It would go by itself, and the files would keep their room on the other disk for good. Directories are none of a log's: where
-            // that disk begins there may be one of the file system's.
-            for entry in std::fs::read_dir(path)? {
-                let entry = entry?;
-                if !entry.file_type()?.is_dir() {
-                    std::fs::remove_file(entry.path())?;
-                }
-            }
-        }
-        std::fs::remove_dir_all(path)
+        FILES.unlink(path, || FILES.acquire(|| remove_tree(path)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        std::fs::rename(from, to)
+        FILES.rename(from, to)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         // The parent of a relative path of one name is the empty path, which nobody can open.
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-        P::sync_directory(&std::fs::File::open(path)?)
+        let dir = FILES.acquire(|| std::fs::File::open(path))?;
+        // A caller would retry after a full disk or a shortage, and a second sync may report a false success.
+        P::sync_directory(&dir).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => error,
+            _ => io::Error::other(error),
+        })
     }
 
     fn sync_parent(&self, dir: &Path) -> io::Result<()> {
@@ -162,28 +185,18 @@ impl<P: Platform> Disk for OsDisk<P> {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        let mut entries = Vec::new();
-        for entry in std::fs::read_dir(path)? {
-            let entry = entry?;
-            if let Ok(name) = entry.file_name().into_string() {
-                let kind = entry.file_type()?;
-                // Logs may have been moved to another disk, with a link in their place.
-                let is_dir = kind.is_dir() || (kind.is_symlink() && entry.path().is_dir());
-                entries.push(DirEntry { name, is_dir });
-            }
-        }
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(entries)
+        FILES.acquire(|| list(path))
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
-        let found = std::fs::metadata(path)?;
+        let found = retry(|| std::fs::metadata(path))?;
         let modified = found.modified()?.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         Ok(Metadata { is_dir: found.is_dir(), len: found.len(), modified: modified.as_millis() as i64 })
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
-        let file = std::fs::OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
+        let file = FILES
+            .acquire(|| std::fs::OpenOptions::new().write(true).create(true).truncate(false).open(path))?;
         let deadline = std::time::Instant::now() + LOCK_PATIENCE;
         loop {
             // The one keeps out another ottla, also an older one, the other Kafka.
@@ -202,10 +215,24 @@ impl<P: Platform> Disk for OsDisk<P> {
         if !P::sync_file_system(path)? {
             return Ok(false);
         }
-        for entry in std::fs::read_dir(path)? {
-            let entry = entry?;
-            if entry.file_type()?.is_symlink() && entry.path().is_dir() {
-                P::sync_file_system(&entry.path())?;
+        // A log's directory may be a link or a mount point.
+        let mut synced = vec![device_of(path)?];
+        for entry in self.list(path)?.into_iter().filter(|entry| entry.is_dir) {
+            let dir = path.join(entry.name);
+            let covered = device_of(&dir).and_then(|device| {
+                if synced.contains(&device) {
+                    return Ok(true);
+                }
+                synced.push(device);
+                P::sync_file_system(&dir)
+            });
+            match covered {
+                Ok(true) => {}
+                // The directory was renamed meanwhile, or belongs to another user.
+                Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
+                    return Ok(false);
+                }
+                uncovered => return uncovered,
             }
         }
         Ok(true)
@@ -222,82 +249,131 @@ impl<P: Platform> Disk for OsDisk<P> {
     }
 }
 
-impl<P: Platform> File for OsFile<P> {
-    fn write_at(&self, mut offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
-        // The slices are advanced after a short write, so they are copied first; on the stack where they are few.
-        let mut copied: SmallVec<[IoSlice<'_>; 16]> = SmallVec::from_slice(parts);
-        let mut rest: &mut [IoSlice<'_>] = &mut copied;
-        IoSlice::advance_slices(&mut rest, 0);
-        while !rest.is_empty() {
-            let batch = &rest[..rest.len().min(SLICES_PER_WRITE_MAX)];
-            match rustix::io::pwritev(&self.0, batch, offset) {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(n) => {
-                    offset += n as u64;
-                    IoSlice::advance_slices(&mut rest, n);
-                }
-                Err(rustix::io::Errno::INTR) => {}
-                Err(e) => return Err(e.into()),
+fn device_of(path: &Path) -> io::Result<u64> {
+    Ok(retry(|| path.metadata())?.dev())
+}
+
+fn remove_tree(path: &Path) -> io::Result<()> {
+    if path.is_symlink() {
+        // It would go by itself, and the files would keep their room on the other disk for good. Directories are none of a log's: where
+        // that disk begins there may be one of the file system's.
+        for entry in std::fs::read_dir(path)? {
+            let entry = entry?;
+            if !entry.file_type()?.is_dir() {
+                std::fs::remove_file(entry.path())?;
             }
         }
-        Ok(())
+    }
+    std::fs::remove_dir_all(path)
+}
+
+fn list(path: &Path) -> io::Result<Vec<DirEntry>> {
+    let mut entries = Vec::new();
+    for entry in std::fs::read_dir(path)? {
+        let entry = entry?;
+        if let Ok(name) = entry.file_name().into_string() {
+            let kind = entry.file_type()?;
+            // Logs may have been moved to another disk, with a link in their place.
+            let is_dir = kind.is_dir() || (kind.is_symlink() && entry.path().is_dir());
+            entries.push(DirEntry { name, is_dir });
+        }
+    }
+    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(entries)
+}
+
+fn write_all_at(file: &std::fs::File, mut offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
+    // The slices are advanced after a short write, so they are copied first; on the stack where they are few.
+    let mut copied: SmallVec<[IoSlice<'_>; 16]> = SmallVec::from_slice(parts);
+    let mut rest: &mut [IoSlice<'_>] = &mut copied;
+    IoSlice::advance_slices(&mut rest, 0);
+    while !rest.is_empty() {
+        let batch = &rest[..rest.len().min(SLICES_PER_WRITE_MAX)];
+        match rustix::io::pwritev(file, batch, offset) {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(n) => {
+                offset += n as u64;
+                IoSlice::advance_slices(&mut rest, n);
+            }
+            Err(rustix::io::Errno::INTR) => {}
+            Err(e) => return Err(e.into()),
+        }
+    }
+    Ok(())
+}
+
+impl<P: Platform> File for OsFile<P> {
+    fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
+        self.cached.modify(|file| write_all_at(file, offset, parts))
     }
 
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        loop {
-            match rustix::io::pread(&self.0, &mut *buf, offset) {
-                Err(rustix::io::Errno::INTR) => {}
-                result => return Ok(result?),
-            }
-        }
+        let file = self.cached.get()?;
+        retry(|| Ok(rustix::io::retry_on_intr(|| rustix::io::pread(&*file, &mut *buf, offset))?))
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        let file = self.cached.get()?;
+        Ok(retry(|| file.metadata())?.len())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.cached.modify(|file| file.set_len(len))
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.1.sync(&self.0, || P::sync_data(&self.0))
+        let file = self.cached.get()?;
+        self.mark.sync(&file, || self.cached.sync(|| P::sync_data(&file)))
+    }
+
+    fn confirm_sync(&self, dir: &Path) -> io::Result<()> {
+        let file = self.cached.get()?;
+        if retry(|| file.metadata())?.dev() != device_of(dir)? {
+            return self.sync();
+        }
+        self.mark.sync(&file, || self.cached.check(|| P::check_write_back(&file)))
     }
 
     fn mark_intact(&self) {
-        self.1.set(&self.0, true);
+        self.set_mark(true);
     }
 
     fn is_intact(&self) -> bool {
-        P::is_intact(&self.0)
+        self.cached.get().is_ok_and(|file| P::is_intact(&file))
     }
 
     fn was_sync_interrupted(&self) -> bool {
-        P::was_sync_interrupted(&self.0)
+        self.cached.get().is_ok_and(|file| P::was_sync_interrupted(&file))
     }
 
     fn unmark(&self) {
-        self.1.set(&self.0, false);
+        self.set_mark(false);
     }
 
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
-        P::allocate(&self.0, offset, len)
+        self.cached.modify(|file| P::allocate(file, offset, len))
     }
 
     fn is_resident(&self, offset: u64, len: u64) -> bool {
-        P::is_resident(&self.0, offset, len)
+        self.cached.get().is_ok_and(|file| P::is_resident(&file, offset, len))
     }
 
     fn read_resident(&self, offset: u64, buf: &mut [u8]) -> bool {
-        P::read_resident(&self.0, offset, buf)
+        self.cached.get().is_ok_and(|file| P::read_resident(&file, offset, buf))
     }
 
     fn prefetch(&self, offset: u64, len: u64) -> io::Result<()> {
-        P::prefetch(&self.0, offset, len)
+        let file = self.cached.get()?;
+        retry(|| P::prefetch(&file, offset, len))
+    }
+
+    fn try_send(&self, conn: &dyn Conn, offset: u64, len: usize) -> Option<io::Result<usize>> {
+        Some(self.cached.get().and_then(|file| conn.try_send_file(file.as_fd(), offset, len)))
     }
 
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {
-        Some(self.0.as_fd())
+        let file = self.cached.get().ok()?;
+        Some(self.pinned.get_or_init(|| file).as_fd())
     }
 }
 

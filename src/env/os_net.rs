@@ -1,6 +1,7 @@
 //! The machine's TCP.
 #![allow(clippy::disallowed_types)] // This is the place the bans point to.
 
+mod admission;
 #[cfg(target_os = "linux")]
 mod linux;
 mod loopback;
@@ -8,7 +9,8 @@ mod loopback;
 use std::ffi::CStr;
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsRawFd as _, BorrowedFd, RawFd};
+use std::os::fd::BorrowedFd;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -21,11 +23,13 @@ use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
+use self::admission::{CONNECTIONS, Origin, Socket};
 use super::backend::IoBackend;
+use super::file_cache::FILES;
 use super::names::Names;
 use super::net::{BoxFuture, Conn, Listener, Net};
 use super::object_store::{Bucket, ObjectStore};
-use super::open_files::first_spare;
+use super::shortage::Shortage;
 
 /// How many connections may wait to be accepted; the kernel's own limit (`somaxconn`) caps it.
 const BACKLOG: u32 = 4096;
@@ -92,12 +96,28 @@ struct OsListener {
     #[cfg(target_os = "linux")]
     usual: Option<String>,
     backend: IoBackend,
-    /// Where the file descriptors begin that are not for connections.
-    first_spare: RawFd,
+    origin: Origin,
 }
 
 /// With the other end's address, which the system does not tell any more once the connection is over.
-struct OsConn(TcpStream, SocketAddr, IoBackend);
+struct OsConn(Arc<Socket>, SocketAddr, IoBackend);
+
+impl OsConn {
+    fn admit(stream: TcpStream, origin: Origin, peer: SocketAddr, backend: IoBackend) -> io::Result<OsConn> {
+        let socket = CONNECTIONS.admit(stream, origin)?;
+        FILES.trim();
+        Ok(OsConn(socket, peer, backend))
+    }
+}
+
+/// Frees a descriptor for the next attempt if a socket could not be created for lack of one.
+fn relieve_shortage(error: &io::Error) {
+    let Some(shortage) = Shortage::of(error) else { return };
+    shortage.report();
+    if shortage != Shortage::Memory && !CONNECTIONS.close_one_for(Origin::Client) {
+        FILES.evict();
+    }
+}
 
 impl Net for OsNet {
     fn object_store(&self, bucket: &Bucket) -> io::Result<std::sync::Arc<dyn ObjectStore>> {
@@ -125,7 +145,8 @@ impl Net for OsNet {
         Box::pin(async move {
             let mut addresses = self.names.find(host).await?;
             addresses.iter_mut().for_each(|address| address.set_port(port));
-            let stream = first_to_answer(addresses, TcpStream::connect).await?;
+            let stream =
+                first_to_answer(addresses, TcpStream::connect).await.inspect_err(relieve_shortage)?;
             Ok(Box::new(to_node(stream, self.backend)?) as Box<dyn Conn>)
         })
     }
@@ -199,7 +220,7 @@ fn to_node(stream: TcpStream, backend: IoBackend) -> io::Result<OsConn> {
     set_tcp_keepintvl(&stream, ASK_AGAIN)?;
     set_tcp_keepcnt(&stream, ASK_TIMES)?;
     let peer = stream.peer_addr()?;
-    Ok(OsConn(stream, peer, backend))
+    OsConn::admit(stream, Origin::Outgoing, peer, backend)
 }
 
 /// Binds `address`, and waits a while for whoever has it.
@@ -240,7 +261,7 @@ fn bind_with(socket: TcpSocket, address: SocketAddr, backend: IoBackend) -> io::
         usual: (backend == IoBackend::Linux).then(|| linux::begin_unpaced(&socket).ok()).flatten(),
         listener: socket.listen(BACKLOG)?,
         backend,
-        first_spare: first_spare(),
+        origin: Origin::Client,
     })
 }
 
@@ -255,10 +276,8 @@ fn as_known(peer: SocketAddr) -> SocketAddr {
 impl Listener for OsListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<Box<dyn Conn>>> {
         Box::pin(async move {
-            let (stream, peer) = self.listener.accept().await?;
-            if stream.as_raw_fd() >= self.first_spare {
-                return Err(rustix::io::Errno::MFILE.into());
-            }
+            CONNECTIONS.pace().await;
+            let (stream, peer) = self.listener.accept().await.inspect_err(relieve_shortage)?;
             // macOS rejects options on a connection that the peer has already reset. The first read reports that; it is not
             // a failure of the listener.
             let _ = stream.set_nodelay(true);
@@ -267,12 +286,16 @@ impl Listener for OsListener {
             if let Some(usual) = &self.usual {
                 linux::restore_pacing(&stream, peer, usual);
             }
-            Ok(Box::new(OsConn(stream, as_known(peer), self.backend)) as Box<dyn Conn>)
+            Ok(Box::new(OsConn::admit(stream, self.origin, as_known(peer), self.backend)?) as Box<dyn Conn>)
         })
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
+    }
+
+    fn reserve_for_nodes(&mut self) {
+        self.origin = Origin::Node;
     }
 }
 
@@ -286,7 +309,8 @@ impl Conn for OsConn {
         // wait for the next arrival, and spares a system call that would only say so.
         let mut last = 0;
         let result = self.0.try_io(Interest::READABLE, || {
-            let (read, _) = rustix::net::recv(&self.0, &mut *buf, RecvFlags::empty())?;
+            let (read, _) = rustix::net::recv(&**self.0, &mut *buf, RecvFlags::empty())?;
+            self.0.note_input();
             if read > 0 && read < buf.len() {
                 last = read;
                 return Err(io::ErrorKind::WouldBlock.into());
@@ -330,11 +354,11 @@ impl Conn for OsConn {
     }
 
     fn set_send_buffer(&self, bytes: usize) -> io::Result<()> {
-        Ok(set_socket_send_buffer_size(&self.0, bytes)?)
+        Ok(set_socket_send_buffer_size(&**self.0, bytes)?)
     }
 
     fn shut_down_output(&self) -> io::Result<()> {
-        Ok(rustix::net::shutdown(&self.0, rustix::net::Shutdown::Write)?)
+        Ok(rustix::net::shutdown(&**self.0, rustix::net::Shutdown::Write)?)
     }
 
     fn peer_addr(&self) -> io::Result<SocketAddr> {
@@ -388,10 +412,10 @@ mod tests {
     async fn packets_are_held_until_they_are_let_go() {
         let listener = bind("127.0.0.1:0".parse().unwrap(), IoBackend::default()).unwrap();
         let address = listener.local_addr().unwrap();
-        let conn = OsConn(TcpStream::connect(address).await.unwrap(), address, IoBackend::Linux);
+        let conn = to_node(TcpStream::connect(address).await.unwrap(), IoBackend::Linux).unwrap();
         for holds in [true, false] {
             conn.hold_packets(holds);
-            assert_eq!(rustix::net::sockopt::tcp_cork(&conn.0).unwrap(), holds);
+            assert_eq!(rustix::net::sockopt::tcp_cork(&**conn.0).unwrap(), holds);
         }
     }
 
@@ -431,8 +455,8 @@ mod tests {
         let listener = bind("127.0.0.1:0".parse().unwrap(), IoBackend::default()).unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let conn = to_node(stream, IoBackend::default()).unwrap();
-        assert!(rustix::net::sockopt::socket_keepalive(&conn.0).unwrap());
-        assert_eq!(rustix::net::sockopt::tcp_keepidle(&conn.0).unwrap(), SILENT_MAX);
+        assert!(rustix::net::sockopt::socket_keepalive(&**conn.0).unwrap());
+        assert_eq!(rustix::net::sockopt::tcp_keepidle(&**conn.0).unwrap(), SILENT_MAX);
     }
 
     #[cfg(target_os = "linux")]

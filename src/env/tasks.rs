@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use tokio_util::task::TaskTracker;
 
+use super::blocking_pool;
 use super::signal::{Signal, SignalWatch};
 use super::stealable::spawn_stealable;
 use crate::types::Rng;
@@ -90,6 +91,8 @@ impl Tasks {
 
     /// Tasks of a real node that has vital threads.
     pub fn os_on(threads: Threads) -> Tasks {
+        blocking_pool::keep_one_thread(&threads.main);
+        blocking_pool::keep_one_thread(&threads.vital);
         Tasks::new(Blocking::Pool, Some(threads))
     }
 
@@ -230,7 +233,7 @@ impl Tasks {
                 Some(call())
             }
             Blocking::Pool => match self.handle() {
-                Some(handle) => handle.spawn_blocking(call).await.ok(),
+                Some(handle) => blocking_pool::run(handle, call).await.ok(),
                 None => tokio::task::spawn_blocking(call).await.ok(),
             },
         }
@@ -240,7 +243,7 @@ impl Tasks {
     #[allow(clippy::disallowed_methods)] // This is the place the ban points to.
     pub(crate) async fn start_blocking(&self, call: impl FnOnce() + Send + 'static) {
         match (&self.node.blocking, self.handle()) {
-            (Blocking::Pool, Some(handle)) => drop(handle.spawn_blocking(call)),
+            (Blocking::Pool, Some(handle)) => blocking_pool::start(handle, call),
             _ => _ = self.run_blocking(call).await,
         }
     }

@@ -72,7 +72,7 @@ impl Server {
 
     /// [`Server::start`] with the node's TLS, SASL, ACLs, quotas and metrics.
     pub(crate) fn start_secured(
-        self,
+        mut self,
         env: &Env,
         broker: Arc<Broker>,
         settings: Arc<ConnectionSettings>,
@@ -83,6 +83,9 @@ impl Server {
         let handshakes = HandshakeLimits::new(&broker);
         let (tasks, net) = (env.tasks.clone(), Arc::clone(&env.net));
         let is_for_nodes = is_for_nodes(&broker.config, &self.info);
+        if is_for_nodes {
+            self.listener.reserve_for_nodes();
+        }
         let entrance = Entrance { listener: Arc::clone(&self.info.name), is_for_nodes };
         let stop = settings.stopping.token();
         let complaints = RateLimit::new(1);

@@ -266,7 +266,7 @@ impl Outbox {
     /// Sends up to `len` bytes of the file part at the front.
     fn send_file(&mut self, conn: &dyn Conn, len: u64) -> io::Result<usize> {
         let Some(Part::File(slice)) = self.parts.front_mut() else { return Ok(0) };
-        let sent = match slice.file.as_fd().map(|fd| conn.try_send_file(fd, slice.position, len as usize)) {
+        let sent = match slice.file.try_send(conn, slice.position, len as usize) {
             Some(Err(e)) if e.kind() == io::ErrorKind::Unsupported => None,
             other => other,
         };

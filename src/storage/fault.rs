@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::env::shortage::Shortage;
 use crate::types::Offset;
 
 /// A fault of the outside: the disk, or what is on it.
@@ -15,7 +16,7 @@ pub enum StorageError {
         /// The file that was written.
         path: PathBuf,
     },
-    /// The disk failed. The log directory is not used any more.
+    /// The disk failed, and the log directory is not used any more. The exception is a shortage of descriptors or memory.
     #[error("{path}: {source}")]
     Io {
         /// The file or directory.
@@ -88,6 +89,16 @@ impl StorageError {
     /// True for [`StorageError::Full`], after which the log is as it was.
     pub fn is_full(&self) -> bool {
         matches!(self, StorageError::Full { .. })
+    }
+
+    /// True if a file could not be opened for lack of descriptors or memory.
+    pub(crate) fn is_shortage(&self) -> bool {
+        matches!(self, StorageError::Io { source, .. } if Shortage::of(source).is_some())
+    }
+
+    /// True if the log stays online, and the same call may succeed later.
+    pub(crate) fn is_transient(&self) -> bool {
+        self.is_full() || self.is_shortage()
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::LazyLock;
 use rustix::fs::{FallocateFlags, OFlags};
 
 use super::{Platform, Portable, page_cache};
+use crate::env::file_cache::FILES;
 
 /// `F_GET_RW_HINT` and `F_SET_RW_HINT`.
 const GET_WRITE_LIFE: libc::c_int = 1024 + 11;
@@ -26,8 +27,8 @@ pub(super) const TMPFS: u32 = 0x0102_1994;
 /// ext4, XFS, Btrfs, F2FS and tmpfs. The cache of any other file system may be on another machine.
 const LOCAL_FILE_SYSTEMS: [u32; 5] = [0xEF53, 0x5846_5342, 0x9123_683E, 0xF2F5_2010, TMPFS];
 
-/// The first kernel whose `syncfs` reports writeback errors.
-const SYNCFS_REPORTS_ERRORS_SINCE: (u32, u32) = (5, 8);
+/// The first kernel whose `syncfs` reports a failed commit of the file system's own journal. Before 5.8 it reports no error at all.
+const SYNCFS_REPORTS_ERRORS_SINCE: (u32, u32) = (5, 17);
 
 static DEV_NULL: LazyLock<io::Result<File>> =
     LazyLock::new(|| std::fs::OpenOptions::new().write(true).open("/dev/null"));
@@ -52,12 +53,28 @@ impl Platform for Linux {
     }
 
     fn sync_file_system(path: &Path) -> io::Result<bool> {
-        // An older kernel returns success after a failed write, and the logs would be marked as cleanly shut down.
-        if !syncfs_reports_errors(&kernel_release()) {
+        let dir = FILES.acquire(|| File::open(path))?;
+        // On FUSE, network and stacked file systems, `syncfs` can succeed without reaching the device.
+        if !file_system_type(&dir).is_some_and(|kind| LOCAL_FILE_SYSTEMS.contains(&kind)) {
             return Ok(false);
         }
-        rustix::fs::syncfs(File::open(path)?)?;
-        Ok(true)
+        // Where its result does not count, it still saves each of the following fsyncs a journal commit.
+        rustix::fs::syncfs(dir).map_err(io::Error::other)?;
+        Ok(syncfs_reports_errors(&kernel_release()))
+    }
+
+    // `syncfs` misses an error that another program has seen first. This call reports the errors of the whole file to each descriptor,
+    // as fsync does, whatever its range, and does not flush the device.
+    fn check_write_back(file: &File) -> io::Result<()> {
+        // SAFETY: the call takes no pointer.
+        if unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 1, libc::SYNC_FILE_RANGE_WAIT_BEFORE) } == 0 {
+            return Ok(());
+        }
+        match io::Error::last_os_error() {
+            // A sandbox may filter the call.
+            error if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) => file.sync_data(),
+            error => Err(error),
+        }
     }
 
     // The lock belongs to the open file. A per-process lock, like Java's, would be released as soon as any descriptor of
@@ -167,10 +184,19 @@ mod tests {
 
     #[test]
     fn kernel_versions_are_compared_as_numbers() {
-        for new in ["5.8", "5.8.0-63-generic", "5.10.0", "6.1.0-18-amd64", "10.0-rc1"] {
+        for new in ["5.17", "5.19.0-50-generic", "6.1.0-18-amd64", "10.0-rc1"] {
             assert!(syncfs_reports_errors(new), "{new}");
         }
-        for old in ["5.7.19", "4.18.0-553.el8_10.x86_64", "3.10.0", "6", "", "unknown"] {
+        for old in [
+            "5.16.20",
+            "5.8.0-63-generic",
+            "5.7.19",
+            "4.18.0-553.el8_10.x86_64",
+            "3.10.0",
+            "6",
+            "",
+            "unknown",
+        ] {
             assert!(!syncfs_reports_errors(old), "{old}");
         }
     }
@@ -187,6 +213,14 @@ mod tests {
             OsDisk::<Linux>::new().sync_all(dir.path()).unwrap()
         });
         assert!(!on_old_kernel.join().unwrap(), "the caller must sync each file");
+    }
+
+    #[test]
+    fn syncfs_is_not_trusted_on_an_unknown_file_system_or_with_a_link_to_one() {
+        let (disk, dir) = (OsDisk::<Linux>::new(), tempfile::tempdir_in("/dev/shm").unwrap());
+        assert!(!disk.sync_all(Path::new("/proc/sys")).unwrap());
+        std::os::unix::fs::symlink("/proc/sys", dir.path().join("t-0")).unwrap();
+        assert!(!disk.sync_all(dir.path()).unwrap());
     }
 
     #[test]

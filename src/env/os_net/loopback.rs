@@ -48,4 +48,9 @@ impl Listener for DualListener {
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.v4.local_addr()
     }
+
+    fn reserve_for_nodes(&mut self) {
+        self.v4.reserve_for_nodes();
+        self.v6.reserve_for_nodes();
+    }
 }

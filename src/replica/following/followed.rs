@@ -20,7 +20,7 @@ pub(in crate::replica) enum FollowError {
     NotFollowing,
     /// What came does not continue the log, or is damaged.
     Refused(storage::AppendError),
-    /// There is no room on the disk. Nothing was changed, and the same may work later.
+    /// The disk is full, or file descriptors have run out. Nothing was changed, and the same may work later.
     NoRoom,
     /// The disk has failed; the partition is offline.
     Disk,
@@ -230,7 +230,7 @@ impl Partition {
     }
 
     fn failed(&self, state: &mut State, fault: &StorageError) -> FollowError {
-        if fault.is_full() && !state.log().is_offline() {
+        if fault.is_transient() && !state.log().is_offline() {
             return FollowError::NoRoom;
         }
         self.went_offline(state, fault);

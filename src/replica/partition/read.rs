@@ -333,6 +333,7 @@ impl Partition {
 fn verified_read_error_code(error: ReadError) -> ErrorCode {
     match error {
         ReadError::Fault(StorageError::Corrupt { .. }) => ErrorCode::KafkaStorageError,
+        ReadError::Fault(fault) if fault.is_shortage() => ErrorCode::KafkaStorageError,
         other => read_error_code(other),
     }
 }

@@ -212,7 +212,9 @@ impl TailRecovery {
             let fetched = self.fetch(endpoint, offset, last_epoch).await;
             let Some(fetched) = fetched.filter(|fetched| fetched.diverging.is_none()) else { return false };
             let append = |state: &mut State| {
-                let appended = state.log().append_as_follower(&fetched.records, self.env.clock.now());
+                let appended = crate::env::shortage::waiting(|| {
+                    state.log().append_as_follower(&fetched.records, self.env.clock.now())
+                });
                 let bytes = appended.inspect_err(|error| {
                     tracing::warn!("Failed to restore the end of {}: {error}", self.partition.name())
                 });

@@ -110,7 +110,7 @@ impl LogDir {
     /// Passes a result on, after drawing the conclusions: the directory fails if it is an I/O error, or is full.
     pub(in crate::storage) fn watch<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         match &result {
-            Err(error @ StorageError::Io { .. }) => self.fail(error),
+            Err(error @ StorageError::Io { .. }) if !error.is_shortage() => self.fail(error),
             Err(StorageError::Full { .. }) => self.note_full(),
             Ok(_) | Err(_) => {}
         }

@@ -3,6 +3,7 @@
 use std::io::IoSlice;
 
 use super::{Log, files};
+use crate::env::shortage;
 use crate::storage::fault::{StorageError, unless_full};
 use crate::storage::files::Files;
 use crate::storage::producer_state::{ProducerError, ReplayError, Verdict, VerificationGuard, marker_of};
@@ -232,7 +233,8 @@ impl Log {
         // between two files passes for one that was lost.
         let reaches = last.last_offset - self.end <= i64::from(i32::MAX);
         let begin = if reaches { self.end } else { first.base_offset };
-        let made = self.make_room(bytes, begin, last.last_offset, max_timestamp, now);
+        let made =
+            shortage::failing_fast(|| self.make_room(bytes, begin, last.last_offset, max_timestamp, now));
         self.after(made)?;
         let interval = self.config.index_interval_bytes;
         let Some(active) = self.segments.active() else { return Err(self.dir.offline().into()) };

@@ -347,10 +347,10 @@ impl Log {
         }
     }
 
-    /// A fault other than lack of room takes the log out of use.
+    /// A fault that is not transient takes the log out of use.
     fn after<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         if let Err(error) = &result
-            && !error.is_full()
+            && !error.is_transient()
         {
             self.fail(error);
         }

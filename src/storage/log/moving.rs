@@ -20,6 +20,7 @@ use uuid::Uuid;
 
 use super::{AppendError, LEADER_EPOCHS, Log, WaitsFor, files};
 use crate::env::disk::OpenMode;
+use crate::env::shortage;
 use crate::storage::LogConfig;
 use crate::storage::checkpoint::PARTITION_METADATA;
 use crate::storage::dir::LogDir;
@@ -152,7 +153,7 @@ impl Log {
             // Nothing of this segment is here yet. It may begin behind a gap.
             self.roll_now(now)?;
         }
-        let appended = self.append_as_follower(&bytes, now)?;
+        let appended = shortage::waiting(|| self.append_as_follower(&bytes, now))?;
         // Nobody tells a copy of high watermarks: it would keep every transaction in mind that has ever ended.
         self.producers.on_high_watermark(self.end);
         match self.advance_log_start_offset(start) {

@@ -4,6 +4,7 @@ use std::io::IoSlice;
 
 use super::{Log, files};
 use crate::env::disk::OpenMode;
+use crate::env::shortage;
 use crate::storage::checkpoint::{PARTITION_METADATA, partition_metadata_content};
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{Files, LOG, SNAPSHOT};
@@ -83,7 +84,7 @@ impl Log {
         if self.has_dir {
             return Ok(());
         }
-        self.dir.make_way(&self.tp)?;
+        shortage::waiting(|| self.dir.make_way(&self.tp))?;
         self.dir.disk().create_dir_all(&self.path).at(&self.path)?;
         self.registration = self.dir.register(&self.tp, self.start, self.start);
         (self.parent_dirty, self.dir_dirty) = (true, true);
@@ -94,7 +95,7 @@ impl Log {
         self.also_sync.push(file);
         (self.has_dir, self.is_new) = (true, true);
         self.epochs_dirty = true;
-        self.store_directory_id();
+        shortage::waiting(|| self.store_directory_id());
         Ok(())
     }
 

@@ -12,6 +12,7 @@ use std::path::Path;
 
 use super::verify_job::{Verification, VerifyJob};
 use super::{Log, ReadOutcome, WaitsFor, files};
+use crate::env::shortage;
 use crate::storage::fault::{At, ReadError, StorageError};
 use crate::storage::files::{Files, LOG, parse};
 use crate::storage::segment::BatchAt;
@@ -208,7 +209,8 @@ impl Log {
     ) -> Result<(ReadOutcome, Option<(usize, BatchAt)>), ReadError> {
         let LogRead { from, max_bytes, upto, min_one_message, waits_for } = read;
         self.ready_to_read(from)?;
-        let located = self.locate(from, max_bytes, upto.min(self.end), min_one_message, waits_for);
+        let mut locate = || self.locate(from, max_bytes, upto.min(self.end), min_one_message, waits_for);
+        let located = if waits_for == WaitsFor::Index { locate() } else { shortage::failing_fast(locate) };
         let (outcome, first) = self.after_read(located)?;
         if distrust
             && let (Some((i, batch)), Some(slice)) = (first, &outcome.slice)

@@ -1,0 +1,79 @@
+//! Keeps tokio's pool for blocking calls working during a shortage of threads.
+//!
+//! While the pool has a thread, tokio queues a call for which it cannot create another. Without one it queues the call and panics, which
+//! would end the calling task for good.
+#![allow(clippy::disallowed_methods)] // This is the place the bans point to.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use super::shortage::Shortage;
+
+/// Shorter than the 10 s after which tokio ends an idle thread.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(7);
+/// Each failed attempt prints tokio's panic message.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Keeps one thread in the pool for as long as the runtime runs.
+pub(super) fn keep_one_thread(runtime: &Handle) {
+    runtime.spawn(async {
+        loop {
+            queue(&Handle::current(), || {});
+            sleep(KEEP_ALIVE_INTERVAL).await;
+        }
+    });
+}
+
+/// Queues `call`. If the pool has no thread, it runs as soon as one can be created.
+pub(super) fn start(runtime: &Handle, call: impl FnOnce() + Send + 'static) {
+    if queue(runtime, call) {
+        return;
+    }
+    runtime.spawn(async {
+        loop {
+            Shortage::Threads.report();
+            sleep(RETRY_INTERVAL).await;
+            if queue(&Handle::current(), || {}) {
+                return;
+            }
+        }
+    });
+}
+
+/// [`start`] with a receiver for the result, which fails if `call` panics or the runtime shuts down.
+pub(super) fn run<R: Send + 'static>(
+    runtime: &Handle,
+    call: impl FnOnce() -> R + Send + 'static,
+) -> oneshot::Receiver<R> {
+    let (sender, result) = oneshot::channel();
+    start(runtime, move || drop(sender.send(call())));
+    result
+}
+
+fn queue(runtime: &Handle, call: impl FnOnce() + Send + 'static) -> bool {
+    catch_unwind(AssertUnwindSafe(|| drop(runtime.spawn_blocking(call)))).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use super::*;
+
+    #[test]
+    fn a_call_runs_once_a_thread_can_be_created() {
+        let attempts = AtomicU32::new(0);
+        // tokio asks for the name where it creates the thread, after it has queued the call.
+        let name = move || {
+            assert!(attempts.fetch_add(1, Ordering::Relaxed) > 0, "no thread is available");
+            "blocking".to_owned()
+        };
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_time().thread_name_fn(name).build().unwrap();
+        assert_eq!(runtime.block_on(run(runtime.handle(), || 7)), Ok(7));
+    }
+}
