@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::manager::ReplicaManager;
 use super::partition::Partition;
 use crate::env::Tasks;
+use crate::storage::SyncDone;
 use crate::storage::dir::{LogDir, SYNCED_ONE_BY_ONE_MAX};
-use crate::storage::{StorageError, SyncDone};
 
 pub(super) struct JournalSyncer {
     tasks: Tasks,
@@ -133,14 +133,9 @@ impl JournalSyncer {
                 None => {}
             }
         }
-        let synced = if shared.is_empty() { Ok(false) } else { self.dir.sync_file_system() };
+        let bulk = self.dir.begin_bulk_sync(!shared.is_empty());
         for (partition, job) in shared {
-            let done = match synced {
-                Ok(true) => job.synced_by(Ok(())),
-                Ok(false) => job.run(),
-                Err(_) => job.synced_by(Err(StorageError::Offline { path: self.dir.path().to_owned() })),
-            };
-            self.end_sync(&partition, done);
+            self.end_sync(&partition, job.finish(bulk));
         }
         self.queue.lock().is_checkpoint_awaited = false;
     }

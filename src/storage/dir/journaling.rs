@@ -1,16 +1,17 @@
 //! The log directory's use of its journal: commits, and the checkpoints that free its space. A failure of either fails the directory.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::LogDir;
+use super::{LogDir, SYNCED_ONE_BY_ONE_MAX};
+use crate::env::File;
 use crate::storage::fault::{StorageError, synced, unless_full};
 use crate::storage::files::{Files, LOG};
 use crate::storage::journal::{Journal, JournalConfig, Journaled};
 use crate::types::{Ms, Offset, TopicPartition};
 
-/// Up to this many files are synced one by one. More are synced with the whole file system, which also flushes other programs' data.
-pub(crate) const SYNCED_ONE_BY_ONE_MAX: usize = 64;
+/// Segments by partition and base offset, each with the handle that wrote it if that still exists.
+pub(in crate::storage) type UnsyncedSegments = BTreeMap<(TopicPartition, Offset), Option<Arc<dyn File>>>;
 
 impl LogDir {
     /// Lets logs use a journal from now on. `salt` must be unpredictable for clients.
@@ -90,36 +91,26 @@ impl LogDir {
 
     fn sync_journaled(&self, logs: Vec<(TopicPartition, Journaled)>) -> Result<(), StorageError> {
         let unsynced = logs.iter().filter(|(tp, log)| self.needs_sync(tp, log));
-        let segments = unsynced.flat_map(|(tp, log)| log.segments.iter().map(|&base| (tp.clone(), base)));
+        let segments = unsynced.flat_map(|(tp, log)| {
+            log.segments.iter().map(|(base, file)| ((tp.clone(), *base), file.upgrade()))
+        });
         self.sync_segments(&segments.collect())
     }
 
-    /// Syncs segments through descriptors of their own, so that a sync of the log that runs meanwhile sees a write-back error too.
-    pub(in crate::storage) fn sync_segments(
-        &self,
-        segments: &BTreeSet<(TopicPartition, Offset)>,
-    ) -> Result<(), StorageError> {
-        if self.are_many(segments.len(), SYNCED_ONE_BY_ONE_MAX) && self.sync_file_system()? {
-            return Ok(());
-        }
-        for (tp, base) in segments {
+    /// Syncs the segments that still exist. Blocks.
+    pub(in crate::storage) fn sync_segments(&self, segments: &UnsyncedSegments) -> Result<(), StorageError> {
+        let bulk = self.begin_bulk_sync(self.are_many(segments.len(), SYNCED_ONE_BY_ONE_MAX));
+        for ((tp, base), writer) in segments {
             let path = self.path_of(tp);
             let files = Files::new(&*self.disk, &path);
-            if let Some(file) = files.open_if_there(*base, LOG)? {
-                synced(file.sync(), &files.path(*base, LOG))?;
+            let file = match writer {
+                Some(file) => Some(Arc::clone(file)),
+                None => files.open_if_there(*base, LOG)?,
+            };
+            if let Some(file) = file {
+                synced(bulk.finish_file(self, &*file), &files.path(*base, LOG))?;
             }
         }
         Ok(())
-    }
-
-    /// True if `count` logs are worth a sync of the whole file system.
-    pub(crate) fn are_many(&self, count: usize, one_by_one_max: usize) -> bool {
-        count > self.disk.synced_one_by_one_max().unwrap_or(one_by_one_max)
-    }
-
-    /// Syncs every file at once. Returns false where that is impossible. Blocks.
-    pub(crate) fn sync_file_system(&self) -> Result<bool, StorageError> {
-        let synced = self.disk.sync_all(&self.path);
-        self.watch(synced.map_err(|source| StorageError::Io { path: self.path.clone(), source }))
     }
 }

@@ -5,6 +5,7 @@
 //! One [`LogDir`]: here its lock and the files that are to go; `condition` (failed, cordoned, full), `marks` (what the logs tell), `checkpoints`
 //! (the files that are written from that), `journaling` (commits and checkpoints of its journal).
 
+mod bulk_sync;
 mod checkpoints;
 mod condition;
 mod journaling;
@@ -25,8 +26,9 @@ use crate::types::{Ms, TopicPartition};
 use checkpoints::Points;
 use marks::Table;
 
+pub(crate) use bulk_sync::{BulkSync, SYNCED_ONE_BY_ONE_MAX};
 pub use condition::DirNews;
-pub(crate) use journaling::SYNCED_ONE_BY_ONE_MAX;
+pub(super) use journaling::UnsyncedSegments;
 
 /// Kafka's lock file in each log directory.
 pub const LOCK_FILE: &str = ".lock";

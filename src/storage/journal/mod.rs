@@ -17,14 +17,14 @@ mod writer;
 
 use std::io::IoSlice;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::fault::StorageError;
-use crate::env::Disk;
+use crate::env::{Disk, File};
 use crate::types::{FastMap, Ms, Offset, TopicPartition};
 use format::{FRAME_BYTES_MAX, HEADERS_BYTES, frame_bytes};
 use writer::Writer;
@@ -53,8 +53,8 @@ pub(crate) struct JournalConfig {
 /// What one generation holds of a log.
 #[derive(Clone, Debug)]
 pub(super) struct Journaled {
-    /// The base offsets of the segments, ascending.
-    pub(super) segments: SmallVec<[Offset; 2]>,
+    /// The base offsets of the segments, ascending, and the handles that wrote them. A deleted segment must not keep its disk space.
+    pub(super) segments: SmallVec<[(Offset, Weak<dyn File>); 1]>,
     /// The offset after the last record.
     pub(super) end: Offset,
 }
@@ -144,8 +144,14 @@ impl Journal {
         self.is_stalled.load(Ordering::Acquire)
     }
 
-    /// Adds an entry for the batches in `parts`. Returns `None` if the journal is full.
-    pub(super) fn append(&self, tp: &TopicPartition, at: Placement, parts: &[IoSlice<'_>]) -> Option<Round> {
+    /// Adds an entry for the batches in `parts`, which were written to `file`. Returns `None` if the journal is full.
+    pub(super) fn append(
+        &self,
+        tp: &TopicPartition,
+        file: &Arc<dyn File>,
+        at: Placement,
+        parts: &[IoSlice<'_>],
+    ) -> Option<Round> {
         let len: usize = parts.iter().map(|part| part.len()).sum();
         let state = &mut *self.state.lock();
         let before = state.buffer.len();
@@ -159,13 +165,18 @@ impl Journal {
         parts.iter().for_each(|part| state.buffer.extend_from_slice(part));
         match state.active.logs.get_mut(tp) {
             Some(log) => {
-                if log.segments.last() != Some(&at.segment) {
-                    log.segments.push(at.segment);
+                match log.segments.last_mut().filter(|(base, _)| *base == at.segment) {
+                    Some((_, writer)) if std::ptr::addr_eq(writer.as_ptr(), Arc::as_ptr(file)) => {}
+                    Some((_, writer)) => *writer = Arc::downgrade(file),
+                    None => log.segments.push((at.segment, Arc::downgrade(file))),
                 }
                 log.end = at.end;
             }
             None => {
-                let log = Journaled { segments: SmallVec::from_slice(&[at.segment]), end: at.end };
+                let log = Journaled {
+                    segments: SmallVec::from_buf([(at.segment, Arc::downgrade(file))]),
+                    end: at.end,
+                };
                 state.active.logs.insert(tp.clone(), log);
             }
         }
@@ -179,8 +190,8 @@ impl Journal {
         let mut has_entries = false;
         for generation in state.generations() {
             let Some(log) = generation.logs.get_mut(tp) else { continue };
-            has_entries |= log.segments.iter().any(|&base| base < below);
-            log.segments.retain(|base| *base >= below);
+            has_entries |= log.segments.iter().any(|(base, _)| *base < below);
+            log.segments.retain(|(base, _)| *base >= below);
             if log.segments.is_empty() {
                 generation.logs.remove(tp);
             }

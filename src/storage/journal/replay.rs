@@ -12,7 +12,7 @@ use super::scan::{Found, JournalFiles};
 use super::writer;
 use crate::env::Disk;
 use crate::storage::checkpoint::{Offsets, PARTITION_METADATA, read_partition_metadata};
-use crate::storage::dir::LogDir;
+use crate::storage::dir::{LogDir, UnsyncedSegments};
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, LOG};
 use crate::storage::recovery::truncated;
@@ -37,7 +37,7 @@ pub(in crate::storage) fn replay(dir: &LogDir, recovery_points: &Offsets) -> Res
     let survey = Survey::of(&files)?;
     files.release_reserve()?;
     survey.mark_suspects(dir)?;
-    let mut restorer = Restorer { dir, logs: BTreeMap::new(), collected: 0, segments: BTreeSet::new() };
+    let mut restorer = Restorer { dir, logs: BTreeMap::new(), collected: 0, segments: BTreeMap::new() };
     let mut number = 0;
     let newest = files.scan(|found| {
         let Found::Frame(frame) = found else { return Ok(()) };
@@ -58,6 +58,7 @@ pub(in crate::storage) fn replay(dir: &LogDir, recovery_points: &Offsets) -> Res
         tracing::info!("Replayed the journal of {path} into {segments} segments");
         dir.sync_segments(&restorer.segments)?;
     }
+    drop(restorer);
     drop(files);
     writer::remove(&**dir.disk(), dir.path(), newest.unwrap_or(0))
 }
@@ -151,7 +152,7 @@ struct Restorer<'a> {
     logs: BTreeMap<TopicPartition, RestoredLog>,
     collected: usize,
     /// The segments that were written to.
-    segments: BTreeSet<(TopicPartition, Offset)>,
+    segments: UnsyncedSegments,
 }
 
 impl Restorer<'_> {
@@ -206,12 +207,17 @@ fn write(
     dir: &LogDir,
     tp: &TopicPartition,
     run: &Run,
-    written: &mut BTreeSet<(TopicPartition, Offset)>,
+    written: &mut UnsyncedSegments,
 ) -> Result<(), StorageError> {
     let path = dir.path_of(tp);
     let files = Files::new(&**dir.disk(), &path);
-    let Some(file) = files.open_if_there(run.segment, LOG)? else { return Ok(()) };
+    let key = (tp.clone(), run.segment);
+    let file = match written.get(&key) {
+        Some(known) => known.clone(),
+        None => files.open_if_there(run.segment, LOG)?,
+    };
+    let Some(file) = file else { return Ok(()) };
     file.write_at(run.position, &[IoSlice::new(&run.bytes)]).at(&files.path(run.segment, LOG))?;
-    written.insert((tp.clone(), run.segment));
+    written.insert(key, Some(file));
     Ok(())
 }

@@ -168,7 +168,8 @@ impl Log {
         let bytes: usize = parts.iter().map(|part| part.len()).sum();
         let Some(journal) = self.dir.journal().filter(|_| bytes <= self.journal_allowance()) else { return };
         let at = Placement { topic_id: self.topic_id, segment, position, end: self.end };
-        let Some(round) = journal.append(&self.tp, at, parts) else { return };
+        let Some(file) = self.segments.active().and_then(|active| active.open_file()) else { return };
+        let Some(round) = journal.append(&self.tp, file, at, parts) else { return };
         self.journal.covered = self.end_position();
         match self.journal.pending.last_mut() {
             Some(last) if last.round == round => (last.end, last.bytes) = (self.end, last.bytes + bytes),

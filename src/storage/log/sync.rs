@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::{LEADER_EPOCHS, Log, files};
 use crate::env::File;
 use crate::env::disk::{put_in_place, replace_file, write_beside};
-use crate::storage::dir::LogDir;
+use crate::storage::dir::{BulkSync, LogDir};
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::Files;
 use crate::types::{Ms, Offset, TopicPartition};
@@ -51,7 +51,12 @@ impl SyncJob {
 
     /// Does the work. Blocks for as long as the disk takes.
     pub fn run(self) -> SyncDone {
-        let synced = self.sync();
+        self.finish(BulkSync::OneByOne)
+    }
+
+    /// Does the work that `bulk`, which began after this job was created, has left. Blocks.
+    pub(crate) fn finish(self, bulk: BulkSync) -> SyncDone {
+        let synced = self.sync(bulk);
         if let Err(error) = &synced {
             // Out of room counts too: what was written may be gone.
             self.fail(error);
@@ -61,27 +66,24 @@ impl SyncJob {
         SyncDone { dir: self.dir, upto: self.upto, generation: self.generation, whole, result }
     }
 
-    /// The work without its syncs, for many logs at once: afterwards the caller syncs the whole file system, and says so
-    /// with [`SyncJob::synced_by`]. Until then a power loss may leave the files half written. Blocks.
-    pub(in crate::storage) fn put_files_in_place(&self) -> Result<(), StorageError> {
+    /// Replaces the job's files without syncing them, so that a [`BulkSync`] covers them. Until the job has finished, a power loss may
+    /// leave them half written. After an error the job replaces them itself. Blocks.
+    pub(in crate::storage) fn put_files_in_place(&mut self) -> Result<(), StorageError> {
         let disk = &**self.dir.disk();
         for (path, content) in &self.replace {
-            write_beside(disk, path, content).and_then(|_| put_in_place(disk, path)).at(path)?;
+            let file = write_beside(disk, path, content).at(path)?;
+            put_in_place(disk, path).at(path)?;
+            self.files.push(file);
+            let parent = path.parent().map(PathBuf::from).filter(|parent| !self.dirs.contains(parent));
+            self.dirs.extend(parent);
         }
+        self.replace.clear();
         Ok(())
     }
 
-    /// True if a sync of the whole file system does all of the job, so that [`SyncJob::synced_by`] can end it.
+    /// True if a sync of the whole file system does all of the job.
     pub(crate) fn has_only_records(&self) -> bool {
         self.replace.is_empty() && self.dirs.is_empty()
-    }
-
-    /// The outcome, once everything on the file system is durable, or not.
-    pub(crate) fn synced_by(self, outcome: Result<(), StorageError>) -> SyncDone {
-        if let Err(error) = &outcome {
-            self.fail(error);
-        }
-        SyncDone { dir: self.dir, upto: self.upto, generation: self.generation, whole: true, result: outcome }
     }
 
     /// The next start must not believe what lies beside the records because those are intact: it writes that anew, for no later sync
@@ -92,14 +94,14 @@ impl SyncJob {
     }
 
     /// False if there was no room for the leader epochs. The records have them too, so that nothing is lost by it.
-    fn sync(&self) -> Result<bool, StorageError> {
+    fn sync(&self, bulk: BulkSync) -> Result<bool, StorageError> {
         for file in &self.files {
-            file.sync().at(&self.dir.path_of(&self.tp))?;
+            bulk.finish_file(&self.dir, &**file).at(&self.dir.path_of(&self.tp))?;
         }
         if !self.is_there() {
             return Ok(true);
         }
-        match self.sync_names() {
+        match self.sync_names(bulk) {
             // The name went meanwhile.
             Err(StorageError::Io { source, .. })
                 if source.kind() == io::ErrorKind::NotFound && !self.is_there() =>
@@ -115,7 +117,7 @@ impl SyncJob {
         self.dir.marks(&self.tp).is_some_and(|marks| marks.registration == self.registration)
     }
 
-    fn sync_names(&self) -> Result<bool, StorageError> {
+    fn sync_names(&self, bulk: BulkSync) -> Result<bool, StorageError> {
         let mut whole = true;
         for (path, content) in &self.replace {
             match replace_file(&**self.dir.disk(), path, content).at(path) {
@@ -127,7 +129,7 @@ impl SyncJob {
             }
         }
         for path in &self.dirs {
-            self.dir.disk().sync_dir(path).at(path)?;
+            bulk.finish_dir(&self.dir, path).at(path)?;
         }
         Ok(whole)
     }

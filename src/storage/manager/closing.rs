@@ -11,8 +11,7 @@
 use std::sync::Arc;
 
 use super::Manager;
-use crate::storage::dir::LogDir;
-use crate::storage::fault::{At, StorageError};
+use crate::storage::fault::StorageError;
 use crate::storage::log::{Log, SyncJob};
 use crate::types::BrokerEpoch;
 
@@ -41,22 +40,17 @@ impl Manager {
             }
         }
         for dir in self.dirs() {
-            let (here, others): (Vec<_>, Vec<_>) =
+            let (mut here, others): (Vec<_>, Vec<_>) =
                 jobs.into_iter().partition(|(log, _): &(Log, SyncJob)| Arc::ptr_eq(log.log_dir(), dir));
             jobs = others;
             let at_once = dir.are_many(here.len(), self.config.synced_one_by_one_max);
-            let synced = if at_once { sync_all(dir, &here) } else { Ok(false) };
-            let (at_once, failed) = (matches!(synced, Ok(true)), synced.is_err());
-            keep_first(&mut outcome, synced.map(drop));
+            if at_once {
+                let placed = here.iter_mut().try_for_each(|(_, job)| job.put_files_in_place());
+                keep_first(&mut outcome, dir.watch(placed));
+            }
+            let bulk = dir.begin_bulk_sync(at_once);
             for (mut log, job) in here {
-                let done = if failed {
-                    job.synced_by(Err(dir.offline()))
-                } else if at_once {
-                    job.synced_by(Ok(()))
-                } else {
-                    job.run()
-                };
-                keep_first(&mut outcome, log.synced(done));
+                keep_first(&mut outcome, log.synced(job.finish(bulk)));
             }
         }
         outcome
@@ -78,18 +72,4 @@ fn keep_first(outcome: &mut Result<(), StorageError>, next: Result<(), StorageEr
     if outcome.is_ok() {
         *outcome = next;
     }
-}
-
-/// Makes durable what all `jobs` are for. False if this disk can't do that at once.
-fn sync_all(dir: &LogDir, jobs: &[(Log, SyncJob)]) -> Result<bool, StorageError> {
-    let all = || {
-        jobs.iter().try_for_each(|(_, job)| job.put_files_in_place())?;
-        dir.disk().sync_all(dir.path()).at(dir.path())
-    };
-    let synced = all();
-    if let Err(fault) = &synced {
-        tracing::error!("Failed to close the logs in {}: {fault}", dir.path().display());
-        dir.fail(fault);
-    }
-    synced
 }

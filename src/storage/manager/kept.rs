@@ -115,7 +115,8 @@ impl Manager {
             if marks.recovery_point < end && !dir.is_failed() {
                 // The journal is not replayed into a kept log. A failure takes the log directory offline and is logged there.
                 let bases = Files::new(&**dir.disk(), &dir.path_of(&tp)).list(LOG);
-                let segments = bases.map(|it| it.into_iter().map(|base| (tp.clone(), base)).collect());
+                let segments =
+                    bases.map(|it| it.into_iter().map(|base| ((tp.clone(), base), None)).collect());
                 let _ = dir.watch(segments.and_then(|segments| dir.sync_segments(&segments)));
             }
             let entry = Entry {

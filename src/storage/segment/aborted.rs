@@ -28,6 +28,8 @@ pub(in crate::storage) struct AbortedList {
     state: State,
     /// True while what became of the file may not be durable.
     is_unsynced: bool,
+    /// The handle of unsynced writes. One that is opened later could miss a failed write-back.
+    writer: Option<Arc<dyn File>>,
     /// Where the first of the transactions began, also while the list is not in memory: `Offset::MAX` if there is none, `None`
     /// while that is not known.
     first: Option<Offset>,
@@ -48,7 +50,14 @@ enum State {
 impl AbortedList {
     /// The list of a segment that was found in the directory.
     pub(super) fn found(base: Offset) -> AbortedList {
-        AbortedList { base, list: Vec::new(), state: State::Unread, is_unsynced: false, first: None }
+        AbortedList {
+            base,
+            list: Vec::new(),
+            state: State::Unread,
+            is_unsynced: false,
+            writer: None,
+            first: None,
+        }
     }
 
     /// The list of a new segment. What file there is has no bytes.
@@ -132,6 +141,7 @@ impl AbortedList {
             file.set_len(bytes.len() as u64)
         })?;
         self.is_unsynced = is_unsynced;
+        self.writer.take_if(|_| !is_unsynced);
         Ok(())
     }
 
@@ -142,6 +152,7 @@ impl AbortedList {
 
     /// Completes a lost list with what was `found` in the log below `upto`. `is_written` says that all of it is in the file.
     pub(in crate::storage) fn complete(&mut self, found: Vec<AbortedTxn>, upto: Offset, is_written: bool) {
+        self.writer = None;
         let since = std::mem::replace(&mut self.list, found);
         self.list.extend(since.into_iter().filter(|txn| txn.last_offset >= upto));
         (self.state, self.first) = (if is_written { State::Written } else { State::InMemory }, None);
@@ -176,6 +187,7 @@ impl AbortedList {
     /// The file, if the next sync must cover it and it is there. From here on it counts as synced.
     pub(super) fn take_unsynced(&mut self, files: Files<'_>) -> Result<Option<Arc<dyn File>>, StorageError> {
         match std::mem::take(&mut self.is_unsynced) {
+            true if self.writer.is_some() => Ok(self.writer.take()),
             true => files.open_if_there(self.base, TXN_INDEX),
             false => Ok(None),
         }
@@ -192,7 +204,8 @@ impl AbortedList {
         }
         self.is_unsynced = true;
         let path = files.path(self.base, TXN_INDEX);
-        let written = files.disk.open(&path, OpenMode::Create).and_then(|file| change(&*file));
+        let file = self.writer.take().map_or_else(|| files.disk.open(&path, OpenMode::Create), Ok);
+        let written = file.and_then(|file| change(&*file).map(|()| self.writer = Some(file)));
         if written.is_err() {
             self.state = State::InMemory;
             match files.disk.remove_file(&path) {

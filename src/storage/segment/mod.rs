@@ -149,6 +149,10 @@ impl Segment {
         }
     }
 
+    pub(super) fn open_file(&self) -> Option<&Arc<dyn File>> {
+        self.file.as_ref()
+    }
+
     pub(super) fn has_open_files(&self) -> bool {
         self.file.is_some()
     }
