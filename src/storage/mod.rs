@@ -30,6 +30,7 @@ pub mod dir;
 pub(crate) mod evicted_batches;
 mod fault;
 mod files;
+mod gaps;
 mod journal;
 pub mod leader_epochs;
 mod log;

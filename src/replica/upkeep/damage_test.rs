@@ -373,3 +373,24 @@ async fn a_log_that_has_lost_its_topic_id_is_fetched_again_once_nobody_counts_on
     cluster.until_whole(6).await;
     cluster.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_whose_closed_segment_was_emptied_fetches_it_again() {
+    let cluster = Cluster::with_partition(Durability::Fsync, 1);
+    for values in [0..5, 5..10] {
+        cluster.produce_each(1, values).await;
+        cluster.partition(3).lock().log().roll_now(1_700_000_000_000).unwrap();
+    }
+    cluster.shut_down(3).await;
+    let first = PathBuf::from("/d/t-0/00000000000000000000.log");
+    cluster.disks[&3].open(&first, OpenMode::Write).unwrap().set_len(0).unwrap();
+    cluster.start(3);
+    // The scrubber skips a log that is not open yet.
+    cluster.produce_each(1, 10..11).await;
+    cluster.until("the follower fetches", |cluster| cluster.partition(3).log_offsets().1 == 11).await;
+    assert!(cluster.scrub(3).await);
+    let is_refilled = |cluster: &Cluster| cluster.disks[&3].metadata(&first).is_ok_and(|it| it.len > 0);
+    cluster.until("the segment has records again", is_refilled).await;
+    cluster.until_whole(11).await;
+    cluster.stop().await;
+}

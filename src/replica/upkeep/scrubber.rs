@@ -52,9 +52,11 @@ impl ReplicaManager {
         let mut from = 0;
         while let Some(check) = partition.next_check(from) {
             from = check.end();
-            let Some((check, Some(at))) = self.find_damage(check).await else { continue };
-            partition.has_rotted(&check, at);
-            return;
+            if let Some((check, Some(at))) = self.find_damage(check).await {
+                return partition.has_rotted(&check, at);
+            }
+            let partition = Arc::clone(partition);
+            self.env.tasks.run_blocking(move || partition.verify_segment_end(from - 1)).await;
         }
     }
 
@@ -92,6 +94,14 @@ impl Partition {
             return None;
         }
         state.log_if_any()?.segment_check(from)
+    }
+
+    /// Starts the repair if the segment that holds `offset` has lost its end. Blocks.
+    fn verify_segment_end(self: &Arc<Self>, offset: Offset) {
+        let mut state = self.lock();
+        if state.log_if_any().is_some_and(|log| log.verify_segment_end(offset).is_err()) {
+            self.start_repair_if_corrupt(&mut state);
+        }
     }
 
     /// Has damage mended that `check` has found.

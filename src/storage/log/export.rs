@@ -1,7 +1,7 @@
 //! Prepares a closed segment for its upload to remote storage.
 //!
-//! The upload becomes the only copy of the records, so every batch is verified first. The offset and time indexes are built in the same
-//! pass: the local ones have no checksums.
+//! The upload becomes the only copy of the records, so every batch and the segment's end are verified first. The offset and time indexes are
+//! built in the same pass: the local ones have no checksums.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -53,6 +53,7 @@ impl Log {
     /// The job for the closed segment at `base`. Returns `None` if there is none, or while its transaction index is lost.
     pub(crate) fn export_job(&mut self, base: Offset) -> Result<Option<ExportJob>, StorageError> {
         self.ready()?;
+        self.verify_segment_end(base)?;
         let job = self.plan_export(base);
         self.after(job)
     }

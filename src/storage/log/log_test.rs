@@ -17,6 +17,9 @@ use crate::wire::batch::{batches, set_base_offset};
 use crate::wire::compress::{Codec, Compression};
 use crate::wire::records::BatchBuilder;
 
+#[path = "completeness_test.rs"]
+mod completeness;
+
 #[path = "failed_sync_test.rs"]
 mod failed_sync;
 

@@ -135,7 +135,15 @@ impl Log {
         work_max: usize,
     ) -> Result<Option<TimestampLookup>, StorageError> {
         self.ready()?;
-        let found = self.find_timestamp(timestamp, work_max);
+        let found = self.find_timestamp(timestamp, work_max).and_then(|lookup| {
+            // The wanted record may be among lost ones that precede the result.
+            let offset = lookup.as_ref().map_or(self.end, |lookup| lookup.found.offset);
+            let before = self.segments.floor(offset - 1);
+            if self.segments.end_of(before, self.end) == offset {
+                self.check_complete(before)?;
+            }
+            Ok(lookup)
+        });
         self.after_read(found)
     }
 

@@ -112,7 +112,7 @@ impl Log {
         };
         let from = copied.min(cut).max(first);
         let read = self.read_ready(from, bytes_max, end, true, WaitsFor::Index);
-        let read = self.after(read)?;
+        let read = self.after_read(read)?;
         // Its segments end where those of the log do, and with its own settings only then.
         let config = LogConfig {
             segment_bytes: i32::MAX as u32,

@@ -69,7 +69,7 @@ impl Log {
         let upto = upto.min(self.end);
         self.ready_to_read(from)?;
         let read = self.read_ready(from, max_bytes, upto, min_one_message, waits_for);
-        Ok(self.after(read)?)
+        Ok(self.after_read(read)?)
     }
 
     /// Opens the log and checks that `from` is on the local disk.
@@ -134,8 +134,11 @@ impl Log {
             };
             match found {
                 Some(batch) => break (batch, i),
-                // Compaction may have emptied the rest of the segment.
-                None if i < last => i += 1,
+                None if i < last => {
+                    // Only compaction may have emptied the rest of the segment.
+                    self.check_complete(i)?;
+                    i += 1;
+                }
                 None => return Ok((ReadOutcome::nothing(self.end, 0), None)),
             }
         };

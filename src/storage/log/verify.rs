@@ -126,6 +126,7 @@ impl Log {
                 let range = range.start..range.end.min(range.start.saturating_add(bytes));
                 return self.job_for(i, range, 0).map(Some);
             }
+            self.verify_segment_end(segment.base)?;
         }
         Ok(None)
     }

@@ -28,6 +28,7 @@ use crate::storage::checkpoint::{self, Offsets};
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, INDEX, LOG, TIME_INDEX, TXN_INDEX, UNFINISHED};
+use crate::storage::gaps;
 use crate::storage::journal::replay::{has_journal, replay};
 use crate::storage::leader_epochs::LeaderEpochs;
 use crate::storage::log::directory_id::remove_directory_id;
@@ -51,6 +52,7 @@ pub struct StoppedDir {
     dir: LogDir,
     recovery_points: Offsets,
     starts: Offsets,
+    cleaned: Offsets,
 }
 
 /// What is wrong with a log.
@@ -105,7 +107,9 @@ impl StoppedDir {
         let dir = LogDir::lock(Arc::clone(&disk), path.to_owned(), Arc::default())?;
         let recovery_points = checkpoint::read_recovery_points(&*disk, path)?.unwrap_or_default();
         let starts = checkpoint::read_offsets_if_whole(&*disk, &path.join(checkpoint::LOG_START))?;
-        Ok(StoppedDir { dir, recovery_points, starts: starts.unwrap_or_default() })
+        let cleaned =
+            checkpoint::read_offsets_if_whole(&*disk, &path.join(checkpoint::CLEANED))?.unwrap_or_default();
+        Ok(StoppedDir { dir, recovery_points, cleaned, starts: starts.unwrap_or_default() })
     }
 
     /// True if a crash has left a journal, whose records the segments may lack.
@@ -162,7 +166,9 @@ impl StoppedDir {
         // None of it is damage.
         old_format::first_base(files)?;
         let start = self.starts.get(tp).copied().unwrap_or(0);
-        Ok(Examined { topic, has_lost_id, damage: damage_of(files, start, recovery_point)? })
+        let mut damage = damage_of(files, start, recovery_point)?;
+        add_lost_ends(files, start..recovery_point, self.cleaned.get(tp).copied().unwrap_or(0), &mut damage)?;
+        Ok(Examined { topic, has_lost_id, damage })
     }
 
     /// Writes down anew which topic the log of `tp` is of. Blocks.
@@ -233,6 +239,41 @@ fn damage_of(files: Files<'_>, start: Offset, recovery_point: Offset) -> Result<
         damage.push(Damage { segment, bytes: at..at, offsets });
     }
     Ok(damage)
+}
+
+/// Adds the `durable` offsets that are lost between two segments.
+fn add_lost_ends(
+    files: Files<'_>,
+    durable: Range<Offset>,
+    cleaned_to: Offset,
+    damage: &mut Vec<Damage>,
+) -> Result<(), StorageError> {
+    let segments = files.list(LOG)?.into_iter().map(|base| Segment::on_disk(files, base));
+    let mut segments = segments.collect::<Result<Vec<_>, _>>()?;
+    // A failed roll may have left an empty file inside the offsets of the segment before it.
+    let outer = [segments.first(), segments.last()].map(|segment| segment.map(|it| it.base));
+    segments.retain(|segment| segment.size > 0 || outer.contains(&Some(segment.base)));
+    for (i, segment) in segments.iter().enumerate() {
+        let Some(lost) = gaps::lost_after(files, segment, segments[i + 1..].iter(), cleaned_to)? else {
+            continue;
+        };
+        let is_known =
+            damage.iter().any(|known| known.offsets.start < lost.end && lost.start < known.offsets.end);
+        if is_known || !durable.contains(&(lost.end - 1)) {
+            continue;
+        }
+        // Each emptied file gets its own offsets back.
+        let emptied = files.list(LOG)?.into_iter().filter(|base| *base > segment.base && lost.contains(base));
+        let (mut base, mut from, mut at) = (segment.base, lost.start, u64::from(segment.size));
+        for next in emptied.chain([lost.end]) {
+            if from < next {
+                damage.push(Damage { segment: base, bytes: at..at, offsets: from..next });
+            }
+            (base, from, at) = (next, next, 0);
+        }
+    }
+    damage.sort_by_key(|it| (it.segment, it.bytes.start));
+    Ok(())
 }
 
 /// Looks into one segment; `later` are those behind it. Gives back the offset behind it, or `None` if there is something that was never

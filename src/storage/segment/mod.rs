@@ -45,6 +45,15 @@ pub(super) struct TimestampOffset {
     pub(super) offset: Offset,
 }
 
+/// Whether a closed segment reaches the next one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EndCheck {
+    /// The log's generation at the check. A truncation voids the result.
+    pub(super) generation: u32,
+    /// The first offset that is lost, if any is.
+    pub(super) lost_from: Option<Offset>,
+}
+
 /// See the module.
 #[derive(Debug)]
 pub(super) struct Segment {
@@ -69,6 +78,7 @@ pub(super) struct Segment {
     pub(super) lacks_indexes: bool,
     /// Which of its bytes may be served.
     pub(super) verified: Verified,
+    pub(super) end_check: Option<EndCheck>,
     file: Option<Arc<dyn File>>,
     indexes: Option<Box<Indexes>>,
     /// What a closed segment's indexes said, kept when they are not.
@@ -102,6 +112,7 @@ impl Segment {
             first_timestamp: None,
             aborted: AbortedList::empty(base),
             lacks_indexes: false,
+            end_check: None,
             verified: Verified::default(),
             file: Some(file),
             indexes: Some(Box::new(Indexes::empty(base))),
@@ -135,6 +146,7 @@ impl Segment {
             first_timestamp: None,
             aborted: AbortedList::found(base),
             lacks_indexes: false,
+            end_check: None,
             verified: Verified::nothing_of(size),
             file: None,
             indexes: None,

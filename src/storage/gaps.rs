@@ -1,0 +1,107 @@
+//! Distinguishes records that a closed segment has lost from a gap that compaction left.
+//!
+//! Every segment that ottla writes ends where the next one begins, even after compaction and on the follower of a compacted leader. Only
+//! Kafka leaves gaps between segments, and only in compacted logs. Such a gap is therefore a loss unless something shows compaction.
+
+use std::ops::Range;
+
+use super::fault::{At, StorageError, unless_full};
+use super::files::{DELETED, Files, INDEX, LOG, SWAP, parse};
+use super::segment::Segment;
+use crate::env::disk::{OpenMode, read_exact_at};
+use crate::types::Offset;
+use crate::wire::batch::{BatchHeader, HEADER_BYTES};
+
+/// The most batches on each side of a gap that are searched for traces of compaction.
+const SEARCHED_BATCHES_MAX: usize = 1024;
+/// A follower starts a segment after a gap if one segment cannot span it.
+const UNSPANNED_GAP_MIN: Offset = 1 << 30;
+
+/// The offsets that are lost between `segment` and the first of the `later` segments. The log is known to be compacted below `cleaned_to`.
+/// Changes no file. Blocks for a few small reads.
+pub(super) fn lost_after<'a>(
+    files: Files<'_>,
+    segment: &Segment,
+    later: impl Iterator<Item = &'a Segment>,
+    cleaned_to: Offset,
+) -> Result<Option<Range<Offset>>, StorageError> {
+    let mut later = later.peekable();
+    let Some(next_base) = later.peek().map(|next| next.base) else { return Ok(None) };
+    let mut search = || -> Result<_, StorageError> {
+        let gap = end_of_records(files, segment, next_base)?..next_base;
+        if gap.is_empty() || gap.start < cleaned_to || gap.end - gap.start >= UNSPANNED_GAP_MIN {
+            return Ok(None);
+        }
+        // A Kafka follower of a compacted leader has no cleaner checkpoint.
+        for neighbour in std::iter::once(segment).chain(later.find(|next| next.size > 0)) {
+            if shows_compaction(files, neighbour)? {
+                return Ok(None);
+            }
+        }
+        Ok(Some(gap))
+    };
+    match search() {
+        // Verification reports an invalid batch, with its exact position.
+        Err(StorageError::Corrupt { .. }) => Ok(None),
+        found => found,
+    }
+}
+
+fn end_of_records(files: Files<'_>, segment: &Segment, next_base: Offset) -> Result<Offset, StorageError> {
+    // The copy closes the files that it opens.
+    let mut segment = Segment::found(segment.base, segment.size, 0);
+    let position = segment.last_indexed(files, next_base)?;
+    let (mut walk, mut end) = (segment.walk(files, position)?, segment.base);
+    while let Some(batch) = walk.next(files, segment.base)? {
+        end = batch.last_offset + 1;
+    }
+    Ok(end)
+}
+
+/// True if offsets are missing between or inside the first batches of `segment`, which no shortening of a file can cause.
+fn shows_compaction(files: Files<'_>, segment: &Segment) -> Result<bool, StorageError> {
+    let mut segment = Segment::found(segment.base, segment.size, 0);
+    let (file, path) = (segment.file(files)?, files.path(segment.base, LOG));
+    let (mut position, mut expected) = (0, segment.base);
+    for _ in 0..SEARCHED_BATCHES_MAX {
+        let Some(batch) = segment.batch_at(files, position)? else { break };
+        let mut header = [0; HEADER_BYTES];
+        read_exact_at(&*file, position.into(), &mut header).at(&path)?;
+        if expected + Offset::from(BatchHeader::of(&header).records_count()) <= batch.last_offset {
+            return Ok(true);
+        }
+        (position, expected) = (position + batch.bytes, batch.last_offset + 1);
+    }
+    Ok(false)
+}
+
+/// Puts an empty file in the place of a lost first segment, so that it is repaired like any other. The log would otherwise start later,
+/// and its followers would delete their copies. `durable` runs from the log start offset to the recovery point.
+///
+/// The evidence is an index without its segment: a deletion removes the index first.
+pub(super) fn keep_place_of_first_segment(
+    files: Files<'_>,
+    durable: Range<Offset>,
+) -> Result<(), StorageError> {
+    if durable.is_empty() || files.disk.exists(&files.path(durable.start, LOG)) {
+        return Ok(());
+    }
+    let entries = files.disk.list(files.dir).at(files.dir)?;
+    let bases = |kind: &'static str| {
+        entries.iter().filter_map(|it| parse(&it.name)).filter(move |it| it.1 == kind).map(|it| it.0)
+    };
+    let Some(first) = bases(LOG).min().filter(|&it| durable.start < it && it <= durable.end) else {
+        return Ok(());
+    };
+    let Some(lost) = bases(INDEX).min().filter(|&it| it < first) else { return Ok(()) };
+    if entries.iter().any(|it| it.name.ends_with(SWAP) || it.name.ends_with(DELETED)) {
+        return Ok(());
+    }
+    tracing::error!(
+        "The segment {} is missing, but its records were not deleted",
+        files.path(lost, LOG).display()
+    );
+    unless_full(
+        files.open(lost, LOG, OpenMode::Create).and_then(|_| files.disk.sync_dir(files.dir).at(files.dir)),
+    )
+}

@@ -1,0 +1,111 @@
+//! Closed segments that have lost whole batches.
+
+use super::*;
+use crate::storage::StoppedDir;
+
+#[derive(Clone, Copy, Debug)]
+enum Loss {
+    Emptied,
+    Shortened,
+    Removed,
+}
+
+/// A stopped log whose segment `i` has suffered `loss`, and the offsets that are lost.
+fn log_with(loss: Loss, i: usize, is_clean: bool) -> (SimDisk, std::ops::Range<Offset>) {
+    let disk = SimDisk::new();
+    let (manager, mut log) = log_on(&disk, small());
+    fill(&mut log, 80);
+    let bases = bases(&log);
+    let second = read_all(&mut log, bases[i], 4096)[1].0;
+    let position = log.read(second, 1, second + 10, true).unwrap().position;
+    stop(&disk, manager, log, 1);
+    if !is_clean {
+        crate::storage::checkpoint::take_clean_shutdown(&disk, Path::new("/data")).unwrap();
+    }
+    let path = PathBuf::from(format!("/data/t-0/{:020}.log", bases[i]));
+    let shorten = |len: u32| disk.open(&path, OpenMode::Write).unwrap().set_len(len.into());
+    let from = match loss {
+        Loss::Emptied => shorten(0).map(|()| bases[i]),
+        Loss::Shortened => shorten(position).map(|()| second),
+        Loss::Removed => disk.remove_file(&path).map(|()| bases[i]),
+    };
+    (disk, from.unwrap()..bases[i + 1])
+}
+
+fn every_loss() -> impl Iterator<Item = (Loss, usize, bool)> {
+    let places = |loss| [(loss, 0, true), (loss, 0, false), (loss, 2, true), (loss, 2, false)];
+    [Loss::Emptied, Loss::Shortened, Loss::Removed].into_iter().flat_map(places)
+}
+
+#[test]
+fn lost_records_are_not_skipped_moved_or_uploaded() {
+    let uses: [fn(&mut Log, Offset) -> bool; 3] = [
+        |log, from| log.read(from, 4096, Offset::MAX, true).is_err(),
+        |log, from| log.missing_from(from, Offset::MAX, 4096).is_err(),
+        |log, from| {
+            let base = log.local_segment(from).unwrap().unwrap().info.base;
+            log.export_job(base).is_err()
+        },
+    ];
+    for case @ (loss, i, is_clean) in every_loss() {
+        for fails in uses {
+            let (disk, lost) = log_with(loss, i, is_clean);
+            let (_manager, mut log) = log_on(&disk, small());
+            assert!(fails(&mut log, lost.start), "{case:?}");
+            assert!(log.corrupt_from().is_some_and(|from| from <= lost.start), "{case:?}");
+            assert_eq!(log.log_start_offset(), 0, "{case:?}");
+            assert_eq!(read_all(&mut log, lost.end, 4096)[0].0, lost.end, "{case:?}");
+        }
+    }
+}
+
+#[test]
+fn a_timestamp_lookup_does_not_pass_over_lost_records() {
+    let (disk, _) = log_with(Loss::Emptied, 0, true);
+    let (_manager, mut log) = log_on(&disk, small());
+    assert!(matches!(log.offset_for_timestamp(NOW), Err(StorageError::Corrupt { .. })));
+}
+
+#[test]
+fn an_offline_repair_makes_the_only_replica_readable_again() {
+    for case @ (loss, i, is_clean) in every_loss() {
+        let (disk, _) = log_with(loss, i, is_clean);
+        let (manager, mut log) = log_on(&disk, small());
+        log.size().unwrap();
+        let end = log.log_end_offset();
+        stop(&disk, manager, log, 2);
+        let dir = StoppedDir::open(Arc::new(disk.clone()), Path::new("/data")).unwrap();
+        let damage = dir.examine(&tp()).unwrap().damage;
+        assert_eq!(damage.len(), 1, "{case:?}");
+        dir.mend(&tp(), &damage, uuid::Uuid::nil()).unwrap();
+        assert!(dir.examine(&tp()).unwrap().is_whole(), "{case:?}");
+        drop(dir);
+        let (_manager, mut log) = log_on(&disk, small());
+        assert_eq!(read_all(&mut log, 0, 4096).last().unwrap().1, end - 1, "{case:?}");
+    }
+}
+
+#[test]
+fn a_gap_is_served_if_the_policy_the_checkpoint_or_the_batches_show_compaction() {
+    for evidence in ["policy", "checkpoint", "batches"] {
+        let (disk, gap) = log_with(Loss::Shortened, 0, true);
+        let replace = |path: &str, content: &[u8]| {
+            crate::env::disk::replace_file(&disk, Path::new(path), content).unwrap()
+        };
+        match evidence {
+            "checkpoint" => {
+                replace("/data/cleaner-offset-checkpoint", format!("0\n1\nt 0 {}\n", gap.end).as_bytes())
+            }
+            "batches" => {
+                let mut survivor = batch(1, NOW);
+                set_base_offset(&mut survivor, 3);
+                replace(FIRST_SEGMENT, &survivor);
+            }
+            _ => {}
+        }
+        let (_manager, mut log) = log_on(&disk, if evidence == "policy" { compacted() } else { small() });
+        assert_eq!(read_all(&mut log, 0, 4096)[1].0, gap.end, "{evidence}");
+        assert!(log.export_job(0).unwrap().unwrap().run().is_ok(), "{evidence}");
+        assert_eq!(log.corrupt_from(), None, "{evidence}");
+    }
+}
