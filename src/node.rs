@@ -167,7 +167,7 @@ impl Node {
         let monitoring = Monitoring::start(env, setup, &security).await?;
         let vital = to_controllers.vital();
         let quorum = quorum_part::take_part(&vital, setup, &features, publisher.clone()).await?;
-        let pool = pool(&to_brokers, &config);
+        let pool = pool(&to_brokers, &config, &setup.cluster_id);
         let controller = quorum_part::way_to_controller(&vital, setup, &quorum, &features)?;
         tracing::debug!("Joined the metadata quorum after {} ms", began.elapsed().as_millis());
 
@@ -475,9 +475,10 @@ fn share_partitions(
 }
 
 /// The connections of this node to others.
-fn pool(env: &Env, config: &BrokerConfig) -> Pool {
+fn pool(env: &Env, config: &BrokerConfig, cluster_id: &str) -> Pool {
     let client_id = format!("node-{}", config.node_id);
-    Pool::new(env, ConnectionSettings { client_id: client_id.into(), ..ConnectionSettings::default() })
+    let settings = ConnectionSettings { client_id: client_id.into(), ..ConnectionSettings::default() };
+    Pool::in_cluster(env, settings, cluster_id)
 }
 
 /// Locks the metadata directory if it is none of the log directories, which are locked as such: two processes that write one

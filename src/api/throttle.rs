@@ -13,7 +13,6 @@ use super::completion::CompletedRequest;
 use super::data::{Fetch, Produce};
 use super::share::ShareFetch;
 use super::{ConnectionInfo, RequestContext, Response, Served};
-use crate::security::acl::{Operation, Resource};
 use crate::security::quota::ClientLimits;
 
 /// Charged for reading a request and writing its response, which are not timed. Without it, a flood of trivial requests would be
@@ -189,6 +188,8 @@ fn awaits_login(connection: &ConnectionInfo) -> bool {
 fn is_node_api(cx: &RequestContext) -> bool {
     match cx.api_key {
         Fetch::KEY => cx.connection.listener.is_controller,
+        // ApiVersions, as nodes send it to check which node a connection has reached.
+        18 => cx.version >= 5,
         // AddPartitionsToTxn, as brokers send it.
         24 => cx.version >= 4,
         // WriteTxnMarkers, Raft, AlterPartition, Envelope, registrations and heartbeats, producer ids, directories, share state.
@@ -199,5 +200,5 @@ fn is_node_api(cx: &RequestContext) -> bool {
 }
 
 fn is_node(cx: &RequestContext) -> bool {
-    cx.is_allowed(Operation::ClusterAction, Resource::Cluster)
+    cx.has_node_principal()
 }

@@ -8,6 +8,7 @@
 mod backoff;
 mod conn;
 pub(crate) mod connector;
+mod identity;
 mod path;
 mod pool;
 mod probe;
@@ -22,6 +23,7 @@ use thiserror::Error;
 pub use backoff::Backoff;
 pub(crate) use conn::CallTotals;
 pub use conn::{ANSWER_BYTES_MAX, Connection, ConnectionSettings};
+pub(crate) use identity::{ExpectedNode, Mismatch};
 pub use pool::{Peer, Pool};
 pub use probe::is_gone;
 pub use to_brokers::ToBrokers;

@@ -13,11 +13,13 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::CallError;
 use super::backoff::Backoff;
 use super::conn::{Connection, ConnectionSettings};
+use super::identity::{ExpectedNode, Mismatch};
 use super::path::{self, CONNECT_MAX};
 use super::probe::is_refused;
 use crate::env::net::{BoxFuture, SecuredConn};
 use crate::env::{Env, Net, Tasks};
-use crate::types::Rng;
+use crate::telemetry::Repeats;
+use crate::types::{NodeId, Rng};
 
 /// The first wait before connecting again; the longest is in the settings.
 const RECONNECT_FIRST: Duration = Duration::from_millis(20);
@@ -42,12 +44,27 @@ pub struct Pool {
     shared: Arc<Shared>,
 }
 
+/// What a new connection has to prove before it is used.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Check {
+    /// It leads to this cluster, and to this node if one is named.
+    Identity(Option<NodeId>),
+    /// Nothing, because each request names its receiver.
+    InRequests,
+}
+
+/// A connection that is ready for calls, and the lifetime of its SASL session.
+type Opened = (Connection, Option<Duration>);
+
 struct Shared {
     net: Arc<dyn Net>,
     tasks: Tasks,
     settings: ConnectionSettings,
     rng: Mutex<Rng>,
-    slots: Mutex<BTreeMap<Peer, Arc<Slot>>>,
+    /// Without it, connections are not checked.
+    cluster_id: Option<Arc<str>>,
+    warnings: Arc<Repeats>,
+    slots: Mutex<BTreeMap<(Peer, Check), Arc<Slot>>>,
     totals: Arc<super::CallTotals>,
 }
 
@@ -60,7 +77,7 @@ struct Link {
     connection: Option<Connection>,
     /// An unfinished attempt to connect, and when it began. The next caller resumes it, so callers whose deadlines are shorter than a
     /// round trip still get a connection eventually.
-    connecting: Option<(BoxFuture<'static, io::Result<SecuredConn>>, Instant)>,
+    connecting: Option<(BoxFuture<'static, io::Result<Opened>>, Instant)>,
     /// When the connection is replaced because its SASL session nears its end. Calls in progress finish on the old one.
     replace_at: Option<Instant>,
     /// From then on, a call also opens the replacement in the background, so that no call has to wait for its login.
@@ -71,14 +88,36 @@ struct Link {
     last_failure: String,
 }
 
+impl Link {
+    /// Makes a connection whose attempt `began` then the one that calls use.
+    fn install(&mut self, (connection, session_lifetime): Opened, began: Instant) -> Connection {
+        let after =
+            |quarters| session_lifetime.and_then(|lifetime| began.checked_add(lifetime / 4 * quarters));
+        (self.renew_at, self.replace_at) = (after(2), after(3));
+        self.backoff.reset();
+        self.connection.insert(connection).clone()
+    }
+}
+
 impl Pool {
-    /// A pool without connections.
+    /// A pool without connections. It does not check which node a connection reaches.
     pub fn new(env: &Env, settings: ConnectionSettings) -> Pool {
+        Pool::with_cluster_id(env, settings, None)
+    }
+
+    /// The pool of a node. It closes every connection that reaches another cluster, or another node than the caller names.
+    pub(crate) fn in_cluster(env: &Env, settings: ConnectionSettings, cluster_id: &str) -> Pool {
+        Pool::with_cluster_id(env, settings, Some(cluster_id.into()))
+    }
+
+    fn with_cluster_id(env: &Env, settings: ConnectionSettings, cluster_id: Option<Arc<str>>) -> Pool {
         let shared = Shared {
             net: Arc::clone(&env.net),
             tasks: env.tasks.clone(),
             settings,
             rng: Mutex::new(env.seeds.rng()),
+            cluster_id,
+            warnings: Arc::default(),
             slots: Mutex::default(),
             totals: Arc::default(),
         };
@@ -119,23 +158,67 @@ impl Pool {
         connected_by: Instant,
         deadline: Instant,
     ) -> Result<R::Response, CallError> {
-        let connection = self.connection_by(peer, connected_by).await?;
+        let connection = self.connection_by(None, peer, connected_by).await?;
         self.call_on(&connection, peer, version, request, deadline).await
     }
 
-    /// The connection to `peer`, which is opened first if there is none.
-    pub(super) async fn connection_by(
+    /// [`Pool::call`] for a request that only `node` may receive.
+    pub(crate) async fn call_node<R: Request>(
         &self,
+        node: NodeId,
+        peer: &Peer,
+        version: i16,
+        request: &R,
+        deadline: Instant,
+    ) -> Result<R::Response, CallError> {
+        let connection = self.connection_by(Some(node), peer, deadline).await?;
+        self.call_on(&connection, peer, version, request, deadline).await
+    }
+
+    /// [`Pool::call_node`] for a request that names its cluster and receiver, so that any other node rejects it. The caller gets that
+    /// rejection, which `mismatch` recognises, and a new connection saves a round trip.
+    pub(crate) async fn call_addressed<R: Request>(
+        &self,
+        node: NodeId,
+        peer: &Peer,
+        version: i16,
+        request: &R,
+        mismatch: impl FnOnce(&R::Response) -> Option<Mismatch>,
+        deadline: Instant,
+    ) -> Result<R::Response, CallError> {
+        let connection = self.checked_connection(peer, Check::InRequests, deadline).await?;
+        let response = self.call_on(&connection, peer, version, request, deadline).await?;
+        if let (Some(mismatch), Some(cluster_id)) = (mismatch(&response), &self.shared.cluster_id) {
+            let expected =
+                ExpectedNode { cluster_id, node_id: Some(node), host: &peer.host, port: peer.port };
+            expected.reject(&connection, mismatch, &self.shared.warnings);
+        }
+        Ok(response)
+    }
+
+    /// The connection to `node` at `peer`, which is opened first if there is none. Without `node`, any node of the cluster is accepted.
+    pub(crate) async fn connection_by(
+        &self,
+        node: Option<NodeId>,
         peer: &Peer,
         deadline: Instant,
     ) -> Result<Connection, CallError> {
-        let connected = timeout_at(deadline, self.connection(peer, deadline)).await;
+        self.checked_connection(peer, Check::Identity(node), deadline).await
+    }
+
+    async fn checked_connection(
+        &self,
+        peer: &Peer,
+        check: Check,
+        deadline: Instant,
+    ) -> Result<Connection, CallError> {
+        let connected = timeout_at(deadline, self.connection(peer, check, deadline)).await;
         connected
             .unwrap_or_else(|_| Err(CallError::Unreachable("the connection attempt timed out".to_owned())))
     }
 
     /// Makes a call on a connection to `peer`. The call fails early if a network partition has left the connection in TCP backoff.
-    pub(super) async fn call_on<R: Request>(
+    pub(crate) async fn call_on<R: Request>(
         &self,
         connection: &Connection,
         peer: &Peer,
@@ -158,16 +241,17 @@ impl Pool {
         is_refused(&*self.shared.net, &peer.host, peer.port).await
     }
 
-    fn slot(&self, peer: &Peer) -> Arc<Slot> {
+    fn slot(&self, peer: &Peer, check: Check) -> Arc<Slot> {
+        let key = (peer.clone(), check);
         let mut slots = self.shared.slots.lock();
-        if slots.len() >= PEERS_MAX && !slots.contains_key(peer) {
+        if slots.len() >= PEERS_MAX && !slots.contains_key(&key) {
             slots.retain(|_, slot| {
                 slot.link
                     .try_lock()
                     .is_ok_and(|link| link.connection.as_ref().is_some_and(|c| !c.is_closed()))
             });
         }
-        let slot = slots.entry(peer.clone()).or_insert_with(|| {
+        let slot = slots.entry(key).or_insert_with(|| {
             let link = Link {
                 connection: None,
                 connecting: None,
@@ -182,13 +266,18 @@ impl Pool {
         Arc::clone(slot)
     }
 
-    async fn connection(&self, peer: &Peer, deadline: Instant) -> Result<Connection, CallError> {
-        let slot = self.slot(peer);
+    async fn connection(
+        &self,
+        peer: &Peer,
+        check: Check,
+        deadline: Instant,
+    ) -> Result<Connection, CallError> {
+        let slot = self.slot(peer, check);
         let mut link = slot.link.lock().await;
         if let Some(connection) = link.connection.clone() {
             if !connection.is_closed() && link.replace_at.is_none_or(|at| Instant::now() < at) {
                 if link.renew_at.take_if(|at| Instant::now() >= *at).is_some() {
-                    self.renew(peer, Arc::clone(&slot), link.replace_at);
+                    self.renew(peer, check, Arc::clone(&slot), link.replace_at);
                 }
                 return Ok(connection);
             }
@@ -204,49 +293,54 @@ impl Pool {
             // What follows an attempt that is given up is another one, but not at once.
             link.next_attempt = Instant::now() + link.backoff.next(&mut self.shared.rng.lock());
         }
-        let (attempt, began) = link.connecting.get_or_insert_with(|| (self.connect(peer), Instant::now()));
+        let (attempt, began) =
+            link.connecting.get_or_insert_with(|| (self.connect(peer, check), Instant::now()));
         let began = *began;
         let outcome = attempt.await;
         link.connecting = None;
         let why = match outcome {
-            Ok(secured) => return Ok(self.install(&mut link, secured, began)),
+            Ok(opened) => return Ok(link.install(opened, began)),
             Err(e) => e.to_string(),
         };
         link.last_failure = format!("{}:{}: {why}", peer.host, peer.port);
         Err(CallError::Unreachable(link.last_failure.clone()))
     }
 
-    fn connect(&self, peer: &Peer) -> BoxFuture<'static, io::Result<SecuredConn>> {
-        let (net, host, port) = (Arc::clone(&self.shared.net), Arc::clone(&peer.host), peer.port);
+    fn connect(&self, peer: &Peer, check: Check) -> BoxFuture<'static, io::Result<Opened>> {
+        // The pool stores this future, so it must not own the pool.
+        let shared = &*self.shared;
+        let (net, tasks, settings) = (Arc::clone(&shared.net), shared.tasks.clone(), shared.settings.clone());
+        let (cluster_id, warnings) = (shared.cluster_id.clone(), Arc::clone(&shared.warnings));
+        let (host, port) = (Arc::clone(&peer.host), peer.port);
         Box::pin(async move {
+            let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "the handshake timed out");
             let (conn, _took) = path::connect(&*net, &host, port).await?;
             let secured = tokio::time::timeout(CONNECT_MAX, net.secure(conn, &host)).await;
-            secured
-                .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "the handshake timed out")))
+            let SecuredConn { conn, session_lifetime } = secured.map_err(|_| timed_out())??;
+            let connection = Connection::new(conn, &tasks, settings);
+            if let (Check::Identity(node_id), Some(cluster_id)) = (check, &cluster_id) {
+                let expected = ExpectedNode { cluster_id, node_id, host: &host, port };
+                tokio::select! {
+                    biased;
+                    verified = expected.verify(&connection, &warnings, Instant::now() + CONNECT_MAX) => {
+                        verified.map_err(io::Error::other)?;
+                    }
+                    () = path::until_stale(&*net, &host, port, &connection) => return Err(timed_out()),
+                }
+            }
+            Ok((connection, session_lifetime))
         })
     }
 
-    /// Makes a connection whose attempt `began` then the one that calls use.
-    fn install(&self, link: &mut Link, secured: SecuredConn, began: Instant) -> Connection {
-        let SecuredConn { conn, session_lifetime } = secured;
-        let after =
-            |quarters| session_lifetime.and_then(|lifetime| began.checked_add(lifetime / 4 * quarters));
-        (link.renew_at, link.replace_at) = (after(2), after(3));
-        link.backoff.reset();
-        link.connection
-            .insert(Connection::new(conn, &self.shared.tasks, self.shared.settings.clone()))
-            .clone()
-    }
-
     /// Replaces the connection that is due at `replace_at`. If this fails or is too late, the first call after that time connects itself.
-    fn renew(&self, peer: &Peer, slot: Arc<Slot>, replace_at: Option<Instant>) {
-        let (pool, attempt, began) = (self.clone(), self.connect(peer), Instant::now());
+    fn renew(&self, peer: &Peer, check: Check, slot: Arc<Slot>, replace_at: Option<Instant>) {
+        let (attempt, began) = (self.connect(peer, check), Instant::now());
         self.shared.tasks.spawn("connection renewal", async move {
-            let Ok(secured) = attempt.await else { return };
+            let Ok(opened) = attempt.await else { return };
             let mut link = slot.link.lock().await;
             if link.replace_at == replace_at {
                 link.connecting = None;
-                pool.install(&mut link, secured, began);
+                link.install(opened, began);
             }
         });
     }

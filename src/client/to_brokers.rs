@@ -55,7 +55,7 @@ impl ToBrokers {
         deadline: Instant,
     ) -> Result<R::Response, CallError> {
         let peer = self.peer(broker, lane)?;
-        let answer = self.pool.call(&peer, version, request, deadline).await;
+        let answer = self.pool.call_node(broker, &peer, version, request, deadline).await;
         if matches!(answer, Err(CallError::Lost(_))) {
             let cut_off = CutOff { at: Instant::now(), is_gone: Arc::default() };
             self.cut_off.lock().insert(broker, cut_off);

@@ -16,13 +16,16 @@ use tokio::time::{Instant, sleep};
 use super::response_times::ResponseTimes;
 use super::{Backoff, CallError, Peer, Pool};
 use crate::env::Env;
-use crate::types::Rng;
+use crate::types::{NodeId, Rng};
 
 /// Where a controller listens: name or address, port.
 pub type Place = (Arc<str>, u16);
 
 /// Says where the active controller listens, as far as the quorum knows. Asked before each attempt.
 pub type Named = Arc<dyn Fn() -> Option<Place> + Send + Sync>;
+
+/// Returns the id of the controller that should listen at a place, if it is known.
+type NodeAt = Box<dyn Fn(&Place) -> Option<NodeId> + Send + Sync>;
 
 /// The first wait after nobody was the active controller; a new one is elected in a second or so.
 const ROUND_FIRST: Duration = Duration::from_millis(10);
@@ -55,6 +58,7 @@ pub struct ToController {
 struct Shared {
     pool: Pool,
     named: Named,
+    node_at: NodeAt,
     places: Vec<Place>,
     /// Who was the active controller when it was last asked.
     answered: Mutex<Option<Place>>,
@@ -69,10 +73,31 @@ struct Shared {
 impl ToController {
     /// `places` are those of the configuration: the voters' or the bootstrap servers'.
     pub fn new(env: &Env, pool: Pool, named: Named, places: Vec<Place>) -> ToController {
+        ToController::with_node_ids(env, pool, named, places, Box::new(|_| None))
+    }
+
+    /// The same, but a connection is only used if it reaches the controller that `node_at` expects there.
+    pub(crate) fn with_node_ids(
+        env: &Env,
+        pool: Pool,
+        named: Named,
+        places: Vec<Place>,
+        node_at: NodeAt,
+    ) -> ToController {
         let (answered, setbacks, rng) = (Mutex::default(), Mutex::default(), Mutex::new(env.seeds.rng()));
         let (turns, response_times) = (AtomicUsize::new(0), Mutex::default());
         ToController {
-            shared: Arc::new(Shared { pool, named, places, answered, setbacks, response_times, turns, rng }),
+            shared: Arc::new(Shared {
+                pool,
+                named,
+                node_at,
+                places,
+                answered,
+                setbacks,
+                response_times,
+                turns,
+                rng,
+            }),
         }
     }
 
@@ -164,7 +189,9 @@ impl Shared {
         terms: Terms,
         deadline: Instant,
     ) -> Result<R::Response, CallError> {
-        let connection = self.pool.connection_by(peer, deadline.min(Instant::now() + CONNECT_MAX)).await?;
+        let node = (self.node_at)(&(Arc::clone(&peer.host), peer.port));
+        let connection =
+            self.pool.connection_by(node, peer, deadline.min(Instant::now() + CONNECT_MAX)).await?;
         let mut times = self.response_times.lock().get(peer).copied().unwrap_or_default();
         let sent = Instant::now();
         let limit =

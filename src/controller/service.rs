@@ -50,8 +50,8 @@ const _: () = assert!(BYTES_PER_ENTRY_MAX + 2 * BYTES_PER_COMMAND_MAX < PROPOSAL
 /// A broker that is heard as usual is heard within this part of a session: so long a new controller waits for its first word at
 /// least.
 const FIRST_SESSION: u32 = 3;
-/// Round trips that a broker needs to find a new controller, connect, and deliver a heartbeat.
-const FIRST_ROUND_TRIPS: u32 = 4;
+/// Round trips that a broker needs to find a new controller, connect, check its identity, and deliver a heartbeat.
+const FIRST_ROUND_TRIPS: u32 = 5;
 /// How often per session the active controller checks whether it has been stalled.
 const TICKS_PER_SESSION: u32 = 8;
 /// Brokers that a new controller asks at once whether they are there; the sessions of others end by themselves.

@@ -25,7 +25,8 @@ pub(super) fn start(env: &Env, broker: &Broker, epoch: BrokerEpoch) {
         // The only controller is in this process, so the lease never expires.
         return;
     }
-    let pool = Pool::new(&vital, ConnectionSettings::for_controllers(format!("node-{}", config.node_id)));
+    let settings = ConnectionSettings::for_controllers(format!("node-{}", config.node_id));
+    let pool = Pool::in_cluster(&vital, settings, &broker.cluster_id);
     let prober = Prober {
         replicas: Arc::clone(replicas),
         publisher: publisher.clone(),

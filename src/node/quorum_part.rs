@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::time::{Duration, Instant};
 
 use super::{NodeError, wire_endpoint};
-use crate::client::{ConnectionSettings, Pool, ToController};
+use crate::client::{ConnectionSettings, Place, Pool, ToController};
 use crate::config::Setup;
 use crate::controller::command::{Command, ControllerRegistration};
 use crate::controller::{self, ActiveController, ControllerConfig, ControllerError, ControllerHandle, Rules};
@@ -164,7 +164,14 @@ pub(super) fn to_controller(env: &Env, setup: &Setup, quorum: &Quorum) -> Result
     let of = quorum.clone();
     let named = Arc::new(move || of.leader_endpoint().map(|(_, host, port)| (host, port)));
     let settings = ConnectionSettings::for_controllers(format!("node-{}", setup.config.node_id));
-    Ok(ToController::new(env, Pool::new(env, settings), named, places))
+    let (quorum, voters) = (quorum.clone(), setup.config.controller_quorum_voters.clone());
+    let node_at = Box::new(move |(host, port): &Place| {
+        let leader = quorum.leader_endpoint().filter(|(_, at, on)| (at, on) == (host, port));
+        let voter = || voters.iter().find(|voter| *voter.host == **host && voter.port == *port);
+        leader.map(|(id, ..)| id).or_else(|| voter().map(|voter| voter.id))
+    });
+    let pool = Pool::in_cluster(env, settings, &setup.cluster_id);
+    Ok(ToController::with_node_ids(env, pool, named, places, node_at))
 }
 
 /// Makes the controller of this node known (KIP-919), for as long as it takes. False if `metadata.version` is too low for that.

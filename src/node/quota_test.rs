@@ -321,7 +321,8 @@ fn every_api_reports_the_request_throttle_at_every_version_unless_it_is_exempt()
         let mut reported = 0;
         for entry in registry::APIS.iter().filter(|entry| connection.listener.serves(entry.on)) {
             for version in entry.versions.clone() {
-                let is_exempt = matches!((entry.key, version), (17 | 27 | 36 | 83..=87, _) | (24, 4..));
+                let is_exempt =
+                    matches!((entry.key, version), (17 | 27 | 36 | 83..=87, _) | (18, 5..) | (24, 4..));
                 let (throttle_ms, is_muted) = throttle_of(&machine, &connection, entry.key, version).await;
                 let what = format!("key {} v{version}", entry.key);
                 assert_eq!(is_muted, !is_exempt, "{what}");

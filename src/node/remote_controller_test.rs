@@ -213,6 +213,8 @@ fn what_a_broker_asks_is_done_by_the_controller_of_another_process() {
             features: vec![FeatureRange::new("f", 0, 1)],
         };
         registration::register_controller(&remote.controller, own, soon()).await.unwrap();
+        // Only admin commands wait for the image of the node that sends them.
+        remote.quorum.publisher().wait_for(machine.node().unwrap().image().offset()).await;
         assert!(remote.quorum.image().controllers().get(ID).is_some());
         assert_eq!(remote.submit(Command::UnregisterController(ID)).await, Ok(Reply::Done));
         assert!(remote.quorum.image().controllers().get(ID).is_none());

@@ -19,7 +19,7 @@ use crate::env::disk::read_file;
 use crate::env::net::BoxFuture;
 use crate::env::{Conn, Env, Listener, Seeds, Tasks};
 use crate::metadata::supported::features;
-use crate::schema::api::{FetchRequest, FetchSnapshotRequest};
+use crate::schema::api::{ApiVersionsResponse, FetchRequest, FetchSnapshotRequest};
 use crate::schema::messages::raft::*;
 use crate::schema::metadata::{MetadataRecord, RegisterBrokerRecord, TopicRecord};
 use crate::sim::clock::SimClock;
@@ -160,6 +160,7 @@ async fn answer(quorum: Quorum, request: Bytes) -> Bytes {
             let request = FetchRequest::decode(&mut body, version).unwrap();
             quorum.fetch(version, request).await.encode(&mut out, version).unwrap();
         }
+        18 => ApiVersionsResponse::default().encode(&mut out, version).unwrap(),
         59 => {
             let request = FetchSnapshotRequest::decode(&mut body, version).unwrap();
             quorum.fetch_snapshot(request).await.encode(&mut out, version).unwrap();

@@ -20,7 +20,7 @@ use crate::schema::messages::raft::RaftHead;
 use crate::types::{ErrorCode, LeaderEpoch, NodeId, TopicId};
 
 /// How long the only voter waits for the other bootstrap servers before it elects itself.
-const BOOTSTRAP_CHECK_MAX: Duration = Duration::from_secs(1);
+const BOOTSTRAP_CHECK_MAX: Duration = Duration::from_millis(1500);
 const FETCH_VERSION: i16 = 17;
 
 impl VoterPart {

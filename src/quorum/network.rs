@@ -21,7 +21,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::client::{self, CallError, Pool};
+use crate::client::{self, CallError, Mismatch, Pool};
 use crate::config::property::one_line;
 use crate::env::{Clock, Tasks};
 use crate::schema::messages::raft::{
@@ -125,8 +125,11 @@ impl Links {
         let peer = Network(Arc::clone(self)).peer(id, voter, "raft-heartbeat");
         let vote = vote_to_wire(&Vote::new(0, RaftId(self.me)));
         let request = RaftVoteRequest { head: peer.head(), pre_vote: true, vote, ..Default::default() };
-        let response =
-            peer.call(request, DISK_MAX, RPCTypes::Vote).await.ok().filter(|r| r.error_code == 0)?;
+        let response = peer
+            .call(request, DISK_MAX, RPCTypes::Vote, |r| r.error_code)
+            .await
+            .ok()
+            .filter(|r| r.error_code == 0)?;
         let epoch = vote_from_wire(&response.vote).ok()?.leader_id.term;
         Some((epoch, messages::log_id_from_wire(&response.last_entry).ok()?))
     }
@@ -267,6 +270,7 @@ impl Peer {
         request: R,
         least: Duration,
         action: RPCTypes,
+        error_code: fn(&R::Response) -> i16,
     ) -> Result<R::Response, RPCError<TypeConfig>>
     where
         R: Request + Send + Sync + 'static,
@@ -279,7 +283,13 @@ impl Peer {
         // openraft drops a heartbeat or vote that is late. In a task of its own the request keeps its connection and still measures the latency.
         self.links.tasks.spawn("raft-request", async move {
             let sent = Instant::now();
-            let answer = links.pool.call(&place, VERSION, &request, sent + patience).await;
+            let mismatch = move |response: &R::Response| match ErrorCode::from_answer(error_code(response)) {
+                ErrorCode::InconsistentClusterId => Some(Mismatch::Cluster),
+                ErrorCode::InvalidVoterKey => Some(Mismatch::Voter),
+                _ => None,
+            };
+            let answer =
+                links.pool.call_addressed(target, &place, VERSION, &request, mismatch, sent + patience).await;
             match &answer {
                 Ok(_) if least.is_zero() || action == RPCTypes::Vote => {
                     links.latency.record(target, sent.elapsed())
@@ -376,7 +386,7 @@ impl Peer {
         };
         let sent = Instant::now();
         self.links.rounds.note_vote_requested();
-        let response = self.call(request, DISK_MAX, RPCTypes::Vote).await?;
+        let response = self.call(request, DISK_MAX, RPCTypes::Vote, |r| r.error_code).await?;
         let is_known_otherwise = response.error_code == ErrorCode::VoterNotFound.code();
         let has_log = is_known_otherwise || response.last_entry.term > 0;
         let is_news = self.links.note_log(self.target.0, has_log);
@@ -431,7 +441,9 @@ impl Peer {
             request.position = sent as i64;
             request.data = bytes.slice(sent..bytes.len().min(sent + PIECE_BYTES));
             sent += request.data.len();
-            let response = self.call(request.clone(), option.soft_ttl(), RPCTypes::InstallSnapshot).await?;
+            let response = self
+                .call(request.clone(), option.soft_ttl(), RPCTypes::InstallSnapshot, |r| r.error_code)
+                .await?;
             self.accepted(response.error_code, response.directory_id, true)?;
             let theirs = vote_from_wire(&response.vote).map_err(no_sense)?;
             if sent == bytes.len() || theirs.leader_id.term > vote.leader_id.term {
@@ -467,7 +479,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let least = if rpc.entries.is_empty() { Duration::ZERO } else { DISK_MAX };
         let (follower, epoch) = ((self.target.0, request.head.target_directory_id), rpc.vote.leader_id.term);
         let acknowledged = self.links.acknowledged.lock().get(&follower).copied();
-        let response = self.call(request, least, RPCTypes::AppendEntries).await?;
+        let response = self.call(request, least, RPCTypes::AppendEntries, |r| r.error_code).await?;
         self.accepted(response.error_code, response.directory_id, true)?;
         let response = messages::append_response(&response).map_err(no_sense)?;
         match response {
@@ -532,7 +544,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             vote: vote_to_wire(rpc.from_leader()),
             last_entry: log_id_to_wire(rpc.last_log_id()),
         };
-        let response = self.call(request, option.soft_ttl(), RPCTypes::TransferLeader).await?;
+        let response =
+            self.call(request, option.soft_ttl(), RPCTypes::TransferLeader, |r| r.error_code).await?;
         self.accepted(response.error_code, response.directory_id, false)?;
         use super::types::TransferError;
         Ok(match messages::transfer_response(&response).map_err(no_sense)? {

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::client::{Backoff, CallError, Peer, Pool};
+use crate::client::{Backoff, CallError, Connection, Peer, Pool};
 use crate::env::{Disk, Env};
 use crate::metadata::MetadataImage;
 use crate::metadata::supported::features;
@@ -273,6 +273,13 @@ impl Observer {
         Some(Peer { host, port, lane: "metadata" })
     }
 
+    /// The connection to `peer`. It must reach the leader if that is the leader's endpoint.
+    async fn connection(&self, peer: &Peer, deadline: Instant) -> Result<Connection, CallError> {
+        let leader =
+            self.part.leader_endpoint().filter(|(_, host, port)| (host, *port) == (&peer.host, peer.port));
+        self.pool.connection_by(leader.map(|(id, ..)| id), peer, deadline).await
+    }
+
     /// One fetch and what follows from it.
     async fn round(&mut self, peer: &Peer) -> Result<(), Setback> {
         let outcome = self.fetch(peer).await;
@@ -314,7 +321,8 @@ impl Observer {
             ]);
         let now = Instant::now();
         let (connected_by, deadline) = (now + CONNECT_MAX, now + FETCH_WAIT + ANSWER_MAX);
-        let response = self.pool.call_by(peer, FETCH_VERSION, &request, connected_by, deadline).await?;
+        let connection = self.connection(peer, connected_by).await?;
+        let response = self.pool.call_on(&connection, peer, FETCH_VERSION, &request, deadline).await?;
         if response.error_code != 0 {
             return passing(error_name(response.error_code));
         }
@@ -425,7 +433,9 @@ impl Observer {
                         .with_partitions(vec![partition]),
                 ]);
             let deadline = Instant::now() + PIECE_MAX;
-            let response = self.pool.call(peer, FETCH_SNAPSHOT_VERSION, &request, deadline).await?;
+            let connection = self.connection(peer, deadline).await?;
+            let response =
+                self.pool.call_on(&connection, peer, FETCH_SNAPSHOT_VERSION, &request, deadline).await?;
             if response.error_code != 0 {
                 return passing(error_name(response.error_code));
             }

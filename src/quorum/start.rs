@@ -204,7 +204,7 @@ impl Quorum {
         let places = bootstrap.into_iter().map(|(host, port)| (host.into(), port));
         let places = places.chain(config.voters.values().filter_map(Voter::place)).collect();
         let settings = ConnectionSettings::for_controllers(format!("broker-{}", config.node_id));
-        let pool = Pool::new(env, settings);
+        let pool = Pool::in_cluster(env, settings, &config.cluster_id);
         let config = Arc::new(config);
         let opened = {
             let (env, config, publisher) = (env.clone(), Arc::clone(&config), publisher.clone());
@@ -303,7 +303,7 @@ fn links(env: &Env, config: &QuorumConfig, log: &LogStore, voter_state: VoterSta
     let configured = config.voters.iter().filter_map(|(id, voter)| Some((*id, voter.place()?)));
     let settings = ConnectionSettings::for_controllers(format!("controller-{}", config.node_id));
     Links::new(
-        Pool::new(env, settings),
+        Pool::in_cluster(env, settings, &config.cluster_id),
         &config.cluster_id,
         config.node_id,
         config.directory_id,

@@ -162,7 +162,7 @@ impl StateClient {
             let Some(endpoint) = broker.endpoint(&self.listener) else { continue };
             let peer = Peer { host: Arc::clone(&endpoint.host), port: endpoint.port, lane: LANE };
             let request = wire::ends_request(&image, &asked);
-            match self.pool.call(&peer, wire::ENDS_VERSION, &request, deadline).await {
+            match self.pool.call_node(leader, &peer, wire::ENDS_VERSION, &request, deadline).await {
                 Ok(response) => ends.extend(wire::ends(&image, response)),
                 Err(error) => tracing::debug!("ListOffsets request to broker {leader} failed: {error}"),
             }
@@ -288,7 +288,7 @@ impl StateClient {
         let endpoint = endpoint.ok_or(ErrorCode::CoordinatorNotAvailable)?;
         let peer = Peer { host: Arc::clone(&endpoint.host), port: endpoint.port, lane: LANE };
         let request = Q::request(of);
-        let mut call = pin!(self.pool.call(&peer, Q::VERSION, &request, deadline));
+        let mut call = pin!(self.pool.call_node(leader, &peer, Q::VERSION, &request, deadline));
         loop {
             match timeout(LOOK, call.as_mut()).await {
                 Ok(Ok(response)) => return Ok(Q::of_response(response)),

@@ -249,7 +249,7 @@ impl DeadLetters {
             .with_timeout_ms(PATIENCE.as_millis() as i32)
             .with_topic_data(vec![data]);
         let deadline = Instant::now() + PATIENCE;
-        let answer = self.pool.call(&peer, PRODUCE_VERSION, &request, deadline).await;
+        let answer = self.pool.call_node(leader, &peer, PRODUCE_VERSION, &request, deadline).await;
         let answer = answer.map_err(|_| ErrorCode::NetworkException)?;
         let answer = answer.responses.first().and_then(|topic| topic.partition_responses.first());
         match answer.map(|answer| ErrorCode::from_answer(answer.error_code)) {

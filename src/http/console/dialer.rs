@@ -13,7 +13,7 @@ use super::{Backend, Console};
 use crate::admin::{Address, AdminClient, AdminError, Dialed, Dialer, Target};
 use crate::api::ConnectionInfo;
 use crate::api::stats::ConnectionStats;
-use crate::client::{CallError, Connection, ConnectionSettings};
+use crate::client::{CallError, Connection, ConnectionSettings, ExpectedNode};
 use crate::config::endpoint::SecurityProtocol;
 use crate::env::Conn;
 use crate::env::net::BoxFuture;
@@ -162,6 +162,15 @@ impl UserDialer {
             timeout(CONNECT_TIMEOUT, connect).await.map_err(|_| unreachable(&"the connection timed out"))?;
         let secured = secured.map_err(|error| unreachable(&error))?;
         let connection = self.connection(secured.conn);
+        let broker = &self.backend.broker;
+        let expected = ExpectedNode {
+            cluster_id: &broker.cluster_id,
+            node_id: Some(id),
+            host: &endpoint.host,
+            port: endpoint.port,
+        };
+        let verified = expected.verify(&connection, &broker.repeats, Instant::now() + CONNECT_TIMEOUT).await;
+        verified.map_err(|error| unreachable(&error))?;
         let request = ActAsUserRequest {
             principal: self.user.principal.text().to_string(),
             address: self.user.address.to_string(),

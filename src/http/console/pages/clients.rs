@@ -33,8 +33,7 @@ fn versions(cx: &Context, clients: &[(i32, ConnectedClient)]) -> Card {
         let link = (!name.is_empty()).then(|| Span::link("Show", Url::new("/clients").with("q", name)));
         table.push(row![software(name), Span::text(version), Span::count(*count), Vec::from_iter(link)]);
     }
-    let card =
-        Card::new("Software").note("Brokers and old clients do not report their software.").with(&table);
+    let card = Card::new("Software").note("Old clients do not report their software.").with(&table);
     if counts.len() > VERSIONS_SHOWN {
         card.note(&format!("The {VERSIONS_SHOWN} most used of {} versions.", counts.len()))
     } else {
