@@ -10,6 +10,23 @@ use std::time::Duration;
 use crate::metadata::Brokers;
 use crate::types::{NodeId, Offset};
 
+/// How many brokers stand for the cluster where an estimate is enough.
+const SAMPLE_SIZE: usize = 6;
+
+/// The brokers that `me` probes besides its followers: the other unfenced ones, or the fenced ones if there are none. Of a large cluster it
+/// takes two runs of consecutive ids on opposite sides, which span several racks whether ids are assigned to racks in turn or in blocks.
+pub(super) fn sample(me: NodeId, brokers: &Brokers) -> Vec<NodeId> {
+    let others = || brokers.iter().filter(|broker| broker.id != me);
+    let are_all_fenced = others().all(|broker| broker.fenced);
+    let mut ids: Vec<NodeId> = others().filter(|it| are_all_fenced || !it.fenced).map(|it| it.id).collect();
+    if ids.len() <= SAMPLE_SIZE {
+        return ids;
+    }
+    ids.sort_unstable_by_key(|id| (*id < me, *id));
+    let (near, far) = ids.split_at(ids.len() / 2);
+    near.iter().take(SAMPLE_SIZE / 2).chain(far.iter().take(SAMPLE_SIZE / 2)).copied().collect()
+}
+
 /// The latest result of probing one broker.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::replica) struct Confirmation {
@@ -30,6 +47,8 @@ pub(super) struct Confirmations {
     disputed: BTreeMap<NodeId, Offset>,
     /// Until then a majority of the brokers is known to have no controller.
     outage_until: Duration,
+    /// See [`sample`]. It is only kept current while there are witnesses.
+    sample: Vec<NodeId>,
 }
 
 impl Confirmations {
@@ -45,6 +64,11 @@ impl Confirmations {
         if confirmation.lacks_controller {
             self.witnesses.insert(peer, confirmation.until);
         }
+        if self.witnesses.is_empty() {
+            // A healthy broker does not scan the cluster.
+            return;
+        }
+        self.sample = sample(me, brokers);
         self.confirmed.retain(|id, _| brokers.get(*id).is_some());
         self.witnesses.retain(|id, _| brokers.get(*id).is_some());
         let is_unfenced = |id: NodeId| brokers.get(id).is_some_and(|broker| !broker.fenced);
@@ -55,6 +79,11 @@ impl Confirmations {
         ends.sort_unstable_by(|a, b| b.cmp(a));
         let needed = others.div_ceil(2).max(1);
         self.outage_until = ends.get(needed - 1).copied().unwrap_or_default();
+    }
+
+    /// Forgets the reports of a missing controller that no longer count.
+    pub(super) fn expire_witnesses(&mut self, now: Duration) {
+        self.witnesses.retain(|_, until| now < *until);
     }
 
     /// Records that `peer` knows of a leader change at `offset` that took a partition from this broker.
@@ -80,6 +109,19 @@ impl Confirmations {
     /// True while a majority of the brokers, this one included, has no controller.
     pub(super) fn is_controller_outage(&self, now: Duration) -> bool {
         now < self.outage_until
+    }
+
+    /// True if at least half of the sample has no controller.
+    pub(super) fn sample_lacks_controller(&self, now: Duration) -> bool {
+        let witnesses = self.sample.iter().filter_map(|id| self.witnesses.get(id));
+        witnesses.filter(|until| now < **until).count() >= self.sample.len().div_ceil(2).max(1)
+    }
+
+    /// True in a controller outage, or if the whole sample responds and suggests one. This estimate never lets a leader serve.
+    pub(super) fn is_outage_likely(&self, now: Duration) -> bool {
+        self.is_controller_outage(now)
+            || (self.sample_lacks_controller(now)
+                && self.sample.iter().all(|id| self.is_confirmed_by(*id, now)))
     }
 }
 

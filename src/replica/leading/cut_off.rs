@@ -33,7 +33,7 @@ impl ReplicaManager {
     /// True if other brokers may have newer metadata than this one can get.
     pub(crate) fn may_be_cut_off(&self) -> bool {
         let lease = self.lease();
-        lease.check().is_err() && !lease.is_controller_outage() && self.shared.brokers.load().len() > 1
+        lease.check().is_err() && !lease.is_outage_likely() && self.shared.brokers.load().len() > 1
     }
 
     /// Fails the produces that wait at partitions whose leader is cut off, so that clients do not wait for their own timeout.

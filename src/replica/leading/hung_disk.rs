@@ -65,8 +65,10 @@ impl DiskWatchdog {
             }
             tokio::time::sleep(Duration::from_millis(CHECK_EVERY_MS.unsigned_abs())).await;
             let locked = self.partitions(|partition| partition.state.is_locked());
-            for watch in &mut watches {
-                match self.check(watch, &locked) {
+            let hangs: Vec<_> = watches.iter_mut().map(|watch| self.check(watch, &locked)).collect();
+            self.replicas.lease().set_requests_blocked(hangs.contains(&Some(Hang::ReadOrWrite)));
+            for (watch, hang) in watches.iter_mut().zip(hangs) {
+                match hang {
                     Some(hang) => self.leave_isrs(watch, hang).await,
                     None => watch.left.clear(),
                 }

@@ -11,6 +11,7 @@
 //! then who lacks it. What the lease protects besides are appends with acks=1, which another leader would know nothing of, and reads,
 //! which would tell what is old.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -42,6 +43,8 @@ pub struct Lease {
     confirmations: RwLock<Confirmations>,
     /// The broker is shutting down, and confirmations no longer count.
     is_retired: AtomicBool,
+    /// A hung disk may block the request threads, so only the response to a probe can ask this broker to step down.
+    are_requests_blocked: AtomicBool,
 }
 
 impl std::fmt::Debug for Lease {
@@ -66,6 +69,7 @@ impl Lease {
             overdue_at: AtomicU64::new(UNLIMITED),
             confirmations: RwLock::default(),
             is_retired: AtomicBool::new(false),
+            are_requests_blocked: AtomicBool::new(false),
         }
     }
 
@@ -168,7 +172,9 @@ impl Lease {
 
     /// See [`Confirmations::confirm`].
     pub(super) fn confirm(&self, peer: NodeId, confirmation: Confirmation, me: NodeId, brokers: &Brokers) {
-        self.confirmations.write().confirm(peer, confirmation, me, brokers);
+        let mut confirmations = self.confirmations.write();
+        confirmations.expire_witnesses(self.now());
+        confirmations.confirm(peer, confirmation, me, brokers);
     }
 
     /// See [`Confirmations::dispute`].
@@ -182,9 +188,29 @@ impl Lease {
         self.confirmations.write().applied(offset);
     }
 
-    /// See [`Confirmations::is_controller_outage`].
-    pub(crate) fn is_controller_outage(&self) -> bool {
-        self.confirmations.read().is_controller_outage(self.now())
+    /// The time until the controller lease expires.
+    pub(super) fn remaining(&self) -> Duration {
+        Duration::from_nanos(self.ends.load(Ordering::Acquire)).saturating_sub(self.now())
+    }
+
+    pub(super) fn set_requests_blocked(&self, are_blocked: bool) {
+        self.are_requests_blocked.store(are_blocked, Ordering::Release);
+    }
+
+    pub(super) fn are_requests_blocked(&self) -> bool {
+        self.are_requests_blocked.load(Ordering::Acquire)
+    }
+
+    /// See [`Confirmations::is_outage_likely`].
+    pub(super) fn is_outage_likely(&self) -> bool {
+        self.confirmations.read().is_outage_likely(self.now())
+    }
+
+    /// True if the controller seems to be down, and one of `peers` has no promise that lasts for another `margin`.
+    pub(super) fn needs_majority(&self, peers: &BTreeSet<NodeId>, margin: Duration) -> bool {
+        let (confirmations, now) = (self.confirmations.read(), self.now());
+        (self.is_heartbeat_overdue() || confirmations.sample_lacks_controller(now))
+            && peers.iter().any(|peer| !confirmations.is_confirmed_by(*peer, now + margin))
     }
 
     /// Whether a partition may be served although [`Lease::check`] fails. `followers` are its other replicas, each with true if it could be

@@ -6,6 +6,7 @@
 //!   follower's rounds, and `follower_waits` lets a follower end a wait of its own.
 //! - `lease`: how long it may lead without hearing from the controller. `predecessors`: who led before, and has to give way first.
 //! - `probes` collects `confirmations` from other brokers, which stand in for an expired lease. `cut_off` handles having neither.
+//!   `probe_schedule` decides which brokers are probed.
 //! - `hung_disk`: hands partitions over when their log directory hangs.
 
 pub(super) mod alter_partition;
@@ -17,6 +18,7 @@ pub(super) mod hung_disk;
 pub mod leader;
 pub(super) mod lease;
 pub(super) mod predecessors;
+mod probe_schedule;
 pub(super) mod probes;
 pub(super) mod quiet;
 pub(super) mod session_shards;

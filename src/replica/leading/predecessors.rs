@@ -236,6 +236,11 @@ impl Predecessors {
         self.replaced.lock().retain(|other, it| *other != id || it.at > at);
     }
 
+    /// The offset of the last change that took a leadership from broker `id`.
+    pub(super) fn replaced_at(&self, id: NodeId) -> Offset {
+        self.promises.lock().replaced_at.get(&id).copied().unwrap_or(-1)
+    }
+
     /// True if partitions of this broker wait for broker `id` to give way.
     pub(super) fn waits_for(&self, id: NodeId) -> bool {
         self.check(self.wanted.load(Ordering::Acquire)).is_err() && self.replaced.lock().contains_key(&id)

@@ -1,20 +1,18 @@
-//! Leadership probes: each broker regularly asks every other broker to confirm that it has not been replaced as a leader.
+//! Leadership probes: a broker asks other brokers (see `probe_schedule`) to confirm that it has not been replaced as a leader.
 //!
 //! The probed broker promises not to serve a partition that it takes over from the prober for a given time, unless the prober yields
 //! or its process is gone (see `predecessors`). The prober counts that time from when it sent the probe and the probed broker from when
 //! it received it, so the confirmation always expires before the promise. A probe covers all partitions, so idle ones cost nothing.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::confirmations::Confirmation;
 use crate::client::{CallError, ToBrokers};
 use crate::config::BrokerConfig;
-use crate::env::Tasks;
 use crate::quorum::Publisher;
 use crate::replica::{FollowerIdentity, ReplicaManager};
 use crate::schema::messages::replica_synced::{ReplicaSyncedRequest, ReplicaSyncedResponse};
@@ -30,7 +28,7 @@ pub(crate) const METADATA_WAIT: Duration = Duration::from_millis(500);
 /// How often brokers probe, and for how long they promise.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProbeTiming {
-    interval: Duration,
+    pub(super) interval: Duration,
     /// Expires before the controller can fence a broker that has gone silent, so it does not delay a failover.
     promise_ms_min: Ms,
     promise_ms_max: Ms,
@@ -61,35 +59,23 @@ pub(crate) struct Prober {
 }
 
 impl Prober {
-    /// Keeps one task probing each other registered broker.
-    pub(crate) async fn run(self, tasks: Tasks) {
-        let prober = Arc::new(self);
-        let mut running: BTreeMap<NodeId, JoinHandle<()>> = BTreeMap::new();
-        let mut image = prober.publisher.image();
-        loop {
-            prober.replicas.lease().applied(image.offset());
-            running.retain(|peer, task| {
-                let is_registered = image.brokers().get(*peer).is_some();
-                if !is_registered {
-                    task.abort();
-                }
-                is_registered
-            });
-            for peer in image.brokers().iter().map(|broker| broker.id).filter(|id| *id != prober.me.node_id) {
-                let probe = || tasks.spawn("leadership probes", Arc::clone(&prober).probe(peer));
-                running.entry(peer).or_insert_with(probe);
-            }
-            image = prober.publisher.wait_for(image.offset() + 1).await;
-        }
-    }
-
-    async fn probe(self: Arc<Self>, peer: NodeId) {
+    /// Probes `peer` once per interval while the time in `wanted_until` has not passed.
+    pub(super) async fn probe(self: Arc<Self>, peer: NodeId, mut wanted_until: watch::Receiver<Instant>) {
         let (lease, timing) = (self.replicas.lease(), self.timing);
         let mut promise = Allowance::new(timing.promise_ms_min, timing.promise_ms_max);
         // When the previous probe was sent, if it was confirmed.
         let mut previous: Option<Instant> = None;
         let mut yielded_to = -1;
         loop {
+            if yielded_to < 0 && Instant::now() >= *wanted_until.borrow() {
+                let paused = Instant::now();
+                if wanted_until.wait_for(|until| Instant::now() < *until).await.is_err() {
+                    return;
+                }
+                // The pause says nothing about the link, so it must not widen the promise.
+                previous = previous.map(|sent| sent + paused.elapsed());
+            }
+            let mut interval = timing.interval;
             let (sent, sent_at) = (Instant::now(), lease.now());
             let request =
                 self.request(promise.get(self.replicas.now()), std::mem::replace(&mut yielded_to, -1));
@@ -114,6 +100,10 @@ impl Prober {
                         promise.observe(before.elapsed().as_millis() as Ms, self.replicas.now());
                     }
                     previous = Some(sent);
+                    // The peer may notice the outage later than this broker, and its report is needed before the lease expires.
+                    if !response.lacks_controller && lease.check().is_ok() && lease.remaining() <= interval {
+                        interval /= 2;
+                    }
                 }
                 // A broker of an older release responds without promising anything.
                 Ok(_) => {}
@@ -124,7 +114,7 @@ impl Prober {
                 }
                 Err(why) => tracing::debug!("Leadership probe to broker {peer} failed: {why}"),
             }
-            sleep_until(sent + timing.interval).await;
+            sleep_until(sent + interval).await;
         }
     }
 
