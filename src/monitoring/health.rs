@@ -14,7 +14,7 @@ use crate::schema::api::DescribeQuorumRequest;
 use crate::schema::api::describe_quorum_request::{PartitionData, TopicData};
 use crate::schema::text;
 use crate::telemetry::text::{counted, id_list};
-use crate::types::{Ms, NodeId};
+use crate::types::{Ms, NodeId, Offset};
 
 /// The most partitions that a reason names.
 const EXAMPLES_MAX: usize = 5;
@@ -66,7 +66,7 @@ impl Monitor {
 
     pub(crate) async fn cluster_health(&self) -> Verdict {
         match self.broker().filter(|_| self.state() != NodeState::Starting) {
-            Some(broker) => cluster_problems(broker).await.into(),
+            Some(broker) => cluster_problems(broker, &mut None).await.into(),
             None => {
                 vec![reason("starting", "This node has not caught up with the cluster metadata yet")].into()
             }
@@ -155,15 +155,19 @@ fn metadata_problems(image: &MetadataImage, layers: &Layers) -> Vec<Reason> {
     reasons.into_iter().flatten().collect()
 }
 
-/// The problems that this node sees without asking another.
-async fn cluster_problems(broker: &Broker) -> Vec<Reason> {
+/// The problems that this node sees without asking another. `healthy_at` is the metadata offset at which an earlier call found none in the
+/// metadata, so that an idle node does not scan all partitions of the cluster again.
+async fn cluster_problems(broker: &Broker, healthy_at: &mut Option<Offset>) -> Vec<Reason> {
     let has_heartbeats = broker.config.is_controller || broker.replicas.lease().check().is_ok();
     let has_controller = broker.quorum.status().leader.is_some() && has_heartbeats;
     let mut reasons: Vec<Reason> = (!has_controller).then(no_controller).into_iter().collect();
     let (image, layers) = (broker.image(), broker.layers.load_full());
-    reasons.extend(
-        broker.tasks.run_blocking(move || metadata_problems(&image, &layers)).await.unwrap_or_default(),
-    );
+    let offset = image.offset();
+    if *healthy_at != Some(offset) {
+        let found = broker.tasks.run_blocking(move || metadata_problems(&image, &layers)).await;
+        *healthy_at = found.as_ref().is_some_and(Vec::is_empty).then_some(offset);
+        reasons.extend(found.unwrap_or_default());
+    }
     for dir in broker.replicas.logs().dirs() {
         let (path, node) = (dir.path().display(), broker.config.node_id);
         if dir.is_failed() {
@@ -243,9 +247,10 @@ fn check_quorum_without(voters: &[(NodeId, bool)], me: NodeId, verdict: &mut Ver
 /// Logs problems of the cluster that last for two checks, repeats them every minute, and logs their end. Never returns.
 pub(crate) async fn log_changes(broker: &Broker) {
     let (mut was_unhealthy, mut logged) = (false, None::<(Vec<&str>, Instant)>);
+    let mut healthy_at = None;
     loop {
         tokio::time::sleep(WATCH_INTERVAL).await;
-        let reasons = cluster_problems(broker).await;
+        let reasons = cluster_problems(broker, &mut healthy_at).await;
         let codes: Vec<&str> = reasons.iter().map(|reason| reason.code).collect();
         let is_due =
             logged.as_ref().is_none_or(|(last, at)| *last != codes || at.elapsed() >= REMINDER_INTERVAL);
