@@ -1,5 +1,6 @@
 //! Submits commands to the controller of this node.
 
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -54,6 +55,10 @@ pub struct ControllerHandle {
     pub(super) old_leases_end: watch::Receiver<Option<Instant>>,
     pub(in crate::controller) stats: Arc<ControllerStats>,
 }
+
+// The locks in `stats` guard histograms, on which no decision depends.
+impl UnwindSafe for ControllerHandle {}
+impl RefUnwindSafe for ControllerHandle {}
 
 impl ControllerHandle {
     /// Waits until the controller has ended. While the node lives that is a bug: without it the cluster would have a leader
@@ -119,5 +124,16 @@ impl ControllerHandle {
             Ok(Err(_the_controller_ended)) => Err(ControllerError::NotController(None)),
             Err(_elapsed) => Err(ControllerError::TimedOut),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_is_unwind_safe() {
+        fn check<T: UnwindSafe + RefUnwindSafe>() {}
+        check::<ControllerHandle>();
     }
 }

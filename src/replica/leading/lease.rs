@@ -12,6 +12,7 @@
 //! which would tell what is old.
 
 use std::collections::BTreeSet;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -46,6 +47,10 @@ pub struct Lease {
     /// A hung disk may block the request threads, so only the response to a probe can ask this broker to step down.
     are_requests_blocked: AtomicBool,
 }
+
+// The clock is only read, and a panic under one of the locks leaves entries that are each valid by themselves.
+impl UnwindSafe for Lease {}
+impl RefUnwindSafe for Lease {}
 
 impl std::fmt::Debug for Lease {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -246,6 +251,12 @@ fn nanos(time: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn it_is_unwind_safe() {
+        fn check<T: UnwindSafe + RefUnwindSafe>() {}
+        check::<Lease>();
+    }
 
     #[tokio::test(start_paused = true)]
     async fn it_holds_until_its_end_and_no_longer() {
