@@ -55,6 +55,14 @@ mod log_dirs;
 mod old_metadata;
 
 #[cfg(test)]
+#[path = "probe_load_test.rs"]
+mod probe_load;
+
+#[cfg(test)]
+#[path = "wrong_node_test.rs"]
+mod wrong_node;
+
+#[cfg(test)]
 #[path = "scenario_test.rs"]
 mod scenario;
 

@@ -51,12 +51,22 @@ pub(super) fn name(topic: &'static str) -> TopicName {
 type Healed = Arc<Mutex<Option<Instant>>>;
 
 /// Whatever a node sent before a partition healed is not retransmitted for the rest of the scenario.
-struct BackoffNet(SimNet, Healed);
+struct BackoffNet(SimNet, Healed, Arc<Traffic>);
+
+/// Redirects and counts what one node sends.
+#[derive(Default)]
+pub(super) struct Traffic {
+    /// Names that this node resolves to another host.
+    pub(super) stale_names: Mutex<BTreeMap<String, String>>,
+    /// The number of requests by API key.
+    pub(super) requests: Mutex<BTreeMap<i16, usize>>,
+}
 
 struct BackoffConn {
     conn: Box<dyn Conn>,
     healed: Healed,
     unanswered_since: Mutex<Option<Instant>>,
+    traffic: Arc<Traffic>,
 }
 
 impl Net for BackoffNet {
@@ -75,11 +85,17 @@ impl Net for BackoffNet {
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Conn>>> {
         Box::pin(async move {
             let began = Instant::now();
-            let conn = self.0.connect(host, port).await?;
+            let stale = self.2.stale_names.lock().get(host).cloned();
+            let conn = self.0.connect(stale.as_deref().unwrap_or(host), port).await?;
             if self.1.lock().is_some_and(|healed| began < healed) {
                 std::future::pending::<()>().await;
             }
-            let conn = BackoffConn { conn, healed: Arc::clone(&self.1), unanswered_since: Mutex::default() };
+            let conn = BackoffConn {
+                conn,
+                healed: Arc::clone(&self.1),
+                unanswered_since: Mutex::default(),
+                traffic: Arc::clone(&self.2),
+            };
             Ok(Box::new(conn) as Box<dyn Conn>)
         })
     }
@@ -104,7 +120,14 @@ impl Conn for BackoffConn {
 
     fn try_write(&self, parts: &[IoSlice<'_>], more_follows: bool) -> io::Result<usize> {
         self.unanswered_since.lock().get_or_insert_with(Instant::now);
-        self.conn.try_write(parts, more_follows)
+        let written = self.conn.try_write(parts, more_follows)?;
+        // Only the first write of a request begins with its length.
+        if let Some((length, request @ [high, low, ..])) = parts.first().and_then(|it| it.split_first_chunk())
+            && u32::from_be_bytes(*length) as usize == request.len()
+        {
+            *self.traffic.requests.lock().entry(i16::from_be_bytes([*high, *low])).or_default() += 1;
+        }
+        Ok(written)
     }
 
     fn try_send_file(&self, file: BorrowedFd<'_>, offset: u64, len: usize) -> io::Result<usize> {
@@ -121,6 +144,8 @@ pub(super) struct Host {
     pub(super) net: SimNet,
     pub(super) clock: Arc<SimClock>,
     pub(super) disk: SimDisk,
+    pub(super) traffic: Arc<Traffic>,
+    pub(super) cluster_id: Mutex<&'static str>,
     /// Properties that replace the defaults from the node's next start on.
     pub(super) properties: Mutex<Vec<&'static str>>,
     running: Mutex<Option<(Tasks, Node)>>,
@@ -129,6 +154,7 @@ pub(super) struct Host {
 /// Three brokers and their controllers.
 pub(super) struct Scenario {
     pub(super) hosts: BTreeMap<NodeId, Host>,
+    brokers: Vec<NodeId>,
     controllers: Vec<NodeId>,
     clients: SimNet,
     healed: Healed,
@@ -152,20 +178,39 @@ pub(super) fn with_properties(
     properties: &[&'static str],
     script: impl AsyncFnOnce(&Scenario),
 ) {
+    with_brokers(&BROKERS, controllers, properties, script);
+}
+
+/// [`with_properties`] for other brokers than [`BROKERS`].
+pub(super) fn with_brokers(
+    brokers: &[NodeId],
+    controllers: &[NodeId],
+    properties: &[&'static str],
+    script: impl AsyncFnOnce(&Scenario),
+) {
     runtime(1).block_on(Box::pin(async {
         let net = SimNet::new(Rng::new(3), 2);
         let mut hosts = BTreeMap::new();
-        for &id in BROKERS.iter().chain(controllers) {
+        for &id in brokers.iter().chain(controllers) {
             hosts.entry(id).or_insert_with(|| Host {
                 net: net.host(&host_name(id)),
                 clock: Arc::new(SimClock::new()),
                 disk: SimDisk::new(),
+                traffic: Arc::default(),
+                cluster_id: Mutex::new("4L6g3nShT-eMCtK--X86sw"),
                 properties: Mutex::new(properties.to_vec()),
                 running: Mutex::default(),
             });
         }
         let (controllers, clients, rng) = (controllers.to_vec(), net.host("client"), Mutex::new(Rng::new(5)));
-        let scenario = Scenario { hosts, controllers, clients, healed: Healed::default(), rng };
+        let scenario = Scenario {
+            hosts,
+            brokers: brokers.to_vec(),
+            controllers,
+            clients,
+            healed: Healed::default(),
+            rng,
+        };
         join_all(scenario.hosts.keys().map(|id| scenario.start(*id))).await;
         Box::pin(script(&scenario)).await;
         join_all(scenario.hosts.keys().map(|id| scenario.kill(*id))).await;
@@ -179,17 +224,18 @@ impl Scenario {
         let env = Env {
             clock: host.clock.clone(),
             disk: Arc::new(host.disk.clone()),
-            net: Arc::new(BackoffNet(host.net.clone(), Arc::clone(&self.healed))),
+            net: Arc::new(BackoffNet(host.net.clone(), Arc::clone(&self.healed), Arc::clone(&host.traffic))),
             seeds: Seeds::from_seed(rng.next_u64()),
             tasks: Tasks::simulated_late(rng, 1),
         };
         let broker = format!("PLAINTEXT://{name}:{PORT}");
         let controller = format!("CONTROLLER://{name}:{CONTROLLER_PORT}");
-        let (roles, listeners, advertised) = match (BROKERS.contains(&id), self.controllers.contains(&id)) {
-            (true, true) => ("broker,controller", format!("{broker},{controller}"), broker),
-            (true, false) => ("broker", broker.clone(), broker),
-            (false, _) => ("controller", controller.clone(), controller),
-        };
+        let (roles, listeners, advertised) =
+            match (self.brokers.contains(&id), self.controllers.contains(&id)) {
+                (true, true) => ("broker,controller", format!("{broker},{controller}"), broker),
+                (true, false) => ("broker", broker.clone(), broker),
+                (false, _) => ("controller", controller.clone(), controller),
+            };
         let voters = self.controllers.iter().map(|id| format!("{id}@{}:{CONTROLLER_PORT}", host_name(*id)));
         let mut overrides = vec![
             format!("process.roles={roles}"),
@@ -204,7 +250,7 @@ impl Scenario {
         let properties = common.into_iter().chain(host.properties.lock().clone());
         let properties: BTreeMap<_, _> = properties.map(|it| it.split_once('=').unwrap()).collect();
         overrides.extend(properties.iter().map(|(key, value)| format!("{key}={value}")));
-        let cluster_id = Some("4L6g3nShT-eMCtK--X86sw".to_owned());
+        let cluster_id = Some((*host.cluster_id.lock()).to_owned());
         let arguments = StartArgs { overrides, cluster_id, ..StartArgs::default() };
         let setup = prepare(&env, &arguments, &Environment::new()).unwrap();
         let node = Box::pin(Node::start(&env, &setup)).await.unwrap();
