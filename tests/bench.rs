@@ -53,3 +53,13 @@ fn groups_of_every_protocol_settle() {
         }
     });
 }
+
+#[test]
+fn the_scale_benchmark_compares_two_binaries() {
+    let output = run(&["scale", "--brokers", "4", "--baseline", env!("CARGO_BIN_EXE_ottla")], "29292");
+    for metric in ["idle_cores", "first_write_ms", "failover_ms", "unasked_moves"] {
+        let row = output.lines().find_map(|line| line.strip_prefix(metric)).expect(metric);
+        let is_measured = |value: &str| value.replace(',', "").parse::<f64>().is_ok_and(|value| value >= 0.0);
+        assert!(row.split_whitespace().take(2).all(is_measured), "{output}");
+    }
+}

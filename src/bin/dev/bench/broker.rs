@@ -84,28 +84,30 @@ fn free_port_pairs(mut from: u16, nodes: u16) -> io::Result<Vec<(u16, u16)>> {
     (0..nodes).map(|_| Ok((next()?, next()?))).collect()
 }
 
-/// One node, which is a broker and a controller.
+/// One node, which is a broker and may be a controller.
 pub(crate) struct Broker {
     kind: Kind,
     dir: PathBuf,
     port: u16,
     class_path: String,
+    ottla_binary: PathBuf,
     process: Option<Child>,
 }
 
 impl Broker {
     /// An empty directory with its properties, formatted where that is a step of its own; nothing runs yet.
     pub(crate) fn prepare(kind: Kind, site: &Site, properties: &[(&str, &str)]) -> io::Result<Broker> {
-        Broker::prepare_node(kind, site, properties, 1, &free_port_pairs(site.port, 1)?)
+        Broker::prepare_node(kind, site, properties, 1, &free_port_pairs(site.port, 1)?, 1)
     }
 
-    /// Prepares node `id` of a cluster whose nodes have these client and controller ports.
+    /// Prepares node `id` of a cluster whose nodes have these client and controller ports. The first `voters` nodes are controllers.
     fn prepare_node(
         kind: Kind,
         site: &Site,
         properties: &[(&str, &str)],
         id: usize,
         ports: &[(u16, u16)],
+        voters: usize,
     ) -> io::Result<Broker> {
         let dir = site.dir.join(format!("{}-{}-{id}", kind.name(), std::process::id()));
         if dir.exists() {
@@ -113,13 +115,18 @@ impl Broker {
         }
         std::fs::create_dir_all(&dir)?;
         let (port, controller) = ports[id - 1];
-        let voters = (1..).zip(ports).map(|(id, (_, controller))| format!("{id}@127.0.0.1:{controller}"));
+        let (roles, controller_listener) = match id <= voters {
+            true => ("broker,controller", format!(",CONTROLLER://127.0.0.1:{controller}")),
+            false => ("broker", String::new()),
+        };
+        let voters =
+            (1..=voters).zip(ports).map(|(id, (_, controller))| format!("{id}@127.0.0.1:{controller}"));
         let voters = voters.collect::<Vec<_>>().join(",");
         let mut text = format!(
-            "process.roles=broker,controller\n\
+            "process.roles={roles}\n\
              node.id={id}\n\
              controller.quorum.voters={voters}\n\
-             listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
+             listeners=PLAINTEXT://127.0.0.1:{port}{controller_listener}\n\
              advertised.listeners=PLAINTEXT://127.0.0.1:{port}\n\
              listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
              controller.listener.names=CONTROLLER\n\
@@ -142,7 +149,14 @@ impl Broker {
             }
         }
         std::fs::write(dir.join("server.properties"), text)?;
-        let broker = Broker { kind, dir, port, class_path: site.class_path.clone(), process: None };
+        let broker = Broker {
+            kind,
+            dir,
+            port,
+            class_path: site.class_path.clone(),
+            ottla_binary: ottla_binary(),
+            process: None,
+        };
         if kind == Kind::Kafka {
             broker.format()?;
         }
@@ -160,8 +174,28 @@ impl Broker {
     /// Starts a cluster of combined nodes, and waits until each responds.
     pub(crate) fn start_cluster(kind: Kind, site: &Site, nodes: u16) -> io::Result<Vec<Broker>> {
         let ports = free_port_pairs(site.port, nodes)?;
-        let prepare = |id| Broker::prepare_node(kind, site, &[], id, &ports);
-        let mut brokers = (1..=ports.len()).map(prepare).collect::<io::Result<Vec<_>>>()?;
+        let prepare = |id| Broker::prepare_node(kind, site, &[], id, &ports, ports.len());
+        Broker::launch_all((1..=ports.len()).map(prepare).collect::<io::Result<_>>()?)
+    }
+
+    /// The same with this ottla binary, and with controllers on the first `voters` nodes only. Leaders are not rebalanced.
+    pub(crate) fn start_ottla_cluster(
+        binary: &Path,
+        site: &Site,
+        nodes: u16,
+        voters: usize,
+    ) -> io::Result<Vec<Broker>> {
+        let ports = free_port_pairs(site.port, nodes)?;
+        let prepare = |id| {
+            let properties = [("auto.leader.rebalance.enable", "false")];
+            let mut broker = Broker::prepare_node(Kind::Ottla, site, &properties, id, &ports, voters)?;
+            binary.clone_into(&mut broker.ottla_binary);
+            Ok(broker)
+        };
+        Broker::launch_all((1..=ports.len()).map(prepare).collect::<io::Result<_>>()?)
+    }
+
+    fn launch_all(mut brokers: Vec<Broker>) -> io::Result<Vec<Broker>> {
         brokers.iter_mut().try_for_each(|broker| broker.launch().map(drop))?;
         brokers.iter_mut().try_for_each(Broker::wait_answers)?;
         Ok(brokers)
@@ -205,7 +239,7 @@ impl Broker {
     pub(crate) fn launch(&mut self) -> io::Result<Instant> {
         let mut command = match self.kind {
             Kind::Ottla => {
-                let mut command = Command::new(ottla_binary());
+                let mut command = Command::new(&self.ottla_binary);
                 command.args(["start", "--cluster-id", CLUSTER_ID, "--config"]);
                 command
             }

@@ -15,6 +15,7 @@ mod load;
 mod measure;
 mod parts;
 mod report;
+mod scale;
 mod scenario;
 
 use std::io;
@@ -44,7 +45,7 @@ const PORT: u16 = 28_092;
 /// Options of `cargo dev bench`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Scenarios, `all`, `parts` (instruction counts), `headline` (the README's figures) or `chart`; none prints a list
+    /// Scenarios, `all`, `parts` (instruction counts), `scale` (large clusters), `headline` (the README's figures) or `chart`; none prints a list
     scenarios: Vec<String>,
     /// Runs Apache Kafka on the same work, in turns, and prints ratios
     #[arg(long, value_parser = ["kafka"])]
@@ -76,6 +77,12 @@ pub(crate) struct Args {
     /// Writes medians and all runs as JSON
     #[arg(long)]
     json: Option<PathBuf>,
+    /// scale: another ottla binary to compare with
+    #[arg(long, value_name = "PATH")]
+    baseline: Option<PathBuf>,
+    /// scale: the cluster sizes
+    #[arg(long, value_delimiter = ',', default_value = "10,30,100", value_parser = clap::value_parser!(u16).range(4..=1000))]
+    brokers: Vec<u16>,
     /// parts: fails when a count is above the committed one
     #[arg(long)]
     check: bool,
@@ -131,12 +138,15 @@ pub(crate) fn run(args: &Args) -> bool {
         again.args(std::env::args_os().skip(1)).arg("--here");
         return build_for_tests() && passes(again);
     }
-    if cfg!(debug_assertions) && !args.here && args.scenarios != ["chart"] {
+    // That scenario generates no load, so any build of this program can measure a given binary.
+    let has_binary = args.scenarios == ["scale"] && std::env::var_os("OTTLA_BIN").is_some();
+    if cfg!(debug_assertions) && !args.here && !has_binary && args.scenarios != ["chart"] {
         return again_for_release();
     }
     let done = match args.scenarios.as_slice() {
         [only] if only == "parts" => parts::run(args.check, args.update),
         [only] if only == "headline" => headline::measure(args),
+        [only] if only == "scale" => scale::run(args),
         [only] if only == "chart" => headline::redraw(),
         _ => scenarios(args),
     };
@@ -171,6 +181,7 @@ fn list() {
     for scenario in ALL {
         println!("{:18} {}", scenario.name, scenario.about);
     }
+    println!("{:18} idle CPU, first write and failover with 10, 30 and 100 brokers", "scale");
     println!("{:18} instructions that hot parts take, under callgrind", "parts");
     println!(
         "{:18} measures Kafka and both durability modes, and updates the README and the chart",
@@ -270,13 +281,18 @@ fn scenarios(args: &Args) -> io::Result<bool> {
 
 /// One run, alone on the machine as far as others keep to the same lock.
 fn once(scenario: &Scenario, cx: &Cx<'_>) -> io::Result<Metrics> {
+    let _locked = lock_machine()?;
+    (scenario.run)(cx)
+}
+
+/// Locks the file that `BENCH_LOCK` names, if it is set.
+fn lock_machine() -> io::Result<Option<std::fs::File>> {
     let lock = std::env::var_os("BENCH_LOCK").map(|path| {
         let file = std::fs::OpenOptions::new().create(true).append(true).open(path)?;
         flock(&file, FlockOperation::LockExclusive)?;
         io::Result::Ok(file)
     });
-    let _locked = lock.transpose()?;
-    (scenario.run)(cx)
+    lock.transpose()
 }
 
 #[cfg(test)]

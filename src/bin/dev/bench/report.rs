@@ -34,6 +34,10 @@ impl Runs {
         Some(Spread { median, least, most })
     }
 
+    pub(super) fn median(&self, metric: &str) -> Option<f64> {
+        self.spread(metric).map(|spread| spread.median)
+    }
+
     fn noisy(&self) -> usize {
         self.runs.iter().filter(|run| run.get("noisy") == Some(1.0)).count()
     }
