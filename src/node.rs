@@ -725,6 +725,10 @@ mod requests;
 mod quotas;
 
 #[cfg(test)]
+#[path = "node/transport_sweep_test.rs"]
+mod transport_sweep_test;
+
+#[cfg(test)]
 #[path = "node/turns_test.rs"]
 mod turns;
 

@@ -28,6 +28,8 @@ pub mod signal;
 mod stealable;
 pub mod tasks;
 mod thread_yield;
+#[cfg(test)]
+pub(crate) mod transport_test;
 
 use std::sync::Arc;
 

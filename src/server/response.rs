@@ -37,7 +37,7 @@ pub(super) struct Outbox {
     resident_to: u64,
     /// What is being read from there on.
     ahead: Option<ReadAhead>,
-    /// True while the connection still buffers the end of the last part.
+    /// True from any write until a flush succeeds: TLS accepts bytes that the socket has not taken yet.
     is_unflushed: bool,
 }
 
@@ -161,18 +161,16 @@ impl Outbox {
     /// The same; sets `holds_packets` where the connection was told to hold them.
     fn write_parts(&mut self, conn: &dyn Conn, holds_packets: &mut bool) -> io::Result<Progress> {
         let mut sent = 0;
+        self.is_unflushed = true;
         loop {
             let result = match self.parts.front() {
-                None => {
-                    self.is_unflushed = true;
-                    match conn.try_flush() {
-                        Ok(()) => {
-                            self.is_unflushed = false;
-                            return Ok(Progress::Done);
-                        }
-                        Err(e) => Err(e),
+                None => match conn.try_flush() {
+                    Ok(()) => {
+                        self.is_unflushed = false;
+                        return Ok(Progress::Done);
                     }
-                }
+                    Err(e) => Err(e),
+                },
                 Some(Part::Bytes(_)) => {
                     self.copy_small_files();
                     self.write_bytes(conn)
@@ -326,7 +324,9 @@ mod tests {
 
     use super::*;
     use crate::env::disk::OpenMode;
+    use crate::env::transport_test::{FaultPlan, pattern, receive};
     use crate::env::{Env, File};
+    use crate::security::tls::stream_test::Peers;
 
     /// Takes little of a file at a time, and notes what it is sent.
     #[derive(Default)]
@@ -434,6 +434,64 @@ mod tests {
         assert!(matches!(outbox.write(&peer).unwrap(), Progress::Blocked) && !outbox.is_empty());
         assert!(matches!(outbox.write(&peer).unwrap(), Progress::Done) && outbox.is_empty());
         assert_eq!(*peer.writes.lock(), [b"response"]);
+    }
+
+    #[test]
+    fn a_turn_that_ends_with_the_last_part_leaves_the_flush_to_the_next_turn() {
+        let mut outbox = Outbox::default();
+        outbox.push(Response::from_bytes(vec![0; SEND_BYTES_MAX as usize].into()));
+        assert!(matches!(outbox.write(&SlowPeer::default()).unwrap(), Progress::Yield));
+        assert!(!outbox.is_empty());
+    }
+
+    /// The simulated disk of the node's transport sweep has no descriptors, so `sendfile` is swept here.
+    #[tokio::test(start_paused = true)]
+    async fn parts_of_real_files_arrive_in_full_wherever_the_socket_blocks() {
+        let (dir, plan, tasks) = (tempfile::tempdir().unwrap(), FaultPlan::default(), Tasks::os());
+        let content = Bytes::from(pattern(2 * SEND_BYTES_MAX as usize));
+        let file = Env::os().disk.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
+        file.write_at(0, &[IoSlice::new(&content)]).unwrap();
+        let limits = [SMALL_BYTES, COPY_BYTES, READ_BYTES as usize, SEND_BYTES_MAX as usize];
+        // The lengths of the parts of a response, which are alternately in memory and in the file.
+        let layouts =
+            (limits.into_iter().flat_map(|limit| limit - 1..=limit + 1).map(|len| vec![50, len, 3]))
+                .chain((SLICES_PER_WRITE_MAX - 1..=SLICES_PER_WRITE_MAX + 1).map(|count| vec![100; count]));
+        for [client, server] in [plan.connect(), Peers::new("TLSv1.3").secure(plan.connect()).await] {
+            for (seed, (lengths, is_new)) in
+                (0..).zip(layouts.clone().flat_map(|it| [(it.clone(), true), (it, false)]))
+            {
+                plan.sweep(seed, &format!("a response of {lengths:?}"), async || {
+                    let file = Arc::new(Watched {
+                        resident_to: AtomicU64::new(0),
+                        ..Watched::new(Arc::clone(&file))
+                    });
+                    let (mut outbox, mut end) = (Outbox::default(), 0);
+                    for (index, &len) in lengths.iter().enumerate() {
+                        outbox.parts.push_back(match index % 2 {
+                            0 => Part::Bytes(content.slice(end..end + len)),
+                            _ => Part::File(FileSlice {
+                                file: file.clone(),
+                                position: end as u64,
+                                len: len as u32,
+                                is_new,
+                            }),
+                        });
+                        end += len;
+                    }
+                    while !outbox.is_empty() {
+                        match outbox.write(&*server).unwrap() {
+                            Progress::Blocked => {
+                                std::future::poll_fn(|cx| server.poll_write_ready(cx)).await.unwrap()
+                            }
+                            Progress::Cold => outbox.read_files(&tasks).await.unwrap(),
+                            Progress::Done | Progress::Yield => {}
+                        }
+                    }
+                    assert!(receive(&*client, end).await == content[..end], "{lengths:?}");
+                })
+                .await;
+            }
+        }
     }
 
     #[test]

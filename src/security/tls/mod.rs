@@ -206,4 +206,4 @@ fn log_warnings(config: &ListenerConfig, configs: &Configs) {
 #[cfg(test)]
 mod context_test;
 #[cfg(test)]
-mod stream_test;
+pub(crate) mod stream_test;

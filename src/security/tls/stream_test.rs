@@ -32,11 +32,28 @@ async fn write(conn: &dyn Conn, mut parts: &mut [IoSlice<'_>]) {
     }
 }
 
+/// A client and a server that it trusts.
+pub(crate) struct Peers {
+    client: Arc<TlsContext>,
+    server: Arc<TlsContext>,
+}
+
+impl Peers {
+    pub(crate) fn new(protocol: &str) -> Peers {
+        let client =
+            context(&[trusting("ca.pem"), vec![("ssl.enabled.protocols", protocol.to_owned())]], CLIENT);
+        Peers { client, server: context(&[node("server")], SERVER) }
+    }
+
+    /// Runs the handshake between the client's and the server's end of a connection.
+    pub(crate) async fn secure(&self, [near, far]: [Box<dyn Conn>; 2]) -> [Box<dyn Conn>; 2] {
+        let (client, server) = tokio::join!(self.client.connect(near, "localhost"), self.server.accept(far));
+        [client.unwrap(), server.unwrap().0]
+    }
+}
+
 async fn pair(protocol: &str) -> (Box<dyn Conn>, Box<dyn Conn>) {
-    let client = context(&[trusting("ca.pem"), vec![("ssl.enabled.protocols", protocol.to_owned())]], CLIENT);
-    let (server, (near, far)) = (context(&[node("server")], SERVER), sockets().await);
-    let (client, server) = tokio::join!(client.connect(near, "localhost"), server.accept(far));
-    (client.unwrap(), server.unwrap().0)
+    Peers::new(protocol).secure(sockets().await.into()).await.into()
 }
 
 #[tokio::test]
