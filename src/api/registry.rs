@@ -283,7 +283,7 @@ fn dispatch(
             client(&cx)
         ));
     }
-    match guard::admit_request(key, version, &mut body, &guard::Limits::default()) {
+    match guard::admit_request(key, version, &mut body, &super::session::request_limits(connection)) {
         Ok(cost) => cx.cost = cost,
         Err(e) => {
             return close(format!("invalid {name} request, version {version}, from {}: {e}", client(&cx)));

@@ -16,9 +16,12 @@ use crate::security::audit::AuthenticationEvent;
 use crate::security::sasl::SaslServer;
 use crate::security::sasl::mechanism::{AuthenticationError, ServerExchange, ServerStep};
 use crate::types::{ErrorCode, Ms};
+use crate::wire::guard;
 
 /// How many requests one authentication may take, ApiVersions included.
 const LOGIN_REQUESTS_MAX: u32 = 16;
+/// Unknown tagged fields in a request before the login. Each takes two bytes to send and far more memory once it is decoded.
+const LOGIN_TAGGED_FIELDS_MAX: u32 = 16;
 /// A client may begin a re-authentication this often, as in Kafka.
 const REAUTHENTICATION_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
@@ -217,6 +220,16 @@ impl State {
         matches!(self.phase, Phase::Authenticated { expires_at: Some(_) })
             && self.reauthentication_began.is_none_or(|at| at.elapsed() >= REAUTHENTICATION_INTERVAL_MIN)
     }
+}
+
+/// What a request of this connection may cost when it is decoded.
+#[inline]
+pub(super) fn request_limits(connection: &ConnectionInfo) -> guard::Limits {
+    let mut limits = guard::Limits::default();
+    if connection.session.is_some() && connection.authenticated.get().is_none() {
+        limits.tagged_fields = LOGIN_TAGGED_FIELDS_MAX;
+    }
+    limits
 }
 
 /// True if the connection must be closed after the response to the current request.

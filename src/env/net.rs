@@ -84,6 +84,10 @@ pub trait Conn: Send + Sync {
     fn try_flush(&self) -> io::Result<()> {
         Ok(())
     }
+    /// The memory that the connection holds for partial input and unsent output, as TLS does. The kernel's buffers do not count.
+    fn allocated_bytes(&self) -> usize {
+        0
+    }
     /// Sends up to `len` bytes of `file` from `offset` without bringing them into the process. `Unsupported` where the
     /// connection can't (TLS, the simulator): then read and write.
     fn try_send_file(&self, file: BorrowedFd<'_>, offset: u64, len: usize) -> io::Result<usize>;

@@ -41,6 +41,9 @@ pub struct ReadBuffer {
     /// Whether a read may bring more than the frame that is next. Behind a large request its client may have sent another one, whose
     /// beginning would have to be copied; behind a large answer hardly ever comes anything.
     reads_on: bool,
+    /// Before a login, the buffer is never sized by earlier frames and never shares its allocation with a frame, so that
+    /// [`ReadBuffer::capacity`] is all the memory that it holds.
+    is_before_login: bool,
 }
 
 impl ReadBuffer {
@@ -52,7 +55,13 @@ impl ReadBuffer {
             trusted_max: CLIENT_BYTES_MAX,
             frame_bytes_max,
             reads_on: false,
+            is_before_login: false,
         }
+    }
+
+    /// For the requests of a client that has yet to authenticate.
+    pub(crate) fn before_login(frame_bytes_max: usize) -> ReadBuffer {
+        ReadBuffer { is_before_login: true, ..ReadBuffer::of_client(frame_bytes_max) }
     }
 
     /// For the answers of a node that this one has connected to.
@@ -60,14 +69,14 @@ impl ReadBuffer {
         ReadBuffer { trusted_max: NODE_BYTES_MAX, reads_on: true, ..ReadBuffer::of_client(frame_bytes_max) }
     }
 
-    /// Changes the limit for the frames that have not been taken yet.
-    pub(crate) fn set_frame_bytes_max(&mut self, frame_bytes_max: usize) {
+    /// Notes that the client has authenticated, and sets the limit for the frames that have not been taken yet.
+    pub(crate) fn complete_login(&mut self, frame_bytes_max: usize) {
+        self.is_before_login = false;
         self.frame_bytes_max = frame_bytes_max;
     }
 
     /// Bytes held for a frame that is half here.
-    #[cfg(test)]
-    fn capacity(&self) -> usize {
+    pub(crate) fn capacity(&self) -> usize {
         self.bytes.capacity()
     }
 
@@ -83,6 +92,11 @@ impl ReadBuffer {
             return Ok(None);
         }
         self.bytes.advance(PREFIX_BYTES);
+        if self.is_before_login {
+            let taken = Bytes::copy_from_slice(&self.bytes[..frame]);
+            self.bytes = BytesMut::from(&self.bytes[frame..]);
+            return Ok(Some(taken));
+        }
         let taken = self.bytes.split_to(frame).freeze();
         let whole = (PREFIX_BYTES + frame).min(self.trusted_max);
         // Grow at once, shrink slowly: one small request between large ones changes nothing.
@@ -105,7 +119,14 @@ impl ReadBuffer {
             });
         }
         let held = self.bytes.len();
-        self.bytes.reserve(wanted);
+        if !self.is_before_login {
+            self.bytes.reserve(wanted);
+        } else if held == self.bytes.capacity() {
+            // `reserve` could double the allocation beyond the end of the frame.
+            let mut grown = BytesMut::with_capacity(held + wanted);
+            grown.extend_from_slice(&self.bytes);
+            self.bytes = grown;
+        }
         let spare = self.bytes.spare_capacity_mut();
         // A read that does not fill its room says that there is no more, and spares the one that would find nothing.
         let room = if self.reads_on { spare.len() } else { spare.len().min(wanted) };
@@ -152,7 +173,9 @@ impl ReadBuffer {
                 false => 0,
             };
         }
-        let Ok(Some(frame)) = frame::size(&self.bytes, self.frame_bytes_max) else { return GROWTH_BYTES_MIN };
+        let Ok(Some(frame)) = frame::size(&self.bytes, self.frame_bytes_max) else {
+            return if self.is_before_login { 0 } else { GROWTH_BYTES_MIN };
+        };
         let missing = (PREFIX_BYTES + frame).saturating_sub(held);
         missing.min((held * GROWTH).max(GROWTH_BYTES_MIN).max(self.trusted))
     }
@@ -268,6 +291,18 @@ mod tests {
         sent.extend([0; 1020]);
         assert!(read_all(&mut buffer, vec![sent]).is_empty());
         assert!(buffer.capacity() <= 8 * 1024, "{} bytes are held for 1 KiB", buffer.capacity());
+    }
+
+    #[test]
+    fn before_a_login_a_pending_byte_keeps_no_memory_of_earlier_frames() {
+        for portion in [1, 5000, usize::MAX] {
+            let mut buffer = ReadBuffer::before_login(1 << 20);
+            let sent = [frame(70_000), frame(60_000), vec![0]].concat();
+            let frames = read_all(&mut buffer, sent.chunks(portion).map(<[u8]>::to_vec).collect());
+            assert!(frames == [&frame(70_000)[4..], &frame(60_000)[4..]]);
+            assert!(frames.iter().all(Bytes::is_unique));
+            assert!(buffer.buffered() == 1 && buffer.capacity() <= 8, "{}", buffer.capacity());
+        }
     }
 
     #[test]

@@ -261,3 +261,41 @@ fn incomplete_sasl_messages_share_a_memory_budget() {
         assert_eq!(log_in(&mut connect(&machine).await, ALICE).await.error_code, 0);
     });
 }
+
+#[test]
+fn requests_that_wait_for_the_failure_delay_count_towards_the_memory_budget() {
+    let settings =
+        ["connection.authentication.timeout.ms=3600000", "connection.failed.authentication.delay.ms=100000"];
+    on_a_sasl_node(&settings, |machine| async move {
+        let request = SaslAuthenticateRequest::default().with_auth_bytes(vec![b'x'; 500 << 10].into());
+        let mut clients = Vec::new();
+        for _ in 0..20 {
+            let mut client = connect(&machine).await.with_patience(Duration::from_secs(200));
+            client.call(1, &handshake("PLAIN")).await.unwrap();
+            if let Ok(id) = client.send(2, &request).await {
+                clients.push((client, id));
+            }
+        }
+        assert_eq!(log_in(&mut connect(&machine).await, ALICE).await.error_code, 0);
+        let mut responses = 0;
+        for (mut client, id) in clients {
+            responses += usize::from(client.receive::<SaslAuthenticateRequest>(2, id).await.is_ok());
+        }
+        assert_eq!(responses, 16, "each is charged almost 2 MiB");
+    });
+}
+
+#[test]
+fn many_unknown_tagged_fields_are_accepted_only_after_the_login() {
+    on_a_sasl_node(&[], |machine| async move {
+        let with_tags = |count| {
+            kafka_protocol::messages::ApiVersionsRequest::default()
+                .with_unknown_tagged_fields((0..count).map(|tag| (tag, Bytes::new())).collect())
+        };
+        assert!(connect(&machine).await.call(3, &with_tags(17)).await.is_err());
+        let mut client = connect(&machine).await;
+        client.call(3, &with_tags(16)).await.unwrap();
+        log_in(&mut client, ALICE).await;
+        client.call(3, &with_tags(17)).await.unwrap();
+    });
+}

@@ -161,7 +161,8 @@ pub(super) async fn serve_secured(
         timing: Timing::new(&info),
         info,
         handshake: handshake.filter(|_| sasl_bytes_max.is_some()),
-        inbox: ReadBuffer::of_client(sasl_bytes_max.unwrap_or(settings.request_bytes_max)),
+        inbox: sasl_bytes_max
+            .map_or_else(|| ReadBuffer::of_client(settings.request_bytes_max), ReadBuffer::before_login),
         held: None,
         waiting: VecDeque::new(),
         appending: None,
@@ -219,11 +220,6 @@ impl Connection {
                 self.info = Arc::clone(successor);
             }
             self.begin_requests();
-            if self.handshake.as_mut().is_some_and(|handshake| !handshake.reserve(self.inbox.buffered())) {
-                return Err(Ending::Unauthenticated(
-                    "unauthenticated clients have used up the memory for SASL messages",
-                ));
-            }
             if !self.outbox.is_empty() {
                 let progress = self.outbox.write(&*self.conn)?;
                 self.time(|timing| timing.wrote(matches!(progress, Progress::Done)));
@@ -253,6 +249,7 @@ impl Connection {
             // Whoever has nothing more to do lets others run anyway. To take another turn would wake a second thread, for nothing.
             if self.turn >= TURN_BYTES && self.may_begin() {
                 self.turn = 0;
+                self.reserve_login_memory()?;
                 self.settings.tasks.give_way().await;
                 self.time(Timing::read_clock);
                 continue;
@@ -319,7 +316,20 @@ impl Connection {
     fn end_handshake(&mut self) {
         if self.handshake.is_some() && self.info.authenticated.get().is_some() {
             self.handshake = None;
-            self.inbox.set_frame_bytes_max(self.settings.request_bytes_max);
+            self.inbox.complete_login(self.settings.request_bytes_max);
+        }
+    }
+
+    /// Charges what an unauthenticated connection holds to its listener. It is called before the connection waits, so a request that
+    /// arrives whole and completes at once needs no budget.
+    fn reserve_login_memory(&mut self) -> Result<(), Ending> {
+        let Some(handshake) = &mut self.handshake else { return Ok(()) };
+        let requests: usize =
+            self.waiting.iter().map(|it| handshake::waiting_request_bytes(it.request.bytes)).sum();
+        if handshake.reserve(self.inbox.capacity() + self.conn.allocated_bytes() + requests) {
+            Ok(())
+        } else {
+            Err(Ending::Unauthenticated(handshake::OUT_OF_MEMORY))
         }
     }
 
@@ -368,10 +378,17 @@ impl Connection {
             }
             closing::linger(conn).await;
         };
+        // No further request begins, but TLS still buffers the input that is being discarded.
+        self.inbox = ReadBuffer::of_client(0);
+        let over_budget = std::future::poll_fn(|_| {
+            let is_covered = self.handshake.as_mut().is_none_or(|it| it.reserve(conn.allocated_bytes()));
+            if is_covered { Poll::Pending } else { Poll::Ready(()) }
+        });
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
             () = linger => {}
+            () = over_budget => {}
         }
     }
 
@@ -550,6 +567,7 @@ impl Connection {
         if self.handshake.as_mut().is_some_and(|handshake| handshake.poll_timed_out(cx).is_ready()) {
             return Poll::Ready(Err(Ending::Unauthenticated(handshake::TIMED_OUT)));
         }
+        self.reserve_login_memory()?;
         // Before the socket: a client that always has another request ready would be served on.
         if !self.stopping && self.stop.poll(cx).is_ready() {
             return Poll::Ready(Ok(Event::Stopping));

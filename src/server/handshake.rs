@@ -15,13 +15,21 @@ use crate::api::session::{fail_authentication, record_authentication};
 use crate::api::{Broker, ConnectionInfo, registry};
 use crate::env::{Conn, Signal};
 
-/// Every unauthenticated connection may buffer this much of an incomplete request.
+/// Every unauthenticated connection may hold this much memory for its requests.
 const FREE_BYTES: usize = 4 << 10;
-/// What the unauthenticated connections of one listener may buffer together beyond that.
+/// What the unauthenticated connections of one listener may hold together beyond that.
 const SHARED_BYTES: usize = 32 << 20;
 
 pub(super) const TIMED_OUT: &str =
     "the client did not authenticate within connection.authentication.timeout.ms";
+
+pub(super) const OUT_OF_MEMORY: &str = "unauthenticated clients have used up the memory for SASL messages";
+
+/// The memory that is charged for a request of `bytes` while it waits, for example for the failure delay or a key set. Its handler may
+/// hold a decoded copy, which is three times as large for text that is not UTF-8. An ordinary login stays within [`FREE_BYTES`].
+pub(super) fn waiting_request_bytes(bytes: usize) -> usize {
+    bytes + 3 * bytes.saturating_sub(FREE_BYTES)
+}
 
 /// The limits on the unauthenticated connections of one listener.
 pub(super) struct HandshakeLimits {
@@ -103,10 +111,10 @@ impl Handshake {
         self.deadline.as_mut().poll(cx)
     }
 
-    /// Accounts for the bytes of an incomplete request. Returns false if the listener has no memory left for them.
-    pub(super) fn reserve(&mut self, buffered: usize) -> bool {
+    /// Accounts for all the memory that the connection holds. Returns false if the listener's budget does not cover it.
+    pub(super) fn reserve(&mut self, allocated: usize) -> bool {
         self.reserved = None;
-        let excess = u32::try_from(buffered.saturating_sub(FREE_BYTES)).unwrap_or(u32::MAX);
+        let excess = u32::try_from(allocated.saturating_sub(FREE_BYTES)).unwrap_or(u32::MAX);
         if excess > 0 {
             self.reserved = Arc::clone(&self.memory).try_acquire_many_owned(excess).ok();
         }

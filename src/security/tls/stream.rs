@@ -10,7 +10,6 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use bytes::{Buf as _, Bytes};
 use parking_lot::Mutex;
 use rustls::CommonState;
 use rustls::client::{ClientConnectionData, UnbufferedClientConnection};
@@ -83,9 +82,9 @@ pub(super) struct Session<S> {
     /// An incomplete record or handshake message.
     input: Vec<u8>,
     /// Decrypted bytes that did not fit into the caller's buffer.
-    plaintext: Bytes,
+    plaintext: Backlog,
     /// Records that the socket has not taken.
-    output: Bytes,
+    output: Backlog,
     /// The peer has sent close_notify or closed the socket.
     has_input_ended: bool,
     output_state: OutputState,
@@ -106,8 +105,8 @@ impl<S: Side> Session<S> {
         Session {
             side,
             input: Vec::new(),
-            plaintext: Bytes::new(),
-            output: Bytes::new(),
+            plaintext: Backlog::default(),
+            output: Backlog::default(),
             has_input_ended: false,
             output_state: OutputState::Open,
             error: None,
@@ -184,9 +183,9 @@ impl<S: Side> Session<S> {
             }
         }
         self.input = input[start..].to_vec();
-        append(&mut self.plaintext, overflow);
+        self.plaintext.append(overflow);
         if self.output_state == OutputState::Open {
-            append(&mut self.output, responses);
+            self.output.append(responses);
         }
         if self.input.len() > INPUT_BYTES_MAX || self.output.len() > OUTPUT_BYTES_MAX {
             self.error.get_or_insert_with(|| Box::new(rustls::Error::PeerSentOversizedRecord));
@@ -198,7 +197,7 @@ impl<S: Side> Session<S> {
         if !self.plaintext.is_empty() {
             let len = self.plaintext.len().min(buf.len());
             buf[..len].copy_from_slice(&self.plaintext[..len]);
-            consume(&mut self.plaintext, len);
+            self.plaintext.consume(len);
             return Ok(len);
         }
         if self.error.is_none() && !self.has_input_ended {
@@ -275,7 +274,7 @@ impl<S: Side> Session<S> {
             Err(e) if is_transient(&e) => 0,
             Err(e) => return Err(e),
         };
-        self.output = Bytes::copy_from_slice(&records[sent..len]);
+        self.output.append(records[sent..len].to_vec());
         Ok(accepted)
     }
 
@@ -283,7 +282,7 @@ impl<S: Side> Session<S> {
         while !self.output.is_empty() {
             match conn.try_write(&[IoSlice::new(&self.output)], false) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(sent) => consume(&mut self.output, sent),
+                Ok(sent) => self.output.consume(sent),
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Err(e) => return Err(e),
             }
@@ -301,24 +300,42 @@ impl<S: Side> Session<S> {
             if self.error.is_none() {
                 let mut alert = [0; 256];
                 let len = self.seal(&mut alert, |traffic, out| traffic.queue_close_notify(out))?;
-                append(&mut self.output, alert[..len].to_vec());
+                self.output.append(alert[..len].to_vec());
             }
         }
         self.flush(conn).or_else(|e| if is_transient(&e) { Ok(()) } else { Err(e) })
     }
 }
 
-fn append(buffer: &mut Bytes, more: Vec<u8>) {
-    if !more.is_empty() {
-        *buffer = if buffer.is_empty() { more.into() } else { [buffer, &more[..]].concat().into() };
+/// Bytes that are consumed from the front. Unlike `Bytes`, it knows the size of its allocation.
+#[derive(Default)]
+struct Backlog {
+    bytes: Vec<u8>,
+    consumed: usize,
+}
+
+impl Backlog {
+    fn append(&mut self, more: Vec<u8>) {
+        if !more.is_empty() {
+            let bytes = if self.is_empty() { more } else { [&self[..], &more[..]].concat() };
+            *self = Backlog { bytes, consumed: 0 };
+        }
+    }
+
+    /// Drops the first `len` bytes, and the allocation with the last of them.
+    fn consume(&mut self, len: usize) {
+        self.consumed += len;
+        if self.is_empty() {
+            *self = Backlog::default();
+        }
     }
 }
 
-/// Drops the first `len` bytes, and the allocation with the last of them.
-fn consume(buffer: &mut Bytes, len: usize) {
-    buffer.advance(len);
-    if buffer.is_empty() {
-        *buffer = Bytes::new();
+impl std::ops::Deref for Backlog {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.bytes[self.consumed..]
     }
 }
 
@@ -376,6 +393,11 @@ impl<S: Side> Conn for TlsStream<S> {
 
     fn try_flush(&self) -> io::Result<()> {
         self.session.lock().flush(&*self.conn)
+    }
+
+    fn allocated_bytes(&self) -> usize {
+        let session = self.session.lock();
+        session.input.capacity() + session.plaintext.bytes.capacity() + session.output.bytes.capacity()
     }
 
     fn try_send_file(&self, _file: BorrowedFd<'_>, _offset: u64, _len: usize) -> io::Result<usize> {

@@ -6,6 +6,7 @@ use std::io::IoSlice;
 use super::context_test::{CLIENT, SERVER, context, node, sockets, trusting};
 use super::stream::is_transient;
 use super::*;
+use crate::env::transport_test::receive;
 
 /// Reads to the end of the stream, `step` bytes at a time.
 pub(super) async fn read(conn: &dyn Conn, step: usize) -> io::Result<Vec<u8>> {
@@ -168,6 +169,28 @@ async fn key_updates_and_a_close_without_close_notify_are_transparent() {
     tls.read_tls(&mut read(&*socket, 4096).await.unwrap().as_slice()).unwrap();
     tls.process_new_packets().unwrap();
     assert_eq!(io::read_to_string(tls.reader()).unwrap(), "response");
+}
+
+#[tokio::test]
+async fn a_partial_record_and_the_buffer_of_an_unread_byte_count_as_allocated() {
+    let (mut tls, socket, server) = raw_client().await;
+    assert_eq!(receive(&*server, 5).await, b"first");
+    io::Write::write_all(&mut tls.writer(), &[7; 16_000]).unwrap();
+    let record = records(&mut tls);
+    write(&*socket, &mut [IoSlice::new(&record[..15_000])]).await;
+    let buffered = async {
+        while server.allocated_bytes() < 15_000 {
+            poll_fn(|cx| server.poll_read_ready(cx)).await.unwrap();
+            assert!(server.try_read(&mut [0]).is_err_and(|e| is_transient(&e)));
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(60), buffered).await.unwrap();
+    write(&*socket, &mut [IoSlice::new(&record[15_000..])]).await;
+    receive(&*server, 1).await;
+    receive(&*server, 15_998).await;
+    assert!(server.allocated_bytes() >= 15_999);
+    receive(&*server, 1).await;
+    assert_eq!(server.allocated_bytes(), 0);
 }
 
 #[tokio::test]
