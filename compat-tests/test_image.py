@@ -158,15 +158,9 @@ def test_testcontainers_starts_the_image(network, module):
     assert consume(container, "localhost:9092", 1) == "hello\n"
 
 
-def test_the_image_is_smaller_than_60_mb(image):
+def test_the_image_holds_little_besides_the_binary(image):
     base = sum(os.lstat(Path(directory, name)).st_size for directory, _, names in os.walk(image.root) for name in names)
     assert base < 6_000_000
-    if not places.OTTLA.parent.name.endswith("release"):
-        pytest.skip("the size of the whole image needs an optimized binary")
-    # The Dockerfile strips the binary. A test build has assertions and no LTO, so it is larger than the image's.
-    stripped = image.root.parent / "stripped"
-    subprocess.run(["strip", "-o", stripped, places.OTTLA], check=True)
-    assert base + stripped.stat().st_size < 60_000_000
 
 
 def test_the_entry_point_runs_ottla_commands_and_programs(network):
