@@ -1,5 +1,5 @@
-//! `cargo dev test`: everything that CI checks. Builds, installs what real clients need, and runs every test, every fuzz
-//! target for 20 s, the linters and both ways to install.
+//! `cargo dev test`: everything that CI checks. Builds, installs what real clients need, and runs every functional test
+//! and the linters. `--all` adds every fuzz target for 20 s, the instruction counts and both ways to install.
 //!
 //! Clients and brokers wait for each other most of the time, so whatever has no deadline runs beside them at a low priority.
 //!
@@ -23,6 +23,9 @@ const SIMULATED: &str = "sim::";
 /// Options of `cargo dev test`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
+    /// Also the fuzz targets, the instruction counts and both ways to install
+    #[arg(long, conflicts_with_all = ["rust_only", "compat_only"])]
+    all: bool,
     /// Only the Rust tests
     #[arg(long)]
     rust_only: bool,
@@ -62,8 +65,10 @@ pub(crate) fn run(args: &Args) -> bool {
     }
     let can_fuzz = !missing.iter().any(|Missing { what, .. }| *what == install::FUZZER);
     let beside = everything.then(|| {
-        let fuzzers = can_fuzz.then(|| fuzz::build(fuzz::BRIEF_SECONDS));
-        (std::thread::spawn(|| simulate_and_fuzz(fuzzers)), std::thread::spawn(run_checks))
+        let all = args.all;
+        let fuzzers = all.then(|| can_fuzz.then(|| fuzz::build(fuzz::BRIEF_SECONDS)));
+        let tests = || (simulated_tests(passes_aside), fuzzers.map(run_fuzzers).unwrap_or_default());
+        (std::thread::spawn(tests), std::thread::spawn(move || run_checks(all)))
     });
     if !args.rust_only && is_built {
         compat.merge(compatibility_tests(args));
@@ -82,6 +87,9 @@ pub(crate) fn run(args: &Args) -> bool {
     for (what, tally) in groups {
         println!("{what}: {}", tally.counts());
         all.merge(tally);
+    }
+    if everything && !args.all {
+        println!("not run without --all: fuzz targets, instruction counts, both installs");
     }
     for Missing { what, why } in &missing {
         println!("not installed, and what needs it skipped: {what}: {why}");
@@ -157,28 +165,31 @@ fn rust_tests(run: fn(Command, &mut dyn FnMut(&str)) -> bool, mut tests: Command
     tally
 }
 
-/// Runs the simulated clusters, and the fuzz targets unless nothing here can build them. Returns a tally for each.
-fn simulate_and_fuzz(fuzzers: Option<Result<PathBuf, String>>) -> (Tally, Tally) {
-    let simulated = simulated_tests(passes_aside);
+/// Runs the fuzz targets unless nothing here can build them.
+fn run_fuzzers(fuzzers: Option<Result<PathBuf, String>>) -> Tally {
     let mut fuzzed = Tally::default();
     match fuzzers.map(|built| built.and_then(|_| fuzz::briefly())) {
         Some(Ok(tally)) => fuzzed = tally,
         Some(Err(why)) => fuzzed.record("fuzz targets", Outcome::Failed(why)),
         None => fuzzed.record("fuzz targets", Outcome::Skipped("no C++ compiler".to_owned())),
     }
-    (simulated, fuzzed)
+    fuzzed
 }
 
-/// Runs the instruction counts, both installs and the linters.
-fn run_checks() -> Tally {
+/// Runs the instruction counts and both installs.
+fn release_checks() -> impl Iterator<Item = (&'static str, Outcome)> {
     #[cfg(target_os = "linux")]
     let counts = crate::bench::check_parts();
     #[cfg(not(target_os = "linux"))]
     let counts = Outcome::Skipped("the baseline is for Linux".to_owned());
+    [("instruction counts", counts)].into_iter().chain(check_install::check())
+}
+
+/// Runs the linters, and before them the release checks if `all` is set.
+fn run_checks(all: bool) -> Tally {
     let mut tally = Tally::default();
     // The linters come last, because they can use a second core when nothing else is left, and the installs cannot.
-    let all = [("instruction counts", counts)].into_iter().chain(check_install::check()).chain(lint::check());
-    for (name, outcome) in all {
+    for (name, outcome) in all.then(release_checks).into_iter().flatten().chain(lint::check()) {
         outcome.report(name);
         tally.record(name, outcome);
     }
@@ -191,10 +202,7 @@ fn run_checks() -> Tally {
 fn prepare_side_by_side() -> Vec<Missing> {
     std::thread::scope(|scope| {
         scope.spawn(build_for_tests);
-        scope.spawn(|| {
-            passes(cargo(&["test", "--all-features", "--no-run"]));
-            fuzz::build(fuzz::BRIEF_SECONDS)
-        });
+        scope.spawn(|| passes(cargo(&["test", "--all-features", "--no-run"])));
         install::all()
     })
 }
