@@ -51,15 +51,17 @@ def reader(tmp_path):
 
 
 @pytest.mark.kcat
-def test_a_secure_dev_cluster_serves_the_settings_that_it_prints(reader):
+@pytest.mark.parametrize("client", ["kafka-python", pytest.param("java", marks=pytest.mark.java)])
+def test_a_secure_dev_cluster_serves_the_settings_that_it_prints(reader, client):
     reader.port = free_port(9)
     output = "".join(reader.follow(example) for example in examples(section("Try it")))
     assert (reader.home / "ottla-cluster/admin.password").read_text() not in output
-    arguments = re.search(r"^kafka-python:\n((?:  .*\n)+)", output, re.MULTILINE)[1]
-    consumer = KafkaConsumer(**eval(f"dict({arguments})"))
-    assert "events" in consumer.topics()
-    consumer.close()
-    if not places.missing("java"):
+    if client == "kafka-python":
+        arguments = re.search(r"^kafka-python:\n((?:  .*\n)+)", output, re.MULTILINE)[1]
+        consumer = KafkaConsumer(**eval(f"dict({arguments})"))
+        assert "events" in consumer.topics()
+        consumer.close()
+    else:
         java = f"kafka-topics.sh --bootstrap-server localhost:{reader.port} --command-config ottla-cluster/admin.properties --list"
         assert "events" in reader.run("sh", java)
     reader.stop()
