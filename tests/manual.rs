@@ -1,4 +1,5 @@
-//! Checks the Markdown pages: links and source paths resolve, every page is reachable, and no page records a dated run.
+//! Checks the Markdown pages: links and source paths resolve, every page is reachable, quoted log lines exist, and no page
+//! records a dated run.
 //!
 //! `compat-tests/test_manual.py` runs the examples.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::unwrap_used)] // Tests are outside of `Env`.
@@ -83,6 +84,51 @@ fn dates(page: &str) -> Vec<&str> {
     let month = "January|February|March|April|May|June|July|August|September|October|November|December";
     let date = Regex::new(&format!(r"\b20\d\d-\d\d-\d\d\b|\b({month})( \d\d?,)? 20\d\d\b")).unwrap();
     date.find_iter(page).map(|found| found.as_str()).collect()
+}
+
+/// The product's code below `directory`, without comments and test files, and with continued string literals joined.
+fn product_source(directory: &Path) -> String {
+    let mut source = String::new();
+    for path in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+        let name = path.to_string_lossy();
+        if path.is_dir() {
+            source += &product_source(&path);
+        } else if name.ends_with(".rs") && !name.ends_with("_test.rs") {
+            let text = read(&path);
+            let code = text.lines().map(str::trim_start).filter(|line| !line.starts_with("//"));
+            source.extend(code.flat_map(|line| line.strip_suffix('\\').map_or([line, "\n"], |it| [it, ""])));
+        }
+    }
+    source
+}
+
+/// The fixed phrases of a quoted log line. They end at `…`, at a word with a number or a path, and at punctuation that may join two messages.
+fn phrases(line: &str) -> Vec<&str> {
+    let variable = Regex::new(r"\S*[…/\d]\S*|[:.;] |[()]").unwrap();
+    variable.split(line).map(str::trim).filter(|phrase| phrase.split(' ').count() >= 3).collect()
+}
+
+/// A runbook quotes log lines in `text` blocks, and the index in the first column of its table.
+#[test]
+fn every_log_line_in_a_runbook_is_in_the_source() {
+    let (source, mut missing, mut checked) = (product_source(&root().join("src")), Vec::new(), 0);
+    for page in pages().iter().filter(|page| page.starts_with(root().join("docs/runbooks"))) {
+        let text = read(page);
+        let lines: Vec<&str> = if page.ends_with("README.md") {
+            let symptoms = text.lines().filter_map(|row| row.split('|').nth(1));
+            symptoms.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect()
+        } else {
+            text.split("```").filter_map(|block| block.strip_prefix("text\n")).flat_map(str::lines).collect()
+        };
+        for phrase in lines.into_iter().flat_map(phrases) {
+            checked += 1;
+            if !source.contains(phrase) {
+                missing.push(format!("{}: {phrase}", page.display()));
+            }
+        }
+    }
+    assert!(checked > 50, "only {checked} phrases were found");
+    assert!(missing.is_empty(), "{missing:#?}");
 }
 
 #[test]
