@@ -33,7 +33,8 @@ def create_topic(node: Broker, number: int) -> None:
 
 def measure(node: Broker, sizes: list[int]) -> None:
     until("it is ready", lambda: node_get(node, "/metrics").status == 200)
-    print(f"idle node after a scrape: {node.rss() / (1 << 20):.1f} MiB")
+    anonymous, mapped = (node.rss(field) / (1 << 20) for field in ("RssAnon", "RssFile"))
+    print(f"idle node after a scrape: {anonymous:.1f} MiB anonymous, {mapped:.1f} MiB file-backed")
     command = [str(places.OTTLA), "topics", "list", "--bootstrap-server", node.bootstrap]
     print(f"ottla topics list: {median_ms(21, lambda: subprocess.run(command, check=True, capture_output=True)):.1f} ms")
     topics = 0

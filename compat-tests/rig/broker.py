@@ -209,10 +209,10 @@ class Broker:
         if not keep:
             shutil.rmtree(self.dir, ignore_errors=True)
 
-    def rss(self):
+    def rss(self, field="VmRSS"):
         """Resident bytes of the process."""
         with open(f"/proc/{self.process.pid}/status") as f:
-            return int(re.search(r"VmRSS:\s+(\d+)", f.read())[1]) * 1024
+            return int(re.search(rf"{field}:\s+(\d+)", f.read())[1]) * 1024
 
 
 def kafka_command(heap, main, *args):
