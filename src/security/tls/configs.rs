@@ -10,14 +10,15 @@ use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::time_provider::TimeProvider;
-use rustls::{ClientConfig, ClientConnection, Connection, RootCertStore, ServerConfig, ServerConnection};
+use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 
 use super::certificate::Certificate;
 use super::identity::Identities;
 use super::principal_rules::PrincipalRules;
 use super::settings::{ClientAuth, Settings};
 use super::source::{KEYSTORE_LOCATION, Source, TRUSTSTORE_LOCATION};
-use super::verifier::{ClientVerifier, ServerVerifier, Trust};
+use super::trust::Trust;
+use super::verifier::{ClientVerifier, ServerVerifier};
 use super::{TlsUsage, failure};
 use crate::env::{Clock, Env};
 use crate::security::{ListenerConfig, SecurityConfigError};
@@ -80,13 +81,13 @@ impl<'a> Inputs<'a> {
         });
         let checks_clients = settings.client_auth != ClientAuth::None;
         let trust = Arc::new(match &truststore {
-            Some(source) => Trust::new(source.trusted()?, &provider).map_err(|why| source.error(&why))?,
+            Some(source) => Trust::new(source.trusted()?).map_err(|why| source.error(&why))?,
             None => {
                 if checks_clients {
                     warnings.push("no trust store is set, so a client certificate from any CA of the system is accepted".to_owned());
                 }
                 let roots = if checks_clients || usage.connects { system_roots() } else { Vec::new() };
-                Trust::new(roots, &provider).map_err(|why| config.error(TRUSTSTORE_LOCATION, why))?
+                Trust::new(roots).map_err(|why| config.error(TRUSTSTORE_LOCATION, why))?
             }
         });
         let unusable = |error: rustls::Error| config.error("ssl.enabled.protocols", error.to_string());
@@ -137,7 +138,7 @@ impl<'a> Inputs<'a> {
 /// The system's CAs. One that cannot be used is skipped, because the operator has not chosen it.
 fn system_roots() -> Vec<rustls::pki_types::CertificateDer<'static>> {
     let mut roots = rustls_native_certs::load_native_certs().certs;
-    roots.retain(|der| Certificate::parse(der).is_ok() && RootCertStore::empty().add(der.clone()).is_ok());
+    roots.retain(|der| Certificate::parse(der).is_ok());
     roots
 }
 

@@ -212,9 +212,7 @@ async fn rejected_certificates_are_explained_on_both_sides() {
         ("expired", ["expired on Jan  1 00:00:00 2021", "CertificateExpired"]),
         ("untrusted", ["is not trusted", "UnknownCA"]),
         ("self-signed", ["is not trusted", "UnknownCA"]),
-        ("v1", ["CN=localhost is X.509 version 1. Reissue", "received fatal alert"]),
         ("sha1", ["signed with SHA-1 or MD5. Reissue", "received fatal alert"]),
-        ("ca-flag", ["has the CA flag", "received fatal alert"]),
     ] {
         assert_has(&connect(&[trusting("ca.pem")], &[node(name)]).await.unwrap_err(), &expected);
         assert_has(&start_error(&[node(name)], INTER_BROKER), &["ssl.keystore.key", expected[0]]);
@@ -222,10 +220,67 @@ async fn rejected_certificates_are_explained_on_both_sides() {
     for (name, expected) in [
         ("expired", ["expired on", "CertificateExpired"]),
         ("untrusted", ["sent no certificate", "CertificateRequired"]),
-        ("v1", ["X.509 version 1", "received fatal alert"]),
         ("server-only", ["extendedKeyUsage", "received fatal alert"]),
     ] {
         assert_has(&connect(&[node(name)], &[node("server"), required()]).await.unwrap_err(), &expected);
+    }
+}
+
+#[tokio::test]
+async fn unusual_certificates_work_between_brokers_over_both_protocols() {
+    let chains: serde_json::Value = serde_json::from_str(&text("chains.json")).unwrap();
+    for protocol in ["TLSv1.2", "TLSv1.3"] {
+        let settings = [required(), set("ssl.enabled.protocols", protocol)].concat();
+        for name in ["v1", "ca-flag"] {
+            let broker = context(&[node(name), settings.clone()], INTER_BROKER);
+            assert_eq!(
+                handshake(&broker, &broker, "localhost").await,
+                Ok(Some("User:CN=localhost".to_owned()))
+            );
+        }
+        for (name, host) in [
+            ("version 1 with the subject of its root", "root"),
+            ("version 1 with the subject of its issuer", "issuer"),
+            ("critical policies", "peer"),
+        ] {
+            let stores = [
+                set("ssl.keystore.key", &text("server.key")),
+                set("ssl.keystore.certificate.chain", chains[name]["chain"].as_str().unwrap()),
+                set("ssl.truststore.certificates", chains[name]["trust"].as_str().unwrap()),
+            ];
+            let broker = context(&[stores.concat(), settings.clone()], INTER_BROKER);
+            assert_eq!(
+                handshake(&broker, &broker, host).await,
+                Ok(Some(format!("User:CN={host}"))),
+                "{name}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_certificate_without_its_private_key_is_rejected() {
+    use rustls::pki_types::pem::PemObject as _;
+    use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+    use rustls::sign::{CertifiedKey, SingleCertAndKey};
+
+    let key = PrivateKeyDer::from_pem_slice(&bytes("client.key")).unwrap();
+    let key = rustls::crypto::aws_lc_rs::sign::any_supported_type(&key).unwrap();
+    let chain = vec![CertificateDer::from_pem_slice(&bytes("v1.pem")).unwrap()];
+    let mismatched = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key)));
+    for protocol in ["TLSv1.2", "TLSv1.3"] {
+        let (env, config) =
+            (Env::os(), config(&[node("v1"), required(), set("ssl.enabled.protocols", protocol)]));
+        let build = || Inputs::read(&env, &config, INTER_BROKER).unwrap().build(&env).unwrap();
+        let (good, mut bad) = (build(), build());
+        Arc::make_mut(&mut bad.server).cert_resolver = mismatched.clone();
+        Arc::make_mut(&mut bad.client).client_auth_cert_resolver = mismatched.clone();
+        for (client, server) in [(&good, &bad), (&bad, &good)] {
+            assert_has(
+                &client.check_connects_to(server).unwrap_err(),
+                &["handshake signature does not match"],
+            );
+        }
     }
 }
 
@@ -271,7 +326,7 @@ async fn a_certificate_in_the_trust_store_is_trusted_but_cannot_issue_others() {
     assert!(connect(&[node("client")], &server).await.is_ok());
     assert_has(
         &connect(&[node("signed-by-client")], &server).await.unwrap_err(),
-        &["server: the peer's certificate is not trusted"],
+        &["server: the peer's certificate is not accepted", "CN=Alice,OU=Apps,O=Test,C=US is not a CA"],
     );
 }
 

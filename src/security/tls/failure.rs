@@ -18,7 +18,8 @@ pub(super) fn explain(error: &Error) -> String {
             "the peer sent plaintext instead of TLS; check that both sides use SSL or SASL_SSL on this port".into()
         }
         Error::NoCertificatesPresented => {
-            "the client sent no certificate from a trusted CA, and ssl.client.auth is required".into()
+            "the client sent no certificate from a trusted CA, and ssl.client.auth is required. A client also withholds a \
+             certificate whose key type is not supported, such as DSA, Ed448 or RSASSA-PSS".into()
         }
         Error::InvalidCertificate(error) => explain_certificate(error),
         Error::AlertReceived(alert) => {
@@ -54,7 +55,9 @@ fn explain_certificate(error: &CertificateError) -> String {
         CertificateError::NotValidYetContext { not_before, .. } => {
             format!("the peer's certificate is not valid before {}; check the clocks", date(not_before.as_secs()))
         }
-        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+        CertificateError::BadSignature => "the peer's handshake signature does not match the key of its certificate".into(),
+        CertificateError::BadEncoding => "a certificate in the peer's chain is not valid X.509".into(),
+        CertificateError::UnknownIssuer => {
             "the peer's certificate is not trusted: no CA in the trust store issued it, or its chain lacks an intermediate CA".into()
         }
         CertificateError::NotValidForNameContext { expected, presented } => format!(
@@ -62,10 +65,6 @@ fn explain_certificate(error: &CertificateError) -> String {
              alternative name",
             expected.to_str(),
             one_line(&presented.join(", "))
-        ),
-        CertificateError::InvalidPurposeContext { required, .. } => format!(
-            "the extended key usage of the peer's certificate does not allow {required}. Reissue it with \
-             extendedKeyUsage=serverAuth,clientAuth"
         ),
         CertificateError::Other(other) => format!("the peer's certificate is not accepted: {other}"),
         other => format!("the peer's certificate is not accepted: {}", one_line(&other.to_string())),

@@ -10,12 +10,10 @@ use rustls::pki_types::UnixTime;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use super::certificate::{Certificate, Role};
+use super::certificate::Certificate;
 use super::store::KeyEntry;
+use super::trust::CHAIN_MAX;
 use crate::config::property::one_line;
-
-/// The longest chain that is sent.
-const CHAIN_MAX: usize = 10;
 
 /// The entries of a key store. It is empty on a node that only connects and has no client certificate.
 #[derive(Debug, Default)]
@@ -57,14 +55,14 @@ impl Identities {
         expiries
     }
 
-    /// Why peers may reject these certificates. They are served anyway, because Java and OpenSSL accept more than rustls does.
+    /// Why peers may reject these certificates. They are served anyway, because Java and OpenSSL accept more than ottla does.
     pub(super) fn warnings(&self, now: UnixTime) -> Vec<String> {
         let warning = |identity: &Identity| {
             let leaf = Certificate::parse(identity.key.cert.first()?).ok()?;
             if leaf.check_validity(now).is_err() {
                 return Some(format!("the certificate {} has expired or is not valid yet", leaf.label()));
             }
-            leaf.defect(if leaf.is_self_issued() { Role::Pinned } else { Role::Leaf })
+            leaf.signature_defect().filter(|_| !leaf.is_self_issued())
         };
         self.0.iter().filter_map(warning).collect()
     }
@@ -117,7 +115,7 @@ impl Identity {
         let parsed = certificates.iter().map(|der| Certificate::parse(der)).collect::<Result<Vec<_>, _>>()?;
         let first = parsed.first().ok_or("it contains no certificate for the private key")?;
         let key = any_supported_type(&key).map_err(|_| {
-            first.key_defect().unwrap_or_else(|| {
+            first.handshake_key_defect().unwrap_or_else(|| {
                 "the private key is corrupt or of an unsupported type. Use RSA with 2048 to 8192 bits, EC on P-256, P-384 or P-521, \
                  or Ed25519"
                     .to_owned()
@@ -128,10 +126,17 @@ impl Identity {
         let leaf =
             leaf.ok_or_else(|| format!("the private key does not match the certificate {}", first.label()))?;
         let (mut chain, mut last) = (vec![leaf], &parsed[leaf]);
+        // A certificate may have the subject of its CA, so an intermediate CA with another key may follow a self-issued one.
+        let continues = |last: &Certificate<'_>, next: &Certificate<'_>| {
+            next.subject_der() == last.issuer_der()
+                && (!last.is_self_issued()
+                    || (next.may_issue()
+                        && !next.is_self_issued()
+                        && next.public_key_der() != last.public_key_der()))
+        };
         while chain.len() < CHAIN_MAX
-            && !last.is_self_issued()
-            && let Some(issuer) = (0..parsed.len())
-                .find(|at| !chain.contains(at) && parsed[*at].subject_der() == last.issuer_der())
+            && let Some(issuer) =
+                (0..parsed.len()).find(|at| !chain.contains(at) && continues(last, &parsed[*at]))
         {
             chain.push(issuer);
             last = &parsed[issuer];

@@ -11,12 +11,15 @@ mod failure;
 #[doc(hidden)]
 pub mod fuzzing;
 mod handshake;
+mod host_name;
 mod identity;
+mod path;
 mod principal_rules;
 mod settings;
 mod source;
 mod store;
 mod stream;
+mod trust;
 mod verifier;
 
 use std::io;

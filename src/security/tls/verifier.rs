@@ -1,132 +1,49 @@
-//! Verifies a peer's certificate.
+//! Connects a [`Trust`] to rustls, and verifies the peer's handshake signature.
 //!
-//! rustls verifies chains and signatures. Two rules of Java are added, because Kafka clusters depend on them: a certificate that is itself
-//! in the trust store needs no issuer, and the common name stands in for missing DNS names.
+//! rustls is given only the peer's public key, because its certificate parser rejects version 1 and most critical extensions.
 
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
-};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
-    SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved, SignatureScheme,
 };
+use webpki::RawPublicKeyEntity;
 
-use super::certificate::{Certificate, Role};
+use super::certificate::Purpose;
+use super::trust::{self, Trust};
 
-/// The certificates of a trust store.
-#[derive(Debug)]
-pub(super) struct Trust {
-    certificates: Vec<CertificateDer<'static>>,
-    /// Only the CAs. Otherwise a client whose own certificate is trusted could issue itself any name.
-    roots: Arc<RootCertStore>,
-    /// `None` without a CA.
-    client_chains: Option<Arc<dyn ClientCertVerifier>>,
-    /// Sent to clients, which choose their certificate by them.
-    subjects: Vec<DistinguishedName>,
-    /// The subjects of the CAs that have name constraints.
-    constrained: Vec<Vec<u8>>,
-    algorithms: WebPkiSupportedAlgorithms,
+fn algorithms() -> WebPkiSupportedAlgorithms {
+    aws_lc_rs::default_provider().signature_verification_algorithms
 }
 
-impl Trust {
-    pub(super) fn new(
-        certificates: Vec<CertificateDer<'static>>,
-        provider: &Arc<CryptoProvider>,
-    ) -> Result<Trust, String> {
-        let (mut roots, mut subjects, mut constrained) = (RootCertStore::empty(), Vec::new(), Vec::new());
-        for der in &certificates {
-            let certificate = Certificate::parse(der)?;
-            if certificate.may_issue() {
-                roots
-                    .add(der.clone())
-                    .map_err(|e| format!("the CA {} cannot be used: {e}", certificate.label()))?;
-            }
-            if certificate.has_name_constraints() {
-                constrained.push(certificate.subject_der().to_vec());
-            }
-            subjects.push(DistinguishedName::from(certificate.subject_der().to_vec()));
-        }
-        // Java rejects handshake messages above 32 KiB. An empty list lets a client send any certificate.
-        if subjects.iter().map(|subject| 2 + subject.as_ref().len()).sum::<usize>() > 8 << 10 {
-            subjects.clear();
-        }
-        let roots = Arc::new(roots);
-        let client_chains =
-            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider))
-                .build()
-                .ok();
-        let algorithms = provider.signature_verification_algorithms;
-        Ok(Trust { certificates, roots, client_chains, subjects, constrained, algorithms })
-    }
-
-    /// Accepts a certificate that is in the trust store, or else one that `verify_chain` accepts.
-    fn verify(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-        verify_chain: impl FnOnce() -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let parsed = Certificate::parse(leaf).map_err(|_| CertificateError::BadEncoding)?;
-        if self.certificates.iter().any(|trusted| trusted == leaf) {
-            parsed.check_validity(now)?;
-            return parsed.defect(Role::Pinned).map_or(Ok(()), |why| Err(rejection(why)));
-        }
-        if let Some(why) = parsed.key_defect() {
-            return Err(rejection(why));
-        }
-        verify_chain().map_err(|error| {
-            let Error::InvalidCertificate(cause) = &error else { return error };
-            if matches!(cause, CertificateError::ExpiredContext { .. } | CertificateError::UnknownIssuer) {
-                return error;
-            }
-            if parsed.is_self_issued() {
-                return CertificateError::UnknownIssuer.into();
-            }
-            let issuers = intermediates.iter().filter_map(|der| Certificate::parse(der).ok());
-            let mut defects = issuers.filter_map(|it| {
-                if it.is_self_issued() { it.key_defect() } else { it.defect(Role::Intermediate) }
-            });
-            parsed.defect(Role::Leaf).or_else(|| defects.next()).map_or(error, rejection)
-        })
-    }
-
-    /// rustls applies name constraints only to alternative names, so under a constrained CA the common name proves nothing.
-    fn is_common_name_of(
-        &self,
-        host: &str,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-    ) -> bool {
-        let is_unconstrained = |der: &CertificateDer<'_>| {
-            Certificate::parse(der).is_ok_and(|it| {
-                !it.has_name_constraints() && !self.constrained.iter().any(|name| name == it.issuer_der())
-            })
-        };
-        intermediates.iter().chain([leaf]).all(is_unconstrained)
-            && Certificate::parse(leaf)
-                .is_ok_and(|leaf| leaf.fallback_host_name().is_some_and(|name| matches_host(name, host)))
-    }
+fn public_key(certificate: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'static>, Error> {
+    Ok(trust::parse(certificate)?.public_key_der().to_vec().into())
 }
 
-fn rejection(why: String) -> Error {
-    CertificateError::Other(OtherError(Arc::new(std::io::Error::other(why)))).into()
-}
-
-/// A wildcard stands for the first label, below at least two others.
-fn matches_host(name: &str, host: &str) -> bool {
-    let host = host.trim_end_matches('.');
-    match (name.strip_prefix("*."), host.split_once('.')) {
-        (Some(domain), Some((_, rest))) => domain.contains('.') && domain.eq_ignore_ascii_case(rest),
-        _ => name.eq_ignore_ascii_case(host),
+/// In TLS 1.2 a scheme does not name the curve, so it stands for several algorithms.
+fn verify_tls12_signature_with_raw_key(
+    message: &[u8],
+    key: &SubjectPublicKeyInfoDer<'_>,
+    signed: &DigitallySignedStruct,
+) -> Result<HandshakeSignatureValid, Error> {
+    let needs_tls13 = matches!(
+        signed.scheme,
+        SignatureScheme::ML_DSA_44 | SignatureScheme::ML_DSA_65 | SignatureScheme::ML_DSA_87
+    );
+    let offered = algorithms().mapping.iter().find(|(scheme, _)| *scheme == signed.scheme && !needs_tls13);
+    let (_, candidates) = offered.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+    let key = RawPublicKeyEntity::try_from(key).map_err(|_| CertificateError::BadEncoding)?;
+    if candidates
+        .iter()
+        .any(|algorithm| key.verify_signature(*algorithm, message, signed.signature()).is_ok())
+    {
+        return Ok(HandshakeSignatureValid::assertion());
     }
+    Err(CertificateError::BadSignature.into())
 }
 
 /// The methods that rustls's two verifier traits have in common.
@@ -138,7 +55,7 @@ macro_rules! verify_signatures {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls12_signature(message, certificate, signature, &self.trust.algorithms)
+            verify_tls12_signature_with_raw_key(message, &public_key(certificate)?, signature)
         }
 
         fn verify_tls13_signature(
@@ -147,11 +64,11 @@ macro_rules! verify_signatures {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls13_signature(message, certificate, signature, &self.trust.algorithms)
+            verify_tls13_signature_with_raw_key(message, &public_key(certificate)?, signature, &algorithms())
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.trust.algorithms.supported_schemes()
+            algorithms().supported_schemes()
         }
     };
 }
@@ -171,23 +88,13 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let trust = &self.trust;
-        trust.verify(leaf, intermediates, now, || {
-            let leaf = ParsedCertificate::try_from(leaf)?;
-            verify_server_cert_signed_by_trust_anchor(
-                &leaf,
-                &trust.roots,
-                intermediates,
-                now,
-                trust.algorithms.all,
-            )
-        })?;
-        if self.checks_host_name
-            && let Err(error) = verify_server_name(&ParsedCertificate::try_from(leaf)?, host)
-            && !matches!(host, ServerName::DnsName(host) if trust.is_common_name_of(host.as_ref(), leaf, intermediates))
-        {
-            return Err(error);
-        }
+        self.trust.verify(
+            leaf,
+            intermediates,
+            Purpose::Server,
+            self.checks_host_name.then_some(host),
+            now,
+        )?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -215,25 +122,9 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.trust.verify(leaf, intermediates, now, || {
-            let chains = self.trust.client_chains.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-            chains.verify_client_cert(leaf, intermediates, now).map(drop)
-        })?;
+        self.trust.verify(leaf, intermediates, Purpose::Client, None, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
     verify_signatures!();
-}
-
-#[cfg(test)]
-mod tests {
-    use super::matches_host;
-
-    #[test]
-    fn a_wildcard_in_a_common_name_covers_one_label() {
-        assert!(matches_host("*.kafka.test", "Node-1.Kafka.test."));
-        assert!(!matches_host("*.kafka.test", "a.b.kafka.test"));
-        assert!(!matches_host("*.kafka.test", "kafka.test"));
-        assert!(!matches_host("*.test", "kafka.test"));
-    }
 }
