@@ -124,7 +124,7 @@ const BANS: &[Ban] = &[
     ban("println!", "a tracing event, or print in cli/ and node", SPEAKING),
     ban("eprintln!", "a tracing event", SPEAKING),
     ban("openraft", "a word of quorum/: no other module knows the consensus library", &["src/quorum"]),
-    ban("rustls", "security/tls", &["src/security"]),
+    ban("rustls", "security/tls", &["src/security", "src/env/http_client.rs"]),
 ];
 
 /// What a static may not hold: nodes that share a process, as in the simulator, would decide by what others did.

@@ -11,6 +11,7 @@ pub mod disk;
 mod file_cache;
 #[cfg(feature = "gssapi")]
 pub(crate) mod gss;
+pub(crate) mod http_client;
 pub(crate) mod http_io;
 mod memory_file;
 mod names;
@@ -18,6 +19,7 @@ pub mod net;
 pub mod object_store;
 pub mod open_files;
 mod os_disk;
+mod os_http_client;
 mod os_net;
 mod os_object_store;
 pub(crate) mod process;

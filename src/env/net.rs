@@ -11,6 +11,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use super::http_client::{HttpClient, HttpClientOptions};
 use super::object_store::{Bucket, ObjectStore};
 
 /// A boxed future.
@@ -40,6 +41,11 @@ pub trait Net: Send + Sync {
     /// The name by which others find this machine; `None` where its own name has no address. May wait for a name server.
     fn own_name(&self) -> Option<String> {
         None
+    }
+    /// An HTTP client on this network. It sends no request yet. The default uses the system's sockets.
+    #[doc(hidden)]
+    fn http_client(&self, options: HttpClientOptions) -> io::Result<Arc<dyn HttpClient>> {
+        super::os_http_client::new(options)
     }
     /// A client for a bucket on this network. It sends no request yet, but may block to read certificates and credentials.
     fn object_store(&self, bucket: &Bucket) -> io::Result<Arc<dyn ObjectStore>> {

@@ -31,6 +31,7 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use super::descriptors::DescriptorShortage;
 use super::store::SimStore;
 use crate::client::connector::SaslLogin;
+use crate::env::http_client::{HttpClient, HttpClientOptions};
 use crate::env::net::{BoxFuture, Conn, Listener, Net, SecuredConn};
 use crate::env::object_store::{Bucket, ObjectStore};
 use crate::types::Rng;
@@ -321,6 +322,10 @@ impl SimNet {
 }
 
 impl Net for SimNet {
+    fn http_client(&self, _: HttpClientOptions) -> io::Result<Arc<dyn HttpClient>> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, "the simulated network has no HTTP services"))
+    }
+
     fn object_store(&self, _bucket: &Bucket) -> io::Result<Arc<dyn ObjectStore>> {
         Ok(self.store())
     }

@@ -51,7 +51,7 @@ async fn client_credentials_are_exchanged_for_a_token() {
     assert_eq!(message, format!("n,,\x01auth=Bearer {token}\x01cluster=7\x01\x01"));
     assert_eq!(exchange.step(b"").unwrap(), None);
     assert_eq!(last_form(&provider), "grant_type=client_credentials&scope=a+b");
-    let basic = |pair: &str| format!("Authorization: Basic {}\r\n", STANDARD.encode(pair));
+    let basic = |pair: &str| format!("authorization: Basic {}\r\n", STANDARD.encode(pair));
     assert!(provider.requests()[0].contains(&basic("node 1:marked/secret")));
 
     let (mut exchange, _) = client.begin("node-2").await.unwrap();
@@ -163,7 +163,7 @@ async fn an_assertion_file_replaces_the_client_secret_if_it_is_allowed() {
     assert!(
         last_form(&provider).ends_with(&format!("jwt-bearer&client_id=node+1&client_assertion={assertion}"))
     );
-    assert!(!provider.requests()[0].contains("Authorization"));
+    assert!(!provider.requests()[0].contains("authorization"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,14 +1,14 @@
 //! An OAuth provider in memory, on virtual time.
 #![allow(clippy::unwrap_used)]
 
-use std::io::{self, IoSlice};
-use std::net::{IpAddr, SocketAddr};
-use std::os::fd::BorrowedFd;
+use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, RsaKeyPair};
+use bytes::Bytes;
+use hyper::{Request, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -17,6 +17,7 @@ use super::endpoint::{ALLOWED_FILES, ALLOWED_URLS};
 use super::token::encode_base64;
 use crate::config::{Layers, Props};
 use crate::env::disk::replace_file;
+use crate::env::http_client::{HttpClient, HttpClientOptions};
 use crate::env::net::BoxFuture;
 use crate::env::{Clock, Conn, Env, Listener, Net, Tasks};
 use crate::security::ListenerConfig;
@@ -33,8 +34,8 @@ pub(super) struct Provider {
 
 #[derive(Default)]
 struct Http {
-    /// `None` never responds.
-    response: Option<String>,
+    /// `None` refuses the connection.
+    response: Option<(StatusCode, Bytes)>,
     requests: Vec<String>,
 }
 
@@ -46,10 +47,9 @@ impl Provider {
         Provider { env, http, dir: tempfile::tempdir().unwrap() }
     }
 
-    /// Sets the response to all further requests. `status` may be followed by header lines.
+    /// Sets the response to all further requests. `status` starts with the code.
     pub(super) fn respond(&self, status: &str, body: &str) {
-        self.http.lock().response =
-            Some(format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len()));
+        self.http.lock().response = Some((status[..3].parse().unwrap(), body.to_owned().into()));
     }
 
     pub(super) fn requests(&self) -> Vec<String> {
@@ -170,11 +170,11 @@ impl Net for MockNet {
     }
 
     fn connect<'a>(&'a self, _: &'a str, _: u16) -> BoxFuture<'a, io::Result<Box<dyn Conn>>> {
-        Box::pin(async {
-            let conn: Box<dyn Conn> =
-                Box::new(MockConn { http: Arc::clone(&self.0), input: Mutex::default() });
-            Ok(conn)
-        })
+        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
+    }
+
+    fn http_client(&self, _: HttpClientOptions) -> io::Result<Arc<dyn HttpClient>> {
+        Ok(Arc::new(MockNet(Arc::clone(&self.0))))
     }
 
     fn resolve<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>> {
@@ -182,42 +182,16 @@ impl Net for MockNet {
     }
 }
 
-/// Takes the first write for the whole request.
-struct MockConn {
-    http: Arc<Mutex<Http>>,
-    /// The unread part of the response, and the task that waits for it.
-    input: Mutex<(Option<io::Cursor<String>>, Option<Waker>)>,
-}
-
-impl Conn for MockConn {
-    fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut input = self.input.lock();
-        input.1 = Some(cx.waker().clone());
-        if input.0.is_some() { Poll::Ready(Ok(())) } else { Poll::Pending }
-    }
-
-    fn try_read(&self, buf: &mut [u8]) -> io::Result<usize> {
-        io::Read::read(self.input.lock().0.as_mut().ok_or(io::ErrorKind::WouldBlock)?, buf)
-    }
-
-    fn poll_write_ready(&self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn try_write(&self, parts: &[IoSlice<'_>], _: bool) -> io::Result<usize> {
-        let (mut http, mut input) = (self.http.lock(), self.input.lock());
-        let request: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
-        http.requests.push(String::from_utf8_lossy(&request).into_owned());
-        input.0 = http.response.clone().map(io::Cursor::new);
-        input.1.take().into_iter().for_each(Waker::wake);
-        Ok(request.len())
-    }
-
-    fn try_send_file(&self, _: BorrowedFd<'_>, _: u64, _: usize) -> io::Result<usize> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    fn peer_addr(&self) -> io::Result<SocketAddr> {
-        Err(io::ErrorKind::Unsupported.into())
+impl HttpClient for MockNet {
+    fn send(&self, request: Request<String>) -> BoxFuture<'_, io::Result<(StatusCode, Bytes)>> {
+        let mut lines = vec![format!("{} {}", request.method(), request.uri())];
+        lines.extend(
+            request.headers().iter().map(|(name, value)| format!("{name}: {}", value.to_str().unwrap())),
+        );
+        let mut http = self.0.lock();
+        http.requests.push(format!("{}\r\n\r\n{}", lines.join("\r\n"), request.body()));
+        Box::pin(std::future::ready(
+            http.response.clone().ok_or_else(|| io::ErrorKind::ConnectionRefused.into()),
+        ))
     }
 }

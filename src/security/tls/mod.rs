@@ -30,6 +30,7 @@ use tokio::sync::Semaphore;
 
 use self::certificate::Certificate;
 use self::configs::{Configs, Inputs};
+pub(super) use self::failure::explain;
 pub(crate) use self::store::decode_private_key;
 pub(crate) use self::stream::PLAINTEXT_OFFSET;
 use self::stream::ScratchPool;
@@ -101,6 +102,11 @@ impl TlsContext {
     /// True if both listeners trust the same issuers.
     pub(crate) fn has_truststore_of(&self, other: &TlsContext) -> bool {
         self.configs.load().has_truststore_of(&other.configs.load())
+    }
+
+    /// The settings of [`TlsContext::connect`], for a library that opens its own connections.
+    pub(super) fn client_config(&self) -> rustls::ClientConfig {
+        rustls::ClientConfig::clone(&self.configs.load().client)
     }
 
     /// Runs the client's handshake with the node at `host`.
