@@ -1,6 +1,6 @@
 //! A JSON Web Key Set (RFC 7517), and the check of a token's signature against it.
 //!
-//! Each key allows only the algorithms of its type, and only its own `alg` if it states one. A token therefore cannot select `none`, or
+//! Each key allows only the algorithms of its type, and only its own `alg` if that is one of them. A token therefore cannot select `none`, or
 //! have a public key taken for an HMAC secret.
 
 use aws_lc_rs::signature::{ECDSA_P521_SHA512_FIXED, UnparsedPublicKey};
@@ -14,6 +14,8 @@ const KEYS_MAX: usize = 1000;
 /// Signature checks that one token costs at most. Only a token without `kid` has several candidates.
 const CANDIDATES_MAX: usize = 8;
 const RSA_ALGORITHMS: &[&str] = &["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"];
+/// Prefixes of the `alg` values that mark a key for encryption (RFC 7518, section 4.1).
+const ENCRYPTION_ALGORITHMS: [&str; 3] = ["RSA1_5", "RSA-OAEP", "ECDH-"];
 const RSA_MODULUS_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 
 /// The keys of a provider that can check signatures.
@@ -86,16 +88,24 @@ impl KeySet {
 
 impl Key {
     fn parse(jwk: &Value) -> Option<Key> {
-        let text = |name: &str| jwk[name].as_str();
-        let operations = jwk["key_ops"].as_array();
-        if text("use").is_some_and(|purpose| purpose != "sig")
+        // Some providers write an empty value for a member that they do not set.
+        let text = |name: &str| jwk[name].as_str().map(str::trim).filter(|text| !text.is_empty());
+        let operations = jwk["key_ops"].as_array().filter(|operations| !operations.is_empty());
+        let stated = text("alg").unwrap_or_default().to_ascii_uppercase();
+        if text("use").is_some_and(|purpose| !purpose.eq_ignore_ascii_case("sig"))
+            || ENCRYPTION_ALGORITHMS.iter().any(|prefix| stated.starts_with(prefix))
             || operations.is_some_and(|operations| !operations.iter().any(|operation| operation == "verify"))
         {
             return None;
         }
-        // Java's big integers may have a leading zero byte too many or too few.
+        // Java's big integers may have a leading zero byte too many or too few, and MIME encoders break lines.
         let number = |name: &str| -> Option<Vec<u8>> {
-            Some(decode_base64(text(name)?)?.into_iter().skip_while(|byte| *byte == 0).collect())
+            Some(
+                decode_base64(&text(name)?.replace(char::is_whitespace, ""))?
+                    .into_iter()
+                    .skip_while(|byte| *byte == 0)
+                    .collect(),
+            )
         };
         let coordinate = |name: &str, length: usize| {
             let digits = number(name)?;
@@ -124,12 +134,10 @@ impl Key {
             }
             _ => return None,
         };
-        let algorithms: Vec<&str> = algorithms
-            .iter()
-            .copied()
-            .filter(|name| text("alg").is_none_or(|stated| stated == *name))
-            .collect();
-        (!algorithms.is_empty()).then(|| Key { id: text("kid").map(str::to_owned), algorithms, public })
+        // A value such as `RSA` or `Ed25519` only repeats the type.
+        let only = algorithms.iter().find(|name| name.eq_ignore_ascii_case(&stated));
+        let algorithms = only.map_or_else(|| algorithms.to_vec(), |name| vec![*name]);
+        Some(Key { id: jwk["kid"].as_str().map(str::to_owned), algorithms, public })
     }
 
     /// The caller has checked that the key allows the token's algorithm.

@@ -144,6 +144,30 @@ async fn every_key_type_verifies_only_its_own_algorithms() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn empty_and_informal_members_do_not_disable_a_key() {
+    let (provider, key) = (Provider::new(), SigningKey::rsa());
+    let mut wrapped = key.jwk("k")["n"].as_str().unwrap().to_owned();
+    wrapped.insert_str(76, "\r\n");
+    let token = key.sign(&json!({ "alg": "RS256", "kid": "k" }), &claims(&json!({})));
+    for (name, value, is_valid) in [
+        ("alg", json!(""), true),
+        ("alg", json!("RSA"), true),
+        ("alg", json!("rs256"), true),
+        ("use", json!(""), true),
+        ("key_ops", json!([]), true),
+        ("n", json!(wrapped), true),
+        ("alg", json!("ps256"), false),
+        ("alg", json!("RSA-OAEP-256"), false),
+    ] {
+        let mut jwk = key.jwk("k");
+        jwk[name] = value.clone();
+        publish(&provider, &[jwk, key.jwk("other")]);
+        let server = start(&provider, &[]).await.unwrap();
+        assert_eq!(log_in(&server, &token).await.is_ok(), is_valid, "{name}={value}");
+    }
+}
+
 /// CVE-2017-12610: an authorization id cannot name another user.
 #[tokio::test(start_paused = true)]
 async fn the_principal_is_the_configured_claim_and_the_session_ends_with_the_token() {
