@@ -28,7 +28,8 @@ An invalid value stops the start with a message that says what is allowed. An un
 [no effect](#settings-without-effect), is logged as a warning. `ottla start` without a file has [other defaults](commands.md#ottla-start).
 
 A node with TLS, SASL or an authorizer is stricter. It does not start with a Java plug-in that it cannot load, or with a key that looks like a
-misspelt security setting, such as `ssl.client.auht` or a listener prefix in upper case.
+misspelt security setting, such as `ssl.client.auht` or a listener prefix in upper case. A mistake that opens nothing is only a warning, as in
+a setting for a protocol, listener or mechanism that the node does not use.
 
 Kafka does not have `acks.all.durability` and `log.journal.*` ([durability](durability.md)), `broker.lease.ms` ([leases](../architecture/leases.md)),
 `audit.log.*` ([audit log](acls.md#the-audit-log)), `http.*`, `metrics.consumer.lag.*` and `metrics.kafka.exporter.enable`

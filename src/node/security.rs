@@ -169,7 +169,7 @@ impl Builder<'_> {
                 server.map(|server| server.mechanisms()).filter(|enabled| !enabled.contains(&mechanism_name))
             {
                 let why = format!(
-                    "{mechanism_name} is not in sasl.enabled.mechanisms; set it to one of [{}]",
+                    "{mechanism_name} is not in sasl.enabled.mechanisms or is not set up; set it to one of [{}]",
                     enabled.join(", ")
                 );
                 return Err(invalid(name, &config.error(mechanism_key, why)));

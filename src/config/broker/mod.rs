@@ -12,6 +12,7 @@ mod quorum;
 mod replication;
 mod security;
 pub(crate) mod security_check;
+mod security_usage;
 mod share;
 mod tiered;
 mod transactions;

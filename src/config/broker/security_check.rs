@@ -1,9 +1,11 @@
 //! Security settings that would silently have no effect: Java plug-ins, misspelt keys and invalid values under a listener prefix.
 //!
-//! Each of them leaves a node more open than its operator intends, so a secured node does not start with one and AlterConfigs rejects
-//! it. A node without TLS, SASL and authorizer promises nothing, and only logs a warning.
+//! Each of them can leave a node more open than its operator intends, so a secured node does not start with one and AlterConfigs rejects
+//! it. A node without TLS, SASL and authorizer promises nothing, and only logs a warning. So does a secured node if the mistake
+//! opens nothing.
 
 use super::security::SECURITY;
+use super::security_usage::{UsedListener, is_read};
 use super::view::BrokerConfig;
 use super::{PLUGIN_KEYS, property, split_listener_prefix};
 use crate::config::property::{ConfigError, one_line, split_list};
@@ -48,6 +50,19 @@ const PLUGINS: &[(&str, &[&str])] = &[
 const OTHER_KEYS: [&str; 3] =
     ["inter.broker.listener.name", "listener.security.protocol.map", "security.inter.broker.protocol"];
 
+/// Prefixes of the settings whose absence lets no additional client in.
+const HARMLESS_IF_MISSING: &[&str] = &[
+    "allow.everyone.if.no.acl.found",
+    "sasl.kerberos.service.name",
+    "sasl.login.refresh.",
+    "sasl.login.retry.",
+    "ssl.key.password",
+    "ssl.keystore.",
+    "ssl.secure.random.implementation",
+    "ssl.truststore.type",
+    "super.users",
+];
+
 /// Checks the settings of the file. Returns the warnings to log.
 pub(crate) fn check_file(
     layers: &Layers,
@@ -56,18 +71,27 @@ pub(crate) fn check_file(
 ) -> Result<Vec<String>, ConfigError> {
     let is_secured = is_secured(layers, config);
     let mut listeners: Vec<String> = protocol_map(layers).into_iter().map(|(name, _)| name).collect();
-    listeners.extend(config.listeners.iter().map(|endpoint| endpoint.listener.to_ascii_lowercase()));
-    listeners.extend(config.controller_listener_names.iter().map(|name| name.to_ascii_lowercase()));
+    let used = used_listeners(layers, config);
+    listeners.extend(used.iter().map(|listener| listener.name.clone()));
     let mut warnings = Vec::new();
     for (key, value) in stated {
         // A stray copy beside the correct key leaves nothing open.
         if let Some(intended) = intended_key(key, &listeners).filter(|key| !stated.contains_key(key)) {
-            if is_secured {
+            if is_secured
+                && is_read(&intended, &used, layers)
+                && !is_harmless_if_missing(&intended, value, layers)
+            {
                 return Err(misspelt(key, &intended));
             }
             warnings.push(misspelt(key, &intended).to_string());
         } else if is_secured {
-            check_value(key, value)?;
+            match check_value(key, value) {
+                Err(error) if is_read(key, &used, layers) => return Err(error),
+                Err(error) => {
+                    warnings.push(format!("Ignoring a setting that no listener of this node uses. {error}"))
+                }
+                Ok(()) => {}
+            }
             if split_listener_prefix(key)
                 .is_some_and(|(name, _)| !listeners.iter().any(|known| known == name))
             {
@@ -99,18 +123,49 @@ fn is_secured(layers: &Layers, config: &BrokerConfig) -> bool {
         |name: &str| config.controller_listener_names.iter().any(|n| n.eq_ignore_ascii_case(name));
     layers.file_value("authorizer.class.name").is_some_and(|class| !class.trim().is_empty())
         || config.listeners.iter().any(|endpoint| endpoint.protocol != SecurityProtocol::Plaintext)
-        || protocol_map(layers).iter().any(|(name, is_secure)| *is_secure && is_controllers(name))
+        || protocol_map(layers)
+            .iter()
+            .any(|(name, protocol)| *protocol != SecurityProtocol::Plaintext && is_controllers(name))
 }
 
-/// The listener names of `listener.security.protocol.map` in lower case, each with whether it has TLS or SASL.
-fn protocol_map(layers: &Layers) -> Vec<(String, bool)> {
+/// The listener names of `listener.security.protocol.map` in lower case, each with its protocol.
+fn protocol_map(layers: &Layers) -> Vec<(String, SecurityProtocol)> {
     let key = "listener.security.protocol.map";
     let map = layers.file_value(key).or_else(|| property(key)?.default_text()).unwrap_or_default();
     let entry = |entry: &String| {
         let (name, protocol) = entry.rsplit_once(':')?;
-        Some((name.trim().to_ascii_lowercase(), !protocol.trim().eq_ignore_ascii_case("PLAINTEXT")))
+        Some((name.trim().to_ascii_lowercase(), parse_protocol(protocol)))
     };
     split_list(map).iter().filter_map(entry).collect()
+}
+
+/// An invalid name is reported elsewhere. Here it counts as the protocol that reads every setting.
+fn parse_protocol(name: &str) -> SecurityProtocol {
+    SecurityProtocol::from_name(&name.trim().to_ascii_uppercase()).unwrap_or(SecurityProtocol::SaslSsl)
+}
+
+fn used_listeners(layers: &Layers, config: &BrokerConfig) -> Vec<UsedListener> {
+    let map = protocol_map(layers);
+    let own = config.listeners.iter().map(|endpoint| (endpoint.listener.as_str(), endpoint.protocol));
+    let controllers = config.controller_listener_names.iter().map(|name| {
+        let entry = map.iter().rfind(|(listener, _)| listener.eq_ignore_ascii_case(name));
+        (name.as_str(), entry.map_or(SecurityProtocol::Plaintext, |(_, protocol)| *protocol))
+    });
+    let http = layers.file_value("http.security.protocol").map(|protocol| ("http", parse_protocol(protocol)));
+    own.chain(controllers)
+        .chain(http)
+        .map(|(name, protocol)| UsedListener { name: name.to_ascii_lowercase(), protocol })
+        .collect()
+}
+
+/// True if a file that lacks `key` admits no more clients than one that sets it to `value`.
+fn is_harmless_if_missing(key: &str, value: &str, layers: &Layers) -> bool {
+    let Some((_, prefixed)) = split_listener_prefix(key) else {
+        let in_effect = layers.file_value(key).or_else(|| property(key)?.default_text());
+        return in_effect == Some(value.trim()) || HARMLESS_IF_MISSING.iter().any(|it| key.starts_with(it));
+    };
+    // An equal value without the prefix does not count: `ssl.client.auth` applies to SASL_SSL only with it.
+    HARMLESS_IF_MISSING.iter().any(|it| prefixed.name.starts_with(it))
 }
 
 fn check_value(key: &str, value: &str) -> Result<(), ConfigError> {

@@ -2,7 +2,8 @@ use super::*;
 use crate::config::alter::{Resource, validate_broker_keys};
 use crate::config::test_props::{one_node, props};
 
-const SECURED: [(&str, &str); 3] = [
+const SECURED: [(&str, &str); 4] = [
+    ("listener.name.sasl_ssl.sasl.enabled.mechanisms", "PLAIN"),
     ("listeners", "EXTERNAL://localhost:9092,SASL_SSL://localhost:9094,CONTROLLER://localhost:9093"),
     ("listener.security.protocol.map", "EXTERNAL:SSL,SASL_SSL:SASL_SSL,CONTROLLER:PLAINTEXT"),
     ("inter.broker.listener.name", "EXTERNAL"),
@@ -26,8 +27,12 @@ fn a_java_plugin_stops_a_secured_node_and_is_rejected_by_alter_configs() {
         ["listener.name.external.principal.builder.class", "listener.name.sasl_ssl.plain.sasl.login.class"];
     for key in PLUGINS.iter().map(|(key, _)| *key).chain(prefixed) {
         let expected = format!("Invalid value com.example.Mine for configuration {key}: ");
-        for secured in [&SECURED[..], &[("authorizer.class.name", "any")]] {
-            assert!(check(secured, key, "com.example.Mine").expect_err(key).starts_with(&expected));
+        assert!(check(&SECURED, key, "com.example.Mine").expect_err(key).starts_with(&expected));
+        let without_tls_and_sasl = check(&[("authorizer.class.name", "any")], key, "com.example.Mine");
+        if ["ssl.", "sasl.", LISTENER_PREFIX].iter().any(|prefix| key.starts_with(prefix)) {
+            assert!(without_tls_and_sasl.expect(key)[0].contains(&expected));
+        } else {
+            assert!(without_tls_and_sasl.expect_err(key).starts_with(&expected));
         }
         assert!(alter(key, "com.example.Mine").expect_err(key).starts_with(&expected));
         assert_eq!(check(&[], key, "com.example.Mine"), Ok(Vec::new()));
@@ -96,4 +101,40 @@ fn other_keys_of_real_files_are_not_taken_for_misspellings() {
     }
     let warnings = check(&SECURED, "listener.name.retired.ssl.client.auth", "none").expect("a node");
     assert!(warnings[0].ends_with("there is no such listener."), "{warnings:?}");
+}
+
+#[test]
+fn a_mistake_that_opens_nothing_is_a_warning() {
+    for (key, value) in [
+        ("ssl.enabled.mechanisms", "PLAIN"),
+        ("ssl.client.auht", "none"),
+        ("super.user", "User:admin"),
+        ("sasl.oauthbearer.expected.isuer", "issuer"),
+        ("listener.name.internal.ssl.keystore.location", "/retired.jks"),
+        ("listener.name.controller.ssl.client.auth", "true"),
+        ("listener.name.EXTERNAL.plain.sasl.jaas.config", "x"),
+        ("listener.name.external.plain.sasl.jaas.config", "${file:/retired:key}"),
+        ("listener.name.sasl_ssl.oauthbearer.sasl.login.class", "com.example.Mine"),
+        ("listener.name.retired.principal.builder.class", "com.example.Mine"),
+    ] {
+        assert!(check(&SECURED, key, value).expect(key)[0].contains(key), "{key}");
+    }
+}
+
+#[test]
+fn a_misspelt_key_stops_the_start_once_any_listener_would_read_it() {
+    let map = "listener.security.protocol.map";
+    let tls_only = [SECURED[1], SECURED[3], (map, "EXTERNAL:SSL,SASL_SSL:SSL,CONTROLLER:PLAINTEXT")];
+    assert!(check(&tls_only, "ssl.enabled.mechanisms", "PLAIN").is_ok());
+    for more in
+        [("http.security.protocol", "SASL_SSL"), (map, "EXTERNAL:SSL,SASL_SSL:SSL,CONTROLLER:SASL_SSL")]
+    {
+        assert!(
+            check(&[&tls_only[..], &[more]].concat(), "ssl.enabled.mechanisms", "PLAIN").is_err(),
+            "{more:?}"
+        );
+    }
+    let required = [&SECURED[..], &[("ssl.client.auth", "required")]].concat();
+    assert!(check(&required, "listener.name.SASL_SSL.ssl.client.auth", "required").is_err());
+    assert!(check(&SECURED, "ssl.truststore.locaton", "/ca.pem").is_err());
 }

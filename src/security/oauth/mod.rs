@@ -39,11 +39,24 @@ pub(super) async fn server(
     Ok(Arc::new(server::OAuthServer::new(env, config, options).await?))
 }
 
-/// True for Kafka's development setup, in which a listener accepts unsigned tokens. The arguments are those of [`server`].
-pub(super) fn is_unsecured(config: &ListenerConfig, options: &JaasOptions) -> bool {
-    config.text(key_cache::JWKS_URL).is_none()
-        && config.text("sasl.server.callback.handler.class").is_none()
-        && options.keys().any(|option| option.starts_with("unsecured"))
+/// Fails for Kafka's default setup, in which a listener has no key set and accepts unsigned tokens.
+pub(super) fn require_key_set(config: &ListenerConfig) -> Result<(), SecurityConfigError> {
+    if config.text(key_cache::JWKS_URL).is_some() {
+        return Ok(());
+    }
+    let why = format!(
+        "OAUTHBEARER on listener {} needs the URL of the provider's key set. Without one Kafka accepts unsigned tokens, \
+         with which a client can log in as any user; ottla always checks the signature",
+        config.listener()
+    );
+    Err(config.error(key_cache::JWKS_URL, why))
+}
+
+/// True if a Java plug-in is meant to validate the tokens.
+pub(super) fn has_custom_validator(config: &ListenerConfig) -> bool {
+    let mut classes =
+        ["sasl.server.callback.handler.class", VALIDATOR].into_iter().filter_map(|key| config.text(key));
+    classes.any(|class| !class.starts_with("org.apache.kafka."))
 }
 
 /// The login of this node. The arguments are those of [`server`].

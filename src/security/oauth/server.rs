@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::key_cache::{JWKS_URL, KeyCache};
+use super::key_cache::KeyCache;
 use super::message::FirstMessage;
 use super::token::Jwt;
 use super::validator::{ClaimRules, Identity};
-use super::{LOGIN_HANDLER, VALIDATOR, built_in_class};
+use super::{LOGIN_HANDLER, VALIDATOR, built_in_class, require_key_set};
 use crate::config::property::one_line;
 use crate::env::net::BoxFuture;
 use crate::env::{Clock, Env};
@@ -45,14 +45,7 @@ impl OAuthServer {
             "internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler",
         ];
         built_in_class(config, LOGIN_HANDLER, &logins)?;
-        if config.text(JWKS_URL).is_none() {
-            let why = format!(
-                "OAUTHBEARER on listener {} needs the URL of the provider's key set. Without one Kafka accepts unsigned tokens, \
-                 with which a client can log in as any user; ottla always checks the signature",
-                config.listener()
-            );
-            return Err(config.error(JWKS_URL, why));
-        }
+        require_key_set(config)?;
         let unsecured = options.keys().find(|option| option.starts_with("unsecuredValidator"));
         if let (None, Some(option)) = (handler, unsecured) {
             let why = format!(

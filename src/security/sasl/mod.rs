@@ -52,12 +52,22 @@ impl SaslServer {
         config: &ListenerConfig,
         image: Arc<ArcSwap<MetadataImage>>,
     ) -> Result<Arc<SaslServer>, SecurityConfigError> {
-        let mut enabled = Vec::new();
-        let mechanisms = settings::enabled_mechanisms(config)?;
-        for &mechanism in &mechanisms {
+        let (mut enabled, mut leftovers) = (Vec::new(), Vec::new());
+        for mechanism in settings::enabled_mechanisms(config) {
+            let mechanism = match mechanism {
+                Ok(mechanism) => mechanism,
+                Err(error) => {
+                    leftovers.push(("an unsupported mechanism", error));
+                    continue;
+                }
+            };
             let config = config.of_mechanism(mechanism.name());
             settings::check_classes(&config, mechanism)?;
             let login = LoginContext::load(env, &config, mechanism.name()).await?;
+            if let Err(error) = check_is_set_up(&config, mechanism, &login) {
+                leftovers.push((mechanism.name(), error));
+                continue;
+            }
             let server: Arc<dyn ServerMechanism> = match mechanism {
                 Mechanism::Plain => Arc::new(PlainServer::new(&login.options(ModuleKind::Plain)?)),
                 // The credentials are in the metadata log, so no login module is needed.
@@ -67,23 +77,19 @@ impl SaslServer {
                     Arc::new(server.map_err(|e| config.error("sasl.enabled.mechanisms", e.to_string()))?)
                 }
                 Mechanism::OAuthBearer => {
-                    let options = login.options(ModuleKind::OAuthBearer)?;
-                    // Test setups enable every mechanism. The others still work, and no unsigned token is ever accepted.
-                    if mechanisms.len() > 1 && oauth::is_unsecured(&config, &options) {
-                        tracing::warn!(
-                            "Listener {} does not offer OAUTHBEARER: it is configured for unsigned tokens, which are never accepted. \
-                             Set sasl.oauthbearer.jwks.endpoint.url",
-                            config.listener()
-                        );
-                        continue;
-                    }
-                    oauth::server(env, &config, &options).await?
+                    oauth::server(env, &config, &login.options(ModuleKind::OAuthBearer)?).await?
                 }
                 #[cfg(feature = "gssapi")]
                 Mechanism::Gssapi => gssapi::server(env, &config, &login).await?,
             };
             let max_reauth_ms = config.parse("connections.max.reauth.ms")?.filter(|ms: &i64| *ms > 0);
             enabled.push(EnabledMechanism { name: mechanism.name(), server, max_reauth_ms });
+        }
+        for (name, error) in leftovers {
+            if enabled.is_empty() {
+                return Err(error);
+            }
+            tracing::warn!("Listener {} does not offer {name}. {error}", config.listener());
         }
         Ok(Arc::new(SaslServer { enabled, receive_bytes_max: settings::receive_bytes_max(config)?, image }))
     }
@@ -109,6 +115,26 @@ impl SaslServer {
 
     fn find(&self, name: &str) -> Option<&EnabledMechanism> {
         self.enabled.iter().find(|mechanism| mechanism.name == name)
+    }
+}
+
+/// Fails for a mechanism that is enabled but has nothing to check credentials against. Leaving it out admits no additional client.
+///
+/// A mechanism that is set up and fails, as with an unreachable key set or a Java plug-in, has users. It passes here and stops the start.
+fn check_is_set_up(
+    config: &ListenerConfig,
+    mechanism: Mechanism,
+    login: &LoginContext,
+) -> Result<(), SecurityConfigError> {
+    match mechanism {
+        Mechanism::Plain => login.options(ModuleKind::Plain).map(drop),
+        Mechanism::Scram(_) => Ok(()),
+        Mechanism::OAuthBearer if oauth::has_custom_validator(config) => Ok(()),
+        Mechanism::OAuthBearer => {
+            login.options(ModuleKind::OAuthBearer).and_then(|_| oauth::require_key_set(config))
+        }
+        #[cfg(feature = "gssapi")]
+        Mechanism::Gssapi => gssapi::options(config, login).map(drop),
     }
 }
 

@@ -302,20 +302,37 @@ async fn oauthbearer_for_unsigned_tokens_is_never_offered() {
     let module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
     let (unsigned, incomplete) =
         (format!("{module} unsecuredLoginStringClaim_sub=admin;"), format!("{module};"));
-    let server = start(&listener(&[(ENABLED, "OAUTHBEARER,SCRAM-SHA-256"), (KEY, &unsigned)])).await.unwrap();
-    assert_eq!(server.mechanisms(), ["SCRAM-SHA-256"]);
-    assert!(server.begin("OAUTHBEARER").is_none());
-    for (mechanisms, jaas) in [("OAUTHBEARER", &unsigned), ("OAUTHBEARER,SCRAM-SHA-256", &incomplete)] {
-        let error = start(&listener(&[(ENABLED, mechanisms), (KEY, jaas)])).await.err().unwrap();
+    for jaas in [&unsigned, &incomplete] {
+        let server = start(&listener(&[(ENABLED, "OAUTHBEARER,SCRAM-SHA-256"), (KEY, jaas)])).await.unwrap();
+        assert_eq!(server.mechanisms(), ["SCRAM-SHA-256"]);
+        assert!(server.begin("OAUTHBEARER").is_none());
+        let error = start(&listener(&[(ENABLED, "OAUTHBEARER"), (KEY, jaas)])).await.err().unwrap();
         assert_eq!(error.key, "sasl.oauthbearer.jwks.endpoint.url");
     }
 }
 
 #[tokio::test]
+async fn a_mechanism_that_is_not_set_up_is_left_out_while_another_remains() {
+    const LEFTOVERS: &str = "PLAIN,GSSAPI,OAUTHBEARER,NTLM";
+    let (file, all) = (format!("KafkaServer {{ {SCRAM}; }};"), format!("{LEFTOVERS},SCRAM-SHA-512"));
+    let (config, _dir) = listener_with_file(file.as_bytes(), &[(ENABLED, &all)]);
+    assert_eq!(start(&config).await.unwrap().mechanisms(), ["SCRAM-SHA-512"]);
+    assert!(start_error(&listener(&[(ENABLED, LEFTOVERS)])).await.contains(PLAIN_KEY));
+
+    let module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;";
+    let jaas = ("listener.name.client.oauthbearer.sasl.jaas.config", module);
+    for in_use in [
+        ("sasl.oauthbearer.jwks.endpoint.url", "file:/missing"),
+        ("listener.name.client.oauthbearer.sasl.server.callback.handler.class", "com.example.Mine"),
+        ("listener.name.client.plain.sasl.server.callback.handler.class", "com.example.Mine"),
+    ] {
+        assert!(start(&listener(&[(ENABLED, &all), jaas, in_use])).await.is_err(), "{in_use:?}");
+    }
+}
+
+#[tokio::test]
 async fn an_unknown_mechanism_is_rejected_with_the_key_to_set() {
-    for (mechanisms, expected) in
-        [("SCRAM-SHA-256,NTLM", "NTLM"), ("plain", "\"plain\""), ("", "no mechanism")]
-    {
+    for (mechanisms, expected) in [("NTLM", "NTLM"), ("plain", "\"plain\""), ("", "no mechanism")] {
         let key = "listener.name.client.sasl.enabled.mechanisms";
         let error = start(&listener(&[(key, mechanisms)])).await.err().unwrap();
         assert!(error.key == key && error.why.contains(expected), "{error}");

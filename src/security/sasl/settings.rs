@@ -55,11 +55,11 @@ impl Mechanism {
     }
 }
 
-/// The mechanisms that a listener offers, without duplicates.
-pub(super) fn enabled_mechanisms(config: &ListenerConfig) -> Result<Vec<Mechanism>, SecurityConfigError> {
+/// The mechanisms that a listener enables, without duplicates, and an error for each unknown one.
+pub(super) fn enabled_mechanisms(config: &ListenerConfig) -> Vec<Result<Mechanism, SecurityConfigError>> {
     let mut enabled = Vec::new();
     for name in config.list(ENABLED_MECHANISMS) {
-        let mechanism = Mechanism::parse(config, ENABLED_MECHANISMS, &name)?;
+        let mechanism = Mechanism::parse(config, ENABLED_MECHANISMS, &name);
         if !enabled.contains(&mechanism) {
             enabled.push(mechanism);
         }
@@ -67,9 +67,9 @@ pub(super) fn enabled_mechanisms(config: &ListenerConfig) -> Result<Vec<Mechanis
     if enabled.is_empty() {
         let why =
             format!("listener {} uses SASL but has no mechanism: enable {SUPPORTED}", config.listener());
-        return Err(config.error(ENABLED_MECHANISMS, why));
+        enabled.push(Err(config.error(ENABLED_MECHANISMS, why)));
     }
-    Ok(enabled)
+    enabled
 }
 
 /// The mechanism with which this node logs in. An error names the key that selects it for this listener.

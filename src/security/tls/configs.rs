@@ -66,7 +66,13 @@ impl<'a> Inputs<'a> {
 
     pub(super) fn build(self, env: &Env) -> Result<Configs, SecurityConfigError> {
         let Inputs { config, usage, settings, keystore, truststore } = self;
+        let mut warnings = settings.warnings.clone();
         let principal_rules = PrincipalRules::parse(&settings.principal_rules)
+.or_else(|why| {
+if settings.client_auth != ClientAuth::None { return Err(why); }
+warnings.push(format!("ssl.principal.mapping.rules is ignored, because no client certificate is requested: {why}"));
+PrincipalRules::parse("DEFAULT")
+})
             .map_err(|why| config.error("ssl.principal.mapping.rules", why))?;
         let identities = Arc::new(keystore.as_ref().map(Source::identities).transpose()?.unwrap_or_default());
         if usage.accepts && identities.is_empty() {
@@ -74,7 +80,7 @@ impl<'a> Inputs<'a> {
             return Err(config.error(KEYSTORE_LOCATION, why));
         }
         let time = Arc::new(CertificateClock(Arc::clone(&env.clock)));
-        let mut warnings = [settings.warnings.clone(), identities.warnings(time.now())].concat();
+        warnings.extend(identities.warnings(time.now()));
         let provider = Arc::new(CryptoProvider {
             cipher_suites: settings.cipher_suites.clone(),
             ..aws_lc_rs::default_provider()

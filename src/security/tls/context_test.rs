@@ -185,11 +185,29 @@ fn unusable_settings_are_rejected_with_their_name_and_cause() {
             with("ssl.cipher.suites", "TLS_RSA_WITH_AES_128_CBC_SHA"),
             ["ssl.cipher.suites", "TLS_AES_256_GCM_SHA384"],
         ),
-        (with("ssl.endpoint.identification.algorithm", "none"), ["identification", "https"]),
-        (with("ssl.principal.mapping.rules", "RULE:x"), ["ssl.principal.mapping.rules", "Invalid rule"]),
+        (
+            [with("ssl.principal.mapping.rules", "RULE:x"), required()].concat(),
+            ["ssl.principal.mapping.rules", "Invalid rule"],
+        ),
     ] {
         assert_has(&start_error(&[pairs], SERVER), &expected);
     }
+}
+
+#[tokio::test]
+async fn unusable_settings_that_open_nothing_are_warnings() {
+    const ALGORITHM: &str = "ssl.endpoint.identification.algorithm";
+    for (key, value) in
+        [(ALGORITHM, "none"), ("ssl.protocol", "TLSv1.1"), ("ssl.principal.mapping.rules", "RULE:x")]
+    {
+        let broker = context(&[node("server"), set(key, value)], INTER_BROKER);
+        assert_has(&broker.configs.load().warnings.concat(), &[key]);
+        assert_has(
+            &handshake(&broker, &broker, "other.test").await.unwrap_err(),
+            &["not valid for the host name"],
+        );
+    }
+    assert_has(&start_error(&[set(ALGORITHM, "none")], CLIENT), &[ALGORITHM, "https"]);
 }
 
 #[test]

@@ -55,15 +55,20 @@ impl Settings {
                 .error("ssl.cipher.suites", "none of these cipher suites works with ssl.enabled.protocols"));
         }
         // As in Kafka, ssl.protocol only limits what the node offers as a client.
-        let protocol = one_of(config, "ssl.protocol", &["TLSv1.3", "TLSv1.2", "TLS", "SSL", "Default"])?;
+        let protocol = match config.text("ssl.protocol") {
+            Some(name) if OBSOLETE_PROTOCOLS.contains(&name) => {
+                warnings.push(format!("ssl.protocol: {name} is obsolete and stays disabled"));
+                None
+            }
+            _ => one_of(config, "ssl.protocol", &["TLSv1.3", "TLSv1.2", "TLS", "SSL", "Default"])?,
+        };
         let is_limited = protocol == Some("TLSv1.2") && server_versions.contains(&&TLS12);
         Ok(Settings {
             cipher_suites,
             client_versions: if is_limited { vec![&TLS12] } else { server_versions.clone() },
             server_versions,
             client_auth: client_auth(config, usage, &mut warnings)?,
-            checks_host_name: one_of(config, "ssl.endpoint.identification.algorithm", &["https", "ldaps"])?
-                .is_some(),
+            checks_host_name: checks_host_name(config, usage, &mut warnings)?,
             principal_rules: config.get("ssl.principal.mapping.rules").unwrap_or("DEFAULT").to_owned(),
             warnings,
         })
@@ -81,6 +86,21 @@ fn one_of(
         Some(known) => Ok(Some(known)),
         None => Err(config
             .error(key, format!("{} is not supported; use one of {}", one_line(value), values.join(", ")))),
+    }
+}
+
+/// A listener starts with a value such as `none`, as in Kafka. The check then stays on.
+fn checks_host_name(
+    config: &ListenerConfig,
+    usage: TlsUsage,
+    warnings: &mut Vec<String>,
+) -> Result<bool, SecurityConfigError> {
+    match one_of(config, "ssl.endpoint.identification.algorithm", &["https", "ldaps"]) {
+        Err(error) if usage.accepts => {
+            warnings.push(format!("{error}. Host names are checked unless the value is empty"));
+            Ok(true)
+        }
+        algorithm => Ok(algorithm?.is_some()),
     }
 }
 

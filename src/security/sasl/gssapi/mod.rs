@@ -75,7 +75,10 @@ pub(super) async fn client(
 }
 
 /// An operator who never chose GSSAPI gets here too, because it is the default of three settings.
-fn options(config: &ListenerConfig, login: &LoginContext) -> Result<JaasOptions, SecurityConfigError> {
+pub(super) fn options(
+    config: &ListenerConfig,
+    login: &LoginContext,
+) -> Result<JaasOptions, SecurityConfigError> {
     login.options(ModuleKind::Kerberos).map_err(|error| {
         let why = format!(
             "{}. Listener {} uses GSSAPI (Kerberos), which is the default of sasl.enabled.mechanisms, \
