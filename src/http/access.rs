@@ -2,27 +2,21 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
-use tokio::sync::Semaphore;
 
 use super::LISTENER_NAME;
-use crate::env::Seeds;
+use super::authenticator::{Authenticator, Credential, LoginError};
+use super::login_limit::ATTEMPT_INTERVAL;
 use crate::security::acl::{Operation, Resource};
 use crate::security::authorizer::{AuthorizationContext, Purpose};
-use crate::security::sasl::SaslServer;
 use crate::security::{NodeSecurity, Principal};
 
-/// The logins in progress at once. With the delay, this bounds both password guesses and the CPU time of SCRAM.
-pub(super) const LOGINS_MAX: usize = 4;
-pub(super) const FAILURE_DELAY: Duration = Duration::from_millis(100);
-
-/// The other end of a connection.
+/// The sender of a request: the other end of its connection, or the client that a trusted proxy names.
 #[derive(Clone)]
 pub(super) struct Client {
     pub(super) peer: SocketAddr,
@@ -30,49 +24,30 @@ pub(super) struct Client {
     pub(super) certificate: Option<Principal>,
 }
 
-pub(super) struct Access {
-    security: Arc<NodeSecurity>,
-    seeds: Seeds,
-    logins: Semaphore,
-}
-
-impl Access {
-    pub(super) fn new(security: Arc<NodeSecurity>, seeds: Seeds) -> Arc<Access> {
-        Arc::new(Access { security, seeds, logins: Semaphore::new(LOGINS_MAX) })
-    }
-
-    /// Returns `None` if the listener uses SASL and the credentials are missing or wrong.
-    async fn authenticate(&self, client: &Client, authorization: Option<&HeaderValue>) -> Option<Principal> {
-        let Some(sasl) =
-            self.security.listeners.get(LISTENER_NAME).and_then(|listener| listener.sasl.as_ref())
-        else {
-            return Some(client.certificate.clone().unwrap_or_else(|| Principal::user("ANONYMOUS")));
-        };
-        let (authorization, _permit) = (authorization?, self.logins.acquire().await.ok()?);
-        let result = self.log_in(sasl, authorization).await;
-        if let Err(why) = &result {
-            tracing::info!(listener = %LISTENER_NAME, "Failed authentication with {} ({why})", client.peer);
-            tokio::time::sleep(FAILURE_DELAY).await;
+/// Fails if the listener uses SASL and the credentials are missing or wrong.
+async fn authenticate(
+    authenticator: &Authenticator,
+    client: &Client,
+    authorization: Option<&HeaderValue>,
+) -> Result<Principal, LoginError> {
+    let Some(sasl) = authenticator.security.listeners.get(LISTENER_NAME).and_then(|it| it.sasl.clone())
+    else {
+        return Ok(client.certificate.clone().unwrap_or_else(|| Principal::user("ANONYMOUS")));
+    };
+    let header = authorization.ok_or(LoginError::Rejected)?.to_str().unwrap_or_default();
+    let (scheme, value) = header.split_once(' ').unwrap_or_default();
+    let decoded = base64::engine::general_purpose::STANDARD.decode(value.trim()).unwrap_or_default();
+    let (entrance, credential) = match str::from_utf8(&decoded).ok().and_then(|it| it.split_once(':')) {
+        _ if scheme.eq_ignore_ascii_case("Bearer") => ("Bearer", Credential::Token(value.trim())),
+        Some((user, password)) if scheme.eq_ignore_ascii_case("Basic") => {
+            ("Basic", Credential::Password { user, password })
         }
-        result.ok()
-    }
-
-    async fn log_in(&self, sasl: &SaslServer, authorization: &HeaderValue) -> Result<Principal, String> {
-        let malformed = || "the Authorization header has neither Basic nor Bearer credentials".to_owned();
-        let (scheme, credentials) =
-            authorization.to_str().ok().and_then(|it| it.split_once(' ')).ok_or_else(malformed)?;
-        let result = if scheme.eq_ignore_ascii_case("Bearer") {
-            sasl.check_token(credentials.trim()).await
-        } else if scheme.eq_ignore_ascii_case("Basic") {
-            let decoded = base64::engine::general_purpose::STANDARD.decode(credentials.trim()).ok();
-            let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok()).ok_or_else(malformed)?;
-            let (user, password) = decoded.split_once(':').ok_or_else(malformed)?;
-            sasl.check_password(&self.seeds, user, password).await
-        } else {
-            return Err(malformed());
-        };
-        result.map(|login| login.principal).map_err(|error| error.to_string())
-    }
+        _ => (
+            "HTTP",
+            Credential::Unusable("the Authorization header has neither Basic nor Bearer credentials"),
+        ),
+    };
+    Ok(authenticator.log_in(client.peer, entrance, &[sasl], credential).await?.principal)
 }
 
 /// Asks the node's authorizer, if it has one.
@@ -92,7 +67,7 @@ pub(super) fn may_describe_cluster(
 
 /// Guards the routes that reveal the names of topics, groups and clients.
 pub(super) async fn require_describe_cluster(
-    State(access): State<Arc<Access>>,
+    State(authenticator): State<Arc<Authenticator>>,
     request: Request,
     next: Next,
 ) -> Response {
@@ -100,8 +75,13 @@ pub(super) async fn require_describe_cluster(
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };
     let authorization = request.headers().get(header::AUTHORIZATION).cloned();
-    match access.authenticate(&client, authorization.as_ref()).await {
-        None => {
+    match authenticate(&authenticator, &client, authorization.as_ref()).await {
+        Err(LoginError::Limited) => {
+            let retry_after = [(header::RETRY_AFTER, HeaderValue::from(ATTEMPT_INTERVAL.as_secs()))];
+            let why = "Too many logins from this address have failed. The credentials were not checked\n";
+            (StatusCode::TOO_MANY_REQUESTS, retry_after, why).into_response()
+        }
+        Err(LoginError::Rejected) => {
             let challenge = [(header::WWW_AUTHENTICATE, r#"Basic realm="ottla", charset="UTF-8""#)];
             (
                 StatusCode::UNAUTHORIZED,
@@ -110,13 +90,18 @@ pub(super) async fn require_describe_cluster(
             )
                 .into_response()
         }
-        Some(principal)
-            if !may_describe_cluster(&access.security, &principal, client.peer.ip(), Purpose::Enforce) =>
+        Ok(principal)
+            if !may_describe_cluster(
+                &authenticator.security,
+                &principal,
+                client.peer.ip(),
+                Purpose::Enforce,
+            ) =>
         {
             let why = "CLUSTER_AUTHORIZATION_FAILED: this route needs Describe on the cluster. Set http.security.protocol so that \
                        clients can authenticate, and add an ACL for the principal\n";
             (StatusCode::FORBIDDEN, why).into_response()
         }
-        Some(_) => next.run(request).await,
+        Ok(_) => next.run(request).await,
     }
 }

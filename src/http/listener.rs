@@ -15,13 +15,12 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tower_service::Service as _;
 
-use super::LISTENER_NAME;
 use super::access::Client;
 use super::console::Console;
+use super::{Authenticator, TrustedProxies};
 use crate::env::http_io::{HttpIo, HttpTimer};
 use crate::env::{Conn, Env, Listener};
 use crate::monitoring::Monitor;
-use crate::security::tls::TlsContext;
 
 /// Beyond this, a new connection closes the oldest, so that idle clients cannot lock a health check out.
 const CONNECTIONS_MAX: usize = 256;
@@ -53,9 +52,17 @@ impl HttpListener {
     }
 
     /// Serves requests until the node's tasks end.
-    pub(crate) fn start(self, env: &Env, monitor: &Arc<Monitor>, console: Option<Arc<Console>>) {
-        let tls = monitor.security.listeners.get(LISTENER_NAME).and_then(|listener| listener.tls.clone());
-        let (router, tasks) = (super::routes::router(env, monitor, console.is_some()), env.tasks.clone());
+    pub(crate) fn start(
+        self,
+        env: &Env,
+        monitor: &Arc<Monitor>,
+        authenticator: Arc<Authenticator>,
+        proxies: TrustedProxies,
+        console: Option<Arc<Console>>,
+    ) {
+        let proxies = Arc::new(proxies);
+        let (router, tasks) =
+            (super::routes::router(&authenticator, monitor, console.is_some()), env.tasks.clone());
         env.tasks.spawn("HTTP listener", async move {
             let mut connections = VecDeque::<JoinHandle<()>>::new();
             loop {
@@ -70,7 +77,13 @@ impl HttpListener {
                 {
                     oldest.abort();
                 }
-                let serving = serve(conn, tls.clone(), router.clone(), console.clone());
+                let serving = serve(
+                    conn,
+                    Arc::clone(&authenticator),
+                    Arc::clone(&proxies),
+                    router.clone(),
+                    console.clone(),
+                );
                 connections.push_back(tasks.spawn("HTTP connection", async move {
                     if let Err(error) = serving.await {
                         tracing::debug!("An HTTP connection failed: {error}");
@@ -83,17 +96,16 @@ impl HttpListener {
 
 async fn serve(
     conn: Box<dyn Conn>,
-    tls: Option<Arc<TlsContext>>,
+    authenticator: Arc<Authenticator>,
+    proxies: Arc<TrustedProxies>,
     router: Router,
     console: Option<Arc<Console>>,
 ) -> io::Result<()> {
     let peer = conn.peer_addr()?;
-    let (conn, certificate) = match tls {
-        Some(tls) => timeout(HEAD_TIMEOUT, tls.accept(conn)).await??,
-        None => (conn, None),
-    };
+    let (conn, certificate) = timeout(HEAD_TIMEOUT, authenticator.accept(conn)).await??;
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
-        let client = Client { peer, certificate: certificate.clone() };
+        let client =
+            Client { peer: proxies.client_of(peer, request.headers()), certificate: certificate.clone() };
         let (mut router, console) = (router.clone(), console.clone());
         async move {
             if let Some(console) = console.filter(|_| Console::owns(request.uri().path())) {

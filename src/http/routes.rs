@@ -14,9 +14,8 @@ use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::access::{Access, require_describe_cluster};
-use super::console;
-use crate::env::Env;
+use super::access::require_describe_cluster;
+use super::{Authenticator, console};
 use crate::monitoring::health::{Reason, Verdict};
 use crate::monitoring::{Encoding, Monitor};
 use crate::telemetry::text::json_line;
@@ -34,8 +33,11 @@ struct Shared {
     scrape_turn: Arc<Semaphore>,
 }
 
-pub(super) fn router(env: &Env, monitor: &Arc<Monitor>, has_console: bool) -> Router {
-    let access = Access::new(Arc::clone(&monitor.security), env.seeds.clone());
+pub(super) fn router(
+    authenticator: &Arc<Authenticator>,
+    monitor: &Arc<Monitor>,
+    has_console: bool,
+) -> Router {
     let (unsent_bytes, scrape_turn) =
         (Arc::new(Semaphore::new(UNSENT_BYTES_MAX)), Arc::new(Semaphore::new(1)));
     Router::new()
@@ -48,7 +50,7 @@ pub(super) fn router(env: &Env, monitor: &Arc<Monitor>, has_console: bool) -> Ro
             "/health/safe-to-stop",
             get(async |State(it): State<Shared>| health(&it.monitor.safe_to_stop().await)),
         )
-        .route_layer(from_fn_with_state(access, require_describe_cluster))
+        .route_layer(from_fn_with_state(Arc::clone(authenticator), require_describe_cluster))
         // Probes carry no credentials, and these routes reveal only the state of the process.
         .route("/health/live", get(async || health(&Verdict::default())))
         .route("/health/ready", get(async |State(it): State<Shared>| health(&it.monitor.readiness())))

@@ -1,12 +1,13 @@
 //! Opens the HTTP listener of a node before anything slow starts, so that liveness probes pass during recovery.
 
+use std::io;
 use std::sync::Arc;
 
 use super::NodeError;
 use crate::config::Setup;
 use crate::config::http::HttpSettings;
 use crate::env::Env;
-use crate::http::{Console, HttpListener};
+use crate::http::{Authenticator, Console, HttpListener, TrustedProxies};
 use crate::monitoring::{Monitor, NodeState};
 use crate::security::NodeSecurity;
 
@@ -25,6 +26,10 @@ impl Monitoring {
     ) -> Result<Monitoring, NodeError> {
         let Some(settings) = settings(setup)? else { return Ok(Monitoring::default()) };
         let HttpSettings { host, port, may_move, .. } = &settings;
+        let proxies = TrustedProxies::from_config(&setup.layers).map_err(|error| NodeError::Listen {
+            endpoint: "http.listener".to_owned(),
+            source: io::Error::new(io::ErrorKind::InvalidInput, error),
+        })?;
         let listener = HttpListener::bind(env, host, *port, *may_move).await;
         let listener = listener.map_err(|source| NodeError::Listen {
             endpoint: format!("{host}:{port} (http.listener)"),
@@ -41,8 +46,9 @@ impl Monitoring {
             listener.address
         );
         let monitor = Monitor::new(env, Arc::clone(security));
-        let console = Console::new(env, &setup.config, &settings, listener.address, &monitor);
-        listener.start(env, &monitor, console.clone());
+        let authenticator = Authenticator::new(Arc::clone(security), env.seeds.clone());
+        let console = Console::new(env, &setup.config, &settings, listener.address, &monitor, &authenticator);
+        listener.start(env, &monitor, authenticator, proxies, console.clone());
         Ok(Monitoring { monitor: Some(monitor), console })
     }
 

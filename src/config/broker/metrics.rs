@@ -40,6 +40,8 @@ properties! {
     /// TLS and authentication on the HTTP listener, which reads its `ssl.*` and `sasl.*` settings with the prefix `listener.name.http.`.
     "http.security.protocol", String, Is("PLAINTEXT"),
         OneOfIgnoringCase(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), ReadOnly;
+    /// IP addresses and CIDR ranges of reverse proxies whose `X-Forwarded-For` header names the client for ACLs, the audit log and the login limit.
+    "http.trusted.proxies", List, Is(""), Any, ReadOnly;
     /// How often metrics reporters run.
     "kafka.metrics.polling.interval.secs", Int, Is("10"), AtLeast(1), ReadOnly, ignored: METRICS;
     /// Classes that report the older metrics.

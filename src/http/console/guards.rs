@@ -7,6 +7,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 
 use super::{Console, HOME, pages};
+use crate::http::proxies::is_proxied;
 
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                                        connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
@@ -52,9 +53,7 @@ pub(in crate::http) fn wants_page(headers: &HeaderMap) -> bool {
 
 /// True if the request comes from this machine. A proxy on this machine may have received it from anywhere.
 pub(super) fn is_local(peer: IpAddr, headers: &HeaderMap) -> bool {
-    let is_proxied =
-        ["forwarded", "x-forwarded-for", "x-real-ip", "via"].iter().any(|name| headers.contains_key(*name));
-    peer.to_canonical().is_loopback() && !is_proxied
+    peer.to_canonical().is_loopback() && !is_proxied(headers)
 }
 
 /// Prevents DNS rebinding, in which a foreign site points its own name at this node and so becomes the console's origin.
@@ -79,12 +78,8 @@ pub(super) fn check_host(headers: &HeaderMap, allowed: &[String]) -> Result<(), 
 
 /// Rejects what another site has caused, except for following a link. A request without these headers is left to the CSRF token.
 pub(super) fn check_origin(method: &Method, headers: &HeaderMap) -> Result<(), Rejection> {
-    let is_own_origin = |origin: &str| {
-        let authority = origin.strip_prefix("https://").or_else(|| origin.strip_prefix("http://"));
-        authority
-            .zip(text(headers, header::HOST))
-            .is_some_and(|(theirs, own)| theirs.eq_ignore_ascii_case(own))
-    };
+    let is_own_origin =
+        |origin: &str| text(headers, header::HOST).is_some_and(|host| is_origin_of(origin, host));
     let is_link = method == Method::GET
         && text(headers, "sec-fetch-mode") == Some("navigate")
         && text(headers, "sec-fetch-dest").is_none_or(|it| it == "document");
@@ -96,6 +91,17 @@ pub(super) fn check_origin(method: &Method, headers: &HeaderMap) -> Result<(), R
     }
     let detail = "The console accepts requests only from its own pages. A proxy in front of it must pass the Host header on unchanged.";
     Err(Rejection::new(StatusCode::FORBIDDEN, "The request came from another site", detail))
+}
+
+/// The default port of the origin's scheme may be written or left out on either side (RFC 6454, section 4).
+fn is_origin_of(origin: &str, host: &str) -> bool {
+    let (authority, default_port) = match origin.split_once("://") {
+        Some(("https", authority)) => (authority, ":443"),
+        Some(("http", authority)) => (authority, ":80"),
+        _ => return false,
+    };
+    let [theirs, own] = [authority, host].map(|it| it.strip_suffix(default_port).unwrap_or(it));
+    theirs.eq_ignore_ascii_case(own)
 }
 
 /// Where to go after a login: `wanted` if it is a page of this console, and the first page otherwise.
@@ -190,6 +196,23 @@ mod tests {
         assert!(is_local("127.0.0.1", &[]) && is_local("::1", &[]) && is_local("::ffff:127.0.0.1", &[]));
         assert!(!is_local("10.0.0.1", &[]) && !is_local("10.0.0.1", &[("x-forwarded-for", "127.0.0.1")]));
         assert!(!is_local("127.0.0.1", &[("x-forwarded-for", "10.0.0.1")]));
+    }
+
+    #[test]
+    fn any_forwarding_header_marks_a_proxy() {
+        for name in ["x-forwarded-proto", "x-forwarded-host", "x-forwarded-client-cert", "forwarded", "via"] {
+            assert!(!is_local(Ipv4Addr::LOCALHOST.into(), &headers(&[(name, "")])), "{name}");
+        }
+    }
+
+    #[test]
+    fn only_the_default_port_of_the_scheme_is_optional() {
+        for (origin, host) in [("https://a", "a:443"), ("http://[::1]", "[::1]:80"), ("https://a:443", "A")] {
+            assert!(is_origin_of(origin, host), "{origin} {host}");
+        }
+        for (origin, host) in [("http://a", "a:443"), ("https://a", "a:80"), ("https://a", "a:8443")] {
+            assert!(!is_origin_of(origin, host), "{origin} {host}");
+        }
     }
 
     #[test]

@@ -10,25 +10,26 @@ use super::cookies::{is_same_token, new_token};
 use super::forms::{self, FormFields, SMALL_FORM_BYTES_MAX};
 use super::gate::Visit;
 use super::guards::{Rejection, local_target, wants_page};
-use super::login_limit::ATTEMPT_INTERVAL;
 use super::login_methods::LoginMethods;
 use super::sessions::Session;
 use super::{HOME, pages};
-use crate::http::LISTENER_NAME;
-use crate::http::access::FAILURE_DELAY;
-use crate::security::audit::AuthenticationEvent;
-use crate::security::sasl::Login;
+use crate::http::authenticator::{Credential, LoginError};
+use crate::http::login_limit::ATTEMPT_INTERVAL;
+use crate::telemetry::text::shortened;
 use crate::types::NodeId;
 
 pub(super) const LOGIN_PATH: &str = "/console/login";
 pub(super) const LOGOUT_PATH: &str = "/console/logout";
+/// The longest user name that the page repeats. Escaping multiplies its size.
+const USER_BYTES_MAX: usize = 512;
 
 const NEEDS_TLS: &str = "This connection is not encrypted, so the console accepts no credentials on it. Set http.security.protocol to \
                          SSL or SASL_SSL, or connect through an SSH tunnel. Behind a proxy that terminates TLS, set \
                          http.console.allow.plaintext.login=true.";
 const NO_METHOD: &str = "This cluster is secured, but the console has no way to check who you are. It needs a client listener with \
-                         SCRAM, PLAIN or OAUTHBEARER, or a client certificate in your browser and http.security.protocol=SSL. With an \
-                         authorizer, http.security.protocol=SASL_SSL works too.";
+                         SCRAM, PLAIN or OAUTHBEARER, or a client certificate in your browser, http.security.protocol=SSL and \
+                         listener.name.http.ssl.client.auth. With an authorizer, http.security.protocol=SASL_SSL with \
+                         listener.name.http.sasl.enabled.mechanisms works too.";
 const NO_METHOD_ON_CONTROLLER: &str = "This node is only a controller, and has no client listener whose users could log in. Open \
                                        /console on the HTTP listener of a broker.";
 
@@ -97,7 +98,10 @@ impl Visit<'_> {
                 "The form has expired, or your browser blocks cookies. Try again.",
             );
         }
-        if !console.login_limit.take_attempt(self.address()) {
+        let credential = credential_of(&methods, &fields);
+        let result =
+            console.authenticator.log_in(self.client.peer, "console", &methods.servers, credential).await;
+        if matches!(result, Err(LoginError::Limited)) {
             let seconds = ATTEMPT_INTERVAL.as_secs();
             let why =
                 format!("Too many logins from your address have failed. Try again in {seconds} seconds.");
@@ -105,7 +109,7 @@ impl Visit<'_> {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
             return Ok(response);
         }
-        let Some(login) = self.authenticate(&methods, &fields).await else {
+        let Ok(login) = result else {
             let why = match fields.text("method") {
                 "token" => "Authentication failed: the token is invalid or has expired.",
                 "certificate" => {
@@ -115,7 +119,6 @@ impl Visit<'_> {
             };
             return failed(StatusCode::UNAUTHORIZED, why);
         };
-        console.login_limit.refund(self.address());
         previous.iter().for_each(|session| console.sessions.end(session));
         let id = console.sessions.create(&console.env.seeds, login, console.env.clock.now())?;
         console.cookies.session.set(headers, &mut proceed, Some(&id));
@@ -147,48 +150,6 @@ impl Visit<'_> {
         }
     }
 
-    /// Checks the credentials and records the outcome. A failure is delayed.
-    async fn authenticate(&self, methods: &LoginMethods, fields: &FormFields) -> Option<Login> {
-        let _turn = self.console.login_limit.checks.acquire().await.ok()?;
-        let result = self.check_credentials(methods, fields).await;
-        let (mechanism, outcome) = match &result {
-            Ok(login) => (login.mechanism, Ok(&login.principal)),
-            Err(why) => ("console", Err(why.as_str())),
-        };
-        let event =
-            AuthenticationEvent { listener: LISTENER_NAME, address: self.address(), mechanism, outcome };
-        self.console.monitor.security.audit.authentication(&event);
-        if let Err(why) = &result {
-            tracing::info!(listener = %LISTENER_NAME, "Failed authentication with {} at the console ({why})", self.client.peer);
-            tokio::time::sleep(FAILURE_DELAY).await;
-        }
-        result.ok()
-    }
-
-    async fn check_credentials(&self, methods: &LoginMethods, fields: &FormFields) -> Result<Login, String> {
-        let method = fields.text("method");
-        let mut failure = "the login method is not enabled".to_owned();
-        if method == "certificate" {
-            return methods.certificate.clone().map(Login::of_certificate).ok_or(failure);
-        }
-        for server in &methods.servers {
-            let result = match method {
-                "token" if server.accepts_token() => server.check_token(fields.text("token").trim()).await,
-                "password" if server.accepts_password() => {
-                    server
-                        .check_password(&self.console.env.seeds, fields.text("user"), fields.text("password"))
-                        .await
-                }
-                _ => continue,
-            };
-            match result {
-                Ok(login) => return Ok(login),
-                Err(error) => failure = error.detail,
-            }
-        }
-        Err(failure)
-    }
-
     fn login_page(
         &self,
         methods: &LoginMethods,
@@ -214,7 +175,7 @@ impl Visit<'_> {
             node_id: config.node_id,
             csrf,
             next: local_target(fields.text("next")).to_owned(),
-            user: error.map_or("", |_| fields.text("user")).to_owned(),
+            user: shortened(error.map_or("", |_| fields.text("user")), USER_BYTES_MAX).into_owned(),
             error: error.map(str::to_owned),
             accepts_password: methods.accepts_password(),
             accepts_token: methods.accepts_token(),
@@ -224,5 +185,16 @@ impl Visit<'_> {
         let mut response = (status, pages::login_page(&view)).into_response();
         cookies.login.set(headers, &mut response, Some(&view.csrf));
         Ok(response)
+    }
+}
+
+fn credential_of<'a>(methods: &'a LoginMethods, fields: &'a FormFields) -> Credential<'a> {
+    match (fields.text("method"), &methods.certificate) {
+        ("password", _) => {
+            Credential::Password { user: fields.text("user"), password: fields.text("password") }
+        }
+        ("token", _) => Credential::Token(fields.text("token").trim()),
+        ("certificate", Some(principal)) => Credential::Certificate(principal),
+        _ => Credential::Unusable("the login method is not enabled"),
     }
 }

@@ -12,7 +12,6 @@ mod forms;
 mod gate;
 mod guards;
 mod login;
-mod login_limit;
 mod login_methods;
 mod pages;
 mod sessions;
@@ -29,8 +28,8 @@ use self::forms::FormFields;
 use self::gate::Routers;
 pub(super) use self::guards::wants_page;
 use self::login::LoginView;
-use self::login_limit::LoginLimit;
 use self::sessions::Sessions;
+use super::Authenticator;
 use crate::admin::Address;
 use crate::api::Broker;
 use crate::config::BrokerConfig;
@@ -66,7 +65,7 @@ pub(crate) struct Console {
     routers: OnceLock<Routers>,
     cookies: Cookies,
     sessions: Sessions,
-    login_limit: LoginLimit,
+    authenticator: Arc<Authenticator>,
     clients: Arc<ClientPool>,
     requests: Arc<Semaphore>,
     scans: Semaphore,
@@ -82,6 +81,7 @@ impl Console {
         http: &HttpSettings,
         address: SocketAddr,
         monitor: &Arc<Monitor>,
+        authenticator: &Arc<Authenticator>,
     ) -> Option<Arc<Console>> {
         let mut settings = http.console.clone()?;
         let advertised = config.advertised_listeners.iter().chain(&config.advertised_controller_listeners);
@@ -107,7 +107,7 @@ impl Console {
             routers: OnceLock::new(),
             cookies: Cookies::new(config.node_id, address.port(), has_tls),
             sessions: Sessions::new(settings.session_idle, settings.session_max),
-            login_limit: LoginLimit::default(),
+            authenticator: Arc::clone(authenticator),
             clients: Arc::default(),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             scans: Semaphore::new(SCANS_MAX),

@@ -32,16 +32,16 @@ pub(crate) fn check_host(host: &str) -> Result<HostKind, String> {
 
 /// A set of client addresses, as a prefix of their [`AddressKey`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct HostRange {
+pub(crate) struct HostRange {
     key: AddressKey,
     bits: u8,
 }
 
 /// The address family followed by the octets, so that no IPv4 range contains an IPv6 address.
-pub(super) type AddressKey = [u8; 17];
+pub(crate) type AddressKey = [u8; 17];
 
 /// An IPv4-mapped IPv6 address counts as the IPv4 address, as it does in Java.
-pub(super) fn address_key(address: IpAddr) -> AddressKey {
+pub(crate) fn address_key(address: IpAddr) -> AddressKey {
     let mut key = [0; 17];
     match address.to_canonical() {
         IpAddr::V4(address) => {
@@ -58,7 +58,7 @@ pub(super) fn address_key(address: IpAddr) -> AddressKey {
 
 impl HostRange {
     /// `None` if the host matches no client.
-    pub(super) fn parse(host: &str) -> Option<HostRange> {
+    pub(crate) fn parse(host: &str) -> Option<HostRange> {
         if host == "*" {
             return Some(HostRange { key: [0; 17], bits: 0 });
         }
@@ -82,7 +82,7 @@ impl HostRange {
         &self.key[..usize::from(self.bits / 8)]
     }
 
-    pub(super) fn contains(&self, address: &AddressKey) -> bool {
+    pub(crate) fn contains(&self, address: &AddressKey) -> bool {
         let (whole, rest) = (usize::from(self.bits / 8), self.bits % 8);
         address.starts_with(self.whole_bytes())
             && (rest == 0 || (address[whole] ^ self.key[whole]) >> (8 - rest) == 0)

@@ -7,7 +7,7 @@ mod relation;
 mod trie;
 
 pub(crate) use codes::{Operation, PatternType, Permission, ResourceType};
-pub(crate) use host::{HostKind, JavaAddress, check_host};
+pub(crate) use host::{HostKind, HostRange, JavaAddress, address_key, check_host};
 pub(crate) use index::{AclIndex, Match};
 pub(crate) use relation::AccessQuery;
 
