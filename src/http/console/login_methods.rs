@@ -39,6 +39,20 @@ fn client_listeners<'a>(
     names.filter_map(|name| security.listeners.get(name))
 }
 
+/// A controller has no client listeners, so it goes by those of the brokers.
+fn clients_use_sasl(broker: &Broker, security: &NodeSecurity) -> bool {
+    if broker.config.is_broker {
+        return client_listeners(&broker.config, security).any(|it| it.sasl.is_some());
+    }
+    let (image, with_sasl) =
+        (broker.image(), [SecurityProtocol::SaslPlaintext as i16, SecurityProtocol::SaslSsl as i16]);
+    image.brokers().iter().flat_map(|it| &it.endpoints).any(|it| with_sasl.contains(&it.security_protocol))
+}
+
+fn has_own_setting(broker: &Broker, key: &str) -> bool {
+    broker.layers.load().lookup(&format!("listener.name.{LISTENER_NAME}.{key}")).is_some()
+}
+
 fn certificate_check(listener: &ListenerSecurity) -> Option<&TlsContext> {
     listener.tls.as_deref().filter(|tls| tls.requires_certificate())
 }
@@ -57,20 +71,27 @@ impl LoginMethods {
         // Without an authorizer every user may do everything. A credential that exists only for scraping metrics must not then open
         // a cluster whose listeners would reject it.
         let accepts_http_users = security.authorizer.is_some() || !is_cluster_secured(broker, security);
-        if let Some(server) = http.sasl.clone().filter(|_| accepts_http_users) {
+        // A password alone must not replace a password and a certificate, nor the other way round. Only the HTTP listener's own
+        // settings can allow that: those that it inherits were written for other listeners.
+        let listeners = || client_listeners(&broker.config, security);
+        let sets_client_auth = has_own_setting(broker, "ssl.client.auth");
+        let accepts_password_alone = sets_client_auth
+            || has_own_setting(broker, "sasl.enabled.mechanisms")
+            || !listeners().any(|it| it.sasl.is_some() && certificate_check(it).is_some());
+        if let Some(server) = http.sasl.clone().filter(|_| accepts_http_users && accepts_password_alone) {
             return LoginMethods { servers: vec![server], certificate: None };
         }
-        // A password alone must not replace a password and a certificate, nor the other way round.
-        let listeners = || client_listeners(&broker.config, security);
+        let has_certificate_for = |check: &TlsContext| {
+            client.certificate.is_some() && http.tls.as_ref().is_some_and(|tls| check.has_truststore_of(tls))
+        };
         let servers = listeners()
-            .filter(|it| certificate_check(it).is_none())
+            .filter(|it| certificate_check(it).is_none_or(has_certificate_for))
             .filter_map(|it| it.sasl.clone())
             .collect();
         let mut certificate_checks = listeners().filter(|it| it.sasl.is_none()).filter_map(certificate_check);
-        let accepts_certificate = |tls: &Arc<TlsContext>| {
-            accepts_http_users || certificate_checks.any(|it| it.has_truststore_of(tls))
-        };
-        let has_certificate_login = http.sasl.is_none() && http.tls.as_ref().is_some_and(accepts_certificate);
+        let accepts_certificate = certificate_checks.any(has_certificate_for)
+            || (accepts_http_users && (sets_client_auth || !clients_use_sasl(broker, security)));
+        let has_certificate_login = http.sasl.is_none() && accepts_certificate;
         LoginMethods { servers, certificate: client.certificate.clone().filter(|_| has_certificate_login) }
     }
 
