@@ -6,18 +6,38 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
-use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use http_body_util::BodyExt as _;
 use hyper::body::Body as _;
 use tokio::time::timeout;
 
 use super::guards::Rejection;
 
 /// Enough for a record of the default maximum size, even if every byte is percent-encoded.
-pub(super) const FORM_BYTES_MAX: usize = 4 << 20;
+pub(super) const PAGE_FORM: FormLimits = FormLimits { bytes_max: 4 << 20, fields_max: 10_000 };
 /// For the forms that are read before the user is known. A bearer token can have several kilobytes.
-pub(super) const SMALL_FORM_BYTES_MAX: usize = 32 << 10;
-const FIELDS_MAX: usize = 10_000;
+pub(super) const LOGIN_FORM: FormLimits = FormLimits { bytes_max: 32 << 10, fields_max: 32 };
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy)]
+pub(super) struct FormLimits {
+    bytes_max: usize,
+    /// For the body and for the query string. A field of two bytes takes about 60 once it is decoded.
+    fields_max: usize,
+}
+
+impl FormLimits {
+    fn exceeded(self) -> Rejection {
+        let FormLimits { bytes_max, fields_max } = self;
+        let detail = format!(
+            "A form may have at most {bytes_max} bytes and {fields_max} fields. Nothing was changed."
+        );
+        Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, "The form is too large", detail)
+    }
+
+    fn check_fields(self, encoded: &[u8]) -> Result<(), Rejection> {
+        encoded.split(|byte| *byte == b'&').nth(self.fields_max).map_or(Ok(()), |_| Err(self.exceeded()))
+    }
+}
 
 /// The fields of a form or a query string, in their order. It has no `Debug`, because a field may be a password.
 #[derive(Clone, Default)]
@@ -49,8 +69,9 @@ impl FormFields {
 }
 
 /// Returns the fields of the body of a POST, followed by those of the query string.
-pub(super) async fn read(head: &Parts, body: Body, bytes_max: usize) -> Result<FormFields, Rejection> {
+pub(super) async fn read(head: &Parts, body: Body, limits: FormLimits) -> Result<FormFields, Rejection> {
     let query = head.uri.query().unwrap_or_default().as_bytes();
+    limits.check_fields(query)?;
     if head.method != Method::POST {
         return Ok(FormFields::parse(query));
     }
@@ -60,30 +81,65 @@ pub(super) async fn read(head: &Parts, body: Body, bytes_max: usize) -> Result<F
         let detail = "Send the form as application/x-www-form-urlencoded.";
         return Err(Rejection::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "Unsupported form encoding", detail));
     }
-    let too_large = || {
-        let detail = format!(
-            "A form may have at most {bytes_max} bytes and {FIELDS_MAX} fields. Nothing was changed."
-        );
-        Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, "The form is too large", detail)
-    };
-    let incomplete = |status| {
-        Rejection::new(
-            status,
-            "The form is incomplete",
-            "The form did not arrive in full. Nothing was changed.",
-        )
-    };
-    if body.size_hint().lower() > bytes_max as u64 {
-        return Err(too_large());
+    let bytes = timeout(BODY_TIMEOUT, read_body(body, limits))
+        .await
+        .map_err(|_| incomplete(StatusCode::REQUEST_TIMEOUT))??;
+    limits.check_fields(&bytes)?;
+    Ok(FormFields::parse(&[&bytes[..], query].join(&b'&')))
+}
+
+/// Copies each frame and drops it. A frame of one byte would otherwise keep a whole read buffer of the connection allocated.
+async fn read_body(mut body: Body, limits: FormLimits) -> Result<Vec<u8>, Rejection> {
+    if body.size_hint().lower() > limits.bytes_max as u64 {
+        return Err(limits.exceeded());
     }
-    let bytes = match timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
-        Ok(Ok(collected)) => collected.to_bytes(),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => return Err(too_large()),
-        Ok(Err(_)) => return Err(incomplete(StatusCode::BAD_REQUEST)),
-        Err(_) => return Err(incomplete(StatusCode::REQUEST_TIMEOUT)),
-    };
-    if bytes.split(|byte| *byte == b'&').nth(FIELDS_MAX).is_some() {
-        return Err(too_large());
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let data = frame.map_err(|_| incomplete(StatusCode::BAD_REQUEST))?.into_data().unwrap_or_default();
+        let length = bytes.len() + data.len();
+        if length > limits.bytes_max {
+            return Err(limits.exceeded());
+        }
+        bytes.reserve_exact(length.next_power_of_two().min(limits.bytes_max) - bytes.len());
+        bytes.extend_from_slice(&data);
     }
-    Ok(FormFields::parse(&[&bytes, query].join(&b'&')))
+    Ok(bytes)
+}
+
+fn incomplete(status: StatusCode) -> Rejection {
+    Rejection::new(status, "The form is incomplete", "The form did not arrive in full. Nothing was changed.")
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    async fn post(query: &str, body: Body) -> Result<usize, StatusCode> {
+        let request = axum::http::Request::post(format!("/?{query}"))
+            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let (head, ()) = request.body(()).unwrap().into_parts();
+        read(&head, body, LOGIN_FORM).await.map(|fields| fields.iter().count()).map_err(|it| it.status)
+    }
+
+    #[tokio::test]
+    async fn a_body_in_single_bytes_keeps_no_read_buffer() {
+        for (extra, expected) in [(0, Ok(1)), (1, Err(StatusCode::PAYLOAD_TOO_LARGE))] {
+            let buffer = Bytes::from(vec![b'a'; 8192]);
+            let frames = (0..LOGIN_FORM.bytes_max + extra).map(move |_| {
+                assert!(buffer.is_unique(), "an earlier frame is still held");
+                Ok::<_, std::io::Error>(buffer.slice(..1))
+            });
+            assert_eq!(post("", Body::from_stream(futures_util::stream::iter(frames))).await, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_login_has_few_fields_in_its_body_and_its_query() {
+        let many = "a&".repeat(1000);
+        assert_eq!(post("a=1", Body::from("b=2")).await, Ok(2));
+        assert_eq!(post(&many, Body::empty()).await, Err(StatusCode::PAYLOAD_TOO_LARGE));
+        assert_eq!(post("", Body::from(many)).await, Err(StatusCode::PAYLOAD_TOO_LARGE));
+    }
 }

@@ -18,7 +18,7 @@ use tower_service::Service as _;
 use super::context::Permits;
 use super::cookies::{is_same_token, new_token};
 use super::dialer::{User, check_reaches_brokers};
-use super::forms::{self, FORM_BYTES_MAX};
+use super::forms::{self, PAGE_FORM};
 use super::guards::{self, Rejection};
 use super::login::{LOGIN_PATH, LOGOUT_PATH};
 use super::login_methods::requires_login;
@@ -179,7 +179,7 @@ impl Visit<'_> {
             }
         };
         let permits = self.wait_for_turn(session).await?;
-        let fields = forms::read(head, body, FORM_BYTES_MAX).await?;
+        let fields = forms::read(head, body, PAGE_FORM).await?;
         if head.method == Method::POST && !is_same_token(&csrf_token, fields.text("csrf")) {
             return Err(Rejection::invalid_token());
         }

@@ -7,7 +7,7 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
 
 use super::cookies::{is_same_token, new_token};
-use super::forms::{self, FormFields, SMALL_FORM_BYTES_MAX};
+use super::forms::{self, FormFields, LOGIN_FORM};
 use super::gate::Visit;
 use super::guards::{Rejection, local_target, wants_page};
 use super::login_methods::LoginMethods;
@@ -78,7 +78,7 @@ impl Visit<'_> {
     /// Serves [`LOGIN_PATH`].
     pub(super) async fn log_in(&self, body: Body) -> Result<Response, Rejection> {
         let (console, headers) = (self.console, &self.head.headers);
-        let fields = forms::read(self.head, body, SMALL_FORM_BYTES_MAX).await?;
+        let fields = forms::read(self.head, body, LOGIN_FORM).await?;
         let (methods, previous) = (self.methods(), self.session());
         let mut proceed = Redirect::to(local_target(fields.text("next"))).into_response();
         if self.head.method != Method::POST {
@@ -127,7 +127,7 @@ impl Visit<'_> {
 
     /// Serves a POST to [`LOGOUT_PATH`]. It takes no share of the request limits, so that it works while they are used up.
     pub(super) async fn log_out(&self, session: &Session, body: Body) -> Result<Response, Rejection> {
-        let fields = forms::read(self.head, body, SMALL_FORM_BYTES_MAX).await?;
+        let fields = forms::read(self.head, body, LOGIN_FORM).await?;
         if !is_same_token(&session.csrf_token, fields.text("csrf")) {
             return Err(Rejection::invalid_token());
         }
