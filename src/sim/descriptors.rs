@@ -25,6 +25,11 @@ impl DescriptorShortage {
         self.failures
     }
 
+    /// Counts a disk call. Unless its caller has opted to fail, a real disk waits the shortage out, which here takes no time.
+    pub(super) fn allocate_for_disk(&mut self) -> io::Result<()> {
+        if crate::env::shortage::may_fail() { self.allocate() } else { Ok(()) }
+    }
+
     /// Counts a call that needs a descriptor.
     pub(super) fn allocate(&mut self) -> io::Result<()> {
         if self.after > 0 {

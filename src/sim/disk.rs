@@ -776,7 +776,7 @@ impl Disk for SimDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let name = path.to_string_lossy().into_owned();
         let mut state = self.state.lock();
-        state.descriptors.allocate()?;
+        state.descriptors.allocate_for_disk()?;
         let go = state.begin(Call::Name, &name)?;
         let (dir, last) = state.parent(path)?;
         let ino = match (state.step(dir, &last), mode) {
@@ -836,7 +836,7 @@ impl Disk for SimDisk {
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.descriptors.allocate()?;
+        state.descriptors.allocate_for_disk()?;
         let go = state.begin(Call::Name, &path.to_string_lossy())?;
         let (dir, last) = state.parent(path)?;
         let ino = state.step(dir, &last)?;
@@ -872,7 +872,7 @@ impl Disk for SimDisk {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.descriptors.allocate()?;
+        state.descriptors.allocate_for_disk()?;
         let go = state.begin(Call::SyncDir, &path.to_string_lossy())?;
         let ino = state.find(path)?;
         if let Go::DoAndFail = go {
@@ -909,7 +909,7 @@ impl Disk for SimDisk {
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let mut state = self.state.lock();
-        state.descriptors.allocate()?;
+        state.descriptors.allocate_for_disk()?;
         let go = state.begin(Call::Read, &path.to_string_lossy())?;
         let ino = state.find(path)?;
         let Some(Node::Dir(dir)) = state.nodes.get(&ino) else {

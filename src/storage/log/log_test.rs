@@ -32,6 +32,9 @@ mod producers;
 #[path = "recovery_test.rs"]
 mod recovery;
 
+#[path = "shortage_test.rs"]
+mod shortage;
+
 #[path = "transactions_test.rs"]
 mod transactions;
 
