@@ -4,10 +4,13 @@
 //! Kafka leaves gaps between segments, and only in compacted logs. Such a gap is therefore a loss unless something shows compaction.
 
 use std::ops::Range;
+use std::path::Path;
 
+use super::checkpoint;
 use super::fault::{At, StorageError, unless_full};
 use super::files::{DELETED, Files, INDEX, LOG, SWAP, parse};
 use super::segment::Segment;
+use crate::env::Disk;
 use crate::env::disk::{OpenMode, read_exact_at};
 use crate::types::Offset;
 use crate::wire::batch::{BatchHeader, HEADER_BYTES};
@@ -45,6 +48,41 @@ pub(super) fn lost_after<'a>(
         Err(StorageError::Corrupt { .. }) => Ok(None),
         found => found,
     }
+}
+
+/// The error for the records that `segment` has lost.
+pub(super) fn corruption(files: Files<'_>, segment: &Segment, lost: Range<Offset>) -> StorageError {
+    let why = format!("offsets {} to {} are missing before the next segment", lost.start, lost.end - 1);
+    StorageError::Corrupt { path: files.path(segment.base, LOG), position: segment.size.into(), why }
+}
+
+/// The segments of a log that is not open, without empty ones in the middle: a failed roll may leave one inside its predecessor's offsets.
+pub(super) fn stored_segments(files: Files<'_>) -> Result<Vec<Segment>, StorageError> {
+    let segments = files.list(LOG)?.into_iter().map(|base| Segment::on_disk(files, base));
+    let mut segments = segments.collect::<Result<Vec<_>, _>>()?;
+    let outer = [segments.first(), segments.last()].map(|segment| segment.map(|it| it.base));
+    segments.retain(|segment| segment.size > 0 || outer.contains(&Some(segment.base)));
+    Ok(segments)
+}
+
+/// Fails with [`StorageError::Corrupt`] at the first records that are lost in the partition directory `dir`. Changes no file. Blocks.
+pub(crate) fn check_for_lost_records(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+    let checkpointed = |file: &str| {
+        let offsets = checkpoint::read_offsets(disk, &dir.with_file_name(file)).unwrap_or_default();
+        offsets.into_iter().find(|(tp, _)| dir.ends_with(tp.to_string())).map_or(0, |(_, offset)| offset)
+    };
+    let files = Files::new(disk, dir);
+    let segments = stored_segments(files)?;
+    for (i, segment) in segments.iter().enumerate() {
+        // Gaps are rare, and the checkpoints list every log of the directory.
+        if let Some(lost) = lost_after(files, segment, segments[i + 1..].iter(), 0)?
+            && lost.start >= checkpointed(checkpoint::CLEANED)
+            && lost.end > checkpointed(checkpoint::LOG_START)
+        {
+            return Err(corruption(files, segment, lost));
+        }
+    }
+    Ok(())
 }
 
 fn end_of_records(files: Files<'_>, segment: &Segment, next_base: Offset) -> Result<Offset, StorageError> {

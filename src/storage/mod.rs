@@ -46,6 +46,7 @@ pub mod validate;
 pub use cleaner::{CleanerMemory, CleanerStep, Cleaning, Dirty};
 pub use config::{CleanupPolicy, Compaction, LogConfig};
 pub use fault::{ReadError, StorageError};
+pub(crate) use gaps::check_for_lost_records;
 pub(crate) use journal::JournalConfig;
 pub(crate) use log::TimestampLookup;
 pub use log::{

@@ -13,6 +13,7 @@ use crate::admin::record::records;
 use crate::admin::segment_scan::{SegmentReader, base_offset, find_segments};
 use crate::cli::Environment;
 use crate::env::Env;
+use crate::storage::{StorageError, check_for_lost_records};
 use crate::telemetry::text::{counted, escaped, json_line};
 use crate::types::Offset;
 use crate::wire::batch::Batch;
@@ -88,7 +89,17 @@ fn inspect(context: &Context<'_>, action: &Action) -> Result<(), AdminError> {
     let mut stdout = BufWriter::new(io::stdout());
     let written = logs.iter().try_for_each(|segments| {
         scan.next_offset = 0;
-        segments.iter().try_for_each(|(path, _)| scan.segment(path, &mut stdout))
+        let known = scan.problems.len();
+        segments.iter().try_for_each(|(path, _)| scan.segment(path, &mut stdout))?;
+        // A corrupt batch can look like a gap too, and the scan has reported any file that cannot be read.
+        if let (Action::Verify { .. }, [(first, _), _, ..]) = (action, segments.as_slice())
+            && let Some(dir) = first.parent().filter(|_| scan.problems.len() == known)
+            && let Err(StorageError::Corrupt { path, position, why }) =
+                check_for_lost_records(&*context.env.disk, dir)
+        {
+            scan.problems.push((path.display().to_string(), position, why));
+        }
+        io::Result::Ok(())
     });
     if let Err(error) = written.and_then(|()| stdout.flush())
         && error.kind() != io::ErrorKind::BrokenPipe

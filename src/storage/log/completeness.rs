@@ -2,7 +2,7 @@
 
 use super::{Log, files};
 use crate::storage::fault::StorageError;
-use crate::storage::files::{Files, LOG};
+use crate::storage::files::Files;
 use crate::storage::gaps;
 use crate::storage::segment::EndCheck;
 use crate::types::Offset;
@@ -22,7 +22,7 @@ impl Log {
         if self.config.cleanup.compact || self.swap.is_some() || next.base <= self.start {
             return Ok(());
         }
-        let (base, size, end, generation) = (segment.base, segment.size, next.base, self.generation);
+        let generation = self.generation;
         let lost_from = match segment.end_check.filter(|check| check.generation == generation) {
             Some(check) => check.lost_from,
             None => {
@@ -31,12 +31,11 @@ impl Log {
                 gaps::lost_after(files!(self), segment, later, cleaned_to)?.map(|lost| lost.start)
             }
         };
+        let lost = lost_from.map(|from| gaps::corruption(files!(self), segment, from..next.base));
         if let Some(segment) = self.segments.get_mut(i) {
             segment.end_check = Some(EndCheck { generation, lost_from });
         }
-        let Some(from) = lost_from else { return Ok(()) };
-        let why = format!("offsets {from} to {} are missing before the next segment", end - 1);
-        Err(StorageError::Corrupt { path: files!(self).path(base, LOG), position: size.into(), why })
+        lost.map_or(Ok(()), Err)
     }
 
     /// See [`gaps::keep_place_of_first_segment`]. A tiered log evicts its first segments without raising its start.

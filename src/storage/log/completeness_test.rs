@@ -74,12 +74,15 @@ fn an_offline_repair_makes_the_only_replica_readable_again() {
         log.size().unwrap();
         let end = log.log_end_offset();
         stop(&disk, manager, log, 2);
+        let verify = || crate::storage::check_for_lost_records(&disk, Path::new("/data/t-0"));
+        assert!(matches!(verify(), Err(StorageError::Corrupt { .. })), "{case:?}");
         let dir = StoppedDir::open(Arc::new(disk.clone()), Path::new("/data")).unwrap();
         let damage = dir.examine(&tp()).unwrap().damage;
         assert_eq!(damage.len(), 1, "{case:?}");
         dir.mend(&tp(), &damage, uuid::Uuid::nil()).unwrap();
         assert!(dir.examine(&tp()).unwrap().is_whole(), "{case:?}");
         drop(dir);
+        verify().unwrap();
         let (_manager, mut log) = log_on(&disk, small());
         assert_eq!(read_all(&mut log, 0, 4096).last().unwrap().1, end - 1, "{case:?}");
     }

@@ -248,11 +248,7 @@ fn add_lost_ends(
     cleaned_to: Offset,
     damage: &mut Vec<Damage>,
 ) -> Result<(), StorageError> {
-    let segments = files.list(LOG)?.into_iter().map(|base| Segment::on_disk(files, base));
-    let mut segments = segments.collect::<Result<Vec<_>, _>>()?;
-    // A failed roll may have left an empty file inside the offsets of the segment before it.
-    let outer = [segments.first(), segments.last()].map(|segment| segment.map(|it| it.base));
-    segments.retain(|segment| segment.size > 0 || outer.contains(&Some(segment.base)));
+    let segments = gaps::stored_segments(files)?;
     for (i, segment) in segments.iter().enumerate() {
         let Some(lost) = gaps::lost_after(files, segment, segments[i + 1..].iter(), cleaned_to)? else {
             continue;
