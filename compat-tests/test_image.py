@@ -182,6 +182,15 @@ def test_a_node_without_a_volume_warns(network, user, directory):
     assert f"{directory} (lost when the container is removed)" in container.log()
 
 
+@pytest.mark.parametrize("target, mode", [("/var/lib/kafka/data", 0o000), ("/var/lib/kafka/data", 0o555), ("/mnt/shared/config", 0o000)])
+def test_an_unusable_volume_stops_the_start(network, target, mode):
+    volume = network.image.create_volume(network.directory / "unusable", target)
+    volume.chmod(mode)
+    container = Container(network, mounts={target: volume})
+    assert container.wait() != 0
+    assert target in container.log().splitlines()[-1], container.log()
+
+
 def test_data_in_the_former_default_directory_wins_over_an_empty_volume(network):
     old, new = "/tmp/kraft-combined-logs", "/var/lib/kafka/data"
     volumes = {target: network.image.create_volume(network.directory / name, target) for name, target in [("old", old), ("new", new)]}

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use clap::Args;
 
 use super::docker_variables::non_blank;
-use super::docker_volumes::{Backing, Mounts, choose_log_dir};
+use super::docker_volumes::{Backing, Mounts, choose_log_dir, is_present};
 use super::format::java_date;
 use super::start::{self, Announcement, Bootstrap};
 use super::{CliError, Environment, docker_bitnami, docker_secrets, docker_variables, read_properties};
@@ -130,8 +130,13 @@ fn config_file(disk: &dyn Disk, environment: &Environment) -> Result<PathBuf, Cl
         };
     }
     let bitnami = docker_bitnami::CONFIG_DIRS.map(|dir| Path::new(dir).join("server.properties"));
-    let mut paths = [PathBuf::from(MOUNTED)].into_iter().chain(bitnami);
-    Ok(paths.find(|path| disk.exists(path)).unwrap_or_else(|| MOUNTED.into()))
+    for path in [PathBuf::from(MOUNTED)].into_iter().chain(bitnami) {
+        let unreadable = |error| CliError::Other(format!("Cannot read {}: {error}", path.display()));
+        if is_present(disk, &path).map_err(unreadable)? {
+            return Ok(path);
+        }
+    }
+    Ok(MOUNTED.into())
 }
 
 fn write_properties(env: &Env, path: &Path, props: &Props) -> Result<(), CliError> {
@@ -179,7 +184,7 @@ impl ContainerConfig {
         let chose_log_dir = !props.contains_key("log.dirs") && !props.contains_key("log.dir");
         if chose_log_dir {
             let fallback = if is_single_node { "/tmp/kraft-combined-logs" } else { "/tmp/kafka-logs" };
-            let dir = choose_log_dir(disk, &Mounts::read(disk), fallback, &mut warnings);
+            let dir = choose_log_dir(disk, &Mounts::read(disk), fallback, &mut warnings)?;
             props.insert("log.dir".to_owned(), dir);
         }
         Ok(ContainerConfig { props, security, chose_log_dir, warnings })

@@ -1,10 +1,13 @@
 //! Chooses a container's log directory when `KAFKA_LOG_DIRS` is not set, and finds out whether a directory outlives the container.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
+use super::CliError;
 use crate::config::directories::META_PROPERTIES;
 use crate::env::Disk;
 use crate::env::disk::OpenMode;
+use crate::quorum::METADATA_LOG_DIR;
 use crate::storage::dir::LOCK_FILE;
 
 /// The data directories of `confluentinc/cp-kafka`, `bitnami/kafka` and this image, in order of preference.
@@ -83,20 +86,44 @@ impl Mounts {
     }
 }
 
-/// Returns the first directory that holds data, or else the first writable volume, or else `fallback`.
+/// Returns whether `path` exists. A path that cannot be checked is an error, because a default must not replace what it may hold.
+pub(super) fn is_present(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
+    match disk.metadata(path) {
+        Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(false),
+        found => found.map(|_| true),
+    }
+}
+
+fn unusable(dir: &str, error: &io::Error) -> CliError {
+    CliError::Other(format!(
+        "Cannot use the data directory {dir}: {error}. Make the volume readable and writable by the container's user, or set \
+         KAFKA_LOG_DIRS."
+    ))
+}
+
+/// Returns the first directory that holds data, or else the first volume, or else `fallback`.
 pub(super) fn choose_log_dir(
     disk: &dyn Disk,
     mounts: &Mounts,
     fallback: &str,
     warnings: &mut Vec<String>,
-) -> String {
-    let has_data = |dir: &&str| disk.exists(&Path::new(dir).join(META_PROPERTIES));
+) -> Result<String, CliError> {
     let mut candidates = vec![fallback];
     candidates.extend(VOLUME_DIRS);
     // A volume at the other default directory of apache/kafka is meant for the data too.
     let is_mount_point = |dir: &str| mounts.0.iter().any(|(target, _)| target == Path::new(dir));
     candidates.extend(TMP_DIRS.into_iter().filter(|dir| *dir != fallback && is_mount_point(dir)));
-    let mut with_data = candidates.iter().copied().filter(has_data);
+    let mut with_data = Vec::new();
+    // A directory that has lost its meta.properties still holds data. Choosing it makes the start report the missing file.
+    for name in [META_PROPERTIES, METADATA_LOG_DIR] {
+        for &dir in &candidates {
+            let has_data = is_present(disk, &Path::new(dir).join(name)).map_err(|e| unusable(dir, &e))?;
+            if has_data && !with_data.contains(&dir) {
+                with_data.push(dir);
+            }
+        }
+    }
+    let mut with_data = with_data.into_iter();
     let chosen = if let Some(dir) = with_data.next() {
         warnings.extend(with_data.map(|other| {
             format!(
@@ -105,10 +132,10 @@ pub(super) fn choose_log_dir(
         }));
         dir
     } else {
-        first_writable_volume(disk, mounts, candidates.clone(), warnings).unwrap_or(fallback)
+        first_volume(disk, mounts, candidates, warnings)?.unwrap_or(fallback)
     };
     let place = match mounts.backing(Path::new(chosen)) {
-        Backing::Volume => return chosen.to_owned(),
+        Backing::Volume => return Ok(chosen.to_owned()),
         Backing::AnonymousVolume => "on an anonymous volume",
         Backing::Container => "not on a volume",
     };
@@ -116,33 +143,47 @@ pub(super) fn choose_log_dir(
         "Log directory {chosen} is {place}, so its data is lost when the container is removed. Mount a volume at \
          /var/lib/ottla, or set KAFKA_LOG_DIRS to a directory on a volume."
     ));
-    chosen.to_owned()
+    Ok(chosen.to_owned())
 }
 
-fn first_writable_volume<'a>(
+fn first_volume<'a>(
     disk: &dyn Disk,
     mounts: &Mounts,
     mut volumes: Vec<&'a str>,
     warnings: &mut Vec<String>,
-) -> Option<&'a str> {
+) -> Result<Option<&'a str>, CliError> {
     volumes.retain(|dir| mounts.has_volume_for(Path::new(dir)));
     // A volume at /tmp is the last choice among equally durable ones, because it may be meant for scratch files.
     volumes.sort_by_key(|dir| (std::cmp::Reverse(mounts.backing(Path::new(dir))), dir.starts_with("/tmp/")));
-    volumes.into_iter().find(|dir| {
+    for dir in volumes {
         let path = Path::new(dir);
-        let opened = disk.create_dir_all(path).and_then(|()| disk.open(&path.join(LOCK_FILE), OpenMode::Create));
-        if let Err(error) = &opened {
-            warnings.push(format!(
-                "Not storing data in {dir}: {error}. Make the volume writable by the container's user, or set KAFKA_LOG_DIRS."
-            ));
+        let opened =
+            disk.create_dir_all(path).and_then(|()| disk.open(&path.join(LOCK_FILE), OpenMode::Create));
+        let Err(error) = opened else { return Ok(Some(dir)) };
+        // Docker creates the image's anonymous volume for every container, so it says nothing about where the operator wants the data.
+        if mounts.backing(path) == Backing::Volume {
+            return Err(unusable(dir, &error));
         }
-        opened.is_ok()
-    })
+        warnings.push(format!(
+            "Not storing data in {dir}: {error}. Make the volume writable by the container's user, or set KAFKA_LOG_DIRS."
+        ));
+    }
+    Ok(None)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sim::disk::SimDisk;
+
+    #[test]
+    fn a_directory_with_data_is_chosen_even_without_meta_properties() {
+        let disk = SimDisk::new();
+        disk.create_dir_all(&Path::new("/bitnami/kafka/data").join(METADATA_LOG_DIR)).unwrap();
+        let mounts = Mounts::parse("2 1 8:1 /new /var/lib/kafka/data rw - ext4 /dev/sda1 rw");
+        let chosen = choose_log_dir(&disk, &mounts, "/tmp/kafka-logs", &mut Vec::new());
+        assert_eq!(chosen.unwrap(), "/bitnami/kafka/data");
+    }
 
     #[test]
     fn the_innermost_mount_decides_what_a_directory_is_stored_on() {
