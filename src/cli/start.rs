@@ -27,6 +27,7 @@ use crate::env::disk::OpenMode;
 use crate::env::{Disk, Env, Tasks, Threads, open_files};
 use crate::node::{Node, READY_LINE};
 use crate::quorum::METADATA_LOG_DIR;
+use crate::storage::checkpoint::PARTITION_METADATA;
 use crate::storage::dir::LOCK_FILE;
 use crate::types::{Ms, uuid_to_base64};
 
@@ -448,14 +449,17 @@ pub(super) fn check_metadata_log(
             place.display()
         )));
     }
-    if has_metadata(place) || !config.begins_alone() {
+    if !config.begins_alone() {
         return Ok(());
+    }
+    if has_metadata(place) {
+        return check_metadata_records(disk, &place.join(METADATA_LOG_DIR), ensemble);
     }
     for dir in ensemble.formatted.keys() {
         let entries = disk.list(dir).map_err(|source| DirectoryError::io("Cannot list", dir, source))?;
         if entries.iter().any(|e| e.is_dir && !e.name.starts_with('.') && e.name != "lost+found") {
             return Err(CliError::Other(format!(
-                "{} has logs of this cluster, but its metadata log is not in {}. Check for a missing disk or a missing entry in log.dirs. To start an empty cluster, move the logs away",
+                "{} has logs of this cluster, but its metadata log is not in {}: {METADATA_LOG_DIR} is missing. Check for a missing disk or a missing entry in log.dirs. To start an empty cluster, move the logs away",
                 dir.display(),
                 place.display()
             )));
@@ -467,6 +471,33 @@ pub(super) fn check_metadata_log(
              or run ottla format --standalone on an empty directory",
             place.display()
         )));
+    }
+    Ok(())
+}
+
+/// Fails if the only controller's metadata log in `log` has no record although a log directory has partitions.
+fn check_metadata_records(disk: &dyn Disk, log: &Path, ensemble: &Ensemble) -> Result<(), CliError> {
+    const FIRST: &str = "00000000000000000000";
+    let list = |dir: &Path| disk.list(dir).map_err(|source| DirectoryError::io("Cannot list", dir, source));
+    let has_records = |name: &str| match name.rsplit_once('.') {
+        Some((_, "log")) => !disk.metadata(&log.join(name)).is_ok_and(|file| file.len == 0),
+        Some((id, "checkpoint")) => !id.starts_with(FIRST),
+        _ => false,
+    };
+    if list(log)?.iter().any(|entry| has_records(&entry.name)) {
+        return Ok(());
+    }
+    for dir in ensemble.formatted.keys() {
+        let is_log =
+            |name: &str| name != METADATA_LOG_DIR && disk.exists(&dir.join(name).join(PARTITION_METADATA));
+        if list(dir)?.iter().any(|entry| entry.is_dir && is_log(&entry.name)) {
+            return Err(CliError::Other(format!(
+                "{} has logs of this cluster, but {} has no records: {FIRST}.log or a .checkpoint file is missing or empty. Restore \
+                 it. To start an empty cluster, move the logs and {METADATA_LOG_DIR} away",
+                dir.display(),
+                log.display()
+            )));
+        }
     }
     Ok(())
 }

@@ -98,6 +98,17 @@ pub(super) fn encode(
     }
 }
 
+/// True if `batch` is the LeaderChange of a quorum with one voter.
+pub(super) fn elects_only_voter(batch: &Batch<'_>) -> bool {
+    let Some(Ok(record)) = RecordsOf::new(batch.payload(), batch.header().records_count()).next() else {
+        return false;
+    };
+    let mut value = Bytes::copy_from_slice(record.value.unwrap_or_default());
+    batch.header().is_control()
+        && record.key == Some(&ControlType::LeaderChange.key()[..])
+        && LeaderChangeMessage::decode(&mut value, 0).is_ok_and(|message| message.voters.len() == 1)
+}
+
 fn leader_change(leader: NodeId, voters: &BTreeMap<NodeId, Voter>) -> Bytes {
     // Version 0, without directories: Kafka's tools read no other.
     let voter = |id: NodeId| LeaderChangeMessageVoter { voter_id: id, ..Default::default() };

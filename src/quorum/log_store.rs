@@ -24,6 +24,8 @@ use crate::env::{Clock, Disk, Tasks};
 use crate::types::{NodeId, Offset};
 
 use super::log::{Contents, Kept, MemoryLog, MetadataLog, MetadataLogError, is_full};
+use super::lost_state::LostState;
+use super::markers::SYNCED_OFFSET;
 use super::quorum_state;
 use super::types::{Entry, LogId, Payload, TypeConfig, Vote, Voter, batches_of, term_of};
 use super::voter_state::VoterState;
@@ -72,6 +74,7 @@ struct Shared {
     clock: Arc<dyn Clock>,
     tasks: Tasks,
     me: NodeId,
+    lost: LostState,
 }
 
 struct VoteState {
@@ -96,15 +99,23 @@ impl LogStore {
         directory_id: Uuid,
     ) -> Result<LogStore, MetadataLogError> {
         let files = MetadataLog::open(disk.clone(), dir, segment_bytes)?;
-        let vote = quorum_state::read(&*disk, dir, me)
+        let mut vote = quorum_state::read(&*disk, dir, me)
             .map_err(|source| MetadataLogError::Io { path: dir.join(quorum_state::FILE_NAME), source })?;
+        let lost = LostState::find(&*disk, dir, &files, me, &mut vote)
+            .map_err(|source| MetadataLogError::Io { path: dir.to_owned(), source })?;
         let vote = Mutex::new(VoteState { vote, voters: BTreeMap::new(), snapshot: None, committed: None });
         let (log, files, dir) = (Mutex::new(MemoryLog::of(&files)), Mutex::new(files), dir.to_owned());
         let room = Arc::new(Semaphore::new(UNWRITTEN_KIB_MAX));
-        let shared = Arc::new(Shared { log, files, vote, room, dir, directory_id, disk, clock, tasks, me });
+        let shared =
+            Arc::new(Shared { log, files, vote, room, dir, directory_id, disk, clock, tasks, me, lost });
         let (jobs, to_do) = mpsc::channel(JOBS_MAX);
         shared.tasks.spawn("metadata-log-files", follow(Arc::clone(&shared), to_do));
         Ok(LogStore { shared, jobs })
+    }
+
+    /// What was missing when the files were opened.
+    pub(super) fn lost(&self) -> &LostState {
+        &self.shared.lost
     }
 
     /// Names the voters for control batches to come.
@@ -311,6 +322,11 @@ impl Shared {
         for append in written.drain(..) {
             let outcome = synced.as_ref().copied().map_err(|e| io::Error::new(e.kind(), e.to_string()));
             append.flushed.io_completed(outcome);
+        }
+        if synced.is_ok() {
+            let end = self.files.lock().contents.end_offset();
+            // A marker that stays behind is still true, and the next sync tries again.
+            let _ = SYNCED_OFFSET.set(&*self.disk, &self.dir, end.unsigned_abs());
         }
     }
 }

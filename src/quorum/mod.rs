@@ -28,6 +28,8 @@ mod latency;
 mod lineage;
 mod log;
 mod log_store;
+mod lost_state;
+mod markers;
 mod messages;
 mod network;
 mod observer;

@@ -125,21 +125,16 @@ pub(super) fn apply_stored(
     log: &MetadataLog,
     applier: &mut Applier,
 ) -> Result<u64, QuorumError> {
-    match snapshot::newest_that_meets(disk, dir, &log.contents)? {
-        Some(id) => {
-            let content = snapshot::read(disk, dir, id)?;
-            if log.contents.entry_before(id.end).is_none() && id.end > 0 {
-                let why =
-                    format!("there is a gap between the snapshot at offset {} and the metadata log", id.end);
-                return Err(io::Error::new(io::ErrorKind::InvalidData, why).into());
-            }
-            applier.restore(content);
-        }
-        None if log.contents.start_offset() > 0 => {
-            let why = "the metadata log does not begin at its start and there is no snapshot";
+    if let Some(id) = snapshot::newest_that_meets(disk, dir, &log.contents)? {
+        let content = snapshot::read(disk, dir, id)?;
+        if log.contents.entry_before(id.end).is_none() && id.end > 0 {
+            let why = format!(
+                "there is a gap between the snapshot {} and the metadata log",
+                id.path(dir).display()
+            );
             return Err(io::Error::new(io::ErrorKind::InvalidData, why).into());
         }
-        None => {}
+        applier.restore(content);
     }
     let mut bytes_since_snapshot = 0;
     let mut index = match log.contents.entry_before(applier.end()) {

@@ -12,6 +12,7 @@ use crate::env::Disk;
 use crate::env::disk::{read_file, replace_file};
 use crate::types::{Bug, LeaderEpoch, NodeId, uuid_from_base64, uuid_to_base64};
 
+use super::markers::VOTED_EPOCH;
 use super::types::{RaftId, Vote};
 
 /// The file's name in the metadata log's directory.
@@ -57,6 +58,11 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path, me: NodeId) -> io::Result<Option
     }))
 }
 
+/// The highest epoch in the file and its marker.
+pub(super) fn highest_epoch(disk: &dyn Disk, dir: &Path) -> io::Result<Option<u64>> {
+    Ok(read(disk, dir, 0)?.map(|vote| vote.leader_id.term).max(VOTED_EPOCH.read(disk, dir)?))
+}
+
 /// Returns the epoch in the file if Apache Kafka wrote it, and `None` if ottla did or there is no file.
 ///
 /// The order of the fields tells them apart: Kafka writes `data_version` last, and every release of ottla writes it first.
@@ -90,6 +96,11 @@ pub(super) fn write(disk: &dyn Disk, dir: &Path, vote: &Vote, directory: Uuid) -
         "votedId": voted,
         "votedDirectoryId": uuid_to_base64(directory),
     });
+    match VOTED_EPOCH.set(disk, dir, vote.leader_id.term) {
+        // A controller on a full disk must still vote. A stale marker would pass for the last vote.
+        Err(e) if super::log::is_full(&e) => VOTED_EPOCH.remove_above(disk, dir, 0)?,
+        set => set?,
+    }
     replace_file(disk, &dir.join(FILE_NAME), state.to_string().as_bytes())
 }
 

@@ -54,10 +54,19 @@ impl Recovery {
     /// Starts from the stored state and the log as it was opened.
     pub(super) fn new(log: LogStore, stored: VoterState) -> Recovery {
         let is_new = log.is_new();
-        let status = if is_new && stored.log != LogStatus::Truncated { LogStatus::Empty } else { stored.log };
+        let has_lost_state = log.lost().is_vote_unknown || log.lost().missing_records.is_some();
+        let last = log.with_log(|log| log.last_log_id());
+        let status = match stored.log {
+            LogStatus::Truncated => LogStatus::Truncated,
+            _ if is_new => LogStatus::Empty,
+            // A log that was still being replicated must not pass for the only voter's best copy.
+            LogStatus::Requires(floor) if has_lost_state && last < Some(floor) => LogStatus::Empty,
+            LogStatus::Complete | LogStatus::Requires(_) if has_lost_state => LogStatus::Truncated,
+            intact => intact,
+        };
         let knowledge = Knowledge {
             state: VoterState { log: status, ..stored },
-            may_found_cluster: is_new && stored == VoterState::default(),
+            may_found_cluster: is_new && !has_lost_state && stored == VoterState::default(),
             surveyed: None,
             unreachable: Vec::new(),
         };

@@ -525,3 +525,72 @@ fn replication_continues_after_a_snapshot_overtakes_a_stream_that_backs_off() {
         });
     }
 }
+
+impl Cluster {
+    /// Removes the files of a stopped controller whose names start with `prefix`.
+    fn remove_files(&self, id: NodeId, prefix: &str) {
+        let disk = &self.machines[&id].disk;
+        for entry in disk.list(&log_dir()).unwrap().iter().filter(|entry| entry.name.starts_with(prefix)) {
+            disk.remove_file(&log_dir().join(&entry.name)).unwrap();
+        }
+        disk.settle();
+    }
+
+    /// Three stopped controllers with five topics, and their last epoch.
+    async fn stopped_with_topics(rng: Rng) -> (Cluster, LeaderEpoch) {
+        let mut cluster = Cluster::new(3, rng);
+        for id in 1..=3 {
+            cluster.start(id).await;
+        }
+        let leader = cluster.leader().await;
+        cluster.propose(leader, 5).await;
+        cluster.assert_same().await;
+        let epoch = cluster.epoch(leader);
+        for id in 1..=3 {
+            cluster.stop(id).await;
+        }
+        (cluster, epoch)
+    }
+}
+
+#[test]
+fn a_majority_without_quorum_state_continues_after_the_last_epoch_it_voted_in() {
+    simulate(300..303, async |rng| {
+        let (mut cluster, epoch) = Cluster::stopped_with_topics(rng).await;
+        for id in [1, 2] {
+            let vote = types::Vote::new(epoch as u64 + 10, RaftId(3));
+            crate::quorum::quorum_state::write(&cluster.machines[&id].disk, &log_dir(), &vote, Uuid::nil())
+                .unwrap();
+            cluster.remove_files(id, "quorum-state");
+            cluster.start(id).await;
+        }
+        let leader = cluster.leader().await;
+        assert!(cluster.epoch(leader) > epoch + 10);
+        cluster.assert_has_topics(leader, cluster.topics);
+    });
+}
+
+#[test]
+fn a_voter_that_lost_its_vote_or_synced_records_abstains_until_every_voter_responds() {
+    for loses_vote in [true, false] {
+        simulate(303..305, async |rng| {
+            let (mut cluster, epoch) = Cluster::stopped_with_topics(rng).await;
+            if loses_vote {
+                cluster.remove_files(1, "quorum-state");
+                cluster.remove_files(1, "ottla-voted-epoch-");
+            } else {
+                let disk = &cluster.machines[&1].disk;
+                let bytes = read_file(disk, &segment(), 1 << 30).unwrap();
+                replace_file(disk, &segment(), &bytes[..bytes.len() - 1]).unwrap();
+            }
+            cluster.start(1).await;
+            cluster.start(2).await;
+            cluster.assert_never_leads(&[1, 2]).await;
+            cluster.start(3).await;
+            let leader = cluster.leader().await;
+            assert!(cluster.epoch(leader) > epoch);
+            cluster.assert_same().await;
+            cluster.assert_has_topics(1, cluster.topics);
+        });
+    }
+}

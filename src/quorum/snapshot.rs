@@ -22,6 +22,8 @@ use super::log::Contents;
 use super::types::{Membership, Payload, term_of};
 
 const SUFFIX: &str = ".checkpoint";
+/// The name of the last snapshot that did not fit the log. If the log has lost records, it may be their only copy.
+const UNUSED: &str = "ottla-unused-snapshot";
 /// Largest snapshot that is read: some ten million partitions.
 const BYTES_MAX: u64 = 4 << 30;
 
@@ -55,7 +57,7 @@ pub(super) fn list(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<SnapshotId>> {
 }
 
 /// The newest snapshot that the log goes on from. One that came from elsewhere may lie there without the log having been
-/// emptied for it, because the node stopped between: it is removed, and comes again. The log may reach further than such a
+/// emptied for it, because the node stopped between: it is set aside, and comes again. The log may reach further than such a
 /// snapshot, with entries of a leader that was overruled.
 pub(super) fn newest_that_meets<H>(
     disk: &dyn Disk,
@@ -75,12 +77,20 @@ pub(super) fn newest_that_meets<H>(
             return Ok(Some(newest));
         }
         tracing::warn!(
-            "Deleting the metadata snapshot at offset {}, whose installation did not complete",
-            newest.end
+            "Renaming {} to {UNUSED}: its installation did not complete, or the metadata log has lost records",
+            newest.path(dir).display()
         );
-        disk.remove_file(&newest.path(dir))?;
+        disk.rename(&newest.path(dir), &dir.join(UNUSED))?;
         // If it came back, the log would seem to have been synced up to its end.
         disk.sync_dir(dir)?;
+    }
+    if log.start_offset() > 0 {
+        let why = format!(
+            "the metadata log in {} starts at offset {}, and no snapshot covers the earlier records: a {SUFFIX} file is missing",
+            dir.display(),
+            log.start_offset()
+        );
+        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
     Ok(None)
 }
@@ -121,7 +131,8 @@ pub(super) fn write(disk: &dyn Disk, dir: &Path, id: SnapshotId, bytes: &[u8]) -
 /// Reads a snapshot file. Blocks.
 pub(super) fn read(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> io::Result<Content> {
     let path = id.path(dir);
-    let bytes = Bytes::from(read_file(disk, &path, BYTES_MAX)?);
+    let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
+    let bytes = Bytes::from(read_file(disk, &path, BYTES_MAX).map_err(named)?);
     let content = parse(&bytes);
     let mut content = content
         .map_err(|why| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {why}", path.display())))?;
@@ -198,6 +209,7 @@ mod tests {
             assert_eq!(newest_that_meets(&disk, dir, &log.contents).unwrap(), None);
             disk.crash(&mut Rng::new(seed));
             assert!(list(&disk, dir).unwrap().is_empty(), "seed {seed}");
+            assert_eq!(read_file(&disk, &dir.join(UNUSED), 8).unwrap(), b"snapshot");
         }
     }
 

@@ -134,7 +134,7 @@ impl Quorum {
             .map_err(|e| stopped(&e))?;
         let alone = voters.keys().eq([&config.node_id]);
         log.set_voters(voters);
-        let leads_alone = alone && (pristine && !has_voters || may_lead_alone(&links, bootstrap).await);
+        let leads_alone = alone && (pristine && !has_voters || may_lead_alone(&links, bootstrap).await?);
         if leads_alone && (has_voters || !pristine) {
             // Nobody else can lead, so there is nothing to wait for.
             raft.trigger().elect(false).await.map_err(|e| stopped(&e))?;
@@ -245,7 +245,7 @@ impl Quorum {
 }
 
 /// True if the only voter of the log may elect itself. Otherwise it waits for the leader of the current voters.
-async fn may_lead_alone(links: &Links, bootstrap: &[(String, u16)]) -> bool {
+async fn may_lead_alone(links: &Links, bootstrap: &[(String, u16)]) -> Result<bool, QuorumError> {
     if let Some(((host, port), epoch)) = links.find_later_epoch(bootstrap).await {
         tracing::warn!(
             "The metadata log names this controller as the only voter, but the controller at {host}:{port} is already at epoch {epoch}: \
@@ -253,9 +253,18 @@ async fn may_lead_alone(links: &Links, bootstrap: &[(String, u16)]) -> bool {
              restart this one"
         );
         links.recovery.distrust_log();
-        return false;
+        return Ok(false);
     }
-    links.recovery.accept_truncation();
+    match &links.log.lost().missing_records {
+        None => links.recovery.accept_truncation(),
+        // The missing records may have added other voters.
+        Some(_) if links.recovery.is_registered(links.directory) => links.recovery.distrust_log(),
+        Some(missing) => {
+            return Err(QuorumError::Stopped(format!(
+                "{missing}. Restore the file, or run `ottla repair --sole-controller` to continue without those records"
+            )));
+        }
+    }
     let is_complete = links.recovery.admits(links.log.with_log(|log| log.last_log_id()));
     if !is_complete {
         tracing::warn!(
@@ -263,7 +272,7 @@ async fn may_lead_alone(links: &Links, bootstrap: &[(String, u16)]) -> bool {
              controllers are lost for good, run `ottla repair --sole-controller`"
         );
     }
-    is_complete
+    Ok(is_complete)
 }
 
 /// Half of `controller.quorum.fetch.timeout.ms`, which is the longest that a voter waits for a leader: so there is time
@@ -334,7 +343,7 @@ fn open(
     log.set_voters(config.voters.clone());
     write_partition_metadata(env, &dir)?;
     let voter_state = VoterState::read(&*env.disk, &dir)?;
-    let pristine = log.is_pristine();
+    let pristine = log.is_pristine() && log.lost().missing_records.is_none();
     // A log that was begun with voters from the configuration goes on with them.
     let configured =
         (!pristine && !config.voters.is_empty()).then(|| types::membership(config.voters.clone()));

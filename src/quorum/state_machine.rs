@@ -102,17 +102,8 @@ impl StateMachine {
             membership: StoredMembership::new(None, configured.unwrap_or_default()),
             names_voters: false,
         };
-        match newest {
-            Some(id) => machine.load(id)?,
-            None => {
-                let start = machine.shared.log.with_log(|log| log.start_offset());
-                if start > 0 {
-                    let why = format!(
-                        "the metadata log starts at offset {start}, and no snapshot covers the earlier records"
-                    );
-                    return Err(io::Error::new(io::ErrorKind::InvalidData, why));
-                }
-            }
+        if let Some(id) = newest {
+            machine.load(id)?;
         }
         Ok(machine)
     }

@@ -86,7 +86,7 @@ impl StoppedController {
     /// Makes this controller the only voter, which is `voter`. Durable on return. Blocks.
     pub fn go_on_alone(self, voter: Voter, now: Ms) -> Result<(), QuorumError> {
         let StoppedController { disk, dir, me, log, image } = self;
-        let voted = quorum_state::read(&*disk, &dir, me)?.map_or(0, |vote| vote.leader_id.term);
+        let voted = quorum_state::highest_epoch(&*disk, &dir)?.unwrap_or(0);
         let last = log.contents.last_log_id().map_or(0, |last| term_of(&last));
         let term = voted.max(last) + EPOCHS_SKIPPED as u64;
         let epoch = LeaderEpoch::try_from(term).map_err(|_| io::Error::other("no epoch is left"))?;
@@ -105,6 +105,7 @@ impl StoppedController {
         }
         // Alone it does no harm: nobody else was ever asked for a vote in that epoch.
         quorum_state::write(&*disk, &dir, &Vote::new_committed(term, RaftId(me)), directory)?;
+        log.forget_synced_tail()?;
         log.end_with(&bytes)?;
         // The operator has declared this log the one that counts, whatever it lacks.
         if disk.exists(&dir.join(voter_state::FILE_NAME)) {

@@ -53,7 +53,7 @@ impl VoterState {
         let bytes = match read_file(disk, &path, BYTES_MAX) {
             Ok(bytes) => bytes,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(VoterState::default()),
-            Err(e) => return Err(e),
+            Err(e) => return Err(io::Error::new(e.kind(), format!("{}: {e}", path.display()))),
         };
         let text = String::from_utf8_lossy(&bytes);
         let mut lines = text.lines();

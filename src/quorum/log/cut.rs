@@ -13,6 +13,7 @@ impl MetadataLog {
         let Some(first) = self.contents.truncate_after(last) else { return Ok(()) };
         let Place { segment: cut_segment, position: cut_position } = first.held;
         let result = (|| -> Result<(), MetadataLogError> {
+            self.forget_synced_tail()?;
             while let Some((&base, _)) = self.segments.last_key_value().filter(|(b, _)| **b > cut_segment) {
                 self.segments.remove(&base);
                 self.remove_segment_files(base)?;
@@ -76,7 +77,7 @@ impl MetadataLog {
     ) -> Result<(), MetadataLogError> {
         self.check()?;
         self.contents.reset_to(last, offset);
-        let result = self.write_start(true).and_then(|()| {
+        let result = self.forget_synced_tail().and_then(|()| self.write_start(true)).and_then(|()| {
             while let Some((base, _)) = self.segments.pop_last() {
                 self.remove_segment_files(base)?;
             }

@@ -30,7 +30,8 @@ const WRITE_BYTES: usize = 1 << 20;
 
 /// Imports the log in `dir` if Kafka wrote it last, and changes nothing otherwise. Blocks.
 pub(super) fn import_from_kafka(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(), MetadataLogError> {
-    let Some(kafka_epoch) = quorum_state::kafka_epoch(&**disk, dir).map_err(at_path(dir))? else {
+    let state = dir.join(quorum_state::FILE_NAME);
+    let Some(kafka_epoch) = quorum_state::kafka_epoch(&**disk, dir).map_err(at_path(&state))? else {
         return Ok(());
     };
     let newest = snapshot::list(&**disk, dir).map_err(at_path(dir))?.pop().filter(|id| id.end > 0);

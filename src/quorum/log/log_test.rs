@@ -420,3 +420,30 @@ fn a_power_loss_while_a_log_is_emptied_leaves_all_of_it_or_nothing() {
         assert!(is_whole || left == (0, 25, 25), "call {call}, seed {seed}: {left:?}");
     }
 }
+
+#[test]
+fn an_epoch_that_restarted_is_repaired_only_in_the_log_of_an_only_voter() {
+    for count in [1, 3] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut log = open(dir.path()).unwrap();
+        append(&mut log, (0..25).map(|i| normal(i, &[40])).collect());
+        let voters =
+            (1..=count).map(|id| (id, Voter { directory: Uuid::nil(), endpoints: Vec::new() })).collect();
+        log.append([Entry { log_id: log_id(1, 25), payload: Payload::Blank.into() }], 1, 1, &voters).unwrap();
+        append(&mut log, (26..60).map(|i| Entry { log_id: log_id(1, i), ..normal(i, &[40]) }).collect());
+        drop(log);
+        let last = open(dir.path()).ok().and_then(|log| log.contents.last_log_id());
+        assert_eq!(last, (count == 1).then(|| log_id(3, 59)));
+    }
+}
+
+#[test]
+fn a_missing_first_segment_is_named_and_can_be_restored() {
+    let (dir, disk) = (tempfile::tempdir().unwrap(), Env::os().disk);
+    append(&mut open(dir.path()).unwrap(), (0..40).map(|i| normal(i, &[40])).collect());
+    let (first, backup) = (dir.path().join(segment_name(0)), dir.path().join("backup"));
+    disk.rename(&first, &backup).unwrap();
+    assert!(open(dir.path()).is_err_and(|error| error.to_string().contains(&segment_name(0))));
+    disk.rename(&backup, &first).unwrap();
+    assert_eq!(indexes(&open(dir.path()).unwrap()).len(), 40);
+}

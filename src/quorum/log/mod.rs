@@ -28,6 +28,7 @@ mod import;
 mod memory;
 mod open;
 mod read;
+mod restarted_epoch;
 mod scan;
 mod start_file;
 mod stored_batch;
@@ -160,6 +161,21 @@ impl MetadataLog {
     /// Whether it can still be believed.
     pub(super) fn check(&self) -> Result<(), MetadataLogError> {
         if self.failed { Err(MetadataLogError::Failed) } else { Ok(()) }
+    }
+
+    /// Names the segments that would hold the records after the log's end.
+    pub(super) fn describe_tail(&self) -> String {
+        let next = self.dir.join(segment_name(self.contents.end));
+        match self.segments.keys().next_back().filter(|base| **base < self.contents.end) {
+            Some(last) => format!("{} or {}", next.display(), segment_name(*last)),
+            None => next.display().to_string(),
+        }
+    }
+
+    /// Durably withdraws the claim that records after the log's end were synced. Call it before they leave the files.
+    pub(super) fn forget_synced_tail(&self) -> Result<(), MetadataLogError> {
+        let end = self.contents.end.unsigned_abs();
+        super::markers::SYNCED_OFFSET.remove_above(&*self.disk, &self.dir, end).map_err(at_path(&self.dir))
     }
 
     /// Nothing is believed any more.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::contents::{Contents, Start};
 use super::import::import_from_kafka;
+use super::start_file::START_FILE;
 use super::stored_batch::{ReadError, is_torn_end, read_batch};
 use super::tail::TailFault;
 use super::{
@@ -58,6 +59,7 @@ impl MetadataLog {
             Some(start) => log.contents.start = start,
             None => {
                 if let Some(&first) = bases.first().filter(|first| **first > 0) {
+                    log.check_start_without_file(first)?;
                     // A log that Kafka has shortened: the entries before it are counted as one.
                     log.contents.start = Start { offset: first, purged: Some(log_id(0, 0)) };
                 }
@@ -100,8 +102,10 @@ impl MetadataLog {
     /// the vote is corruption, and would win elections.
     fn can_follow(&self, header: &BatchHeader<'_>, offset: Offset) -> bool {
         let previous = self.contents.last_log_id().map_or(0, |last| term_of(&last));
-        let vote = quorum_state::read(&*self.disk, &self.dir, 0).ok().flatten();
-        let voted = vote.map(|vote| vote.leader_id.term).filter(|voted| *voted >= previous);
+        let voted = quorum_state::highest_epoch(&*self.disk, &self.dir)
+            .ok()
+            .flatten()
+            .filter(|voted| *voted >= previous);
         let epochs = previous..=voted.unwrap_or(u64::MAX);
         header.base_offset() == offset
             && u64::try_from(header.partition_leader_epoch()).is_ok_and(|epoch| epochs.contains(&epoch))
@@ -116,7 +120,13 @@ impl MetadataLog {
             |position: u64, what: String| MetadataLogError::Damaged { path: path.clone(), position, what };
         if base > self.contents.end {
             let end = self.contents.end;
-            return Err(damaged(0, format!("the log ends at offset {end} before it")));
+            let suspects = self.describe_tail();
+            let start_file =
+                if self.segments.is_empty() { format!(" or {START_FILE}") } else { String::new() };
+            let what = format!(
+                "the log ends at offset {end} before it, so {suspects}{start_file} is missing, truncated or an older copy"
+            );
+            return Err(damaged(0, what));
         }
         let mut next = base;
         let mut position = 0u64;
@@ -137,6 +147,9 @@ impl MetadataLog {
             };
             let batch = Batch::first_of(&whole).map_err(|e| damaged(position, e.to_string()))?;
             let header = batch.header();
+            if self.repair_restarted_epoch(&batch, Place { segment: base, position })? {
+                continue;
+            }
             let is_tail = next >= synced && position + whole.len() as u64 == len;
             if is_tail && position > 0 && !self.can_follow(&header, next) {
                 let what = "the last batch has an impossible offset or epoch";

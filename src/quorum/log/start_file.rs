@@ -4,9 +4,12 @@ use std::io;
 use std::sync::Arc;
 
 use super::contents::Start;
-use super::{MetadataLog, MetadataLogError, at_path, is_full};
+use super::{MetadataLog, MetadataLogError, at_path, is_full, segment_name};
 use crate::env::disk::{read_file, replace_file};
+use crate::quorum::snapshot;
 use crate::quorum::types::{log_id, term_of};
+use crate::quorum::voter_state::VoterState;
+use crate::types::Offset;
 
 /// Names the first offset and index of a log that has lost its front.
 pub(super) const START_FILE: &str = "ottla-log-start";
@@ -48,6 +51,21 @@ impl MetadataLog {
                 Err(MetadataLogError::Damaged { path, position: 0, what })
             }
         }
+    }
+
+    /// Fails unless a log that has no start file may be numbered anew from its `first` segment.
+    pub(super) fn check_start_without_file(&self, first: Offset) -> Result<(), MetadataLogError> {
+        let (disk, dir) = (&*self.disk, &self.dir);
+        // A new start file would have the next start delete the earlier segments, after an operator has restored them.
+        let is_covered = snapshot::list(disk, dir).map_err(at_path(dir))?.iter().any(|id| id.end >= first);
+        // All voters must give an entry the same index, which only that file records.
+        let has_peers = VoterState::read(disk, dir).map_err(at_path(dir))?.registered.is_some();
+        if is_covered && !has_peers {
+            return Ok(());
+        }
+        let what =
+            format!("the log starts at offset {first}, so {START_FILE} or {} is missing", segment_name(0));
+        Err(MetadataLogError::Damaged { path: dir.join(segment_name(first)), position: 0, what })
     }
 
     pub(super) fn write_start(&mut self, is_reset: bool) -> Result<(), MetadataLogError> {

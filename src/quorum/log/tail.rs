@@ -89,6 +89,7 @@ impl MetadataLog {
                 recorded => recorded,
             }
             .map_err(at_path(&self.dir))?;
+            self.forget_synced_tail()?;
         } else {
             tracing::warn!(
                 "Truncating the metadata log to offset {offset}: {shown} ends with an incomplete write at byte {position} ({what})"
