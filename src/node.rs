@@ -511,6 +511,9 @@ async fn open_logs(env: &Env, setup: &Setup) -> Result<Arc<LogManager>, NodeErro
     let opened = env.tasks.run_blocking(move || LogManager::open(disk, &dirs, manager_config, now)).await;
     let mut logs = opened.ok_or(NodeError::Stopped)??;
     setup.failed_directories.iter().for_each(|path| logs.add_unusable(path));
+    if !setup.layers.boolean("remote.log.storage.system.enable") {
+        logs.set_local_only();
+    }
     logs.set_dir_ids(setup.log_directories.iter().map(|dir| (dir.path.as_path(), dir.id)));
     enable_journals(env, &setup.layers, &logs, manager_config.checkpoint_interval_ms)?;
     Ok(Arc::new(logs))

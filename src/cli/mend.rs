@@ -48,7 +48,7 @@ pub(super) fn run(
     environment: &Environment,
     say: &mut dyn FnMut(String),
 ) -> Result<ExitCode, CliError> {
-    let (config, _) = read_config(env, &args.config, environment)?;
+    let (config, layers) = read_config(env, &args.config, environment)?;
     if args.sole_controller {
         sole_controller::go_on_alone(env, &config, args.write, say)?;
         return Ok(ExitCode::SUCCESS);
@@ -61,7 +61,10 @@ pub(super) fn run(
         let opened =
             opened.and_then(|dir| if args.write { dir.replay_journal().map(|()| dir) } else { Ok(dir) });
         match opened.and_then(|dir| Ok((dir.logs()?, dir.copies()?, dir))) {
-            Ok((logs, found, dir)) => {
+            Ok((logs, found, mut dir)) => {
+                if !layers.boolean("remote.log.storage.system.enable") {
+                    dir.set_local_only();
+                }
                 if dir.has_journal() {
                     let path = path.display();
                     say(format!(
@@ -88,11 +91,15 @@ pub(super) fn run(
     let mut rng = env.seeds.rng();
     let (mut logs, mut damaged) = (0, 0);
     for (found, dir) in &dirs {
-        for tp in found {
+        let mut missing = dir.missing_logs().map_err(|e| other(&e))?;
+        // A log that has moved to another log directory is not missing.
+        missing.retain(|tp| found.contains(tp) || dirs.iter().all(|(logs, _)| !logs.contains(tp)));
+        for tp in found.iter().filter(|tp| !missing.contains(tp)).chain(&missing) {
             if args.partition.as_ref().is_some_and(|only| *only != tp.to_string()) {
                 continue;
             }
-            let is_whole = look_through(dir, tp, known.as_ref(), rng.uuid(), say).unwrap_or_else(|error| {
+            let check = if missing.contains(tp) { replace_missing } else { look_through };
+            let is_whole = check(dir, tp, known.as_ref(), rng.uuid(), say).unwrap_or_else(|error| {
                 say(format!("{}: {error}", dir.path_of(tp).display()));
                 false
             });
@@ -156,6 +163,31 @@ impl Known {
             );
         }
         Ok(topic.id)
+    }
+}
+
+/// Reports a missing log, and replaces it by one without records if what is `known` allows it. False if it is still missing.
+fn replace_missing(
+    dir: &StoppedDir,
+    tp: &TopicPartition,
+    known: Option<&Known>,
+    unique: Uuid,
+    say: &mut dyn FnMut(String),
+) -> Result<bool, StorageError> {
+    let path = dir.path_of(tp);
+    say(format!("{}: is missing or empty, but had durable records", path.display()));
+    let Some(known) = known else { return Ok(false) };
+    let topic = match (known.is_named, known.copies.contains_key(tp)) {
+        (_, true) => Err("its future replica may have the records"),
+        (false, _) => Err("restore the directory, or name it with -p to continue without its records"),
+        (true, false) => known.topic_to_mend(tp, &Examined::default()),
+    };
+    match topic {
+        Ok(topic) => dir.recreate(tp, topic).and_then(|()| look_through(dir, tp, Some(known), unique, say)),
+        Err(why) => {
+            say(format!("{}: not repaired: {why}", path.display()));
+            Ok(false)
+        }
     }
 }
 

@@ -56,6 +56,14 @@ pub(crate) fn set_journal_guard(disk: &dyn Disk, dir: &Path, is_guarded: bool) -
     replace_file(disk, &path, text.as_bytes())
 }
 
+/// True if `meta.properties` says that its directory has a journal. Blocks.
+pub(crate) fn has_journal_guard(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
+    match read_file(disk, &dir.join(META_PROPERTIES), FILE_BYTES_MAX) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        read => Ok(super::encoding::decode(&read?).lines().any(|line| line.trim() == JOURNAL_GUARD[0])),
+    }
+}
+
 fn without_journal_guard(text: &str) -> String {
     if !text.lines().any(|line| line.trim() == JOURNAL_GUARD[0]) {
         return text.to_owned();
@@ -128,6 +136,9 @@ impl MetaProperties {
     fn from_props(path: &Path, props: &Props) -> Result<MetaProperties, DirectoryError> {
         let bad = |why: String| Err(DirectoryError::foreign(path, why));
         let get = |key: &str| props.get(key).map(|value| value.trim());
+        if props.is_empty() {
+            return bad("the file is empty".to_owned());
+        }
         let id_key = match get("version") {
             Some("1") => "node.id",
             // Kafka gives the directories of a broker their ids when it leaves ZooKeeper.

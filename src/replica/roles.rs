@@ -178,6 +178,16 @@ impl ReplicaManager {
             );
             return Slot::Damaged;
         }
+        if !is_new_here && let Some(loss) = self.logs.missing_log(&name, needed) {
+            if !may_be_fetched_again(registration, self.node_id) {
+                tracing::error!(
+                    "Partition {name} is offline on this broker: {loss}. If no other replica can lead, stop the broker and restore the \
+                     directory, or run `ottla repair`"
+                );
+                return Slot::Damaged;
+            }
+            tracing::warn!("Fetching {name} from the leader again: {loss}");
+        }
         let is_tiered = is_restored && {
             let own = image.configs().of(&ConfigResource::topic(Arc::clone(&topic.name)));
             is_true(own.get("remote.storage.enable").map(|it| &**it))
@@ -202,11 +212,14 @@ impl ReplicaManager {
             other => Err(other),
         });
         match opened {
-            Ok(log) => {
+            Ok(mut log) => {
                 let identity = (Arc::clone(&topic.name), topic.id, index);
                 // Where there is one replica, what is readable follows from what is there.
                 let known = (registration.replicas.len() > 1)
                     .then(|| kept_high_watermark.or_else(|| self.known_high_watermark(&name)));
+                if let Some(high_watermark) = known.flatten().filter(|_| !is_new_here) {
+                    log.mark_if_shorter_than(high_watermark);
+                }
                 let shared = Arc::clone(&self.shared);
                 let partition = Partition::new(shared, identity, log, known.flatten(), settings.clone());
                 self.go_on_moving(&partition);
@@ -276,6 +289,7 @@ impl ReplicaManager {
             let topic = topic.filter(|topic| topic.name == name.topic);
             topic.and_then(|topic| topic.partition(name.partition)).is_some_and(|p| p.is_on(self.node_id))
         };
+        self.logs.retain_missing(|name| is_here(name, None));
         let count = self.logs.set_strays_aside(is_here, || self.rng.lock().uuid());
         if count > 0 {
             tracing::warn!(

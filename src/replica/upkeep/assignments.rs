@@ -194,6 +194,16 @@ impl ReplicaManager {
             Slot::Offline if self.is_waited_for(image, topic, registration) => {
                 return self.shared.assignments.forget(key);
             }
+            // No other replica can take over, and a restored directory would count as outdated once the replica is reported as lost.
+            Slot::Damaged
+                if registration.replicas.len() == 1
+                    && self
+                        .logs
+                        .missing_log(&TopicPartition::new(Arc::clone(&topic.name), index), None)
+                        .is_some() =>
+            {
+                return self.shared.assignments.forget(key);
+            }
             Slot::Offline | Slot::Damaged => (Some(directory::LOST), true),
             // Where nobody leads it may be all that is left.
             Slot::Here(partition)

@@ -178,6 +178,12 @@ impl LogDir {
         self.table.lock().stale.remove(tp);
     }
 
+    /// True if a removal is due while the checkpoints on disk may name a deleted log.
+    pub(in crate::storage) fn removes_checkpointed_log(&self, now: Ms) -> bool {
+        let table = self.table.lock();
+        !table.stale.is_empty() && table.doomed.keys().next().is_some_and(|(due, _)| *due <= now)
+    }
+
     /// A checkpoint on disk names a log that is not there.
     pub(in crate::storage) fn note_stale(&self, tp: &TopicPartition) {
         let mut table = self.table.lock();

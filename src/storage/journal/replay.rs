@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IoSlice;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::format::{Change, Placement, entries};
 use super::scan::{Found, JournalFiles};
@@ -24,6 +24,12 @@ const COLLECTED_BYTES_MAX: usize = 8 << 20;
 /// True if `dir` has journal files.
 pub(in crate::storage) fn has_journal(dir: &LogDir) -> bool {
     has_journal_files(&**dir.disk(), dir.path())
+}
+
+/// A journal file that `dir` lacks, or that is empty.
+pub(in crate::storage) fn missing_file(dir: &LogDir) -> Option<PathBuf> {
+    let paths = [0, 1].map(|generation| writer::path_of(dir.path(), generation));
+    paths.into_iter().find(|path| !dir.disk().metadata(path).is_ok_and(|file| file.len > 0))
 }
 
 /// [`has_journal`] for a directory that is not locked.
@@ -140,10 +146,10 @@ struct RestoredLog {
 /// What a log's directory says about its topic.
 #[derive(Clone, Copy)]
 enum Owner {
-    /// The directory or its topic id is missing. A log with entries had a durable id, so it was deleted or has moved.
+    /// The directory is missing. A log with entries had a durable directory, so it was deleted or has moved.
     Gone,
     Topic(TopicId),
-    /// The id is corrupt. The records are needed once it has been repaired.
+    /// The id is corrupt or missing. The records are needed once it has been repaired.
     Unreadable,
 }
 
@@ -195,7 +201,7 @@ impl Restorer<'_> {
 fn owner_of(dir: &LogDir, log: &Path) -> Result<Owner, StorageError> {
     match read_partition_metadata(&**dir.disk(), log) {
         Ok(Some(id)) => Ok(Owner::Topic(id)),
-        Ok(None) if dir.disk().exists(&log.join(PARTITION_METADATA)) => Ok(Owner::Unreadable),
+        Ok(None) if dir.disk().exists(log) => Ok(Owner::Unreadable),
         Ok(None) => Ok(Owner::Gone),
         Err(StorageError::Corrupt { .. }) => Ok(Owner::Unreadable),
         Err(error) => Err(error),

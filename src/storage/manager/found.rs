@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use super::dir_name::{DirKind, classify};
 use super::kept::KeptLog;
+use super::missing::{check_journal, missing_logs};
 use super::moves::set_moved_aside;
 use super::{Entry, Manager, ManagerConfig, State, topic_id_in};
 use crate::env::Disk;
@@ -35,6 +36,7 @@ impl Manager {
             clean_epoch: Some(-1),
             state: Mutex::default(),
             is_tiered: std::sync::OnceLock::new(),
+            is_local_only: false,
         };
         let mut state = State {
             last_points: now,
@@ -57,6 +59,7 @@ impl Manager {
                     state.doubles.values_mut().for_each(|(_, logs)| logs.retain(|log| is_open(&log.dir)));
                     state.doubles.retain(|_, (_, logs)| !logs.is_empty());
                     state.futures.retain(|_, (dir, _)| is_open(dir));
+                    state.missing.retain(|_, dir| is_open(dir));
                     state.kept.retain(|log| is_open(&log.dir));
                     manager.unusable.push((path.clone(), error));
                 }
@@ -74,7 +77,8 @@ impl Manager {
 
     fn open_dir(&mut self, disk: Arc<dyn Disk>, path: &Path, state: &mut State) -> Result<(), StorageError> {
         let dir = Arc::new(LogDir::lock(disk.clone(), path.to_owned(), Arc::clone(&self.news))?);
-        let clean = checkpoint::take_clean_shutdown(&*disk, path)?;
+        // A graceful shutdown removes the journal first, so a marker beside one is from an earlier shutdown.
+        let clean = checkpoint::take_clean_shutdown(&*disk, path)?.filter(|_| !has_journal(&dir));
         // The broker epoch counts only if every directory agrees.
         self.clean_epoch = match (self.clean_epoch, clean) {
             (Some(-1), epoch) => epoch,
@@ -86,11 +90,17 @@ impl Manager {
         let starts = read(checkpoint::LOG_START)?.unwrap_or_default();
         let clean = clean.is_some() && points.is_some();
         let points = points.unwrap_or_default();
-        if !clean || has_journal(&dir) {
+        if !clean {
+            check_journal(&dir)?;
             // Also without journal files: a killed process may have removed them without syncing the directory.
             replay(&dir, &points)?;
         }
-        for entry in disk.list(path).at(path)? {
+        let entries = disk.list(path).at(path)?;
+        for tp in missing_logs(&entries, &points, clean) {
+            let (end, start) = (points[&tp], starts.get(&tp).copied().unwrap_or(0));
+            state.note_missing(&dir, tp, end, start);
+        }
+        for entry in entries {
             if entry.is_dir {
                 self.take_in(&dir, &entry.name, clean, &points, &starts, state)?;
             } else if matches!(classify(&entry.name), DirKind::Log(_)) {

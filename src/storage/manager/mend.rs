@@ -20,6 +20,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::dir_name::{DirKind, classify};
+use super::missing::{self, Listing};
 use super::removal::{other_path, sync_names};
 use super::{old_format, topic_id_in};
 use crate::env::disk::{OpenMode, put_in_place, read_exact_at, replace_file};
@@ -53,6 +54,7 @@ pub struct StoppedDir {
     recovery_points: Offsets,
     starts: Offsets,
     cleaned: Offsets,
+    is_local_only: bool,
 }
 
 /// What is wrong with a log.
@@ -109,7 +111,35 @@ impl StoppedDir {
         let starts = checkpoint::read_offsets_if_whole(&*disk, &path.join(checkpoint::LOG_START))?;
         let cleaned =
             checkpoint::read_offsets_if_whole(&*disk, &path.join(checkpoint::CLEANED))?.unwrap_or_default();
-        Ok(StoppedDir { dir, recovery_points, cleaned, starts: starts.unwrap_or_default() })
+        Ok(StoppedDir {
+            dir,
+            recovery_points,
+            cleaned,
+            starts: starts.unwrap_or_default(),
+            is_local_only: false,
+        })
+    }
+
+    /// See [`super::Manager::set_local_only`].
+    pub(crate) fn set_local_only(&mut self) {
+        self.is_local_only = true;
+    }
+
+    /// The partitions that had durable records here, and whose directories are gone or empty. Blocks.
+    pub(crate) fn missing_logs(&self) -> Result<Vec<TopicPartition>, StorageError> {
+        let (disk, path) = (&**self.dir.disk(), self.dir.path());
+        let mut entries = disk.list(path).at(path)?;
+        entries.retain(|entry| !entry.is_dir || !missing::has_no_files(&self.dir, &path.join(&entry.name)));
+        let is_clean = checkpoint::read_clean_shutdown(disk, path)?.is_some();
+        Ok(missing::missing_logs(&entries, &self.recovery_points, is_clean))
+    }
+
+    /// Creates the directory of a missing log, whose offsets [`StoppedDir::mend`] then fills. Blocks.
+    pub(crate) fn recreate(&self, tp: &TopicPartition, id: TopicId) -> Result<(), StorageError> {
+        let path = self.path_of(tp);
+        self.dir.disk().create_dir_all(&path).at(&path)?;
+        self.give_id(tp, id)?;
+        sync_names(&self.dir)
     }
 
     /// True if a crash has left a journal, whose records the segments may lack.
@@ -168,6 +198,13 @@ impl StoppedDir {
         let start = self.starts.get(tp).copied().unwrap_or(0);
         let mut damage = damage_of(files, start, recovery_point)?;
         add_lost_ends(files, start..recovery_point, self.cleaned.get(tp).copied().unwrap_or(0), &mut damage)?;
+        if self.starts.contains_key(tp)
+            && let Some((base, first)) =
+                Listing::read(files)?.missing_head(start, recovery_point, self.is_local_only)?
+        {
+            let segment = base.min(start).max(first - SEGMENT_OFFSETS_MAX);
+            damage.insert(0, Damage { segment, bytes: 0..0, offsets: segment..first });
+        }
         Ok(Examined { topic, has_lost_id, damage })
     }
 

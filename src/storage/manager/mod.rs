@@ -34,6 +34,7 @@ mod doubles;
 mod found;
 mod kept;
 mod mend;
+mod missing;
 mod moves;
 mod old_format;
 mod recovery;
@@ -125,6 +126,8 @@ struct State {
     recovered: BTreeMap<TopicPartition, Result<Log, StorageError>>,
     /// Copies of logs that were on their way to another directory, which one, and their paths.
     futures: BTreeMap<TopicPartition, (Arc<LogDir>, PathBuf)>,
+    /// The logs that a checkpoint names and whose directories are gone, with the log directory of that checkpoint.
+    missing: BTreeMap<TopicPartition, Arc<LogDir>>,
     /// The logs of deleted topics that can be restored.
     kept: Vec<kept::KeptLog>,
     /// The restored partitions whose logs could not be renamed.
@@ -146,6 +149,8 @@ pub struct Manager {
     state: Mutex<State>,
     /// See [`Manager::set_tiered_topics`].
     is_tiered: OnceLock<Box<dyn Fn(&str) -> bool + Send + Sync>>,
+    /// See [`Manager::set_local_only`].
+    is_local_only: bool,
 }
 
 impl std::fmt::Debug for Manager {
@@ -241,6 +246,7 @@ impl Manager {
             let (path, found) = (PathBuf::from(tp.to_string()), TopicId::METADATA);
             return Err(StorageError::TopicId { path, found, expected: topic_id });
         }
+        self.state.lock().forget_missing(tp);
         let Some(entry) = self.state.lock().found.get(tp).cloned() else {
             let dir = self.choose(preferred)?;
             dir.count_log();
@@ -271,7 +277,7 @@ impl Manager {
         let recovered = self.state.lock().recovered.remove(tp);
         let mut log = match recovered {
             Some(log) => log?,
-            None => open_log(tp, &entry, topic_id, config.clone(), entry.is_tiered || self.is_tiered(tp))?,
+            None => open_log(self, tp, &entry, topic_id, config.clone())?,
         };
         log.set_config(config);
         log.topic_id = topic_id;
@@ -331,26 +337,38 @@ fn without_id(tp: &TopicPartition, entry: &Entry, path: &Path) -> StorageError {
 }
 
 fn open_log(
+    manager: &Manager,
     tp: &TopicPartition,
     entry: &Entry,
     topic_id: TopicId,
     config: Arc<LogConfig>,
-    is_tiered: bool,
 ) -> Result<Log, StorageError> {
+    let is_tiered = entry.is_tiered || manager.is_tiered(tp);
+    let path = entry.dir.path_of(tp);
+    let files = Files::new(&**entry.dir.disk(), &path);
+    let listing = entry.dir.watch(missing::Listing::read(files))?;
+    if let Some(start) = entry.start.filter(|_| !is_tiered)
+        && let Some((base, first)) =
+            entry.dir.watch(listing.missing_head(start, entry.recovery_point, manager.is_local_only))?
+    {
+        entry.dir.note_fault(tp);
+        let why = format!(
+            "the segment is missing: {} has offset {start}, but the first segment starts at {first}",
+            checkpoint::LOG_START
+        );
+        return Err(StorageError::Corrupt { path: files.path(base, LOG), position: 0, why });
+    }
     let start = match entry.start {
         Some(start) => start,
         // The leader epochs begin at the log start offset, and the segments may not.
         None if is_tiered => {
-            let path = entry.dir.path_of(tp);
-            let files = Files::new(&**entry.dir.disk(), &path);
             let first_base = entry.dir.watch(old_format::first_base(files))?;
             let epochs = entry.dir.watch(super::recovery::read_epochs(files))?;
             epochs.entries().first().map_or(0, |first| first.start_offset).min(first_base.unwrap_or(0))
         }
         // Kafka wrote this checkpoint, or the log is older than it: the first segment says where the log begins.
         None => {
-            let path = entry.dir.path_of(tp);
-            let first = entry.dir.watch(old_format::first_base(Files::new(&**entry.dir.disk(), &path)))?;
+            let first = entry.dir.watch(old_format::first_base(files))?;
             // Else recovery looks at it.
             first.filter(|_| entry.clean).unwrap_or(0)
         }
@@ -358,7 +376,7 @@ fn open_log(
     let (dir, point) = (entry.dir.clone(), entry.recovery_point);
     let mut log = Log::dormant(dir, tp.clone(), topic_id, config, start, point, true);
     log.is_tiered = is_tiered;
-    if !entry.clean {
+    if !entry.clean || listing.reaches_beyond(point) {
         log.load(false)?;
     }
     Ok(log)

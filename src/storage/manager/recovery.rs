@@ -111,7 +111,7 @@ impl Manager {
             // Nobody will have it as it is. What is in it stays.
             return;
         }
-        let opened = open_log(tp, &entry, TopicId::NIL, config, self.is_tiered(tp));
+        let opened = open_log(self, tp, &entry, TopicId::NIL, config);
         self.state.lock().recovered.insert(tp.clone(), opened);
     }
 }

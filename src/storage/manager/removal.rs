@@ -79,7 +79,7 @@ impl Manager {
             Some((dir, to)) => {
                 let (from, to) = (dir.path_of(tp), to.display());
                 tracing::warn!(
-                    "Renamed the stray log {} to {to}: its topic id is missing or belongs to another topic",
+                    "Renamed the stray log {} to {to}: it lacks its topic id or its first segment, or belongs to another topic",
                     from.display()
                 );
                 sync_names(&dir)
@@ -209,6 +209,8 @@ pub(super) fn take_away(
         Err(full) if full.is_full() => {
             dir.watch(remove_in_place(&**dir.disk(), from))?;
             sync_names(dir)?;
+            // A log that stays in the checkpoint counts as missing after a crash. The next tick repeats a write that finds no space.
+            let _ = dir.write_recovery_points();
             Ok(None)
         }
         renamed => renamed.map(Some),

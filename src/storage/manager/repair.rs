@@ -43,6 +43,18 @@ impl Manager {
             return self.set_aside(tp, unique);
         }
         let Some(entry) = self.state.lock().found.get(tp).cloned() else { return Err(fault) };
+        let dir = entry.dir.path_of(tp);
+        let files = Files::new(&**entry.dir.disk(), &dir);
+        let first = entry.dir.watch(files.list(LOG))?.first().map(|base| files.path(*base, LOG));
+        // A log that lacks its first segment has no part to continue from.
+        if let (StorageError::Corrupt { path, .. }, Some(first)) = (&fault, first)
+            && path.extension() == first.extension()
+            && *path < first
+            && *path != dir
+        {
+            tracing::warn!("Fetching {tp} from the leader again: {fault}");
+            return self.set_aside(tp, unique);
+        }
         let from = entry.dir.watch(cut(&entry.dir, tp, entry.recovery_point, fault))?;
         if let Some(entry) = self.state.lock().found.get_mut(tp) {
             (entry.clean, entry.recovery_point) = (false, from);

@@ -62,6 +62,10 @@ impl Manager {
             if set_back_by > 0 {
                 dir.clock_set_back(set_back_by);
             }
+            // A deleted log leaves the checkpoint before its directory is removed, or it would count as missing after a crash. On a full
+            // disk that succeeds only afterwards.
+            let is_still_named = dir.removes_checkpointed_log(now) && dir.write_recovery_points().is_err();
+            let points = points || is_still_named;
             // A failure has taken the directory offline and said so.
             let _ = dir.remove_doomed(now);
             dir.look_for_room();

@@ -35,6 +35,18 @@ impl Log {
         self.ready().is_ok() && self.was_truncated
     }
 
+    /// Marks a recovered log that ends below its checkpointed high watermark: it has lost records, even if it ends with a whole batch.
+    pub(crate) fn mark_if_shorter_than(&mut self, high_watermark: Offset) {
+        if self.loaded && self.has_dir && self.end < high_watermark {
+            let (path, end) = (self.path.display(), self.end);
+            tracing::warn!(
+                "The log {path} ends at offset {end}, below its checkpointed high watermark {high_watermark}"
+            );
+            // A failure takes the log directory offline and is logged there.
+            let _ = self.dir.watch(mark(files!(self), &mut self.was_truncated));
+        }
+    }
+
     /// The log is known to lack nothing that another replica could give it. A log that was not opened yet stays as it is.
     pub(crate) fn forget_truncation(&mut self) {
         if std::mem::take(&mut self.was_truncated) {

@@ -1,0 +1,174 @@
+//! Detects logs, segments and journal files that should exist and do not.
+//!
+//! A replica that silently starts without them can lead, and its followers then delete their copies too.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::dir_name::is_log_dir_name;
+use super::removal::NAME_BYTES_MAX;
+use super::{Entry, Manager, State, topic_id_in};
+use crate::config::directories::has_journal_guard;
+use crate::env::disk::DirEntry;
+use crate::storage::checkpoint::{Offsets, PARTITION_METADATA};
+use crate::storage::dir::LogDir;
+use crate::storage::fault::{At, StorageError};
+use crate::storage::files::{DELETED, Files, INDEX, LOG, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX, parse};
+use crate::storage::journal::replay::missing_file;
+use crate::storage::recovery::{read_epochs, truncated};
+use crate::types::{Offset, TopicPartition};
+
+/// The logs that had durable records according to `points`, and have no directory among `entries`.
+///
+/// After a crash the checkpoint may still name a log that was deleted, kept or set aside. Its renamed directory shows that.
+pub(super) fn missing_logs(entries: &[DirEntry], points: &Offsets, is_clean: bool) -> Vec<TopicPartition> {
+    // The topic in a name of the maximum length is shortened, but not below this.
+    const SHORTENED_BYTES: usize = 128;
+    let mut names = BTreeSet::new();
+    for DirEntry { name, .. } in entries {
+        names.insert(name.as_str());
+        if !is_clean && ["-delete", "-kept", "-stray"].iter().any(|it| name.ends_with(it)) {
+            names.extend(name.match_indices('.').map(|(at, _)| &name[..at]));
+            names.extend(name.get(..SHORTENED_BYTES).filter(|_| name.len() == NAME_BYTES_MAX));
+        }
+    }
+    let is_there =
+        |name: &str| names.contains(name) || name.get(..SHORTENED_BYTES).is_some_and(|it| names.contains(it));
+    points
+        .iter()
+        .filter(|(tp, point)| **point > 0 && !is_there(&tp.to_string()))
+        .map(|(tp, _)| tp.clone())
+        .collect()
+}
+
+impl Manager {
+    /// Declares that this broker has no remote storage, so no log can have offloaded its first segments.
+    pub(crate) fn set_local_only(&mut self) {
+        self.is_local_only = true;
+    }
+
+    /// Describes the loss if `tp` had durable records here, and its directory is gone or empty. `registered` is the log directory that
+    /// the metadata names. [`Manager::log`] creates such a log anew. Blocks.
+    pub(crate) fn missing_log(&self, tp: &TopicPartition, registered: Option<Uuid>) -> Option<String> {
+        let state = self.state.lock();
+        let (dir, end) = match state.found.get(tp) {
+            Some(entry) => is_emptied(tp, entry).then_some((&entry.dir, entry.recovery_point))?,
+            // An interrupted move has rules of its own.
+            None if state.futures.contains_key(tp) => return None,
+            None => state.missing.get(tp).and_then(|dir| Some((dir, dir.marks(tp)?.recovery_point)))?,
+        };
+        let is_registered = registered.is_none() || registered == dir.id();
+        is_registered.then(|| {
+            format!("{} is missing or empty, but was durable up to offset {end}", dir.path_of(tp).display())
+        })
+    }
+
+    /// Removes the missing logs that are not `wanted` from the checkpoints.
+    pub(crate) fn retain_missing(&self, wanted: impl Fn(&TopicPartition) -> bool) {
+        let mut state = self.state.lock();
+        let unwanted: Vec<_> = state.missing.keys().filter(|tp| !wanted(tp)).cloned().collect();
+        unwanted.iter().for_each(|tp| state.forget_missing(tp));
+    }
+}
+
+fn is_emptied(tp: &TopicPartition, entry: &Entry) -> bool {
+    entry.topic_id.is_none() && entry.recovery_point > 0 && has_no_files(&entry.dir, &entry.dir.path_of(tp))
+}
+
+/// True if the directory `log` exists, and has neither a topic id nor a segment.
+pub(super) fn has_no_files(dir: &LogDir, log: &Path) -> bool {
+    matches!(topic_id_in(dir, log), Ok(None))
+        && Files::new(&**dir.disk(), log).list(LOG).is_ok_and(|bases| bases.is_empty())
+}
+
+impl State {
+    /// Keeps a missing log in the checkpoints of `dir`, so that the next start misses it too.
+    pub(super) fn note_missing(&mut self, dir: &Arc<LogDir>, tp: TopicPartition, end: Offset, start: Offset) {
+        self.forget_missing(&tp);
+        dir.note_found(&tp, end, start);
+        self.missing.insert(tp, Arc::clone(dir));
+    }
+
+    pub(super) fn forget_missing(&mut self, tp: &TopicPartition) {
+        // A restored log may have been registered under the name since.
+        let is_unused = |dir: &Arc<LogDir>| dir.marks(tp).is_some_and(|marks| marks.registration == 0);
+        if let Some(dir) = self.missing.remove(tp).filter(is_unused) {
+            dir.unregister(tp);
+        }
+    }
+}
+
+/// The names of a log's files, to be compared with the checkpoints.
+pub(super) struct Listing<'a> {
+    files: Files<'a>,
+    entries: Vec<DirEntry>,
+}
+
+impl<'a> Listing<'a> {
+    pub(super) fn read(files: Files<'a>) -> Result<Listing<'a>, StorageError> {
+        Ok(Listing { files, entries: files.disk.list(files.dir).at(files.dir)? })
+    }
+
+    fn offsets(&self, suffixes: &[&str]) -> impl Iterator<Item = Offset> {
+        let parsed = self.entries.iter().filter_map(|entry| parse(&entry.name));
+        parsed.filter(|(_, suffix)| suffixes.contains(suffix)).map(|(offset, _)| offset)
+    }
+
+    /// True if the log was written beyond `end`, so the checkpoint or the clean shutdown marker is older than the log.
+    pub(super) fn reaches_beyond(&self, end: Offset) -> bool {
+        self.offsets(&[LOG, SNAPSHOT]).any(|offset| offset > end)
+    }
+
+    /// The base offset of a missing first segment, and that of the first segment that is left.
+    ///
+    /// The checkpointed `start` alone is no proof, because the checkpoint may be the outdated file. An index of the segment must confirm it,
+    /// or, if the log `is_local_only`, the leader epochs.
+    pub(super) fn missing_head(
+        &self,
+        start: Offset,
+        recovery_point: Offset,
+        is_local_only: bool,
+    ) -> Result<Option<(Offset, Offset)>, StorageError> {
+        let first = self.offsets(&[LOG]).min().filter(|first| (start + 1..=recovery_point).contains(first));
+        let Some(first) = first else { return Ok(None) };
+        // Compaction and deletion rename a segment's files one by one.
+        let is_renamed = |(base, suffix): (Offset, &str)| {
+            suffix.ends_with(SWAP) || (suffix.ends_with(DELETED) && base >= start)
+        };
+        if self.entries.iter().filter_map(|entry| parse(&entry.name)).any(is_renamed) {
+            return Ok(None);
+        }
+        if let Some(base) = self.offsets(&[INDEX, TIME_INDEX, TXN_INDEX]).filter(|base| *base < first).min() {
+            return Ok(Some((base, first)));
+        }
+        // A log that restarts at a later offset writes its epochs only with its first records.
+        if !is_local_only || recovery_point == first {
+            return Ok(None);
+        }
+        let epochs = read_epochs(self.files)?;
+        Ok(epochs.entries().first().filter(|epoch| epoch.start_offset < first).map(|_| (start, first)))
+    }
+}
+
+/// Marks every log in `dir` as possibly truncated if `meta.properties` says that there is a journal, and a file of it is gone. A crash
+/// while the journal is created or removed looks the same, so this cannot be an error.
+pub(super) fn check_journal(dir: &LogDir) -> Result<(), StorageError> {
+    let (disk, path) = (&**dir.disk(), dir.path());
+    if !has_journal_guard(disk, path).at(path)? {
+        return Ok(());
+    }
+    let Some(file) = missing_file(dir) else { return Ok(()) };
+    tracing::warn!(
+        "The journal file {} is missing or empty. If it was removed after a power loss, logs in this directory may lack acknowledged \
+         records; each compares its end with the other replicas before it leads",
+        file.display()
+    );
+    let entries = disk.list(path).at(path)?;
+    let logs =
+        entries.iter().filter(|entry| is_log_dir_name(&entry.name)).map(|entry| path.join(&entry.name));
+    logs.filter(|log| disk.exists(&log.join(PARTITION_METADATA)))
+        .try_for_each(|log| truncated::mark(Files::new(disk, &log), &mut false))
+}
