@@ -23,6 +23,7 @@
 
 pub(super) mod chunks;
 mod left_overs;
+mod outdated_epochs;
 pub(super) mod producers;
 pub(super) mod rewrite;
 pub(super) mod tail;
@@ -52,7 +53,7 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
         log.remote_from = log.is_tiered.then_some(log.start);
         log.start = base;
     }
-    let had_epochs = log.epochs.latest().is_some();
+    let stored_epoch = log.epochs.latest().map(|latest| latest.epoch);
     let mut walked = Walked::NONE;
     if clean {
         let files = files!(log);
@@ -82,8 +83,10 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
             log.end
         );
     }
-    if !had_epochs && log.end > log.start {
-        rebuild_epochs(log)?;
+    match stored_epoch {
+        Some(epoch) => outdated_epochs::complete(log, epoch, recovery_point)?,
+        None if log.end > log.start => rebuild_epochs(log)?,
+        None => {}
     }
     log.epochs_dirty |= log.epochs.truncate_from_end(log.end);
     log.epochs_dirty |= log.epochs.truncate_from_start(log.log_start_offset());
