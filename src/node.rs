@@ -162,6 +162,7 @@ impl Node {
 
         let publisher = Publisher::new();
         let subscriptions = publisher.subscriptions();
+        let purged = crate::replica::PurgedTopics::collect(&publisher);
         let security::Secured { security, to_brokers, to_controllers, catch_up } =
             Box::pin(security::start(env, setup, &publisher)).await?;
         let monitoring = Monitoring::start(env, setup, &security).await?;
@@ -263,7 +264,7 @@ impl Node {
                 tracing::warn!("{warning}");
             }
             replicas.settle_doubles(&publisher.image())?;
-            replicas.sort_logs_at_start(&publisher.image());
+            replicas.sort_logs_at_start(&publisher.image(), purged);
             monitoring.set_state(NodeState::Recovery);
             recover_logs(env, &logs, publisher.image(), &layers).await;
             leadership::start(&to_brokers, &broker, begun.epoch);

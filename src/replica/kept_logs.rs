@@ -3,6 +3,7 @@
 //! A deleted partition rejects requests at once. Closing its log waits for the disk, so a background task does that. A metadata change
 //! that creates or restores a topic may need the log or its name, and first finishes whatever is pending.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -12,8 +13,31 @@ use uuid::Uuid;
 use super::manager::{ReplicaManager, TopicReplicas};
 use super::partition::Partition;
 use crate::metadata::{MetadataDelta, MetadataImage};
+use crate::quorum::Publisher;
 use crate::storage::{LogFate, Manager as LogManager};
 use crate::types::{NodeId, Offset, PartitionIndex, Rng, TopicId, TopicPartition};
+
+/// The topics whose purge a starting broker has read in the metadata log. Absence from the metadata is no reason to remove a kept log,
+/// because the metadata may be older than the log.
+pub(crate) struct PurgedTopics(Arc<Mutex<BTreeSet<TopicId>>>);
+
+impl PurgedTopics {
+    /// Collects them until the result is dropped. Call it before the metadata log is opened.
+    pub(crate) fn collect(publisher: &Publisher) -> PurgedTopics {
+        let purged = PurgedTopics(Arc::default());
+        let ids = Arc::downgrade(&purged.0);
+        publisher.subscribe(Box::new(move |delta, image| {
+            if let Some(ids) = ids.upgrade().filter(|_| !delta.is_snapshot) {
+                ids.lock().extend(delta.deleted_topics_changed().filter(|id| !knows_topic(image, *id)));
+            }
+        }));
+        purged
+    }
+}
+
+fn knows_topic(image: &MetadataImage, id: TopicId) -> bool {
+    image.topics().get_by_id(id).is_some() || image.deleted_topic(id).is_some()
+}
 
 /// The work on kept logs that is pending on this broker.
 #[derive(Default)]
@@ -91,7 +115,9 @@ impl ReplicaManager {
 
     /// Catches up on the deletions, restores and purges that happened while this broker was down. Call it before the logs are recovered,
     /// which goes by their names, with an image that is as new as the broker's registration. Blocks.
-    pub(crate) fn sort_logs_at_start(&self, image: &MetadataImage) {
+    pub(crate) fn sort_logs_at_start(&self, image: &MetadataImage, PurgedTopics(purged): PurgedTopics) {
+        let purged = std::mem::take(&mut *purged.lock());
+        self.logs.ignore_unknown_kept(|id| knows_topic(image, id) || purged.contains(&id));
         let image = Some((image.clone(), self.rng.lock().split()));
         *self.kept_logs.pending.lock() = Pending { partitions: Vec::new(), image, is_starting: true };
         self.kept_logs.finish(&self.logs, self.node_id, |name| self.known_high_watermark(name));
@@ -104,6 +130,10 @@ impl ReplicaManager {
         delta: &MetadataDelta,
         deleted: &[Arc<TopicReplicas>],
     ) {
+        if delta.is_snapshot && self.is_caught_up.load(Ordering::Acquire) {
+            self.finish_kept_logs();
+            self.logs.ignore_unknown_kept(|id| knows_topic(image, id));
+        }
         let partitions: Vec<_> = deleted.iter().flat_map(|topic| topic.iter()).cloned().collect();
         for partition in &partitions {
             if let Some(fetchers) = self.fetchers.get() {

@@ -43,6 +43,7 @@ pub use following::leader_endpoint::{
 };
 pub use following::remote_leader::{FollowerIdentity, ask_to_give_way, remote_endpoints};
 pub use following::{follower, leader_messages};
+pub(crate) use kept_logs::PurgedTopics;
 pub use leading::alter_partition::{AlterPartition, IsrChange};
 pub use leading::follower_waits::FollowerWaits;
 pub(crate) use leading::hung_disk::DiskWatchdog;

@@ -36,12 +36,12 @@ impl ReplicaManager {
         }
         self.shared.predecessors.note(self.node_id, image, delta);
         let deleted =
-            delta.topics_deleted.iter().filter_map(|(id, name)| self.delete_topic(image, *id, name));
+            delta.topics_deleted.iter().filter_map(|(id, name)| self.delete_topic(image, delta, *id, name));
         self.update_kept_logs(image, delta, &deleted.collect::<Vec<_>>());
         for (id, changed) in &delta.partitions {
             if let Some(topic) = image.topics().get_by_id(*id) {
                 let is_restored = is_restored(delta, *id);
-                self.update_topic(image, topic, changed, is_restored);
+                self.update_topic(image, delta, topic, changed, is_restored);
                 if is_restored {
                     self.report_open_transactions(*id);
                 }
@@ -82,6 +82,7 @@ impl ReplicaManager {
     fn update_topic(
         &self,
         image: &MetadataImage,
+        delta: &MetadataDelta,
         topic: &Topic,
         changed: &BTreeSet<PartitionIndex>,
         is_restored: bool,
@@ -135,7 +136,7 @@ impl ReplicaManager {
             topics.by_id.insert(topic.id, Arc::clone(&replicas));
             topics.by_name.insert(Arc::clone(&topic.name), replicas);
         }
-        if let Some(first) = left.first() {
+        if let Some(first) = left.first().filter(|_| !delta.is_snapshot) {
             tracing::info!(
                 "Deleting {} reassigned replicas of topic {}, such as {}",
                 left.len(),
@@ -143,7 +144,7 @@ impl ReplicaManager {
                 first.name()
             );
         }
-        self.drop_logs(&topic.name, left.iter(), ErrorCode::NotLeaderOrFollower);
+        self.drop_logs(delta, &topic.name, left.iter(), ErrorCode::NotLeaderOrFollower);
     }
 
     fn open(
@@ -303,7 +304,13 @@ impl ReplicaManager {
     }
 
     /// Returns the topic's replicas if their logs are to be kept.
-    fn delete_topic(&self, image: &MetadataImage, id: TopicId, name: &str) -> Option<Arc<TopicReplicas>> {
+    fn delete_topic(
+        &self,
+        image: &MetadataImage,
+        delta: &MetadataDelta,
+        id: TopicId,
+        name: &str,
+    ) -> Option<Arc<TopicReplicas>> {
         let gone = {
             let mut topics = self.topics.write();
             let gone = topics.by_id.remove(&id);
@@ -320,13 +327,14 @@ impl ReplicaManager {
             return Some(gone);
         }
         tracing::debug!("Deleting the replicas of deleted topic {name}");
-        self.drop_logs(&gone.name, gone.iter(), ErrorCode::UnknownTopicOrPartition);
+        self.drop_logs(delta, &gone.name, gone.iter(), ErrorCode::UnknownTopicOrPartition);
         None
     }
 
     /// Deletes the logs of partitions that are not here any more. From here on their requests are refused with `error`.
     fn drop_logs<'a>(
         &self,
+        delta: &MetadataDelta,
         topic: &TopicName,
         partitions: impl Iterator<Item = &'a Arc<Partition>>,
         error: ErrorCode,
@@ -339,7 +347,13 @@ impl ReplicaManager {
                 fetchers.leave(partition.topic_id(), partition.index());
             }
             let Some(log) = partition.give_up_log(error) else { continue };
-            match self.logs.retire(log, self.rng.lock().uuid()) {
+            let unique = self.rng.lock().uuid();
+            // A snapshot only lacks the replica, and may come from controllers that have lost metadata.
+            let outcome = match delta.is_snapshot {
+                true => self.logs.retire_as_stray(log, unique).map(|()| None),
+                false => self.logs.retire(log, unique),
+            };
+            match outcome {
                 Ok(log) => retired.extend(log),
                 Err(fault) => {
                     tracing::error!("Failed to delete the log of {topic}-{}: {fault}", partition.index())

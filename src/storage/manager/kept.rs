@@ -166,6 +166,17 @@ impl Manager {
         self.restore_kept(restored, &mut unique);
     }
 
+    /// Stops managing the kept logs whose topic is not `is_known`, so that [`Manager::sort_logs`] does not remove them. They keep their
+    /// names, and a start with metadata that knows them uses them again.
+    pub(crate) fn ignore_unknown_kept(&self, is_known: impl Fn(TopicId) -> bool) {
+        for log in self.state.lock().kept.extract_if(.., |log| !is_known(log.name.topic_id)) {
+            tracing::warn!(
+                "Ignoring the kept log {}: the metadata has neither its topic nor a record of its purge. Delete it if it is not needed",
+                log.name.path_in(&log.dir).display()
+            );
+        }
+    }
+
     /// True if this broker has a log of the restored partition that it could not rename. An empty log must not take its place.
     pub(crate) fn is_unrestored(&self, topic_id: TopicId, partition: PartitionIndex) -> bool {
         self.state.lock().unrestored.contains(&(topic_id, partition))

@@ -49,6 +49,23 @@ impl Manager {
         Ok(path.map(|path| Retired { dir, path, delay_ms }))
     }
 
+    /// Renames an open log to `…-stray`, because the metadata no longer has it and no record says that it was deleted. Blocks.
+    pub(crate) fn retire_as_stray(&self, log: Log, unique: Uuid) -> Result<(), StorageError> {
+        let (dir, tp) = (log.log_dir().clone(), log.partition().clone());
+        let from = log.has_dir.then(|| log.path.to_path_buf());
+        drop(log);
+        dir.unregister(&tp);
+        dir.discount_log();
+        let Some(from) = from.filter(|_| !dir.is_failed()) else { return Ok(()) };
+        // A new log of this name must not be created inside the old one, so a full disk is a failure too.
+        let to = rename_dir(&dir, &from, &tp, unique, "stray").inspect_err(|fault| dir.fail(fault))?;
+        let (from, to) = (from.display(), to.display());
+        tracing::warn!(
+            "Renamed the stray log {from} to {to}: the controller's snapshot has no such replica on this broker"
+        );
+        Ok(())
+    }
+
     /// Deletes logs that were retired: their directories are removed `file.delete.delay.ms` from now
     /// ([`Manager::tick`]). Blocks for one sync of each log directory.
     ///
