@@ -50,3 +50,17 @@ fn a_metadata_directory_of_its_own_is_locked_while_the_node_runs() {
         assert!(machine.disk.lock(lock).is_ok());
     });
 }
+
+#[test]
+fn a_kept_log_that_the_metadata_does_not_know_is_not_removed() {
+    on_a_node(|mut machine, _client| async move {
+        let replicas = &machine.node().expect("the node runs").broker.replicas;
+        let id = Uuid::from_u128(5);
+        let kept = replicas.logs().dirs()[0].path().join(format!("newer-0.{}.0_1_1_clean-kept", id.simple()));
+        machine.stop().await.expect("it stops");
+        make_log(&machine.disk, &kept, Some(TopicId(id)), b"records");
+        machine.start().await.expect("it starts again");
+        machine.node().expect("the node runs").broker.replicas.logs().tick(0);
+        assert!(machine.disk.exists(&kept));
+    });
+}

@@ -309,3 +309,22 @@ async fn a_change_of_one_partition_leaves_the_others_as_they_are() {
     drop((before, after, one, three));
     cluster.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_that_lacks_a_topic_deletes_no_log() {
+    let disk = SimDisk::new();
+    make_log(&disk, Path::new("/d0/a-0"), Some(id_of("a")), b"");
+    let kept = format!("/d1/b-0.{}.0_0_0_clean-kept", id_of("b").0.simple());
+    make_log(&disk, Path::new(&kept), Some(id_of("b")), b"");
+    let (replicas, mut image) = (start(&disk), MetadataImage::empty());
+    make_topics(&replicas, &mut image, &["a"]);
+    replicas.caught_up(&image);
+
+    let older = MetadataImage::empty();
+    replicas.apply(&older, &MetadataDelta::of_snapshot(&image, &older));
+    replicas.logs().sort_logs(|_, _| crate::storage::LogFate::Gone, |_| None, Uuid::nil);
+    replicas.logs().tick(1 << 50);
+    let entries = disk.list(Path::new("/d0")).unwrap();
+    assert!(entries.iter().any(|entry| entry.name.ends_with("-stray")), "{entries:?}");
+    assert!(disk.exists(Path::new(&kept)));
+}

@@ -712,3 +712,80 @@ fn what_is_deleted_while_the_clock_is_far_ahead_does_not_stay_until_then() {
     manager.tick(NOW + LogConfig::default().file_delete_delay_ms);
     assert_eq!(names(&disk), ["b-0", "c-0"]);
 }
+
+/// `a-0` with three segments of one record each, in epochs 0 to 2, after a graceful shutdown.
+fn disk_with_segments() -> SimDisk {
+    let disk = disk_with_logs();
+    let manager = open(&disk);
+    let mut logs = ["a", "b", "c"].map(|topic| log(&manager, topic, id_of(topic)));
+    for offset in 1..3 {
+        let mut builder = BatchBuilder::new(offset.into()).leader_epoch(offset);
+        builder.append(NOW, None, Some(b"v"));
+        logs[0].roll_now(NOW).unwrap();
+        logs[0].append_as_follower(&bytes::Bytes::from(builder.finish()), NOW).unwrap();
+    }
+    manager.close_logs(logs).unwrap();
+    manager.close(1).unwrap();
+    disk
+}
+
+#[test]
+fn a_missing_log_is_reported_at_every_start_and_a_deleted_one_is_not() {
+    let disk = disk_with_segments();
+    disk.remove_dir_all(Path::new("/data/a-0")).unwrap();
+    let manager = open(&disk);
+    let retired = manager.retire(log(&manager, "b", id_of("b")), Uuid::nil()).unwrap();
+    manager.delete(retired.into_iter().collect(), NOW).unwrap();
+    drop(manager);
+    for _ in 0..2 {
+        let manager = open(&disk);
+        let is_missing = |topic: &str| manager.missing_log(&TopicPartition::new(topic, 0), None).is_some();
+        assert_eq!(["a", "b", "c"].map(is_missing), [true, false, false]);
+        manager.tick(NOW);
+        assert_eq!(names(&disk), ["c-0"]);
+    }
+}
+
+#[test]
+fn a_missing_first_segment_does_not_move_the_log_start_offset() {
+    for prefix in ["00000000000000000000.log", "00000000000000000000."] {
+        let (disk, dir, tp) = (disk_with_segments(), Path::new("/data/a-0"), TopicPartition::new("a", 0));
+        for entry in disk.list(dir).unwrap().iter().filter(|entry| entry.name.starts_with(prefix)) {
+            disk.remove_file(&dir.join(&entry.name)).unwrap();
+        }
+        let mut manager = open(&disk);
+        manager.set_local_only();
+        let fault = manager.log(&tp, id_of("a"), Arc::new(LogConfig::default()), None).unwrap_err();
+        assert!(fault.to_string().contains("a-0/00000000000000000000.log"), "{fault}");
+        manager.cut_at_damage(&tp, fault, Uuid::nil()).unwrap();
+        assert_eq!(log(&manager, "a", id_of("a")).log_end_offset(), 0);
+        assert!(names(&disk)[0].ends_with("-stray"));
+    }
+}
+
+#[test]
+fn checkpoints_that_are_older_than_the_log_are_not_believed() {
+    for (file, older) in [("a-0/leader-epoch-checkpoint", "0 0"), (checkpoint::RECOVERY_POINT, "a 0 1")] {
+        let (disk, text) = (disk_with_segments(), format!("0\n1\n{older}\n"));
+        crate::env::disk::replace_file(&disk, &Path::new("/data").join(file), text.as_bytes()).unwrap();
+        let mut log = log(&open(&disk), "a", id_of("a"));
+        assert_eq!(log.log_end_offset(), 3, "{file}");
+        assert_eq!(
+            [0, 1, 2].map(|offset| log.epoch_for_offset(offset).unwrap()),
+            [0, 1, 2].map(Some),
+            "{file}"
+        );
+    }
+}
+
+#[test]
+fn a_log_without_its_journal_or_below_its_high_watermark_is_marked_as_truncated() {
+    for (had_journal, high_watermark) in [(false, 1), (true, 1), (false, 2)] {
+        let disk = disk_with_logs();
+        crate::env::disk::replace_file(&disk, Path::new("/data/meta.properties"), b"version=1\n").unwrap();
+        crate::config::directories::set_journal_guard(&disk, Path::new("/data"), had_journal).unwrap();
+        let mut log = log(&open(&disk), "a", id_of("a"));
+        log.mark_if_shorter_than(high_watermark);
+        assert_eq!(log.was_truncated(), had_journal || high_watermark > 1);
+    }
+}
