@@ -28,6 +28,7 @@ pub(super) mod producers;
 pub(super) mod rewrite;
 pub(super) mod tail;
 pub(super) mod truncated;
+pub(super) mod txn_index_sizes;
 
 use super::checkpoint::{malformed, read_text};
 use super::fault::StorageError;
@@ -45,6 +46,7 @@ use tail::Walked;
 pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
     let recovery_point = log.synced;
     let mut segments = left_overs::clear(files!(log), log.start)?;
+    txn_index_sizes::remove_short_indexes(files!(log))?;
     log.epochs = read_epochs(files!(log))?;
     log.was_truncated = truncated::is_marked(files!(log));
     let first_base = segments.first().map(|s| s.base);

@@ -13,6 +13,7 @@ use crate::env::File;
 use crate::env::disk::{OpenMode, read_file};
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, TXN_INDEX};
+use crate::storage::recovery::txn_index_sizes;
 use crate::types::Offset;
 
 /// The largest `.txnindex` that is read: some six million aborted transactions in one segment.
@@ -123,7 +124,8 @@ impl AbortedList {
             return Ok(());
         }
         self.list.truncate(kept);
-        self.write(files, |file| file.set_len((kept * AbortedTxn::BYTES) as u64))
+        self.write(files, |file| file.set_len((kept * AbortedTxn::BYTES) as u64))?;
+        txn_index_sizes::record(files, self.base)
     }
 
     /// Replaces the list by what recovery has found, in a segment that it will look into again until the next sync has ended.
@@ -160,7 +162,10 @@ impl AbortedList {
 
     /// The segment is closed, or the log is. That there is a file though nothing is in it says that nothing is missing.
     pub(super) fn finish(&mut self, files: Files<'_>) -> Result<(), StorageError> {
-        if !self.list.is_empty() || matches!(self.state, State::Unread | State::Lost) {
+        if !self.list.is_empty() {
+            return txn_index_sizes::record(files, self.base);
+        }
+        if matches!(self.state, State::Unread | State::Lost) {
             return Ok(());
         }
         let file = files.open(self.base, TXN_INDEX, OpenMode::Create)?;
