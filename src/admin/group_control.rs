@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kafka_protocol::protocol::Request;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::activity::{GroupActivity, GroupControl, Member, Rebalance, activity};
@@ -14,7 +15,7 @@ use super::groups::Group;
 use super::items::{ItemResult, Partition, by_topic};
 use super::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
 use crate::schema::messages::control_group::{
-    ControlAction, ControlGroupRequest, ControlGroupResponse, SeekPartition, SeekTopic,
+    ControlAction, ControlGroupRequest, ControlGroupResponse, OffsetWarning, SeekPartition, SeekTopic,
 };
 pub(crate) use crate::schema::messages::describe_group_activity::{AwaitedStep, RebalanceCause};
 use crate::telemetry::text::counted;
@@ -24,12 +25,21 @@ use crate::types::ErrorCode;
 pub(crate) const REVOKE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MEMBERS_NAMED_MAX: usize = 5;
+const WARNINGS_MAX: usize = 20;
+
+/// The result of a pause or a resume.
+pub(crate) struct ControlResult {
+    /// False if the group was in that state already.
+    pub(crate) has_changed: bool,
+    pub(crate) warnings: Vec<String>,
+}
 
 pub(crate) struct SeekResult {
     /// The previous and the new offset of each partition. None has an error.
     pub(crate) plan: BTreeMap<Partition, (Option<i64>, ItemResult<i64>)>,
     /// True if the group was paused, and still is.
     pub(crate) is_paused: bool,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// One pause or seek. If it is dropped halfway, the coordinator resumes the group after a while.
@@ -38,6 +48,7 @@ pub(crate) struct GroupOperation<'a> {
     group: &'a str,
     token: i64,
     pub(crate) was_paused: bool,
+    warnings: Mutex<Vec<OffsetWarning>>,
 }
 
 /// Fails with the reason if the group cannot be steered, or the user may not move its offsets in `partitions`. It changes nothing.
@@ -49,16 +60,24 @@ pub(crate) async fn check(
     GroupOperation::prepare(client, group, partitions).await.map(drop)
 }
 
-/// Returns once no member owns a partition. The result is false if the group was paused already.
-pub(crate) async fn pause(client: &AdminClient, group: &str, timeout: Duration) -> Result<bool, AdminError> {
+/// Returns once no member owns a partition.
+pub(crate) async fn pause(
+    client: &AdminClient,
+    group: &str,
+    timeout: Duration,
+) -> Result<ControlResult, AdminError> {
     let operation = GroupOperation::prepare(client, group, &[]).await?;
-    operation.pause(timeout).await.map(|()| !operation.was_paused)
+    operation
+        .pause(timeout)
+        .await
+        .map(|()| ControlResult { has_changed: !operation.was_paused, warnings: operation.warnings() })
 }
 
-/// Ends a pause, or cancels an unfinished pause or seek. The result is false if there was none.
-pub(crate) async fn resume(client: &AdminClient, group: &str) -> Result<bool, AdminError> {
-    let operation = GroupOperation { client, group, token: 0, was_paused: false };
-    Ok(operation.send(ControlAction::Resume, &[]).await?.was_paused)
+/// Ends a pause, or cancels an unfinished pause or seek.
+pub(crate) async fn resume(client: &AdminClient, group: &str) -> Result<ControlResult, AdminError> {
+    let operation = GroupOperation { client, group, token: 0, was_paused: false, warnings: Mutex::default() };
+    let has_changed = operation.send(ControlAction::Resume, &[]).await?.was_paused;
+    Ok(ControlResult { has_changed, warnings: operation.warnings() })
 }
 
 /// Moves the offsets of all `targets` or of none.
@@ -79,7 +98,8 @@ impl<'a> GroupOperation<'a> {
         group: &'a str,
         partitions: &[Partition],
     ) -> Result<GroupOperation<'a>, AdminError> {
-        let operation = GroupOperation { client, group, token: 0, was_paused: false };
+        let operation =
+            GroupOperation { client, group, token: 0, was_paused: false, warnings: Mutex::default() };
         let topics = seek_topics(&partitions.iter().map(|it| (it.clone(), 0)).collect());
         let ControlGroupResponse { token, was_paused, .. } =
             operation.send(ControlAction::Check, &topics).await?;
@@ -115,9 +135,20 @@ impl<'a> GroupOperation<'a> {
                      with `ottla groups describe`"
                 ))
             })?;
-            Ok(SeekResult { plan, is_paused: response.was_paused })
+            self.warnings.lock().retain(|it| !targets.contains_key(&(it.topic.clone(), it.partition)));
+            Ok(SeekResult { plan, is_paused: response.was_paused, warnings: self.warnings() })
         };
         self.cancel_on_error(steps.await).await
+    }
+
+    /// Names the partitions that the steps so far have moved to their log start offset.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let warnings = self.warnings.lock();
+        let omitted = warnings.len().saturating_sub(WARNINGS_MAX);
+        let rest = (omitted > 0).then(|| {
+            format!("The group also moved to the log start offset of {}", counted(omitted, "other partition"))
+        });
+        warnings.iter().take(WARNINGS_MAX).map(|it| it.message.clone()).chain(rest).collect()
     }
 
     /// Gives the partitions back, unless the operation has taken effect.
@@ -176,6 +207,7 @@ impl<'a> GroupOperation<'a> {
         loop {
             let result = call_coordinator(self.client, self.group, &request).await.and_then(|response| {
                 KafkaError::check(response.error_code, response.error_message.as_deref())?;
+                self.warnings.lock().extend_from_slice(&response.warnings);
                 Ok(response)
             });
             match result {

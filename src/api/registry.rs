@@ -196,6 +196,7 @@ pub static PRIVATE: &[Entry] = &[
     entry::<operations::act_as_user::ActAsUser>(),
     entry::<operations::describe_node_activity::DescribeNodeActivity>(),
     entry::<operations::list_group_summaries::ListGroupSummaries>(),
+    entry::<operations::consumer_start::ConsumerStart>(),
 ];
 
 /// Every other API of Kafka, and why it is not served.
@@ -357,9 +358,9 @@ mod tests {
             assert!(find(entry.key).is_none(), "{} is one of Kafka's", entry.key);
             let on = match entry.key {
                 ..ReplicaSynced::KEY => On::Controller,
-                ReplicaSynced::KEY..=LocalStart::KEY | operations::act_as_user::ActAsUser::KEY => {
-                    On::InterBroker
-                }
+                ReplicaSynced::KEY..=LocalStart::KEY
+                | operations::act_as_user::ActAsUser::KEY
+                | operations::consumer_start::ConsumerStart::KEY => On::InterBroker,
                 operations::list_deleted_topics::ListDeletedTopics::KEY
                 | operations::restore_topic::RestoreTopic::KEY => On::Both,
                 _ => On::Broker,

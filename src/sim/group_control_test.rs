@@ -320,7 +320,7 @@ async fn steer(machines: &mut [Machine], admin: &AdminClient, observed: &Observe
         until("the members start at the offset of a live seek", async || has_started_at(offset).await).await;
 
         let pause = group_control::pause(admin, GROUP, REVOKE_TIMEOUT);
-        assert!(with_failover(machines, admin, after_ms, pause).await.unwrap());
+        assert!(with_failover(machines, admin, after_ms, pause).await.unwrap().has_changed);
         let reads = observed.reads.get();
         observed.is_paused.set(true);
         assert!(with_failover(machines, admin, after_ms, seek(offset - 50)).await.is_paused);

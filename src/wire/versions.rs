@@ -88,6 +88,7 @@ pub const PRIVATE_APIS: &[ApiVersion] = &[
     private(10_026, "ActAsUser"),
     private(10_027, "DescribeNodeActivity"),
     private(10_028, "ListGroupSummaries"),
+    private(10_029, "ConsumerStart"),
 ];
 
 macro_rules! apis {

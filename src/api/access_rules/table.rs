@@ -348,7 +348,11 @@ pub(super) const RULES: &[AccessRule] = &[
     ),
     rule(
         messages::control_group::ControlGroupRequest::KEY,
-        &[check(Read, Group, Whole), check(Read, Topic, Whole).when("for each topic whose offsets change")],
+        &[
+            check(Read, Group, Whole),
+            check(Read, Topic, Whole).when("for each topic whose offsets change"),
+            check(Describe, Topic, Omitted).when("warnings about offsets"),
+        ],
     ),
     rule(
         messages::describe_partition_activity::DescribePartitionActivityRequest::KEY,
@@ -374,4 +378,5 @@ pub(super) const RULES: &[AccessRule] = &[
         messages::list_group_summaries::ListGroupSummariesRequest::KEY,
         &[check(Describe, Cluster, Next), check(Describe, Group, Omitted), check(Describe, Topic, Omitted)],
     ),
+    nodes_only!(messages::consumer_start::ConsumerStartRequest),
 ];

@@ -6,6 +6,7 @@ use futures_util::{StreamExt as _, stream};
 use tokio::time::Instant;
 
 use super::access::described_topic;
+use crate::api::operations::consumer_start::client_hash;
 use crate::api::{Api, On, RequestContext};
 use crate::replica::{Isolation, OffsetAsker, OffsetAt, OffsetQuery, Partition, TierOffset};
 use crate::schema::api::list_offsets_request::ListOffsetsPartition;
@@ -57,6 +58,12 @@ impl Api for ListOffsets {
         let asker =
             if claimed == OffsetAsker::Follower && !is_node { OffsetAsker::Consumer } else { claimed };
         let deadline = remote_deadline(cx, request.timeout_ms);
+        let client = client_hash(&cx.client_id, &format!("/{}", cx.connection.peer.ip()));
+        let record = move |partition: &Partition, found: &Option<OffsetAt>| {
+            if let Some(at) = found.filter(|at| at.offset >= 0 && !is_node) {
+                partition.record_offset_lookup(client, at.offset);
+            }
+        };
         let mut response = ListOffsetsResponse::default();
         let mut seen = std::collections::BTreeSet::new();
         // Lookups that may wait for remote storage run together, after the others.
@@ -81,7 +88,9 @@ impl Api for ListOffsets {
                             tiered.push(((response.topics.len(), answers.len()), partition, wanted.clone()));
                             Ok(None)
                         }
-                        Ok(partition) => look_up(cx, &partition, wanted, (isolation, asker), deadline).await,
+                        Ok(partition) => look_up(cx, &partition, wanted, (isolation, asker), deadline)
+                            .await
+                            .inspect(|found| record(&partition, found)),
                         Err(error) => Err(error),
                     }
                 };
@@ -90,7 +99,9 @@ impl Api for ListOffsets {
             response.topics.push(ListOffsetsTopicResponse { name: topic.name, partitions: answers });
         }
         let lookups = stream::iter(tiered).map(|(place, partition, wanted)| async move {
-            let looked_up = look_up(cx, &partition, &wanted, (isolation, asker), deadline).await;
+            let looked_up = look_up(cx, &partition, &wanted, (isolation, asker), deadline)
+                .await
+                .inspect(|found| record(&partition, found));
             (place, partition_response(cx, &wanted, looked_up))
         });
         let mut lookups = lookups.buffered(TIERED_LOOKUPS_AT_ONCE);

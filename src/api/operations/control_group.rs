@@ -2,23 +2,29 @@
 
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
+use super::consumer_start::find_starts;
 use crate::api::groups::access::{check_group, topic_to_commit};
 use crate::api::groups::partition_of;
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::{CommitPartition, CommitTopic, Refusal};
+use crate::coordinator::group::control::positions::{self, Starts};
 use crate::coordinator::group::control::{self, ControlOutcome, ControlRequest};
 use crate::coordinator::runtime::Refused;
 use crate::metadata::MetadataImage;
 use crate::schema::messages::control_group::{
     ControlAction, ControlGroupRequest, ControlGroupResponse, SeekPartition, SeekTopic,
 };
-use crate::security::acl::Operation;
+use crate::security::acl::{Operation, Resource};
 use crate::telemetry::text::shortened;
 use crate::types::ErrorCode;
 
 /// Bounds a principal in the control record, and a name in an error message.
 const NAME_BYTES_MAX: usize = 255;
 const MESSAGE_BYTES_MAX: usize = 1024;
+/// More offsets than fit in an audit event.
+const AUDITED_OFFSETS_MAX: usize = 200;
 
 /// Key 10021.
 pub(crate) struct ControlGroup;
@@ -31,8 +37,16 @@ impl Api for ControlGroup {
 
     async fn handle(cx: &RequestContext, request: ControlGroupRequest) -> ControlGroupResponse {
         match control(cx, request).await {
-            Ok(ControlOutcome { token, was_paused, owners }) => {
-                ControlGroupResponse { token, was_paused, owners, error_message: None, error_code: 0 }
+            Ok(ControlOutcome { token, was_paused, owners, mut warnings, .. }) => {
+                warnings.retain(|it| cx.is_allowed(Operation::Describe, Resource::Topic(&it.topic)));
+                ControlGroupResponse {
+                    token,
+                    was_paused,
+                    owners,
+                    warnings,
+                    error_message: None,
+                    error_code: 0,
+                }
             }
             Err(Refusal { error, message }) => ControlGroupResponse {
                 error_code: error.code(),
@@ -50,7 +64,8 @@ async fn control(cx: &RequestContext, request: ControlGroupRequest) -> Result<Co
     })?;
     let image = cx.broker.image();
     let topics = request.topics.iter().map(|topic| commit_topic(cx, &image, topic));
-    let request = ControlRequest {
+    let mut request = ControlRequest {
+        starts: Starts::new(),
         topics: topics.collect::<Result<_, _>>()?,
         group: request.group_id.into(),
         action,
@@ -58,9 +73,31 @@ async fn control(cx: &RequestContext, request: ControlGroupRequest) -> Result<Co
         principal: shortened(cx.principal().text(), NAME_BYTES_MAX).into(),
     };
     let partition = partition_of(cx, &request.group).map_err(Refused::error_code)?;
-    let outcome =
-        cx.broker.groups.call(partition, |hard, soft, cx, out| control::handle(hard, soft, cx, request, out));
+    if !matches!(action, ControlAction::Check | ControlAction::Wait | ControlAction::Pause) {
+        let (id, began) = (Arc::clone(&request.group), Instant::now());
+        let survey = cx
+            .broker
+            .groups
+            .call(partition, move |hard, soft, cx, _| positions::survey(hard, soft, cx, &id, action));
+        let survey = survey.await.map_err(Refused::error_code)?;
+        request.starts = find_starts(&cx.broker, &survey, began).await;
+    }
+    // The event is written with the decision, because a change can take effect although its response reports a failover.
+    let (sender, target) = (cx.clone(), audit_target(&request));
+    let outcome = cx.broker.groups.call(partition, move |hard, soft, cx, out| {
+        let outcome = control::handle(hard, soft, cx, request, out);
+        outcome.inspect(|it| sender.audit_changes(it.has_changed.then_some(target)))
+    });
     outcome.await.map_err(Refused::error_code)?
+}
+
+/// For example `pause billing`, or `seek billing orders-0=17`.
+fn audit_target(request: &ControlRequest) -> String {
+    let step = format!("{:?}", request.action).to_lowercase();
+    let offsets = request.topics.iter().filter(|_| request.action == ControlAction::Seek).flat_map(|topic| {
+        topic.partitions.iter().map(|it| format!(" {}-{}={}", topic.name, it.index, it.offset))
+    });
+    format!("{step} {}{}", request.group, offsets.take(AUDITED_OFFSETS_MAX).collect::<String>())
 }
 
 fn commit_topic(

@@ -1,6 +1,7 @@
 //! The private RPCs behind the console, `ottla explain`, and the commands that go beyond Kafka.
 
 pub(crate) mod act_as_user;
+pub(super) mod consumer_start;
 pub(crate) mod control_group;
 pub(crate) mod describe_group_activity;
 pub(crate) mod describe_node_activity;

@@ -95,6 +95,14 @@ impl Soft {
         }
     }
 
+    /// True unless `id` is a consumer group or a classic group with members.
+    pub(super) fn has_no_consumers(&self, hard: &Hard, id: &GroupId) -> bool {
+        match hard.consumer(id) {
+            Some(group) => group.members().len() == 0,
+            None => self.peek(hard, id, |group| group.is_none_or(|it| it.members().len() == 0)),
+        }
+    }
+
     /// Positions of a share group have begun.
     fn positions_begun(&mut self, id: &GroupId, partitions: &[TopicIdPartition]) {
         let Some(first) = self.first_positions.get_mut(id) else { return };
@@ -196,6 +204,12 @@ impl Shard for GroupShard {
     ) {
         let unknown = ErrorCode::UnknownMemberId;
         let may_rebalance = !matches!(command, Command::Commit(_) | Command::Delete(_));
+        let joined = match &command {
+            Command::Join(join) => Some(&join.group),
+            Command::ConsumerHeartbeat(beat) if beat.epoch == JOIN_EPOCH => Some(&beat.group),
+            _ => None,
+        };
+        let first_joined = joined.filter(|id| soft.has_no_consumers(hard, id)).cloned();
         match command {
             Command::Join(join) => handle_join(hard, soft, cx, ticket, join, out),
             Command::Sync(sync) if let Some(group) = hard.consumer(&sync.group) => {
@@ -347,6 +361,9 @@ impl Shard for GroupShard {
         if may_rebalance && !out.records.is_empty() {
             control::classic::mark_held_generations(hard, &mut out.records);
             soft.activity.observe(hard, &out.records, None, cx.now);
+        }
+        if let Some(id) = first_joined {
+            soft.activity.record_first_join(&id, cx.monotonic);
         }
         soft.activity.request_reason = None;
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::offset_lookups::OffsetLookups;
 use super::read::{FollowerRead, PartitionRead, Read};
 use super::{AppendError, Partition, Role, State};
 use crate::config::topic::Durability;
@@ -61,6 +62,7 @@ impl Partition {
                 let epoch = registration.leader_epoch;
                 let leads_on = matches!(&state.role, Role::Leader(leader) if leader.epoch() + 1 == epoch);
                 if epoch > 0 && !leads_on {
+                    state.offset_lookups = OffsetLookups::after_leader_change(self.shared.now());
                     state.led_since = self.shared.predecessors.begin();
                 }
                 let end = state.log().log_end_offset();

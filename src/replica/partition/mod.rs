@@ -12,6 +12,7 @@ mod activity;
 mod append;
 mod high_watermark;
 mod leading;
+mod offset_lookups;
 mod queries;
 mod read;
 mod status;
@@ -87,6 +88,7 @@ pub(super) struct State {
     pub(super) registration: Option<Arc<Registration>>,
     /// What those who led before have to give way to until this broker serves clients as the leader; -1 where nobody did.
     led_since: Offset,
+    offset_lookups: offset_lookups::OffsetLookups,
     pub(super) high_watermark: Offset,
     /// What is appended and may not be read yet.
     pub(super) unread: Unread,
@@ -159,6 +161,7 @@ impl Partition {
             role: Role::NotLeader { leader: -1, epoch: -1 },
             registration: None,
             led_since: -1,
+            offset_lookups: Default::default(),
             unread: Unread::of_opened(high_watermark, end),
             fetches: WaitingFetches::default(),
             follower_fetches: WaitingFetches::default(),

@@ -37,6 +37,16 @@ message! {
         token: i64, [0+];
         was_paused: bool, [0+];
         owners: Vec<AwaitedMember>, [0+];
+        warnings: Vec<OffsetWarning>, [0+], tag 0 [0+];
+    }
+}
+
+structure! {
+    /// A part of [`ControlGroupResponse`]: why the step has moved the group to the log start offset of a partition.
+    OffsetWarning {
+        topic: String, [0+];
+        partition: i32, [0+];
+        message: String, [0+];
     }
 }
 

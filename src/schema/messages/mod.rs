@@ -52,6 +52,8 @@ pub mod write_txn_markers_response;
 #[allow(unreachable_pub, dead_code)]
 pub(crate) mod act_as_user;
 #[allow(unreachable_pub, dead_code)]
+pub(crate) mod consumer_start;
+#[allow(unreachable_pub, dead_code)]
 pub(crate) mod control_group;
 #[allow(unreachable_pub, dead_code)]
 pub(crate) mod describe_group_activity;

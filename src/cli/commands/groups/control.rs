@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{ResetArgs, confirm_offsets, print_offsets, reset, selected_targets};
-use crate::admin::group_control::{self, GroupControl, GroupOperation, REVOKE_TIMEOUT};
+use crate::admin::group_control::{self, ControlResult, GroupControl, GroupOperation, REVOKE_TIMEOUT};
 use crate::admin::group_offsets::{self, ResetTo};
 use crate::admin::groups::{self, Group};
 use crate::admin::items::{Partition, PartitionResults, has_code};
@@ -51,19 +51,30 @@ pub(super) struct SeekArgs {
 
 /// Runs the steps of `operation`, and gives the partitions back at once if a signal ends the command.
 async fn interruptible<T>(
+    cx: &Context<'_>,
     operation: &GroupOperation<'_>,
     steps: impl Future<Output = Result<T, AdminError>>,
 ) -> Result<T, AdminError> {
     let interrupted = interrupted()?;
-    tokio::select! {
+    let finished = tokio::select! {
         biased;
-        () = interrupted => {}
-        result = steps => return result,
+        () = interrupted => None,
+        result = steps => Some(result),
+    };
+    warn(cx, &operation.warnings());
+    if let Some(result) = finished {
+        return result;
     }
     operation.cancel().await?;
     let why =
         "Interrupted. The command was undone unless it had just finished. Check with `ottla groups describe`";
     Err(AdminError::Other(why.to_owned()))
+}
+
+fn warn(cx: &Context<'_>, warnings: &[String]) {
+    for warning in warnings {
+        cx.out.note(&format!("Warning: {warning}"));
+    }
 }
 
 pub(super) async fn pause(
@@ -73,7 +84,7 @@ pub(super) async fn pause(
     timeout: RevokeTimeout,
 ) -> Result<(), AdminError> {
     let operation = GroupOperation::prepare(client, id, &[]).await?;
-    interruptible(&operation, operation.pause(timeout.duration())).await?;
+    interruptible(cx, &operation, operation.pause(timeout.duration())).await?;
     cx.out.result(&json!({ "group": id, "paused": true, "changed": !operation.was_paused }), |out| {
         let done = if operation.was_paused {
             format!("Group {id} is already paused")
@@ -86,7 +97,8 @@ pub(super) async fn pause(
 }
 
 pub(super) async fn resume(cx: &Context<'_>, client: &AdminClient, id: &str) -> Result<(), AdminError> {
-    let changed = group_control::resume(client, id).await?;
+    let ControlResult { has_changed: changed, warnings } = group_control::resume(client, id).await?;
+    warn(cx, &warnings);
     cx.out.result(&json!({ "group": id, "paused": false, "changed": changed }), |out| {
         out.line(&if changed { format!("Resumed group {id}") } else { format!("Group {id} is not paused") });
     });
@@ -118,7 +130,7 @@ pub(super) async fn seek(cx: &Context<'_>, client: &AdminClient, args: &SeekArgs
         let offsets: BTreeMap<_, _> = group_control::new_offsets(&plan)?;
         confirm_offsets(cx, &plan, &offsets, confirmation, &format!("Move the offsets of group {id}"))?;
         let result =
-            interruptible(&operation, operation.seek(&group, &targets, args.timeout.duration())).await?;
+            interruptible(cx, &operation, operation.seek(&group, &targets, args.timeout.duration())).await?;
         (plan, is_paused) = (result.plan, result.is_paused);
     }
     print_offsets(

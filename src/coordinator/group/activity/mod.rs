@@ -50,6 +50,8 @@ struct History {
     non_member_commits: [Ms; 2],
     /// When a transaction that names no member last committed.
     unnamed_txn_commit: Ms,
+    /// When a member last joined the group while it was empty, on the monotonic clock.
+    first_join: Option<Ms>,
 }
 
 /// What happened to a classic group during one command.
@@ -185,6 +187,17 @@ impl Activity {
         self.groups.get(id).is_some_and(|it| {
             is_recent(&it.unnamed_txn_commit) || (is_empty && it.non_member_commits.iter().all(is_recent))
         })
+    }
+
+    /// A rejected join has created no history, so invented names take no memory.
+    pub(super) fn record_first_join(&mut self, id: &str, monotonic: Ms) {
+        if let Some(history) = self.groups.get_mut(id) {
+            history.first_join = Some(monotonic);
+        }
+    }
+
+    pub(super) fn first_join(&self, id: &str) -> Option<Ms> {
+        self.groups.get(id)?.first_join
     }
 
     pub(super) fn forget(&mut self, id: &str) {

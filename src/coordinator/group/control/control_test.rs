@@ -4,6 +4,7 @@ use crate::coordinator::group::command::{ConsumerHeartbeat, Join, Leave};
 use crate::coordinator::group::{Command, GroupShard, Reply};
 use crate::coordinator::shard::{Entry, Producer, Shard as _};
 use crate::schema::groups as wire;
+use crate::schema::messages::consumer_start::StartResult;
 use crate::schema::messages::control_group::ControlAction::{Cancel, Check, Hold, Pause, Resume, Seek, Wait};
 use crate::types::ErrorCode::{
     self, IllegalGeneration, RebalanceInProgress, StaleMemberEpoch, UnknownMemberId,
@@ -279,4 +280,71 @@ fn groups_that_cannot_be_steered_are_rejected_with_the_reason() {
     let mut shard = TestShard::new();
     shard.join_share_group();
     assert!(rejection(&mut shard).contains("share group"));
+}
+
+fn offsets(shard: &TestShard) -> Vec<i64> {
+    shard.hard.offsets.of("g").unwrap()["t"].values().map(|it| it.offset).collect()
+}
+
+fn start(log_start_offset: i64, client_start_offset: i64) -> Option<StartResult> {
+    Some(StartResult { log_start_offset, high_watermark: 100, client_start_offset })
+}
+
+#[test]
+fn a_hold_commits_where_the_owner_began_or_else_the_log_start() {
+    for (client_start, expected, warnings) in [(30, 30, 0), (3, 10, 0), (-1, 10, 1)] {
+        for mut shard in [consumer_group(), classic_group("range").0, classic_group("cooperative-sticky").0] {
+            shard.pass(700);
+            let survey = shard.survey(Hold);
+            assert_eq!((survey.active_ms, survey.partitions.len()), (Some(700), 1));
+            assert_eq!(survey.partitions[0].owner, Some(("client".into(), "/host".into())));
+            shard.start = start(10, client_start);
+            assert_eq!(shard.control_as(TOKEN, Hold, 0).unwrap().warnings.len(), warnings);
+            shard.fail_over();
+            assert_eq!((offsets(&shard), shard.survey(Resume).active_ms), (vec![50, expected], None));
+        }
+    }
+}
+
+#[test]
+fn a_hold_is_rejected_if_a_partition_without_an_offset_has_no_leader() {
+    let mut shard = consumer_group();
+    shard.start = None;
+    assert!(shard.control_as(TOKEN, Hold, 0).unwrap_err().message.unwrap().contains("t-1"));
+    assert_eq!((offsets(&shard), shard.hard.is_held("g")), (vec![50], false));
+}
+
+#[test]
+fn a_partition_that_is_added_during_a_hold_gets_an_offset_however_the_hold_ends() {
+    for end in [Some(Resume), Some(Cancel), Some(Seek), None] {
+        let mut shard = consumer_group();
+        shard.control(Hold);
+        shard.beat(heartbeat("m", 2, &[]));
+        shard.add_third_partition();
+        shard.fail_over();
+        match end {
+            Some(action) => assert_eq!(shard.control(action), 0),
+            None => shard.pass(HOLD_LEASE_MS),
+        }
+        assert_eq!((&offsets(&shard)[1..], shard.hard.is_held("g")), (&[0, 0][..], false), "{end:?}");
+    }
+}
+
+#[test]
+fn a_resume_moves_an_offset_that_retention_has_passed_and_warns() {
+    let mut shard = paused_consumer_group();
+    shard.start = start(20, -1);
+    let warnings = shard.control_as(TOKEN, Resume, 0).unwrap().warnings;
+    assert_eq!((offsets(&shard), warnings.len()), (vec![50, 20], 1));
+    assert!(warnings[0].message.starts_with("Offsets 0 to 19 of t-1 were deleted"));
+}
+
+#[test]
+fn a_hold_does_not_override_the_first_offset_of_an_open_transaction() {
+    let mut shard = TestShard::new();
+    shard.beat(heartbeat("m", 0, &[]));
+    shard.commit_as(Some(PRODUCER), "m", 2, 70).unwrap();
+    shard.control(Hold);
+    GroupShard::replay(&mut shard.hard, 1000, Entry::EndTxn { producer: PRODUCER, committed: true });
+    assert_eq!(offsets(&shard), [70, 0]);
 }

@@ -5,6 +5,7 @@
 //! offsets with their next assignment.
 //!
 //! Invariants:
+//! * Every subscribed partition has an offset when a hold begins and when it ends, so no member applies `auto.offset.reset`.
 //! * Offsets are rewritten only while no member owns a partition, in the live group and in the log.
 //! * A hold expires unless its client renews it, so a client that dies leaves the group running.
 //! * The records of a held group make a coordinator that ignores [`Control`] assign the partitions again.
@@ -12,6 +13,7 @@
 pub(super) mod classic;
 pub(super) mod fence;
 mod ownership;
+pub(crate) mod positions;
 pub(super) mod state;
 pub(super) mod steerable;
 mod steps;

@@ -3,6 +3,7 @@
 use bytes::{BufMut as _, Bytes, BytesMut};
 use uuid::Uuid;
 
+use super::positions::{Survey, survey};
 use super::{ControlOutcome, ControlRequest};
 use crate::coordinator::group::command::{
     CommitPartition, CommitTopic, ConsumerHeartbeat, Join, Joined, OffsetCommit, Protocol, Refusal,
@@ -20,6 +21,7 @@ use crate::schema::consumer_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolAssignmentTopicPartition, ConsumerProtocolSubscription,
     TopicPartition,
 };
+use crate::schema::messages::consumer_start::StartResult;
 use crate::schema::messages::control_group::ControlAction;
 use crate::schema::messages::describe_group_activity::DescribeGroupActivityResponse;
 use crate::types::{ErrorCode, Ms, Offset, Rng, TopicId};
@@ -34,6 +36,8 @@ pub(in super::super) struct TestShard {
     pub(in super::super) config: GroupConfigs,
     pub(in super::super) max_batch_bytes: usize,
     pub(in super::super) log: Vec<(Bytes, Option<Bytes>)>,
+    /// What the leader of every partition reports, if there is one.
+    pub(super) start: Option<StartResult>,
     replies: Vec<Reply>,
     image: MetadataImage,
     now: Ms,
@@ -100,6 +104,7 @@ impl TestShard {
             config,
             max_batch_bytes: 1 << 20,
             log: Vec::new(),
+            start: Some(StartResult { log_start_offset: 0, high_watermark: 0, client_start_offset: -1 }),
             replies: Vec::new(),
             image: image_of(&topic_records("t", TOPIC_ID.0, 2)),
             now: 1_000_000,
@@ -160,13 +165,23 @@ impl TestShard {
         self.replies.pop()
     }
 
+    pub(super) fn survey(&mut self, action: ControlAction) -> Survey {
+        self.run(|hard, soft, cx, _| survey(hard, soft, cx, &"g".into(), action))
+    }
+
+    pub(super) fn add_third_partition(&mut self) {
+        self.image = image_of(&topic_records("t", TOPIC_ID.0, 3));
+    }
+
     pub(in super::super) fn control_as(
         &mut self,
         token: i64,
         action: ControlAction,
         offset: Offset,
     ) -> Result<ControlOutcome, Refusal> {
+        let surveyed = self.survey(action).partitions;
         let request = ControlRequest {
+            starts: surveyed.iter().filter_map(|it| Some((it.key(), self.start.clone()?))).collect(),
             group: "g".into(),
             action,
             token,

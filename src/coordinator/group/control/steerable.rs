@@ -30,11 +30,9 @@ pub(super) fn check(hard: &Hard, soft: &Soft, id: &GroupId, now: Ms) -> Result<(
     };
     let outsider = || {
         let why = "a client commits its offsets without being a member, so the coordinator cannot stop it";
-        let is_empty = match hard.consumer(id) {
-            Some(group) => group.members().len() == 0,
-            None => soft.peek(hard, id, |group| group.is_none_or(|it| it.members().len() == 0)),
-        };
-        soft.activity.has_non_member_committer(id, is_empty, now).then(|| why.to_owned())
+        soft.activity
+            .has_non_member_committer(id, soft.has_no_consumers(hard, id), now)
+            .then(|| why.to_owned())
     };
     obstacle.or_else(outsider).map_or(Ok(()), |why| {
         let message = format!("Cannot pause or seek the group: {why}. Nothing was changed. {STOP_AND_RESET}");

@@ -1,8 +1,10 @@
 //! The steps of a pause, a resume and a seek, and their deadlines.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::ownership::{has_left, owners};
+use super::positions::{self, Starts};
 use super::state::record;
 use super::{Control, Phase, steerable};
 use crate::coordinator::group::activity::entry;
@@ -17,7 +19,7 @@ use crate::coordinator::group::shard::{GroupShard, Soft};
 use crate::coordinator::group::state::{ClassicMetadata, GroupId, Hard};
 use crate::coordinator::group::timers::Timer;
 use crate::coordinator::shard::{Cx, Output};
-use crate::schema::messages::control_group::ControlAction;
+use crate::schema::messages::control_group::{ControlAction, OffsetWarning};
 use crate::schema::messages::describe_group_activity::{AwaitedMember, MemberIdentity, RebalanceCause};
 use crate::types::{ErrorCode, Ms};
 
@@ -35,6 +37,7 @@ pub(crate) struct ControlRequest {
     pub(crate) principal: Arc<str>,
     /// The new offsets of a seek. The partitions exist.
     pub(crate) topics: Vec<CommitTopic>,
+    pub(crate) starts: Starts,
 }
 
 #[derive(Debug)]
@@ -43,6 +46,9 @@ pub(crate) struct ControlOutcome {
     pub(crate) was_paused: bool,
     /// The members that keep the step from taking effect.
     pub(crate) owners: Vec<AwaitedMember>,
+    pub(crate) warnings: Vec<OffsetWarning>,
+    /// False for a step that only checks or waits, or that had already taken effect.
+    pub(crate) has_changed: bool,
 }
 
 /// A change to one group.
@@ -61,11 +67,13 @@ pub(crate) fn handle(
     request: ControlRequest,
     out: &mut Output<GroupShard>,
 ) -> Result<ControlOutcome, Refusal> {
-    let ControlRequest { group: id, action, token, principal, topics } = request;
+    let ControlRequest { group: id, action, token, principal, topics, starts } = request;
+    let records_before = out.records.len();
     let control = hard.control(&id);
     let was_paused = control.is_some_and(Control::is_paused);
     let own = control.filter(|it| it.token == token);
-    let mut outcome = ControlOutcome { token, was_paused, owners: Vec::new() };
+    let mut outcome =
+        ControlOutcome { token, was_paused, owners: Vec::new(), warnings: Vec::new(), has_changed: false };
     let mut steering = Steering { id: &id, hard, soft, cx, out };
     match action {
         ControlAction::Check => {
@@ -75,6 +83,10 @@ pub(crate) fn handle(
         ControlAction::Hold if was_paused || own.is_some() => {}
         ControlAction::Hold => {
             steering.check_available()?;
+            let partitions = positions::subscribed_partitions(hard, steering.soft, steering.cx, &id);
+            positions::check(&id, &partitions, &starts)?;
+            outcome.warnings =
+                positions::store(&id, &partitions, &starts, steering.cx.now, &mut steering.out.records);
             tracing::info!("Revoking the partitions of group {id} for a pause or seek by {principal}");
             steering.store(Some(Control { phase: Phase::Holding, token, since: steering.cx.now, principal }));
             steering.reassign(true, RebalanceCause::OperatorHold);
@@ -90,7 +102,7 @@ pub(crate) fn handle(
             steering.set_deadline(Some(held.phase));
             outcome.owners = owners(hard, steering.soft, &id);
             if outcome.owners.is_empty() && action == ControlAction::Seek {
-                steering.seek(held, &principal, topics)?;
+                outcome.warnings = steering.seek(held, &principal, topics, &starts)?;
             } else if outcome.owners.is_empty() && action == ControlAction::Pause && !was_paused {
                 tracing::info!("Paused group {id} at the request of {principal}");
                 steering.store(Some(Control { phase: Phase::Paused, ..held.clone() }));
@@ -99,19 +111,20 @@ pub(crate) fn handle(
         ControlAction::Cancel => {
             if let Some(held) = own.filter(|it| it.phase == Phase::Holding) {
                 tracing::info!("Resuming group {id}: {principal} cancelled the pause or seek");
-                steering.resume(held);
+                outcome.warnings = steering.resume(held, &starts);
             }
         }
         ControlAction::Resume => match control.filter(|it| it.is_held()) {
             Some(held) => {
                 tracing::info!("Resuming group {id} at the request of {principal}");
-                steering.resume(held);
+                outcome.warnings = steering.resume(held, &starts);
                 outcome.was_paused = true;
             }
             None if hard.groups.contains_key(&id) => {}
             None => return Err(hard.not_found(&id, "consumer")),
         },
     }
+    outcome.has_changed = steering.out.records.len() > records_before;
     Ok(outcome)
 }
 
@@ -145,7 +158,17 @@ impl Steering<'_, '_> {
         set_timer(self.soft, self.id, in_ms.map(|in_ms| self.cx.monotonic + in_ms));
     }
 
-    fn seek(&mut self, held: &Control, principal: &str, topics: Vec<CommitTopic>) -> Result<(), Refusal> {
+    fn seek(
+        &mut self,
+        held: &Control,
+        principal: &str,
+        topics: Vec<CommitTopic>,
+        starts: &Starts,
+    ) -> Result<Vec<OffsetWarning>, Refusal> {
+        let named: BTreeSet<_> =
+            topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (topic.id, it.index))).collect();
+        let mut others = positions::subscribed_partitions(self.hard, self.soft, self.cx, self.id);
+        others.retain(|it| !named.contains(&it.key()));
         let commit = OffsetCommit {
             producer: None,
             group: self.id.clone(),
@@ -165,6 +188,7 @@ impl Steering<'_, '_> {
         })?;
         tracing::info!("Moved {} offsets of group {} at the request of {principal}", records.len(), self.id);
         self.out.records.extend(records);
+        let warnings = positions::store(self.id, &others, starts, self.cx.now, &mut self.out.records);
         self.release_departed_members();
         if held.is_paused() {
             self.store(Some(Control { phase: Phase::PausedAfterSeek, ..held.clone() }));
@@ -172,7 +196,7 @@ impl Steering<'_, '_> {
             self.store(Some(Control { phase: Phase::Fencing, ..held.clone() }));
             self.reassign(false, RebalanceCause::OperatorSeek);
         }
-        Ok(())
+        Ok(warnings)
     }
 
     /// A static member that returns inherits its partitions as if it had always owned them, which would let old commits pass the fence.
@@ -185,11 +209,14 @@ impl Steering<'_, '_> {
         }
     }
 
-    fn resume(&mut self, held: &Control) {
+    fn resume(&mut self, held: &Control, starts: &Starts) -> Vec<OffsetWarning> {
+        let partitions = positions::subscribed_partitions(self.hard, self.soft, self.cx, self.id);
+        let warnings = positions::store(self.id, &partitions, starts, self.cx.now, &mut self.out.records);
         let fence =
             (held.phase == Phase::PausedAfterSeek).then(|| Control { phase: Phase::Fencing, ..held.clone() });
         self.store(fence);
         self.reassign(false, RebalanceCause::OperatorResume);
+        warnings
     }
 
     fn change(&mut self, change: Change) {
@@ -266,7 +293,7 @@ pub(in super::super) fn expired(
                 held.principal,
                 HOLD_LEASE_MS / 1000
             );
-            Steering { id, hard, soft, cx, out }.resume(held);
+            Steering { id, hard, soft, cx, out }.resume(held, &Starts::new());
         }
         _ => forget(hard, soft, id, out),
     }

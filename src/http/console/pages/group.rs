@@ -207,6 +207,20 @@ fn confirmation(cx: &Context, title: &str, consequence: &str, form: Form<'_>) ->
     subpage(title, id).with(&card).into()
 }
 
+/// The result of a pause, a resume or a seek that has warnings.
+pub(super) fn warnings_page(title: &str, id: &str, warnings: &[String]) -> Option<Reply> {
+    if warnings.is_empty() {
+        return None;
+    }
+    let done =
+        Notice::new(Tone::Good, title, "").link(Span::link("Open the group", Url::group("/group", id)));
+    let mut page = subpage(title, id).with(&done);
+    for warning in warnings {
+        page.add(&Notice::new(Tone::Warning, "", warning));
+    }
+    Some(page.into())
+}
+
 pub(super) async fn pause_form(cx: &Context) -> Outcome<Reply> {
     let consequence =
         "The members give up their partitions and keep running. Lag grows until you resume the group.";
@@ -215,8 +229,10 @@ pub(super) async fn pause_form(cx: &Context) -> Outcome<Reply> {
 
 pub(super) async fn pause(cx: &Context) -> Outcome<Reply> {
     let id = cx.text("group");
-    group_control::pause(&cx.client, id, REVOKE_TIMEOUT).await.needs("Read", Resource::Group(id))?;
-    Ok(Url::group("/group", id).into())
+    let paused =
+        group_control::pause(&cx.client, id, REVOKE_TIMEOUT).await.needs("Read", Resource::Group(id))?;
+    Ok(warnings_page("The group is paused", id, &paused.warnings)
+        .unwrap_or_else(|| Url::group("/group", id).into()))
 }
 
 pub(super) async fn resume_form(cx: &Context) -> Outcome<Reply> {
@@ -226,8 +242,9 @@ pub(super) async fn resume_form(cx: &Context) -> Outcome<Reply> {
 
 pub(super) async fn resume(cx: &Context) -> Outcome<Reply> {
     let id = cx.text("group");
-    group_control::resume(&cx.client, id).await.needs("Read", Resource::Group(id))?;
-    Ok(Done::Resumed.then(Url::group("/group", id)))
+    let resumed = group_control::resume(&cx.client, id).await.needs("Read", Resource::Group(id))?;
+    Ok(warnings_page("The group is resumed", id, &resumed.warnings)
+        .unwrap_or_else(|| Done::Resumed.then(Url::group("/group", id))))
 }
 
 pub(super) async fn delete_form(cx: &Context) -> Outcome<Reply> {

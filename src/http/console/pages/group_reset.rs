@@ -189,7 +189,11 @@ async fn apply(cx: &Context, loaded: &LoadedGroup) -> Outcome<Reply> {
     }
     let (group, denied) = (&loaded.group, Resource::Group(&loaded.group.id));
     if is_live(loaded) {
-        group_control::seek(&cx.client, group, &targets, REVOKE_TIMEOUT).await.needs("Read", denied)?;
+        let moved =
+            group_control::seek(&cx.client, group, &targets, REVOKE_TIMEOUT).await.needs("Read", denied)?;
+        if let Some(page) = group::warnings_page("The offsets are reset", &group.id, &moved.warnings) {
+            return Ok(page);
+        }
     } else {
         let results = group_offsets::commit(&cx.client, group, &offsets).await.needs("Read", denied)?;
         let applied = results.values().filter(|result| result.is_ok()).count();
