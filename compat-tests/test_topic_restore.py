@@ -216,13 +216,19 @@ def test_listing_restoring_and_purging_need_acls(cluster, cli, name, tmp_path):
     allow("Describe", name)
     assert len(deleted(alice, name)) == 1
     allow("Create", f"{name}.mine")
-    assert "needs Read" in alice.run("topics", "restore", name, "--as", f"{name}.mine", status=1).stderr
+    renamed = ("topics", "restore", name, "--as", f"{name}.mine")
+    assert "needs Read" in alice.run(*renamed, status=1).stderr
     allow("Read", name)
-    alice.run("topics", "restore", name, "--as", f"{name}.mine", "--dry-run")
+    assert "needs Delete" in alice.run(*renamed, status=1).stderr
     allow("Create", name)
     assert alice.errors("topics", "purge", name, "--yes") == denied
+    assert "needs AlterConfigs" in alice.run("topics", "restore", name, "--retention-ms", "1", status=1).stderr
     alice.run("topics", "restore", name)
     delete(cluster, name)
     allow("Delete", name)
+    assert "needs Write" in alice.run(*renamed, status=1).stderr
+    allow("Write", f"{name}.mine")
+    allow("AlterConfigs", name)
+    alice.run(*renamed, "--retention-ms", "1", "--dry-run")
     alice.run("topics", "purge", name, "--yes")
     assert deleted(cli, name) == []

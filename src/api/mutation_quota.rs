@@ -71,6 +71,24 @@ pub(super) fn charge_auto_creation(cx: &RequestContext, partitions: i32) {
     }
 }
 
+/// Charges the partitions of a restored topic as CreateTopics would. Fails if the client is in debt.
+pub(super) fn charge_restore(cx: &RequestContext, partitions: i32) -> Result<(), ApiError> {
+    let Some(limits) = cx.client_limits().filter(|_| partitions > 0) else { return Ok(()) };
+    cx.security().quotas.try_record_mutations(&limits, partitions.into()).map_err(|debt| {
+        let why = format!(
+            "The quota controller_mutation_rate has been exceeded. Retry in {} ms.",
+            debt.as_millis()
+        );
+        ApiError::new(ErrorCode::ThrottlingQuotaExceeded, why)
+    })
+}
+
+pub(super) fn refund_restore(cx: &RequestContext, partitions: i32) {
+    if let Some(limits) = cx.client_limits() {
+        cx.security().quotas.record_mutations(&limits, -i64::from(partitions));
+    }
+}
+
 fn partitions_of(cx: &RequestContext, topic: &NewTopic) -> i64 {
     match topic.partitions {
         _ if !topic.assignments.is_empty() => topic.assignments.len() as i64,

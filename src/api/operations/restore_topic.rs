@@ -6,6 +6,7 @@ use crate::api::controller_gate::{deadline_of, wait_of};
 use crate::api::errors::invalid_request;
 use crate::api::forwarding::Forwardable;
 use crate::api::internal_topics::is_internal;
+use crate::api::mutation_quota::{charge_restore, refund_restore};
 use crate::api::{Api, On, RequestContext};
 use crate::controller::decide::deletion::{self, DeletedTopicRef};
 use crate::controller::decide::restore::{self, Restore, Restored};
@@ -81,6 +82,9 @@ async fn run(cx: &RequestContext, request: &RestoreTopicRequest) -> Result<Resto
     if purge && (wanted.new_name.is_some() || wanted.retention_ms.is_some()) {
         return Err(invalid_request("A purge takes neither a new name nor a retention."));
     }
+    let kept = wanted.topic.find(&cx.broker.image()).ok().filter(|_| !purge && !validate_only);
+    let partitions = kept.map_or(0, |it| it.partition_count);
+    charge_restore(cx, partitions)?;
     let (command, reply) = DeletedTopicCommand::new(move |facts, now| {
         let (records, reply) = if purge {
             let (records, deleted) = deletion::purge(facts, &wanted.topic)?;
@@ -95,13 +99,22 @@ async fn run(cx: &RequestContext, request: &RestoreTopicRequest) -> Result<Resto
         if matches!(error, ControllerError::NotController(_)) {
             cx.connection.meets_no_controller();
         }
-        return Err(error.to_api_error());
+        let error = error.to_api_error();
+        // After a timeout the command may still be applied.
+        if error.code != ErrorCode::RequestTimedOut {
+            refund_restore(cx, partitions);
+        }
+        return Err(error);
     }
     let reply = reply.await.map_err(|_| ErrorCode::UnknownServerError)?;
     if !validate_only {
         let (verb, name, id) = (if purge { "purge" } else { "restore" }, &request.name, reply.deleted.id);
         let renamed = new_name.map(|name| format!(" as {name}")).unwrap_or_default();
-        cx.audit_changes([format!("{verb} {name} ({id}){renamed}")]);
+        let retention = match request.retention_ms {
+            RETENTION_UNCHANGED => String::new(),
+            ms => format!(" with retention.ms={ms}"),
+        };
+        cx.audit_changes([format!("{verb} {name} ({id}){renamed}{retention}")]);
     }
     Ok(reply)
 }
@@ -123,7 +136,13 @@ fn authorize(
     let may_create = cx.is_allowed(Operation::Create, Resource::Cluster)
         || cx.authorize(Operation::Create, Resource::Topic(new_name.unwrap_or(&request.name)));
     require(may_create, "A restore needs Create on the topic or on the cluster.")?;
-    // The records come under the ACLs of the new name, so this would otherwise let a client read any deleted topic.
-    let may_rename = new_name.is_none() || may(Operation::Read);
-    require(may_rename, "A restore under another name needs Read on the deleted topic.")
+    if let Some(new_name) = new_name {
+        // The records leave the ACLs of the old name for those of the new one, as if the client copied and then deleted them.
+        require(may(Operation::Read), "A restore under another name needs Read on the deleted topic.")?;
+        require(may(Operation::Delete), "A restore under another name needs Delete on the deleted topic.")?;
+        let may_write = cx.authorize(Operation::Write, Resource::Topic(new_name));
+        require(may_write, "A restore under another name needs Write on the new name.")?;
+    }
+    let may_configure = request.retention_ms == RETENTION_UNCHANGED || may(Operation::AlterConfigs);
+    require(may_configure, "A restore with another retention needs AlterConfigs on the deleted topic.")
 }

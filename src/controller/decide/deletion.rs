@@ -29,7 +29,7 @@ pub(crate) struct DeletedTopicRef {
 }
 
 impl DeletedTopicRef {
-    pub(super) fn find(&self, image: &MetadataImage) -> Result<DeletedTopic, ApiError> {
+    pub(crate) fn find(&self, image: &MetadataImage) -> Result<DeletedTopic, ApiError> {
         let is_wanted = |it: &DeletedTopic| *it.name == *self.name && self.id.is_none_or(|id| id == it.id);
         let mut found: Vec<DeletedTopic> = image.deleted_topics().filter(is_wanted).collect();
         let (count, name) = (found.len(), excerpt(&self.name));
