@@ -5,6 +5,9 @@
 //! call, dispatch makes the check before the handler starts. `docs/reference/acls.md` is generated from the table.
 
 #[cfg(test)]
+#[path = "access_rules/audit_test.rs"]
+mod audit_test;
+#[cfg(test)]
 mod docs;
 mod table;
 

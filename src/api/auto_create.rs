@@ -12,7 +12,6 @@ use super::forwarding::forward_part;
 use super::mutation_quota::charge_auto_creation;
 use crate::config::remote_storage::metadata_topic_setting;
 use crate::config::{BrokerConfig, Layers};
-use crate::controller::Asker;
 use crate::controller::command::{ApiError, Command, NewTopic, Reply};
 use crate::controller::decide::topics::invalid_name;
 use crate::controller::remote::topics::{create_reply, create_request};
@@ -31,19 +30,15 @@ const PERMISSIVE_VERSION: i16 = 5;
 ///
 /// They are created as the node's principal: a client needs no ACL on a coordinator's internal topic.
 pub async fn auto_create<'a>(cx: &RequestContext, names: impl Iterator<Item = &'a str>) {
-    create_missing(cx, None, names).await;
+    create_missing(cx, false, names).await;
 }
 
 /// [`auto_create`] as the client's principal. The caller has authorized the creation; a remote controller does so again.
 pub(super) async fn auto_create_for_client<'a>(cx: &RequestContext, names: impl Iterator<Item = &'a str>) {
-    create_missing(cx, Some(cx.asker()), names).await;
+    create_missing(cx, true, names).await;
 }
 
-async fn create_missing<'a>(
-    cx: &RequestContext,
-    client: Option<Asker>,
-    names: impl Iterator<Item = &'a str>,
-) {
+async fn create_missing<'a>(cx: &RequestContext, is_for_client: bool, names: impl Iterator<Item = &'a str>) {
     let missing: BTreeSet<&str> = {
         let image = cx.broker.image();
         names.filter(|name| image.topics().get(name).is_none() && invalid_name(name).is_none()).collect()
@@ -53,26 +48,22 @@ async fn create_missing<'a>(
     }
     let layers = cx.broker.layers.load_full();
     let topics = missing.iter().map(|name| new_topic(&cx.broker.config, &layers, name)).collect();
-    let is_forwarded = client.is_some() && !cx.broker.controller.is_local();
-    let reply =
-        if is_forwarded { forward(cx, topics).await } else { submit(cx, client.as_ref(), topics).await };
+    let reply = if is_for_client {
+        create_as_client(cx, topics, WAIT).await
+    } else {
+        create_as_node(cx, topics).await
+    };
     match reply {
         Ok(Reply::CreateTopics(outcomes)) => {
             for (name, outcome) in outcomes {
                 match outcome {
-                    Ok(created) => {
-                        tracing::info!("Auto-created topic {name}");
-                        if client.is_some() && !is_forwarded {
-                            // A remote controller reports -1 to a client without DESCRIBE_CONFIGS.
-                            charge_auto_creation(cx, created.partitions.max(0));
-                        }
-                    }
+                    Ok(_) => tracing::info!("Auto-created topic {name}"),
                     // Somebody else was faster.
                     Err(error) if error.code == ErrorCode::TopicAlreadyExists => {}
                     // Who needs the topic asks again and again.
                     Err(error) if cx.broker.repeats.is_due(&name) => {
                         let remedy = match error.code {
-                            ErrorCode::TopicAuthorizationFailed if client.is_none() => {
+                            ErrorCode::TopicAuthorizationFailed if !is_for_client => {
                                 " Add this node's principal to super.users, or allow it Create on the cluster.".to_owned()
                             }
                             code => remedy(&name, code),
@@ -93,23 +84,36 @@ async fn create_missing<'a>(
     }
 }
 
-async fn submit(
-    cx: &RequestContext,
-    client: Option<&Asker>,
-    topics: Vec<NewTopic>,
-) -> Result<Reply, ApiError> {
+async fn create_as_node(cx: &RequestContext, topics: Vec<NewTopic>) -> Result<Reply, ApiError> {
     let command = Command::CreateTopics { topics, validate_only: false };
-    let (controller, deadline) = (&cx.broker.controller, Instant::now() + WAIT);
-    let reply = match client {
-        Some(client) => controller.submit_as(client, command, deadline).await,
-        None => controller.submit(command, deadline).await,
-    };
+    cx.broker.controller.submit(command, Instant::now() + WAIT).await.map_err(|error| error.to_api_error())
+}
+
+/// Creates topics as a side effect of a client's request, with the quota and the audit events of CreateTopics.
+pub(super) async fn create_as_client(
+    cx: &RequestContext,
+    topics: Vec<NewTopic>,
+    wait: Duration,
+) -> Result<Reply, ApiError> {
+    if !cx.broker.controller.is_local() {
+        return forward(cx, topics, wait).await;
+    }
+    let command = Command::CreateTopics { topics, validate_only: false };
+    let reply = cx.broker.controller.submit_as(&cx.asker(), command, Instant::now() + wait).await;
+    if let Ok(Reply::CreateTopics(outcomes)) = &reply {
+        for (name, outcome) in outcomes {
+            let Ok(created) = outcome else { continue };
+            // A remote controller reports -1 to a client without DESCRIBE_CONFIGS.
+            charge_auto_creation(cx, created.partitions.max(0));
+            cx.audit_changes([name]);
+        }
+    }
     reply.map_err(|error| error.to_api_error())
 }
 
 /// Sends a CreateTopics request as if the client had, so that the controller charges the quota of its principal and client id.
-async fn forward(cx: &RequestContext, topics: Vec<NewTopic>) -> Result<Reply, ApiError> {
-    let request = create_request(&topics, false, WAIT.as_millis() as i32);
+async fn forward(cx: &RequestContext, topics: Vec<NewTopic>, wait: Duration) -> Result<Reply, ApiError> {
+    let request = create_request(&topics, false, wait.as_millis() as i32);
     let as_client =
         RequestContext { api_key: CreateTopicsRequest::KEY, version: PERMISSIVE_VERSION, ..cx.clone() };
     let response = forward_part(&as_client, request, Instant::now()).await;

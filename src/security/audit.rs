@@ -109,7 +109,7 @@ impl AuditLog {
     pub(super) fn authorization(&self, decision: &Decision<'_>) {
         let Some(writer) = self.writer.as_ref().filter(|_| decision.has_effect()) else { return };
         let is_allowed = decision.rule.allows();
-        let priority = if is_allowed && is_administrative(decision) {
+        let priority = if is_allowed && is_administrative(decision.context.api_key, decision.operation) {
             Priority::High
         } else if !is_allowed || (self.includes_all_grants && decision.operation != Operation::ClusterAction)
         {
@@ -145,10 +145,11 @@ fn request_event(event: &str, context: AuthorizationContext<'_>) -> Value {
     })
 }
 
-fn is_administrative(decision: &Decision<'_>) -> bool {
+/// True if a grant of `operation` in a request of this API is always recorded.
+pub(crate) fn is_administrative(api_key: i16, operation: Operation) -> bool {
     use Operation::{Alter, AlterConfigs, Create, CreateTokens, Delete};
-    matches!(decision.operation, Create | Delete | Alter | AlterConfigs | CreateTokens)
-        && !ROUTINE_APIS.contains(&decision.context.api_key)
+    matches!(operation, Create | Delete | Alter | AlterConfigs | CreateTokens)
+        && !ROUTINE_APIS.contains(&api_key)
 }
 
 fn shortened(text: &str) -> Value {

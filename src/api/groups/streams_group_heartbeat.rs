@@ -11,10 +11,11 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::access::{check_describe_all, check_group};
 use super::{ask, kept, kept_option, mismatched, streams_protocol_is_on, text};
-use crate::api::controller_gate::{submit, unexpected};
+use crate::api::auto_create::create_as_client;
+use crate::api::controller_gate::unexpected;
 use crate::api::internal_topics::is_internal;
 use crate::api::{Api, On, RequestContext};
-use crate::controller::command::{Command as ControllerCommand, NewTopic, Reply as ControllerReply};
+use crate::controller::command::{NewTopic, Reply as ControllerReply};
 use crate::controller::decide::RECORDS_PER_COMMAND_MAX;
 use crate::controller::decide::topics::invalid_name;
 use crate::coordinator::group::command::Refusal;
@@ -255,8 +256,7 @@ async fn create(cx: &RequestContext, missing: Vec<InternalTopic>) -> Vec<String>
     };
     let names: Vec<String> = missing.iter().map(|topic| topic.name.clone()).collect();
     let topics = missing.into_iter().map(new).collect();
-    let command = ControllerCommand::CreateTopics { topics, validate_only: false };
-    let outcomes = match submit(cx, command, CREATE_WAIT).await {
+    let outcomes = match create_as_client(cx, topics, CREATE_WAIT).await {
         Ok(ControllerReply::CreateTopics(outcomes)) => outcomes,
         Ok(other) => names.into_iter().map(|name| (name, Err(unexpected(&other)))).collect(),
         Err(error) => names.into_iter().map(|name| (name, Err(error.clone()))).collect(),

@@ -321,6 +321,10 @@ async fn alter(
     let outcomes: BTreeMap<_, _> =
         outcomes.into_iter().map(|(topic, index, outcome)| ((topic, index), outcome)).collect();
     let begun: Vec<_> = outcomes.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(&of, _)| of).collect();
+    cx.audit_changes(begun.iter().filter_map(|partition| {
+        let (topic, offset) = (image.topics().get_by_id(partition.0)?, wanted.get(partition)?);
+        (*offset >= 0).then(|| format!("seek {group} {}-{}={offset}", topic.name, partition.1))
+    }));
     if !begun.is_empty() {
         // As long as the group has not heard of them, its members have positions begun that forget these.
         let told = ask(cx, &group, Command::ShareInitialized(Arc::clone(&group), begun)).await;

@@ -53,7 +53,25 @@ impl Api for WriteTxnMarkers {
         {
             return denied(&request);
         }
-        write_markers(&cx.broker, request).await
+        // Any client can claim a broker epoch, so the principal must be that of a node too.
+        let is_of_coordinator = request.sender_epoch != -1 && cx.has_node_principal();
+        let response = write_markers(&cx.broker, request).await;
+        if !is_of_coordinator {
+            audit_markers(cx, &response);
+        }
+        response
+    }
+}
+
+fn audit_markers(cx: &RequestContext, response: &WriteTxnMarkersResponse) {
+    for marker in &response.markers {
+        for topic in &marker.topics {
+            let (producer, name) = (marker.producer_id.0, topic.name.as_str());
+            let written = topic.partitions.iter().filter(|it| it.error_code == 0);
+            cx.audit_changes(written.map(|it| {
+                format!("end the transaction of producer {producer} in {name}-{}", it.partition_index)
+            }));
+        }
     }
 }
 
