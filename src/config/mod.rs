@@ -17,6 +17,7 @@ pub mod endpoint;
 pub mod file;
 pub mod group;
 pub(crate) mod http;
+pub(crate) mod internal_topics;
 pub mod layers;
 pub mod property;
 mod providers;

@@ -1,14 +1,15 @@
 //! Which partition of an internal topic a key belongs to.
 
+use crate::config::internal_topics;
 use crate::metadata::MetadataImage;
 use crate::types::PartitionIndex;
 
 /// The topic that group coordinators keep their state in.
-pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
+pub const CONSUMER_OFFSETS: &str = internal_topics::CONSUMER_OFFSETS;
 /// The topic that transaction coordinators keep their state in.
-pub const TRANSACTION_STATE: &str = "__transaction_state";
+pub const TRANSACTION_STATE: &str = internal_topics::TRANSACTION_STATE;
 /// The topic that share coordinators keep their state in.
-pub const SHARE_GROUP_STATE: &str = "__share_group_state";
+pub const SHARE_GROUP_STATE: &str = internal_topics::SHARE_GROUP_STATE;
 
 /// The partition of `topic`, one of those above, that keeps `key`: a group's id, a transactional id or the text form of a share
 /// partition. `None` while the topic does not exist.

@@ -23,6 +23,7 @@ pub mod snapshot;
 pub mod supported;
 #[cfg(test)]
 pub(crate) mod test_image;
+mod tiered_topics;
 pub mod tokens;
 pub mod topics;
 pub mod versions;

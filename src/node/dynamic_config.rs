@@ -10,6 +10,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
+use crate::config::internal_topics;
 use crate::config::property::{one_line, split_list};
 use crate::config::{BrokerConfig, Layers, Source, broker};
 use crate::env::Env;
@@ -17,13 +18,20 @@ use crate::metadata::ConfigResource;
 use crate::quorum::Publisher;
 use crate::replica::{PartitionSettings, ReplicaManager, SettingsOf, UNLIMITED_RATE};
 use crate::server::{ConnectionLimits, Most};
+use crate::telemetry::Repeats;
 use crate::types::NodeId;
 
 /// How a topic's settings follow from the image and the broker's layers.
 pub(super) fn settings_of(layers: Arc<ArcSwap<Layers>>) -> SettingsOf {
+    let repeats = Repeats::default();
     Box::new(move |image, topic| {
         let own = image.configs().props(&ConfigResource::topic(topic));
-        PartitionSettings::from(&layers.load().topic(&own))
+        let layers = layers.load();
+        for warning in internal_topics::warnings(&layers, topic, &own).iter().filter(|it| repeats.is_due(it))
+        {
+            tracing::warn!("{warning}");
+        }
+        PartitionSettings::from(&layers.topic(&internal_topics::enforced(&layers, topic, own)))
     })
 }
 

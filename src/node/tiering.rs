@@ -10,12 +10,12 @@ use tokio::time::{Instant, sleep};
 
 use super::remote_log_client::RemoteLogClient;
 use crate::api::Broker;
-use crate::config::remote_storage::{self, StoreConfig, is_true};
+use crate::config::remote_storage::{self, StoreConfig};
 use crate::config::{BrokerConfig, Layers};
 use crate::coordinator::remote_log::{Command, RemoteLogShard};
 use crate::coordinator::runtime::Coordinator;
 use crate::env::Env;
-use crate::metadata::{ConfigResource, MetadataImage};
+use crate::metadata::MetadataImage;
 use crate::replica::{Activity, Tiering, TieringError};
 use crate::storage::REMOTE_STORAGE_DIR;
 use crate::tiered::{PartitionKey, RemoteStore, StoreSettings};
@@ -24,12 +24,7 @@ use crate::types::PartitionIndex;
 /// Gives the broker's replicas their [`Tiering`]. Call it before any log is opened.
 pub(super) async fn attach(env: &Env, broker: &Broker, coordinator: &Arc<Coordinator<RemoteLogShard>>) {
     let image: Arc<ArcSwap<MetadataImage>> = Arc::clone(&broker.metadata);
-    broker.replicas.logs().set_tiered_topics(move |topic| {
-        let image = image.load();
-        is_true(
-            image.configs().of(&ConfigResource::topic(topic)).get("remote.storage.enable").map(|it| &**it),
-        )
-    });
+    broker.replicas.logs().set_tiered_topics(move |topic| image.load().is_tiered(topic));
     let layers = broker.layers.load_full();
     let store = if broker.config.is_broker && layers.boolean("remote.log.storage.system.enable") {
         let (env_for_store, config) = (env.clone(), Arc::clone(&broker.config));

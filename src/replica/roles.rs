@@ -14,7 +14,6 @@ use super::manager::{ReplicaManager, Slot, TopicReplicas};
 use super::partition::Partition;
 use super::settings::PartitionSettings;
 use super::upkeep::damage::may_be_fetched_again;
-use crate::config::remote_storage::is_true;
 use crate::metadata::topics::directory;
 use crate::metadata::{
     ConfigResource, MetadataDelta, MetadataImage, Partition as Registration, ResourceType, Topic,
@@ -189,10 +188,7 @@ impl ReplicaManager {
             }
             tracing::warn!("Fetching {name} from the leader again: {loss}");
         }
-        let is_tiered = is_restored && {
-            let own = image.configs().of(&ConfigResource::topic(Arc::clone(&topic.name)));
-            is_true(own.get("remote.storage.enable").map(|it| &**it))
-        };
+        let is_tiered = is_restored && image.is_tiered(&topic.name);
         let kept_high_watermark = self.logs.prepare_restored(&name, topic.id, is_tiered);
         let preferred = self.moves.remembered(&name);
         let open = || self.logs.log(&name, topic.id, Arc::clone(&settings.log), preferred.as_deref());

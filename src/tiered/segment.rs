@@ -12,7 +12,7 @@ use crate::storage::leader_epochs::EpochEntry;
 use crate::types::{Ms, NodeId, Offset, PartitionIndex, TopicId, TopicName, murmur2};
 
 /// The topic that records the remote segments of all partitions.
-pub(crate) const METADATA_TOPIC: &str = "__remote_log_metadata";
+pub(crate) const METADATA_TOPIC: &str = crate::config::internal_topics::REMOTE_LOG_METADATA;
 
 /// A partition of one incarnation of a topic.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

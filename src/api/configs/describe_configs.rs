@@ -7,6 +7,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::{authorize, loggers};
 use crate::api::errors::{invalid_request, message};
 use crate::api::{Api, On, RequestContext};
+use crate::config::internal_topics::enforced;
 use crate::config::layers::client_metrics_entries;
 use crate::config::{Entry, Layers};
 use crate::controller::command::ApiError;
@@ -123,7 +124,7 @@ impl View<'_> {
                 if self.image.topics().get(name).is_none() {
                     return Err(ErrorCode::UnknownTopicOrPartition.into());
                 }
-                Ok(self.layers.topic_entries(&own(ResourceType::Topic)))
+                Ok(self.layers.topic_entries(&enforced(self.layers, name, own(ResourceType::Topic))))
             }
             Some(ResourceType::Broker) if name.is_empty() => Ok(self.layers.cluster_entries()),
             Some(ResourceType::Broker) => {

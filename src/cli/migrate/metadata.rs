@@ -8,7 +8,7 @@ use super::report::Report;
 use crate::config::BrokerConfig;
 use crate::env::Disk;
 use crate::metadata::supported::KRAFT_VERSION;
-use crate::metadata::{ConfigResource, MetadataImage, ResourceType, deleted_topics};
+use crate::metadata::{MetadataImage, ResourceType, deleted_topics};
 use crate::quorum::{METADATA_LOG_DIR, StoredMetadata};
 
 pub(super) fn check(disk: &dyn Disk, config: &BrokerConfig, report: &mut Report) -> Option<StoredMetadata> {
@@ -60,10 +60,7 @@ pub(super) fn feature_levels(stored: &StoredMetadata) -> impl Iterator<Item = (&
 
 /// The names of the topics with `remote.storage.enable=true`.
 pub(super) fn tiered_topics(image: &MetadataImage) -> impl Iterator<Item = &str> {
-    image.topics().iter().map(|topic| &*topic.name).filter(|name| {
-        let enabled = image.configs().of(&ConfigResource::topic(*name)).get("remote.storage.enable");
-        enabled.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-    })
+    image.topics().iter().map(|topic| &*topic.name).filter(|name| image.is_tiered(name))
 }
 
 fn report_contents(image: &MetadataImage, report: &mut Report) {

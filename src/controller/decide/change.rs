@@ -13,6 +13,7 @@ use std::cell::{Cell, OnceCell};
 use uuid::Uuid;
 
 use crate::config::Layers;
+use crate::config::internal_topics::is_always_false;
 use crate::config::property::Value;
 use crate::config::topic::property;
 use crate::metadata::versions::LOG_DIRS;
@@ -148,6 +149,7 @@ impl<'a> Electorate<'a> {
             _not_set => layers().number(MIN_ISR),
         };
         let unclean = match set(UNCLEAN) {
+            _ if is_always_false(&topic.name, UNCLEAN) => false,
             Some(Value::Boolean(unclean)) => unclean,
             _not_set => layers().boolean(UNCLEAN),
         };

@@ -12,7 +12,8 @@ use crate::types::{ErrorCode, NodeId};
 use super::super::command::{ApiError, ConfigChange, ConfigOp, Reply};
 use super::topics::invalid_name;
 use super::{
-    Decision, Facts, RECORDS_PER_COMMAND_MAX, check_size, deletion, elr, features, reassign, too_large,
+    Decision, Facts, RECORDS_PER_COMMAND_MAX, check_size, deletion, elr, features, internal_topics, reassign,
+    too_large,
 };
 
 pub(super) fn alter_incrementally(
@@ -229,6 +230,7 @@ pub(super) fn validate(facts: &Facts<'_>, resource: &ConfigResource, values: &Pr
             alter::validate(&facts.layers(), kind, &current, values)?;
         }
     }
+    internal_topics::check_settings(facts, resource, &current, values)?;
     deletion::check_settings(facts, &current, values)
 }
 

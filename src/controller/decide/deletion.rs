@@ -13,7 +13,8 @@ use crate::types::{ErrorCode, Ms, NodeId, TopicId};
 use super::super::command::{ApiError, Reply, TopicRef};
 use super::access::excerpt;
 use super::{
-    BYTES_PER_COMMAND_MAX, Decision, Facts, RECORDS_PER_COMMAND_MAX, encoded_size, features, too_large,
+    BYTES_PER_COMMAND_MAX, Decision, Facts, RECORDS_PER_COMMAND_MAX, encoded_size, features, internal_topics,
+    too_large,
 };
 
 const PROTECTION: &str = "deletion.protection.enable";
@@ -71,6 +72,8 @@ pub(super) fn delete(facts: &Facts<'_>, topics: &[TopicRef], now: Option<Ms>) ->
             }
             let own = facts.image.configs().of(&ConfigResource::topic(topic.name.clone()));
             let set = |key: &str| own.get(key).and_then(|text| property(key)?.parse(text).ok());
+            internal_topics::check_deletion(facts, &topic.name)?;
+            let is_protected = is_protected || internal_topics::is_protected_by_default(&topic.name);
             if set(PROTECTION).map_or(is_protected, |value| value == Value::Boolean(true)) {
                 return Err(protected(&topic.name));
             }

@@ -12,6 +12,7 @@ pub mod directories;
 pub mod elections;
 pub mod elr;
 pub mod features;
+mod internal_topics;
 pub mod partitions;
 pub mod producer_ids;
 pub mod reassign;

@@ -9,7 +9,7 @@ use super::super::placement;
 use super::change::Electorate;
 use super::reassign::without;
 use super::topics::{active, check_manual, new_partition};
-use super::{Decision, Facts, RECORDS_PER_COMMAND_MAX};
+use super::{Decision, Facts, RECORDS_PER_COMMAND_MAX, internal_topics};
 
 pub(super) fn create(
     facts: &Facts<'_>,
@@ -55,6 +55,7 @@ fn create_for(
             wanted.topic, wanted.count
         ));
     }
+    internal_topics::check_new_partitions(facts, &topic.name)?;
     let additional = (wanted.count - have) as usize;
     // While the first moves it has more replicas than it will have.
     let first = topic.partition(0);

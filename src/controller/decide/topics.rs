@@ -12,7 +12,7 @@ use crate::types::{CLUSTER_METADATA, ErrorCode, NodeId, PartitionIndex, Rng, Top
 
 use super::super::command::{ApiError, CreatedConfigs, CreatedTopic, NewTopic, Reply};
 use super::super::placement;
-use super::{Decision, Facts, RECORDS_PER_COMMAND_MAX, check_count, configs};
+use super::{Decision, Facts, RECORDS_PER_COMMAND_MAX, check_count, configs, internal_topics};
 
 /// Longest name of a topic, so that its directories and files have names that a file system takes.
 const TOPIC_NAME_BYTES_MAX: usize = 249;
@@ -97,7 +97,7 @@ pub(super) fn check_new_name(facts: &Facts<'_>, name: &str) -> Result<(), ApiErr
         let message = format!("Topic '{name}' collides with existing topic: {other}");
         return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
     }
-    Ok(())
+    internal_topics::check_name(name)
 }
 
 fn create_one(

@@ -26,6 +26,7 @@ use super::manager::ReplicaManager;
 use super::partition::Partition;
 use super::throttle::Quota;
 use crate::config::Layers;
+use crate::config::internal_topics::is_always_false;
 use crate::config::remote_storage::TopicTiering;
 use crate::env::net::BoxFuture;
 use crate::env::{Clock, Env, Seeds, Tasks};
@@ -237,7 +238,8 @@ impl ReplicaManager {
 
     pub(super) fn topic_tiering(&self, image: &MetadataImage, topic: &str) -> TopicTiering {
         let own = || image.configs().props(&ConfigResource::topic(topic));
-        self.tiering().map(|tiering| TopicTiering::new(&tiering.layers.load(), &own())).unwrap_or_default()
+        let tiering = self.tiering().filter(|_| !is_always_false(topic, "remote.storage.enable"));
+        tiering.map(|tiering| TopicTiering::new(&tiering.layers.load(), &own())).unwrap_or_default()
     }
 
     /// Starts the periodic tasks, if the broker has a store.
