@@ -356,5 +356,6 @@ pub(crate) fn warnings(props: &Props) -> Vec<String> {
             }
         }
     }
+    warnings.extend(remote_storage::warnings(props));
     warnings
 }

@@ -27,6 +27,7 @@ pub(crate) mod system_properties;
 #[cfg(test)]
 pub(crate) mod test_props;
 pub mod topic;
+mod tracked_keys;
 pub mod values;
 
 pub use broker::view::{BrokerConfig, ListenerPrincipal, Voter};

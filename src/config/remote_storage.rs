@@ -3,15 +3,18 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::time::Duration;
 
 use super::layers::{Layers, Props};
 use super::property::{ConfigError, one_line};
+use super::tracked_keys::TrackedKeys;
 use crate::env::object_store::{Bucket, Provider};
 use crate::types::Ms;
 
 /// The key that selects the store.
 pub(crate) const URL: &str = "remote.storage.url";
 const ENDPOINT: &str = "remote.storage.endpoint";
+const REGION: &str = "remote.storage.region";
 const ACCESS_KEY: &str = "remote.storage.access.key.id";
 const SECRET_KEY: &str = "remote.storage.secret.access.key";
 /// The rest of such a key is the name of an option of the `object_store` crate.
@@ -19,6 +22,9 @@ const OPTION_PREFIX: &str = "remote.storage.option.";
 const PLUGIN_CLASS: &str = "remote.log.storage.manager.class.name";
 const AIVEN_CLASS: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";
 const METADATA_CLASS: &str = "remote.log.metadata.manager.class.name";
+const CONNECTION_STRING: &str = "storage.azure.connection.string";
+const AZURE_ENDPOINT: &str = "storage.azure.endpoint.url";
+const UNSUPPORTED: &str = "ottla's built-in tiered storage does not use it";
 
 /// Where the objects are.
 #[derive(Clone)]
@@ -44,21 +50,36 @@ pub(crate) struct StoreConfig {
 impl StoreConfig {
     /// The store that the configuration names, or `None` if it names none.
     pub(crate) fn new(layers: &Layers) -> Result<Option<StoreConfig>, ConfigError> {
+        let Some(mut store) = StoreConfig::read(&TrackedKeys::new(layers))? else { return Ok(None) };
+        if let StoreLocation::Bucket(bucket) = &mut store.location {
+            add_environment(bucket, layers);
+            check_credentials(bucket, &store.endpoint_key, &store.credential_keys)?;
+        }
+        Ok(Some(store))
+    }
+
+    /// The store that the keys of Aiven's plugin name, even if `remote.storage.url` overrides them. It fails only if the plugin wrote a
+    /// format that cannot be read.
+    pub(crate) fn of_plugin(layers: &Layers) -> Result<Option<StoreConfig>, ConfigError> {
+        let keys = TrackedKeys::new(layers);
+        let plugin = PluginKeys::new(&keys);
+        plugin.check_format()?;
+        Ok(plugin.store().ok())
+    }
+
+    fn read(keys: &TrackedKeys<'_>) -> Result<Option<StoreConfig>, ConfigError> {
         if let Some(class) =
-            text(layers, METADATA_CLASS).filter(|it| !it.ends_with(".TopicBasedRemoteLogMetadataManager"))
+            keys.text(METADATA_CLASS).filter(|it| !it.ends_with(".TopicBasedRemoteLogMetadataManager"))
         {
             return Err(invalid(METADATA_CLASS, class, "only the topic-based metadata manager is supported"));
         }
-        metadata_topic_setting::<i32>(layers, "num.partitions")?;
-        metadata_topic_setting::<i16>(layers, "replication.factor")?;
-        metadata_topic_setting::<i16>(layers, "min.isr")?;
-        metadata_topic_setting::<Ms>(layers, "retention.ms")?;
-        let plugin = PluginKeys {
-            layers,
-            prefix: prefix_of(layers, "remote.log.storage.manager.impl.prefix", "rsm.config."),
-        };
-        let mut store = match (text(layers, URL), text(layers, PLUGIN_CLASS)) {
-            (Some(url), _) => from_url(layers, url)?,
+        read_topic_setting::<i32>(keys, "num.partitions")?;
+        read_topic_setting::<i16>(keys, "replication.factor")?;
+        read_topic_setting::<i16>(keys, "min.isr")?;
+        read_topic_setting::<Ms>(keys, "retention.ms")?;
+        let plugin = PluginKeys::new(keys);
+        let mut store = match (keys.text(URL), keys.text(PLUGIN_CLASS)) {
+            (Some(url), _) => from_url(keys, url)?,
             (None, Some(AIVEN_CLASS)) => plugin.store()?,
             (None, Some(class)) => {
                 let why =
@@ -69,14 +90,11 @@ impl StoreConfig {
             (None, None) => return Ok(None),
         };
         if let StoreLocation::Bucket(bucket) = &mut store.location {
-            let options = layers
-                .file_entries()
-                .filter_map(|(key, value)| Some((key.strip_prefix(OPTION_PREFIX)?, value)));
-            bucket
-                .options
-                .extend(options.map(|(name, value)| (name.replace('.', "_"), value.trim().to_owned())));
-            add_environment(bucket, layers);
-            check_credentials(bucket, &store.endpoint_key, &store.credential_keys)?;
+            for (key, value) in keys.layers.file_entries() {
+                if let Some(name) = key.strip_prefix(OPTION_PREFIX) {
+                    set(bucket, &name.replace('.', "_"), keys.text(key).or(Some(value.trim())));
+                }
+            }
         }
         Ok(Some(store))
     }
@@ -96,6 +114,17 @@ impl StoreConfig {
         }
     }
 
+    /// Scales the HTTP client's own limits, of 30 s for a request and 5 s for a connection, to the deadline of a request. The deadline
+    /// expires first, so that the error names its setting.
+    pub(crate) fn set_timeout(&mut self, deadline: Duration) {
+        if let StoreLocation::Bucket(bucket) = &mut self.location {
+            let ms = deadline.as_millis();
+            for (name, ms) in [("timeout", ms + 1000), ("connect_timeout", (ms / 6).max(5000))] {
+                bucket.defaults.insert(0, (name.to_owned(), format!("{ms}ms")));
+            }
+        }
+    }
+
     /// The URL of the store's root, with a trailing slash.
     pub(crate) fn root_url(&self) -> String {
         match &self.location {
@@ -110,8 +139,40 @@ impl StoreConfig {
 /// An error in `remote.storage.url` and its companions stops the start. One in the keys of Kafka's plugins only disables tiered storage,
 /// because such a file has to keep starting.
 pub(crate) fn check_url(layers: &Layers) -> Result<(), ConfigError> {
-    let is_used = layers.boolean("remote.log.storage.system.enable") && text(layers, URL).is_some();
+    let is_used =
+        layers.boolean("remote.log.storage.system.enable") && TrackedKeys::new(layers).text(URL).is_some();
     if is_used { StoreConfig::new(layers).map(drop) } else { Ok(()) }
+}
+
+/// A warning for each setting of the store or of Kafka's plugins that [`StoreConfig::new`] does not honour.
+pub(crate) fn warnings(props: &Props) -> Vec<String> {
+    let layers = Layers::new(props.clone());
+    let keys = TrackedKeys::new(&layers);
+    let is_enabled = is_true(keys.text("remote.log.storage.system.enable"));
+    let has_url = is_enabled && keys.text(URL).is_some();
+    let store = match is_enabled.then(|| StoreConfig::read(&keys)) {
+        // The error is reported instead, and the keys after it were not read.
+        Some(Err(_)) => return Vec::new(),
+        Some(Ok(store)) => store.map(|it| it.location),
+        None => None,
+    };
+    let is_google = matches!(store, Some(StoreLocation::Bucket(Bucket { provider: Provider::Google, .. })));
+    let plugin_prefix = PluginKeys::new(&keys).prefix.to_owned();
+    keys.warnings(|key| {
+        let is_own = [URL, ENDPOINT, REGION, ACCESS_KEY, SECRET_KEY].contains(&key) || key.starts_with(OPTION_PREFIX);
+        let why = match key {
+            _ if !is_own && !is_prefixed_key(props, key) => return None,
+            _ if !is_enabled => "remote.log.storage.system.enable is false",
+            ACCESS_KEY | SECRET_KEY if has_url && is_google => {
+                "gs:// needs a service account. For HMAC keys, use s3:// with remote.storage.endpoint=https://storage.googleapis.com"
+            }
+            _ if is_own && has_url => "it does not apply to the kind of store in remote.storage.url",
+            _ if is_own => "remote.storage.url is not set",
+            _ if has_url && key.starts_with(&plugin_prefix) => "remote.storage.url overrides the plugin's keys",
+            _ => UNSUPPORTED,
+        };
+        Some(why)
+    })
 }
 
 /// Whether `key` belongs to tiered storage although no table lists it.
@@ -127,26 +188,20 @@ pub(crate) fn metadata_topic_setting<T: FromStr>(
     layers: &Layers,
     name: &str,
 ) -> Result<Option<T>, ConfigError> {
-    let prefix = prefix_of(layers, "remote.log.metadata.manager.impl.prefix", "rlmm.config.");
+    read_topic_setting(&TrackedKeys::new(layers), name)
+}
+
+fn read_topic_setting<T: FromStr>(keys: &TrackedKeys<'_>, name: &str) -> Result<Option<T>, ConfigError> {
+    let prefix = keys.text("remote.log.metadata.manager.impl.prefix").unwrap_or("rlmm.config.");
     let key = format!("{prefix}remote.log.metadata.topic.{name}");
-    text(layers, &key)
-        .map(|value| value.parse().map_err(|_| invalid(&key, value, "Not a number")))
-        .transpose()
-}
-
-fn text<'a>(layers: &'a Layers, key: &str) -> Option<&'a str> {
-    layers.file_value(key).map(str::trim).filter(|value| !value.is_empty())
-}
-
-fn prefix_of<'a>(layers: &'a Layers, key: &str, default: &'a str) -> &'a str {
-    text(layers, key).unwrap_or(default)
+    keys.text(&key).map(|value| value.parse().map_err(|_| invalid(&key, value, "Not a number"))).transpose()
 }
 
 fn invalid(key: &str, value: &str, why: &str) -> ConfigError {
     ConfigError::Value { key: key.to_owned(), value: one_line(value), why: why.to_owned() }
 }
 
-fn from_url(layers: &Layers, url: &str) -> Result<StoreConfig, ConfigError> {
+fn from_url(keys: &TrackedKeys<'_>, url: &str) -> Result<StoreConfig, ConfigError> {
     const FORMS: &str =
         "use s3://bucket/prefix, gs://bucket/prefix, az://container/prefix or file:///directory";
     let (scheme, rest) = url.split_once("://").unwrap_or_default();
@@ -173,18 +228,16 @@ fn from_url(layers: &Layers, url: &str) -> Result<StoreConfig, ConfigError> {
         return Err(invalid(URL, url, FORMS));
     }
     let mut bucket = new_bucket(provider, name);
-    set_endpoint(&mut bucket, ENDPOINT, text(layers, ENDPOINT))?;
+    set_endpoint(&mut bucket, ENDPOINT, keys.text(ENDPOINT))?;
     let names: &[(&str, &str)] = match provider {
-        Provider::S3 => &[
-            ("remote.storage.region", "region"),
-            (ACCESS_KEY, "access_key_id"),
-            (SECRET_KEY, "secret_access_key"),
-        ],
+        Provider::S3 => {
+            &[(REGION, "region"), (ACCESS_KEY, "access_key_id"), (SECRET_KEY, "secret_access_key")]
+        }
         Provider::Azure => &[(ACCESS_KEY, "account_name"), (SECRET_KEY, "account_key")],
         Provider::Google => &[],
     };
     for (key, option) in names {
-        set(&mut bucket, option, text(layers, key));
+        set(&mut bucket, option, keys.text(key));
     }
     let mut store = StoreConfig::at(StoreLocation::Bucket(bucket), prefix);
     if provider == Provider::Google {
@@ -270,17 +323,24 @@ fn check_credentials(bucket: &Bucket, endpoint_key: &str, credential_keys: &str)
 
 /// The keys of Aiven's tiered storage plugin.
 struct PluginKeys<'a> {
-    layers: &'a Layers,
+    keys: &'a TrackedKeys<'a>,
     prefix: &'a str,
 }
 
-impl PluginKeys<'_> {
+impl<'a> PluginKeys<'a> {
+    fn new(keys: &'a TrackedKeys<'a>) -> PluginKeys<'a> {
+        PluginKeys {
+            keys,
+            prefix: keys.text("remote.log.storage.manager.impl.prefix").unwrap_or("rsm.config."),
+        }
+    }
+
     fn key(&self, name: &str) -> String {
         format!("{}{name}", self.prefix)
     }
 
     fn text(&self, name: &str) -> Option<&str> {
-        text(self.layers, &self.key(name))
+        self.keys.text(&self.key(name))
     }
 
     fn is(&self, name: &str, value: &str) -> bool {
@@ -295,7 +355,14 @@ impl PluginKeys<'_> {
         invalid(&self.key(name), self.text(name).unwrap_or_default(), why)
     }
 
-    fn store(&self) -> Result<StoreConfig, ConfigError> {
+    /// Accepts a key only with the value that describes what happens anyway.
+    fn accept_only(&self, name: &str, value: &str, why: &'static str) {
+        if self.text(name).is_some() && !self.is(name, value) {
+            self.keys.ignore(self.key(name), why);
+        }
+    }
+
+    fn check_format(&self) -> Result<(), ConfigError> {
         if self.is("encryption.enabled", "true") {
             return Err(
                 self.reject("encryption.enabled", "segments that the plugin encrypted cannot be read")
@@ -304,6 +371,12 @@ impl PluginKeys<'_> {
         if self.text("segment.format").is_some() && !self.is("segment.format", "kafka") {
             return Err(self.reject("segment.format", "only the kafka format is supported, not Iceberg"));
         }
+        Ok(())
+    }
+
+    fn store(&self) -> Result<StoreConfig, ConfigError> {
+        self.check_format()?;
+        self.accept_only("compression.enabled", "false", "new segments are uploaded uncompressed");
         let prefix = self.text("key.prefix").unwrap_or_default();
         if !is_key_prefix(prefix) {
             return Err(self.reject("key.prefix", "the prefix must be a relative path without empty parts"));
@@ -380,6 +453,12 @@ impl PluginKeys<'_> {
         {
             endpoint = Some(format!("{scheme}://{}.{host}", bucket.name));
             set(&mut bucket, "virtual_hosted_style_request", Some("true"));
+        } else {
+            self.accept_only(
+                "storage.s3.path.style.access.enabled",
+                "true",
+                "virtual-hosted requests need an endpoint with a host name",
+            );
         }
         set_endpoint(&mut bucket, &self.key("storage.s3.endpoint.url"), endpoint.as_deref())?;
         let skips_check = self.is("storage.aws.certificate.check.enabled", "false");
@@ -392,6 +471,11 @@ impl PluginKeys<'_> {
             ("storage.gcs.credentials.json", "service_account_key"),
             ("storage.gcs.credentials.path", "service_account_path"),
         ];
+        self.accept_only(
+            "storage.gcs.credentials.default",
+            "true",
+            "the default credentials apply unless others are set",
+        );
         let mut bucket = self.bucket(Provider::Google, "storage.gcs.bucket.name", &names)?;
         set_endpoint(
             &mut bucket,
@@ -408,19 +492,51 @@ impl PluginKeys<'_> {
             ("storage.azure.sas.token", "sas_token"),
         ];
         let mut bucket = self.bucket(Provider::Azure, "storage.azure.container.name", &names)?;
-        let mut endpoint = self.text("storage.azure.endpoint.url");
-        let connection = self.text("storage.azure.connection.string").unwrap_or_default();
-        for (name, value) in connection.split(';').filter_map(|part| part.split_once('=')) {
-            match name.trim() {
-                "AccountName" => set(&mut bucket, "account_name", Some(value)),
-                "AccountKey" => set(&mut bucket, "account_key", Some(value)),
-                "SharedAccessSignature" => set(&mut bucket, "sas_token", Some(value)),
-                "BlobEndpoint" => endpoint = Some(value),
-                _ => {}
+        match self.apply_connection_string(&mut bucket) {
+            Some(endpoint) => set_endpoint(&mut bucket, &self.key(CONNECTION_STRING), Some(&endpoint))?,
+            None => set_endpoint(&mut bucket, &self.key(AZURE_ENDPOINT), self.text(AZURE_ENDPOINT))?,
+        }
+        Ok(StoreLocation::Bucket(bucket))
+    }
+
+    /// Sets the credentials of Azure's connection string, and returns its endpoint if that applies.
+    fn apply_connection_string(&self, bucket: &mut Bucket) -> Option<String> {
+        let ignore =
+            |part: &str, why| self.keys.ignore(format!("{} ({part})", self.key(CONNECTION_STRING)), why);
+        let (mut endpoint, mut protocol, mut suffix) = (None, None, None);
+        for part in self.text(CONNECTION_STRING)?.split(';').filter(|part| !part.trim().is_empty()) {
+            let (name, value) =
+                part.split_once('=').map_or(("", ""), |(name, value)| (name.trim(), value.trim()));
+            match name.to_ascii_lowercase().as_str() {
+                "accountname" => set(bucket, "account_name", Some(value)),
+                "accountkey" => set(bucket, "account_key", Some(value)),
+                "sharedaccesssignature" => set(bucket, "sas_token", Some(value)),
+                "blobendpoint" => endpoint = Some(value.to_owned()),
+                "defaultendpointsprotocol" => protocol = Some(value.to_ascii_lowercase()),
+                "endpointsuffix" => suffix = Some(value),
+                _ if (1..32).contains(&name.len()) && name.bytes().all(|it| it.is_ascii_alphabetic()) => {
+                    ignore(name, UNSUPPORTED)
+                }
+                // It may be a key that has lost its name.
+                _ => ignore("a malformed part", "use NAME=VALUE"),
             }
         }
-        set_endpoint(&mut bucket, &self.key("storage.azure.endpoint.url"), endpoint)?;
-        Ok(StoreLocation::Bucket(bucket))
+        if endpoint.is_some() || (protocol.is_none() && suffix.is_none()) {
+            return endpoint;
+        }
+        let account = bucket.options.iter().rfind(|(name, _)| name == "account_name");
+        let Some((_, account)) = account.filter(|_| self.text(AZURE_ENDPOINT).is_none()) else {
+            ignore(
+                "DefaultEndpointsProtocol, EndpointSuffix",
+                "they need an account name and no other endpoint",
+            );
+            return None;
+        };
+        Some(format!(
+            "{}://{account}.blob.{}",
+            protocol.as_deref().unwrap_or("https"),
+            suffix.unwrap_or("core.windows.net")
+        ))
     }
 }
 

@@ -205,3 +205,59 @@ fn topic_settings_follow_kafkas_rules() {
     let resolved = TopicTiering::new(&enabled, &tiered("local.retention.bytes=10"));
     assert_eq!((resolved.local_retention_ms, resolved.copy_lag_ms, resolved.copy_lag_bytes), (1000, 0, 10));
 }
+
+#[test]
+fn a_connection_string_selects_the_cloud() {
+    let endpoint = |parts: &str| {
+        let pairs =
+            format!("storage.azure.container.name=c {CONNECTION_STRING}=AccountName=n;AccountKey=k;{parts}");
+        options(&plugin("azure.AzureBlobStorage", &pairs))["endpoint"].clone()
+    };
+    assert_eq!(endpoint("EndpointSuffix=cloud.invalid"), "https://n.blob.cloud.invalid");
+    assert_eq!(
+        endpoint("endpointsuffix=cloud.invalid;DefaultEndpointsProtocol=http"),
+        "http://n.blob.cloud.invalid"
+    );
+    assert_eq!(
+        endpoint("EndpointSuffix=cloud.invalid;BlobEndpoint=https://own.invalid"),
+        "https://own.invalid"
+    );
+}
+
+#[test]
+fn every_setting_without_effect_is_named() {
+    let s3 = "rsm.config.storage.backend.class=S3Storage rsm.config.storage.s3.bucket.name=b rsm.config.compression.enabled=false";
+    let azure = "rsm.config.storage.backend.class=AzureBlobStorage rsm.config.storage.azure.container.name=c";
+    for (honoured, ignored) in [
+        (s3, "rsm.config.storage.aws.credentials.file=hunter2"),
+        (s3, "rsm.config.storage.gcs.bucket.name=b"),
+        (s3, "rsm.config.storage.s3.path.style.access.enabled=false"),
+        (s3, "remote.storage.endpoint=https://s3.invalid"),
+        (azure, "rsm.config.storage.azure.connection.string=AccountName=n;UseDevelopmentStorage=true"),
+        (azure, "rsm.config.storage.azure.connection.string=AccountName=n;hunter2=="),
+        ("remote.storage.url=gs://b", "remote.storage.secret.access.key=hunter2"),
+        ("remote.storage.url=az://c", "remote.storage.region=r"),
+        ("remote.storage.url=file:///store", "remote.storage.option.timeout=1s"),
+        ("remote.storage.url=s3://b remote.storage.option.timeout=1s", "rsm.config.key.prefix=p"),
+        (
+            "rlmm.config.remote.log.metadata.topic.min.isr=1",
+            "rlmm.config.remote.log.metadata.consume.wait.ms=1",
+        ),
+        ("remote.log.storage.system.enable=false", "remote.storage.url=s3://b"),
+    ] {
+        let found = warnings(&props(&format!("remote.log.storage.system.enable=true {honoured} {ignored}")));
+        let key = ignored.split_once('=').unwrap().0;
+        assert!(
+            found.len() == 1 && found[0].contains(key) && !found[0].contains("hunter2"),
+            "{ignored}: {found:?}"
+        );
+    }
+}
+
+#[test]
+fn the_request_timeout_reaches_the_http_client() {
+    let mut store = store(&own("url=s3://b"));
+    store.set_timeout(Duration::from_secs(120));
+    let StoreLocation::Bucket(bucket) = store.location else { panic!("not a bucket") };
+    assert_eq!(Props::from_iter(bucket.defaults), props("timeout=121000ms connect_timeout=20000ms"));
+}

@@ -77,9 +77,10 @@ impl RemoteStore {
     /// Creates the client without sending a request. Blocks.
     pub(crate) fn open(
         env: &Env,
-        config: StoreConfig,
+        mut config: StoreConfig,
         settings: StoreSettings,
     ) -> Result<RemoteStore, String> {
+        config.set_timeout(settings.timeout);
         let objects: Arc<dyn ObjectStore> = match &config.location {
             StoreLocation::Directory(root) => {
                 Arc::new(DirectoryStore::new(root, Arc::clone(&env.disk), env.tasks.clone()))

@@ -395,6 +395,14 @@ async fn remote_segments_that_ottla_cannot_read_block() {
         (vec![TIERING, other_plugin], "com.example.Store"),
         (vec![TIERING, other_plugin, ("remote.storage.url", "file:///missing/store")], "com.example.Store"),
         (aiven_with(("rsm.config.encryption.enabled", "true")), "encryption.enabled"),
+        (
+            vec![
+                TIERING,
+                ("rsm.config.encryption.enabled", "true"),
+                ("remote.storage.url", "file:///missing/store"),
+            ],
+            "encryption.enabled",
+        ),
         (aiven_with(("rsm.config.segment.format", "iceberg")), "Iceberg"),
         (vec![TIERING, ("controller.quorum.voters", "1@localhost:9093,2@localhost:9094")], "url is not set"),
     ] {

@@ -46,6 +46,21 @@ pub(super) fn check_to_ottla(node: &NodeSettings, image: Option<&MetadataImage>,
             );
             return report.block(CODE, message, next_step);
         }
+        match StoreConfig::of_plugin(&node.layers).map(|it| it.as_ref().map(url_of)) {
+            Err(why) => {
+                let message = format!("The remote records of {topics} cannot be read: {why}.");
+                let next_step = "Copy the records that you need to topics that are not tiered, and delete the tiered topics. \
+                                 If the plugin has uploaded nothing, remove the setting.";
+                return report.block(CODE, message, next_step);
+            }
+            Ok(Some(old)) if old != store => {
+                report.warn(
+                    CODE,
+                    format!("{URL} names {store}, but the plugin uploaded to {old}. Copy the objects first."),
+                );
+            }
+            Ok(_) => {}
+        }
         report.fact("remote_storage", "Remote storage", store);
     }
     let prefix = plugin_prefix(node);
@@ -99,10 +114,14 @@ pub(super) fn check_to_kafka(
 /// The store that a start would use, or the reason why it would have none.
 fn store_url(node: &NodeSettings) -> Result<String, String> {
     match StoreConfig::new(&node.layers).map_err(|error| error.to_string())? {
-        Some(store) => Ok(format!("{}{}", store.root_url(), store.prefix)),
+        Some(store) => Ok(url_of(&store)),
         None if node.config.begins_alone() => Ok(format!("{REMOTE_STORAGE_DIR} in the log directory")),
         None => Err(format!("{URL} is not set, and a cluster needs a store that all brokers share")),
     }
+}
+
+fn url_of(store: &StoreConfig) -> String {
+    format!("{}{}", store.root_url(), store.prefix)
 }
 
 /// The tiered topics as a finding names them, or `None` if there are none.
