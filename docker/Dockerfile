@@ -11,7 +11,7 @@ RUN --mount=type=cache,sharing=locked,target=/source/target \
     cargo build --release --locked && cp target/release/ottla /ottla
 
 FROM debian:bookworm-slim AS rootfs
-RUN apt-get update && apt-get install -y --no-install-recommends bash-static busybox-static
+RUN apt-get update && apt-get install -y --no-install-recommends bash-static busybox-static ca-certificates
 COPY docker/build-rootfs.sh /docker/
 COPY docker/rootfs/ /docker/rootfs/
 RUN sh /docker/build-rootfs.sh /rootfs

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Builds the image's root file system, except /usr/bin/ottla, in a new directory. The Dockerfile and the tests both use it.
-# It needs root, and Debian's bash-static and busybox-static.
+# It needs root, and Debian's bash-static, busybox-static and ca-certificates.
 set -eu
 umask 022
 source=$(cd "$(dirname "$0")" && pwd)/rootfs
@@ -17,7 +17,9 @@ cp "$(command -v busybox)" usr/bin/busybox
 for applet in $(usr/bin/busybox --list); do
     [ -e "usr/bin/$applet" ] || ln -s busybox "usr/bin/$applet"
 done
-for package in bash-static busybox-static; do
+# Object stores and identity providers are verified against these roots.
+install -D -m 644 /etc/ssl/certs/ca-certificates.crt etc/ssl/certs/ca-certificates.crt
+for package in bash-static busybox-static ca-certificates; do
     if [ -f "/usr/share/doc/$package/copyright" ]; then
         install -D -m 644 "/usr/share/doc/$package/copyright" "usr/share/doc/$package/copyright"
     fi

@@ -36,6 +36,24 @@ struct CloudStore {
 }
 
 pub(super) fn connect(bucket: &Bucket) -> io::Result<Arc<dyn ObjectStore>> {
+    match build(bucket) {
+        // The HTTP client loads the system's root certificates even if it never uses TLS.
+        Err(error) if error.to_string().contains("No CA certificates") => {
+            let mut options = bucket.defaults.iter().chain(&bucket.options);
+            if !options.any(|(name, _)| name.ends_with("allow_http") || name.ends_with("use_emulator")) {
+                return Err(io::Error::other(
+                    "the system has no root certificates. Install ca-certificates or set SSL_CERT_FILE",
+                ));
+            }
+            let mut bucket = bucket.clone();
+            bucket.options.push(("disable_system_certificates".to_owned(), "true".to_owned()));
+            build(&bucket)
+        }
+        result => result,
+    }
+}
+
+fn build(bucket: &Bucket) -> io::Result<Arc<dyn ObjectStore>> {
     let retry = RetryConfig { max_retries: RETRIES, retry_timeout: RETRY_WITHIN, ..RetryConfig::default() };
     let name = &bucket.name;
     match bucket.provider {
