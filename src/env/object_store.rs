@@ -63,7 +63,7 @@ pub struct UploadPart {
 
 /// A store of immutable objects. A write is durable and visible when it succeeds.
 pub trait ObjectStore: Send + Sync {
-    /// Reads a non-empty range. The result is shorter if the object ends within it.
+    /// Reads a non-empty range. The result is shorter if the object ends within it or before it.
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes>;
     /// The size of an object.
     fn size<'a>(&'a self, key: &'a str) -> StoreFuture<'a, u64>;

@@ -155,8 +155,16 @@ impl ObjectStore for CloudStore {
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
         let (store, limit) = (Arc::clone(&self.objects), range.end - range.start);
         self.run(key, |path| async move {
+            let start = range.start;
             let options = GetOptions { range: Some(range.into()), ..GetOptions::default() };
-            let result = store.get_opts(&path, options).await?;
+            let result = match store.get_opts(&path, options).await {
+                // Servers reject a range beyond the end in different ways, and a truncated object must not look like an outage.
+                Err(error @ Error::Generic { .. }) => {
+                    let is_beyond_end = store.head(&path).await.is_ok_and(|object| object.size <= start);
+                    return if is_beyond_end { Ok(Bytes::new()) } else { Err(error) };
+                }
+                result => result?,
+            };
             let len = result.range.end.saturating_sub(result.range.start).min(limit) as usize;
             let (mut body, mut bytes) = (result.into_stream(), Vec::with_capacity(len));
             // A server that sends more than the range must not grow the buffer.

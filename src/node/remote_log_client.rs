@@ -125,6 +125,17 @@ impl RemoteLogMetadata for RemoteLogClient {
         })
     }
 
+    fn tiered_partitions(&self) -> Vec<Arc<PartitionKey>> {
+        let image = self.image.load();
+        if image.topics().get(METADATA_TOPIC).is_none() {
+            return Vec::new();
+        }
+        let partitions = image.tiered_topics().flat_map(|(topic, topic_id, count)| {
+            (0..count).map(move |partition| PartitionKey { topic_id, partition, topic: Arc::clone(&topic) })
+        });
+        partitions.map(Arc::new).collect()
+    }
+
     fn serve(&self, request: RemoteLogRequest) -> BoxFuture<'_, RemoteLogResponse> {
         Box::pin(async move {
             let response = match self.route(&request) {

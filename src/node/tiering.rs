@@ -18,7 +18,7 @@ use crate::env::Env;
 use crate::metadata::MetadataImage;
 use crate::replica::{Activity, Tiering, TieringError};
 use crate::storage::REMOTE_STORAGE_DIR;
-use crate::tiered::{PartitionKey, RemoteStore, StoreSettings};
+use crate::tiered::{PartitionKey, RemoteStore, StoreOwner, StoreSettings};
 use crate::types::PartitionIndex;
 
 /// Gives the broker's replicas their [`Tiering`]. Call it before any log is opened.
@@ -28,7 +28,9 @@ pub(super) async fn attach(env: &Env, broker: &Broker, coordinator: &Arc<Coordin
     let layers = broker.layers.load_full();
     let store = if broker.config.is_broker && layers.boolean("remote.log.storage.system.enable") {
         let (env_for_store, config) = (env.clone(), Arc::clone(&broker.config));
-        let opened = env.tasks.run_blocking(move || open_store(&env_for_store, &config, &layers)).await;
+        let owner = StoreOwner::new(Arc::clone(&broker.cluster_id), Arc::clone(&env.disk), &config.log_dirs);
+        let opened =
+            env.tasks.run_blocking(move || open_store(&env_for_store, &config, &layers, owner)).await;
         let opened = opened.unwrap_or_else(|| Err("the node is stopping".to_owned()));
         match &opened {
             Ok(store) => tracing::info!("Tiered storage is enabled, with remote storage at {}", store.url()),
@@ -45,7 +47,12 @@ pub(super) async fn attach(env: &Env, broker: &Broker, coordinator: &Arc<Coordin
 }
 
 /// Blocks.
-fn open_store(env: &Env, config: &BrokerConfig, layers: &Layers) -> Result<RemoteStore, String> {
+fn open_store(
+    env: &Env,
+    config: &BrokerConfig,
+    layers: &Layers,
+    owner: Arc<StoreOwner>,
+) -> Result<RemoteStore, String> {
     let store = match StoreConfig::new(layers).map_err(|error| error.to_string())? {
         Some(store) => store,
         // Other brokers could not read this node's disk.
@@ -65,7 +72,7 @@ fn open_store(env: &Env, config: &BrokerConfig, layers: &Layers) -> Result<Remot
         timeout: Duration::from_millis(layers.number("remote.storage.request.timeout.ms").unsigned_abs()),
         chunk_bytes: layers.number("remote.storage.chunk.bytes").unsigned_abs(),
     };
-    RemoteStore::open(env, store, settings)
+    RemoteStore::open(env, store, settings, owner)
 }
 
 /// Starts the periodic tasks, if the broker has a store.
@@ -138,6 +145,7 @@ impl TopicDeleter {
                 .map_err(|refused| TieringError::Metadata(refused.to_string()))
         };
         request(Command::StartDeletion(Arc::clone(key))).await?;
+        self.store.verify_marker().await?;
         let is_last_round = missing_since.elapsed() > 2 * self.store.timeout();
         let mut after = String::new();
         loop {

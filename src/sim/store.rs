@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::env::object_store::{ObjectInfo, ObjectStore, StoreFuture, UploadPart};
+use crate::tiered::CLUSTER_MARKER;
 use crate::types::Rng;
 
 /// The time that a request without a fault needs in each direction.
@@ -83,9 +84,9 @@ impl SimStore {
         SimStore { state: Mutex::new(state) }
     }
 
-    /// The keys of all objects, sorted.
+    /// The keys of all objects except the cluster marker, sorted.
     pub(crate) fn keys(&self) -> Vec<String> {
-        self.state.lock().objects.keys().cloned().collect()
+        self.state.lock().objects.keys().filter(|key| !key.ends_with(CLUSTER_MARKER)).cloned().collect()
     }
 
     /// The content of an object.
@@ -160,7 +161,7 @@ impl ObjectStore for SimStore {
             let object = state.objects.get(key).ok_or_else(not_found)?;
             let size = object.len() as u64;
             if range.start >= size {
-                return Err(io::Error::other("the range starts after the end of the object"));
+                return Ok(Bytes::new());
             }
             // A copy, as from a real store: the cache does not evict bytes that are shared.
             Ok(Bytes::copy_from_slice(&object[range.start as usize..range.end.min(size) as usize]))

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
+use super::marker::CLUSTER_MARKER;
 use crate::env::disk::{OpenMode, read_exact_at};
 use crate::env::object_store::{ObjectInfo, ObjectStore, StoreFuture, UploadPart};
 use crate::env::{Disk, Tasks};
@@ -39,6 +40,10 @@ impl ObjectFile {
     }
 
     fn write(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
+        // Only the marker creates the root, so an upload cannot recreate a store that has vanished.
+        if !self.path.to_string_lossy().ends_with(CLUSTER_MARKER) {
+            self.disk.metadata(&self.root)?;
+        }
         self.disk.create_dir_all(self.path.parent().unwrap_or(&self.root))?;
         self.disk.open(&self.partial(), OpenMode::Create)?.write_at(position, &[IoSlice::new(bytes)])
     }
@@ -113,18 +118,16 @@ impl ObjectStore for DirectoryStore {
     ) -> StoreFuture<'a, Vec<ObjectInfo>> {
         let (prefix, after) = (format!("{directory}/"), after.to_owned());
         self.run(directory, move |directory| {
-            // A root that cannot be created is an error. A missing directory below it is empty, as in a bucket.
-            directory.disk.create_dir_all(&directory.root)?;
+            // A missing directory is empty, as in a bucket.
             let entries = match directory.disk.list(&directory.path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
                 entries => entries?,
             };
             let files = entries.into_iter().filter(|entry| !entry.is_dir).filter_map(|entry| {
                 let key = Some(format!("{prefix}{}", entry.name)).filter(|key| *key > after)?;
-                Some(ObjectInfo {
-                    key,
-                    modified: directory.disk.metadata(&directory.path.join(&entry.name)).ok()?.modified,
-                })
+                // An unreadable file must be listed too, or its segment would look incomplete.
+                let metadata = directory.disk.metadata(&directory.path.join(&entry.name));
+                Some(ObjectInfo { key, modified: metadata.map_or(0, |it| it.modified) })
             });
             Ok(files.take(limit).collect())
         })

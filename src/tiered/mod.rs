@@ -3,6 +3,7 @@
 //! * `segment` is the metadata of one remote segment, and `view` that of a partition (pure).
 //! * `layout` and `manifest` are the bucket layout of Aiven's plugin, so that a cluster can move between it and ottla.
 //! * `store` uploads, checks and deletes segments, with a deadline on every request. `directory` is a store on a file system.
+//! * `marker` tells this cluster's store from an empty or foreign one.
 //! * `reader` returns verified batches, through `cache`.
 
 mod cache;
@@ -10,6 +11,7 @@ mod directory;
 mod layout;
 mod limit;
 mod manifest;
+mod marker;
 mod reader;
 mod scan;
 mod segment;
@@ -17,6 +19,9 @@ mod store;
 mod view;
 
 pub(crate) use limit::Limit;
+#[cfg(any(test, feature = "sim"))]
+pub(crate) use marker::CLUSTER_MARKER;
+pub(crate) use marker::StoreOwner;
 pub(crate) use reader::{RemoteBatches, RemoteReader};
 pub(crate) use segment::{METADATA_TOPIC, PartitionKey, RemoteSegment, SegmentState};
 pub(crate) use store::{RemoteError, RemoteStore, StoreSettings};

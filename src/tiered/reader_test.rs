@@ -12,9 +12,9 @@ use crate::env::{Disk, Env, Seeds, Tasks};
 use crate::sim::clock::SimClock;
 use crate::sim::disk::SimDisk;
 use crate::sim::net::SimNet;
-use crate::tiered::StoreSettings;
 use crate::tiered::manifest::tests::compressed_manifest;
 use crate::tiered::view::tests::segment;
+use crate::tiered::{StoreOwner, StoreSettings};
 use crate::types::Rng;
 use crate::wire::batch::set_base_offset;
 use crate::wire::records::BatchBuilder;
@@ -62,7 +62,9 @@ impl Fixture {
             tasks: Tasks::simulated_late(Rng::new(1), 3),
         };
         let settings = StoreSettings { timeout: Duration::from_secs(30), chunk_bytes: CHUNK_BYTES };
-        let store = RemoteStore::open(&env, StoreConfig::directory("/remote".into()), settings).unwrap();
+        let owner = StoreOwner::new("cluster".into(), Arc::clone(&env.disk), &[]);
+        let store =
+            RemoteStore::open(&env, StoreConfig::directory("/remote".into()), settings, owner).unwrap();
         let reader = Arc::new(RemoteReader::new(Arc::new(store), 1 << 20));
         reader.set_cache_bytes(cache_bytes);
         reader.downloads.resize(4);

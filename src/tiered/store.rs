@@ -16,6 +16,7 @@ use super::directory::DirectoryStore;
 use super::layout::{self, Object};
 use super::limit::Limit;
 use super::manifest::{MANIFEST_BYTES_MAX, Manifest};
+use super::marker::StoreOwner;
 use super::segment::{PartitionKey, RemoteSegment};
 use crate::config::remote_storage::{StoreConfig, StoreLocation};
 use crate::env::disk::read_exact_at;
@@ -64,7 +65,8 @@ pub(crate) struct ListedObject {
 /// The object store of a broker.
 pub(crate) struct RemoteStore {
     objects: Arc<dyn ObjectStore>,
-    config: StoreConfig,
+    pub(super) config: StoreConfig,
+    pub(super) owner: Arc<StoreOwner>,
     pub(super) settings: StoreSettings,
     pub(super) tasks: Tasks,
     /// Bounds the memory of all uploads together.
@@ -79,6 +81,7 @@ impl RemoteStore {
         env: &Env,
         mut config: StoreConfig,
         settings: StoreSettings,
+        owner: Arc<StoreOwner>,
     ) -> Result<RemoteStore, String> {
         config.set_timeout(settings.timeout);
         let objects: Arc<dyn ObjectStore> = match &config.location {
@@ -96,6 +99,7 @@ impl RemoteStore {
         Ok(RemoteStore {
             objects,
             config,
+            owner,
             settings,
             tasks: env.tasks.clone(),
             parts: Limit::new(1),
@@ -121,7 +125,7 @@ impl RemoteStore {
         layout::key(&self.config.prefix, segment, object)
     }
 
-    fn url_of(&self, key: &str) -> String {
+    pub(super) fn url_of(&self, key: &str) -> String {
         escaped(&format!("{}{key}", self.config.root_url())).into_owned()
     }
 
@@ -213,7 +217,25 @@ impl RemoteStore {
         Manifest::parse(bytes, segment.size).map_err(|why| self.corrupt(segment, Object::Manifest, why))
     }
 
-    async fn put(&self, key: &str, bytes: Bytes) -> Result<(), RemoteError> {
+    /// The first `bytes_max` bytes of an object.
+    pub(super) async fn get_if_exists(
+        &self,
+        key: &str,
+        bytes_max: u64,
+    ) -> Result<Option<Bytes>, RemoteError> {
+        if_exists(self.request("GET", key, self.objects.get(key, 0..bytes_max)).await)
+    }
+
+    async fn exists(&self, key: &str) -> Result<bool, RemoteError> {
+        Ok(if_exists(self.request("HEAD", key, self.objects.size(key)).await)?.is_some())
+    }
+
+    /// Whether the segment's upload reached its last object.
+    pub(crate) async fn has_manifest(&self, segment: &RemoteSegment) -> Result<bool, RemoteError> {
+        self.exists(&self.key(segment, Object::Manifest)).await
+    }
+
+    pub(super) async fn put(&self, key: &str, bytes: Bytes) -> Result<(), RemoteError> {
         self.request("PUT", key, self.objects.put(key, bytes)).await
     }
 
@@ -359,8 +381,12 @@ impl RemoteStore {
 }
 
 fn ignore_missing(result: Result<(), RemoteError>) -> Result<(), RemoteError> {
+    if_exists(result).map(drop)
+}
+
+fn if_exists<T>(result: Result<T, RemoteError>) -> Result<Option<T>, RemoteError> {
     match result {
-        Err(RemoteError::Missing(_)) => Ok(()),
-        other => other,
+        Err(RemoteError::Missing(_)) => Ok(None),
+        other => other.map(Some),
     }
 }

@@ -105,6 +105,7 @@ impl Cleanup {
                 self.partition.request_sync();
                 break;
             };
+            self.remote.tiering.backend()?.store.verify_marker().await?;
             for piece in pieces {
                 let checked = self.remote.tiering.backend()?.store.check(&piece.segment).await;
                 self.remote.checked(&piece.segment, checked)?;
@@ -202,6 +203,7 @@ impl Cleanup {
 
     async fn delete_segment(&self, segment: &RemoteSegment, epoch: LeaderEpoch) -> Result<(), TieringError> {
         let (remote, backend) = (&self.remote, self.remote.tiering.backend()?);
+        backend.store.verify_marker().await?;
         remote.record(segment, SegmentState::DeleteStarted, epoch).await?;
         remote.counters.delete_requests.add(1);
         backend.store.delete(segment).await.inspect_err(|_| remote.counters.delete_errors.add(1))?;

@@ -25,7 +25,7 @@ pub(super) async fn run(remote: Arc<RemoteLog>, partition: Arc<Partition>) -> Re
         state.failed_copies > 0
     };
     if has_failed {
-        remote.tiering.backend()?.store.probe().await?;
+        remote.tiering.backend()?.store.verify_marker().await?;
     }
     loop {
         let _permit = remote.tiering.copiers.acquire().await;
@@ -65,6 +65,8 @@ async fn copy_next(remote: &Arc<RemoteLog>, partition: &Arc<Partition>) -> Resul
     let Some(export) = remote.blocking(partition, move |it| it.export_segment(from, is_due)).await? else {
         return Ok(false);
     };
+    let store = &remote.tiering.backend()?.store;
+    store.verify_marker().await?;
     let segment = describe(remote, partition, &export, epoch, now);
     remote.state.lock().uploading = Some(segment.id);
     remote.record(&segment, SegmentState::CopyStarted, epoch).await?;
@@ -74,13 +76,14 @@ async fn copy_next(remote: &Arc<RemoteLog>, partition: &Arc<Partition>) -> Resul
         wait_for_quota(quota, partition).await;
         quota.take(bytes as i64, partition.shared.now());
     };
-    let uploaded: Result<(), RemoteError> =
-        remote.tiering.backend()?.store.upload(&segment, export, throttle).await;
+    let uploaded: Result<(), RemoteError> = store.upload(&segment, export, throttle).await;
     // A follower may truncate the file, so the objects count only if this broker has led all along.
     if partition.leader_epoch() != Some(epoch) {
         return Err(TieringError::Superseded);
     }
     uploaded?;
+    // The store may have been unmounted during the upload.
+    store.verify_marker().await?;
     remote.record(&segment, SegmentState::CopyFinished, epoch).await?;
     remote.counters.copy_bytes.add(segment.size);
     let (start, last, size) = (segment.start, segment.end - 1, segment.size);

@@ -6,6 +6,7 @@
 //!
 //! No request to the object store or to `__remote_log_metadata` runs under a partition's lock or in a produce.
 
+mod adoption;
 mod bootstrap;
 mod cleanup;
 mod copy;
@@ -33,7 +34,7 @@ use crate::env::{Clock, Env, Seeds, Tasks};
 use crate::metadata::{ConfigResource, MetadataImage};
 use crate::schema::messages::remote_log::{RemoteLogRequest, RemoteLogResponse};
 use crate::storage::StorageError;
-use crate::tiered::{Limit, RemoteError, RemoteReader, RemoteStore};
+use crate::tiered::{Limit, PartitionKey, RemoteError, RemoteReader, RemoteStore};
 use crate::types::{ErrorCode, Ms};
 
 pub(crate) use lookup::TierOffset;
@@ -51,6 +52,8 @@ pub(crate) trait RemoteLogMetadata: Send + Sync {
     fn call<'a>(&'a self, request: &'a RemoteLogRequest) -> BoxFuture<'a, Result<RemoteLogResponse, String>>;
     /// Serves a request that another broker has sent here.
     fn serve(&self, request: RemoteLogRequest) -> BoxFuture<'_, RemoteLogResponse>;
+    /// The partitions of the whole cluster that can have recorded segments.
+    fn tiered_partitions(&self) -> Vec<Arc<PartitionKey>>;
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -211,7 +214,7 @@ impl Tiering {
     async fn watch_store(self: Arc<Self>) {
         let Ok(backend) = &self.backend else { return };
         loop {
-            self.report(Activity::Probe, None, backend.store.probe().await.map_err(TieringError::from));
+            self.report(Activity::Probe, None, self.probe(&backend.store).await);
             self.log_slow_requests();
             backend.reader.evict_idle(CACHE_IDLE);
             sleep(self.settings().interval).await;
