@@ -18,6 +18,7 @@ mod maintenance;
 mod monitoring;
 mod quorum_part;
 mod remote_log_client;
+mod remote_topic_deletion;
 mod security;
 mod security_view;
 mod share_upkeep;
@@ -270,7 +271,7 @@ impl Node {
             leadership::start(&to_brokers, &broker, begun.epoch);
             come_to_life(&publisher, &broker, begun.epoch, env.seeds.rng());
             coordinators::subscribe_remote_logs(&publisher, &broker, &remote_logs);
-            tiering::start(&broker, &remote_logs);
+            tiering::start(&publisher, &broker, &remote_logs);
             maintenance::start(env, &config, &layers, &replicas);
             let states = share_upkeep::keep_share_states_short(Arc::clone(&broker));
             env.tasks.spawn("share state upkeep", states);

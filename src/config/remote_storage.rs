@@ -546,6 +546,8 @@ pub(crate) struct TopicTiering {
     pub(crate) is_enabled: bool,
     pub(crate) is_copy_disabled: bool,
     pub(crate) deletes_on_disable: bool,
+    /// Whether the remote segments are to be deleted. That the topic merely lacks `remote.storage.enable` is not enough.
+    pub(crate) is_turned_off: bool,
     pub(crate) local_retention_ms: Ms,
     pub(crate) local_retention_bytes: i64,
     pub(crate) copy_lag_ms: Ms,
@@ -564,7 +566,8 @@ impl TopicTiering {
         let (is_enabled, deletes_on_disable) =
             (flag("remote.storage.enable"), flag("remote.log.delete.on.disable"));
         if !is_enabled {
-            return TopicTiering { deletes_on_disable, ..TopicTiering::default() };
+            let is_turned_off = deletes_on_disable && own.contains_key("remote.storage.enable");
+            return TopicTiering { deletes_on_disable, is_turned_off, ..TopicTiering::default() };
         }
         let values = layers.topic_values(own);
         let or_else = |key: &str, marker: i64, other: i64| {
@@ -576,6 +579,7 @@ impl TopicTiering {
             is_enabled,
             is_copy_disabled: flag("remote.log.copy.disable"),
             deletes_on_disable,
+            is_turned_off: false,
             local_retention_ms,
             local_retention_bytes,
             copy_lag_ms: or_else("remote.copy.lag.ms", -1, local_retention_ms),

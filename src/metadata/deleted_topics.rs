@@ -150,6 +150,10 @@ impl MetadataImage {
         resources.filter_map(|(resource, values)| DeletedTopic::parse(resource, values))
     }
 
+    pub(crate) fn has_or_can_restore(&self, id: TopicId) -> bool {
+        self.topics.get_by_id(id).is_some() || self.deleted_topic(id).is_some()
+    }
+
     pub(crate) fn deleted_topic(&self, id: TopicId) -> Option<DeletedTopic> {
         let resource = self.has_deleted_topics().then(|| resource_of(id))?;
         DeletedTopic::parse(&resource, self.configs.of(&resource))
@@ -161,6 +165,21 @@ impl MetadataDelta {
     pub(crate) fn deleted_topics_changed(&self) -> impl Iterator<Item = TopicId> {
         let changed = self.configs.iter().filter(|resource| resource.kind == RESOURCE_TYPE);
         changed.filter_map(|resource| uuid_from_base64(&resource.name)).map(TopicId)
+    }
+}
+
+/// The topic that `record` deletes, or whose grace period it ends.
+pub(crate) fn removed_by(record: &MetadataRecord) -> Option<TopicId> {
+    match record {
+        MetadataRecord::RemoveTopic(record) => Some(TopicId(record.topic_id)),
+        MetadataRecord::Config(record)
+            if record.resource_type == RESOURCE_TYPE.code()
+                && record.name == HEADER_KEY
+                && record.value.is_none() =>
+        {
+            uuid_from_base64(&record.resource_name).map(TopicId)
+        }
+        _ => None,
     }
 }
 

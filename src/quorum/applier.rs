@@ -5,11 +5,12 @@ use std::io;
 
 use bytes::Bytes;
 
+use crate::metadata::deleted_topics::removed_by;
 use crate::metadata::supported::beyond;
 use crate::metadata::{FeatureRange, MetadataDelta, MetadataImage};
 use crate::schema::codec::DecodeError;
 use crate::schema::metadata::MetadataRecord;
-use crate::types::{LeaderEpoch, Offset};
+use crate::types::{LeaderEpoch, Offset, TopicId};
 
 use super::publish::Publisher;
 use super::snapshot::Content;
@@ -28,6 +29,8 @@ pub(super) struct Applier {
     before_transaction: Option<Box<(MetadataImage, MetadataDelta)>>,
     /// The last voter set that an entry or a snapshot passed to [`Applier::restore`] has named.
     voters: Option<Membership>,
+    /// The topics that a record has deleted or purged since the last publication.
+    removed: Vec<TopicId>,
 }
 
 impl Applier {
@@ -40,6 +43,7 @@ impl Applier {
             delta: MetadataDelta::default(),
             before_transaction: None,
             voters: None,
+            removed: Vec::new(),
         }
     }
 
@@ -85,6 +89,7 @@ impl Applier {
 
     fn apply_record(&mut self, value: &Bytes) -> Result<(), String> {
         let record = read_record(value)?;
+        self.removed.extend(removed_by(&record));
         match &record {
             MetadataRecord::BeginTransaction(_) => {
                 if self.before_transaction.is_some() {
@@ -125,6 +130,7 @@ impl Applier {
         }
         let delta = std::mem::replace(&mut self.delta, MetadataDelta::from(&self.image));
         self.publisher.publish(&delta, self.image.clone());
+        self.publisher.removed_topics.add(std::mem::take(&mut self.removed), &self.image);
     }
 
     /// Installs a snapshot's image and takes over its voters.

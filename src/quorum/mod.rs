@@ -37,6 +37,7 @@ mod propose;
 mod publish;
 mod quorum_state;
 mod recovery;
+mod removed_topics;
 mod serve_fetch;
 mod silence;
 mod snapshot;

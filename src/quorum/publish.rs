@@ -7,6 +7,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::removed_topics::RemovedTopics;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::types::Offset;
 
@@ -24,6 +25,7 @@ pub struct Publisher {
     shown: Arc<AtomicI64>,
     subscribers: Arc<Mutex<Vec<Subscriber>>>,
     records: Arc<crate::telemetry::Meter>,
+    pub(crate) removed_topics: RemovedTopics,
 }
 
 /// Ends all subscriptions when it is dropped. Subscribers own what owns the publisher: without this, nothing of a node would be
@@ -53,6 +55,7 @@ impl Publisher {
             shown: Arc::new(AtomicI64::new(-1)),
             subscribers: Arc::default(),
             records: Arc::default(),
+            removed_topics: RemovedTopics::default(),
         }
     }
 

@@ -21,15 +21,18 @@ pub(super) enum Object {
     Manifest,
     /// Holds the id of the multipart upload of [`Object::Log`] while it is under way, so that another broker can abort it.
     UploadMarker,
+    /// Shows that the log start offset passed the segment without a deletion of its records.
+    StrayMarker,
 }
 
 impl Object {
-    fn suffix(self) -> &'static str {
+    pub(super) fn suffix(self) -> &'static str {
         match self {
             Object::Log => "log",
             Object::Indexes => "indexes",
             Object::Manifest => "rsm-manifest",
             Object::UploadMarker => "upload",
+            Object::StrayMarker => "stray",
         }
     }
 }

@@ -126,6 +126,13 @@ impl Manifest {
         Ok(Manifest { compressed, indexes })
     }
 
+    /// The offset after the last one of the segment that a manifest describes.
+    pub(super) fn end_offset(bytes: &[u8]) -> Option<i64> {
+        serde_json::from_slice::<Value>(bytes).ok()?["remoteLogSegmentMetadata"]["endOffset"]
+            .as_i64()?
+            .checked_add(1)
+    }
+
     /// Where an index file is in the `.indexes` object.
     pub(super) fn index(&self, index: Index) -> Range<u64> {
         self.indexes[index as usize].clone()

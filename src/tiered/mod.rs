@@ -24,5 +24,5 @@ pub(crate) use marker::CLUSTER_MARKER;
 pub(crate) use marker::StoreOwner;
 pub(crate) use reader::{RemoteBatches, RemoteReader};
 pub(crate) use segment::{METADATA_TOPIC, PartitionKey, RemoteSegment, SegmentState};
-pub(crate) use store::{RemoteError, RemoteStore, StoreSettings};
+pub(crate) use store::{ListedObject, RemoteError, RemoteStore, StoreSettings};
 pub(crate) use view::{DELETED_SEGMENTS_KEPT, Lineage, Piece, View};

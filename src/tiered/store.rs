@@ -24,7 +24,7 @@ use crate::env::object_store::{ObjectStore, StoreFuture, UploadPart};
 use crate::env::{Env, Tasks};
 use crate::storage::SegmentExport;
 use crate::telemetry::text::{escaped, shortened};
-use crate::types::Ms;
+use crate::types::Offset;
 
 /// The parts of one segment that are uploaded concurrently.
 const PARTS_IN_FLIGHT: usize = 4;
@@ -59,7 +59,16 @@ pub(crate) struct ListedObject {
     pub(crate) key: String,
     /// `None` if the object does not belong to a segment.
     pub(crate) segment: Option<Uuid>,
-    pub(crate) modified: Ms,
+}
+
+impl ListedObject {
+    pub(crate) fn is_manifest(&self) -> bool {
+        self.key.ends_with(Object::Manifest.suffix())
+    }
+
+    pub(crate) fn is_upload_marker(&self) -> bool {
+        self.key.ends_with(Object::UploadMarker.suffix())
+    }
 }
 
 /// The object store of a broker.
@@ -110,6 +119,10 @@ impl RemoteStore {
     /// The URL under which the segments are stored.
     pub(crate) fn url(&self) -> String {
         self.url_of(&self.config.prefix)
+    }
+
+    pub(crate) fn partition_url(&self, partition: &PartitionKey) -> String {
+        self.url_of(&layout::directory(&self.config.prefix, partition))
     }
 
     pub(crate) fn timeout(&self) -> Duration {
@@ -235,6 +248,23 @@ impl RemoteStore {
         self.exists(&self.key(segment, Object::Manifest)).await
     }
 
+    /// The end offset in a listed manifest, if it has one.
+    pub(crate) async fn end_offset(&self, manifest: &ListedObject) -> Result<Option<Offset>, RemoteError> {
+        Ok(self
+            .get_if_exists(&manifest.key, MANIFEST_BYTES_MAX)
+            .await?
+            .and_then(|bytes| Manifest::end_offset(&bytes)))
+    }
+
+    /// Tells every later leader that the log start offset is no reason to delete the segment.
+    pub(crate) async fn mark_stray(&self, segment: &RemoteSegment) -> Result<(), RemoteError> {
+        self.put(&self.key(segment, Object::StrayMarker), Bytes::from_static(b"\n")).await
+    }
+
+    pub(crate) async fn is_stray(&self, segment: &RemoteSegment) -> Result<bool, RemoteError> {
+        self.exists(&self.key(segment, Object::StrayMarker)).await
+    }
+
     pub(super) async fn put(&self, key: &str, bytes: Bytes) -> Result<(), RemoteError> {
         self.request("PUT", key, self.objects.put(key, bytes)).await
     }
@@ -301,7 +331,9 @@ impl RemoteStore {
         });
         let tags = parts.buffered(PARTS_IN_FLIGHT).try_collect().await?;
         self.request("PUT", key, self.objects.complete_upload(key, upload, tags)).await?;
-        ignore_missing(self.request("DELETE", &marker, self.objects.delete(&marker)).await)
+        // A failure must not cause another upload of the segment. The sweep deletes the marker then, or reports why it cannot.
+        let _best_effort = self.delete_key(&marker).await;
+        Ok(())
     }
 
     /// Checks that this broker can read the segment's objects now, and that they have their sizes. It uses no cache.
@@ -348,6 +380,7 @@ impl RemoteStore {
     pub(crate) async fn delete_object(&self, key: &str) -> Result<(), RemoteError> {
         if let Some(log) = layout::log_of_marker(key) {
             match self.request("GET", key, self.objects.get(key, 0..UPLOAD_ID_BYTES_MAX)).await {
+                Ok(upload) if upload.is_empty() => {}
                 Ok(upload) => {
                     let upload = String::from_utf8_lossy(&upload);
                     ignore_missing(
@@ -359,6 +392,11 @@ impl RemoteStore {
                 Err(error) => return Err(error),
             }
         }
+        self.delete_key(key).await
+    }
+
+    /// Deletes one object, and aborts no upload.
+    pub(crate) async fn delete_key(&self, key: &str) -> Result<(), RemoteError> {
         ignore_missing(self.request("DELETE", key, self.objects.delete(key)).await)
     }
 
@@ -371,11 +409,8 @@ impl RemoteStore {
         let directory = layout::directory(&self.config.prefix, partition);
         let objects =
             self.request("LIST", &directory, self.objects.list(&directory, after, LIST_PAGE)).await?;
-        let listed = objects.into_iter().map(|it| ListedObject {
-            segment: layout::segment_id(&it.key),
-            key: it.key,
-            modified: it.modified,
-        });
+        let listed =
+            objects.into_iter().map(|it| ListedObject { segment: layout::segment_id(&it.key), key: it.key });
         Ok(listed.collect())
     }
 }

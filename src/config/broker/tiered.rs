@@ -92,7 +92,8 @@ properties! {
     "remote.storage.chunk.bytes", Int, Is("4194304"), Between(64, 67_108_864), ReadOnly, internal;
     /// The address of an S3-compatible server or an emulator, such as `https://minio:9000`.
     "remote.storage.endpoint", String, Null, Any, ReadOnly;
-    /// How old an object of a segment that `__remote_log_metadata` does not know must be before it is deleted.
+    /// How long a leader keeps a segment after finding that `__remote_log_metadata` lacks it. A complete one also stays until the log start
+    /// offset has passed it.
     "remote.storage.orphan.grace.ms", Long, Is("604800000"), AtLeast(0), ReadOnly;
     /// The region of an S3 bucket. The default is `AWS_REGION`, or else `us-east-1`.
     "remote.storage.region", String, Null, Any, ReadOnly;

@@ -45,6 +45,11 @@ impl State {
         self.partitions.keys().cloned().collect()
     }
 
+    /// Whether the deletion of the partition's topic is recorded.
+    pub(crate) fn is_being_deleted(&self, key: &PartitionKey) -> bool {
+        self.partition(key).is_some_and(|partition| partition.is_being_deleted)
+    }
+
     pub(super) fn replay(&mut self, version: Offset, record: Record) {
         match record {
             Record::Segment(record) => {

@@ -3,7 +3,6 @@
 //! Every replica evicts its own segments, and only after it has checked their objects itself. The leader enforces the retention of both
 //! tiers together, and deletes a remote segment only when the log start offset above it is durable.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +17,6 @@ use crate::storage::{LocalSegment, Log, StorageError};
 use crate::tiered::{Piece, RemoteSegment, SegmentState, View};
 use crate::types::{LeaderEpoch, Ms, Offset, TieringBug};
 
-/// A partition's objects are listed once in so many intervals, which is hourly by default.
-const INTERVALS_PER_SWEEP: u32 = 120;
 /// One task deletes segments for so long, or for one interval if that is longer. Evictions wait meanwhile.
 const DELETING_MIN: Duration = Duration::from_secs(5);
 
@@ -76,9 +73,11 @@ impl Cleanup {
         // A failed eviction must not keep expired segments in the store.
         let evicted = self.evict(&view, &local).await;
         let retention_ms = self.partition.settings().log.retention_ms;
-        self.delete_segments(&view, epoch, |segment| is_obsolete(segment, &local, retention_ms, self.now()))
-            .await?;
-        evicted.and(self.sweep(&local).await)
+        self.delete_segments(&view, &local, epoch, |segment| {
+            is_obsolete(segment, &local, retention_ms, self.now())
+        })
+        .await?;
+        evicted.and(self.remote.sweep(&local).await)
     }
 
     /// The first segment, if it is closed and beyond the local retention. An active one is rolled instead, so that it can be uploaded.
@@ -173,6 +172,7 @@ impl Cleanup {
     async fn delete_segments(
         &self,
         view: &View,
+        local: &LocalState,
         epoch: LeaderEpoch,
         is_obsolete: impl Fn(&RemoteSegment) -> bool,
     ) -> Result<(), TieringError> {
@@ -184,6 +184,11 @@ impl Cleanup {
                 break;
             }
             if self.remote.state.lock().uploading == Some(segment.id) {
+                continue;
+            }
+            let is_retained = self.config.is_enabled
+                && !is_expired(segment, self.partition.settings().log.retention_ms, self.now());
+            if is_retained && self.remote.is_stray(segment, view, local).await? {
                 continue;
             }
             match self.delete_segment(segment, epoch).await {
@@ -218,46 +223,10 @@ impl Cleanup {
         remote.record(&deleting, SegmentState::DeleteFinished, epoch).await
     }
 
-    /// Deletes objects that no recorded segment owns. An object of an unknown segment may be the only copy after a loss of metadata, so
-    /// it stays until it is older than the grace period and the known segments leave no gap.
-    async fn sweep(&self, local: &LocalState) -> Result<(), TieringError> {
-        let (settings, store) = (self.remote.tiering.settings(), &self.remote.tiering.backend()?.store);
-        let due = *self.remote.state.lock().sweep_due.get_or_insert(Instant::now() + 2 * store.timeout());
-        if Instant::now() < due {
-            return Ok(());
-        }
-        let (mut after, mut count) = (String::new(), 0);
-        loop {
-            let objects = store.list(&self.remote.key, &after).await?;
-            let Some(last) = objects.last().filter(|last| last.key > after) else { break };
-            after = last.key.clone();
-            // An upload is recorded before its first object exists, so this view knows the segments of all listed objects.
-            let view = self.remote.refresh().await?;
-            let known: BTreeSet<_> = view.segments().map(|segment| segment.id).collect();
-            let is_whole =
-                view.covered_to(local.log_start, &local.lineage, &BTreeSet::new()) >= local.local_start;
-            for object in &objects {
-                let is_old = self.now().saturating_sub(object.modified) > settings.orphan_grace_ms;
-                if object
-                    .segment
-                    .is_some_and(|id| view.was_deleted(id) || (!known.contains(&id) && is_old && is_whole))
-                {
-                    store.delete_object(&object.key).await?;
-                    count += 1;
-                }
-            }
-        }
-        if count > 0 {
-            tracing::info!("Deleted {count} orphaned objects of {} from remote storage", self.remote.key);
-        }
-        self.remote.state.lock().sweep_due = Some(Instant::now() + settings.interval * INTERVALS_PER_SWEEP);
-        Ok(())
-    }
-
     /// Deletes every remote segment of a topic whose tiering was turned off.
     async fn delete_all(&self) -> Result<(), TieringError> {
         self.remote.state.lock().gauges = Default::default();
-        if !self.partition.is_leader() {
+        if !self.partition.is_leader() || !self.config.is_turned_off {
             return Ok(());
         }
         let view = self.remote.refresh().await?;
@@ -268,7 +237,7 @@ impl Cleanup {
             return Ok(());
         }
         match local.leader_epoch.filter(|_| local.log_start == local.local_start) {
-            Some(epoch) => self.delete_segments(&view, epoch, |_| true).await,
+            Some(epoch) => self.delete_segments(&view, &local, epoch, |_| true).await,
             None => Ok(()),
         }
     }
@@ -288,14 +257,17 @@ pub(super) fn exceeds_local_retention(first: &LocalSegment, config: &TopicTierin
     first.info.end > first.info.base && (by_age || by_size)
 }
 
+fn is_expired(segment: &RemoteSegment, retention_ms: Ms, now: Ms) -> bool {
+    retention_ms >= 0 && now.saturating_sub(segment.max_timestamp) > retention_ms
+}
+
 /// A segment that an unclean election cut off the log stays for the retention time, because another one may bring its history back.
 fn is_obsolete(segment: &RemoteSegment, local: &LocalState, retention_ms: Ms, now: Ms) -> bool {
-    let is_expired = retention_ms >= 0 && now.saturating_sub(segment.max_timestamp) > retention_ms;
     let has_all_epochs =
         local.log_start == local.local_start || local.lineage.epochs.epoch_for(local.log_start).is_some();
     let is_unreadable =
         has_all_epochs && local.lineage.shared_end(segment).is_none_or(|end| end <= local.durable_log_start);
-    segment.end <= local.durable_log_start || (is_expired && is_unreadable)
+    segment.end <= local.durable_log_start || (is_expired(segment, retention_ms, now) && is_unreadable)
 }
 
 impl Partition {

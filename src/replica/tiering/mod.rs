@@ -3,6 +3,7 @@
 //! At each `remote.log.manager.task.interval.ms`, a tiered partition gets two tasks: `copy` uploads closed segments, and `cleanup` evicts
 //! local segments and deletes remote ones. `reads` serves fetches from the remote tier, `lookup` serves ListOffsets, and `bootstrap`
 //! starts a follower at the local log start offset. `remote_log` is the state that they share, and `status` what operators see of it.
+//! `adoption`, `verify` and `strays` gather the evidence for using a store, for an eviction and for a deletion.
 //!
 //! No request to the object store or to `__remote_log_metadata` runs under a partition's lock or in a produce.
 
@@ -15,6 +16,7 @@ mod lookup;
 mod reads;
 mod remote_log;
 mod status;
+mod strays;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -273,11 +275,15 @@ impl Partition {
                 self.topic()
             );
         }
+        let was_turned_off = self.remote.get().is_some_and(|remote| remote.config().is_turned_off);
         if config.is_enabled || config.deletes_on_disable || self.remote.get().is_some() {
             self.remote.get_or_init(|| Arc::new(RemoteLog::new(tiering, self))).set_config(config);
         }
         let mut state = self.lock();
         let Some(log) = state.log_if_any().filter(|log| log.is_tiered() != config.is_enabled) else { return };
+        if let Some(remote) = self.remote.get().filter(|_| config.is_enabled && !was_turned_off) {
+            remote.state.lock().strays.enabled_at = log.log_start_offset();
+        }
         match log.set_tiered(config.is_enabled) {
             Ok(()) => {
                 let log_start = log.log_start_offset();

@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use super::reads::PreparedReads;
 use super::status::{Activity, PartitionGauges, TopicCounters};
+use super::strays::Strays;
 use super::{Tiering, TieringError};
 use crate::config::remote_storage::TopicTiering;
 use crate::replica::partition::Partition;
@@ -42,6 +43,7 @@ pub(super) struct RemoteState {
     /// How many more copy tasks do nothing.
     pub(super) copies_to_skip: u32,
     pub(super) sweep_due: Option<Instant>,
+    pub(super) strays: Strays,
     /// Whether tiering is off and the view was found empty since.
     pub(super) is_purged: bool,
     pub(super) gauges: PartitionGauges,
@@ -145,9 +147,12 @@ impl RemoteLog {
         self.state.lock().config
     }
 
-    pub(super) fn set_config(&self, config: TopicTiering) {
+    pub(super) fn set_config(&self, mut config: TopicTiering) {
         let mut state = self.state.lock();
         state.is_purged &= !config.is_enabled;
+        // Removing the key turns tiering off too, and a deletion that has begun continues.
+        let is_ordered = state.config.is_turned_off || (state.config.is_enabled && config.deletes_on_disable);
+        config.is_turned_off |= is_ordered && !config.is_enabled;
         state.config = config;
     }
 
