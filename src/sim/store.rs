@@ -115,6 +115,12 @@ impl SimStore {
         self.state.lock().requests.clone()
     }
 
+    /// Removes the reads so far from [`SimStore::requests`].
+    #[cfg(test)]
+    pub(crate) fn forget_reads(&self) {
+        self.state.lock().requests.retain(|(method, ..)| *method != Method::Get);
+    }
+
     /// Replaces the faults. The first one that strikes a request applies.
     pub(crate) fn set_faults(&self, faults: Vec<StoreFault>) {
         self.state.lock().faults = faults;

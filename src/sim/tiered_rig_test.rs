@@ -193,6 +193,7 @@ impl Rig<'_> {
         self.create(replicas, &[EVICT]).await;
         self.produce(10).await;
         self.until_local_start(replicas, 9).await;
+        self.store.forget_reads();
     }
 
     pub(super) async fn alter(&self, configs: &[&str]) -> Result<(), ErrorCode> {

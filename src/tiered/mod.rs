@@ -19,7 +19,7 @@ mod store;
 mod view;
 
 pub(crate) use limit::Limit;
-#[cfg(any(test, feature = "sim"))]
+#[cfg(all(any(test, feature = "sim"), not(fuzzing)))]
 pub(crate) use marker::CLUSTER_MARKER;
 pub(crate) use marker::StoreOwner;
 pub(crate) use reader::{RemoteBatches, RemoteReader};

@@ -146,6 +146,10 @@ impl RemoteStore {
         RemoteError::Corrupt { object: self.url_of(&self.key(segment, object)), why }
     }
 
+    pub(crate) fn corrupt_log(&self, segment: &RemoteSegment, why: String) -> RemoteError {
+        self.corrupt(segment, Object::Log, why)
+    }
+
     async fn request<T>(
         &self,
         method: &str,

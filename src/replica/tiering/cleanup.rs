@@ -106,8 +106,9 @@ impl Cleanup {
             };
             self.remote.tiering.backend()?.store.verify_marker().await?;
             for piece in pieces {
-                let checked = self.remote.tiering.backend()?.store.check(&piece.segment).await;
-                self.remote.checked(&piece.segment, checked)?;
+                self.remote
+                    .verify_copy(&self.partition, Piece { end: piece.end.min(segment.end), ..piece })
+                    .await?;
             }
             let now = self.now();
             let evict = move |partition: &Arc<Partition>| {

@@ -13,6 +13,10 @@ use crate::types::{LeaderEpoch, Ms};
 
 /// While the store responds but uploads keep failing, at most so many intervals pass between two attempts.
 const SKIPPED_MAX: u32 = 8;
+/// From so many useless copies of a segment in the store on, each one doubles the intervals between two attempts.
+const USELESS_COPIES_MIN: usize = 3;
+/// About an hour by default.
+const DOUBLINGS_MAX: usize = 7;
 
 pub(super) async fn run(remote: Arc<RemoteLog>, partition: Arc<Partition>) -> Result<(), TieringError> {
     // Each attempt reads a whole segment and adds records to `__remote_log_metadata`, so an outage must not cause one per interval.
@@ -38,7 +42,7 @@ pub(super) async fn run(remote: Arc<RemoteLog>, partition: Arc<Partition>) -> Re
             Err(TieringError::Superseded) => return Err(TieringError::Superseded),
             Err(error) => {
                 remote.counters.copy_errors.add(1);
-                state.copies_to_skip = state.failed_copies.min(SKIPPED_MAX);
+                state.copies_to_skip = state.copies_to_skip.max(state.failed_copies.min(SKIPPED_MAX));
                 state.failed_copies += 1;
                 return Err(error);
             }
@@ -70,6 +74,11 @@ async fn copy_next(remote: &Arc<RemoteLog>, partition: &Arc<Partition>) -> Resul
     let segment = describe(remote, partition, &export, epoch, now);
     remote.state.lock().uploading = Some(segment.id);
     remote.record(&segment, SegmentState::CopyStarted, epoch).await?;
+    // Earlier copies that are unreadable or cannot be deleted must not fill the bucket.
+    let useless = view.segments().filter(|it| (it.start, it.end) == (segment.start, segment.end)).count();
+    if useless >= USELESS_COPIES_MIN {
+        remote.state.lock().copies_to_skip = 1 << useless.min(DOUBLINGS_MAX);
+    }
     remote.counters.copy_requests.add(1);
     let quota = &remote.tiering.copy_quota;
     let throttle = |bytes: u64| async move {

@@ -17,6 +17,7 @@ mod reads;
 mod remote_log;
 mod status;
 mod strays;
+mod verify;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -116,6 +117,8 @@ impl From<&Layers> for TieringSettings {
 struct Backend {
     store: Arc<RemoteStore>,
     reader: Arc<RemoteReader>,
+    /// Reads what the store has now, and only the requested bytes.
+    uncached_reader: Arc<RemoteReader>,
 }
 
 /// What the tiered partitions of a broker share. It exists also while tiered storage is off, because topics may still have it on.
@@ -151,6 +154,7 @@ impl Tiering {
         let batch_bytes_max = current.number("socket.request.max.bytes") as usize;
         let backend = store.map(|store| Backend {
             reader: Arc::new(RemoteReader::new(Arc::clone(&store), batch_bytes_max)),
+            uncached_reader: Arc::new(RemoteReader::new(Arc::clone(&store), batch_bytes_max)),
             store,
         });
         let tiering = Tiering {
@@ -184,6 +188,7 @@ impl Tiering {
         self.fetch_quota.set(layers.number("remote.log.manager.fetch.max.bytes.per.second"), now);
         if let Ok(backend) = &self.backend {
             backend.store.parts.resize(self.copiers.size());
+            backend.uncached_reader.downloads.resize(self.cleaners.size());
             backend.reader.downloads.resize(count("remote.log.reader.threads"));
             backend.reader.set_cache_bytes(layers.number("remote.storage.cache.bytes").unsigned_abs());
         }

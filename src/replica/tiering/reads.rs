@@ -335,15 +335,23 @@ impl RemoteLog {
                 let following = self.pieces_from(&piece, view, local).skip(1).take(FOLLOWING_SEGMENTS);
                 let following: Vec<_> = following.map(|piece| piece.segment).collect();
                 async move {
-                    reader.read(&Piece { end: piece.end.min(end), ..piece }, bytes_max, &following).await
+                    let id = piece.segment.id;
+                    let read =
+                        reader.read(&Piece { end: piece.end.min(end), ..piece }, bytes_max, &following).await;
+                    read.map(|read| (read, id))
                 }
             });
-            let Some(read) = read.await? else { break };
+            let Some((read, id)) = read.await? else { break };
             if !read.bytes.is_empty() {
                 self.counters.fetch_bytes.add(read.bytes.len() as u64);
                 self.tiering.fetch_quota.take(read.bytes.len() as i64, partition.shared.now());
                 return Ok(read);
             }
+            // Another copy may have the records that this one lacks.
+            if self.state.lock().suspects.insert(id) {
+                continue;
+            }
+            self.tiering.log_gap(&self.key, offset..read.next_offset);
             offset = read.next_offset;
         }
         Ok(RemoteBatches { bytes: Bytes::new(), next_offset: offset })

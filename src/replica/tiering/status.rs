@@ -1,6 +1,7 @@
 //! What operators see of tiered storage: counters, the copy lag, log lines and health.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
 use crate::telemetry::{Counter, Repeats};
 use crate::tiered::{PartitionKey, RemoteError, SegmentState, View};
-use crate::types::{TopicId, TopicName};
+use crate::types::{Offset, TopicId, TopicName};
 
 /// What can fail, the most general first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -159,6 +160,18 @@ impl Tiering {
             "Remote storage at {} is slow: a request took {took} ms of remote.storage.request.timeout.ms ({limit})",
             store.url()
         ))
+    }
+
+    /// Nothing in a remote segment shows whether compaction removed its end, or whether it was lost before the upload.
+    pub(super) fn log_gap(&self, partition: &PartitionKey, offsets: Range<Offset>) {
+        if self.monitor.repeats.is_due(&format!("gap in {partition}")) {
+            tracing::warn!(
+                "Offsets {} to {} of {partition} were not in their segment when it was uploaded. Unless the topic was once compacted, \
+                 check whether a replica still has them",
+                offsets.start,
+                offsets.end - 1
+            );
+        }
     }
 
     pub(super) fn log_slow_requests(&self) {

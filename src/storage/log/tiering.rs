@@ -4,6 +4,7 @@
 //! log start offset, as in Kafka.
 
 use std::io::IoSlice;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -166,6 +167,24 @@ impl Log {
         };
         let info = SegmentInfo { base, end, size, largest_timestamp };
         Ok(Some(LocalSegment { info, modified, bytes_after, is_active }))
+    }
+
+    /// The last offset among `offsets` at which a batch ends. They must be within one segment. Blocks.
+    pub(crate) fn last_offset_in(&mut self, offsets: Range<Offset>) -> Result<Option<Offset>, StorageError> {
+        self.ready()?;
+        let (files, i) = (files!(self), self.segments.floor(offsets.start));
+        let Some(segment) = self.segments.get_mut(i) else { return Ok(None) };
+        let mut search = || {
+            let position = segment.last_indexed(files, offsets.end)?;
+            let (mut walk, mut last) = (segment.walk(files, position)?, None);
+            while let Some(batch) = walk.next(files, segment.base)?.filter(|it| it.last_offset < offsets.end)
+            {
+                last = Some(batch.last_offset);
+            }
+            Ok(last.filter(|last| offsets.contains(last)))
+        };
+        let found = search();
+        self.after_read(found)
     }
 
     /// The number and the size of the closed segments with records at or above `offset`.
