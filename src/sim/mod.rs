@@ -83,6 +83,10 @@ mod tiered;
 mod tiered_rig;
 
 #[cfg(test)]
+#[path = "tiered_loss_test.rs"]
+mod tiered_loss;
+
+#[cfg(test)]
 #[path = "voters_test.rs"]
 mod voters;
 

@@ -61,3 +61,74 @@ fn check_unused(facts: &Facts<'_>, topic: &str, code: ErrorCode, action: &str) -
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::test_cluster::{Cluster, topic};
+    use super::*;
+    use crate::config::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
+    use crate::controller::command::{Command, NewPartitions, Reply, TopicRef};
+    use crate::metadata::deleted_topics::config_record;
+
+    fn cluster() -> Cluster {
+        let mut cluster = Cluster::new(1);
+        for name in INTERNAL_TOPICS.into_iter().chain(["t"]) {
+            cluster.create(topic(name, 1, 1)).unwrap();
+        }
+        cluster
+    }
+
+    fn deletes(cluster: &mut Cluster, name: &str) -> bool {
+        cluster.run(Command::DeleteTopics(vec![TopicRef::Name(name.into())])).unwrap();
+        cluster.image.topics().get(name).is_none()
+    }
+
+    #[test]
+    fn harmful_settings_are_rejected() {
+        let cluster = cluster();
+        for (name, key, value) in [
+            (REMOTE_LOG_METADATA, "retention.ms", "1000"),
+            (REMOTE_LOG_METADATA, "retention.bytes", "1000"),
+            (REMOTE_LOG_METADATA, "cleanup.policy", "compact"),
+            (REMOTE_LOG_METADATA, "flush.messages", "2"),
+            (REMOTE_LOG_METADATA, "unclean.leader.election.enable", "true"),
+            (SHARE_GROUP_STATE, "retention.ms", "1000"),
+            (TRANSACTION_STATE, "cleanup.policy", "compact,delete"),
+            (CONSUMER_OFFSETS, "max.message.bytes", "1"),
+        ] {
+            let values = Props::from([(key.to_owned(), value.to_owned())]);
+            let validate = |name| {
+                super::super::configs::validate(&cluster.facts(), &ConfigResource::topic(name), &values)
+            };
+            assert!(validate(name).unwrap_err().to_string().contains(key));
+            assert_eq!(validate("t"), Ok(()));
+        }
+    }
+
+    #[test]
+    fn the_remote_log_metadata_keeps_its_partitions_while_a_topic_is_tiered() {
+        let mut cluster = cluster();
+        // The setting has no effect on an internal topic.
+        for name in ["t", REMOTE_LOG_METADATA] {
+            cluster.apply(vec![config_record(
+                &ConfigResource::topic(name),
+                "remote.storage.enable",
+                Some("true"),
+            )]);
+        }
+        let topics = vec![NewPartitions { topic: REMOTE_LOG_METADATA.into(), count: 2, assignments: None }];
+        let reply = cluster.run(Command::CreatePartitions { topics, validate_only: false });
+        assert!(matches!(reply, Ok(Reply::CreatePartitions(results)) if results[0].1.is_err()));
+        assert!(!deletes(&mut cluster, REMOTE_LOG_METADATA));
+        assert!(deletes(&mut cluster, "t") && deletes(&mut cluster, REMOTE_LOG_METADATA));
+        assert!(cluster.create(topic("__remote.log.metadata", 1, 1)).is_err());
+    }
+
+    #[test]
+    fn the_transaction_state_is_deleted_only_after_its_protection_is_lifted() {
+        let mut cluster = cluster();
+        assert!(!deletes(&mut cluster, TRANSACTION_STATE));
+        cluster.set(ConfigResource::topic(TRANSACTION_STATE), "deletion.protection.enable", "false");
+        assert!(deletes(&mut cluster, TRANSACTION_STATE));
+    }
+}

@@ -1,0 +1,384 @@
+//! Tiered storage after a loss: metadata that is older than the store, a store that is not the expected one, and bad objects.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::scenario::{BROKERS, ms, name};
+use super::store::{Effect, Method};
+use super::tiered_rig::{BATCH_BYTES, EVICT, LATEST_TIERED, Rig, with_tiering};
+use crate::config::Durability;
+use crate::env::Disk as _;
+use crate::env::disk::{read_file, replace_file};
+use crate::schema::api::DeleteTopicsRequest;
+use crate::schema::messages::remote_log::RemoteLogRequest;
+use crate::tiered::{CLUSTER_MARKER, METADATA_TOPIC, PartitionKey, RemoteSegment, SegmentState, View};
+use crate::types::{ErrorCode, NodeId, Rng, uuid_to_base64};
+
+const CONTROLLER: NodeId = 4;
+const NODES: [NodeId; 4] = [CONTROLLER, 1, 2, 3];
+const UNMARKED: &str = "ottla-cluster-id is missing or empty";
+
+/// The files of one node.
+struct Backup(NodeId, Vec<(PathBuf, Vec<u8>)>);
+
+impl Backup {
+    fn of(rig: &Rig<'_>, id: NodeId) -> Backup {
+        let (disk, mut files, mut dirs) = (&rig.hosts[&id].disk, Vec::new(), vec![PathBuf::from("/data")]);
+        while let Some(dir) = dirs.pop() {
+            for entry in disk.list(&dir).unwrap() {
+                let path = dir.join(&entry.name);
+                match entry.is_dir {
+                    true => dirs.push(path),
+                    false => files.push((path.clone(), read_file(disk, &path, 1 << 30).unwrap())),
+                }
+            }
+        }
+        Backup(id, files)
+    }
+
+    fn restore(&self, rig: &Rig<'_>) {
+        let disk = &rig.hosts[&self.0].disk;
+        disk.remove_dir_all(Path::new("/data")).unwrap();
+        for (path, content) in &self.1 {
+            disk.create_dir_all(path.parent().unwrap()).unwrap();
+            replace_file(disk, path, content).unwrap();
+        }
+    }
+}
+
+async fn restart_all(rig: &Rig<'_>, while_stopped: impl FnOnce()) {
+    join_all(NODES.map(|id| rig.kill(id))).await;
+    while_stopped();
+    join_all(NODES.map(|id| rig.start(id))).await;
+}
+
+/// Continues with the metadata of a controller that was behind.
+async fn roll_back_metadata(rig: &Rig<'_>, controller: &Backup) {
+    restart_all(rig, || {
+        controller.restore(rig);
+        for id in BROKERS {
+            rig.hosts[&id].disk.remove_dir_all(Path::new("/data/__cluster_metadata-0")).unwrap();
+        }
+    })
+    .await;
+}
+
+async fn until_logged(rig: &Rig<'_>, words: &str) {
+    rig.until(&format!("'{words}' is logged"), async || !rig.lines.with(words).is_empty()).await;
+}
+
+/// Lets the periodic tasks run several times on the simulated clock.
+async fn run_tasks() {
+    sleep(ms(1500)).await;
+}
+
+async fn delete_topic(rig: &Rig<'_>) {
+    let request = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]).with_timeout_ms(20_000);
+    assert_eq!(rig.call(5, &request).await.responses[0].error_code, 0);
+}
+
+#[test]
+fn the_segments_of_a_topic_that_the_metadata_lacks_are_kept() {
+    with_tiering(&[], async |rig| {
+        rig.create_topic(METADATA_TOPIC, &[1]).await;
+        let before_the_topic = Backup::of(rig, CONTROLLER);
+        rig.create_offloaded(&[1]).await;
+        let keys = rig.store.keys();
+        roll_back_metadata(rig, &before_the_topic).await;
+        until_logged(rig, "Keeping the stray remote segments of t-0 in s3://bucket/t-").await;
+        run_tasks().await;
+        assert_eq!(rig.store.keys(), keys);
+    });
+}
+
+#[test]
+fn the_segments_of_a_topic_that_lost_its_setting_are_kept() {
+    with_tiering(&[], async |rig| {
+        rig.create_topic(METADATA_TOPIC, &[1]).await;
+        rig.create(&[1], &["remote.storage.enable=false", EVICT]).await;
+        let before_the_setting = Backup::of(rig, CONTROLLER);
+        rig.alter(&["remote.storage.enable=true"]).await.unwrap();
+        rig.produce(10).await;
+        rig.until_local_start(&[1], 9).await;
+        roll_back_metadata(rig, &before_the_setting).await;
+        until_logged(rig, "the topic is not tiered").await;
+        rig.alter(&["remote.storage.enable=true"]).await.unwrap();
+        run_tasks().await;
+        restart_all(rig, || {}).await;
+        rig.produce(3).await;
+        rig.until_local_start(&[1], 12).await;
+        run_tasks().await;
+        assert_eq!(rig.remote_segments(), [(0, 2), (3, 5), (6, 8), (9, 11)]);
+    });
+}
+
+#[test]
+fn segments_that_are_newer_than_restored_disks_are_kept() {
+    with_tiering(&["remote.storage.orphan.grace.ms=0"], async |rig| {
+        rig.create_offloaded(&[1]).await;
+        let backups = NODES.map(|id| Backup::of(rig, id));
+        rig.produce(6).await;
+        rig.until_local_start(&[1], 15).await;
+        let keys = rig.store.keys();
+        let directory = keys[0].rsplit_once('/').unwrap().0;
+        let unfinished = format!("{directory}/{:020}-AAAAAAAAAAAAAAAAAAAAAQ.indexes", 0);
+        rig.store.set_object(&unfinished, Some(Bytes::new()));
+        restart_all(rig, || backups.iter().for_each(|backup| backup.restore(rig))).await;
+        until_logged(rig, "Keeping 2 stray remote segments of t-0").await;
+        assert_eq!(rig.store.keys(), keys);
+    });
+}
+
+#[test]
+fn a_deletion_outlasts_an_outage_of_the_store_snapshots_and_restarts() {
+    with_tiering(&["metadata.log.max.record.bytes.between.snapshots=1"], async |rig| {
+        rig.create_offloaded(&[1]).await;
+        rig.inject(None, "", Effect::Hang);
+        delete_topic(rig).await;
+        rig.create_topic("later", &[1]).await;
+        run_tasks().await;
+        restart_all(rig, || rig.heal_store()).await;
+        rig.until_store_has(&[]).await;
+    });
+}
+
+#[test]
+fn a_coordinator_that_was_down_during_a_deletion_carries_it_out() {
+    with_tiering(&[], async |rig| {
+        rig.create_topic(METADATA_TOPIC, &[3]).await;
+        rig.create_offloaded(&[1]).await;
+        rig.stop(3).await;
+        delete_topic(rig).await;
+        rig.hosts[&3].disk.remove_dir_all(Path::new("/data/__cluster_metadata-0")).unwrap();
+        rig.start(3).await;
+        rig.until_store_has(&[]).await;
+    });
+}
+
+#[test]
+fn an_empty_or_foreign_store_is_not_used_and_an_unmarked_one_is_adopted() {
+    with_tiering(&[], async |rig| {
+        rig.create_offloaded(&[1]).await;
+        let marker = rig.store.object(CLUSTER_MARKER);
+        let objects: Vec<_> = rig.store.keys().into_iter().map(|key| (rig.store.object(&key), key)).collect();
+        objects.iter().for_each(|(_, key)| rig.store.set_object(key, None));
+        for (wrong, problem) in
+            [(None, UNMARKED), (Some(Bytes::from("other\n")), "belongs to another cluster")]
+        {
+            rig.store.set_object(CLUSTER_MARKER, wrong.clone());
+            rig.stop(1).await;
+            if wrong.is_none() {
+                // An older release and Kafka leave no note.
+                rig.hosts[&1].disk.remove_file(Path::new("/data/remote-storage-url")).unwrap();
+            }
+            rig.start(1).await;
+            rig.produce(3).await;
+            rig.until_problem(1, problem).await;
+            run_tasks().await;
+            assert_eq!(
+                (rig.store.keys().len(), rig.store.object(CLUSTER_MARKER), rig.local_segments(1)[0]),
+                (0, wrong, 9)
+            );
+        }
+        objects.into_iter().for_each(|(object, key)| rig.store.set_object(&key, object));
+        rig.store.set_object(CLUSTER_MARKER, None);
+        rig.until_local_start(&[1], 15).await;
+        assert_eq!(rig.store.object(CLUSTER_MARKER), marker);
+        rig.assert_log(0..16).await;
+    });
+}
+
+#[test]
+fn a_directory_that_vanishes_before_the_first_upload_is_not_recreated() {
+    with_tiering(&["remote.storage.url=file:///share"], async |rig| {
+        let disk = &rig.hosts[&1].disk;
+        rig.until("the store is marked", async || disk.exists(Path::new("/data/remote-storage-url"))).await;
+        rig.stop(1).await;
+        disk.remove_dir_all(Path::new("/share")).unwrap();
+        rig.start(1).await;
+        rig.create(&[1], &[EVICT]).await;
+        rig.produce(4).await;
+        rig.until_problem(1, UNMARKED).await;
+        run_tasks().await;
+        assert_eq!((disk.exists(Path::new("/share")), rig.local_segments(1)), (false, vec![0, 3]));
+    });
+}
+
+#[test]
+fn without_permission_to_delete_each_segment_is_uploaded_once() {
+    with_tiering(&[], async |rig| {
+        rig.inject(Some(Method::Delete), "", Effect::Fail);
+        rig.create_offloaded(&[1]).await;
+        rig.until_problem(1, ".upload failed").await;
+        assert_eq!(rig.requests(Method::CompleteUpload, "").len(), 3);
+        rig.heal_store();
+        rig.until_store_has(&[(0, 2), (3, 5), (6, 8)]).await;
+    });
+}
+
+#[test]
+fn broker_defaults_do_not_weaken_a_metadata_topic_without_settings() {
+    let defaults = [
+        "acks.all.durability=replicated",
+        "log.cleanup.policy=compact,delete",
+        "log.retention.ms=1",
+        "log.retention.bytes=1",
+    ];
+    with_tiering(&defaults, async |rig| {
+        rig.create_topic(METADATA_TOPIC, &[1]).await;
+        rig.leader_of(METADATA_TOPIC).await;
+        let settings = rig.replicas(1).partition(METADATA_TOPIC, 0).unwrap().settings();
+        let log = &settings.log;
+        assert_eq!(
+            (settings.durability, log.cleanup.compact, log.retention_ms, log.retention_bytes),
+            (Durability::Fsync, false, -1, -1)
+        );
+    });
+}
+
+/// Replaces the first remote segment with what a leader uploads that has only its first batch.
+async fn shorten_first_segment(rig: &Rig<'_>) {
+    let tiering = Arc::clone(rig.replicas(1).tiering().unwrap());
+    let key = Arc::new(PartitionKey {
+        topic_id: rig.image(1).topics().id_of("t"),
+        partition: 0,
+        topic: "t".into(),
+    });
+    let view = tiering.load_view(&key, View::default()).await.unwrap();
+    let whole = RemoteSegment::clone(view.segments().next().unwrap());
+    let short = RemoteSegment { id: Rng::new(1).kafka_uuid(), size: BATCH_BYTES, ..whole.clone() };
+    let [old_id, new_id] = [whole.id, short.id].map(uuid_to_base64);
+    for key in rig.store.keys().into_iter().filter(|key| key.contains(&old_id)) {
+        let object = rig.store.object(&key).unwrap();
+        let [old_size, new_size] =
+            [whole.size, short.size].map(|size| format!("\"originalFileSize\":{size}"));
+        let object = match key.rsplit('.').next() {
+            Some("log") => object.slice(..BATCH_BYTES as usize),
+            Some("rsm-manifest") => String::from_utf8_lossy(&object).replace(&old_size, &new_size).into(),
+            _ => object,
+        };
+        rig.store.set_object(&key.replace(&old_id, &new_id), Some(object));
+    }
+    use SegmentState::{CopyFinished, CopyStarted, DeleteStarted};
+    for (segment, expected, state) in [
+        (&short, CopyStarted, CopyStarted),
+        (&short, CopyStarted, CopyFinished),
+        (&whole, CopyFinished, DeleteStarted),
+    ] {
+        let request = RemoteLogRequest {
+            partition: key.to_entry(),
+            leader_epoch: i32::MAX,
+            expected_state: expected as i8,
+            segment: Some(RemoteSegment { state, ..segment.clone() }.to_record()),
+            ..Default::default()
+        };
+        assert_eq!(tiering.metadata().call(&request).await.unwrap().error_code, 0);
+    }
+}
+
+#[test]
+fn a_short_upload_does_not_replace_a_complete_segment() {
+    with_tiering(&[], async |rig| {
+        rig.create_topic(METADATA_TOPIC, &[1]).await;
+        rig.create(&[2], &[]).await;
+        rig.produce(4).await;
+        rig.until_offset(LATEST_TIERED, 2).await;
+        rig.stop(2).await;
+        shorten_first_segment(rig).await;
+        rig.start(2).await;
+        rig.alter(&[EVICT]).await.unwrap();
+        until_logged(rig, "it ends before offset 2, which this replica has").await;
+        rig.until_local_start(&[2], 3).await;
+        // After a restart the broker no longer knows which copy is the short one.
+        rig.stop(2).await;
+        rig.start(2).await;
+        rig.assert_log(0..4).await;
+    });
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Harm {
+    Removed,
+    Emptied,
+    Shortened,
+    Unreadable,
+    /// Objects are written once, so the older copy is that of the preceding segment, or the marker of an earlier cluster.
+    Older,
+}
+
+/// Harms one object of a stopped broker, whose local copy is already evicted or is about to be.
+async fn harm_and_check(rig: &Rig<'_>, suffix: &'static str, harm: Harm, is_evicted: bool, rng: &mut Rng) {
+    let base = 3 + 3 * rng.below(2) as i64;
+    rig.create(&[1], if is_evicted { &[EVICT] } else { &[] }).await;
+    rig.produce(10).await;
+    rig.until_offset(LATEST_TIERED, 8).await;
+    rig.until_local_start(&[1], if is_evicted { 9 } else { 0 }).await;
+    rig.stop(1).await;
+    let key = rig.key(base, suffix).unwrap_or(suffix.to_owned());
+    let (keys, original) = (rig.store.keys(), rig.store.object(&key).unwrap());
+    let older = rig.key(base - 3, suffix).map_or(Some("earlier\n".into()), |key| rig.store.object(&key));
+    match harm {
+        Harm::Removed => rig.store.set_object(&key, None),
+        Harm::Emptied => rig.store.set_object(&key, Some(Bytes::new())),
+        Harm::Shortened => {
+            rig.store.set_object(&key, Some(original.slice(..rng.below(original.len() as u64) as usize)))
+        }
+        Harm::Unreadable => rig.inject(Some(Method::Get), key.clone().leak(), Effect::Fail),
+        Harm::Older => rig.store.set_object(&key, older),
+    }
+    rig.start(1).await;
+    rig.alter(&[EVICT]).await.unwrap();
+    run_tasks().await;
+    for offset in 0..10 {
+        match rig.fetch_some(offset).await {
+            Ok(fetched) => assert_eq!(fetched.offsets, Vec::from_iter(offset..fetched.next_offset)),
+            Err(error) => {
+                assert!(
+                    is_evicted && (base..base + 3).contains(&offset),
+                    "a good copy of offset {offset} was lost"
+                );
+                assert_eq!(error, ErrorCode::KafkaStorageError);
+                rig.until_problem(1, &key).await;
+            }
+        }
+    }
+    rig.heal_store();
+    rig.store.set_object(&key, Some(original));
+    assert!(keys.iter().all(|key| rig.store.object(key).is_some()), "another object was deleted");
+    rig.until_local_start(&[1], 9).await;
+    rig.assert_log(0..10).await;
+}
+
+#[test]
+fn each_kind_of_object_is_removed_emptied_shortened_unreadable_or_older() {
+    let mut seeds = 1..;
+    for suffix in [".log", ".indexes", ".rsm-manifest", CLUSTER_MARKER] {
+        for harm in [Harm::Removed, Harm::Emptied, Harm::Shortened, Harm::Unreadable, Harm::Older] {
+            for (is_evicted, seed) in [false, true].into_iter().zip(&mut seeds) {
+                println!("seed {seed}: {suffix}, {harm:?}, evicted: {is_evicted}");
+                with_tiering(&[], async |rig| {
+                    harm_and_check(rig, suffix, harm, is_evicted, &mut Rng::new(seed)).await
+                });
+            }
+        }
+    }
+}
+
+#[test]
+fn an_emptied_upload_marker_does_not_block_the_cleanup() {
+    with_tiering(&[], async |rig| {
+        rig.inject(Some(Method::PutPart), "", Effect::Hang);
+        rig.create(&[1], &[EVICT]).await;
+        rig.produce(4).await;
+        rig.until_requests(Method::PutPart, "", 1).await;
+        rig.kill(1).await;
+        rig.store.set_object(&rig.key(0, ".upload").unwrap(), Some(Bytes::new()));
+        rig.heal_store();
+        rig.start(1).await;
+        rig.until_store_has(&[(0, 2)]).await;
+    });
+}
