@@ -13,7 +13,7 @@ from rig.broker import OPEN, Broker, against  # noqa: E402
 from rig.cluster import Cluster  # noqa: E402
 from rig.java import Tools  # noqa: E402
 
-NEEDS = ("java", "kcat", "kerberos", "prometheus", "minio", "browser", "go", "node", "network", "disks", "image")
+NEEDS = ("java", "kcat", "kerberos", "prometheus", "minio", "azurite", "browser", "go", "node", "network", "disks", "image")
 
 
 def pytest_addoption(parser):

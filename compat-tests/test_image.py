@@ -158,6 +158,10 @@ def test_testcontainers_starts_the_image(network, module):
     assert consume(container, "localhost:9092", 1) == "hello\n"
 
 
+def test_the_image_has_root_certificates(image):
+    assert "BEGIN CERTIFICATE" in (image.root / "etc/ssl/certs/ca-certificates.crt").read_text()
+
+
 def test_the_image_holds_little_besides_the_binary(image):
     base = sum(os.lstat(Path(directory, name)).st_size for directory, _, names in os.walk(image.root) for name in names)
     assert base < 6_000_000

@@ -1,10 +1,11 @@
-"""Tiered storage (KIP-405) against a real S3 server on loopback, with the Java client and librdkafka."""
+"""Tiered storage (KIP-405) against a real S3 server and Azurite on loopback, with the Java client and librdkafka."""
 import hashlib
 import json
 import re
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import NamedTuple
 
 import pytest
@@ -12,6 +13,7 @@ from confluent_kafka import Consumer, ElectionType, KafkaError, Message, Produce
 
 from rig import faults, places
 from rig.admin import admin_at, answered, create_topics
+from rig.azurite import ACCOUNT, CONTAINER, KEY, Azurite
 from rig.broker import Broker, free_port
 from rig.cluster import Cluster
 from rig.java import Tools
@@ -21,6 +23,7 @@ from rig.wait import until
 pytestmark = pytest.mark.ottla_only("it needs a plugin for remote storage")
 
 MIB = 1 << 20
+MARKER = "ottla-cluster-id"
 SUFFIXES = ["indexes", "log", "rsm-manifest"]
 METADATA_FORMATTER = "org.apache.kafka.server.log.remote.metadata.storage.serialization.RemoteLogMetadataSerde$RemoteLogMetadataFormatter"
 NewBroker = Callable[..., Broker]
@@ -38,6 +41,13 @@ def minio(request: pytest.FixtureRequest) -> Iterator[Minio]:
     server = Minio("tiered")
     yield server
     server.end(getattr(request.session, "some_failed", False))
+
+
+@pytest.fixture(scope="module")
+def azurite(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Azurite]:
+    server = Azurite(tmp_path_factory.mktemp("azurite"))
+    yield server
+    server.end()
 
 
 @pytest.fixture
@@ -186,7 +196,9 @@ def assert_readable(tools: Tools, cluster: Cluster, topic: str, records: list[Re
 
 
 def segments_in(keys: list[str], directory: str) -> dict[str, int]:
-    """Checks that the keys are exactly the three objects of each segment, and returns the start offsets by segment id."""
+    """Checks that the keys are exactly the marker and the three objects of each segment, and returns the start offsets by segment id."""
+    keys = list(keys)
+    keys.remove("/".join([*directory.split("/")[:-2], MARKER]))
     segments = {}
     for key in keys:
         match = re.fullmatch(re.escape(directory) + r"/(\d{20})-([\w-]{22})\.[a-z-]+", key)
@@ -256,7 +268,7 @@ def test_records_survive_a_killed_leader_and_a_wiped_broker(minio: Minio, bucket
     assert_readable(tools, cluster, topic, writer.records, committed)
 
     answered(lambda: admin_at(cluster.bootstrap).delete_topics([topic])[topic].result(90))
-    until("the bucket is empty", lambda: not minio.objects(bucket))
+    until("only the marker is left", lambda: [it.key for it in minio.objects(bucket)] == [f"some/prefix/{MARKER}"])
 
 
 @pytest.mark.minio
@@ -314,7 +326,7 @@ def test_the_keys_of_aivens_plugin_select_the_bucket(minio: Minio, bucket: str, 
     records = write_and_tier(node, "orders")
     keys = [it.key for it in minio.objects(bucket)]
     assert len(segments_in(keys, f"kafka/{partition_directory(node, 'orders')}")) == 3
-    manifest = json.loads(minio.ok("GET", f"/{bucket}/{keys[-1]}"))
+    manifest = json.loads(minio.ok("GET", f"/{bucket}/{keys[2]}"))
     assert manifest["chunkIndex"]["originalChunkSize"] == plugin["chunk.size"]
     assert_same(read_with_librdkafka(node, "orders", 0, len(records)), records, "from the plugin's bucket")
 
@@ -332,3 +344,41 @@ def test_kafka_decodes_the_remote_log_metadata(new_broker: NewBroker, tools: Too
         started, finished = (line for line in lines if f"id={segment_id}" in line)
         assert "COPY_SEGMENT_STARTED" in started and f"startOffset={start}," in started and ":orders-0" in started
         assert "COPY_SEGMENT_FINISHED" in finished
+
+
+@pytest.mark.azurite
+def test_azure_is_written_through_the_plugins_keys_and_adopted_through_a_url(azurite: Azurite, new_broker: NewBroker) -> None:
+    plugin = {
+        "rsm.config.storage.backend.class": "io.aiven.kafka.tieredstorage.storage.azure.AzureBlobStorage",
+        "rsm.config.storage.azure.container.name": CONTAINER,
+        "rsm.config.storage.azure.connection.string": f"AccountName={ACCOUNT};AccountKey={KEY};BlobEndpoint={azurite.endpoint}",
+        "rsm.config.key.prefix": "prod/",
+    }
+    # With this chunk size, each segment is uploaded in several blocks.
+    node = new_broker("tiered-azure", TIERING | plugin | {"remote.storage.chunk.bytes": MIB // 4})
+    records = write_and_tier(node, "orders")
+    assert len(segments_in(azurite.keys("prod/"), f"prod/{partition_directory(node, 'orders')}")) == 3
+
+    assert node.stop()[0] == 0
+    marker = azurite.request("GET", f"prod/{MARKER}", {})
+    azurite.request("PUT", f"prod/{MARKER}", {})
+    node.properties |= {"remote.storage.url": f"az://{CONTAINER}/prod", "remote.storage.endpoint": azurite.endpoint,
+                        "remote.storage.access.key.id": ACCOUNT, "remote.storage.secret.access.key": KEY}
+    node.write_config()
+    node.start()
+    assert "rsm.config.key.prefix has no effect" in node.since_start()
+    until("the emptied marker is written again", lambda: azurite.request("GET", f"prod/{MARKER}", {}) == marker)
+    assert_same(read_with_librdkafka(node, "orders", 0, len(records)), records, "from Azurite")
+
+    answered(lambda: admin_at(node.bootstrap).delete_topics(["orders"])["orders"].result(90))
+    until("only the marker is left", lambda: azurite.keys("prod/") == [f"prod/{MARKER}"])
+
+
+@pytest.mark.minio
+def test_an_http_endpoint_needs_no_root_certificates(minio: Minio, bucket: str, new_broker: NewBroker, tmp_path: Path,
+                                                     monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path))
+    monkeypatch.delenv("SSL_CERT_FILE", raising=False)
+    node = new_broker("tiered-no-roots", minio.properties(f"s3://{bucket}"))
+    assert "Tiered storage cannot run" not in node.since_start()
+    until("the store is marked", lambda: [it.key for it in minio.objects(bucket)] == [MARKER])

@@ -19,6 +19,7 @@ JAVA_CLASSES = COMPAT / "java-classes"
 GO_CLIENT = COMPAT / "go-client"
 NODE_MODULES = COMPAT / "node" / "node_modules"
 PROMETHEUS = COMPAT / "prometheus" / "usr" / "bin"
+AZURITE = COMPAT / "azurite" / "node_modules" / ".bin" / "azurite-blob"
 MINIO = COMPAT / "minio" / "bin" / "minio"
 
 
@@ -49,6 +50,8 @@ def missing(what):
         return "Debian's Prometheus is not installed"
     if what == "minio" and not MINIO.exists():
         return "MinIO is not installed (`cargo dev test` installs it from conda-forge if micromamba is on the PATH)"
+    if what == "azurite" and not (shutil.which("node") and AZURITE.exists()):
+        return "Azurite is not installed (`cargo dev test` installs it with npm)"
     if what == "browser" and not shutil.which("chromium"):
         return "Chromium is not installed (apt-get install chromium)"
     if what == "go" and not GO_CLIENT.exists():

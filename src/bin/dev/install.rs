@@ -42,12 +42,15 @@ pub(crate) fn all() -> Vec<Missing> {
         ("Kerberos", kerberos),
         ("Prometheus", prometheus),
         ("MinIO", minio),
+        ("Azurite", || npm_package("azurite", "azurite")),
         ("Chromium", || need(&["chromium"], &["chromium"])),
         ("Java clients and tools", java),
         ("Go clients", go),
-        ("Node client", node),
+        ("Node client", || npm_package("node", "kafkajs")),
         ("networks and disks", networks_and_disks),
-        ("container image", || need(&["busybox", "bash-static"], &["busybox-static", "bash-static"])),
+        ("container image", || {
+            need(&["busybox", "bash-static"], &["busybox-static", "bash-static", "ca-certificates"])
+        }),
     ];
     println!("--- installing what real clients need, under {}", compat().display());
     let mut missing = Vec::new();
@@ -271,18 +274,19 @@ fn go_program() -> Result<PathBuf, String> {
     Ok(home.join("bin/go"))
 }
 
-fn node() -> Result<(), String> {
+/// Installs the dependencies in `compat-tests/NAME/package.json`, of which `package` is one.
+fn npm_package(name: &str, package: &str) -> Result<(), String> {
     need(&["node", "npm"], &["nodejs", "npm"])?;
-    let dir = compat().join("node");
-    once("node", &["compat-tests/node/package.json".into()], &dir.join("node_modules/kafkajs"), || {
+    let (dir, manifest) = (compat().join(name), format!("compat-tests/{name}/package.json"));
+    once(name, &[PathBuf::from(&manifest)], &dir.join("node_modules").join(package), || {
         std::fs::create_dir_all(&dir).map_err(|e| e.to_string())?;
-        std::fs::copy(root().join("compat-tests/node/package.json"), dir.join("package.json"))
-            .map_err(|e| e.to_string())?;
+        std::fs::copy(root().join(&manifest), dir.join("package.json")).map_err(|e| e.to_string())?;
         let args = [
             "install",
             "--silent",
             "--no-audit",
             "--no-fund",
+            "--ignore-scripts",
             "--no-package-lock",
             "--prefix",
             &dir.to_string_lossy(),
