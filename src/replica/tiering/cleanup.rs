@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::TieringError;
+use super::copy::SKIPPED_MAX;
 use super::remote_log::{LocalState, RemoteLog};
 use crate::config::remote_storage::TopicTiering;
 use crate::replica::partition::Partition;
@@ -219,6 +220,8 @@ impl Cleanup {
             let soon = Instant::now() + 2 * backend.store.timeout();
             let mut state = remote.state.lock();
             state.sweep_due = Some(state.sweep_due.map_or(soon, |due| due.min(soon)));
+            // Deletions work, so retries of the upload no longer fill the bucket.
+            state.copies_to_skip = state.copies_to_skip.min(SKIPPED_MAX);
         }
         let deleting = RemoteSegment { state: SegmentState::DeleteStarted, ..segment.clone() };
         remote.record(&deleting, SegmentState::DeleteFinished, epoch).await

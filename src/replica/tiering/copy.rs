@@ -12,7 +12,7 @@ use crate::tiered::{RemoteError, RemoteSegment, SegmentState};
 use crate::types::{LeaderEpoch, Ms};
 
 /// While the store responds but uploads keep failing, at most so many intervals pass between two attempts.
-const SKIPPED_MAX: u32 = 8;
+pub(super) const SKIPPED_MAX: u32 = 8;
 /// From so many useless copies of a segment in the store on, each one doubles the intervals between two attempts.
 const USELESS_COPIES_MIN: usize = 3;
 /// About an hour by default.
@@ -75,7 +75,9 @@ async fn copy_next(remote: &Arc<RemoteLog>, partition: &Arc<Partition>) -> Resul
     remote.state.lock().uploading = Some(segment.id);
     remote.record(&segment, SegmentState::CopyStarted, epoch).await?;
     // Earlier copies that are unreadable or cannot be deleted must not fill the bucket.
-    let useless = view.segments().filter(|it| (it.start, it.end) == (segment.start, segment.end)).count();
+    let copies = || view.segments().filter(|it| (it.start, it.end) == (segment.start, segment.end));
+    let (useless, is_replacement) =
+        (copies().count(), copies().any(|it| it.state == SegmentState::CopyFinished));
     if useless >= USELESS_COPIES_MIN {
         remote.state.lock().copies_to_skip = 1 << useless.min(DOUBLINGS_MAX);
     }
@@ -94,6 +96,9 @@ async fn copy_next(remote: &Arc<RemoteLog>, partition: &Arc<Partition>) -> Resul
     // The store may have been unmounted during the upload.
     store.verify_marker().await?;
     remote.record(&segment, SegmentState::CopyFinished, epoch).await?;
+    if !is_replacement {
+        remote.state.lock().copies_to_skip = 0;
+    }
     remote.counters.copy_bytes.add(segment.size);
     let (start, last, size) = (segment.start, segment.end - 1, segment.size);
     tracing::debug!("Copied offsets {start} to {last} of {} ({size} bytes) to remote storage", remote.key);
