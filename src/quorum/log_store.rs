@@ -21,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use uuid::Uuid;
 
 use crate::env::{Clock, Disk, Tasks};
-use crate::types::{NodeId, Offset};
+use crate::types::{NodeId, Offset, Threshold};
 
 use super::log::{Contents, Kept, MemoryLog, MetadataLog, MetadataLogError, is_full};
 use super::lost_state::LostState;
@@ -353,7 +353,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        let end = self.with_log(|log| log.index_within(start, end, REPLICATED_BYTES));
+        let end = self.with_log(|log| {
+            log.index_within(start, end, Threshold::MetadataAppendBytes.or(REPLICATED_BYTES))
+        });
         let mut entries = self.entries(start, end).await?;
         // The first entries can be purged during the read, and the others would not follow the request's previous entry.
         if entries.first().is_some_and(|first| first.log_id.index() != start) {

@@ -27,7 +27,7 @@ use crate::env::{Clock, Tasks};
 use crate::schema::messages::raft::{
     RaftAppendEntriesRequest, RaftHead, RaftSnapshotRequest, RaftTransferLeaderRequest, RaftVoteRequest,
 };
-use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId};
+use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId, Threshold};
 
 use super::Heard;
 use super::election::Rounds;
@@ -439,7 +439,8 @@ impl Peer {
         let mut sent = 0;
         loop {
             request.position = sent as i64;
-            request.data = bytes.slice(sent..bytes.len().min(sent + PIECE_BYTES));
+            request.data =
+                bytes.slice(sent..bytes.len().min(sent + Threshold::SnapshotChunkBytes.or(PIECE_BYTES)));
             sent += request.data.len();
             let response = self
                 .call(request.clone(), option.soft_ttl(), RPCTypes::InstallSnapshot, |r| r.error_code)

@@ -22,7 +22,7 @@ use crate::schema::api::{
     BrokerId, FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse, TopicName,
     fetch_snapshot_response,
 };
-use crate::types::{CLUSTER_METADATA, ErrorCode, LeaderEpoch, NodeId, Offset, TopicId};
+use crate::types::{CLUSTER_METADATA, ErrorCode, LeaderEpoch, NodeId, Offset, Threshold, TopicId};
 
 use super::snapshot;
 use super::start::is_leader;
@@ -142,7 +142,10 @@ impl Quorum {
         answer.log_start_offset = part.log.with_log(|log| log.start_offset());
         let is_plain = answer.snapshot_id.end_offset < 0 && answer.diverging_epoch.epoch < 0;
         if is_plain && asked.fetch_offset >= answer.log_start_offset {
-            let most = asked.partition_max_bytes.min(bytes_max).clamp(1, FETCH_BYTES_MAX) as usize;
+            let most = asked
+                .partition_max_bytes
+                .min(bytes_max)
+                .clamp(1, Threshold::MetadataFetchBytes.or(FETCH_BYTES_MAX)) as usize;
             let read = part.log.batches_between(asked.fetch_offset, end, most).await;
             answer.records = Some(read.map_err(|_| ErrorCode::KafkaStorageError)?);
         }
@@ -243,7 +246,7 @@ impl Quorum {
         }
         let position = u64::try_from(asked.position).map_err(|_| ErrorCode::PositionOutOfRange)?;
         let (disk, path) = (part.disk.clone(), id.path(&part.dir));
-        let most = bytes_max.clamp(1, PIECE_BYTES_MAX) as u64;
+        let most = bytes_max.clamp(1, Threshold::SnapshotChunkBytes.or(PIECE_BYTES_MAX)) as u64;
         let read = part.links.tasks.run_blocking(move || {
             let file = disk.open(&path, OpenMode::Read)?;
             let size = file.len()?;

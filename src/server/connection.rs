@@ -34,6 +34,7 @@ use crate::api::{
 };
 use crate::env::signal::SignalWatch;
 use crate::env::{Conn, ReadBuffer, Signal, Tasks};
+use crate::types::Threshold;
 
 /// How many produces of one connection may wait at a time.
 const WAITING_MAX: usize = 64;
@@ -505,7 +506,7 @@ impl Connection {
             && self.waiting.back().is_none_or(|last| {
                 self.held.is_none()
                     && last.wait == Wait::Overlaps
-                    && self.waiting.len() < WAITING_MAX
+                    && self.waiting.len() < Threshold::PipelinedProduces.or(WAITING_MAX)
                     && self.waiting.iter().map(|waiting| waiting.request.bytes).sum::<usize>()
                         < WAITING_BYTES_MAX
             })

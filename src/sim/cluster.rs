@@ -13,6 +13,7 @@ mod latency;
 mod member;
 mod metadata_disk;
 mod security;
+mod sizes;
 pub(super) mod tiering;
 mod voter_change;
 
@@ -26,6 +27,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::security::SecurityPlan;
+use self::sizes::SizePlan;
 use self::tiering::TieringPlan;
 use super::clock::SimClock;
 use super::cluster_options::{ClusterOptions, LATE_MS, LinkFault, LinkStep, SLOW_NODES_MS};
@@ -41,7 +43,7 @@ use super::runner::{Clients, Outcome, PROGRESS, check_all, play, progress};
 use super::workload::sized::SizedTopic;
 use super::workload::{Context, in_sync, room};
 use crate::env::Tasks;
-use crate::types::{NodeId, Rng, uuid_to_base64};
+use crate::types::{NodeId, Rng, Threshold, uuid_to_base64};
 
 /// How often it is looked what nodes take the metadata to be.
 const LOOK: Duration = Duration::from_millis(20);
@@ -64,11 +66,19 @@ pub fn run(options: &ClusterOptions) -> Outcome {
         }
         for member in &mut cluster.members {
             member.machine.kill().await;
+            if let calls @ 1.. = member.machine.disk.syncfs_calls() {
+                member.note(format!("has used syncfs {calls} times"));
+            }
         }
         cluster.tasks.kill();
         cluster.tasks.ended().await;
     };
-    play(&options.base, Some(options), &history, Box::pin(run))
+    Threshold::set_all(
+        SizePlan::from_seed(options.base.seed).map(|sizes| sizes.thresholds).unwrap_or_default(),
+    );
+    let outcome = play(&options.base, Some(options), &history, Box::pin(run));
+    Threshold::set_all(Vec::new());
+    outcome
 }
 
 /// A machine of the cluster.
@@ -142,11 +152,14 @@ impl Cluster {
         let images = Images::default();
         let (plan, monitor) = (FaultPlan::from_seed(options.base.seed), Monitor::new(model));
         let security = SecurityPlan::of(options);
+        let sizes = SizePlan::from_seed(options.base.seed);
+        sizes.iter().for_each(|sizes| model.note(format!("{sizes:?}")));
         let member = |id: NodeId| {
             let mut machine = Machine::in_cluster(options, id, &cluster_id, &net, rng.split());
             plan.iter().for_each(|plan| episodes::configure(&mut machine, options, plan));
             security.iter().for_each(|security| security.configure(&mut machine));
             TieringPlan::of(&options.base).iter().for_each(|tiering| tiering.configure(&mut machine));
+            sizes.iter().for_each(|sizes| sizes.configure(&mut machine, id));
             machine.disk.set_block_bytes(BLOCK_BYTES);
             machine.clock.jump(options.skews[id as usize - 1]);
             let (model, images) = (model.clone(), images.clone());

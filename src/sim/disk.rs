@@ -185,6 +185,8 @@ struct State {
     quota: Option<u64>,
     block_bytes: usize,
     syncs_all: bool,
+    synced_one_by_one_max: Option<usize>,
+    syncfs_calls: u64,
     has_room_for_names: bool,
     has_room_for_files: bool,
     has_room_for_syncs: bool,
@@ -215,6 +217,8 @@ impl SimDisk {
             quota: None,
             block_bytes: 1,
             syncs_all: false,
+            synced_one_by_one_max: None,
+            syncfs_calls: 0,
             has_room_for_names: true,
             has_room_for_files: true,
             has_room_for_syncs: true,
@@ -273,6 +277,16 @@ impl SimDisk {
     /// Lets everything be synced at once, which it can't be otherwise.
     pub fn set_syncs_all(&self, can: bool) {
         self.state.lock().syncs_all = can;
+    }
+
+    /// Sets above how many logs a node tries [`Disk::sync_all`].
+    pub(crate) fn set_synced_one_by_one_max(&self, logs: usize) {
+        self.state.lock().synced_one_by_one_max = Some(logs);
+    }
+
+    /// How many calls of [`Disk::sync_all`] have made everything durable.
+    pub(crate) fn syncfs_calls(&self) -> u64 {
+        self.state.lock().syncfs_calls
     }
 
     /// Whether a file can get a longer name than it has, for which a directory may have to grow.
@@ -904,7 +918,12 @@ impl Disk for SimDisk {
             }
         }
         state.settle();
+        state.syncfs_calls += 1;
         Ok(true)
+    }
+
+    fn synced_one_by_one_max(&self) -> Option<usize> {
+        self.state.lock().synced_one_by_one_max
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {

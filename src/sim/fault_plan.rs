@@ -11,7 +11,9 @@ use crate::types::{NodeId, Rng};
 
 /// The first seed that has episodes. Tests pin earlier seeds for the runs that they produce without.
 pub const EPISODES_FROM: u64 = 300_000;
-/// The number of kinds of [`Episode`]. Any so many consecutive seeds have one of each.
+/// The first seed that also draws sizes, address swaps, descriptor shortages and credential rotations.
+pub(super) const EXTENDED_FROM: u64 = 700_000;
+/// The number of kinds of [`Episode`] that all seeds with episodes draw from. Any so many consecutive seeds have one of each.
 pub const EPISODE_KINDS: u64 = 7;
 /// The longest round trip between nodes, in milliseconds.
 const ROUND_TRIP_MS_MAX: u64 = 300;

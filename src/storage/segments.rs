@@ -1,7 +1,7 @@
 //! The segments of a log, ordered by base offset; the last one is the active one.
 
 use super::segment::Segment;
-use crate::types::Offset;
+use crate::types::{Offset, Threshold};
 
 /// Closed segments whose files may stay open.
 const OPEN_CLOSED_MAX: usize = 8;
@@ -130,7 +130,7 @@ impl Segments {
     pub(super) fn limit_open_files(&mut self, keep: usize) {
         let closed = self.all.len().saturating_sub(1);
         let open = self.all[..closed].iter().filter(|s| s.has_open_files() && !s.unsynced).count();
-        if open <= OPEN_CLOSED_MAX {
+        if open <= Threshold::OpenClosedSegments.or(OPEN_CLOSED_MAX) {
             return;
         }
         for (i, segment) in self.all[..closed].iter_mut().enumerate() {

@@ -9,6 +9,7 @@ mod ids;
 mod murmur2;
 mod planted;
 mod rng;
+mod threshold;
 mod transaction_version;
 
 pub(crate) use allowance::Allowance;
@@ -21,6 +22,7 @@ pub use ids::{
 pub(crate) use murmur2::murmur2;
 pub use planted::{Bug, TieringBug};
 pub use rng::Rng;
+pub(crate) use threshold::Threshold;
 pub use transaction_version::TransactionVersion;
 
 /// The topic of the metadata log; it has one partition. No other topic may have this name: its log would lie in the directory of the

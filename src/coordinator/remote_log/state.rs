@@ -11,7 +11,7 @@ use super::shard::PartitionDeletion;
 use crate::schema::messages::remote_log::RemoteLogResponse;
 use crate::schema::remote_log::{RemoteLogSegmentMetadataUpdateRecord, SegmentLeaderEpochEntry};
 use crate::tiered::{DELETED_SEGMENTS_KEPT, PartitionKey, RemoteSegment, SegmentState};
-use crate::types::{LeaderEpoch, Offset};
+use crate::types::{LeaderEpoch, Offset, Threshold};
 
 /// The most segments in one response.
 const PAGE_SEGMENTS: usize = 2000;
@@ -136,7 +136,11 @@ impl RemotePartition {
         let own_forgotten_to = self.forgotten_to.unwrap_or(-1);
         let is_reset = version > latest || own_forgotten_to > version.max(forgotten_to);
         let after = if is_reset { -1 } else { version };
-        let page: Vec<_> = self.by_version.range(after + 1..).take(PAGE_SEGMENTS).collect();
+        let page: Vec<_> = self
+            .by_version
+            .range(after + 1..)
+            .take(Threshold::RemoteSegmentsPerResponse.or(PAGE_SEGMENTS))
+            .collect();
         let version = page.last().map_or(after, |&(&last, _)| last);
         let deleted_to = self
             .deleted_to

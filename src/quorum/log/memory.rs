@@ -10,7 +10,7 @@ use super::append::batch_of;
 use super::contents::{Contents, Slot};
 use super::{MetadataLog, Place};
 use crate::quorum::types::{Entry, EntryPayload, LogId, Voter, log_id, term_of};
-use crate::types::{Ms, NodeId, Offset};
+use crate::types::{Ms, NodeId, Offset, Threshold};
 
 /// Bytes of entries that are kept, each counted as records and as a batch.
 const KEPT_BYTES: usize = 8 << 20;
@@ -83,7 +83,7 @@ impl MemoryLog {
     /// The appends up to number `append` are in the files, where they can be read again.
     pub(in crate::quorum) fn stored(&mut self, append: u64) {
         self.stored = append;
-        while self.kept_bytes > KEPT_BYTES
+        while self.kept_bytes > Threshold::CachedMetadataBytes.or(KEPT_BYTES)
             && let Some(slot) = self.contents.slots.get_mut(self.kept_from)
             && slot.held.append <= self.stored
         {

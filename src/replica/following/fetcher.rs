@@ -34,7 +34,7 @@ use crate::replica::throttle::LOOK_FOR_ROOM_MS;
 use crate::storage::AppendError;
 use crate::storage::dir::DirNews;
 use crate::telemetry::Repeats;
-use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId, Offset, PartitionIndex, TopicId};
+use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId, Offset, PartitionIndex, Threshold, TopicId};
 
 type Key = (TopicId, PartitionIndex);
 
@@ -622,7 +622,7 @@ impl Fetcher {
     /// Removes records from several logs side by side. Each has to have written down first that it is not durable so far any more, and what
     /// is written tells of all logs of a directory: so one write does for many.
     async fn cut(&mut self, cuts: Vec<(Key, Todo)>) {
-        for some in cuts.chunks(CUTS_AT_ONCE) {
+        for some in cuts.chunks(Threshold::ConcurrentTruncations.or(CUTS_AT_ONCE)) {
             let mut under_way = Vec::with_capacity(some.len());
             for &(key, todo) in some {
                 let Some(Followed { partition, following }) = self.followed.get(&key) else { continue };
@@ -758,7 +758,7 @@ impl Fetcher {
     /// Restarts the logs in `behind_local_start` where their leader says. After a failure the next fetch puts a partition there again.
     async fn skip_remote_records(&mut self) {
         let keys: Vec<Key> = std::mem::take(&mut self.behind_local_start).into_iter().collect();
-        for some in keys.chunks(CUTS_AT_ONCE) {
+        for some in keys.chunks(Threshold::ConcurrentTruncations.or(CUTS_AT_ONCE)) {
             let this = &*self;
             let restarts = some.iter().filter_map(|key| this.followed.get_key_value(key)).map(|(&key, followed)| async move {
                 let (partition, epoch) = (Arc::clone(&followed.partition), followed.following.leader_epoch());

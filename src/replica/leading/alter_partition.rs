@@ -13,7 +13,7 @@ use super::leader::{AfterAnswer, Altered, Proposal};
 use crate::env::net::BoxFuture;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
-use crate::types::{ErrorCode, PartitionIndex, TopicId};
+use crate::types::{ErrorCode, PartitionIndex, Threshold, TopicId};
 
 /// After a request that failed for reasons that may pass.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -57,7 +57,7 @@ impl IsrChanges {
 
     fn take(&self) -> Vec<(Arc<Partition>, Proposal)> {
         let mut waiting = self.waiting.lock();
-        let count = waiting.len().min(CHANGES_MAX);
+        let count = waiting.len().min(Threshold::IsrChangesPerRequest.or(CHANGES_MAX));
         waiting
             .drain(..count)
             .filter_map(|(partition, proposal)| Some((partition.upgrade()?, proposal)))

@@ -28,7 +28,7 @@ use crate::metadata::{MetadataImage, NO_LEADER, Partition as Registration, Repli
 use crate::replica::manager::{ReplicaManager, Slot};
 use crate::replica::partition::{Partition, Role};
 use crate::storage::Log;
-use crate::types::{ErrorCode, PartitionIndex, TopicId, TopicPartition, uuid_to_base64};
+use crate::types::{ErrorCode, PartitionIndex, Threshold, TopicId, TopicPartition, uuid_to_base64};
 
 /// Replicas in one request at most, as Kafka's brokers have it.
 const REPLICAS_MAX: usize = 2250;
@@ -86,7 +86,8 @@ impl Assignments {
     fn next(&self) -> Vec<ReplicaInDir> {
         let waiting = self.waiting.lock();
         let replica = |(&(topic, partition), &dir): (&Key, &Uuid)| ReplicaInDir { dir, topic, partition };
-        let mut next: Vec<ReplicaInDir> = waiting.iter().take(REPLICAS_MAX).map(replica).collect();
+        let mut next: Vec<ReplicaInDir> =
+            waiting.iter().take(Threshold::AssignmentsPerRequest.or(REPLICAS_MAX)).map(replica).collect();
         // By directory, as they travel.
         next.sort_unstable();
         next

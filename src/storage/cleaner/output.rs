@@ -6,7 +6,7 @@ use super::source::{LargeBatch, Source};
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, LOG};
 use crate::storage::segment::{AbortedTxn, BatchAt, Segment};
-use crate::types::{Ms, Offset};
+use crate::types::{Ms, Offset, Threshold};
 use crate::wire::batch::BatchHeader;
 
 /// What is written at once, if batches are smaller.
@@ -43,7 +43,11 @@ impl Output {
         let Some(header) = BatchHeader::new(batch) else { return Ok(()) };
         self.buffer.extend_from_slice(batch);
         self.waiting.push(BatchAt::new(header, 0, batch.len() as u32));
-        if self.buffer.len() >= BUFFER_BYTES { self.write(files) } else { Ok(()) }
+        if self.buffer.len() >= Threshold::CleanerBufferBytes.or(BUFFER_BYTES) {
+            self.write(files)
+        } else {
+            Ok(())
+        }
     }
 
     /// Adds a batch that is not held in memory.

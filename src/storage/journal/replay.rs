@@ -16,7 +16,7 @@ use crate::storage::dir::{LogDir, UnsyncedSegments};
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, LOG};
 use crate::storage::recovery::truncated;
-use crate::types::{FastMap, Offset, TopicId, TopicPartition};
+use crate::types::{FastMap, Offset, Threshold, TopicId, TopicPartition};
 
 /// Consecutive entries of a log are collected and written together, up to this many bytes for all logs.
 const COLLECTED_BYTES_MAX: usize = 8 << 20;
@@ -184,7 +184,11 @@ impl Restorer<'_> {
         let run = log.run.get_or_insert_with(|| Run { segment: at.segment, position, bytes: Vec::new() });
         run.bytes.extend_from_slice(bytes);
         self.collected += bytes.len();
-        if self.collected > COLLECTED_BYTES_MAX { self.flush() } else { Ok(()) }
+        if self.collected > Threshold::JournalReplayBytes.or(COLLECTED_BYTES_MAX) {
+            self.flush()
+        } else {
+            Ok(())
+        }
     }
 
     fn flush(&mut self) -> Result<(), StorageError> {

@@ -11,6 +11,7 @@ use super::writer::path_of;
 use crate::env::disk::{OpenMode, read_exact_at};
 use crate::env::{Disk, File};
 use crate::storage::fault::{At, StorageError};
+use crate::types::Threshold;
 
 /// The least that is read at once.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -130,7 +131,7 @@ impl Reader<'_> {
         let left = usize::try_from(self.len - position).unwrap_or(usize::MAX);
         let len = len.min(left);
         if position + len as u64 > self.start + self.bytes.len() as u64 {
-            self.bytes.resize(len.max(CHUNK_BYTES).min(left), 0);
+            self.bytes.resize(len.max(Threshold::JournalReadBytes.or(CHUNK_BYTES)).min(left), 0);
             read_exact_at(self.file, position, &mut self.bytes)?;
             self.start = position;
         }

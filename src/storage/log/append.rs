@@ -9,7 +9,7 @@ use crate::storage::files::Files;
 use crate::storage::producer_state::{ProducerError, ReplayError, Verdict, VerificationGuard, marker_of};
 use crate::storage::segment::BatchAt;
 use crate::storage::validate::{AppendOrigin, AppendPlan, StoredError, check_stored};
-use crate::types::{LeaderEpoch, Ms, Offset, ProducerEpoch, ProducerId};
+use crate::types::{LeaderEpoch, Ms, Offset, ProducerEpoch, ProducerId, Threshold};
 use crate::wire::batch::{Batch, BatchHeader, HEADER_BYTES};
 use crate::wire::control::{EndTxnMarker, end_txn_batch};
 
@@ -245,7 +245,7 @@ impl Log {
         }
         self.after(written)?;
         for place in places {
-            if self.recent.len() == RECENT_MAX {
+            if self.recent.len() == Threshold::RecentBatches.or(RECENT_MAX) {
                 self.recent.pop_front();
             }
             self.recent.push_back(BatchAt { position, ..*place });

@@ -16,7 +16,7 @@ use crate::env::shortage;
 use crate::storage::fault::{At, ReadError, StorageError};
 use crate::storage::files::{Files, LOG, parse};
 use crate::storage::segment::BatchAt;
-use crate::types::Offset;
+use crate::types::{Offset, Threshold};
 
 /// A reader that may wait for small reads verifies up to so many cached bytes itself.
 const INLINE_BYTES_MAX: u32 = 64 << 10;
@@ -73,7 +73,7 @@ impl Log {
         let mut inspection = self.inspect(read.from, i, batch, len);
         for _ in 0..INLINE_JOBS_MAX {
             let Some((segment, range, resume_at)) = inspection.needed.take() else { break };
-            let is_small = range.end - range.start <= INLINE_BYTES_MAX;
+            let is_small = range.end - range.start <= Threshold::InlineVerifiedBytes.or(INLINE_BYTES_MAX);
             let done = match read.waits_for {
                 WaitsFor::Disk if is_small => {
                     self.job_for(segment, range, resume_at)?.run_in_memory(2 * INLINE_BYTES_MAX)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::env::File;
 use crate::env::disk::read_exact_at;
+use crate::types::Threshold;
 use crate::wire::batch::{HEADER_BYTES, LOG_OVERHEAD_BYTES};
 
 /// Bytes that recovery reads at once: they are still in a processor's cache when their checksum is made.
@@ -62,7 +63,7 @@ impl Chunks {
         let left = (self.size - position) as usize;
         let inside = self.inside(position);
         if inside.len() < needs(inside).min(left) {
-            self.fill(position, CHUNK.min(left))?;
+            self.fill(position, Threshold::RecoveryReadBytes.or(CHUNK).min(left))?;
             let wanted = needs(self.inside(position)).min(left);
             if wanted > self.filled {
                 self.fill(position, wanted)?;
@@ -102,7 +103,8 @@ impl Headers {
 
     /// A batch of so many bytes lay before the next header.
     pub(super) fn passed(&mut self, bytes: u32) {
-        self.read = if bytes < PASS_OVER_FROM { HEADERS_CHUNK } else { HEADER_READ };
+        self.read =
+            if bytes < Threshold::RecoverySkipBytes.or(PASS_OVER_FROM) { HEADERS_CHUNK } else { HEADER_READ };
     }
 
     /// Bytes from `position` on: the whole header, if the file holds it.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use crate::env::File;
 use crate::env::disk::read_exact_at;
+use crate::types::Threshold;
 
 /// Entries that are kept in memory before they are written out.
 const TAIL_MAX: usize = 512;
@@ -130,7 +131,7 @@ impl<E: Entry> IndexFile<E> {
     pub(super) fn push(&mut self, entry: E) -> bool {
         self.tail.push(entry);
         self.last = Some(entry);
-        self.tail.len() >= TAIL_MAX
+        self.tail.len() >= Threshold::BufferedIndexEntries.or(TAIL_MAX)
     }
 
     /// Writes the tail to the file.
