@@ -4,7 +4,10 @@
 //!
 //! Seeds that have a [`FaultPlan`] also run its episodes, one module for each kind.
 
+mod address_swap;
 mod controller_outage;
+mod credential_rotation;
+mod descriptor_shortage;
 mod episodes;
 mod failed_sync;
 mod files;
@@ -12,7 +15,7 @@ mod internal_corruption;
 mod latency;
 mod member;
 mod metadata_disk;
-mod security;
+pub(super) mod security;
 mod sizes;
 pub(super) mod tiering;
 mod voter_change;

@@ -4,6 +4,7 @@
 //! healthy cluster and coordinates several nodes, so that the simulator knows what the cluster must survive. Episodes run before and
 //! after the scripts, in seeds from [`EPISODES_FROM`] on.
 
+use super::cluster::security::is_secured;
 use super::options::Options;
 use crate::coordinator::routing::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::quorum::METADATA_LOG_DIR;
@@ -161,6 +162,36 @@ pub enum Episode {
         /// How the broker is down while the bit flips; `None` if it is running.
         down: Option<Disruption>,
     },
+    /// Nodes restart on each other's addresses, and their names follow later.
+    #[non_exhaustive]
+    AddressSwap {
+        /// All nodes move. Otherwise two do.
+        moves_all: bool,
+        /// How they are shut down.
+        how: Disruption,
+        /// How long the names keep the old addresses, in milliseconds.
+        lag_ms: u64,
+    },
+    /// Opening a file, accepting and connecting fail with `EMFILE`.
+    #[non_exhaustive]
+    DescriptorShortage {
+        /// All nodes are affected. Otherwise one is.
+        affects_all: bool,
+        /// Only some calls fail, so that operations fail halfway.
+        is_intermittent: bool,
+        /// The duration, in milliseconds.
+        ms: u64,
+    },
+    /// A SCRAM password is replaced, and all nodes restart.
+    #[non_exhaustive]
+    CredentialRotation {
+        /// One node is down while the password changes.
+        with_absent_node: bool,
+        /// The nodes restart one at a time. Otherwise all are down together.
+        is_rolling: bool,
+        /// How they are shut down.
+        how: Disruption,
+    },
 }
 
 /// The episodes of a run, and the cluster settings that they need.
@@ -233,7 +264,32 @@ impl FaultPlan {
             separate_metadata_dir,
             topology,
         };
-        Some(if rng.chance(2) { plan.with_stale_snapshot_for_emptied_disks() } else { plan })
+        let plan = if rng.chance(2) { plan.with_stale_snapshot_for_emptied_disks() } else { plan };
+        Some(if seed >= EXTENDED_FROM { plan.extended(seed) } else { plan })
+    }
+
+    /// Adds an address swap or a descriptor shortage, and in most secured clusters a credential rotation instead.
+    fn extended(mut self, seed: u64) -> FaultPlan {
+        let rng = &mut Rng::new(seed ^ 0x6578_7465_6e64_6564);
+        let how = pick(&[Disruption::Kill, Disruption::Stop, Disruption::PowerLoss], rng);
+        let episode = if is_secured(seed) && !rng.chance(4) {
+            Episode::CredentialRotation { with_absent_node: rng.chance(3), is_rolling: rng.chance(3), how }
+        } else if rng.chance(2) {
+            Episode::AddressSwap { moves_all: rng.chance(2), how, lag_ms: 500 + rng.below(8000) }
+        } else {
+            Episode::DescriptorShortage {
+                affects_all: rng.chance(4),
+                is_intermittent: rng.chance(2),
+                ms: 1000 + rng.below(6000),
+            }
+        };
+        // The last episode before the scripts must stay the last, because they may overlap with its recovery.
+        if rng.chance(2) {
+            self.before.insert(0, episode)
+        } else {
+            self.after.push(episode)
+        }
+        self
     }
 
     /// An emptied controller is most dangerous if it installs a snapshot that names it as the only voter. Independent draws rarely
@@ -266,8 +322,15 @@ impl FaultPlan {
     /// Returns true if the cluster may begin with the feature levels of an older release. Repairing a replica and replacing a disk need
     /// the newest levels, and a standalone controller is formatted with them.
     pub(super) fn allows_upgrade(&self) -> bool {
-        let is_allowed =
-            |episode: &Episode| matches!(episode, Episode::Latency { .. } | Episode::ControllerOutage { .. });
+        let is_allowed = |episode: &Episode| {
+            matches!(
+                episode,
+                Episode::Latency { .. }
+                    | Episode::ControllerOutage { .. }
+                    | Episode::AddressSwap { .. }
+                    | Episode::DescriptorShortage { .. }
+            )
+        };
         self.quorum == QuorumKind::Static && self.episodes().all(is_allowed)
     }
 
@@ -276,6 +339,8 @@ impl FaultPlan {
         for episode in self.episodes() {
             match *episode {
                 Episode::FailedSync { .. }
+                | Episode::AddressSwap { how: Disruption::PowerLoss, .. }
+                | Episode::CredentialRotation { how: Disruption::PowerLoss, .. }
                 | Episode::ControllerOutage { how: Some(Disruption::PowerLoss), .. } => {
                     options.fsync = true;
                 }

@@ -76,6 +76,10 @@ struct State {
     /// Ports whose connections between different hosts carry nothing.
     blocked_ports: BTreeSet<u16>,
     descriptors: BTreeMap<HostId, DescriptorShortage>,
+    /// By the host that looks a name up and the host that has the name: the host that the lookup leads to instead.
+    stale_names: BTreeMap<(HostId, HostId), HostId>,
+    /// How many connections have reached another host than the named one.
+    misdirected: u64,
     store: Arc<SimStore>,
 }
 
@@ -89,6 +93,9 @@ impl State {
             return Some(own);
         }
         let named = self.hosts.iter().position(|host| host == name);
+        if let Some(other) = named.and_then(|host| self.stale_names.get(&(own, host as HostId))) {
+            return Some(*other);
+        }
         let addressed = || (0..self.hosts.len()).find(|host| ip(*host as HostId).to_string() == name);
         named.or_else(addressed).map(|host| host as HostId)
     }
@@ -178,6 +185,8 @@ impl SimNet {
             latencies: BTreeMap::new(),
             blocked_ports: BTreeSet::new(),
             descriptors: BTreeMap::new(),
+            stale_names: BTreeMap::new(),
+            misdirected: 0,
             store: Arc::new(SimStore::new()),
         };
         SimNet { state: Arc::new(Mutex::new(state)), own: 0, login: None }
@@ -284,6 +293,18 @@ impl SimNet {
         self.state.lock().descriptors.get(&self.own).map_or(0, DescriptorShortage::failures)
     }
 
+    /// On this host, the name of `named` resolves to the address that `actual` has now.
+    pub(crate) fn set_stale_name(&self, named: &SimNet, actual: &SimNet) {
+        self.state.lock().stale_names.insert((self.own, named.own), actual.own);
+    }
+
+    /// Corrects all names on all hosts. Returns how many connections have reached the wrong host; those stay open.
+    pub(crate) fn refresh_names(&self) -> u64 {
+        let mut state = self.state.lock();
+        state.stale_names.clear();
+        std::mem::take(&mut state.misdirected)
+    }
+
     fn allocate_descriptor(&self) -> io::Result<()> {
         self.state.lock().descriptors.get_mut(&self.own).map_or(Ok(()), DescriptorShortage::allocate)
     }
@@ -385,6 +406,9 @@ impl Net for SimNet {
             let backlog =
                 state.listeners.get(&(to, port)).cloned().ok_or(io::ErrorKind::ConnectionRefused)?;
             state.next_port = state.next_port.checked_add(1).unwrap_or(FREE_PORTS_FROM);
+            let is_misdirected =
+                state.hosts.iter().skip(1).any(|name| name == host) && state.hosts[usize::from(to)] != host;
+            state.misdirected += u64::from(is_misdirected);
             let places = [(self.own, state.next_port), (to, port)];
             let link = Arc::new(Link { pipes: Default::default(), places });
             state.links.retain(|link| link.strong_count() > 0);

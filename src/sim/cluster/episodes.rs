@@ -190,6 +190,15 @@ impl Stage<'_> {
             Episode::InternalCorruption { topic, down } => {
                 Box::pin(self.internal_corruption(topic, down)).await
             }
+            Episode::AddressSwap { moves_all, how, lag_ms } => {
+                Box::pin(self.address_swap(moves_all, how, lag_ms)).await
+            }
+            Episode::DescriptorShortage { affects_all, is_intermittent, ms } => {
+                Box::pin(self.descriptor_shortage(affects_all, is_intermittent, ms)).await
+            }
+            Episode::CredentialRotation { with_absent_node, is_rolling, how } => {
+                Box::pin(self.credential_rotation(with_absent_node, is_rolling, how)).await
+            }
         }
     }
 
@@ -374,6 +383,11 @@ impl Stage<'_> {
         if !matches!(timeout(CREATE_TOPICS_TIMEOUT, create).await, Ok(Ok(_))) {
             self.note("the marker topic may not have been created");
         }
+    }
+
+    /// Returns the ids of all nodes.
+    pub(super) fn nodes(&self) -> Vec<NodeId> {
+        (1..=self.cluster.options.nodes).collect()
     }
 
     /// Draws a controller that is not one of `excluded`.

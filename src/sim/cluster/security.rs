@@ -64,6 +64,11 @@ const WORKLOAD_ACLS: [(ResourceType, &str, Operation); 4] = [
     (ResourceType::Cluster, "kafka-cluster", Operation::Alter),
 ];
 
+/// Returns true if the cluster of a seed runs with SASL and an authorizer.
+pub(in crate::sim) fn is_secured(seed: u64) -> bool {
+    seed >= SECURED_FROM && seed.is_multiple_of(SECURED_ONE_IN)
+}
+
 /// How a cluster is secured.
 #[derive(Clone, Copy)]
 pub(super) struct SecurityPlan {
@@ -78,7 +83,7 @@ impl SecurityPlan {
         let seed = options.base.seed;
         // An old `metadata.version` cannot store SCRAM credentials.
         let uses_scram = seed.is_multiple_of(2) && options.base.upgrade.is_none();
-        (seed >= SECURED_FROM && seed.is_multiple_of(SECURED_ONE_IN)).then_some(SecurityPlan { uses_scram })
+        is_secured(seed).then_some(SecurityPlan { uses_scram })
     }
 
     fn mechanism(self, user: &str) -> &'static str {
@@ -112,22 +117,25 @@ impl SecurityPlan {
 
     /// The same host, whose simulated clients log in as `user`.
     pub(super) fn logged_in(self, net: &SimNet, user: &str) -> SimNet {
-        let name = self.mechanism(user);
-        let module = if name == "PLAIN" { PLAIN_MODULE } else { SCRAM_MODULE };
-        let key = format!("listener.name.client.{}.sasl.jaas.config", name.to_ascii_lowercase());
-        let layers = Layers::new([(key, format!("{module} username={user} password={PASSWORD};"))].into());
-        let env = Env {
-            clock: Arc::new(SimClock::new()),
-            disk: Arc::new(SimDisk::new()),
-            net: Arc::new(net.clone()),
-            seeds: Seeds::from_seed(0),
-            tasks: Tasks::simulated(),
-        };
-        let mechanism =
-            sasl::client(&env, &ListenerConfig::new(Arc::new(layers), "CLIENT"), name).now_or_never();
-        let mechanism = mechanism.expect("no file is read").expect("the JAAS configuration is valid");
-        net.with_login(Some(SaslLogin { name: name.to_owned(), mechanism }))
+        with_login(net, self.mechanism(user), user, PASSWORD)
     }
+}
+
+/// The same host, whose simulated clients log in with the mechanism `name`.
+pub(super) fn with_login(net: &SimNet, name: &str, user: &str, password: &str) -> SimNet {
+    let module = if name == "PLAIN" { PLAIN_MODULE } else { SCRAM_MODULE };
+    let key = format!("listener.name.client.{}.sasl.jaas.config", name.to_ascii_lowercase());
+    let layers = Layers::new([(key, format!("{module} username={user} password={password};"))].into());
+    let env = Env {
+        clock: Arc::new(SimClock::new()),
+        disk: Arc::new(SimDisk::new()),
+        net: Arc::new(net.clone()),
+        seeds: Seeds::from_seed(0),
+        tasks: Tasks::simulated(),
+    };
+    let mechanism = sasl::client(&env, &ListenerConfig::new(Arc::new(layers), "CLIENT"), name).now_or_never();
+    let mechanism = mechanism.expect("no file is read").expect("the JAAS configuration is valid");
+    net.with_login(Some(SaslLogin { name: name.to_owned(), mechanism }))
 }
 
 impl Cluster {
@@ -162,28 +170,31 @@ impl Cluster {
     }
 }
 
-async fn call<R: Request>(net: &SimNet, node: NodeId, version: i16, request: &R) -> io::Result<R::Response> {
+pub(super) async fn call<R: Request>(
+    net: &SimNet,
+    node: NodeId,
+    version: i16,
+    request: &R,
+) -> io::Result<R::Response> {
     let call = async { Client::connect_to(net, &host_name(node), PORT).await?.call(version, request).await };
     timeout(REQUEST_TIMEOUT, call).await?
 }
 
-fn scram_users() -> Vec<ScramCredentialUpsertion> {
-    let user = |name: &str, mechanism, salted_password: &[u8]| {
-        ScramCredentialUpsertion::default()
-            .with_name(text(name))
-            .with_mechanism(mechanism)
-            .with_iterations(ITERATIONS.cast_signed())
-            .with_salt(Bytes::from_static(SALT))
-            .with_salted_password(Bytes::copy_from_slice(salted_password))
+pub(super) fn scram_user(name: &str, mechanism: i8, password: &str) -> ScramCredentialUpsertion {
+    let salted_password = match mechanism {
+        SHA_512 => pbkdf2::pbkdf2_hmac_array::<Sha512, 64>(password.as_bytes(), SALT, ITERATIONS).to_vec(),
+        _ => pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(password.as_bytes(), SALT, ITERATIONS).to_vec(),
     };
-    vec![
-        user(NODE, SHA_512, &pbkdf2::pbkdf2_hmac_array::<Sha512, 64>(PASSWORD.as_bytes(), SALT, ITERATIONS)),
-        user(
-            WORKLOAD,
-            SHA_256,
-            &pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(PASSWORD.as_bytes(), SALT, ITERATIONS),
-        ),
-    ]
+    ScramCredentialUpsertion::default()
+        .with_name(text(name))
+        .with_mechanism(mechanism)
+        .with_iterations(ITERATIONS.cast_signed())
+        .with_salt(Bytes::from_static(SALT))
+        .with_salted_password(salted_password.into())
+}
+
+fn scram_users() -> Vec<ScramCredentialUpsertion> {
+    vec![scram_user(NODE, SHA_512, PASSWORD), scram_user(WORKLOAD, SHA_256, PASSWORD)]
 }
 
 fn workload_acls() -> CreateAclsRequest {
