@@ -187,6 +187,9 @@ struct State {
     syncs_all: bool,
     synced_one_by_one_max: Option<usize>,
     syncfs_calls: u64,
+    syncfs_misses_errors: bool,
+    /// Files whose next sync reports a write-back that failed during `syncfs`.
+    unreported_errors: BTreeSet<Ino>,
     has_room_for_names: bool,
     has_room_for_files: bool,
     has_room_for_syncs: bool,
@@ -219,6 +222,8 @@ impl SimDisk {
             syncs_all: false,
             synced_one_by_one_max: None,
             syncfs_calls: 0,
+            syncfs_misses_errors: false,
+            unreported_errors: BTreeSet::new(),
             has_room_for_names: true,
             has_room_for_files: true,
             has_room_for_syncs: true,
@@ -284,7 +289,12 @@ impl SimDisk {
         self.state.lock().synced_one_by_one_max = Some(logs);
     }
 
-    /// How many calls of [`Disk::sync_all`] have made everything durable.
+    /// Lets [`Disk::sync_all`] succeed although a sync fault hits one of the files, which [`File::confirm_sync`] then reports.
+    pub(crate) fn let_syncfs_miss_errors(&self) {
+        self.state.lock().syncfs_misses_errors = true;
+    }
+
+    /// How many calls of [`Disk::sync_all`] have succeeded.
     pub(crate) fn syncfs_calls(&self) -> u64 {
         self.state.lock().syncfs_calls
     }
@@ -613,6 +623,7 @@ impl State {
     fn end_life(&mut self) {
         self.life += 1;
         self.locks.clear();
+        self.unreported_errors.clear();
         self.files().for_each(|file| file.handles = 0);
     }
 
@@ -694,6 +705,11 @@ impl State {
         if let (Some(log), false) = (&mut self.log, call == Call::Read) {
             log.push(format!("{} {call:?} {path}", self.calls));
         }
+        self.trigger_faults(call, path)?;
+        Ok(if self.power_until == Some(self.calls) { Go::DoAndFail } else { Go::Do })
+    }
+
+    fn trigger_faults(&mut self, call: Call, path: &str) -> io::Result<()> {
         for fault in &mut self.faults {
             if fault.call == call && path.contains(&fault.path_contains) {
                 if fault.after > 0 {
@@ -704,7 +720,29 @@ impl State {
                 }
             }
         }
-        Ok(if self.power_until == Some(self.calls) { Go::DoAndFail } else { Go::Do })
+        Ok(())
+    }
+
+    /// Applies sync faults to the dirty files below `path` as `syncfs` does after another program has seen the error: it succeeds,
+    /// and only the file itself reports the loss.
+    fn miss_write_errors_below(&mut self, path: &Path) -> io::Result<()> {
+        let mut todo = vec![(self.find(path)?, path.to_string_lossy().into_owned())];
+        while let Some((at, path)) = todo.pop() {
+            let is_dirty = matches!(self.nodes.get(&at), Some(Node::File(file)) if !file.pending.is_empty());
+            let fails = is_dirty && self.trigger_faults(Call::Sync, &path).is_err();
+            match self.nodes.get_mut(&at) {
+                Some(Node::File(file)) if fails => {
+                    file.fail_write_back();
+                    file.intact = false;
+                    self.unreported_errors.insert(at);
+                }
+                Some(Node::Dir(dir)) => {
+                    todo.extend(dir.names.iter().map(|(name, ino)| (*ino, format!("{path}/{name}"))))
+                }
+                Some(Node::File(_)) | None => {}
+            }
+        }
+        Ok(())
     }
 
     fn step(&self, dir: Ino, name: &str) -> io::Result<Ino> {
@@ -917,6 +955,9 @@ impl Disk for SimDisk {
                 return Err(e);
             }
         }
+        if state.syncfs_misses_errors && !state.faults.is_empty() {
+            state.miss_write_errors_below(path)?;
+        }
         state.settle();
         state.syncfs_calls += 1;
         Ok(true)
@@ -1063,6 +1104,10 @@ impl SimFile {
         }
     }
 
+    fn report_write_error(&self) -> io::Result<()> {
+        if self.disk.state.lock().unreported_errors.remove(&self.ino) { Err(eio()) } else { Ok(()) }
+    }
+
     /// Of a process that is dead, or without power, nothing comes any more.
     fn set_intact(&self, intact: bool) {
         let mut state = self.disk.state.lock();
@@ -1113,7 +1158,12 @@ impl File for SimFile {
         })
     }
 
+    fn confirm_sync(&self, _dir: &Path) -> io::Result<()> {
+        self.report_write_error()
+    }
+
     fn sync(&self) -> io::Result<()> {
+        self.report_write_error()?;
         self.with(Call::Sync, |file, go, _| {
             if let Go::Do = go {
                 // Only what is pending is written: what a failed sync left behind never reaches the disk.

@@ -207,3 +207,18 @@ fn a_sector_with_a_later_write_has_those_before_it() {
     }
     assert!(both > 20 && first > 5 && none > 20, "{both} {first} {none}");
 }
+
+#[test]
+fn only_the_file_reports_a_write_error_that_syncfs_has_missed() {
+    let (disk, root) = (SimDisk::new(), Path::new("/"));
+    disk.set_syncs_all(true);
+    disk.let_syncfs_miss_errors();
+    let files = ["/kept", "/lost"].map(|path| disk.open(Path::new(path), OpenMode::Create).unwrap());
+    files.iter().for_each(|file| file.write_at(0, &[IoSlice::new(b"x")]).unwrap());
+    disk.inject(Fault { path_contains: "lost".to_owned(), call: Call::Sync, after: 0, times: 1 });
+    assert!(disk.sync_all(root).unwrap());
+    assert_eq!(files.map(|file| file.confirm_sync(root).is_ok()), [true, false]);
+    disk.crash(&mut Rng::new(1));
+    let content = |path| crate::env::disk::read_file(&disk, Path::new(path), 1).unwrap();
+    assert_eq!(["/kept", "/lost"].map(content), [b"x", b"\0"]);
+}

@@ -66,6 +66,7 @@ impl SizePlan {
     pub(super) fn configure(&self, machine: &mut Machine, id: NodeId) {
         self.settings.iter().for_each(|(key, value)| machine.set(&[&format!("{key}={value}")]));
         machine.disk.set_syncs_all(self.strong_syncfs & (1 << id) != 0);
+        machine.disk.let_syncfs_miss_errors();
         machine.disk.set_synced_one_by_one_max(self.synced_one_by_one_max);
     }
 }
