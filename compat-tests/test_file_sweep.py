@@ -33,7 +33,8 @@ PROPERTIES = {"replica.high.watermark.checkpoint.interval.ms": 100, "transaction
 UNPRIVILEGED = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
 # The losses that docs/architecture/missing-files.md lists as undetected.
 UNDETECTED = re.compile(rf"^1 \w+ older {METADATA}$")
-ALWAYS = re.compile(rf"^1 crash removed {METADATA}/quorum-state|^1 graceful emptied ({METADATA}/N.log|{LOG}/N.txnindex) last|^3 graceful removed {LOG}$")
+ALWAYS = re.compile(rf"^1 crash removed {METADATA}/quorum-state|^1 graceful emptied ({METADATA}/N.log|{LOG}/N.txnindex) last|"
+                    rf"^1 graceful unreadable ({LOG}|.lock)$|^3 graceful removed {LOG}$")
 DRAWN = {1: 12, 3: 2}
 
 

@@ -275,7 +275,15 @@ impl Node {
             maintenance::start(env, &config, &layers, &replicas);
             let states = share_upkeep::keep_share_states_short(Arc::clone(&broker));
             env.tasks.spawn("share state upkeep", states);
-            begun.activate().await;
+            // The controller never unfences a broker that has no log directory left.
+            tokio::select! {
+                biased;
+                () = begun.activate() => {}
+                () = until_all_failed(&logs) => {
+                    let path = logs.dirs().first().map(|dir| dir.path().to_owned()).unwrap_or_default();
+                    return Err(StorageError::Offline { path }.into());
+                }
+            }
             reception.open(to_broker);
         }
         monitoring.set_state(NodeState::Running);
@@ -329,7 +337,7 @@ impl Node {
             biased;
             why = self.quorum.failed() => why,
             () = self.broker.controller.ended_here() => "the controller has stopped unexpectedly".to_owned(),
-            () = self.log_dirs_failed() => "all log directories have failed".to_owned(),
+            () = until_all_failed(&self.logs) => "all log directories have failed".to_owned(),
             () = self.dirs_untold() => "a failed log directory could not be reported to the controller within log.dir.failure.timeout.ms".to_owned(),
         }
     }
@@ -337,13 +345,6 @@ impl Node {
     /// Logs when the cluster becomes unhealthy and when it recovers. Never returns.
     pub(crate) async fn log_cluster_health(&self) {
         crate::monitoring::health::log_changes(&self.broker).await;
-    }
-
-    /// Waits until no log directory is in use any more, as Kafka's brokers do to end then.
-    async fn log_dirs_failed(&self) {
-        while !self.logs.dirs().iter().all(|dir| dir.is_failed()) {
-            tokio::time::sleep(LOG_DIRS_CHECK).await;
-        }
     }
 
     async fn dirs_untold(&self) {
@@ -407,6 +408,13 @@ impl Node {
     fn has_others(&self) -> bool {
         let me = self.broker.config.node_id;
         self.broker.image().brokers().unfenced().any(|broker| broker.id != me)
+    }
+}
+
+/// Waits until every log directory has failed. The node then exits, as a Kafka broker does.
+async fn until_all_failed(logs: &LogManager) {
+    while !logs.dirs().iter().all(|dir| dir.is_failed()) {
+        tokio::time::sleep(LOG_DIRS_CHECK).await;
     }
 }
 

@@ -571,7 +571,9 @@ fn check_usable(env: &Env, dir: &Path) -> Result<(), CliError> {
     let io = |source| CliError::Directory(DirectoryError::io("Cannot write to", dir, source));
     env.disk.create_dir_all(dir).map_err(io)?;
     let lock = dir.join(LOCK_FILE);
-    env.disk.open(&lock, OpenMode::Create).map_err(io)?;
+    env.disk
+        .open(&lock, OpenMode::Create)
+        .map_err(|source| DirectoryError::io("Cannot write to", &lock, source))?;
     match env.disk.lock(&lock) {
         Ok(guard) => {
             drop(guard);
