@@ -224,12 +224,12 @@ def test_a_paused_group_and_rejected_commits(cluster, start, name):
     with pytest.raises(KafkaException):
         commit(cluster, name, EMPTY, 0)
     expect(cluster, name, "COMMITS_REJECTED", "not a member", "UNKNOWN_MEMBER_ID")
-    ottla(cluster, "groups", "pause", name)
-    assert f"ottla groups resume {name}" in expect(cluster, name, "GROUP_PAUSED", "User:ANONYMOUS")["GROUP_PAUSED"]["next_step"]
-    ottla(cluster, "groups", "resume", name)
     # The group has no offsets yet, so the seek takes its partitions from the subscription.
     ottla(cluster, "groups", "seek", name, "--live", "--to-earliest", "--yes")
     assert committed(cluster, name) == {0: 0, 1: 0}
+    ottla(cluster, "groups", "pause", name)
+    assert f"ottla groups resume {name}" in expect(cluster, name, "GROUP_PAUSED", "User:ANONYMOUS")["GROUP_PAUSED"]["next_step"]
+    ottla(cluster, "groups", "resume", name)
     assert {"OPERATOR_REVOKED", "OPERATOR_RESUMED", "OPERATOR_SEEK"} <= findings(cluster, name).keys()
 
 
