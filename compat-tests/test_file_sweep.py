@@ -270,7 +270,8 @@ def check_repair(sweep):
         assert sweep.run("graceful", "removed", files[kind], None) != "recovered"
         subprocess.run([places.OTTLA, "repair", "--config", node.config, "--write", *options], check=True)
         node.start()
-        assert sweep.write() == sweep.end
+        assert sweep.write() >= sweep.end
+        until("the repaired log is readable", lambda: read_committed(node, sweep.end))
         node.kill()
 
 

@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::path::Path;
 
 use super::checkpoint;
-use super::fault::{At, StorageError, unless_full};
-use super::files::{DELETED, Files, INDEX, LOG, SWAP, parse};
+use super::fault::{At, StorageError};
+use super::files::{Files, LOG};
 use super::segment::Segment;
 use crate::env::Disk;
 use crate::env::disk::{OpenMode, read_exact_at};
@@ -114,32 +114,11 @@ fn shows_compaction(files: Files<'_>, segment: &Segment) -> Result<bool, Storage
 }
 
 /// Puts an empty file in the place of a lost first segment, so that it is repaired like any other. The log would otherwise start later,
-/// and its followers would delete their copies. `durable` runs from the log start offset to the recovery point.
-///
-/// The evidence is an index without its segment: a deletion removes the index first.
-pub(super) fn keep_place_of_first_segment(
-    files: Files<'_>,
-    durable: Range<Offset>,
-) -> Result<(), StorageError> {
-    if durable.is_empty() || files.disk.exists(&files.path(durable.start, LOG)) {
-        return Ok(());
-    }
-    let entries = files.disk.list(files.dir).at(files.dir)?;
-    let bases = |kind: &'static str| {
-        entries.iter().filter_map(|it| parse(&it.name)).filter(move |it| it.1 == kind).map(|it| it.0)
-    };
-    let Some(first) = bases(LOG).min().filter(|&it| durable.start < it && it <= durable.end) else {
-        return Ok(());
-    };
-    let Some(lost) = bases(INDEX).min().filter(|&it| it < first) else { return Ok(()) };
-    if entries.iter().any(|it| it.name.ends_with(SWAP) || it.name.ends_with(DELETED)) {
-        return Ok(());
-    }
+/// and its followers would delete their copies.
+pub(super) fn keep_place_of_first_segment(files: Files<'_>, base: Offset) -> Result<(), StorageError> {
     tracing::error!(
         "The segment {} is missing, but its records were not deleted",
-        files.path(lost, LOG).display()
+        files.path(base, LOG).display()
     );
-    unless_full(
-        files.open(lost, LOG, OpenMode::Create).and_then(|_| files.disk.sync_dir(files.dir).at(files.dir)),
-    )
+    files.open(base, LOG, OpenMode::Create).and_then(|_| files.disk.sync_dir(files.dir).at(files.dir))
 }

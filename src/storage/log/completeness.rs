@@ -37,12 +37,4 @@ impl Log {
         }
         lost.map_or(Ok(()), Err)
     }
-
-    /// See [`gaps::keep_place_of_first_segment`]. A tiered log evicts its first segments without raising its start.
-    pub(super) fn notice_lost_first_segment(&self) -> Result<(), StorageError> {
-        if self.is_tiered || self.config.cleanup.compact {
-            return Ok(());
-        }
-        gaps::keep_place_of_first_segment(files!(self), self.start..self.synced)
-    }
 }

@@ -310,7 +310,7 @@ impl Log {
     /// Looks at the directory; walks the log from its recovery point on unless the last stop was `clean`.
     /// Blocks.
     pub(super) fn load(&mut self, clean: bool) -> Result<(), StorageError> {
-        let loaded = self.notice_lost_first_segment().and_then(|()| recovery::load(self, clean));
+        let loaded = recovery::load(self, clean);
         self.after(loaded)?;
         if self.end > 0 && !self.data_noted {
             self.data_noted = true;

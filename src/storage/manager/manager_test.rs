@@ -747,7 +747,7 @@ fn a_missing_log_is_reported_at_every_start_and_a_deleted_one_is_not() {
 }
 
 #[test]
-fn a_missing_first_segment_does_not_move_the_log_start_offset() {
+fn a_compacted_log_without_its_first_segment_is_not_opened() {
     for prefix in ["00000000000000000000.log", "00000000000000000000."] {
         let (disk, dir, tp) = (disk_with_segments(), Path::new("/data/a-0"), TopicPartition::new("a", 0));
         for entry in disk.list(dir).unwrap().iter().filter(|entry| entry.name.starts_with(prefix)) {
@@ -755,7 +755,9 @@ fn a_missing_first_segment_does_not_move_the_log_start_offset() {
         }
         let mut manager = open(&disk);
         manager.set_local_only();
-        let fault = manager.log(&tp, id_of("a"), Arc::new(LogConfig::default()), None).unwrap_err();
+        let mut compacted = LogConfig::default();
+        compacted.cleanup.compact = true;
+        let fault = manager.log(&tp, id_of("a"), Arc::new(compacted), None).unwrap_err();
         assert!(fault.to_string().contains("a-0/00000000000000000000.log"), "{fault}");
         manager.cut_at_damage(&tp, fault, Uuid::nil()).unwrap();
         assert_eq!(log(&manager, "a", id_of("a")).log_end_offset(), 0);

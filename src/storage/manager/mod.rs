@@ -350,6 +350,8 @@ fn open_log(
     if let Some(start) = entry.start.filter(|_| !is_tiered)
         && let Some((base, first)) =
             entry.dir.watch(listing.missing_head(start, entry.recovery_point, manager.is_local_only))?
+        // In a compacted log, an empty segment would pass for the work of compaction.
+        && (config.cleanup.compact || entry.dir.watch(super::gaps::keep_place_of_first_segment(files, base)).is_err())
     {
         entry.dir.note_fault(tp);
         let why = format!(
