@@ -1,4 +1,4 @@
-//! Clusters with fault episodes. Every kind of episode has a seed that found a server bug.
+//! Clusters with fault episodes. Every kind of episode has a pinned seed.
 
 use ottla::sim::cluster::run;
 use ottla::sim::cluster_options::ClusterOptions;
@@ -71,4 +71,24 @@ fn replication_goes_on_while_sasl_sessions_are_renewed_over_slow_links() {
 #[test]
 fn a_journal_is_replayed_on_a_full_disk() {
     passes_with(500_403, &["has room again"]);
+}
+
+#[test]
+fn nodes_that_restart_on_each_others_addresses_reconnect() {
+    passes_with(700_007, &["connections have reached the wrong node"]);
+}
+
+#[test]
+fn a_node_outlasts_a_descriptor_shortage() {
+    passes_with(700_006, &["file calls have failed with EMFILE", "socket calls have failed with EMFILE"]);
+}
+
+#[test]
+fn records_survive_syncfs_with_few_logs_and_a_power_loss() {
+    passes_with(700_013, &["has used syncfs", "episode FailedSync", "is without power"]);
+}
+
+#[test]
+fn a_replaced_password_stays_invalid_through_a_full_restart() {
+    passes_with(700_008, &["rejects the old password on port 9093 after its restart"]);
 }
