@@ -607,7 +607,7 @@ fn a_coordinator_that_hangs_keeps_no_other_from_being_asked() {
         test_node::make_topic_of(&mut client, "u", 16).await;
         let node = machine.node().expect("the node runs");
         let _hangs = machine.net.listen("", HANGING).await.expect("the port is free");
-        coordinate(node, &[(0, HANGING), (2, PORT)]);
+        coordinate(node, &[(0, HANGING), (node.broker.config.node_id, PORT)]);
         let image = node.broker.image();
         let topic = image.topics().get("u").expect("the topic").id;
         let partitions = (0..16).map(|index| (topic, index)).collect();
