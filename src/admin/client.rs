@@ -125,14 +125,18 @@ impl AdminClient {
         versions: RangeInclusive<i16>,
         request: &R,
     ) -> Result<R::Response, AdminError> {
-        let version = self.version::<R>(target, versions).await?;
+        let version = self.version_of(R::KEY, target, versions).await?;
         let link = self.link(target).await?;
         let response =
             link.connection.call(version, request, Instant::now() + self.timeout + RESPONSE_MARGIN).await;
-        response.map_err(|error| match (error, api_name(R::KEY), &link.address) {
-            (CallError::Encode(why), api, address) => {
-                AdminError::Other(format!("{address} supports {api} only up to version {version}, which cannot carry this request: {why}"))
-            }
+        response.map_err(|error| self.call_error(error, R::KEY, version, &link))
+    }
+
+    fn call_error(&self, error: CallError, key: i16, version: i16, link: &Link) -> AdminError {
+        match (error, api_name(key), &link.address) {
+            (CallError::Encode(why), api, address) => AdminError::Other(format!(
+                "{address} supports {api} only up to version {version}, which cannot carry this request: {why}"
+            )),
             (CallError::Lost(why), api, address) if self.may_lack_sasl() => {
                 AdminError::Disconnected(format!(
                     "{address} closed the connection during {api} ({why}). If its listener uses SASL, pass the client settings with \
@@ -140,7 +144,7 @@ impl AdminClient {
                 ))
             }
             (error, api, address) => AdminError::Disconnected(format!("{api} at {address} failed: {error}")),
-        })
+        }
     }
 
     fn may_lack_sasl(&self) -> bool {
@@ -170,13 +174,21 @@ impl AdminClient {
         target: Target,
         versions: RangeInclusive<i16>,
     ) -> Result<i16, AdminError> {
+        self.version_of(R::KEY, target, versions).await
+    }
+
+    async fn version_of(
+        &self,
+        key: i16,
+        target: Target,
+        versions: RangeInclusive<i16>,
+    ) -> Result<i16, AdminError> {
         let link = self.link(target).await?;
-        let supported = link.api_versions.api_keys.iter().find(|api| api.api_key == R::KEY);
+        let supported = link.api_versions.api_keys.iter().find(|api| api.api_key == key);
         let newest = supported
             .map(|api| (api.max_version.min(*versions.end()), api.min_version.max(*versions.start())));
         newest.filter(|(newest, oldest)| newest >= oldest).map(|(newest, _)| newest).ok_or_else(|| {
-            let why =
-                format!("{} does not support {} in versions {versions:?}", link.address, api_name(R::KEY));
+            let why = format!("{} does not support {} in versions {versions:?}", link.address, api_name(key));
             KafkaError::new(crate::types::ErrorCode::UnsupportedVersion, why).into()
         })
     }

@@ -132,17 +132,23 @@ impl Drop for Share {
 
 /// Answers the request in `body` once it is its turn. It is not decoded before.
 pub(super) async fn answer<A: Api>(mut cx: RequestContext, mut body: Bytes) -> Option<Response> {
-    cx.budget = A::DESCRIBES.then(AnswerBudget::whole);
-    let large_requests = &cx.broker.large_requests;
-    let cost = if A::DESCRIBES { cx.cost + DESCRIPTION } else { cx.cost };
-    let share = match is_between_nodes::<A>(&cx) {
-        true => large_requests.take(cost),
-        false => large_requests.turn(cost).await,
-    };
-    let request = A::Request::decode(&mut body, cx.version);
-    let request = request.inspect_err(|e| tracing::debug!("Cannot decode a large request: {e:#}")).ok()?;
+    let is_urgent = is_between_nodes(&cx, A::KEY, A::ON);
+    let share = admit(&mut cx, A::DESCRIBES, is_urgent).await;
+    let request = A::Request::decode(&mut body, cx.version).inspect_err(log_undecodable).ok()?;
     drop(body);
     Some(super::answer::<A>(&cx, request).await?.counted(share))
+}
+
+/// Counts a large request, after waiting for its turn unless it is urgent.
+async fn admit(cx: &mut RequestContext, describes: bool, is_urgent: bool) -> Share {
+    cx.budget = describes.then(AnswerBudget::whole);
+    let large_requests = &cx.broker.large_requests;
+    let cost = if describes { cx.cost + DESCRIPTION } else { cx.cost };
+    if is_urgent { large_requests.take(cost) } else { large_requests.turn(cost).await }
+}
+
+fn log_undecodable(error: &anyhow::Error) {
+    tracing::debug!("Cannot decode a large request: {error:#}");
 }
 
 /// Answers `request`, which is small, at once if there is little to say, and else when it is the turn of `body`, where it
@@ -164,11 +170,11 @@ pub(super) async fn answer_if_short<A: Api>(
 
 /// True for what nodes ask of one another, where they ask it: replication and the quorum must not wait for clients, nor
 /// requests of two nodes for each other.
-fn is_between_nodes<A: Api>(cx: &RequestContext) -> bool {
+fn is_between_nodes(cx: &RequestContext, key: i16, on: On) -> bool {
     let is_for_brokers = cx.connection.listener.is_for_brokers(&cx.broker.config);
-    let is_node_request = match A::ON {
+    let is_node_request = match on {
         On::Controller | On::InterBroker => true,
-        On::Broker | On::Both => is_for_brokers && BETWEEN_BROKERS.contains(&A::KEY),
+        On::Broker | On::Both => is_for_brokers && BETWEEN_BROKERS.contains(&key),
     };
     // A client must not get around the memory limit by using the listener of the nodes.
     is_node_request && cx.has_node_principal()

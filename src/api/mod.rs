@@ -131,10 +131,16 @@ impl<A: Api> Served for A {
             Ok(request) => request,
             Err(e) => return Answer::Close(format!("cannot decode the request: {e:#}")),
         };
-        let answer: FutureResponse = match again {
-            None => Box::pin(async move { answer::<A>(&cx, request).await }),
-            Some(body) => Box::pin(large_requests::answer_if_short::<A>(cx, request, body)),
-        };
+        // A branch on the constant itself is not compiled for the APIs that never take it.
+        if A::DESCRIBES
+            && let Some(body) = again
+        {
+            return Answer::Later {
+                answer: Box::pin(large_requests::answer_if_short::<A>(cx, request, body)),
+                wait,
+            };
+        }
+        let answer: FutureResponse = Box::pin(async move { answer::<A>(&cx, request).await });
         Answer::Later { answer, wait }
     }
 }

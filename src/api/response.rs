@@ -70,7 +70,16 @@ impl Response {
     /// failed by the end of its connection, which is what `None` asks for.
     pub fn encode<R: Encodable + HeaderVersion>(cx: &RequestContext, body: &R) -> Option<Response> {
         let mut frame = begin_frame(cx, R::header_version(cx.version), 128);
-        if let Err(e) = body.encode(&mut frame, cx.version) {
+        let encoded = body.encode(&mut frame, cx.version);
+        Response::finish_frame(cx, frame, encoded)
+    }
+
+    fn finish_frame(
+        cx: &RequestContext,
+        mut frame: BytesMut,
+        encoded: anyhow::Result<()>,
+    ) -> Option<Response> {
+        if let Err(e) = encoded {
             tracing::error!(api = cx.api_key, version = cx.version, "Cannot encode a response: {e:#}");
             return None;
         }

@@ -177,6 +177,24 @@ impl Connection {
         let shared = &*self.shared;
         let id = shared.next_id.fetch_add(1, Ordering::Relaxed) & i32::MAX;
         let frame = self.encode(version, id, request)?;
+        let frame = self.exchange(id, frame, deadline, totals).await?;
+        self.decode::<R>(version, frame).map_err(|why| self.close_as_malformed(why))
+    }
+
+    fn close_as_malformed(&self, why: String) -> CallError {
+        self.shared.close(|| why.clone());
+        CallError::Malformed(why)
+    }
+
+    /// Sends an encoded request and returns the response's frame. It is compiled once for all APIs.
+    async fn exchange(
+        &self,
+        id: i32,
+        frame: Bytes,
+        deadline: Instant,
+        totals: &CallTotals,
+    ) -> Result<Bytes, CallError> {
+        let shared = &*self.shared;
         totals.requests.add(1);
         totals.request_bytes.add(frame.len() as u64);
         let mut guard = Unanswered(Some(shared));
@@ -196,12 +214,8 @@ impl Connection {
         };
         totals.responses.add(1);
         totals.response_bytes.add(frame.len() as u64 + 4);
-        let response = self.decode::<R>(version, frame).map_err(|why| {
-            shared.close(|| why.clone());
-            CallError::Malformed(why)
-        })?;
         guard.0 = None;
-        Ok(response)
+        Ok(frame)
     }
 
     fn encode<R: Request>(&self, version: i16, id: i32, request: &R) -> Result<Bytes, CallError> {

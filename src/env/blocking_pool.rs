@@ -30,9 +30,12 @@ pub(super) fn keep_one_thread(runtime: &Handle) {
 
 /// Queues `call`. If the pool has no thread, it runs as soon as one can be created.
 pub(super) fn start(runtime: &Handle, call: impl FnOnce() + Send + 'static) {
-    if queue(runtime, call) {
-        return;
+    if !queue(runtime, call) {
+        retry_thread_creation(runtime);
     }
+}
+
+fn retry_thread_creation(runtime: &Handle) {
     runtime.spawn(async {
         loop {
             Shortage::Threads.report();
@@ -50,7 +53,9 @@ pub(super) fn run<R: Send + 'static>(
     call: impl FnOnce() -> R + Send + 'static,
 ) -> oneshot::Receiver<R> {
     let (sender, result) = oneshot::channel();
-    start(runtime, move || drop(sender.send(call())));
+    // With a boxed call, all callers share one instance of tokio's task machinery.
+    let call: Box<dyn FnOnce() + Send> = Box::new(move || drop(sender.send(call())));
+    start(runtime, call);
     result
 }
 

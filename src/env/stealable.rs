@@ -17,6 +17,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 
+use super::net::BoxFuture;
+
 thread_local! {
     /// True while this thread polls a [`Stealable`]. A wake-up by a timer or a socket needs no help: the worker is free then.
     static IS_POLLING: Cell<bool> = const { Cell::new(false) };
@@ -27,10 +29,11 @@ pub(crate) fn spawn_stealable<F>(runtime: &Handle, work: F) -> JoinHandle<F::Out
 where
     F: Future<Output: Send> + Send + 'static,
 {
+    let work: BoxFuture<'static, F::Output> = Box::pin(work);
     if runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
         return runtime.spawn(work);
     }
-    let task = runtime.spawn(Stealable { work: Box::pin(work), waker: None });
+    let task = runtime.spawn(Stealable { work, waker: None });
     vacate_lifo_slot();
     task
 }
@@ -43,16 +46,16 @@ fn vacate_lifo_slot() {
     }
 }
 
-struct Stealable<F> {
-    work: Pin<Box<F>>,
+struct Stealable<T> {
+    work: BoxFuture<'static, T>,
     /// Created at the first poll. A spawned task keeps its waker for life.
     waker: Option<Waker>,
 }
 
-impl<F: Future> Future for Stealable<F> {
-    type Output = F::Output;
+impl<T> Future for Stealable<T> {
+    type Output = T;
 
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
         let Stealable { work, waker } = self.get_mut();
         let waker = waker.get_or_insert_with(|| Arc::new(VacatingWaker(cx.waker().clone())).into());
         // A panic leaves the flag set until the next poll, which costs only a few empty tasks.
@@ -78,7 +81,7 @@ impl Wake for VacatingWaker {
 
 /// Checks that a task goes on while the task that woke or spawned it blocks its worker thread.
 #[cfg(test)]
-pub(crate) fn assert_stealable(spawn: fn(super::net::BoxFuture<'static, ()>)) {
+pub(crate) fn assert_stealable(spawn: fn(BoxFuture<'static, ()>)) {
     use std::sync::mpsc::sync_channel;
     use std::time::Duration;
 

@@ -15,6 +15,7 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 use tokio_util::task::TaskTracker;
 
 use super::blocking_pool;
+use super::net::BoxFuture;
 use super::signal::{Signal, SignalWatch};
 use super::stealable::spawn_stealable;
 use crate::types::Rng;
@@ -145,11 +146,16 @@ impl Tasks {
     }
 
     /// Runs `work` as a task of this node. `name` says what it is, in plain words.
-    #[allow(clippy::disallowed_methods)] // This is the place the ban points to.
     pub fn spawn<F>(&self, name: &'static str, work: F) -> JoinHandle<()>
     where
         F: Future<Output = ()> + Send + 'static,
     {
+        self.spawn_boxed(name, Box::pin(work))
+    }
+
+    /// Takes a boxed future, because tokio compiles its whole task machinery again for each type that is spawned.
+    #[allow(clippy::disallowed_methods)] // This is the place the ban points to.
+    fn spawn_boxed(&self, name: &'static str, work: BoxFuture<'static, ()>) -> JoinHandle<()> {
         let dead = self.node.dead.watch();
         let work = self.node.tracker.track_future(work);
         let Some(paused) = &self.node.paused else {
@@ -211,31 +217,33 @@ impl Tasks {
 
     /// Runs a call that may block for long (fsync, a read of a cold file, a long computation) where it holds
     /// up nobody else, and gives back what it returns. `None` when the node died meanwhile.
-    #[allow(clippy::disallowed_methods)] // This is the place the ban points to.
     pub async fn run_blocking<R, F>(&self, call: F) -> Option<R>
     where
         F: FnOnce() -> R + Send + 'static,
         R: Send + 'static,
     {
-        match &self.node.blocking {
-            Blocking::Inline => Some(call()),
-            Blocking::Late(rng, ms_max) => {
-                let ms = rng.lock().below(ms_max.load(Ordering::Relaxed) + 1);
-                if ms > 0 {
-                    tokio::time::sleep(Duration::from_millis(ms)).await;
-                }
-                if let Some(paused) = &self.node.paused
-                    && *paused.borrow() == Paused::Everything
-                {
-                    // It cannot close: this node holds the other end.
-                    let _ = paused.subscribe().wait_for(|paused| *paused != Paused::Everything).await;
-                }
-                Some(call())
-            }
-            Blocking::Pool => match self.handle() {
-                Some(handle) => blocking_pool::run(handle, call).await.ok(),
-                None => tokio::task::spawn_blocking(call).await.ok(),
-            },
+        if !matches!(self.node.blocking, Blocking::Pool) {
+            self.simulate_blocking_delay().await;
+            return Some(call());
+        }
+        let result = match self.handle() {
+            Some(handle) => blocking_pool::run(handle, call),
+            None => blocking_pool::run(&Handle::current(), call),
+        };
+        result.await.ok()
+    }
+
+    async fn simulate_blocking_delay(&self) {
+        let Blocking::Late(rng, ms_max) = &self.node.blocking else { return };
+        let ms = rng.lock().below(ms_max.load(Ordering::Relaxed) + 1);
+        if ms > 0 {
+            tokio::time::sleep(Duration::from_millis(ms)).await;
+        }
+        if let Some(paused) = &self.node.paused
+            && *paused.borrow() == Paused::Everything
+        {
+            // It cannot close: this node holds the other end.
+            let _ = paused.subscribe().wait_for(|paused| *paused != Paused::Everything).await;
         }
     }
 

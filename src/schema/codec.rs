@@ -497,6 +497,14 @@ pub fn decode_tagged(
     if count == 0 {
         return Ok(());
     }
+    decode_tags(buf, count, &mut known)
+}
+
+fn decode_tags(
+    buf: &mut Bytes,
+    count: u32,
+    known: &mut dyn FnMut(u32, &mut Bytes) -> Result<bool, DecodeError>,
+) -> Result<(), DecodeError> {
     if count as usize > buf.len() / 2 {
         return Err(DecodeError::Length(i64::from(count)));
     }

@@ -46,6 +46,12 @@ macro_rules! default_value {
     };
 }
 
+/// Expands to the code only for a field with a tag. Few fields have one, and the compiler is slow to remove the dead code of the others.
+macro_rules! if_tagged {
+    ([] $($code:tt)*) => {};
+    ([$tag:literal] $($code:tt)*) => { $($code)* };
+}
+
 macro_rules! tag_or_zero {
     () => {
         0
@@ -106,20 +112,20 @@ macro_rules! structure {
                 use $crate::schema::codec::{Field, is_set, put_varint};
                 let version = cx.version;
                 $(
-                    if versions!($($v)+).has(version) && !versions!($($($t)+)?).has(version) {
+                    if versions!($($v)+).has(version) $(&& !versions!($($t)+).has(version))? {
                         Field::encode(&self.$field, buf, cx.nullable(versions!($($($n)+)?).has(version)))?;
                     }
                 )*
                 if cx.flexible {
                     let mut count = 0u32;
-                    $(
+                    $(if_tagged! { [$($tag)?]
                         let is_tagged = versions!($($($t)+)?).has(version);
                         if is_tagged && is_set(&self.$field, default_value!($($default)?)) {
                             count += 1;
                         }
-                    )*
+                    })*
                     put_varint(buf, count);
-                    $(
+                    $(if_tagged! { [$($tag)?]
                         let is_tagged = versions!($($($t)+)?).has(version);
                         if is_tagged && is_set(&self.$field, default_value!($($default)?)) {
                             let cx = cx.in_tag(versions!($($($n)+)?).has(version));
@@ -127,7 +133,7 @@ macro_rules! structure {
                             put_varint(buf, Field::size(&self.$field, cx) as u32);
                             Field::encode(&self.$field, buf, cx)?;
                         }
-                    )*
+                    })*
                 }
                 Ok(())
             }
@@ -137,13 +143,13 @@ macro_rules! structure {
                 let version = cx.version;
                 let mut size = 0;
                 $(
-                    if versions!($($v)+).has(version) && !versions!($($($t)+)?).has(version) {
+                    if versions!($($v)+).has(version) $(&& !versions!($($t)+).has(version))? {
                         size += Field::size(&self.$field, cx.nullable(versions!($($($n)+)?).has(version)));
                     }
                 )*
                 if cx.flexible {
                     let mut count = 0u32;
-                    $(
+                    $(if_tagged! { [$($tag)?]
                         let is_tagged = versions!($($($t)+)?).has(version);
                         if is_tagged && is_set(&self.$field, default_value!($($default)?)) {
                             let cx = cx.in_tag(versions!($($($n)+)?).has(version));
@@ -151,7 +157,7 @@ macro_rules! structure {
                             size += varint_size(tag_or_zero!($($tag)?)) + varint_size(bytes as u32) + bytes;
                             count += 1;
                         }
-                    )*
+                    })*
                     size += varint_size(count);
                 }
                 size
@@ -165,19 +171,19 @@ macro_rules! structure {
                 let version = cx.version;
                 let mut out = Self::default();
                 $(
-                    if versions!($($v)+).has(version) && !versions!($($($t)+)?).has(version) {
+                    if versions!($($v)+).has(version) $(&& !versions!($($t)+).has(version))? {
                         out.$field = Field::decode(buf, cx.nullable(versions!($($($n)+)?).has(version)))?;
                     }
                 )*
                 if cx.flexible {
                     decode_tagged(buf, |tag, value| {
-                        $(
+                        $(if_tagged! { [$($tag)?]
                             if versions!($($($t)+)?).has(version) && tag == tag_or_zero!($($tag)?) {
                                 out.$field =
                                     Field::decode(value, cx.in_tag(versions!($($($n)+)?).has(version)))?;
                                 return Ok(true);
                             }
-                        )*
+                        })*
                         Ok(false)
                     })?;
                 }
