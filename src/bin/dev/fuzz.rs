@@ -15,7 +15,7 @@ use crate::process::{cargo, giving_way, passes, root, target};
 use crate::tally::{Outcome, Tally};
 
 /// How long each target runs with the tests.
-pub(crate) const BRIEF_SECONDS: u32 = 20;
+const BRIEF_SECONDS: u32 = 20;
 /// Optimising takes minutes: from so many seconds for each target on it is worth them.
 const OPTIMISED_FROM_SECONDS: u32 = 60;
 /// The most memory that one target may take, in MiB.
@@ -128,14 +128,20 @@ fn work_dir() -> PathBuf {
 }
 
 /// Builds all targets with coverage, and with the tests' dependencies, to run for so many seconds each. -> where they are
-pub(crate) fn build(seconds: u32) -> Result<PathBuf, String> {
+fn build(seconds: u32) -> Result<PathBuf, String> {
     let level = if seconds >= OPTIMISED_FROM_SECONDS { "1" } else { "0" };
     let mut build = cargo(&["build", "--package", "ottla-fuzz", "--features", "ottla/sim"]);
-    build.env("RUSTC_WORKSPACE_WRAPPER", root().join("fuzz/rustc")).env("CARGO_PROFILE_DEV_OPT_LEVEL", level);
+    build.env("RUSTC_WORKSPACE_WRAPPER", root().join("fuzz/rustc"));
+    build.args([
+        "--profile",
+        "test-release",
+        "--config",
+        &format!("profile.test-release.package.ottla.opt-level={level}"),
+    ]);
     if !passes(build) {
         return Err("the fuzz targets do not build".to_owned());
     }
-    Ok(target().join("debug"))
+    Ok(target().join("test-release"))
 }
 
 fn one(program: &Path, name: &str, seconds: u32) -> Ended {

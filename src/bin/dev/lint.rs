@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::install;
-use crate::process::{cargo, giving_way, quietly, root, source_files};
+use crate::process::{TEST_BUILD, cargo, giving_way, quietly, root, source_files};
 use crate::tally::Outcome;
 
 const EXEMPT_LIST: &str = ".ci/lint-exempt.txt";
@@ -173,7 +173,13 @@ fn rustfmt(tree: &Tree) -> Result<Vec<String>, String> {
 }
 
 fn clippy(tree: &Tree) -> Result<Vec<String>, String> {
-    let mut clippy = cargo(&["clippy", "--quiet", "--workspace", "--all-targets", "--all-features"]);
+    let mut clippy = cargo(&["clippy", "--quiet", "--workspace", "--all-targets"]);
+    // The tests' profile has the build scripts and macros compiled already. The scratch trees of this module's tests lack it.
+    clippy.args(if tree.dir == root().canonicalize().unwrap_or_default() {
+        &TEST_BUILD[..]
+    } else {
+        &["--all-features"]
+    });
     // A denied lint in an exempt file must not stop the build.
     let output = tree.run(clippy.args(["--message-format=json", "--", "--cap-lints=warn"]))?;
     // The library is compiled twice, with and without its tests, and reports most findings both times.

@@ -122,14 +122,27 @@ pub(crate) fn build_release() -> bool {
     passes(cargo(&["build", "--release", "--features", "dev", "--bins"]))
 }
 
-/// Runs the simulator's integration tests with the optimised profile, in which they take a seventh of the time.
-pub(crate) fn optimised_simulator() -> Command {
-    cargo(&["test", "--profile", "test-release", "--all-features", "--test", "simulator"])
+/// The settings with which `cargo dev` itself is built. A command with them reuses its library and dependencies.
+pub(crate) const TEST_BUILD: [&str; 3] = ["--profile", "test-release", "--all-features"];
+
+/// `cargo test` for the given targets, with [`TEST_BUILD`].
+pub(crate) fn cargo_test(targets: &[&str]) -> Command {
+    cargo(&[&["test"], &TEST_BUILD[..], targets].concat())
 }
 
-/// Builds those tests. Cargo builds both binaries with them, which the compatibility tests and instruction counts use.
+/// The library's unit tests. They need a second compilation of the library, and run too briefly to repay optimising it.
+pub(crate) fn unit_tests() -> Command {
+    cargo_test(&["--lib", "--config", "profile.test-release.package.ottla.opt-level=0"])
+}
+
+/// The tests of every target that links the library.
+pub(crate) fn integration_tests() -> Command {
+    cargo_test(&["--bins", "--examples", "--test", "*"])
+}
+
+/// Builds the integration tests. Cargo builds both binaries with them, which the compatibility tests use.
 pub(crate) fn build_for_tests() -> bool {
-    let mut build = optimised_simulator();
+    let mut build = integration_tests();
     build.arg("--no-run");
     passes(build)
 }

@@ -1,29 +1,35 @@
 //! `cargo dev test`: everything that CI checks. Builds, installs what real clients need, and runs every functional test
-//! and the linters. `--all` adds every fuzz target for 20 s, the instruction counts and both ways to install.
+//! and the linters. `--all` adds the fuzz targets, both installs, the release checks, and the release build's instruction
+//! counts and load test.
 //!
 //! Clients and brokers wait for each other most of the time, so whatever has no deadline runs beside them at a low priority.
 //!
 //! The run ends with the names of the failed tests and then the sum, alone on the last line: `N passed, N failed, N skipped`.
 //! In CI (`CI=true`) a skipped check or compatibility test fails the run: there, everything can be installed.
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
 use crate::install::{self, Missing};
 use crate::process::{
-    build_for_tests, built_for_tests, cargo, found, optimised_simulator, passes, passes_aside, passes_reading,
+    build_for_tests, build_release, built_for_tests, cargo_test, found, integration_tests, passes_aside,
+    passes_reading, target, unit_tests,
 };
 use crate::tally::{Outcome, Tally};
 use crate::{check_install, fuzz, lint};
 
 /// In the names of the tests on simulated time, and in no others.
 const SIMULATED: &str = "sim::";
+/// A compatibility test mostly waits, so each core can serve two.
+const WORKERS_PER_CORE: usize = 2;
+/// A worker runs up to three JVMs.
+const WORKERS_MAX: usize = 6;
 
 /// Options of `cargo dev test`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Also the fuzz targets, the instruction counts and both ways to install
+    /// Also the fuzz targets, both installs, the release checks, and the tests of the release build
     #[arg(long, conflicts_with_all = ["rust_only", "compat_only"])]
     all: bool,
     /// Only the Rust tests
@@ -46,38 +52,32 @@ pub(crate) fn run(args: &Args) -> bool {
     let ci = std::env::var("CI").is_ok_and(|v| v == "true" || v == "1");
     let everything = !args.rust_only && !args.compat_only;
     let [mut rust, mut fuzzed, mut compat, mut checks] = <[Tally; 4]>::default();
-    let missing = if args.rust_only {
-        Vec::new()
-    } else if ci && everything {
-        prepare_side_by_side()
-    } else {
-        install::all()
-    };
-    let is_built = args.rust_only || args.against != "ottla" || build_for_tests();
+    let needs_build = !args.compat_only || args.against == "ottla";
+    let build = std::thread::spawn(move || !needs_build || build_for_tests());
+    let missing = if args.rust_only { Vec::new() } else { install::all() };
+    let is_built = build.join().expect("it does not panic");
     if !is_built {
-        compat.record("optimised build", Outcome::Failed("it does not compile".to_owned()));
+        rust.record("build", Outcome::Failed("it does not compile".to_owned()));
     }
-    if !args.compat_only {
+    let beside = (!args.compat_only).then(|| std::thread::spawn(move || work_without_deadlines(everything)));
+    if !args.rust_only && is_built {
+        let workers = workers(&args.against).to_string();
+        let mut options = vec!["compat-tests", "--against", &args.against, "-n", &workers];
+        options.extend(args.pytest.iter().map(String::as_str));
+        compat.merge(pytest(&built_for_tests("ottla"), &options));
+    }
+    if let Some(beside) = beside {
+        let (simulated, linted) = beside.join().expect("it does not panic");
+        rust.merge(simulated);
+        checks.merge(linted);
         rust.merge(real_time_tests());
     }
-    if args.rust_only {
-        rust.merge(simulated_tests(passes_reading));
-    }
-    let can_fuzz = !missing.iter().any(|Missing { what, .. }| *what == install::FUZZER);
-    let beside = everything.then(|| {
-        let all = args.all;
-        let fuzzers = all.then(|| can_fuzz.then(|| fuzz::build(fuzz::BRIEF_SECONDS)));
-        let tests = || (simulated_tests(passes_aside), fuzzers.map(run_fuzzers).unwrap_or_default());
-        (std::thread::spawn(tests), std::thread::spawn(move || run_checks(all)))
-    });
-    if !args.rust_only && is_built {
-        compat.merge(compatibility_tests(args));
-    }
-    if let Some((tests, other_checks)) = beside {
-        let (simulated, fuzzers) = tests.join().expect("it does not panic");
-        rust.merge(simulated);
-        fuzzed = fuzzers;
-        checks = other_checks.join().expect("it does not panic");
+    if args.all {
+        let can_fuzz = !missing.iter().any(|Missing { what, .. }| *what == install::FUZZER);
+        let installs = std::thread::spawn(|| tally_of(check_install::check()));
+        checks.merge(check_release_build());
+        fuzzed = run_fuzzers(can_fuzz);
+        checks.merge(installs.join().expect("it does not panic"));
     }
     println!("\n--- all of it, in {} s", began.elapsed().as_secs());
     let is_incomplete = compat.skipped + checks.skipped > 0 || !missing.is_empty();
@@ -89,7 +89,7 @@ pub(crate) fn run(args: &Args) -> bool {
         all.merge(tally);
     }
     if everything && !args.all {
-        println!("not run without --all: fuzz targets, instruction counts, both installs");
+        println!("not run without --all: fuzz targets, both installs, release checks, the release build");
     }
     for Missing { what, why } in &missing {
         println!("not installed, and what needs it skipped: {what}: {why}");
@@ -101,15 +101,21 @@ pub(crate) fn run(args: &Args) -> bool {
     all.failed == 0
 }
 
-fn compatibility_tests(args: &Args) -> Tally {
+/// Returns the number of pytest workers. Apache Kafka's clusters need the machine to themselves.
+fn workers(against: &str) -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    if against == "kafka" { 0 } else { WORKERS_MAX.min(WORKERS_PER_CORE * cores) }
+}
+
+fn pytest(binary: &Path, options: &[&str]) -> Tally {
     let mut tally = Tally::default();
     if !install::python().exists() {
         tally.record("compatibility tests", Outcome::Skipped("the Python clients are missing".to_owned()));
         return tally;
     }
     let mut pytest = Command::new(install::python());
-    pytest.args(["-m", "pytest", "compat-tests", "--against", &args.against]).args(&args.pytest);
-    pytest.env("OTTLA_BIN", built_for_tests("ottla")).env("PYTHONUNBUFFERED", "1");
+    pytest.args(["-m", "pytest"]).args(options);
+    pytest.env("OTTLA_BIN", binary).env("PYTHONUNBUFFERED", "1");
     if !passes_reading(pytest, &mut |line| tally.read_pytest(line)) && tally.failed == 0 {
         tally.record("pytest", Outcome::Failed("it exited with an error; see its output".to_owned()));
     }
@@ -129,26 +135,25 @@ fn real_time_tests() -> Tally {
         ("lint::tests::with_linters::", lint::set_up().is_ok()),
     ];
     let runnable = conditional.iter().filter(|(_, can_run)| *can_run).map(|(filter, _)| *filter);
-    let skips = runnable.clone().chain([SIMULATED]).flat_map(|filter| ["--skip", filter]);
-    let mut tally = rust_tests(passes_reading, unoptimised(), &skips.collect::<Vec<_>>());
+    let skips: Vec<&str> =
+        runnable.clone().chain([SIMULATED]).flat_map(|filter| ["--skip", filter]).collect();
     let chosen: Vec<&str> = ["--include-ignored"].into_iter().chain(runnable).collect();
-    if chosen.len() > 1 {
-        tally.merge(rust_tests(passes_reading, unoptimised(), &chosen));
+    let mut tally = rust_tests(passes_reading, cargo_test(&["--doc"]), &[]);
+    for tests in [unit_tests, integration_tests] {
+        tally.merge(rust_tests(passes_reading, tests(), &skips));
+        if chosen.len() > 1 {
+            tally.merge(rust_tests(passes_reading, tests(), &chosen));
+        }
     }
     tally
 }
 
-fn unoptimised() -> Command {
-    cargo(&["test", "--all-features"])
-}
-
-/// The simulator's integration tests, and the unit tests on simulated time.
-fn simulated_tests(run: fn(Command, &mut dyn FnMut(&str)) -> bool) -> Tally {
-    let mut unit_tests = unoptimised();
-    unit_tests.arg("--lib");
-    let mut tally = rust_tests(run, optimised_simulator(), &[SIMULATED]);
-    tally.merge(rust_tests(run, unit_tests, &[SIMULATED]));
-    tally
+/// Runs the tests on simulated time and the linters at a low priority, and returns their results in that order.
+fn work_without_deadlines(with_linters: bool) -> (Tally, Tally) {
+    let mut simulated = rust_tests(passes_aside, unit_tests(), &[SIMULATED]);
+    let linted = if with_linters { tally_of(lint::check()) } else { Tally::default() };
+    simulated.merge(rust_tests(passes_aside, integration_tests(), &[SIMULATED]));
+    (simulated, linted)
 }
 
 /// Those of `tests` that the arguments for the test harness choose.
@@ -166,9 +171,9 @@ fn rust_tests(run: fn(Command, &mut dyn FnMut(&str)) -> bool, mut tests: Command
 }
 
 /// Runs the fuzz targets unless nothing here can build them.
-fn run_fuzzers(fuzzers: Option<Result<PathBuf, String>>) -> Tally {
+fn run_fuzzers(can_fuzz: bool) -> Tally {
     let mut fuzzed = Tally::default();
-    match fuzzers.map(|built| built.and_then(|_| fuzz::briefly())) {
+    match can_fuzz.then(fuzz::briefly) {
         Some(Ok(tally)) => fuzzed = tally,
         Some(Err(why)) => fuzzed.record("fuzz targets", Outcome::Failed(why)),
         None => fuzzed.record("fuzz targets", Outcome::Skipped("no C++ compiler".to_owned())),
@@ -176,33 +181,26 @@ fn run_fuzzers(fuzzers: Option<Result<PathBuf, String>>) -> Tally {
     fuzzed
 }
 
-/// Runs the instruction counts and both installs.
-fn release_checks() -> impl Iterator<Item = (&'static str, Outcome)> {
+/// Counts the instructions of the release build and puts it under load. It has no assertions and no simulator hooks.
+fn check_release_build() -> Tally {
+    if !build_release() {
+        return tally_of([("release build", Outcome::Failed("it does not compile".to_owned()))]);
+    }
     #[cfg(target_os = "linux")]
     let counts = crate::bench::check_parts();
     #[cfg(not(target_os = "linux"))]
     let counts = Outcome::Skipped("the baseline is for Linux".to_owned());
-    [("instruction counts", counts)].into_iter().chain(check_install::check())
+    let mut tally = tally_of([("instruction counts", counts)]);
+    tally.merge(pytest(&target().join("release/ottla"), &["compat-tests/test_under_load.py"]));
+    tally
 }
 
-/// Runs the linters, and before them the release checks if `all` is set.
-fn run_checks(all: bool) -> Tally {
+/// Prints and counts the outcomes of checks.
+fn tally_of(outcomes: impl IntoIterator<Item = (&'static str, Outcome)>) -> Tally {
     let mut tally = Tally::default();
-    // The linters come last, because they can use a second core when nothing else is left, and the installs cannot.
-    for (name, outcome) in all.then(release_checks).into_iter().flatten().chain(lint::check()) {
+    for (name, outcome) in outcomes {
         outcome.report(name);
         tally.record(name, outcome);
     }
     tally
-}
-
-/// Installs what real clients need, and meanwhile builds all that the steps after it build anyway. Most of a build is this one
-/// crate, which keeps few processors busy, so builds side by side take less time; but each takes some 3 GB of memory, which not
-/// every machine has. What fails is said where it is built again. -> what could not be installed
-fn prepare_side_by_side() -> Vec<Missing> {
-    std::thread::scope(|scope| {
-        scope.spawn(build_for_tests);
-        scope.spawn(|| passes(cargo(&["test", "--all-features", "--no-run"])));
-        install::all()
-    })
 }

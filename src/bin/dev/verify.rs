@@ -1,7 +1,7 @@
 //! `cargo dev verify`: what must hold before a push. It writes nothing but build outputs.
 
 use crate::lint;
-use crate::process::{cargo, passes};
+use crate::process::{cargo_test, integration_tests, passes, unit_tests};
 
 /// Options of `cargo dev verify`.
 #[derive(clap::Args)]
@@ -9,7 +9,7 @@ pub(crate) struct Args {}
 
 /// Every step, until one fails.
 pub(crate) fn run(_: &Args) -> bool {
-    passes(cargo(&["test", "--quiet", "--test", "tidy"]))
+    passes(cargo_test(&["--test", "tidy"]))
         && lint::run_all()
-        && passes(cargo(&["test", "--quiet", "--all-features"]))
+        && [unit_tests(), integration_tests(), cargo_test(&["--doc"])].into_iter().all(passes)
 }

@@ -64,7 +64,7 @@ fn difference(baseline: &str, here: &str, variables: &[String], configs: &[PathB
 fn changes_the_counts(variable: &str) -> bool {
     let is_incremental = || std::env::var_os(variable).is_none_or(|value| value != "0");
     variable.ends_with("RUSTFLAGS")
-        || ["CARGO_PROFILE_RELEASE_", "CARGO_PROFILE_TEST_RELEASE_"].iter().any(|p| variable.starts_with(p))
+        || variable.starts_with("CARGO_PROFILE_RELEASE_")
         || ["CARGO_BUILD_TARGET", "OTTLA_IO_BACKEND"].contains(&variable)
         || (["CARGO_INCREMENTAL", "CARGO_BUILD_INCREMENTAL"].contains(&variable) && is_incremental())
 }
