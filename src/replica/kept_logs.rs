@@ -28,15 +28,11 @@ impl PurgedTopics {
         let ids = Arc::downgrade(&purged.0);
         publisher.subscribe(Box::new(move |delta, image| {
             if let Some(ids) = ids.upgrade().filter(|_| !delta.is_snapshot) {
-                ids.lock().extend(delta.deleted_topics_changed().filter(|id| !knows_topic(image, *id)));
+                ids.lock().extend(delta.deleted_topics_changed().filter(|id| !image.has_or_can_restore(*id)));
             }
         }));
         purged
     }
-}
-
-fn knows_topic(image: &MetadataImage, id: TopicId) -> bool {
-    image.topics().get_by_id(id).is_some() || image.deleted_topic(id).is_some()
 }
 
 /// The work on kept logs that is pending on this broker.
@@ -117,7 +113,7 @@ impl ReplicaManager {
     /// which goes by their names, with an image that is as new as the broker's registration. Blocks.
     pub(crate) fn sort_logs_at_start(&self, image: &MetadataImage, PurgedTopics(purged): PurgedTopics) {
         let purged = std::mem::take(&mut *purged.lock());
-        self.logs.ignore_unknown_kept(|id| knows_topic(image, id) || purged.contains(&id));
+        self.logs.ignore_unknown_kept(|id| image.has_or_can_restore(id) || purged.contains(&id));
         let image = Some((image.clone(), self.rng.lock().split()));
         *self.kept_logs.pending.lock() = Pending { partitions: Vec::new(), image, is_starting: true };
         self.kept_logs.finish(&self.logs, self.node_id, |name| self.known_high_watermark(name));
@@ -132,7 +128,7 @@ impl ReplicaManager {
     ) {
         if delta.is_snapshot && self.is_caught_up.load(Ordering::Acquire) {
             self.finish_kept_logs();
-            self.logs.ignore_unknown_kept(|id| knows_topic(image, id));
+            self.logs.ignore_unknown_kept(|id| image.has_or_can_restore(id));
         }
         let partitions: Vec<_> = deleted.iter().flat_map(|topic| topic.iter()).cloned().collect();
         for partition in &partitions {

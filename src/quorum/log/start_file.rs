@@ -53,7 +53,7 @@ impl MetadataLog {
         }
     }
 
-    /// Fails unless a log that has no start file may be numbered anew from its `first` segment.
+    /// Fails unless a log that has no start file may be renumbered from its `first` segment.
     pub(super) fn check_start_without_file(&self, first: Offset) -> Result<(), MetadataLogError> {
         let (disk, dir) = (&*self.disk, &self.dir);
         // A new start file would have the next start delete the earlier segments, after an operator has restored them.

@@ -51,7 +51,7 @@ impl Manager {
     }
 
     /// Describes the loss if `tp` had durable records here, and its directory is gone or empty. `registered` is the log directory that
-    /// the metadata names. [`Manager::log`] creates such a log anew. Blocks.
+    /// the metadata names. [`Manager::log`] recreates such a log. Blocks.
     pub(crate) fn missing_log(&self, tp: &TopicPartition, registered: Option<Uuid>) -> Option<String> {
         let state = self.state.lock();
         let (dir, end) = match state.found.get(tp) {
