@@ -91,7 +91,9 @@ impl ShareState {
             }
         }
         let ack = AckId(self.last_ack + 1);
-        let mut any = false;
+        // An expired last delivery moves the start before that is written. Until then, another leader would deliver the record again.
+        let is_start_durable = self.start <= self.start_written && self.writing.is_none() && !self.resync;
+        let mut any = !is_start_durable && batches.first().is_some_and(|batch| batch.first < self.start);
         for (first, last, kind) in batches.iter().flat_map(AckBatch::runs) {
             if last < self.start {
                 continue;

@@ -160,6 +160,21 @@ fn one_range_may_go_over_what_the_log_has_nothing_of() {
 }
 
 #[test]
+fn an_acknowledgement_below_the_start_waits_until_the_start_is_written() {
+    let limits = Limits { deliveries_max: 1, ..LIMITS };
+    let mut state = fresh(0);
+    acquire(&mut state, "a", LOG, 5, Mode::BatchOptimized, 0);
+    state.on_deadline(100, &limits);
+    assert_eq!(state.start(), 5);
+    for outcome in [Err(ErrorCode::CoordinatorNotAvailable), Ok(())] {
+        let id = state.acknowledge("a", &[ack(0, 4, AckType::Accept)], 101, &limits).unwrap().unwrap();
+        assert_eq!(state.begin_write().unwrap().start_offset, 5);
+        assert_eq!(state.end_write(outcome), [(id, outcome)]);
+    }
+    assert_eq!(state.acknowledge("a", &[ack(0, 4, AckType::Accept)], 102, &limits), Ok(None));
+}
+
+#[test]
 fn locks_run_out_unless_they_are_renewed() {
     let mut state = fresh(0);
     acquire(&mut state, "a", LOG, 10, Mode::BatchOptimized, 0);
