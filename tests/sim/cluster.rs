@@ -93,7 +93,21 @@ fn clusters_in_which_records_rot() {
         println!("seed {}: {} answers had rotten records", options.base.seed, outcome.counts.rotten);
         outcome.counts.rotten > 0
     };
-    assert!(clusters.take(CLUSTERS_UNTIL_ROTTEN).any(finds_some), "nobody has read any of them");
+    // Only a corrupt leader serves consumers, and timing decides which node leads. So each broker is the corrupt one in turn.
+    let on_each_broker = |options: ClusterOptions| [0, 1, 2].map(|index| corrupting(options.clone(), index));
+    let mut runs = clusters.take(CLUSTERS_UNTIL_ROTTEN).flat_map(on_each_broker);
+    assert!(runs.any(finds_some), "nobody has read any of them");
+}
+
+/// Moves the corruption to the node with this index.
+fn corrupting(mut options: ClusterOptions, index: usize) -> ClusterOptions {
+    let mut steps = Vec::new();
+    for script in &mut options.scripts {
+        steps.extend(script.extract_if(.., |step| matches!(step.fault, Fault::Rot(_))));
+    }
+    options.scripts[index].extend(steps);
+    options.scripts[index].sort_by_key(|step| step.at);
+    options
 }
 
 #[test]
