@@ -25,6 +25,7 @@ use crate::metadata::versions::METADATA_VERSION_MAX;
 use crate::quorum::METADATA_LOG_DIR;
 use crate::schema::metadata::{FeatureLevelRecord, MetadataRecord};
 use crate::schema::quorum::{Endpoint, KRaftVersionFeature, VotersRecord, VotersVoter};
+pub(crate) use crate::types::java_date;
 use crate::types::{Ms, NodeId, uuid_from_base64};
 
 /// Where the quorum's first snapshot is, below the metadata directory.
@@ -394,20 +395,6 @@ fn parse_initial(list: &str, listener: &str) -> Result<Vec<VotersVoter>, String>
     // Kafka keeps voters by id.
     voters.sort_by_key(|v| v.voter_id);
     Ok(voters)
-}
-
-/// A time as Java's `Date` shows it, in UTC: `Fri Nov 20 15:29:32 UTC 2026`.
-pub(crate) fn java_date(ms: Ms) -> String {
-    const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-    const MONTHS: [&str; 12] =
-        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let date = super::logging::civil(ms);
-    let day = DAYS[ms.div_euclid(86_400_000).rem_euclid(7) as usize];
-    let month = MONTHS[date.month as usize - 1];
-    format!(
-        "{day} {month} {:02} {:02}:{:02}:{:02} UTC {}",
-        date.day, date.hour, date.minute, date.second, date.year
-    )
 }
 
 #[cfg(test)]

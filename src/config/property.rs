@@ -520,38 +520,7 @@ pub fn parse_share_offset_reset(text: &str) -> Option<ShareOffsetReset> {
     if !prefix.eq_ignore_ascii_case("by_duration:") {
         return None;
     }
-    iso_duration_ms(&text[prefix.len()..]).map(ShareOffsetReset::ByDuration)
-}
-
-/// Milliseconds of an ISO-8601 duration of days and below.
-fn iso_duration_ms(text: &str) -> Option<i64> {
-    let upper = text.trim().to_ascii_uppercase();
-    let body = upper.strip_prefix('P')?;
-    let (days, time) = match body.split_once('T') {
-        Some((days, time)) if !time.is_empty() => (days, time),
-        Some(_) => return None,
-        None => (body, ""),
-    };
-    if days.is_empty() && time.is_empty() {
-        return None;
-    }
-    let mut total = 0f64;
-    let mut take = |part: &str, units: &[(char, f64)]| -> Option<()> {
-        let (mut rest, mut next) = (part, 0);
-        while !rest.is_empty() {
-            let end = rest.find(|c: char| c.is_ascii_alphabetic())?;
-            let unit = rest[end..].chars().next()?;
-            let at = next + units[next..].iter().position(|&(name, _)| name == unit)?;
-            let number: f64 = rest[..end].parse().ok().filter(|n: &f64| *n >= 0.0)?;
-            total += number * units[at].1;
-            next = at + 1;
-            rest = &rest[end + 1..];
-        }
-        Some(())
-    };
-    take(days, &[('D', 86_400_000.0)])?;
-    take(time, &[('H', 3_600_000.0), ('M', 60_000.0), ('S', 1000.0)])?;
-    (total < 9.2e18).then_some(total as i64)
+    crate::types::parse_iso_duration(&text[prefix.len()..]).map(ShareOffsetReset::ByDuration)
 }
 
 #[cfg(test)]

@@ -1,6 +1,13 @@
 //! Dates and times of day.
 
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
+
 use super::Ms;
+
+pub(super) const UNIX_EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+/// Dates and weekdays repeat every 400 years.
+const CYCLE_MS: Ms = 146_097 * 86_400_000;
 
 /// A date and time of day, in UTC.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -18,21 +25,38 @@ pub(crate) struct Civil {
 
 /// The date and time of day of a time since the Unix epoch, in the Gregorian calendar.
 pub(crate) fn civil(ms: Ms) -> Civil {
-    let (days, of_day) = (ms.div_euclid(86_400_000), ms.rem_euclid(86_400_000));
-    // Years begin in March here, so that the leap day is their last; eras have 400 years, or 146097 days.
-    let shifted = days + 719_468;
-    let (era, day_of_era) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
+    let (year, time) = year_and_time(ms);
     Civil {
-        year: era * 400 + year_of_era + i64::from(month <= 2),
-        month,
-        day: day_of_year - (153 * shifted_month + 2) / 5 + 1,
-        hour: of_day / 3_600_000,
-        minute: of_day / 60_000 % 60,
-        second: of_day / 1000 % 60,
-        millisecond: of_day % 1000,
+        year,
+        month: time.month().into(),
+        day: time.day().into(),
+        hour: time.hour().into(),
+        minute: time.minute().into(),
+        second: time.second().into(),
+        millisecond: time.millisecond().into(),
+    }
+}
+
+/// Formats a time as Java's `Date` does, in UTC: `Fri Nov 20 15:29:32 UTC 2026`.
+pub(crate) fn java_date(ms: Ms) -> String {
+    let (year, time) = year_and_time(ms);
+    format!("{} UTC {year}", time.strftime("%a %b %d %H:%M:%S"))
+}
+
+/// Returns the year, and a time that is correct except for its year. jiff ends at the year 9999, but a record can have any timestamp.
+fn year_and_time(ms: Ms) -> (i64, DateTime) {
+    let time = UNIX_EPOCH.saturating_add(SignedDuration::from_millis(ms.rem_euclid(CYCLE_MS)));
+    (i64::from(time.year()) + 400 * ms.div_euclid(CYCLE_MS), time)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_timestamp_has_a_date() {
+        assert_eq!(java_date(-1), "Wed Dec 31 23:59:59 UTC 1969");
+        assert_eq!(java_date(Ms::MAX), "Sun Aug 17 07:12:55 UTC 292278994");
+        assert_eq!(civil(Ms::MIN).year, -292_275_055);
     }
 }

@@ -17,7 +17,7 @@ use crate::admin::items::{ItemResult, Partition, PartitionResults, by_topic, ite
 use crate::admin::text::last_argument;
 use crate::admin::{AdminClient, AdminError, KafkaError};
 use crate::telemetry::text::counted;
-use crate::types::{ErrorCode, Ms, NodeId};
+use crate::types::{ErrorCode, Ms, NodeId, TimeSpec};
 
 #[derive(clap::Args)]
 pub(in crate::cli) struct GroupsArgs {
@@ -114,7 +114,7 @@ pub(in crate::cli) struct ResetArgs {
     shift_by: Option<i64>,
     /// Reset to this time, as in 2026-03-01T14:30:00Z
     #[arg(long, value_name = "TIME", value_parser = values::datetime)]
-    to_datetime: Option<Ms>,
+    to_datetime: Option<TimeSpec>,
     /// Reset to this long ago, as in 15m or PT15M
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     by_duration: Option<Ms>,
@@ -131,7 +131,10 @@ impl ResetArgs {
             self.to_current.then_some(ResetTo::Current),
             self.to_offset.map(ResetTo::Offset),
             self.shift_by.map(ResetTo::Shift),
-            self.to_datetime.or(self.by_duration.map(|ago| now.saturating_sub(ago))).map(ResetTo::Timestamp),
+            self.to_datetime
+                .map(|time| time.resolve(now))
+                .or(self.by_duration.map(|ago| now.saturating_sub(ago)))
+                .map(ResetTo::Timestamp),
         ];
         let missing = "Pass one of --to-earliest, --to-latest, --to-offset, --shift-by, --to-datetime, --by-duration and --to-current";
         targets.into_iter().flatten().next().ok_or_else(|| AdminError::Usage(missing.to_owned()))

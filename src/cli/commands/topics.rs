@@ -15,7 +15,7 @@ use crate::admin::items::item_error;
 use crate::admin::topics::{self, EARLIEST, LATEST, NewTopic, Topic};
 use crate::admin::{AdminClient, AdminError, KafkaError};
 use crate::telemetry::text::counted;
-use crate::types::{ErrorCode, Ms};
+use crate::types::{ErrorCode, TimeSpec};
 
 #[derive(clap::Args)]
 pub(in crate::cli) struct TopicsArgs {
@@ -112,7 +112,7 @@ struct DeleteRecordsArgs {
     before_offset: Option<i64>,
     /// Delete the records before this time, as in 2026-03-01T14:30:00Z
     #[arg(long, group = "bound", value_name = "TIME", value_parser = values::datetime)]
-    before_datetime: Option<Ms>,
+    before_datetime: Option<TimeSpec>,
     /// Delete all records
     #[arg(long, group = "bound")]
     all: bool,
@@ -279,7 +279,7 @@ async fn delete_records(
 ) -> Result<(), AdminError> {
     let partitions = values::selected_partitions(client, std::slice::from_ref(&args.topic)).await?;
     let ends = topics::offsets_at(client, &partitions, LATEST).await?;
-    let mut plan = match args.before_datetime {
+    let mut plan = match args.before_datetime.map(|time| time.resolve(cx.env.clock.now())) {
         Some(ms) => topics::offsets_at(client, &partitions, ms.max(0)).await?,
         None => ends.clone(),
     };

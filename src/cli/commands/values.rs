@@ -1,13 +1,8 @@
 //! Parsers for the values of options that administrative commands and Kafka's tools share.
 
-use regex::Regex;
-
 use crate::admin::items::Partition;
 use crate::admin::{AdminClient, AdminError, topics};
-use crate::cli::logging::civil;
-use crate::types::{Ms, NodeId};
-
-const DAY_MS: Ms = 86_400_000;
+use crate::types::{Ms, NodeId, TimeSpec, parse_duration};
 
 /// Splits `KEY=VALUE` arguments. The error omits what may be a password.
 pub(in crate::cli) fn key_values(texts: &[String]) -> Result<Vec<(String, String)>, AdminError> {
@@ -62,43 +57,10 @@ pub(in crate::cli) async fn selected_partitions(
     Ok(partitions)
 }
 
-/// Parses an ISO 8601 date or time. Without an offset it is in UTC.
-pub(in crate::cli) fn datetime(text: &str) -> Result<Ms, &'static str> {
-    const FORMAT: &str = r"^(\d{4})-(\d\d)-(\d\d)(?:[T ](\d\d):(\d\d)(?::(\d\d)(?:\.(\d{1,9}))?)?(?:Z|([+-])(\d\d)(?::?(\d\d))?)?)?$";
-    let parse = || {
-        let parts = Regex::new(FORMAT).ok()?.captures(text)?;
-        let number = |group| parts.get(group).map_or(Some(0), |it| it.as_str().parse::<i64>().ok());
-        let (year, month, day, hour, minute, second) =
-            (number(1)?, number(2)?, number(3)?, number(4)?, number(5)?, number(6)?);
-        // Counting years from March puts the leap day last.
-        let (years, months) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-        let days =
-            years * 365 + years / 4 - years / 100 + years / 400 + (153 * months + 2) / 5 + day - 719_469;
-        let local = days * DAY_MS + ((hour * 60 + minute) * 60 + second) * 1000;
-        let back = civil(local);
-        let millis: i64 =
-            parts.get(7).map_or(Some(0), |it| format!("{:0<3}", it.as_str()).get(..3)?.parse().ok())?;
-        let sign = if parts.get(8).is_some_and(|it| it.as_str() == "-") { -1 } else { 1 };
-        let offset = sign * (number(9)? * 60 + number(10)?) * 60_000;
-        ((back.month, back.day, back.hour, back.minute) == (month, day, hour, minute))
-            .then_some(local + millis - offset)
-    };
-    parse().ok_or("use a date and time such as 2026-03-01T14:30:00Z")
+pub(in crate::cli) fn datetime(text: &str) -> Result<TimeSpec, &'static str> {
+    TimeSpec::parse(text).ok_or("use a date and time such as 2026-03-01T14:30:00Z, or an age such as 1h30m")
 }
 
-/// Parses `90s`, `1h30m` or `7d`, and ISO 8601 durations such as `P1DT12H`.
 pub(in crate::cli) fn duration(text: &str) -> Result<Ms, &'static str> {
-    const FORMAT: &str =
-        r"^p?(?:([0-9]+)d)?t?(?:([0-9]+)h)?(?:([0-9]+)m)?(?:([0-9]+(?:\.[0-9]+)?)s)?(?:([0-9]+)ms)?$";
-    let text = text.to_ascii_lowercase();
-    // In ISO 8601, P1M is a month.
-    let has_months = text.starts_with('p') && !text.contains('t') && text.contains('m');
-    let parse = || {
-        let parts = Regex::new(FORMAT).ok()?.captures(&text).filter(|_| !has_months)?;
-        let amounts = parts.iter().skip(1).zip([DAY_MS, 3_600_000, 60_000, 1000, 1]);
-        amounts
-            .filter_map(|(amount, unit)| Some(amount?.as_str().parse::<f64>().ok()? * unit as f64))
-            .reduce(|a, b| a + b)
-    };
-    parse().map(|ms| ms as Ms).ok_or("use a duration such as 90s, 15m, 2h, 7d or PT1H30M")
+    parse_duration(text).ok_or("use a duration such as 90s, 15m, 2h, 7d or PT1H30M")
 }
