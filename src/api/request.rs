@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::On;
+use super::RateLimit;
 use super::answer_budget::AnswerBudget;
 use super::data::RefusedBatches;
 use super::groups::UnmadeTopics;
 use super::large_requests::LargeRequests;
 use super::producer_ids::ProducerIdStock;
-use super::rate_limit::RateLimit;
 use super::session::Session;
 use super::signs_of_life::SignOfLife;
 use super::stats::{ConnectionStats, RequestKind};

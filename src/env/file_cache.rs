@@ -20,7 +20,8 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use super::open_files::{BUDGET, Budget, describe_limit};
-use super::shortage::{self, Throttle};
+use super::shortage::{self, WARNING_INTERVAL};
+use crate::telemetry::rate_limit::RateLimit;
 
 /// The most files that one new descriptor closes. More than one, so that the cache shrinks to a lowered budget.
 const EVICTIONS_MAX: usize = 2;
@@ -32,7 +33,7 @@ pub(super) struct FileCache {
     budget: &'static Budget,
     /// Never held during a system call, so that a hung disk does not block the others, nor while a [`CachedFile`] is dropped.
     index: Mutex<Index>,
-    warning: Throttle,
+    warning: RateLimit,
 }
 
 struct Index {
@@ -81,7 +82,7 @@ fn identity(metadata: &Metadata) -> Identity {
 impl FileCache {
     const fn new(budget: &'static Budget) -> FileCache {
         let index = Index { by_path: BTreeMap::new(), open: BTreeMap::new(), cursor: 0, next_id: 0 };
-        FileCache { budget, index: Mutex::new(index), warning: Throttle::new() }
+        FileCache { budget, index: Mutex::new(index), warning: RateLimit::once_per(WARNING_INTERVAL) }
     }
 
     /// Runs `call`, which needs a descriptor, and closes files if there is none.
@@ -120,7 +121,7 @@ impl FileCache {
     pub(super) fn trim(&self) {
         let allowed = self.budget.open_files_max();
         let excess = self.index.lock().open.len().saturating_sub(allowed);
-        if excess > 0 && self.warning.is_due() {
+        if excess > 0 && self.warning.allow() {
             tracing::warn!(
                 "Too many open files: {} files share {allowed} descriptors, which slows reads and writes. Raise {}",
                 self.budget.files.load(Ordering::Relaxed),

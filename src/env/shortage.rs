@@ -7,15 +7,17 @@
 
 use std::cell::Cell;
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use parking_lot::Mutex;
 use rustix::io::Errno;
+
+use crate::telemetry::rate_limit::RateLimit;
 
 /// Retries that directly follow the release of a descriptor, which another thread may take first.
 const IMMEDIATE_RETRIES_MAX: u32 = 4;
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+/// How often a warning about the whole process is logged.
+pub(super) const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The resource that has run out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,8 +41,8 @@ impl Shortage {
 
     /// Logs the limit that was reached.
     pub(super) fn report(self) {
-        static WARNINGS: [Throttle; 4] = [const { Throttle::new() }; 4];
-        if !WARNINGS[self as usize].is_due() {
+        static WARNINGS: [RateLimit; 4] = [const { RateLimit::once_per(WARNING_INTERVAL) }; 4];
+        if !WARNINGS[self as usize].allow() {
             return;
         }
         let cause = match self {
@@ -54,24 +56,6 @@ impl Shortage {
             }
         };
         tracing::warn!("{cause}. Work resumes without a restart when the shortage ends");
-    }
-}
-
-/// Limits how often a warning about the whole process is logged.
-pub(super) struct Throttle(Mutex<Option<Instant>>);
-
-impl Throttle {
-    pub(super) const fn new() -> Throttle {
-        Throttle(Mutex::new(None))
-    }
-
-    pub(super) fn is_due(&self) -> bool {
-        let mut last = self.0.lock();
-        let is_due = last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL);
-        if is_due {
-            *last = Some(Instant::now());
-        }
-        is_due
     }
 }
 

@@ -5,10 +5,13 @@ mod histogram;
 #[path = "lines_test.rs"]
 pub(crate) mod lines;
 pub mod log_level;
+mod log_limiter;
 mod meter;
+pub(crate) mod rate_limit;
 mod repeats;
 pub(crate) mod text;
 
 pub(crate) use histogram::Histogram;
+pub(crate) use log_limiter::LogLimiter;
 pub(crate) use meter::{Counter, Meter};
 pub use repeats::Repeats;

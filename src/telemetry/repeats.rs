@@ -6,6 +6,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::LogLimiter;
+
 /// For how long no more is said of a thing.
 const SILENCE: Duration = Duration::from_secs(60);
 /// Things that are told apart; of more nothing is said. Their names may come from clients.
@@ -13,23 +15,19 @@ const THINGS_MAX: usize = 1000;
 
 /// What was spoken of lately, and when.
 #[derive(Default)]
-pub struct Repeats(Mutex<BTreeMap<String, Instant>>);
+pub struct Repeats(Mutex<BTreeMap<String, LogLimiter>>);
 
 impl Repeats {
     /// True if nothing was said of `what` for a while: then it is to be said now.
     pub fn is_due(&self, what: &str) -> bool {
         let now = Instant::now();
-        let is_recent = |at: &Instant| now.duration_since(*at) < SILENCE;
-        let mut said = self.0.lock();
-        if said.get(what).is_some_and(is_recent) {
-            return false;
+        let mut limiters = self.0.lock();
+        if let Some(limiter) = limiters.get_mut(what) {
+            return limiter.admit(now);
         }
-        said.retain(|_, at| is_recent(at));
-        let has_room = said.len() < THINGS_MAX;
-        if has_room {
-            said.insert(what.to_owned(), now);
-        }
-        has_room
+        limiters.retain(|_, limiter| !limiter.has_expired(now));
+        limiters.len() < THINGS_MAX
+            && limiters.entry(what.to_owned()).or_insert(LogLimiter::new(1, SILENCE)).admit(now)
     }
 }
 

@@ -1,17 +1,20 @@
 //! Limits how often each statement in the code may log, so that neither clients nor a failover of many partitions can flood the log.
 
+use std::time::Duration;
+
 use tracing::callsite::Identifier;
 use tracing::{Level, Metadata};
 
+use crate::telemetry::LogLimiter;
 use crate::types::{FastMap, Ms};
 
-const WINDOW_MS: Ms = 10_000;
+const WINDOW: Duration = Duration::from_secs(10);
 
 /// The lines of one statement within the current window.
 struct Window {
     metadata: &'static Metadata<'static>,
     start: Ms,
-    lines: u64,
+    limiter: LogLimiter<Ms>,
     last_suppressed: String,
 }
 
@@ -34,10 +37,15 @@ fn lines_max(metadata: &Metadata<'_>) -> u64 {
 impl Limiter {
     /// Returns whether the line may be written.
     pub(super) fn admit(&mut self, metadata: &'static Metadata<'static>, message: &str, now: Ms) -> bool {
-        let new = || Window { metadata, start: now, lines: 0, last_suppressed: String::new() };
+        let new = || Window {
+            metadata,
+            start: now,
+            limiter: LogLimiter::new(lines_max(metadata), WINDOW),
+            last_suppressed: String::new(),
+        };
         let window = self.windows.entry(metadata.callsite()).or_insert_with(new);
-        window.lines += 1;
-        let is_admitted = window.lines <= lines_max(metadata);
+        // Only `close_windows` ends a window, so that no summary is lost.
+        let is_admitted = window.limiter.admit(window.start);
         if !is_admitted {
             message.clone_into(&mut window.last_suppressed);
         }
@@ -52,9 +60,8 @@ impl Limiter {
     ) -> Vec<(&'static Metadata<'static>, String)> {
         let mut summaries = Vec::new();
         self.windows.retain(|_, window| {
-            // A clock that is set back also ends the window.
-            let is_over = closes_all || !(0..WINDOW_MS).contains(&(now - window.start));
-            let suppressed = window.lines.saturating_sub(lines_max(window.metadata));
+            let is_over = closes_all || window.limiter.has_expired(now);
+            let suppressed = window.limiter.suppressed();
             if is_over && suppressed > 0 {
                 let summary = format!(
                     "Suppressed {suppressed} similar lines; the last was: {}",

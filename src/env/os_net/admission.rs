@@ -15,7 +15,8 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use crate::env::open_files::{BUDGET, Budget, describe_limit};
-use crate::env::shortage::Throttle;
+use crate::env::shortage::WARNING_INTERVAL;
+use crate::telemetry::rate_limit::RateLimit;
 
 /// When a connection that has never sent a byte counts as idle.
 const SILENT_MAX: Duration = Duration::from_secs(1);
@@ -43,7 +44,7 @@ pub(super) struct Admission {
     budget: &'static Budget,
     /// Never held while a [`Socket`] is dropped.
     state: Mutex<State>,
-    warning: Throttle,
+    warning: RateLimit,
 }
 
 struct State {
@@ -77,7 +78,7 @@ enum Expendable {
 impl Admission {
     const fn new(budget: &'static Budget) -> Admission {
         let state = State { open: BTreeMap::new(), closing: 0, cursor: 0, next_id: 0 };
-        Admission { budget, state: Mutex::new(state), warning: Throttle::new() }
+        Admission { budget, state: Mutex::new(state), warning: RateLimit::once_per(WARNING_INTERVAL) }
     }
 
     /// Keeps a burst of new connections from outrunning the tasks of those that they replace.
@@ -93,7 +94,7 @@ impl Admission {
         let open = self.state.lock().open.len();
         if open >= allowed {
             let cause = || format!("{} leaves {allowed} for connections", describe_limit());
-            if self.warning.is_due() {
+            if self.warning.allow() {
                 tracing::warn!("Too many open files: {}. Closing idle connections; raise the limit", cause());
             }
             if !self.close_one_for(origin) && origin != Origin::Outgoing {

@@ -14,13 +14,14 @@ use super::{Decision, Rule};
 use crate::env::Tasks;
 use crate::metadata::acls::Acl;
 use crate::security::acl::{JavaAddress, Operation, PatternType, Permission, ResourceType};
+use crate::telemetry::LogLimiter;
 
 const TARGET: &str = "kafka.authorizer.logger";
 /// The period to which the limits apply.
 const WINDOW: Duration = Duration::from_secs(10);
-const DENIALS_MAX: usize = 200;
+const DENIALS_MAX: u64 = 200;
 /// Lower than [`DENIALS_MAX`], so that one principal does not hide the denials of the others.
-const DENIALS_PER_PRINCIPAL_MAX: usize = 50;
+const DENIALS_PER_PRINCIPAL_MAX: u64 = 50;
 /// Characters of foreign text that a line shows. It is enough for every topic name.
 const CHARS_MAX: usize = 256;
 
@@ -32,17 +33,10 @@ pub(super) struct AuthorizerLogger {
 
 /// The denials of one period.
 struct Window {
-    end: Instant,
-    logged: usize,
-    suppressed: usize,
+    start: Instant,
+    total: LogLimiter,
     /// The denials of each principal that has a logged one.
-    principals: BTreeMap<Arc<str>, Denials>,
-}
-
-#[derive(Default)]
-struct Denials {
-    logged: usize,
-    suppressed: usize,
+    principals: BTreeMap<Arc<str>, LogLimiter>,
 }
 
 impl AuthorizerLogger {
@@ -64,25 +58,25 @@ impl AuthorizerLogger {
         report_if_ended(&self.window);
         let mut window = self.window.lock();
         let window = window.get_or_insert_with(|| Window {
-            end: Instant::now() + WINDOW,
-            logged: 0,
-            suppressed: 0,
+            start: Instant::now(),
+            total: LogLimiter::new(DENIALS_MAX, WINDOW),
             principals: BTreeMap::new(),
         });
-        if window.logged < DENIALS_MAX {
-            let denials = window.principals.entry(Arc::clone(principal)).or_default();
-            if denials.logged < DENIALS_PER_PRINCIPAL_MAX {
-                denials.logged += 1;
-                window.logged += 1;
-                return true;
-            }
+        // All limiters count from the same start, so that one summary covers them.
+        let (start, has_capacity) = (window.start, window.total.has_capacity());
+        if has_capacity {
+            window
+                .principals
+                .entry(Arc::clone(principal))
+                .or_insert(LogLimiter::new(DENIALS_PER_PRINCIPAL_MAX, WINDOW));
         }
-        if let Some(denials) = window.principals.get_mut(principal) {
-            denials.suppressed += 1;
+        let is_allowed =
+            window.principals.get_mut(principal).is_some_and(|it| it.admit_if(has_capacity, start));
+        if window.total.admit_if(is_allowed, start) {
+            return true;
         }
-        window.suppressed += 1;
-        if let (1, Some(tasks)) = (window.suppressed, &self.tasks) {
-            let (end, window) = (window.end, Arc::clone(&self.window));
+        if let (1, Some(tasks)) = (window.total.suppressed(), &self.tasks) {
+            let (end, window) = (start + WINDOW, Arc::clone(&self.window));
             tasks.spawn("report of suppressed denials", async move {
                 tokio::time::sleep_until(end).await;
                 report_if_ended(&window);
@@ -93,18 +87,17 @@ impl AuthorizerLogger {
 }
 
 fn report_if_ended(window: &Mutex<Option<Window>>) {
-    let ended = window.lock().take_if(|window| window.end <= Instant::now());
-    let Some(Window { suppressed, principals, .. }) = ended.filter(|window| window.suppressed > 0) else {
+    let ended = window.lock().take_if(|window| window.total.has_expired(Instant::now()));
+    let Some(Window { total, principals, .. }) = ended.filter(|window| window.total.suppressed() > 0) else {
         return;
     };
-    let Some((principal, most)) = principals.iter().max_by_key(|(_, denials)| denials.suppressed) else {
+    let Some((principal, most)) = principals.iter().max_by_key(|(_, denials)| denials.suppressed()) else {
         return;
     };
-    tracing::info!(
-        target: TARGET,
-        "Suppressed {suppressed} denials in the last {} s, {} of them for principal {}",
+    let suppressed = total.suppressed();
+    tracing::info!(target: TARGET, "Suppressed {suppressed} denials in the last {} s, {} of them for principal {}",
         WINDOW.as_secs(),
-        most.suppressed,
+        most.suppressed(),
         Escaped(principal)
     );
 }

@@ -1,29 +1,29 @@
-//! Keeps a client that sends nonsense from filling the log.
+//! A log rate limiter that threads share.
 
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
 
+use super::LogLimiter;
+
 /// Lets through a few events a second.
 pub struct RateLimit {
-    per_second: u32,
-    window: Mutex<(Option<Instant>, u32)>,
+    limiter: Mutex<LogLimiter>,
 }
 
 impl RateLimit {
     /// A limit of `per_second` events.
     pub fn new(per_second: u32) -> RateLimit {
-        RateLimit { per_second, window: Mutex::new((None, 0)) }
+        RateLimit { limiter: Mutex::new(LogLimiter::new(per_second.into(), Duration::from_secs(1))) }
     }
 
-    /// True if the event is among the first of this second.
+    /// A limit of one event in each `interval`.
+    pub(crate) const fn once_per(interval: Duration) -> RateLimit {
+        RateLimit { limiter: Mutex::new(LogLimiter::new(1, interval)) }
+    }
+
+    /// True if the event is within the limit.
     pub fn allow(&self) -> bool {
-        let now = Instant::now();
-        let mut window = self.window.lock();
-        match window.0 {
-            Some(began) if now.duration_since(began) < Duration::from_secs(1) => window.1 += 1,
-            _ => *window = (Some(now), 1),
-        }
-        window.1 <= self.per_second
+        self.limiter.lock().admit(Instant::now())
     }
 }
 
