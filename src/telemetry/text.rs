@@ -20,6 +20,11 @@ pub(crate) fn escaped(text: &str) -> Cow<'_, str> {
     Cow::Owned(safe)
 }
 
+/// Converts an output type to JSON, with the keys in alphabetical order. Using no other serializer keeps the generated code small.
+pub(crate) fn json_value(output: &impl serde::Serialize) -> serde_json::Value {
+    serde_json::to_value(output).expect("output types have only maps with string keys")
+}
+
 /// Serializes JSON on one line. Unlike `serde_json` alone, it also escapes DEL, the C1 controls and the bidirectional overrides.
 pub(crate) fn json_line(value: &serde_json::Value) -> String {
     let json = value.to_string();

@@ -4,16 +4,45 @@ use std::io::{self, Write};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
 use super::{NewRecord, StoredRecord};
-use crate::telemetry::text::{escaped, json_line};
+use crate::telemetry::text::{escaped, json_line, json_value};
 use crate::types::TopicPartition;
 
-fn bytes_to_json(bytes: Option<&[u8]>) -> Value {
-    bytes.map_or(Value::Null, |bytes| {
-        str::from_utf8(bytes).map_or_else(|_| json!({ "base64": STANDARD.encode(bytes) }), Value::from)
-    })
+/// A record in the JSON format. Only `ottla log dump` omits the topic and partition, and shows control records.
+#[derive(Serialize)]
+pub(crate) struct JsonRecord<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topic: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partition: Option<i32>,
+    offset: i64,
+    timestamp: i64,
+    key: Option<JsonBytes<'a>>,
+    value: Option<JsonBytes<'a>>,
+    headers: Vec<JsonHeader<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) control_type: Option<String>,
+}
+
+#[derive(Serialize)]
+struct JsonHeader<'a> {
+    key: JsonBytes<'a>,
+    value: Option<JsonBytes<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum JsonBytes<'a> {
+    Text(&'a str),
+    Binary { base64: String },
+}
+
+fn bytes_to_json(bytes: &[u8]) -> JsonBytes<'_> {
+    str::from_utf8(bytes)
+        .map_or_else(|_| JsonBytes::Binary { base64: STANDARD.encode(bytes) }, JsonBytes::Text)
 }
 
 fn bytes_from_json(field: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
@@ -29,24 +58,27 @@ fn bytes_from_json(field: &str, value: &Value) -> Result<Option<Vec<u8>>, String
 }
 
 /// The fields of `record`, without its topic and partition.
-pub(crate) fn to_json(record: &StoredRecord<'_>) -> Value {
+pub(crate) fn to_json<'a>(record: &StoredRecord<'a>) -> JsonRecord<'a> {
     let headers = record
         .headers
-        .map(|(key, value)| json!({ "key": bytes_to_json(Some(key)), "value": bytes_to_json(value) }));
-    json!({
-        "offset": record.offset,
-        "timestamp": record.timestamp,
-        "key": bytes_to_json(record.key),
-        "value": bytes_to_json(record.value),
-        "headers": headers.collect::<Vec<_>>(),
-    })
+        .map(|(key, value)| JsonHeader { key: bytes_to_json(key), value: value.map(bytes_to_json) });
+    JsonRecord {
+        topic: None,
+        partition: None,
+        offset: record.offset,
+        timestamp: record.timestamp,
+        key: record.key.map(bytes_to_json),
+        value: record.value.map(bytes_to_json),
+        headers: headers.collect(),
+        control_type: None,
+    }
 }
 
 /// A record as one line of the JSON format, without the line break.
 pub(crate) fn to_line(partition: &TopicPartition, record: &StoredRecord<'_>) -> String {
-    let mut json = to_json(record);
-    (json["topic"], json["partition"]) = ((*partition.topic).into(), partition.partition.into());
-    json_line(&json)
+    let json =
+        JsonRecord { topic: Some(&partition.topic), partition: Some(partition.partition), ..to_json(record) };
+    json_line(&json_value(&json))
 }
 
 /// Parses a line of the JSON format. Unknown fields are rejected, so that arbitrary JSON does not turn into tombstones.

@@ -1,11 +1,11 @@
 //! `ottla acls`.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::acl_args::{self, EntryArgs, PatternArgs};
 use super::output::Confirmation;
 use super::report::cell;
-use super::{CommonArgs, Context};
+use super::{CommonArgs, Context, json};
 use crate::admin::AdminError;
 use crate::admin::acls::{self, Acl};
 use crate::admin::items::{ItemResult, item_error};
@@ -91,10 +91,15 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &AclsArgs) -> Result<(),
 }
 
 fn item(cx: &Context<'_>, acl: &Acl, result: &ItemResult) -> Value {
-    let fields = json!({
-        "resource_type": acl.pattern.resource_type, "name": acl.pattern.name, "pattern_type": acl.pattern.pattern_type,
-        "principal": acl.principal, "host": acl.host, "operation": acl.operation, "permission": acl.permission,
-    });
+    let fields = json::Acl {
+        resource_type: acl.pattern.resource_type,
+        name: &acl.pattern.name,
+        pattern_type: acl.pattern.pattern_type,
+        principal: &acl.principal,
+        host: &acl.host,
+        operation: acl.operation,
+        permission: acl.permission,
+    };
     cx.out.item(fields, result)
 }
 

@@ -2,11 +2,9 @@
 
 use std::process::ExitCode;
 
-use serde_json::json;
-
 use super::moves::{self, MoveOptions, parse_rate};
 use super::output::{Confirmation, Output};
-use super::{CommonArgs, Context};
+use super::{CommonArgs, Context, json};
 use crate::admin::cluster::{self, ClusterNode, EndpointType, QuorumRole};
 use crate::admin::partition_states::partition_states;
 use crate::admin::{AdminClient, AdminError, health, reassignment};
@@ -78,20 +76,23 @@ async fn describe(out: &Output, client: &AdminClient) -> Result<(), AdminError> 
     let replicas =
         |node: &ClusterNode| states.values().filter(|state| state.replicas.contains(&node.id)).count();
     let leaders = |node: &ClusterNode| states.values().filter(|state| state.leader == node.id).count();
-    let brokers = cluster.nodes.iter().map(|it| {
-        json!({
-            "id": it.id, "host": it.address.host, "port": it.address.port, "rack": it.rack, "fenced": it.is_fenced,
-            "replicas": replicas(it), "leaders": leaders(it),
-        })
+    let brokers = cluster.nodes.iter().map(|it| json::Broker {
+        id: it.id,
+        host: &it.address.host,
+        port: it.address.port,
+        rack: it.rack.as_deref(),
+        fenced: it.is_fenced,
+        replicas: replicas(it),
+        leaders: leaders(it),
     });
     let controllers =
-        voters.iter().map(|it| json!({ "id": it.id, "endpoints": it.endpoints, "lag": it.lag }));
-    let json = json!({
-        "cluster_id": cluster.id,
-        "active_controller": quorum.as_ref().map(|quorum| quorum.leader),
-        "brokers": brokers.collect::<Vec<_>>(),
-        "controllers": controllers.collect::<Vec<_>>(),
-    });
+        voters.iter().map(|it| json::Controller { id: it.id, endpoints: &it.endpoints, lag: it.lag });
+    let json = json::Cluster {
+        cluster_id: &cluster.id,
+        active_controller: quorum.as_ref().map(|quorum| quorum.leader),
+        brokers: brokers.collect(),
+        controllers: controllers.collect(),
+    };
     out.result(&json, |out| {
         out.line(&format!("Cluster {}", cluster.id));
         out.line("");
@@ -124,9 +125,9 @@ async fn check_health(out: &Output, client: &AdminClient) -> Result<(), AdminErr
     }
     let items: Vec<_> = problems
         .iter()
-        .map(|it| json!({ "kind": it.kind, "message": it.summary, "items": it.items }))
+        .map(|it| json::HealthProblem { kind: it.kind, message: it.summary, items: &it.items })
         .collect();
-    out.result(&json!({ "healthy": problems.is_empty(), "problems": items }), |out| {
+    out.result(&json::ClusterHealth { healthy: problems.is_empty(), problems: items }, |out| {
         out.line(if problems.is_empty() { "The cluster is healthy." } else { "The cluster is unhealthy." });
         for problem in &problems {
             let (shown, hidden) = problem.items.split_at(problem.items.len().min(ITEMS_SHOWN));

@@ -1,9 +1,8 @@
 //! `ottla configs`.
 
-use serde_json::{Value, json};
-
 use super::output::Confirmation;
-use super::{CommonArgs, Context, values};
+use super::report::elements;
+use super::{CommonArgs, Context, json, values};
 use crate::admin::AdminError;
 use crate::admin::configs::{self, ConfigChange, ConfigKind, ConfigOperation};
 use crate::admin::items::item_error;
@@ -162,13 +161,20 @@ async fn describe(
     let shown = entries
         .iter()
         .filter(|it| if keys.is_empty() { all || it.is_override } else { keys.contains(&it.key) });
-    let shown = shown.map(|it| json!({ "key": it.key, "value": it.value, "source": it.source, "sensitive": it.is_sensitive, "read_only": it.is_read_only }));
-    let shown: Vec<Value> = shown.collect();
-    let items = [cx
-        .out
-        .item(json!({ "type": resource.type_name, "name": resource.name, "configs": shown }), &described)];
-    cx.out.result(&json!({ "resources": items }), |out| match &described {
-        Ok(_) => out.item_table(&shown, &["key", "value", "source"]),
+    let shown = shown.map(|it| json::Config {
+        key: &it.key,
+        value: it.value.as_deref(),
+        source: it.source,
+        sensitive: it.is_sensitive,
+        read_only: it.is_read_only,
+    });
+    let shown: Vec<_> = shown.collect();
+    let items = [cx.out.item(
+        json::ResourceConfigs { r#type: resource.type_name, name: &resource.name, configs: shown },
+        &described,
+    )];
+    cx.out.result(&json::Listing::new("resources", &items), |out| match &described {
+        Ok(_) => out.item_table(elements(&items[0]["configs"]), &["key", "value", "source"]),
         Err(error) => out.note(&format!("ottla: {resource}: {error}")),
     });
     Ok(())
@@ -185,7 +191,7 @@ async fn alter(
     let result = configs::alter(&cx.connect().await?, resource.kind, &resource.name, &changes, dry_run).await;
     let keys: Vec<_> = changes.iter().map(|it| it.key.as_str()).collect();
     let item = cx.out.item(
-        json!({ "type": resource.type_name, "name": resource.name, "keys": keys }),
+        json::ConfigChange { r#type: resource.type_name, name: &resource.name, keys: &keys },
         &result.map_err(item_error),
     );
     cx.out.changes("resources", &[item], dry_run, verbs, &|_| format!("{} of {resource}", keys.join(", ")));

@@ -3,10 +3,8 @@
 use std::cell::Cell;
 use std::process::ExitCode;
 
-use serde_json::json;
-
 use super::output::Output;
-use super::{CommonArgs, Context};
+use super::{CommonArgs, Context, json};
 use crate::admin::AdminError;
 use crate::admin::explain::group::explain_group;
 use crate::admin::explain::{
@@ -95,23 +93,24 @@ fn split_partition(text: &str) -> Result<(&str, PartitionIndex), AdminError> {
 }
 
 fn print(out: &Output, explanation: &Explanation) {
-    let findings = explanation.findings.iter().map(|it| {
-        json!({
-            "code": it.code,
-            "severity": it.severity.name(),
-            "cause": it.cause,
-            "evidence": it.evidence,
-            "next_step": it.next_step,
-        })
+    let findings = explanation.findings.iter().map(|it| json::Finding {
+        code: it.code,
+        severity: it.severity.name(),
+        cause: &it.cause,
+        evidence: &it.evidence,
+        next_step: &it.next_step,
     });
-    out.result(&json!({ "subject": explanation.subject, "findings": Vec::from_iter(findings) }), |out| {
-        out.line(&explanation.subject);
-        for finding in &explanation.findings {
-            out.line("");
-            out.line(&format!("[{}] {}", finding.severity.name(), finding.code));
-            out.line(&format!("  {}", finding.cause));
-            finding.evidence.iter().for_each(|line| out.line(&format!("    - {line}")));
-            out.line(&format!("  Next: {}", finding.next_step));
-        }
-    });
+    out.result(
+        &json::Explanation { subject: &explanation.subject, findings: Vec::from_iter(findings) },
+        |out| {
+            out.line(&explanation.subject);
+            for finding in &explanation.findings {
+                out.line("");
+                out.line(&format!("[{}] {}", finding.severity.name(), finding.code));
+                out.line(&format!("  {}", finding.cause));
+                finding.evidence.iter().for_each(|line| out.line(&format!("    - {line}")));
+                out.line(&format!("  Next: {}", finding.next_step));
+            }
+        },
+    );
 }

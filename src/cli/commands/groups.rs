@@ -4,19 +4,19 @@ mod control;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::output::{Confirmation, Output};
 use super::report::{cell, elements, in_partition, partition_name};
 use super::values::{self, TopicSelection};
-use super::{CommonArgs, Context};
+use super::{CommonArgs, Context, json};
 use crate::admin::group_control::{self, GroupActivity};
 use crate::admin::group_offsets::{self, ResetTo};
 use crate::admin::groups::{self, Group, GroupType};
 use crate::admin::items::{ItemResult, Partition, PartitionResults, by_topic, item_error};
 use crate::admin::text::last_argument;
 use crate::admin::{AdminClient, AdminError, KafkaError};
-use crate::telemetry::text::counted;
+use crate::telemetry::text::{counted, json_value};
 use crate::types::{ErrorCode, Ms, NodeId, TimeSpec};
 
 #[derive(clap::Args)]
@@ -153,7 +153,14 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &GroupsArgs) -> Result<(
                 .into_iter()
                 .filter(|it| matches(group_type, &it.group_type) && matches(state, &it.state));
             let items = groups.map(|it| {
-                json!({ "group": it.id, "type": it.group_type, "protocol": it.protocol, "state": it.state, "coordinator": it.coordinator, "error": null })
+                json_value(&json::GroupListing {
+                    group: &it.id,
+                    r#type: &it.group_type,
+                    protocol: &it.protocol,
+                    state: &it.state,
+                    coordinator: it.coordinator,
+                    error: None,
+                })
             });
             cx.out.listing(
                 "groups",
@@ -186,14 +193,22 @@ async fn describe(cx: &Context<'_>, client: &AdminClient, ids: &[String]) -> Res
     let (mut items, mut without_activity) = (Vec::new(), BTreeSet::new());
     for id in ids {
         items.push(group_item(cx.out, client, &id, &mut without_activity).await.unwrap_or_else(|error| {
-            json!({
-                "group": id, "type": null, "state": null, "assignor": null, "coordinator": null, "lag": null, "members": [], "offsets": [],
-                "paused": null, "pause": null,
-                "error": cx.out.item_error(Some(&item_error(error))),
+            json_value(&json::Group {
+                group: &id,
+                r#type: None,
+                state: None,
+                assignor: None,
+                coordinator: None,
+                lag: None,
+                members: Vec::new(),
+                offsets: Vec::new(),
+                paused: None,
+                pause: None,
+                error: cx.out.item_error(Some(&item_error(error))),
             })
         }));
     }
-    cx.out.result(&json!({ "groups": items }), |out| {
+    cx.out.result(&json::Listing::new("groups", &items), |out| {
         for (n, item) in items.iter().filter(|item| item["error"].is_null()).enumerate() {
             if n > 0 {
                 out.line("");
@@ -240,22 +255,35 @@ async fn group_item(
         without_activity.extend(activity.is_none().then_some(group.coordinator));
     }
     let positions = group_offsets::positions(client, &group).await?;
-    let members = group.members.iter().map(|it| {
-        json!({ "member_id": it.id, "instance_id": it.instance_id, "client_id": it.client_id, "host": it.host, "assignment": by_topic(&it.assignment) })
+    let members = group.members.iter().map(|it| json::GroupMember {
+        member_id: &it.id,
+        instance_id: it.instance_id.as_deref(),
+        client_id: &it.client_id,
+        host: &it.host,
+        assignment: by_topic(&it.assignment),
     });
     let offsets = positions.iter().map(|(partition, it)| {
-        let fields = json!({
-            "offset": it.offset, "end_offset": it.end_offset, "lag": it.lag, "member_id": it.member.map(|it| &it.id),
-            "error": out.item_error(it.error.as_ref()),
-        });
+        let fields = json::GroupOffset {
+            offset: it.offset,
+            end_offset: it.end_offset,
+            lag: it.lag,
+            member_id: it.member.map(|it| it.id.as_str()),
+            error: out.item_error(it.error.as_ref()),
+        };
         in_partition(partition, fields)
     });
-    Ok(json!({
-        "group": id, "type": group.group_type.name(), "state": group.state, "assignor": group.assignor, "coordinator": group.coordinator,
-        "lag": positions.values().filter_map(|it| it.lag).reduce(i64::saturating_add),
-        "paused": activity.as_ref().is_some_and(GroupActivity::is_paused),
-        "pause": control::pause_field(activity.as_ref().and_then(|it| it.control.as_ref())),
-        "members": members.collect::<Value>(), "offsets": offsets.collect::<Value>(), "error": null,
+    Ok(json_value(&json::Group {
+        group: id,
+        r#type: Some(group.group_type.name()),
+        state: Some(&group.state),
+        assignor: Some(&group.assignor),
+        coordinator: Some(group.coordinator),
+        lag: positions.values().filter_map(|it| it.lag).reduce(i64::saturating_add),
+        paused: Some(activity.as_ref().is_some_and(GroupActivity::is_paused)),
+        pause: control::pause_field(activity.as_ref().and_then(|it| it.control.as_ref())),
+        members: members.collect(),
+        offsets: offsets.collect(),
+        error: None,
     }))
 }
 
@@ -300,25 +328,33 @@ fn confirm_offsets(
 ) -> Result<(), AdminError> {
     if !confirmation.yes {
         for (partition @ (topic, index), new) in offsets {
-            cx.out.note(&format!("{topic}-{index}: {} -> {new}", cell(&json!(plan[partition].0))));
+            cx.out.note(&format!("{topic}-{index}: {} -> {new}", cell(&plan[partition].0.into())));
         }
     }
     cx.out.confirm(confirmation, &format!("{action} in {}?", counted(offsets.len(), "partition")))
 }
 
-/// Prints the outcome of a plan. `fields` has the other fields of the JSON output.
-fn print_offsets(cx: &Context<'_>, plan: &Plan, mut results: PartitionResults<()>, mut fields: Value) {
+/// Prints the outcome of a plan. Only a seek reports `paused`.
+fn print_offsets(
+    cx: &Context<'_>,
+    plan: &Plan,
+    mut results: PartitionResults<()>,
+    dry_run: bool,
+    paused: Option<bool>,
+) {
     let items = plan.iter().map(|(partition, (previous, new))| {
         let result = new.clone().and(results.remove(partition).unwrap_or(Ok(())));
-        cx.out.item(
-            in_partition(partition, json!({ "previous_offset": previous, "offset": new.as_ref().ok() })),
-            &result,
-        )
+        let fields = json::OffsetChange {
+            previous_offset: *previous,
+            offset: new.as_ref().ok().copied(),
+            error: cx.out.item_error(result.as_ref().err()),
+        };
+        in_partition(partition, fields)
     });
-    fields["offsets"] = items.collect();
+    let fields = json_value(&json::OffsetReset { offsets: items.collect(), dry_run, paused });
     cx.out.result(&fields, |out| {
         out.item_table(elements(&fields["offsets"]), &["topic", "partition", "previous_offset", "offset"]);
-        if fields["dry_run"] == true {
+        if dry_run {
             out.note("Dry run: no offset was changed");
         }
     });
@@ -344,7 +380,7 @@ async fn reset(
         confirm_offsets(cx, &plan, &offsets, confirmation, &format!("Reset the offsets of group {id}"))?;
         results = group_offsets::commit(client, &group, &offsets).await?;
     }
-    print_offsets(cx, &plan, results, json!({ "dry_run": confirmation.dry_run }));
+    print_offsets(cx, &plan, results, confirmation.dry_run, None);
     Ok(())
 }
 
@@ -367,7 +403,7 @@ async fn delete(
         } else {
             groups::delete(client, id).await
         };
-        items.push(cx.out.item(json!({ "group": id }), &result.map_err(item_error)));
+        items.push(cx.out.item(json::GroupName { group: id }, &result.map_err(item_error)));
     }
     cx.out.changes("groups", &items, confirmation.dry_run, ["delete", "Deleted"], &|item| {
         format!("group {}", cell(&item["group"]))
@@ -403,10 +439,8 @@ async fn delete_offsets(
     } else {
         group_offsets::delete(client, &group, &partitions).await?
     };
-    let items: Vec<_> = results
-        .iter()
-        .map(|(partition, result)| cx.out.item(in_partition(partition, json!({})), result))
-        .collect();
+    let items: Vec<_> =
+        results.iter().map(|(partition, result)| cx.out.item(in_partition(partition, ()), result)).collect();
     cx.out.changes("offsets", &items, confirmation.dry_run, ["delete", "Deleted"], &|item| {
         format!("the offset of group {id} in {}", partition_name(item))
     });

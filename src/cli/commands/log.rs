@@ -4,17 +4,17 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::output::Progress;
-use super::{CommonArgs, Context, record_format};
+use super::{CommonArgs, Context, json, record_format};
 use crate::admin::AdminError;
 use crate::admin::record::records;
 use crate::admin::segment_scan::{SegmentReader, base_offset, find_segments};
 use crate::cli::Environment;
 use crate::env::Env;
 use crate::storage::{StorageError, check_for_lost_records};
-use crate::telemetry::text::{counted, escaped, json_line};
+use crate::telemetry::text::{counted, escaped, json_line, json_value};
 use crate::types::Offset;
 use crate::wire::batch::Batch;
 use crate::wire::compress::Codec;
@@ -119,25 +119,22 @@ fn inspect(context: &Context<'_>, action: &Action) -> Result<(), AdminError> {
     let segments: usize = logs.iter().map(Vec::len).sum();
     let items: Vec<_> = problems
         .iter()
-        .map(|(file, position, why)| json!({ "file": file, "position": position, "message": why }))
+        .map(|(file, position, why)| json::LogProblem { file, position: *position, message: why })
         .collect();
-    out.result(
-        &json!({ "segments": segments, "batches": batches, "records": records, "problems": items }),
-        |out| {
-            lines.for_each(|line| out.line(&line));
-            let advice = if problems.is_empty() {
-                ""
-            } else {
-                " Stop the node and run `ottla repair` to repair its logs."
-            };
-            out.line(&format!(
-                "Checked {} in {}: {}.{advice}",
-                counted(records, "record"),
-                counted(segments, "segment"),
-                counted(problems.len(), "problem")
-            ));
-        },
-    );
+    out.result(&json::LogVerification { segments, batches, records, problems: items }, |out| {
+        lines.for_each(|line| out.line(&line));
+        let advice = if problems.is_empty() {
+            ""
+        } else {
+            " Stop the node and run `ottla repair` to repair its logs."
+        };
+        out.line(&format!(
+            "Checked {} in {}: {}.{advice}",
+            counted(records, "record"),
+            counted(segments, "segment"),
+            counted(problems.len(), "problem")
+        ));
+    });
     Ok(())
 }
 
@@ -184,9 +181,8 @@ impl Scan<'_> {
             if !is_dump {
                 continue;
             }
-            let mut json = batch_json(&batch, position, problem);
+            let json = batch_json(&batch, &file, position, &records, problem);
             if is_json {
-                (json["file"], json["records"]) = (file.as_str().into(), records.into());
                 writeln!(stdout, "{}", json_line(&json))?;
             } else {
                 let batch_keys = "base_offset last_offset count position size max_timestamp compression leader_epoch producer_id producer_epoch \
@@ -216,10 +212,10 @@ impl Scan<'_> {
             if matches!(self.action, Action::Dump { records: true, .. }) {
                 let mut json = record_format::to_json(&record);
                 if let (true, Some(&[_, _, high, low, ..])) = (header.is_control(), record.key) {
-                    json["control_type"] =
-                        format!("{:?}", ControlType::from_number(i16::from_be_bytes([high, low]))).into();
+                    json.control_type =
+                        Some(format!("{:?}", ControlType::from_number(i16::from_be_bytes([high, low]))));
                 }
-                printed.push(json);
+                printed.push(json_value(&json));
             }
         }
         let lowest = std::mem::replace(&mut self.next_offset, header.next_offset());
@@ -233,15 +229,33 @@ impl Scan<'_> {
     }
 }
 
-fn batch_json(batch: &Batch<'_>, position: u64, problem: Option<String>) -> Value {
+fn batch_json(
+    batch: &Batch<'_>,
+    file: &str,
+    position: u64,
+    records: &[Value],
+    problem: Option<String>,
+) -> Value {
     let header = batch.header();
-    json!({
-        "base_offset": header.base_offset(), "last_offset": header.last_offset(), "count": header.records_count(),
-        "position": position, "size": batch.bytes().len(), "max_timestamp": header.max_timestamp(),
-        "compression": Codec::from_number(header.compression()).map(|codec| if codec == Codec::None { "none" } else { codec.name() }),
-        "leader_epoch": header.partition_leader_epoch(), "producer_id": header.producer_id(), "producer_epoch": header.producer_epoch(),
-        "base_sequence": header.base_sequence(), "transactional": header.is_transactional(), "control": header.is_control(),
-        "crc": header.crc(), "error": problem,
+    json_value(&json::Batch {
+        base_offset: header.base_offset(),
+        last_offset: header.last_offset(),
+        count: header.records_count(),
+        position,
+        size: batch.bytes().len(),
+        max_timestamp: header.max_timestamp(),
+        compression: Codec::from_number(header.compression())
+            .map(|codec| if codec == Codec::None { "none" } else { codec.name() }),
+        leader_epoch: header.partition_leader_epoch(),
+        producer_id: header.producer_id(),
+        producer_epoch: header.producer_epoch(),
+        base_sequence: header.base_sequence(),
+        transactional: header.is_transactional(),
+        control: header.is_control(),
+        crc: header.crc(),
+        error: problem,
+        file,
+        records,
     })
 }
 

@@ -9,6 +9,7 @@ pub(super) mod consume;
 pub(super) mod explain;
 pub(super) mod groups;
 mod interrupt;
+mod json;
 pub(super) mod log;
 mod moves;
 pub(super) mod output;

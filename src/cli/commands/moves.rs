@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use indicatif::HumanBytes;
-use serde_json::json;
 use tokio::time::sleep;
 
 use super::Context;
 use super::interrupt::interrupted;
+use super::json;
 use super::output::{Confirmation, Output};
 use crate::admin::partition_states::{partition_states, replica_sizes};
 use crate::admin::reassignment::{self, Move, PartitionErrors};
@@ -99,11 +99,17 @@ pub(super) async fn execute(
             elected = elect_leaders(client, &started, options.elects_all).await?;
         }
     }
-    let item = |it: &Move| {
+    let items = moves.iter().map(|it| {
         let error = out.item_error(errors.get(&it.partition));
-        json!({ "topic": &*it.partition.topic, "partition": it.partition.partition, "from": it.from, "to": it.to, "error": error })
-    };
-    let json = json!({ "dry_run": dry_run, "moves": moves.iter().map(item).collect::<Vec<_>>(), "bytes": bytes, "leaders_elected": elected });
+        json::Move {
+            topic: &it.partition.topic,
+            partition: it.partition.partition,
+            from: &it.from,
+            to: &it.to,
+            error,
+        }
+    });
+    let json = json::Moves { dry_run, moves: items.collect(), bytes, leaders_elected: elected };
     out.result(&json, |out| {
         errors.iter().for_each(|(partition, error)| out.note(&format!("{partition}: {error}")));
         let (moved, leaders) =

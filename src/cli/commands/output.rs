@@ -8,11 +8,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use serde_json::{Value, json};
+use serde::Serialize;
 use tokio::time::Instant;
 
+use super::json;
 use crate::admin::{AdminError, KafkaError};
-use crate::telemetry::text::{escaped, json_line};
+use crate::telemetry::text::{escaped, json_line, json_value};
 
 const USAGE_STATUS: u8 = 2;
 /// How often progress is printed where stderr is not a terminal.
@@ -45,10 +46,10 @@ impl Output {
     }
 
     /// Prints the result of a command: `value` with `--json`, and otherwise whatever `for_people` prints.
-    pub(in crate::cli) fn result(&self, value: &Value, for_people: impl FnOnce(&Output)) {
+    pub(in crate::cli) fn result(&self, value: &impl Serialize, for_people: impl FnOnce(&Output)) {
         if self.is_json {
             self.has_printed_json.set(true);
-            write_line(io::stdout(), &json_line(value));
+            write_line(io::stdout(), &json_line(&json_value(value)));
         } else {
             for_people(self);
         }
@@ -84,10 +85,10 @@ impl Output {
     }
 
     /// Returns the `error` field of an item, which is null on success. An error makes the exit status 1.
-    pub(in crate::cli) fn item_error(&self, error: Option<&KafkaError>) -> Value {
-        error.map_or(Value::Null, |error| {
+    pub(in crate::cli) fn item_error(&self, error: Option<&KafkaError>) -> Option<json::ErrorInfo> {
+        error.map(|error| {
             self.set_failed();
-            json!({ "code": error.code.name(), "message": error.to_string() })
+            json::ErrorInfo { code: error.code.name(), message: error.to_string() }
         })
     }
 
@@ -132,7 +133,10 @@ impl Output {
             AdminError::Other(_) => "FAILED",
         };
         if self.is_json && !self.has_printed_json.get() {
-            self.result(&json!({ "error": { "code": code, "message": error.to_string() } }), |_| {});
+            self.result(
+                &json::Failure { error: json::ErrorInfo { code, message: error.to_string() } },
+                |_| {},
+            );
         } else {
             self.note(&format!("ottla: {error}"));
         }

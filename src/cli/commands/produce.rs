@@ -4,10 +4,9 @@ use std::io::{self, IsTerminal as _, Read as _};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use serde_json::json;
 use tokio::sync::mpsc;
 
-use super::{CommonArgs, Context, record_format};
+use super::{CommonArgs, Context, json, record_format};
 use crate::admin::AdminError;
 use crate::admin::producer::Producer;
 use crate::admin::record::NewRecord;
@@ -114,7 +113,7 @@ async fn produce(context: &Context<'_>, args: &ProduceArgs) -> Result<(), AdminE
     }
     send_stdin(context, &mut producer, &parse).await?;
     let count = producer.acknowledged();
-    context.out.result(&json!({ "records": count }), |out| {
+    context.out.result(&json::Produced { records: count }, |out| {
         out.note(&format!("Produced {}", counted(count as usize, "record")))
     });
     Ok(())

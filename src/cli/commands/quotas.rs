@@ -1,13 +1,12 @@
 //! `ottla quotas`.
 
-use serde_json::{Value, json};
-
 use super::output::Confirmation;
 use super::report::cell;
-use super::{CommonArgs, Context, values};
+use super::{CommonArgs, Context, json, values};
 use crate::admin::items::item_error;
 use crate::admin::quotas::{self, QuotaEntity};
 use crate::admin::{AdminClient, AdminError};
+use crate::telemetry::text::json_value;
 
 #[derive(clap::Args)]
 pub(in crate::cli) struct QuotasArgs {
@@ -99,10 +98,9 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &QuotasArgs) -> Result<(
     match &args.action {
         Action::List(entity) => {
             let found = quotas::list(client, &entity.entity(), &[], false).await?;
-            let items = found
-                .iter()
-                .map(|(entity, values)| json!({ "entity": entity, "values": values, "error": null }));
-            cx.out.result(&json!({ "quotas": items.collect::<Value>() }), |out| {
+            let items =
+                found.iter().map(|(entity, values)| json_value(&json::Quota { entity, values, error: None }));
+            cx.out.result(&json::Listing::new("quotas", &items.collect::<Vec<_>>()), |out| {
                 let rows = found.iter().flat_map(|(entity, values)| {
                     values
                         .iter()
@@ -153,7 +151,7 @@ async fn alter(
     if !changes.is_empty() {
         let result = quotas::alter(client, entity, changes, dry_run).await.map_err(item_error);
         items.push(cx.out.item(
-            json!({ "entity": entity, "keys": changes.iter().map(|it| it.0.as_str()).collect::<Value>() }),
+            json::QuotaChange { entity, keys: changes.iter().map(|it| it.0.as_str()).collect() },
             &result,
         ));
     }

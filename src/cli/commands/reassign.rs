@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::moves::{self, MoveOptions, parse_rate};
 use super::output::{Confirmation, Output};
-use super::{CommonArgs, Context};
+use super::{CommonArgs, Context, json};
 use crate::admin::partition_states::partition_states;
 use crate::admin::reassignment::{self, Move, PartitionErrors};
 use crate::admin::throttles::Throttles;
@@ -87,10 +87,14 @@ pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &ReassignA
 
 async fn list(out: &Output, client: &AdminClient) -> Result<(), AdminError> {
     let ongoing = reassignment::list(client).await?;
-    let items = ongoing.iter().map(|(partition, it)| {
-        json!({ "topic": &*partition.topic, "partition": partition.partition, "replicas": it.replicas, "adding": it.adding, "removing": it.removing })
+    let items = ongoing.iter().map(|(partition, it)| json::Reassignment {
+        topic: &partition.topic,
+        partition: partition.partition,
+        replicas: &it.replicas,
+        adding: &it.adding,
+        removing: &it.removing,
     });
-    out.result(&json!({ "reassignments": items.collect::<Vec<_>>() }), |out| {
+    out.result(&json::Reassignments { reassignments: items.collect() }, |out| {
         if ongoing.is_empty() {
             return out.line("No reassignment is in progress.");
         }
@@ -210,8 +214,12 @@ async fn cancel(out: &Output, client: &AdminClient, args: &CancelArgs) -> Result
             Throttles::existing(client, topics).await?.restore(client).await?;
         }
     }
-    let items = ongoing.keys().map(|it| json!({ "topic": &*it.topic, "partition": it.partition, "error": out.item_error(errors.get(it)) }));
-    out.result(&json!({ "dry_run": dry_run, "cancelled": items.collect::<Vec<_>>() }), |out| {
+    let items = ongoing.keys().map(|it| json::Cancellation {
+        topic: &it.topic,
+        partition: it.partition,
+        error: out.item_error(errors.get(it)),
+    });
+    out.result(&json::Cancellations { dry_run, cancelled: items.collect() }, |out| {
         if ongoing.is_empty() {
             out.line("No matching reassignment is in progress.");
         }

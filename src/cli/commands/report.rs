@@ -1,20 +1,22 @@
 //! Prints lists of items. Tables are derived from the JSON of the items, so the two formats cannot disagree.
 
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
+use super::json;
 use super::output::Output;
 use crate::admin::items::{ItemResult, Partition};
+use crate::telemetry::text::json_value;
 
 impl Output {
     /// Adds the `error` field to the fields of an item.
-    pub(super) fn item<T>(&self, mut fields: Value, result: &ItemResult<T>) -> Value {
-        fields["error"] = self.item_error(result.as_ref().err());
-        fields
+    pub(super) fn item<T>(&self, fields: impl Serialize, result: &ItemResult<T>) -> Value {
+        json_value(&json::Item { fields, error: self.item_error(result.as_ref().err()) })
     }
 
     /// Prints `{key: items}`, or a table with the fields that `columns` names. The first column identifies a failed item.
     pub(super) fn listing(&self, key: &str, items: &[Value], columns: &[&str]) {
-        self.result(&json!({ key: items }), |out| out.item_table(items, columns));
+        self.result(&json::Listing::new(key, items), |out| out.item_table(items, columns));
     }
 
     /// Prints the outcome of changes: `{key: items, dry_run}`, or a line for each item. `verbs` are the infinitive and the past tense.
@@ -26,7 +28,7 @@ impl Output {
         verbs: [&str; 2],
         object: &dyn Fn(&Value) -> String,
     ) {
-        self.result(&json!({ key: items, "dry_run": dry_run }), |out| {
+        self.result(&json::Listing { dry_run: Some(dry_run), ..json::Listing::new(key, items) }, |out| {
             if items.is_empty() {
                 out.line(&format!("Nothing to {}", verbs[0]));
             }
@@ -89,9 +91,8 @@ pub(super) fn elements(value: &Value) -> &[Value] {
 }
 
 /// Adds the `topic` and `partition` fields.
-pub(super) fn in_partition((topic, index): &Partition, mut fields: Value) -> Value {
-    (fields["topic"], fields["partition"]) = (json!(topic), json!(index));
-    fields
+pub(super) fn in_partition<T>((topic, index): &Partition, fields: T) -> json::InPartition<'_, T> {
+    json::InPartition { topic, partition: *index, fields }
 }
 
 pub(super) fn partition_name(item: &Value) -> String {

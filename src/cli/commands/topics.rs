@@ -4,17 +4,17 @@ mod deleted;
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::output::Confirmation;
 use super::report::{cell, elements, in_partition, partition_name};
 use super::values::{self, ReplicaAssignment, TopicSelection};
-use super::{CommonArgs, Context};
+use super::{CommonArgs, Context, json};
 use crate::admin::configs::{self, ConfigKind};
 use crate::admin::items::item_error;
 use crate::admin::topics::{self, EARLIEST, LATEST, NewTopic, Topic};
 use crate::admin::{AdminClient, AdminError, KafkaError};
-use crate::telemetry::text::counted;
+use crate::telemetry::text::{counted, json_value};
 use crate::types::{ErrorCode, TimeSpec};
 
 #[derive(clap::Args)]
@@ -126,8 +126,11 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &TopicsArgs) -> Result<(
         Action::List { deleted: true, .. } => deleted::list(cx, client).await?,
         Action::List { internal, .. } => {
             let topics = topics::describe(client, None).await?;
-            let items: Vec<_> =
-                topics.iter().filter(|it| *internal || !it.is_internal).map(|it| summary(cx, it)).collect();
+            let items: Vec<_> = topics
+                .iter()
+                .filter(|it| *internal || !it.is_internal)
+                .map(|it| json_value(&summary(cx, it)))
+                .collect();
             cx.out.listing("topics", &items, &["name", "partition_count", "replication_factor"]);
         }
         Action::Describe { topics } => describe(cx, client, topics).await?,
@@ -135,9 +138,10 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &TopicsArgs) -> Result<(
         Action::Alter { topic, partitions, replica_assignment, dry_run } => {
             let assignment = replica_assignment.clone().unwrap_or_default().0;
             let result = topics::add_partitions(client, topic, *partitions, &assignment, *dry_run).await;
-            let item = cx
-                .out
-                .item(json!({ "name": topic, "partition_count": partitions }), &result.map_err(item_error));
+            let item = cx.out.item(
+                json::TopicChange { name: topic, partition_count: *partitions },
+                &result.map_err(item_error),
+            );
             cx.out.changes("topics", &[item], *dry_run, ["grow", "Grew"], &|_| {
                 format!("topic {topic} to {partitions} partitions")
             });
@@ -152,12 +156,15 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &TopicsArgs) -> Result<(
     Ok(())
 }
 
-fn summary(cx: &Context<'_>, topic: &Topic) -> Value {
-    json!({
-        "name": topic.name, "id": topic.error.is_none().then_some(&topic.id), "internal": topic.is_internal,
-        "partition_count": topic.partitions.len(), "replication_factor": topic.replication_factor(),
-        "error": cx.out.item_error(topic.error.as_ref()),
-    })
+fn summary<'a>(cx: &Context<'_>, topic: &'a Topic) -> json::TopicSummary<'a> {
+    json::TopicSummary {
+        name: &topic.name,
+        id: topic.error.is_none().then_some(topic.id.as_str()),
+        internal: topic.is_internal,
+        partition_count: topic.partitions.len(),
+        replication_factor: topic.replication_factor(),
+        error: cx.out.item_error(topic.error.as_ref()),
+    }
 }
 
 fn topic_name(item: &Value) -> String {
@@ -179,12 +186,20 @@ async fn describe(cx: &Context<'_>, client: &AdminClient, names: &[String]) -> R
     for (topic, configs) in topics.iter().zip(configs) {
         let partitions = topic.partitions.iter().map(|it| {
             let key = (topic.name.clone(), it.index);
-            let [start, end] = [&starts, &ends].map(|offsets| offsets.get(&key).cloned().unwrap_or(Err(ErrorCode::LeaderNotAvailable.into())));
-            let fields = json!({ "leader": it.leader, "replicas": it.replicas, "isr": it.isr, "start_offset": start.as_ref().ok(), "end_offset": end.as_ref().ok() });
-            cx.out.item(in_partition(&key, fields), &start.and(end))
+            let [start, end] = [&starts, &ends].map(|offsets| {
+                offsets.get(&key).cloned().unwrap_or(Err(ErrorCode::LeaderNotAvailable.into()))
+            });
+            json::Partition {
+                topic: &topic.name,
+                partition: it.index,
+                leader: it.leader,
+                replicas: &it.replicas,
+                isr: &it.isr,
+                start_offset: start.as_ref().ok().copied(),
+                end_offset: end.as_ref().ok().copied(),
+                error: cx.out.item_error(start.and(end).as_ref().err()),
+            }
         });
-        let mut item = summary(cx, topic);
-        item["partitions"] = partitions.collect();
         // The DescribeConfigs permission is separate from Describe, so a user without it still sees the partitions.
         let overrides = configs.ok().map(|all| {
             all.into_iter()
@@ -192,10 +207,13 @@ async fn describe(cx: &Context<'_>, client: &AdminClient, names: &[String]) -> R
                 .map(|it| (it.key, it.value))
                 .collect::<BTreeMap<_, _>>()
         });
-        item["configs"] = json!(overrides);
-        items.push(item);
+        items.push(json_value(&json::Topic {
+            summary: summary(cx, topic),
+            partitions: partitions.collect(),
+            configs: overrides,
+        }));
     }
-    cx.out.result(&json!({ "topics": items }), |out| {
+    cx.out.result(&json::Listing::new("topics", &items), |out| {
         for (n, item) in items.iter().filter(|item| item["error"].is_null()).enumerate() {
             if n > 0 {
                 out.line("");
@@ -225,7 +243,7 @@ async fn create(cx: &Context<'_>, client: &AdminClient, args: &CreateArgs) -> Re
     for name in &args.topics {
         match topics::create(client, name, &new, args.dry_run).await.map_err(item_error) {
             Err(error) if args.if_not_exists && error.code == ErrorCode::TopicAlreadyExists => {}
-            result => items.push(cx.out.item(json!({ "name": name }), &result)),
+            result => items.push(cx.out.item(json::TopicName { name }, &result)),
         }
     }
     cx.out.changes("topics", &items, args.dry_run, ["create", "Created"], &topic_name);
@@ -263,11 +281,16 @@ async fn delete(
             None if confirmation.dry_run => Ok(()),
             None => topics::delete(client, &topic.name).await.map_err(item_error),
         };
-        items.push(cx.out.item(json!({ "name": topic.name }), &result));
+        items.push(json::TopicDeletion {
+            name: topic.name,
+            restorable_until: None,
+            error: cx.out.item_error(result.as_ref().err()),
+        });
     }
-    if !confirmation.dry_run && items.iter().any(|item| item["error"].is_null()) {
+    if !confirmation.dry_run && items.iter().any(|item| item.error.is_none()) {
         deleted::add_expiry(client, &mut items, &ids).await;
     }
+    let items: Vec<_> = items.iter().map(json_value).collect();
     cx.out.changes("topics", &items, confirmation.dry_run, ["delete", "Deleted"], &deleted::with_expiry);
     Ok(())
 }
@@ -309,7 +332,10 @@ async fn delete_records(
         plan.extend(topics::delete_records(client, &before).await?);
     }
     let items = plan.iter().map(|(partition, start)| {
-        cx.out.item(in_partition(partition, json!({ "start_offset": start.as_ref().ok() })), start)
+        cx.out.item(
+            in_partition(partition, json::RecordDeletion { start_offset: start.as_ref().ok().copied() }),
+            start,
+        )
     });
     cx.out.changes(
         "partitions",

@@ -1,14 +1,13 @@
 //! `ottla txn`.
 
-use serde_json::json;
-
 use super::output::Confirmation;
 use super::report::in_partition;
 use super::values::{self, TopicSelection};
-use super::{CommonArgs, Context};
+use super::{CommonArgs, Context, json};
 use crate::admin::items::{Partition, PartitionResults, item_error};
 use crate::admin::{AdminClient, AdminError, topics, transactions};
 use crate::schema::api::describe_producers_response::ProducerState;
+use crate::telemetry::text::json_value;
 use crate::types::Ms;
 
 #[derive(clap::Args)]
@@ -72,7 +71,13 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &TxnArgs) -> Result<(), 
     match &args.action {
         Action::List { state } => {
             let items = transactions::list(client, state, &[]).await?.into_iter().map(|it| {
-                json!({ "transactional_id": it.id, "state": it.state, "producer_id": it.producer_id, "coordinator": it.coordinator, "error": null })
+                json_value(&json::TransactionListing {
+                    transactional_id: &it.id,
+                    state: &it.state,
+                    producer_id: it.producer_id,
+                    coordinator: it.coordinator,
+                    error: None,
+                })
             });
             cx.out.listing(
                 "transactions",
@@ -130,12 +135,16 @@ async fn describe(cx: &Context<'_>, client: &AdminClient, ids: &[String]) {
     for id in ids {
         let result = transactions::describe(client, id).await.map_err(item_error);
         let found = result.as_ref().ok();
-        let fields = json!({
-            "transactional_id": id, "state": found.map(|it| &it.state), "producer_id": found.map(|it| it.producer_id),
-            "producer_epoch": found.map(|it| it.producer_epoch), "coordinator": found.map(|it| it.coordinator),
-            "timeout_ms": found.map(|it| it.timeout_ms), "start_time_ms": found.and_then(|it| it.start_time_ms),
-            "partitions": found.map(|it| &it.partitions),
-        });
+        let fields = json::Transaction {
+            transactional_id: id,
+            state: found.map(|it| it.state.as_str()),
+            producer_id: found.map(|it| it.producer_id),
+            producer_epoch: found.map(|it| it.producer_epoch),
+            coordinator: found.map(|it| it.coordinator),
+            timeout_ms: found.map(|it| it.timeout_ms),
+            start_time_ms: found.and_then(|it| it.start_time_ms),
+            partitions: found.map(|it| &it.partitions),
+        };
         items.push(cx.out.item(fields, &result));
     }
     let columns = [
@@ -155,11 +164,13 @@ fn print_producers(cx: &Context<'_>, found: &PartitionResults<Vec<ProducerState>
     let mut items = Vec::new();
     for (partition, result) in found {
         let item = |producer: Option<&ProducerState>| {
-            let fields = json!({
-                "producer_id": producer.map(|it| it.producer_id.0), "producer_epoch": producer.map(|it| it.producer_epoch),
-                "last_sequence": producer.map(|it| it.last_sequence), "last_timestamp_ms": producer.map(|it| it.last_timestamp),
-                "start_offset": producer.map(|it| it.current_txn_start_offset).filter(|offset| *offset >= 0),
-            });
+            let fields = json::Producer {
+                producer_id: producer.map(|it| it.producer_id.0),
+                producer_epoch: producer.map(|it| it.producer_epoch),
+                last_sequence: producer.map(|it| it.last_sequence),
+                last_timestamp_ms: producer.map(|it| it.last_timestamp),
+                start_offset: producer.map(|it| it.current_txn_start_offset).filter(|offset| *offset >= 0),
+            };
             cx.out.item(in_partition(partition, fields), result)
         };
         match result {
@@ -201,7 +212,12 @@ async fn fence(
     } else {
         transactions::fence(client, id, transaction.timeout_ms).await
     };
-    let fields = json!({ "transactional_id": id, "producer_id": transaction.producer_id, "topic": null, "partition": null });
+    let fields = json::AbortedTransaction {
+        transactional_id: Some(id),
+        producer_id: transaction.producer_id,
+        topic: None,
+        partition: None,
+    };
     let item = cx.out.item(fields, &result.map_err(item_error));
     cx.out.changes("transactions", &[item], confirmation.dry_run, ["abort", "Aborted"], &|_| {
         format!("the transaction of {id}")
@@ -236,8 +252,12 @@ async fn abort_hanging(
     } else {
         transactions::write_abort_marker(client, &partition, &producer).await
     };
-    let fields =
-        in_partition(&partition, json!({ "transactional_id": null, "producer_id": producer.producer_id.0 }));
+    let fields = json::AbortedTransaction {
+        transactional_id: None,
+        producer_id: producer.producer_id.0,
+        topic: Some(&partition.0),
+        partition: Some(partition.1),
+    };
     let item = cx.out.item(fields, &result.map_err(item_error));
     cx.out.changes("transactions", &[item], confirmation.dry_run, ["abort", "Aborted"], &|_| {
         format!("the {name}")

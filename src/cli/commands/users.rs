@@ -2,14 +2,15 @@
 
 use std::path::PathBuf;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::output::Confirmation;
 use super::report::cell;
-use super::{CommonArgs, Context, password};
+use super::{CommonArgs, Context, json, password};
 use crate::admin::items::item_error;
 use crate::admin::users::{self, DEFAULT_ITERATIONS, ScramMechanism};
 use crate::admin::{AdminError, KafkaError};
+use crate::telemetry::text::json_value;
 use crate::types::ErrorCode;
 
 #[derive(clap::Args)]
@@ -61,9 +62,21 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &UsersArgs) -> Result<()
         Action::List { users } => {
             for user in users::list(client, users).await? {
                 if let Some(error) = &user.error {
-                    items.push(json!({ "user": user.name, "mechanism": null, "iterations": null, "error": cx.out.item_error(Some(error)) }));
+                    items.push(json_value(&json::Credential {
+                        user: &user.name,
+                        mechanism: None,
+                        iterations: None,
+                        error: cx.out.item_error(Some(error)),
+                    }));
                 }
-                let item = |(mechanism, iterations): &(ScramMechanism, i32)| json!({ "user": user.name, "mechanism": mechanism.name(), "iterations": iterations, "error": null });
+                let item = |(mechanism, iterations): &(ScramMechanism, i32)| {
+                    json_value(&json::Credential {
+                        user: &user.name,
+                        mechanism: Some(mechanism.name()),
+                        iterations: Some(*iterations),
+                        error: None,
+                    })
+                };
                 items.extend(user.credentials.iter().map(item));
             }
             cx.out.listing("credentials", &items, &["user", "mechanism", "iterations"]);
@@ -81,7 +94,9 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &UsersArgs) -> Result<()
                     Err(error @ AdminError::Usage(_)) => return Err(error),
                     result => result.map_err(item_error),
                 };
-                items.push(cx.out.item(json!({ "user": user, "mechanism": mechanism.name() }), &result));
+                items.push(
+                    cx.out.item(json::CredentialChange { user, mechanism: Some(mechanism.name()) }, &result),
+                );
             }
             cx.out.changes("credentials", &items, false, ["set", "Set"], &credential_name);
         }
@@ -94,7 +109,13 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &UsersArgs) -> Result<()
                     let error = user.error.unwrap_or_else(|| {
                         KafkaError::new(ErrorCode::ResourceNotFound, "The user has no such credential")
                     });
-                    items.push(json!({ "user": user.name, "mechanism": mechanism.map(ScramMechanism::name), "error": cx.out.item_error(Some(&error)) }));
+                    items.push(cx.out.item::<()>(
+                        json::CredentialChange {
+                            user: &user.name,
+                            mechanism: mechanism.map(ScramMechanism::name),
+                        },
+                        &Err(error),
+                    ));
                 }
                 for (mechanism, _) in user.credentials {
                     let result = if confirmation.dry_run {
@@ -102,9 +123,10 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &UsersArgs) -> Result<()
                     } else {
                         users::delete(client, &user.name, mechanism).await.map_err(item_error)
                     };
-                    items.push(
-                        cx.out.item(json!({ "user": user.name, "mechanism": mechanism.name() }), &result),
-                    );
+                    items.push(cx.out.item(
+                        json::CredentialChange { user: &user.name, mechanism: Some(mechanism.name()) },
+                        &result,
+                    ));
                 }
             }
             cx.out.changes(

@@ -3,8 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde_json::{Value, json};
-
 use super::{ResetArgs, confirm_offsets, print_offsets, reset, selected_targets};
 use crate::admin::group_control::{self, ControlResult, GroupControl, GroupOperation, REVOKE_TIMEOUT};
 use crate::admin::group_offsets::{self, ResetTo};
@@ -12,10 +10,11 @@ use crate::admin::groups::{self, Group};
 use crate::admin::items::{Partition, PartitionResults, has_code};
 use crate::admin::text::{duration, last_argument};
 use crate::admin::{AdminClient, AdminError, topics};
-use crate::cli::commands::Context;
 use crate::cli::commands::interrupt::interrupted;
 use crate::cli::commands::output::Confirmation;
 use crate::cli::commands::values::{self, TopicSelection};
+use crate::cli::commands::{Context, json};
+use crate::telemetry::text::json_value;
 use crate::types::{ErrorCode, Ms};
 
 #[derive(clap::Args, Clone, Copy)]
@@ -85,7 +84,7 @@ pub(super) async fn pause(
 ) -> Result<(), AdminError> {
     let operation = GroupOperation::prepare(client, id, &[]).await?;
     interruptible(cx, &operation, operation.pause(timeout.duration())).await?;
-    cx.out.result(&json!({ "group": id, "paused": true, "changed": !operation.was_paused }), |out| {
+    cx.out.result(&json::PauseChange { group: id, paused: true, changed: !operation.was_paused }, |out| {
         let done = if operation.was_paused {
             format!("Group {id} is already paused")
         } else {
@@ -99,7 +98,7 @@ pub(super) async fn pause(
 pub(super) async fn resume(cx: &Context<'_>, client: &AdminClient, id: &str) -> Result<(), AdminError> {
     let ControlResult { has_changed: changed, warnings } = group_control::resume(client, id).await?;
     warn(cx, &warnings);
-    cx.out.result(&json!({ "group": id, "paused": false, "changed": changed }), |out| {
+    cx.out.result(&json::PauseChange { group: id, paused: false, changed }, |out| {
         out.line(&if changed { format!("Resumed group {id}") } else { format!("Group {id} is not paused") });
     });
     Ok(())
@@ -133,12 +132,7 @@ pub(super) async fn seek(cx: &Context<'_>, client: &AdminClient, args: &SeekArgs
             interruptible(cx, &operation, operation.seek(&group, &targets, args.timeout.duration())).await?;
         (plan, is_paused) = (result.plan, result.is_paused);
     }
-    print_offsets(
-        cx,
-        &plan,
-        PartitionResults::new(),
-        json!({ "dry_run": confirmation.dry_run, "paused": is_paused }),
-    );
+    print_offsets(cx, &plan, PartitionResults::new(), confirmation.dry_run, Some(is_paused));
     if is_paused && !cx.out.is_json() {
         cx.out.note(&format!(
             "Group {id} stays paused. Resume it with `ottla groups resume {}`",
@@ -179,10 +173,17 @@ pub(super) async fn history(cx: &Context<'_>, client: &AdminClient, id: &str) ->
     let activity = group_control::activity(client, id).await?.ok_or_else(unsupported)?;
     let items = activity.rebalances.iter().map(|it| {
         let member = it.member.as_ref();
-        json!({
-            "time_ms": it.time_ms, "age": duration(activity.now_ms.saturating_sub(it.time_ms)), "epoch": it.epoch,
-            "cause": it.cause.code(), "duration_ms": it.duration_ms, "member_id": member.map(|it| &it.id),
-            "client_id": member.map(|it| &it.client_id), "host": member.map(|it| &it.host), "reason": it.reason, "error": null,
+        json_value(&json::Rebalance {
+            time_ms: it.time_ms,
+            age: duration(activity.now_ms.saturating_sub(it.time_ms)),
+            epoch: it.epoch,
+            cause: it.cause.code(),
+            duration_ms: it.duration_ms,
+            member_id: member.map(|it| it.id.as_str()),
+            client_id: member.map(|it| it.client_id.as_str()),
+            host: member.map(|it| it.host.as_str()),
+            reason: it.reason.as_deref(),
+            error: None,
         })
     });
     let columns = ["age", "epoch", "cause", "duration_ms", "member_id", "client_id", "host", "reason"];
@@ -191,9 +192,9 @@ pub(super) async fn history(cx: &Context<'_>, client: &AdminClient, id: &str) ->
 }
 
 /// The `pause` field of `ottla groups describe`.
-pub(super) fn pause_field(control: Option<&GroupControl>) -> Value {
-    control.map_or(Value::Null, |it| {
+pub(super) fn pause_field(control: Option<&GroupControl>) -> Option<json::Pause<'_>> {
+    control.map(|it| {
         let state = if it.is_paused { "Paused" } else { "Revoking" };
-        json!({ "state": state, "since_ms": it.since_ms, "principal": it.principal })
+        json::Pause { state, since_ms: it.since_ms, principal: &it.principal }
     })
 }

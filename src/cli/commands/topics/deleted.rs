@@ -1,16 +1,16 @@
 //! `ottla topics list --deleted`, `restore` and `purge`.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::topic_name;
 use crate::admin::deleted_topics::{self, RestoreOptions};
 use crate::admin::items::item_error;
 use crate::admin::{AdminClient, AdminError};
-use crate::cli::commands::Context;
 use crate::cli::commands::output::Confirmation;
 use crate::cli::commands::report::cell;
+use crate::cli::commands::{Context, json};
 use crate::cli::logging::{Civil, civil};
-use crate::telemetry::text::counted;
+use crate::telemetry::text::{counted, json_value};
 use crate::types::{Ms, TopicId, uuid_from_base64};
 
 /// Names a deleted topic.
@@ -58,10 +58,14 @@ fn utc(ms: Ms) -> String {
 
 pub(super) async fn list(cx: &Context<'_>, client: &AdminClient) -> Result<(), AdminError> {
     let items = deleted_topics::list(client, None).await?.into_iter().map(|topic| {
-        json!({
-            "name": topic.name, "id": topic.id.to_string(), "partition_count": topic.partition_count,
-            "replication_factor": topic.replication_factor, "deleted_at": utc(topic.deleted_at_ms),
-            "restorable_until": utc(topic.expires_at_ms), "error": null,
+        json_value(&json::DeletedTopic {
+            name: &topic.name,
+            id: topic.id.to_string(),
+            partition_count: topic.partition_count,
+            replication_factor: topic.replication_factor,
+            deleted_at: utc(topic.deleted_at_ms),
+            restorable_until: utc(topic.expires_at_ms),
+            error: None,
         })
     });
     let columns = ["name", "id", "partition_count", "replication_factor", "deleted_at", "restorable_until"];
@@ -70,14 +74,13 @@ pub(super) async fn list(cx: &Context<'_>, client: &AdminClient) -> Result<(), A
 }
 
 /// Adds `restorable_until` to the items of those topics just deleted that are kept. `ids` are the topic ids of the items.
-pub(super) async fn add_expiry(client: &AdminClient, items: &mut [Value], ids: &[String]) {
+pub(super) async fn add_expiry(client: &AdminClient, items: &mut [json::TopicDeletion], ids: &[String]) {
     // Apache Kafka and older releases keep nothing, and close the connection.
     let kept = deleted_topics::list(client, None).await.unwrap_or_default();
     for (item, id) in items.iter_mut().zip(ids) {
-        if let Some(topic) =
-            kept.iter().find(|topic| item["name"] == *topic.name && topic.id.to_string() == *id)
+        if let Some(topic) = kept.iter().find(|topic| item.name == topic.name && topic.id.to_string() == *id)
         {
-            item["restorable_until"] = utc(topic.expires_at_ms).into();
+            item.restorable_until = Some(utc(topic.expires_at_ms));
         }
     }
 }
@@ -110,10 +113,13 @@ pub(super) async fn restore(cx: &Context<'_>, client: &AdminClient, args: &Resto
         Some(topic) if !dry_run => deleted_topics::restore_notes(client, topic).await,
         _ => Vec::new(),
     };
-    let fields = json!({
-        "name": deleted.topic, "new_name": new_name, "id": restored.map(|it| it.id.to_string()),
-        "partition_count": restored.map(|it| it.partition_count), "notes": notes,
-    });
+    let fields = json::RestoredTopic {
+        name: &deleted.topic,
+        new_name: new_name.as_deref(),
+        id: restored.map(|it| it.id.to_string()),
+        partition_count: restored.map(|it| it.partition_count),
+        notes: &notes,
+    };
     cx.out.changes("topics", &[cx.out.item(fields, &result)], *dry_run, ["restore", "Restored"], &|item| {
         let renamed = new_name.as_ref().map(|name| format!(" as {name}"));
         let size = restored.map(|it| format!(" with {}", counted(it.partition_count as usize, "partition")));
@@ -141,7 +147,7 @@ pub(super) async fn purge(
     }
     let result = result.map_err(item_error);
     let item =
-        cx.out.item(json!({ "name": name, "id": result.as_ref().ok().map(TopicId::to_string) }), &result);
+        cx.out.item(json::PurgedTopic { name, id: result.as_ref().ok().map(TopicId::to_string) }, &result);
     cx.out.changes("topics", &[item], confirmation.dry_run, ["purge", "Purged"], &topic_name);
     Ok(())
 }
