@@ -10,15 +10,15 @@ use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::get;
 use bytes::Bytes;
-use serde_json::json;
+use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::access::require_describe_cluster;
 use super::{Authenticator, console};
-use crate::monitoring::health::{Reason, Verdict};
+use crate::monitoring::health::Verdict;
 use crate::monitoring::{Encoding, Monitor};
-use crate::telemetry::text::json_line;
+use crate::telemetry::text::{json_line, json_value};
 
 const INDEX: &str = "/metrics\n/health/live\n/health/ready\n/health/cluster\n/health/safe-to-stop\n";
 /// The bytes of scrape responses that may wait for slow clients. One larger response may wait alone.
@@ -74,12 +74,26 @@ async fn add_common_headers(mut response: Response) -> Response {
     response
 }
 
+#[derive(Serialize)]
+struct HealthReason<'a> {
+    code: &'a str,
+    message: &'a str,
+}
+
+/// The body of the `/health` routes.
+#[derive(Serialize)]
+struct HealthResponse<'a> {
+    ok: bool,
+    reasons: Vec<HealthReason<'a>>,
+    warnings: Vec<HealthReason<'a>>,
+}
+
 fn health(verdict: &Verdict) -> Response {
-    let list = |reasons: &[Reason]| {
-        reasons.iter().map(|it| json!({ "code": it.code, "message": it.message })).collect::<Vec<_>>()
-    };
+    let [reasons, warnings] = [&verdict.reasons, &verdict.warnings].map(|reasons| {
+        reasons.iter().map(|it| HealthReason { code: it.code, message: &it.message }).collect::<Vec<_>>()
+    });
     let is_ok = verdict.reasons.is_empty();
-    let body = json!({ "ok": is_ok, "reasons": list(&verdict.reasons), "warnings": list(&verdict.warnings) });
+    let body = json_value(&HealthResponse { ok: is_ok, reasons, warnings });
     let status = if is_ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, [(header::CONTENT_TYPE, "application/json")], json_line(&body) + "\n").into_response()
 }

@@ -2,14 +2,14 @@
 //!
 //! A request thread only appends the line to a bounded queue. `docs/reference/acls.md` describes the events.
 
+mod event;
 mod writer;
 
 use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
-
+use self::event::{AuditEvent, AuditedRequest};
 use self::writer::{AuditWriter, Priority, Rotation};
 use super::acl::{JavaAddress, Operation};
 use super::authorizer::{AuthorizationContext, Decision};
@@ -66,19 +66,13 @@ impl AuditLog {
     pub(crate) fn authentication(&self, event: &AuthenticationEvent<'_>) {
         let Some(writer) = &self.writer else { return };
         // Any client can cause these events, even the successful ones.
-        writer.record(Priority::Low, || {
-            let mut line = json!({
-                "event": "authentication",
-                "result": if event.outcome.is_ok() { "succeeded" } else { "failed" },
-                "listener": event.listener,
-                "host": JavaAddress(event.address).to_string(),
-                "mechanism": shortened(event.mechanism),
-            });
-            match event.outcome {
-                Ok(principal) => line["principal"] = shortened(principal.text()),
-                Err(reason) => line["reason"] = shortened(reason),
-            }
-            line
+        writer.record(Priority::Low, || AuditEvent::Authentication {
+            result: if event.outcome.is_ok() { "succeeded" } else { "failed" },
+            listener: event.listener,
+            host: JavaAddress(event.address).to_string(),
+            mechanism: shortened(event.mechanism),
+            principal: event.outcome.ok().map(|principal| shortened(principal.text())),
+            reason: event.outcome.err().map(shortened),
         });
     }
 
@@ -91,10 +85,9 @@ impl AuditLog {
     ) {
         let Some(writer) = &self.writer else { return };
         for target in targets {
-            writer.record(Priority::High, || {
-                let mut line = request_event("change", context);
-                line["target"] = shortened(&target.to_string());
-                line
+            writer.record(Priority::High, || AuditEvent::Change {
+                request: audited_request(context),
+                target: shortened(&target.to_string()),
             });
         }
     }
@@ -117,14 +110,13 @@ impl AuditLog {
         } else {
             return;
         };
-        writer.record(priority, || {
-            let mut line = request_event("authorization", decision.context);
-            line["result"] = if is_allowed { "allowed" } else { "denied" }.into();
-            line["operation"] = decision.operation.name().into();
-            line["resource_type"] = decision.kind.name().into();
-            line["resource_name"] = decision.name.map(shortened).into();
-            line["rule"] = decision.rule.to_string().into();
-            line
+        writer.record(priority, || AuditEvent::Authorization {
+            request: audited_request(decision.context),
+            result: if is_allowed { "allowed" } else { "denied" },
+            operation: decision.operation.name(),
+            resource_type: decision.kind.name(),
+            resource_name: decision.name.map(shortened),
+            rule: decision.rule.to_string(),
         });
     }
 
@@ -134,15 +126,14 @@ impl AuditLog {
     }
 }
 
-fn request_event(event: &str, context: AuthorizationContext<'_>) -> Value {
-    json!({
-        "event": event,
-        "listener": context.listener,
-        "host": JavaAddress(context.address).to_string(),
-        "principal": shortened(context.principal.text()),
-        "client_id": shortened(context.client_id),
-        "request": context.api_name(),
-    })
+fn audited_request(context: AuthorizationContext<'_>) -> AuditedRequest<'_> {
+    AuditedRequest {
+        listener: context.listener,
+        host: JavaAddress(context.address).to_string(),
+        principal: shortened(context.principal.text()),
+        client_id: shortened(context.client_id),
+        request: context.api_name(),
+    }
 }
 
 /// True if a grant of `operation` in a request of this API is always recorded.
@@ -152,9 +143,9 @@ pub(crate) fn is_administrative(api_key: i16, operation: Operation) -> bool {
         && !ROUTINE_APIS.contains(&api_key)
 }
 
-fn shortened(text: &str) -> Value {
+fn shortened(text: &str) -> String {
     match text.floor_char_boundary(TEXT_BYTES_MAX) {
-        end if end < text.len() => format!("{}...", &text[..end]).into(),
+        end if end < text.len() => format!("{}...", &text[..end]),
         _ => text.into(),
     }
 }

@@ -3,6 +3,8 @@
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
+use serde_json::{Value, json};
+
 use super::*;
 use crate::security::acl::ResourceType;
 use crate::security::authorizer::{AuthorizationContext, Purpose, Rule};

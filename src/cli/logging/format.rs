@@ -2,12 +2,13 @@
 
 use std::fmt::{self, Write as _};
 
+use serde::Serialize;
 use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Metadata};
 
 use super::{Civil, civil};
-use crate::telemetry::text::{escaped, json_line};
+use crate::telemetry::text::{escaped, json_line, json_value};
 use crate::types::Ms;
 
 /// The format of log lines.
@@ -25,6 +26,17 @@ pub(in crate::cli) enum LogFormat {
 pub(super) struct Content {
     pub(super) message: String,
     fields: Vec<(&'static str, Value)>,
+}
+
+/// A line of the JSON format. The standard fields come last, so they replace fields of the event with the same name.
+#[derive(Serialize)]
+struct JsonLine<'a> {
+    #[serde(flatten)]
+    fields: Map<String, Value>,
+    time: String,
+    level: &'a str,
+    logger: &'a str,
+    message: String,
 }
 
 impl Visit for Content {
@@ -74,13 +86,10 @@ impl Content {
                 format!("[{date} {time},{millisecond:03}] {level} {} ({logger})\n", escaped(&text))
             }
             LogFormat::Json => {
-                let mut object: Map<_, _> =
-                    self.fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+                let fields = self.fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
                 let time = format!("{date}T{time}.{millisecond:03}Z");
-                let standard =
-                    [("time", &*time), ("level", level), ("logger", logger), ("message", &self.message)];
-                object.extend(standard.map(|(name, value)| (name.to_owned(), value.into())));
-                json_line(&object.into()) + "\n"
+                json_line(&json_value(&JsonLine { fields, time, level, logger, message: self.message }))
+                    + "\n"
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::json::CarriedOver;
 use super::report::Report;
 use crate::cli::start::check_metadata_log;
 use crate::config::BrokerConfig;
@@ -42,9 +43,9 @@ pub(super) fn check(disk: &dyn Disk, config: &BrokerConfig, report: &mut Report)
     }
     let formatted: Vec<PathBuf> = ensemble.formatted.keys().cloned().collect();
     if let Some(cluster_id) = ensemble.cluster_id() {
-        report.fact("cluster_id", "Cluster id", cluster_id);
+        report.fact("Cluster id", CarriedOver::ClusterId(cluster_id.to_owned()));
         let paths: Vec<String> = formatted.iter().map(|dir| dir.display().to_string()).collect();
-        report.fact("directories", "Directories", paths);
+        report.fact("Directories", CarriedOver::Directories(paths));
     }
     // Waiting for a held lock takes seconds, so the first one ends the search.
     let is_in_use = formatted.iter().any(|dir| check_lock(disk, dir, report));

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use super::Target;
 use super::directories::Directories;
+use super::json::CarriedOver;
 use super::report::{Report, some_names};
 use crate::config::BrokerConfig;
 use crate::env::Disk;
@@ -47,8 +48,8 @@ pub(super) fn check(
         }
     }
     let logs: Vec<&LogSurvey> = surveys.values().flat_map(|survey| &survey.logs).collect();
-    report.fact("local_logs", "Local logs", logs.len());
-    report.fact("local_bytes", "Local bytes", logs.iter().map(|log| log.bytes).sum::<u64>());
+    report.fact("Local logs", CarriedOver::LocalLogs(logs.len()));
+    report.fact("Local bytes", CarriedOver::LocalBytes(logs.iter().map(|log| log.bytes).sum::<u64>()));
     check_logs(&logs, image, config.node_id, report);
     surveys
 }

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Map, Value, json};
-
+use super::json::{CarriedOver, DynamicConfigs, MetadataLog};
 use super::report::Report;
 use crate::config::BrokerConfig;
 use crate::env::Disk;
@@ -36,15 +35,15 @@ pub(super) fn check(disk: &dyn Disk, config: &BrokerConfig, report: &mut Report)
         );
         report.warn("TORN_METADATA_LOG", message);
     }
-    let position = json!({ "start_offset": stored.start_offset, "end_offset": stored.end_offset, "epoch": stored.epoch });
-    report.fact("metadata_log", "Metadata log", position);
-    let levels: Map<String, Value> =
-        feature_levels(&stored).map(|(name, level)| (name.to_owned(), level.into())).collect();
-    report.fact("features", "Feature levels", levels);
+    let position =
+        MetadataLog { start_offset: stored.start_offset, end_offset: stored.end_offset, epoch: stored.epoch };
+    report.fact("Metadata log", CarriedOver::MetadataLog(position));
+    let levels = feature_levels(&stored).map(|(name, level)| (name.to_owned(), level)).collect();
+    report.fact("Feature levels", CarriedOver::Features(levels));
     let configured = || config.controller_quorum_voters.iter().map(|voter| voter.id).collect();
     let voters = stored.voters.clone().unwrap_or_else(configured);
     if !voters.is_empty() {
-        report.fact("voters", "Voters", voters);
+        report.fact("Voters", CarriedOver::Voters(voters));
     }
     report_contents(&stored.image, report);
     Some(stored)
@@ -66,28 +65,33 @@ pub(super) fn tiered_topics(image: &MetadataImage) -> impl Iterator<Item = &str>
 fn report_contents(image: &MetadataImage, report: &mut Report) {
     let topics = image.topics();
     let partitions = topics.iter().flat_map(|topic| topic.iter());
-    report.fact("brokers", "Brokers", image.brokers().iter().map(|broker| broker.id).collect::<Vec<_>>());
-    report.fact("topics", "Topics", topics.len());
-    report.fact("tiered_topics", "Tiered topics", tiered_topics(image).count());
-    report.fact("partitions", "Partitions", topics.partition_count());
-    report.fact("reassignments", "Reassignments", partitions.filter(|(_, it)| it.is_reassigning()).count());
-    report.fact("acls", "ACLs", image.acls().iter().count());
-    let users: BTreeSet<&str> = image.scram().iter().map(|((user, _), _)| &**user).collect();
-    report.fact("scram_users", "SCRAM users", users.len());
     report.fact(
-        "quotas",
-        "Client quotas",
-        image.quotas().iter().map(|(_, values)| values.len()).sum::<usize>(),
+        "Brokers",
+        CarriedOver::Brokers(image.brokers().iter().map(|broker| broker.id).collect::<Vec<_>>()),
     );
-    report.fact("delegation_tokens", "Delegation tokens", image.tokens().iter().count());
+    report.fact("Topics", CarriedOver::Topics(topics.len()));
+    report.fact("Tiered topics", CarriedOver::TieredTopics(tiered_topics(image).count()));
+    report.fact("Partitions", CarriedOver::Partitions(topics.partition_count()));
+    report.fact(
+        "Reassignments",
+        CarriedOver::Reassignments(partitions.filter(|(_, it)| it.is_reassigning()).count()),
+    );
+    report.fact("ACLs", CarriedOver::Acls(image.acls().iter().count()));
+    let users: BTreeSet<&str> = image.scram().iter().map(|((user, _), _)| &**user).collect();
+    report.fact("SCRAM users", CarriedOver::ScramUsers(users.len()));
+    report.fact(
+        "Client quotas",
+        CarriedOver::Quotas(image.quotas().iter().map(|(_, values)| values.len()).sum::<usize>()),
+    );
+    report.fact("Delegation tokens", CarriedOver::DelegationTokens(image.tokens().iter().count()));
     let keys = |kind: ResourceType| -> usize {
         image.configs().iter().filter(|(resource, _)| resource.kind == kind).map(|(_, keys)| keys.len()).sum()
     };
-    let configs = json!({
-        "broker": keys(ResourceType::Broker),
-        "client_metrics": keys(ResourceType::ClientMetrics),
-        "group": keys(ResourceType::Group),
-        "topic": keys(ResourceType::Topic),
-    });
-    report.fact("dynamic_configs", "Dynamic configs", configs);
+    let configs = DynamicConfigs {
+        broker: keys(ResourceType::Broker),
+        client_metrics: keys(ResourceType::ClientMetrics),
+        group: keys(ResourceType::Group),
+        topic: keys(ResourceType::Topic),
+    };
+    report.fact("Dynamic configs", CarriedOver::DynamicConfigs(configs));
 }

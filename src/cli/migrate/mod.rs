@@ -3,6 +3,7 @@
 //! The check changes nothing on disk. It uses the code that a start uses wherever that code only reads, so the two agree.
 
 mod directories;
+mod json;
 mod logs;
 mod metadata;
 mod report;
@@ -13,8 +14,7 @@ mod to_ottla;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use serde_json::json;
-
+use self::json::CarriedOver;
 use self::report::Report;
 use super::commands::{self, CommonArgs};
 use super::{CliError, Environment, overrides, read_properties, releases};
@@ -120,12 +120,8 @@ async fn check(
     };
     let (disk, config) = (&*env.disk, &node.config);
     let roles = [("broker", config.is_broker), ("controller", config.is_controller)];
-    report.fact("node_id", "Node id", config.node_id);
-    report.fact(
-        "roles",
-        "Roles",
-        json!(roles.iter().filter(|role| role.1).map(|role| role.0).collect::<Vec<_>>()),
-    );
+    report.fact("Node id", CarriedOver::NodeId(config.node_id));
+    report.fact("Roles", CarriedOver::Roles(roles.iter().filter(|role| role.1).map(|role| role.0).collect()));
     let directories = directories::check(disk, config, &mut report);
     let stored = metadata::check(disk, config, &mut report);
     let image = stored.as_ref().map(|it| &it.image);

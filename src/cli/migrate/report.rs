@@ -1,11 +1,13 @@
 //! The result of a check. The text and the JSON are derived from the same facts and findings, so they cannot disagree.
 
-use serde_json::{Map, Value, json};
+use serde::Serialize;
+use serde_json::{Map, Value};
 
 use super::Target;
+use super::json;
 use crate::cli::commands::output::Output;
 use crate::cli::releases;
-use crate::telemetry::text::counted;
+use crate::telemetry::text::{counted, json_value};
 
 /// How many objects a finding names before it only counts the rest.
 const NAMES_MAX: usize = 5;
@@ -19,11 +21,13 @@ pub(super) struct Report {
 
 /// Something that carries over.
 struct Fact {
-    key: &'static str,
+    key: String,
     label: &'static str,
     value: Value,
 }
 
+/// Its fields are part of the JSON output.
+#[derive(Serialize)]
 pub(super) struct Finding {
     /// A stable name for scripts.
     pub(super) code: &'static str,
@@ -40,9 +44,11 @@ impl Report {
         self.target
     }
 
-    /// Records something that carries over, under `key` in the JSON and under `label` in the text.
-    pub(super) fn fact(&mut self, key: &'static str, label: &'static str, value: impl Into<Value>) {
-        self.facts.push(Fact { key, label, value: value.into() });
+    /// Records something that carries over, under `label` in the text.
+    pub(super) fn fact(&mut self, label: &'static str, fact: json::CarriedOver) {
+        if let Value::Object(field) = json_value(&fact) {
+            self.facts.extend(field.into_iter().map(|(key, value)| Fact { key, label, value }));
+        }
     }
 
     /// Records a difference in behaviour that does not keep the node from running.
@@ -69,19 +75,14 @@ impl Report {
     }
 
     pub(super) fn to_json(&self) -> Value {
-        let findings = |findings: &[Finding]| -> Vec<Value> {
-            let item =
-                |it: &Finding| json!({ "code": it.code, "message": it.message, "next_step": it.next_step });
-            findings.iter().map(item).collect()
-        };
         let facts: Map<String, Value> =
-            self.facts.iter().map(|it| (it.key.to_owned(), it.value.clone())).collect();
-        json!({
-            "target": if self.target == Target::Ottla { "ottla" } else { "kafka" },
-            "ready": self.blockers.is_empty(),
-            "carries_over": facts,
-            "warnings": findings(&self.warnings),
-            "blockers": findings(&self.blockers),
+            self.facts.iter().map(|it| (it.key.clone(), it.value.clone())).collect();
+        json_value(&json::CheckResult {
+            target: if self.target == Target::Ottla { "ottla" } else { "kafka" },
+            ready: self.blockers.is_empty(),
+            carries_over: facts,
+            warnings: &self.warnings,
+            blockers: &self.blockers,
         })
     }
 

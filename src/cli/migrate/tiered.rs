@@ -1,6 +1,7 @@
 //! Checks that the target can read the remote segments of tiered topics. Only the configuration is checked: no store is contacted.
 
 use super::NodeSettings;
+use super::json::CarriedOver;
 use super::metadata::tiered_topics;
 use super::report::{Report, some_names};
 use crate::config::remote_storage::{StoreConfig, URL, is_true};
@@ -61,7 +62,7 @@ pub(super) fn check_to_ottla(node: &NodeSettings, image: Option<&MetadataImage>,
             }
             Ok(_) => {}
         }
-        report.fact("remote_storage", "Remote storage", store);
+        report.fact("Remote storage", CarriedOver::RemoteStorage(store));
     }
     let prefix = plugin_prefix(node);
     if is_true(setting(node, &format!("{prefix}compression.enabled"))) {

@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use tokio::sync::Notify;
 
+use super::event::{AuditEvent, AuditLine};
 use crate::env::disk::OpenMode;
 use crate::env::{Clock, Disk, Env, File};
 use crate::telemetry::Repeats;
+use crate::telemetry::text::json_value;
 
 pub(super) const QUEUE_BYTES_MAX: usize = 4 << 20;
 /// The pause between two writes, which bounds the number of fsyncs.
@@ -80,8 +81,8 @@ impl AuditWriter {
         Ok(writer)
     }
 
-    /// Queues an event. `event` returns a JSON object and is not called if the queue is full.
-    pub(super) fn record(&self, priority: Priority, event: impl FnOnce() -> Value) {
+    /// Queues an event. `event` is not called if the queue is full.
+    pub(super) fn record<'a>(&self, priority: Priority, event: impl FnOnce() -> AuditEvent<'a>) {
         let bytes_max = match priority {
             Priority::Low => QUEUE_BYTES_MAX / 4 * 3,
             Priority::High => QUEUE_BYTES_MAX,
@@ -108,7 +109,7 @@ impl AuditWriter {
             if warnings.is_due("dropped") {
                 tracing::warn!("Dropped {dropped} events of the audit log {path}");
             }
-            result = self.append(&mut &self.line(json!({ "event": "dropped", "count": dropped }))[..]);
+            result = self.append(&mut &self.line(AuditEvent::Dropped { count: dropped })[..]);
         }
         if let Err(error) = result {
             dropped += unwritten.iter().filter(|byte| **byte == b'\n').count();
@@ -121,9 +122,8 @@ impl AuditWriter {
         }
     }
 
-    fn line(&self, mut event: Value) -> Vec<u8> {
-        event["timestamp"] = self.clock.now().into();
-        let mut line = event.to_string().into_bytes();
+    fn line(&self, event: AuditEvent<'_>) -> Vec<u8> {
+        let mut line = json_value(&AuditLine { timestamp: self.clock.now(), event }).to_string().into_bytes();
         line.push(b'\n');
         line
     }
