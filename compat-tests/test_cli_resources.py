@@ -204,6 +204,7 @@ def test_reset_and_delete_offsets(cli, broker, topic, name):
     assert offsets() == [(4, 6), (0, 0)]
     assert f"{t}-0: 4 -> 10" in cli.run("groups", "reset-offsets", group, "--to-latest", status=2).stderr
     for how, expected in [("--to-earliest", 0), ("--to-latest", 10), ("--shift-by -3", 1), ("--shift-by 99", 10), ("--by-duration 2h30m", 8),
+                          ("--to-datetime 2h30m", 8),
                           ("--by-duration PT90M", 9), ("--to-datetime 2001-01-01", 0), ("--to-datetime 2999-01-01T00:00:00.000", 10), ("--to-current", 4)]:
         assert fields(cli.items("groups", "reset-offsets", group, *how.split(), "--dry-run"), "previous_offset", "offset") == [(4, expected), (0, 0)], how
     assert name + ESCAPED in cli.run("groups", "list", "--state", "empty").stdout
