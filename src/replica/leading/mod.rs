@@ -22,3 +22,4 @@ mod probe_schedule;
 pub(super) mod probes;
 pub(super) mod quiet;
 pub(super) mod session_shards;
+mod taken_partitions;

@@ -23,6 +23,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::lease::Lease;
+use super::taken_partitions::{PartitionId, TakenPartitions};
 use crate::env::net::BoxFuture;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::replica::ReplicaManager;
@@ -83,6 +84,8 @@ impl Promises {
 pub(in crate::replica) struct Predecessors {
     /// Those that may lead on.
     replaced: Mutex<BTreeMap<NodeId, Replaced>>,
+    /// Their partitions. Locked after `replaced`.
+    taken: Mutex<TakenPartitions>,
     /// Locked before `replaced`.
     promises: Mutex<Promises>,
     /// The longest that one may who cannot be asked. Without it nobody is asked, and nobody waited for.
@@ -103,6 +106,7 @@ impl Default for Predecessors {
     fn default() -> Self {
         Predecessors {
             replaced: Mutex::default(),
+            taken: Mutex::default(),
             promises: Mutex::default(),
             lease_max: OnceLock::new(),
             newest: AtomicI64::new(-1),
@@ -128,6 +132,9 @@ impl Predecessors {
             false => delta.leaders_replaced.iter().copied().collect(),
         };
         let is_unfenced = |id: NodeId| image.brokers().get(id).is_some_and(|broker| !broker.fenced);
+        let mut taken = self.taken.lock();
+        taken.retain(|id| replaced.contains_key(&id));
+        taken.add(&ids, image, delta);
         for id in ids {
             promises.replaced_at.insert(id, image.offset());
             // This broker has just started. What it is given later others have led since, unless it has no leader because that was fenced.
@@ -175,12 +182,24 @@ impl Predecessors {
         if is_settled { Ok(()) } else { Err(ErrorCode::NotLeaderOrFollower) }
     }
 
-    /// Waits until [`Predecessors::check`] has nothing against it.
-    pub(in crate::replica) async fn until_settled(&self, at: Offset) {
+    /// [`Predecessors::check`] for one partition, which waits only for the brokers that may have led it.
+    pub(in crate::replica) fn check_partition(
+        &self,
+        at: Offset,
+        partition: PartitionId,
+    ) -> Result<(), ErrorCode> {
+        self.check(at).or_else(|error| {
+            let (replaced, taken) = (self.replaced.lock(), self.taken.lock());
+            if replaced.keys().any(|id| taken.may_include(*id, partition)) { Err(error) } else { Ok(()) }
+        })
+    }
+
+    /// Waits until the check passes for `partition`, or for all partitions.
+    pub(in crate::replica) async fn until_settled(&self, at: Offset, partition: Option<PartitionId>) {
         loop {
             // Before the look, so that no answer is missed.
             let answered = self.answered.notified();
-            if self.check(at).is_ok() {
+            if partition.map_or_else(|| self.check(at), |id| self.check_partition(at, id)).is_ok() {
                 return;
             }
             answered.await;
@@ -234,6 +253,7 @@ impl Predecessors {
     /// Records that broker `id` no longer serves what was taken from it up to offset `at`. More may have been taken from it since.
     pub(super) fn has_given_way(&self, id: NodeId, at: Offset) {
         self.replaced.lock().retain(|other, it| *other != id || it.at > at);
+        self.answered.notify_waiters();
     }
 
     /// The offset of the last change that took a leadership from broker `id`.
@@ -310,7 +330,7 @@ impl ReplicaManager {
         let shared = Arc::clone(&self.shared);
         Some(async move {
             // In time or not, the partitions know whom they may serve.
-            let _in_time = timeout_at(until, shared.predecessors.until_settled(wanted)).await;
+            let _in_time = timeout_at(until, shared.predecessors.until_settled(wanted, None)).await;
         })
     }
 }

@@ -10,6 +10,7 @@ use crate::metadata::test_image::{image_of, topic_records};
 use crate::schema::metadata::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord, RegisterBrokerRecord,
 };
+use crate::types::TopicId;
 
 /// The broker whose view this is. Another one leads at first.
 const ME: NodeId = 2;
@@ -208,4 +209,25 @@ async fn requests_wait_for_a_moment_and_no_longer() {
     view.change(&[elects(1, ME)]);
     view.predecessors.begin();
     assert_eq!(view.predecessors.under_way(), None, "who is silent holds them up once");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_waits_only_for_the_brokers_that_may_have_led_it() {
+    // Broker 1 does not respond. It leads partition 0, and in the last two cases also partition 1 for a moment.
+    let both = vec![elects(0, ME), elects(1, ME)];
+    let in_one_change = vec![[vec![elects(1, 1)], both.clone()].concat()];
+    let in_three = vec![vec![elects(1, 1)], vec![elects(1, 4)], both.clone()];
+    for (changes, serves_second) in [(vec![both], true), (in_one_change, false), (in_three, false)] {
+        let mut view = View::new(&[1]);
+        view.change(&[elects(0, 1), elects(1, 3)]);
+        sleep(LEASE_MAX).await;
+        view.change(&[]);
+        changes.iter().for_each(|records| view.change(records));
+        let at = view.predecessors.begin();
+        let served =
+            || [0, 1].map(|index| view.predecessors.check_partition(at, (TopicId(TOPIC), index)).is_ok());
+        assert_eq!(served(), [false, false]);
+        sleep(SOON).await;
+        assert_eq!(served(), [false, serves_second]);
+    }
 }

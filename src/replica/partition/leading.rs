@@ -82,7 +82,12 @@ impl Partition {
     /// That no other broker leads what this one leads: it has not been replaced, and who led before has given way.
     pub(in crate::replica) fn check_lease(&self, state: &State) -> Result<(), ErrorCode> {
         self.check_not_replaced_in(state)?;
-        self.shared.predecessors.check(state.led_since)
+        self.check_handover(state)
+    }
+
+    /// `NOT_LEADER_OR_FOLLOWER` while an earlier leader of this partition may still serve it.
+    pub(super) fn check_handover(&self, state: &State) -> Result<(), ErrorCode> {
+        self.shared.predecessors.check_partition(state.led_since, (self.topic_id(), self.index()))
     }
 
     /// `NOT_LEADER_OR_FOLLOWER` unless the controller lease holds, or this broker leads and the other replicas confirm that.
@@ -128,7 +133,7 @@ impl Partition {
     /// Waits until those who led before have given way.
     pub async fn until_alone(&self) {
         let since = self.lock().led_since;
-        self.shared.predecessors.until_settled(since).await;
+        self.shared.predecessors.until_settled(since, Some((self.topic_id(), self.index()))).await;
     }
 
     /// Takes in what a follower has said with a read that found its log to be a prefix of this one.
@@ -163,7 +168,7 @@ impl Partition {
         let rules = self.rules(&self.settings.load());
         self.advance(state, &rules);
         // The previous leader does not ask a new ISR member for confirmation, so none may join while that leader may still serve.
-        if self.shared.predecessors.check(state.led_since).is_err() {
+        if self.check_handover(state).is_err() {
             return;
         }
         let high_watermark = state.high_watermark;

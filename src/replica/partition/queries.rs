@@ -184,7 +184,7 @@ impl Partition {
             (checked, _) => checked?,
         };
         if asker == OffsetAsker::Consumer {
-            self.shared.predecessors.check(state.led_since)?;
+            self.check_handover(&state)?;
         }
         let found = match query {
             OffsetQuery::Latest(isolation) => {
