@@ -81,7 +81,7 @@ pub enum AppendError {
     #[error("the batch is too large")]
     TooLarge,
     /// The disk is full. It may have room again.
-    #[error("no space left on device")]
+    #[error("the disk is full, or the node is out of file descriptors")]
     Full,
     /// The producer may not write this, or the coordinator may not end its transaction; Kafka's error.
     #[error("the producer's write was rejected with {0}")]

@@ -46,11 +46,12 @@ impl Stage<'_> {
         }
         self.settle().await?;
         let now = self.cluster.monitor.newest();
-        match before
-            .brokers()
-            .iter()
-            .find(|old| now.brokers().get(old.id).is_none_or(|new| new.log_dirs != old.log_dirs))
-        {
+        // A registration gains its directories when `metadata.version` is raised.
+        match before.brokers().iter().find(|old| {
+            now.brokers()
+                .get(old.id)
+                .is_none_or(|new| old.log_dirs.iter().any(|dir| !new.log_dirs.contains(dir)))
+        }) {
             Some(broker) => {
                 Err(format!("descriptor_shortage: broker {} has taken a log directory offline", broker.id))
             }
