@@ -3,6 +3,7 @@
 //! AWS-LC validates the path. This module selects the trust anchors, adds the rules that Java has beyond RFC 5280 (trusted end-entity
 //! certificates, key usage, constraints on the common name), rejects weak algorithms, and names the cause of a rejection.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -91,16 +92,31 @@ impl Trust {
         let issuers = issuers.ok_or(CertificateError::BadEncoding)?;
         let mut cause = CertificateError::UnknownIssuer;
         for (_, anchor) in self.certificates.iter().filter(|(subject, _)| issuers.contains(subject)) {
-            let encoded = [chain, &[&anchor[..]]].concat();
-            let certificates = encoded.iter().map(|der| parse(der)).collect::<Result<Vec<_>, _>>()?;
-            let result = match path::validate(&encoded, now) {
-                Ok(path) => check_path(&path.iter().map(|&at| &certificates[at]).collect::<Vec<_>>(), host),
-                Err(error) => Err(explain(error, &certificates, now)),
-            };
-            match result {
-                Ok(()) => return Ok(()),
-                Err(CertificateError::UnknownIssuer) => {}
-                Err(error) => cause = error,
+            let mut encoded = [chain, &[&anchor[..]]].concat();
+            loop {
+                let certificates = encoded.iter().copied().map(parse).collect::<Result<Vec<_>, _>>()?;
+                let (dead_end, result) = match path::validate(&encoded, now) {
+                    Ok(path) => (
+                        None,
+                        check_path(&path.iter().map(|&at| &certificates[at]).collect::<Vec<_>>(), host),
+                    ),
+                    Err(error) => (error.index, Err(explain(error, &certificates, now))),
+                };
+                match result {
+                    Ok(()) => return Ok(()),
+                    Err(CertificateError::UnknownIssuer) => {}
+                    Err(error) => cause = error,
+                }
+                // AWS-LC follows only the first certificate of a cross-signed CA. Without the dead end, it finds the next one.
+                let intermediates = 1..encoded.len() - 1;
+                let subjects: BTreeSet<_> =
+                    certificates[intermediates.clone()].iter().map(Certificate::subject_der).collect();
+                match dead_end {
+                    Some(at) if intermediates.contains(&at) && subjects.len() < intermediates.len() => {
+                        encoded.remove(at)
+                    }
+                    _ => break,
+                };
             }
         }
         Err(cause)

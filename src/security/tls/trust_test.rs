@@ -103,3 +103,31 @@ fn the_length_of_a_chain_is_limited() {
     assert_eq!(verify(case, &chain[..CHAIN_MAX], Purpose::Client, None), Ok(()));
     assert!(verify(case, &chain, Purpose::Client, None).unwrap_err().contains("11 certificates"));
 }
+
+#[test]
+fn a_cross_signed_ca_is_followed_to_the_trusted_root_in_any_order() {
+    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+
+    let [trusted, foreign, ca, client] = ["trusted", "foreign", "ca", "client"].map(|name| {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = if name == "client" { IsCa::NoCa } else { IsCa::Ca(BasicConstraints::Unconstrained) };
+        (params, KeyPair::generate().unwrap())
+    });
+    let [root, foreign_root, good, dead_end, leaf] =
+        [(&trusted, &trusted), (&foreign, &foreign), (&ca, &trusted), (&ca, &foreign), (&client, &ca)].map(
+            |((params, key), issuer)| {
+                params.signed_by(key, &Issuer::from_params(&issuer.0, &issuer.1)).unwrap().pem()
+            },
+        );
+    let case = Case::from([("trust".to_owned(), root.clone())]);
+    for (rest, is_accepted) in [
+        (format!("{good}{dead_end}"), true),
+        (format!("{dead_end}{good}"), true),
+        (format!("{dead_end}{foreign_root}{good}"), true),
+        (format!("{dead_end}{dead_end}{foreign_root}{root}"), false),
+    ] {
+        let outcome = verify(&case, &certificates(&format!("{leaf}{rest}")), Purpose::Client, None);
+        assert_eq!(outcome.is_ok(), is_accepted, "{outcome:?}");
+    }
+}
