@@ -183,3 +183,7 @@ def test_tls_passwords_tokens_and_acls_guard_the_metrics(new_broker, tmp_path):
     assert "Failed authentication with 127.0.0.1" in one.since_start() and "marked" not in one.since_start()
     [(_, expiry)] = samples(fetch("/metrics", basic("carol:c")).body, "ottla_certificate_expiry_timestamp_seconds", subject="CN=node")
     assert abs(expiry - time.time() - 2 * 86400) < 3600
+    # Expired tokens exhaust the attempts of the address, which must not lock out a valid token that is new.
+    expired, valid = [bearer(-3600 - 100 * i) for i in range(40)], bearer(7200)
+    assert any(fetch("/metrics", token).status == 429 for token in expired)
+    assert fetch("/metrics", valid).status == 200

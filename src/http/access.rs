@@ -78,7 +78,7 @@ pub(super) async fn require_describe_cluster(
     match authenticate(&authenticator, &client, authorization.as_ref()).await {
         Err(LoginError::Limited) => {
             let retry_after = [(header::RETRY_AFTER, HeaderValue::from(ATTEMPT_INTERVAL.as_secs()))];
-            let why = "Too many logins from this address have failed. The credentials were not checked\n";
+            let why = "Too many logins from this address have failed. Passwords are not checked for now\n";
             (StatusCode::TOO_MANY_REQUESTS, retry_after, why).into_response()
         }
         Err(LoginError::Rejected) => {

@@ -48,7 +48,7 @@ impl<'a> Credential<'a> {
 
 pub(super) enum LoginError {
     Rejected,
-    /// The credential was not checked, because too many logins have failed.
+    /// Too many logins have failed. Only a token is still checked then.
     Limited,
 }
 
@@ -99,8 +99,19 @@ impl Authenticator {
         let source = LoginSource::new(peer.ip(), credential.account());
         let attempt = self.limit.lock().take_attempt(source);
         let Some(attempt) = attempt else {
+            // A signature cannot be guessed, and a refreshed token is new to the limit although its user has logged in before.
+            let checked = match credential {
+                Credential::Token(_) => self.check(servers, credential).await,
+                _ => Err("not checked, because too many logins have failed".to_owned()),
+            };
             drop(turn);
-            self.audit(peer, entrance, Err("not checked, because too many logins have failed"));
+            match checked {
+                Ok(login) => {
+                    self.audit(peer, login.mechanism, Ok(&login.principal));
+                    return Ok(login);
+                }
+                Err(why) => self.audit(peer, entrance, Err(&why)),
+            }
             sleep(FAILURE_DELAY).await;
             return Err(LoginError::Limited);
         };
