@@ -253,6 +253,13 @@ fn explained(failed: ControllerError, registration: &BrokerRegistration, setback
         ControllerError::Refused(ApiError { code, message: None }) => *code,
         ControllerError::Refused(_) | ControllerError::Busy => return failed,
     };
+    // A connection to a node of another cluster is closed before that node can reject the registration.
+    if matches!(code, ErrorCode::NotController | ErrorCode::RequestTimedOut)
+        && setbacks.contains("INCONSISTENT_CLUSTER_ID")
+    {
+        let why = format!("no active controller of cluster {} was found{setbacks}", registration.cluster_id);
+        return ApiError::new(ErrorCode::InconsistentClusterId, why).into();
+    }
     let why = match code {
         ErrorCode::NotController => {
             format!("no active controller was found; a majority of the controllers must be running{setbacks}")
@@ -583,5 +590,8 @@ mod tests {
             let said = explained(failed, &registration, " (a:1: refused)").to_string();
             assert!(said.contains(expected), "{said}");
         }
+        let foreign =
+            explained(ControllerError::NotController(None), &registration, " (a:1: INCONSISTENT_CLUSTER_ID)");
+        assert!(foreign.to_string().starts_with("INCONSISTENT_CLUSTER_ID"), "{foreign}");
     }
 }
