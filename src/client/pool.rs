@@ -206,6 +206,18 @@ impl Pool {
         self.checked_connection(peer, Check::Identity(node), deadline).await
     }
 
+    /// Opens the connection of [`Pool::connection_by`] for a later call, unless a caller is opening it already.
+    pub(super) fn connect_in_background(&self, node: Option<NodeId>, peer: &Peer) {
+        if self.slot(peer, Check::Identity(node)).link.try_lock().is_err() {
+            return;
+        }
+        let (pool, peer) = (self.clone(), peer.clone());
+        self.shared.tasks.spawn("reconnection", async move {
+            // The next call reports a failure.
+            let _ = pool.connection_by(node, &peer, Instant::now() + CONNECT_MAX).await;
+        });
+    }
+
     async fn checked_connection(
         &self,
         peer: &Peer,

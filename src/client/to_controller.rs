@@ -199,7 +199,11 @@ impl Shared {
         let outcome = self.pool.call_on(&connection, peer, version, request, limit).await;
         match &outcome {
             Ok(_) => times.responded(sent.elapsed()),
-            Err(CallError::TimedOut) => times.timed_out(),
+            Err(CallError::TimedOut) => {
+                times.timed_out();
+                // The timeout has closed the connection. On a slow link, a new one takes longer than the next attempt waits for it.
+                self.pool.connect_in_background(node, peer);
+            }
             Err(_) => {}
         }
         let mut all = self.response_times.lock();

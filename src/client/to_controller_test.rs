@@ -156,3 +156,13 @@ async fn what_may_have_been_done_is_asked_again_only_where_it_does_no_harm() {
     call(&to, true, LONG).await.unwrap();
     assert_eq!(*asked.lock(), 3);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_reopens_the_connection_before_the_next_call() {
+    let env = env();
+    let listener = env.net.listen("node", 1).await.unwrap();
+    let (to, _named) = to(&env, Some(1), &[1]);
+    let (outcome, _silent) = tokio::join!(call(&to, false, Duration::from_secs(1) / 2), listener.accept());
+    assert_eq!(outcome, Err(CallError::TimedOut));
+    assert!(tokio::time::timeout(LONG, listener.accept()).await.is_ok());
+}

@@ -104,3 +104,14 @@ fn a_leader_in_a_minority_stops_although_most_of_its_peers_have_no_controller() 
         assert!(cluster.replicas(1).may_be_cut_off());
     });
 }
+
+#[test]
+fn a_leader_connects_to_new_followers_at_once() {
+    with_cluster_of(10, async |cluster| {
+        let create = async {
+            cluster.create_topic("wide", &[1, 4, 5, 6, 7, 8]).await;
+            sleep(ms(500)).await;
+        };
+        assert!(most_probes(cluster, create).await >= 5);
+    });
+}

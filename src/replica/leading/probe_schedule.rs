@@ -16,7 +16,7 @@ use super::confirmations::sample;
 use super::probes::Prober;
 use crate::env::Tasks;
 use crate::metadata::MetadataImage;
-use crate::types::{NodeId, Offset};
+use crate::types::{BrokerEpoch, NodeId, Offset};
 
 /// The state of one broker's probing.
 struct Schedule {
@@ -25,6 +25,8 @@ struct Schedule {
     /// Until when each broker's task sends probes. Dropping an entry ends the task.
     wanted_until: BTreeMap<NodeId, watch::Sender<Instant>>,
     peers: BTreeSet<NodeId>,
+    /// The broker epoch in which each follower got its first probe.
+    connected: BTreeMap<NodeId, BrokerEpoch>,
     /// The metadata offset for which `peers` was computed.
     peers_offset: Offset,
     /// The peer that got the last idle probe, and when the next one is due.
@@ -42,6 +44,7 @@ impl Prober {
             tasks,
             wanted_until: BTreeMap::new(),
             peers: BTreeSet::new(),
+            connected: BTreeMap::new(),
             peers_offset: -1,
             idle_turn: (-1, Instant::now()),
             low_since: None,
@@ -102,16 +105,25 @@ impl Schedule {
         }
         let me = self.prober.me.node_id;
         self.peers = sample(me, image.brokers()).into_iter().collect();
+        let mut in_sync = BTreeSet::new();
         // The replicas come from the image, because a hung disk can hold a partition's lock.
         for topic in self.prober.replicas.topics() {
             let local =
                 topic.iter().filter_map(|it| image.topics().get_by_id(it.topic_id())?.partition(it.index()));
             for partition in local.filter(|partition| partition.leader == me) {
                 self.peers.extend(partition.replicas.iter().copied());
+                in_sync.extend(partition.isr.iter().copied().filter(|id| *id != me));
             }
         }
         self.peers.retain(|id| *id != me && image.brokers().get(*id).is_some());
         self.wanted_until.retain(|id, _| image.brokers().get(*id).is_some());
+        self.connected.retain(|id, _| image.brokers().get(*id).is_some());
+        // Once the lease runs low, there is no time for a TLS handshake and a login on a slow link.
+        for broker in in_sync.into_iter().filter_map(|id| image.brokers().get(id)) {
+            if self.connected.insert(broker.id, broker.epoch) != Some(broker.epoch) {
+                self.probe([broker.id], Instant::now() + self.prober.timing.interval / 2);
+            }
+        }
     }
 
     /// Has each of `brokers` probed once per interval until `until`.
