@@ -1,5 +1,17 @@
 //! ottla: a Kafka server.
 //!
+//! # Kafka in a test
+//!
+//! [`testing::Cluster`] starts a broker or a cluster inside the test's process, on free ports:
+//!
+//! ```
+//! let kafka = ottla::testing::Cluster::start(1);
+//! let bootstrap_servers = kafka.bootstrap_servers(); // Pass this to any Kafka client.
+//! ```
+//!
+//! Dropping it stops the nodes and deletes their data. See [`testing`] for settings and restarts. The other modules are the parts of
+//! the server.
+//!
 //! # The map
 //!
 //! A **produce** goes `server::connection` -> `wire::frame` -> `api::registry` -> `api::data::produce` ->
@@ -72,3 +84,6 @@ pub mod node;
 pub mod cli;
 #[cfg(all(any(test, feature = "sim"), not(fuzzing)))]
 pub mod sim;
+
+#[cfg(not(fuzzing))]
+pub mod testing;

@@ -24,6 +24,7 @@ const LAYERS: &[&[&str]] = &[
     &["http"],
     &["node"],
     &["sim", "cli"],
+    &["testing"],
 ];
 
 /// What decides without touching the world. Time and the generator come in as arguments.

@@ -24,6 +24,7 @@ mod os_net;
 mod os_object_store;
 pub(crate) mod process;
 mod read_buffer;
+mod reserved_port;
 pub mod rng;
 pub(crate) mod shortage;
 pub mod signal;
@@ -42,6 +43,7 @@ pub use disk::{Disk, File};
 pub(crate) use memory_file::MemoryFile;
 pub use net::{Conn, Listener, Net};
 pub use read_buffer::ReadBuffer;
+pub(crate) use reserved_port::ReservedPort;
 pub use rng::Seeds;
 pub use signal::Signal;
 #[cfg(test)]
