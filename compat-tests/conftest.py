@@ -1,4 +1,4 @@
-"""Fixtures: brokers (one for the session where a test can share it), names that never repeat, Java tools in one JVM."""
+"""Fixtures: brokers (one for each file where a test can share it), names that never repeat, Java tools in one JVM."""
 import itertools
 import os
 import sys
@@ -7,9 +7,9 @@ import pytest
 
 sys.path.insert(0, os.path.dirname(__file__))
 
-from rig import places  # noqa: E402
-from rig.admin import admin_at, create_topics  # noqa: E402
-from rig.broker import OPEN, Broker, against  # noqa: E402
+from rig import parallel, places  # noqa: E402
+from rig.admin import admin_at, create_coordinator_topics, create_topics  # noqa: E402
+from rig.broker import OPEN, Broker, against, share_ports  # noqa: E402
 from rig.cluster import Cluster  # noqa: E402
 from rig.java import Tools  # noqa: E402
 
@@ -24,6 +24,9 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     if config.getoption("--against"):
         os.environ["OTTLA_COMPAT_AGAINST"] = config.getoption("--against")
+    if worker := getattr(config, "workerinput", None):
+        share_ports(int(worker["workerid"].removeprefix("gw")), worker["workercount"])
+        config.pluginmanager.register(parallel.Worker(config))
 
 
 def pytest_collection_modifyitems(items):
@@ -52,11 +55,15 @@ def pytest_runtest_makereport(item, call):
 SOON = {"group.streams.initial.rebalance.delay.ms": 100, "group.streams.min.heartbeat.interval.ms": 100, "group.streams.heartbeat.interval.ms": 300}
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def broker(request):
-    """The broker that tests share when they do not hurt it. Retention waits: some write records of long ago."""
+    """The broker that a file's tests share. It is not kept for the next file, whose results would then depend on the scheduling.
+
+    Retention is delayed, because some tests write records with old timestamps.
+    """
     made = Broker("shared", {"log.segment.bytes": 64 << 20, "log.initial.task.delay.ms": 86_400_000, **SOON})
     made.start()
+    create_coordinator_topics(made)
     yield made
     made.end(getattr(request.session, "some_failed", False))
 

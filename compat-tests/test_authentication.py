@@ -221,6 +221,7 @@ def test_another_user_logs_in_but_is_not_authorized(secured):
 
 
 @pytest.mark.java
+@pytest.mark.exclusive("a session lasts 1.5 s")
 def test_the_java_client_reauthenticates_while_it_produces(secured, java_tools):
     login = secured.login("EXPIRING", "SCRAM-SHA-256")
     with logins.java_properties(login) as properties:

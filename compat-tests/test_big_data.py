@@ -6,6 +6,7 @@ import threading
 import time
 import zlib
 
+import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from rig.admin import answered, create_topics
@@ -124,6 +125,7 @@ def read_in_a_group(broker, topic, count, members=2):
     assert not failed, failed
 
 
+@pytest.mark.exclusive("it saturates the disk, which delays the fsyncs of other clusters")
 def test_much_there_and_back(broker, topic):
     t = topic(partitions=PARTITIONS, config={"segment.bytes": str(SEGMENT)})
     count = MEGABYTES * (1 << 20) // VALUE // PARTITIONS
@@ -132,6 +134,7 @@ def test_much_there_and_back(broker, topic):
     read_in_a_group(broker, t, count)
 
 
+@pytest.mark.exclusive("it saturates the disk, which delays the fsyncs of other clusters")
 def test_killed_in_the_middle(new_broker):
     """kill -9 under an idempotent producer that wants all acknowledgements: nothing gone, nothing twice, order kept."""
     one = new_broker("killed", {"log.segment.bytes": SEGMENT // 2})

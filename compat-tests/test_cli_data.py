@@ -192,6 +192,7 @@ def test_describe(broker):
     assert described["cluster_id"].encode() in cli(broker, "cluster", "describe").stdout
 
 
+@pytest.mark.exclusive("the bootstrap server must respond within 1.5 s")
 def test_unreachable_advertised_address(new_broker):
     node, closed = new_broker("cli-advertised", start=False), free_port()
     node.properties["advertised.listeners"] = f"PLAINTEXT://127.0.0.1:{closed}"
@@ -203,6 +204,7 @@ def test_unreachable_advertised_address(new_broker):
     assert "unreachable_brokers" in [p["kind"] for p in result(node, "cluster", "health", status=1)["problems"]]
 
 
+@pytest.mark.exclusive("it counts leaders under a broker session of 3 s")
 def test_balance_drain_reassign_and_health(new_cluster, tmp_path):
     cluster = new_cluster("cli", controllers=1, properties={"broker.session.timeout.ms": 3000, "broker.heartbeat.interval.ms": 300})
     admin, node = admin_at(cluster.bootstrap), cluster.node(1)
@@ -268,6 +270,7 @@ def test_balance_drain_reassign_and_health(new_cluster, tmp_path):
     assert subprocess.check_output(unregister, executable=places.OTTLA) == b"Broker 3 is no longer registered.\n"
     until("the cluster is healthy", lambda: result(node, "cluster", "health", status=None)["healthy"])
 
+@pytest.mark.exclusive("the broker must respond within 1.5 s")
 def test_balance_spreads_over_racks_and_health_reports_an_outage(ends):
     cluster = ends(Cluster("cli-racks", controllers=1, properties={"broker.session.timeout.ms": 3000, "broker.heartbeat.interval.ms": 300}))
     for node, rack in zip(cluster.nodes, "aab", strict=True):

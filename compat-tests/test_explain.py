@@ -247,6 +247,7 @@ def test_an_open_transaction(cluster, cli, name):
     del producer
 
 
+@pytest.mark.exclusive("the leader must respond within 1 s")
 def test_a_follower_that_does_not_fetch(cluster, cli, name):
     create(cluster, name, [1, 2])
     write(cluster.node(1), name, [0], producer=producer_at(cluster.node(1)))

@@ -111,6 +111,7 @@ class Grows:
 
 
 @pytest.mark.ottla_only(MEMORY)
+@pytest.mark.exclusive("the honest client has a deadline, and the sockets take a third of the ephemeral ports")
 def test_frames_announced_and_never_sent(victim):
     count = min(10_000, HARD - 1500)  # the broker keeps a thousand for its files
     assert count >= 1000, f"the system gives only {HARD} descriptors"
@@ -129,6 +130,7 @@ def test_frames_announced_and_never_sent(victim):
 
 
 @pytest.mark.ottla_only(MEMORY)
+@pytest.mark.exclusive("the honest client has a deadline")
 def test_two_million_names(victim):
     names = struct.pack(">i", 2_000_000) + b"".join(b"\0\7" + b"%07d" % n for n in range(2_000_000))
     body = wire.framed(wire.header(wire.METADATA, 4, 1) + names + b"\0")
@@ -158,6 +160,7 @@ def test_an_array_of_two_billion(victim, key, version):
 
 
 @pytest.mark.ottla_only(MEMORY)
+@pytest.mark.exclusive("the honest client has a deadline")
 def test_twenty_megabytes_of_empty_tagged_fields(victim):
     count = 4_000_000
     base = 1 << 21
@@ -186,6 +189,7 @@ def bomb(size):
 
 
 @pytest.mark.ottla_only(MEMORY)
+@pytest.mark.exclusive("the honest client has a deadline")
 def test_zstd_bomb(victim):
     packed = bomb(1 << 30)
     assert len(packed) < 1 << 20
@@ -253,6 +257,7 @@ def mutated(random_, frames):
     return bytes(raw)
 
 
+@pytest.mark.exclusive("the honest client has a deadline")
 def test_ten_thousand_mutated_requests(victim):
     seed = 20_240_607
     frames = [wire.produce(1, "target", wire.values_batch([b"v" * 20] * 5)), wire.fetch(1, "target", 0, max_wait_ms=1), wire.metadata(1, ["target"]),

@@ -24,6 +24,7 @@ def properties(flag, text):
     return [word for pair in text.split() for word in (flag, pair)]
 
 
+@pytest.mark.exclusive("Kafka's tool waits only 5 s for the broker")
 def test_broker_api_versions(broker, tools):
     def comparable(out):
         # The usable versions and the names of the newest APIs depend on the release of the client.
@@ -68,6 +69,7 @@ def test_console_producer_and_consumer(broker, topic, tools):
     assert records[:4] == records[4:]
 
 
+@pytest.mark.exclusive("the consumer waits only 100 ms for a record")
 def test_console_consumer_with_a_pattern_and_a_group(broker, topic):
     t, at = topic(), bootstraps(broker)[0]
     ours("kafka-console-producer", *at, "--topic", t, stdin=b"a\nb\nc\n")

@@ -54,6 +54,7 @@ def test_a_fenced_producer_is_logged(broker, topic):
     assert logged([broker], rf"WARN .*{name}.*fenced")
 
 
+@pytest.mark.exclusive("an expired lease would change the counts of leaders and log lines")
 def test_a_failover_is_summarized_and_a_graceful_shutdown_logs_no_error(new_cluster, name):
     cluster = new_cluster("logs")
     create_topics(cluster, name, partitions=60, replicas=3, config={"min.insync.replicas": "3"})

@@ -131,6 +131,7 @@ def test_the_lag_alert_fires_and_clears(monitored):
     expect(prometheus, "ottla_consumergroup_lag_seconds", 0, 0, 0)
 
 
+@pytest.mark.exclusive("a scrape times out after 500 ms")
 def test_alerts_health_and_logs_follow_faults(monitored):
     cluster, prometheus, _ = monitored
     survivor, second, third = cluster.nodes

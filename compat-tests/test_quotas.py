@@ -9,6 +9,7 @@ RECORDS = [b"%05d" % n * 2000 for n in range(15)]
 
 
 @pytest.mark.java
+@pytest.mark.exclusive("the clients must exceed the quota within its window of 1 s")
 def test_byte_rates_throttle_without_losing_records(new_broker, tools):
     # With two windows the burst is one second's worth, which the records exceed by half.
     broker = new_broker("quotas", {"quota.window.num": 2})

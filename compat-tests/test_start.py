@@ -11,7 +11,7 @@ from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, Resourc
 
 from rig import places, wire
 from rig.admin import answered, create_topics
-from rig.broker import READY, Broker
+from rig.broker import READY, Broker, free_port
 from rig.load import fill
 from rig.wait import until
 
@@ -128,8 +128,10 @@ def test_override_wins(new_broker):
 
 
 @pytest.mark.ottla_only("it does not start without a configuration")
+@pytest.mark.exclusive("the broker must start within 3 s")
 def test_with_no_configuration(new_broker):
     one = new_broker("bare", start=False)
+    one.port = free_port(2)  # The controller listens on the next port.
     command = [str(places.OTTLA), "start", "--data-dir", str(one.data), "--port", str(one.port)]
     first = one.start(command)
     said = one.since_start()
@@ -162,6 +164,7 @@ def values(broker, topic, count):
 
 
 @pytest.mark.parametrize("how", ["SIGTERM", "SIGKILL"])
+@pytest.mark.exclusive("the broker must stop within 10 s")
 def test_everything_is_there_after_a_restart(new_broker, how):
     one = new_broker(f"restart-{how.lower()}")
     admin = AdminClient({"bootstrap.servers": one.bootstrap})
@@ -211,6 +214,7 @@ def test_nobody_writes_to_the_metadata_log(new_broker):
     create_topics(one, "new")
 
 
+@pytest.mark.exclusive("the broker must stop within 10 s")
 def test_sigterm_under_load_answers_what_it_took(new_broker):
     """Whatever was acknowledged before the end is there after it; the end comes within seconds, with a long poll open."""
     one = new_broker("sigterm-load")

@@ -102,6 +102,7 @@ def test_a_second_producer_fences_the_first(broker, topic, name):
     until("only what was committed is read", lambda: read(broker, t) == [b"kept", b"of the second"])
 
 
+@pytest.mark.exclusive("the record must be written within the transaction timeout of 1 s")
 def test_a_transaction_that_takes_too_long_is_aborted(new_broker, name):
     broker = new_broker("txn-timeout", {"transaction.abort.timed.out.transaction.cleanup.interval.ms": 200})
     create_topics(broker, name)

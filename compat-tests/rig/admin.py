@@ -65,6 +65,15 @@ def committed(broker, group, topic=None):
     return {partition: offset for (name, partition), offset in found.items() if topic in (None, name)}
 
 
+def create_coordinator_topics(broker):
+    """Has a broker create the internal topics of groups and transactions, and waits until it names their coordinators."""
+    for key_type in (b"\0", b"\1"):
+        request = wire.header(wire.FIND_COORDINATOR, 1, 1) + wire.string("any") + key_type
+        with wire.Wire(broker) as connection:
+            # The error code follows the correlation id and the throttle time.
+            until("the coordinator is available", lambda: connection.ask(request)[8:10] == b"\0\0")
+
+
 def create_topics(broker, *names, partitions=1, replicas=1, config=None, admin=None, assignment=None):
     """Makes topics and waits until their partitions have a leader that answers: clients differ in their patience.
 

@@ -28,38 +28,49 @@ OPEN = []
 
 _port_lock = threading.Lock()
 _ports_given = set()
+_port_share = (0, 1)
 
 
-def ports():
-    """Those that may be given, in any order: below the ones that the system gives to clients, or one of them has a broker's while it is away."""
+def share_ports(index: int, count: int) -> None:
+    """Restricts this process to one of `count` disjoint port ranges. A stopped broker's port looks free to other processes."""
+    global _port_share
+    _port_share = (index, count)
+
+
+def ports() -> range:
+    """This process's ports. They avoid the ephemeral range where possible, so that no client takes the port of a stopped broker."""
     if "OTTLA_COMPAT_PORTS" in os.environ:
         low, high = (int(p) for p in os.environ["OTTLA_COMPAT_PORTS"].split("-"))
-        return range(low, high + 1)
-    below = int(pathlib.Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
-    return random.sample(range(10_000, below), 1000) if below >= 20_000 else [0] * 1000
+    else:
+        first_ephemeral = int(pathlib.Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
+        low, high = 10_000, max(first_ephemeral, 20_000) - 1
+    index, count = _port_share
+    size = (high + 1 - low) // count
+    return range(low + index * size, low + (index + 1) * size)
 
 
-def _nobody_at(port):
-    """The port, or for 0 one that the system gives, if nobody listens there."""
+def _is_free(port: int) -> bool:
     with socket.socket() as s:
         s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             s.bind(("127.0.0.1", port))
         except OSError:
-            return None
-        return s.getsockname()[1]
+            return False
+        return True
 
 
-def free_port(count=1):
-    """A loopback port that nobody listens on, the first of so many in a row; never the same twice in one run."""
+def free_port(count: int = 1) -> int:
+    """The first of `count` consecutive free loopback ports. No port is returned twice in one run."""
     with _port_lock:
-        for port in ports():
-            port = None if port in _ports_given else _nobody_at(port)
-            row = range(port, port + count) if port else ()
-            if port and _ports_given.isdisjoint(row) and all(map(_nobody_at, row[1:])):
+        own = ports()
+        firsts = range(own.start, own.stop - count + 1)
+        # Random ports keep independent runs on one machine apart. A configured range may be too small to fragment.
+        for first in firsts if "OTTLA_COMPAT_PORTS" in os.environ else random.sample(firsts, min(len(firsts), 1000)):
+            row = range(first, first + count)
+            if _ports_given.isdisjoint(row) and all(map(_is_free, row)):
                 _ports_given.update(row)
-                return port
-    raise AssertionError("no free port")
+                return first
+    raise AssertionError(f"no {count} consecutive free ports in {own}")
 
 
 def against():

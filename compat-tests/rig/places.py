@@ -1,4 +1,5 @@
 """Where things lie. Everything the tests make is under target/compat of the package."""
+import functools
 import os
 import pathlib
 import shutil
@@ -38,6 +39,7 @@ def java_classpath():
     return os.environ.get("OTTLA_JAVA_CLASSPATH") or (JAVA_CLASSPATH.read_text().strip() if JAVA_CLASSPATH.exists() else None)
 
 
+@functools.cache
 def missing(what):
     """Why tests of `what` cannot run here, or None."""
     if what == "java" and not (java() and java_classpath() and JAVA_CLASSES.exists()):
