@@ -2,14 +2,15 @@
 //!
 //! Every segment that ottla writes ends where the next one begins, even after compaction and on the follower of a compacted leader. Only
 //! Kafka leaves gaps between segments, and only in compacted logs. Such a gap is therefore a loss unless something shows compaction.
+//! From the offset in the [`contiguous`] marker on, it is always a loss.
 
 use std::ops::Range;
 use std::path::Path;
 
-use super::checkpoint;
 use super::fault::{At, StorageError};
 use super::files::{Files, LOG};
 use super::segment::Segment;
+use super::{checkpoint, contiguous};
 use crate::env::Disk;
 use crate::env::disk::{OpenMode, read_exact_at};
 use crate::types::Offset;
@@ -20,6 +21,11 @@ const SEARCHED_BATCHES_MAX: usize = 1024;
 /// A follower starts a segment after a gap if one segment cannot span it.
 const UNSPANNED_GAP_MIN: Offset = 1 << 30;
 
+/// True if the log's marker, which has `contiguous_from`, rules out that compaction left `gap`.
+pub(super) fn contradicts_marker(gap: &Range<Offset>, contiguous_from: Offset) -> bool {
+    gap.start >= contiguous_from && (1..UNSPANNED_GAP_MIN).contains(&(gap.end - gap.start))
+}
+
 /// The offsets that are lost between `segment` and the first of the `later` segments. The log is known to be compacted below `cleaned_to`.
 /// Changes no file. Blocks for a few small reads.
 pub(super) fn lost_after<'a>(
@@ -27,11 +33,15 @@ pub(super) fn lost_after<'a>(
     segment: &Segment,
     later: impl Iterator<Item = &'a Segment>,
     cleaned_to: Offset,
+    contiguous_from: Offset,
 ) -> Result<Option<Range<Offset>>, StorageError> {
     let mut later = later.peekable();
     let Some(next_base) = later.peek().map(|next| next.base) else { return Ok(None) };
     let mut search = || -> Result<_, StorageError> {
         let gap = end_of_records(files, segment, next_base)?..next_base;
+        if contradicts_marker(&gap, contiguous_from) {
+            return Ok(Some(gap));
+        }
         if gap.is_empty() || gap.start < cleaned_to || gap.end - gap.start >= UNSPANNED_GAP_MIN {
             return Ok(None);
         }
@@ -72,11 +82,11 @@ pub(crate) fn check_for_lost_records(disk: &dyn Disk, dir: &Path) -> Result<(), 
         offsets.into_iter().find(|(tp, _)| dir.ends_with(tp.to_string())).map_or(0, |(_, offset)| offset)
     };
     let files = Files::new(disk, dir);
-    let segments = stored_segments(files)?;
+    let (segments, contiguous_from) = (stored_segments(files)?, contiguous::read(files)?);
     for (i, segment) in segments.iter().enumerate() {
         // Gaps are rare, and the checkpoints list every log of the directory.
-        if let Some(lost) = lost_after(files, segment, segments[i + 1..].iter(), 0)?
-            && lost.start >= checkpointed(checkpoint::CLEANED)
+        if let Some(lost) = lost_after(files, segment, segments[i + 1..].iter(), 0, contiguous_from)?
+            && lost.start >= checkpointed(checkpoint::CLEANED).min(contiguous_from)
             && lost.end > checkpointed(checkpoint::LOG_START)
         {
             return Err(corruption(files, segment, lost));
@@ -85,7 +95,12 @@ pub(crate) fn check_for_lost_records(disk: &dyn Disk, dir: &Path) -> Result<(), 
     Ok(())
 }
 
-fn end_of_records(files: Files<'_>, segment: &Segment, next_base: Offset) -> Result<Offset, StorageError> {
+/// The offset after the last batch of `segment`.
+pub(super) fn end_of_records(
+    files: Files<'_>,
+    segment: &Segment,
+    next_base: Offset,
+) -> Result<Offset, StorageError> {
     // The copy closes the files that it opens.
     let mut segment = Segment::found(segment.base, segment.size, 0);
     let position = segment.last_indexed(files, next_base)?;

@@ -26,6 +26,7 @@
 pub mod checkpoint;
 mod cleaner;
 mod config;
+mod contiguous;
 pub mod dir;
 pub(crate) mod evicted_batches;
 mod fault;

@@ -3,7 +3,7 @@
 //! Corruption is found by [`super::verification`] before a batch is served, by the scrubber, or by any other code that reads a log. Then
 //!
 //! 1. the broker takes itself out of the in-sync replicas, if there are others: the controller has one of them lead;
-//! 2. it cuts its log where the damage begins, as a follower that counts for nothing;
+//! 2. it cuts its log where the damage begins, as a follower that counts for nothing, and saves the truncated records;
 //! 3. it fetches the rest again, and is taken back in when it has everything.
 //!
 //! Nothing is cut while the broker is in sync, or eligible (KIP-966), since it might be elected with what is left. Where nobody else is
@@ -16,7 +16,6 @@ use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::following::followed::FollowError;
 use crate::replica::leading::leader::Proposal;
 use crate::replica::partition::{Partition, Role, State};
-use crate::storage::StorageError;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 
 /// How many readers a partition keeps in mind.
@@ -90,9 +89,15 @@ impl Partition {
         }
     }
 
-    pub(super) fn note_damage(self: &Arc<Self>, state: &mut State, at: Offset) {
+    pub(in crate::replica) fn note_damage(self: &Arc<Self>, state: &mut State, at: Offset) {
         let name = self.name();
-        if state.registration.as_ref().is_some_and(|known| known.replicas.len() == 1) {
+        let is_only_replica = state.registration.as_ref().is_some_and(|known| known.replicas.len() == 1);
+        if is_only_replica && state.log_if_any().is_some_and(|log| log.is_tiered() && !log.is_offline()) {
+            tracing::error!(
+                "The only replica of {name} is corrupt at or after offset {at}. If remote storage has the segment, it replaces the \
+                 local one within remote.log.manager.task.interval.ms. Otherwise stop the broker and run `ottla repair -p {name}`"
+            );
+        } else if is_only_replica {
             tracing::error!(
                 "The only replica of {name} is corrupt at or after offset {at}. Fetches of corrupt batches fail with \
                  KAFKA_STORAGE_ERROR. Stop the broker and run `ottla repair` to remove them"
@@ -166,20 +171,24 @@ impl Partition {
             return Err(FollowError::NotFollowing);
         }
         let start = state.log().log_start_offset().max(leader_start);
-        state.log().keep_aside_from(from);
-        let cut = match from < start {
-            // The segment of the first record may begin before it. What has rotted there would stay, and be found in every round.
-            true => state.log().truncate_fully_and_start_at(start),
-            false => state.log().truncate_to(from),
-        };
-        let cut = match cut {
-            // What cannot even be walked goes as a whole.
-            Err(StorageError::Corrupt { .. } | StorageError::Offline { .. }) => state.log().begin_anew(start),
-            cut => cut,
-        };
+        let tail = if from < start { Ok(None) } else { state.log().segment_tail(from) };
+        // The copy can be as large as a segment, so it is written without the lock.
+        drop(state);
+        let saved = tail.and_then(|tail| tail.map_or(Ok(()), |tail| tail.save()));
+        let mut state = self.lock();
+        state.following(epoch)?;
+        if state.may_elect(self.shared.node_id) {
+            return Err(FollowError::NotFollowing);
+        }
+        if state.damage.from != Some(from) {
+            drop(state);
+            return self.cut_damage(epoch, leader_start);
+        }
+        let start = state.log().log_start_offset().max(start);
+        let cut = saved.and_then(|()| state.log().truncate_corrupt(from, start));
         state.log_was_cut();
         if let Err(fault) = cut {
-            if fault.is_full() {
+            if fault.is_transient() {
                 // What the leader has deleted goes here too, and may make some room. If the disk fails, the next attempt meets that.
                 let high_watermark = state.high_watermark;
                 let _ = state.take_over(high_watermark, leader_start);
@@ -189,7 +198,8 @@ impl Partition {
             return Err(FollowError::Disk);
         }
         tracing::warn!(
-            "Truncated the corrupt replica of {} to offset {from}; fetching the rest from the leader",
+            "Truncated the corrupt replica of {} to offset {from}; fetching the rest from the leader. Until then the \
+             truncated records stay in the saved-* files of its directory",
             self.name()
         );
         state.damage = Damage::default();
@@ -200,6 +210,23 @@ impl Partition {
 }
 
 impl State {
+    /// Ends the repair of a leader that has evicted its corrupt segments.
+    pub(in crate::replica) fn forget_evicted_damage(&mut self) {
+        let Some(from) = self.damage.from.filter(|_| self.is_alone()) else { return };
+        if self.log().local_start_offset().is_ok_and(|start| from < start) {
+            self.damage.from = self.log().corrupt_from();
+        }
+    }
+
+    /// Deletes what a repair has saved and the replica has fetched again.
+    pub(super) fn release_saved(&mut self) {
+        if !self.damage.is_known()
+            && let Some(log) = self.log_if_any()
+        {
+            log.release_saved();
+        }
+    }
+
     /// Has a replica on `me` that went offline because of what is on the disk follow again, once nobody counts on it any more.
     pub(in crate::replica) fn follow_again_if_damaged(&mut self, registration: &Registration, me: NodeId) {
         if matches!(self.role, Role::Offline)

@@ -137,6 +137,8 @@ impl Partition {
 
     fn checkpoint_entry(&self) -> Option<(Arc<LogDir>, Offset)> {
         let mut state = self.lock();
+        // This is the only frequent task that visits every partition.
+        state.release_saved();
         // While the node stops a checkpoint may come after the logs were closed. It must not forget what the last one said of them.
         let is_used = state.log_if_any().is_none_or(|log| log.log_end_offset() > 0);
         is_used.then(|| (self.log_dir.load_full(), state.high_watermark))

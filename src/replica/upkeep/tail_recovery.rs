@@ -39,7 +39,7 @@ const FETCH_BYTES: u32 = 1 << 20;
 /// Partitions that fetch records at the same time.
 const CONCURRENT_FETCHES: usize = 8;
 /// The fetcher slot whose connection is used. It is the last one, so that the requests do not queue behind a long poll.
-const SLOT: u32 = 31;
+pub(in crate::replica) const SLOT: u32 = 31;
 
 /// The partitions of a broker that are elected and do not lead yet.
 pub(in crate::replica) struct TailRecoveries {

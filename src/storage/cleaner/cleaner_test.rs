@@ -833,6 +833,8 @@ fn a_copy_has_the_same_segments_though_there_are_gaps_between_them() {
     bench.disk.kill();
     // As brokers may leave a log that do not keep the last offset of a segment.
     let (dir, mut gaps) = (Path::new("/data/t-0"), 0);
+    // Kafka removes the marker when it opens the log.
+    crate::storage::contiguous::remove(Files::new(&bench.disk, dir)).unwrap();
     for base in Files::new(&bench.disk, dir).list(LOG).unwrap() {
         let segment = |base: Offset| dir.join(format!("{base:020}.log"));
         let bytes = read_file(&bench.disk, &segment(base), 1 << 20).unwrap();

@@ -3,11 +3,27 @@
 use super::{Log, files};
 use crate::storage::fault::StorageError;
 use crate::storage::files::Files;
-use crate::storage::gaps;
 use crate::storage::segment::EndCheck;
+use crate::storage::{contiguous, gaps};
 use crate::types::Offset;
 
 impl Log {
+    /// Gives a compacted log with closed segments its [`contiguous`] marker, above the last gap that it has now. If the marker is missing,
+    /// this blocks for a few small reads per segment.
+    pub(super) fn mark_contiguous(&mut self) {
+        if !self.config.cleanup.compact
+            || self.contiguous_from != contiguous::UNKNOWN
+            || self.segments.len() < 2
+        {
+            return;
+        }
+        let files = files!(self);
+        let mut pairs = self.segments.iter().rev().skip(1).zip(self.segments.iter().rev());
+        let gap = pairs
+            .find(|(segment, next)| gaps::end_of_records(files, segment, next.base).ok() != Some(next.base));
+        self.contiguous_from = contiguous::create(files, gap.map_or(0, |(_, next)| next.base));
+    }
+
     /// Reports corruption through [`Log::corrupt_from`] if the segment that holds `offset` has lost its end.
     pub(crate) fn verify_segment_end(&mut self, offset: Offset) -> Result<(), StorageError> {
         let checked = self.check_complete(self.segments.floor(offset.max(self.start)));
@@ -19,16 +35,23 @@ impl Log {
         let (Some(segment), Some(next)) = (self.segments.get(i), self.segments.get(i + 1)) else {
             return Ok(());
         };
-        if self.config.cleanup.compact || self.swap.is_some() || next.base <= self.start {
+        let is_compacted = self.config.cleanup.compact;
+        let is_exempt = match is_compacted {
+            true => next.base <= self.contiguous_from || segment.is_unnamed,
+            false => self.swap.is_some(),
+        };
+        if is_exempt || next.base <= self.start {
             return Ok(());
         }
         let generation = self.generation;
         let lost_from = match segment.end_check.filter(|check| check.generation == generation) {
             Some(check) => check.lost_from,
             None => {
-                let cleaned_to = self.dir.cleaned_to(&self.tp).unwrap_or(0);
+                let cleaned_to =
+                    if is_compacted { Offset::MAX } else { self.dir.cleaned_to(&self.tp).unwrap_or(0) };
                 let later = self.segments.iter().skip(i + 1);
-                gaps::lost_after(files!(self), segment, later, cleaned_to)?.map(|lost| lost.start)
+                gaps::lost_after(files!(self), segment, later, cleaned_to, self.contiguous_from)?
+                    .map(|lost| lost.start)
             }
         };
         let lost = lost_from.map(|from| gaps::corruption(files!(self), segment, from..next.base));

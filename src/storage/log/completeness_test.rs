@@ -1,7 +1,8 @@
 //! Closed segments that have lost whole batches.
 
 use super::*;
-use crate::storage::StoppedDir;
+use crate::env::disk::{read_file, replace_file};
+use crate::storage::{CleanerMemory, StoppedDir};
 
 #[derive(Clone, Copy, Debug)]
 enum Loss {
@@ -12,8 +13,17 @@ enum Loss {
 
 /// A stopped log whose segment `i` has suffered `loss`, and the offsets that are lost.
 fn log_with(loss: Loss, i: usize, is_clean: bool) -> (SimDisk, std::ops::Range<Offset>) {
+    configured_log_with(small(), loss, i, is_clean)
+}
+
+fn configured_log_with(
+    config: Arc<LogConfig>,
+    loss: Loss,
+    i: usize,
+    is_clean: bool,
+) -> (SimDisk, std::ops::Range<Offset>) {
     let disk = SimDisk::new();
-    let (manager, mut log) = log_on(&disk, small());
+    let (manager, mut log) = log_on(&disk, config);
     fill(&mut log, 80);
     let bases = bases(&log);
     let second = read_all(&mut log, bases[i], 4096)[1].0;
@@ -92,9 +102,7 @@ fn an_offline_repair_makes_the_only_replica_readable_again() {
 fn a_gap_is_served_if_the_policy_the_checkpoint_or_the_batches_show_compaction() {
     for evidence in ["policy", "checkpoint", "batches"] {
         let (disk, gap) = log_with(Loss::Shortened, 0, true);
-        let replace = |path: &str, content: &[u8]| {
-            crate::env::disk::replace_file(&disk, Path::new(path), content).unwrap()
-        };
+        let replace = |path: &str, content: &[u8]| replace_file(&disk, Path::new(path), content).unwrap();
         match evidence {
             "checkpoint" => {
                 replace("/data/cleaner-offset-checkpoint", format!("0\n1\nt 0 {}\n", gap.end).as_bytes())
@@ -110,5 +118,103 @@ fn a_gap_is_served_if_the_policy_the_checkpoint_or_the_batches_show_compaction()
         assert_eq!(read_all(&mut log, 0, 4096)[1].0, gap.end, "{evidence}");
         assert!(log.export_job(0).unwrap().unwrap().run().is_ok(), "{evidence}");
         assert_eq!(log.corrupt_from(), None, "{evidence}");
+    }
+}
+
+#[test]
+fn a_loss_in_a_compacted_log_is_neither_skipped_nor_merged_away() {
+    for case @ (loss, i, is_clean) in every_loss().filter(|case| !matches!(case, (Loss::Removed, 0, _))) {
+        let (disk, lost) = configured_log_with(compacted(), loss, i, is_clean);
+        let cleaned = format!("0\n1\nt 0 {}\n", lost.end);
+        replace_file(&disk, Path::new("/data/cleaner-offset-checkpoint"), cleaned.as_bytes()).unwrap();
+        let (manager, mut log) = log_on(&disk, compacted());
+        let end = log.log_end_offset();
+        assert!(log.begin_cleaning(end, CleanerMemory::default(), NOW).is_err(), "{case:?}");
+        assert!(log.read(lost.start, 4096, end, true).is_err(), "{case:?}");
+        stop(&disk, manager, log, 2);
+        assert!(crate::storage::check_for_lost_records(&disk, Path::new("/data/t-0")).is_err(), "{case:?}");
+        let dir = StoppedDir::open(Arc::new(disk.clone()), Path::new("/data")).unwrap();
+        dir.mend(&tp(), &dir.examine(&tp()).unwrap().damage, uuid::Uuid::nil()).unwrap();
+        drop(dir);
+        let (_manager, mut log) = log_on(&disk, compacted());
+        assert_contiguous(&read_all(&mut log, 0, 4096), 0, end);
+    }
+}
+
+#[test]
+fn a_gap_from_a_return_to_kafka_is_served_and_a_later_loss_is_not() {
+    let (disk, _) = configured_log_with(compacted(), Loss::Shortened, 0, true);
+    open_in_kafka(&disk);
+    let (manager, mut log) = log_on(&disk, compacted());
+    let (second, lost) = (read_all(&mut log, 0, 4096)[1].0, bases(&log)[2]);
+    stop(&disk, manager, log, 2);
+    disk.remove_file(Path::new(&format!("/data/t-0/{lost:020}.log"))).unwrap();
+    let (_manager, mut log) = log_on(&disk, compacted());
+    assert_eq!(log.read(second - 1, 4096, Offset::MAX, true).unwrap().segment_base, second);
+    assert!(log.read(lost, 4096, Offset::MAX, true).is_err());
+}
+
+/// The batches in the log's files whose names pass `filter`, by base offset.
+fn stored(disk: &SimDisk, filter: fn(&str) -> bool) -> std::collections::BTreeMap<Offset, Vec<u8>> {
+    let (dir, mut found) = (Path::new("/data/t-0"), std::collections::BTreeMap::new());
+    for file in disk.list(dir).unwrap().iter().filter(|file| filter(&file.name)) {
+        let bytes = read_file(disk, &dir.join(&file.name), 1 << 20).unwrap();
+        found.extend(
+            batches(&bytes).map(Result::unwrap).map(|it| (it.header().base_offset(), it.bytes().to_vec())),
+        );
+    }
+    found
+}
+
+fn is_saved(name: &str) -> bool {
+    name.starts_with("saved-") && !name.contains('.')
+}
+
+fn repair(log: &mut Log, from: Offset) -> Result<(), StorageError> {
+    log.segment_tail(from)?.unwrap().save()?;
+    log.truncate_corrupt(from, 0)
+}
+
+#[test]
+fn a_power_loss_at_any_step_of_a_repair_destroys_no_record() {
+    for config in [small(), compacted()] {
+        for call in 1.. {
+            let (disk, lost) = configured_log_with(config.clone(), Loss::Removed, 1, true);
+            disk.sync_dir(Path::new("/data/t-0")).unwrap();
+            let on_disk = || stored(&disk, |name| is_saved(name) || name.ends_with(".log"));
+            let before = on_disk();
+            let (manager, mut log) = log_on(&disk, config.clone());
+            assert!(log.read(lost.start, 4096, Offset::MAX, true).is_err());
+            disk.lose_power_at(disk.calls() + call);
+            let is_over = repair(&mut log, 0).is_ok() && !disk.is_without_power();
+            drop((manager, log));
+            disk.crash(&mut Rng::new(call));
+            log_on(&disk, config.clone()).1.release_saved();
+            assert!(on_disk() == before, "call {call}");
+            if is_over {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn saved_records_are_deleted_as_they_become_durable_again() {
+    let disk = SimDisk::new();
+    let (_manager, mut log) = log_on(&disk, small());
+    fill(&mut log, 80);
+    let (all, bases) = (stored(&disk, |name| name.ends_with(".log")), bases(&log));
+    repair(&mut log, 1).unwrap();
+    let first_saved = |log: &mut Log| {
+        log.release_saved();
+        stored(&disk, is_saved).into_keys().next()
+    };
+    for (fetched, left) in [(1..bases[2], Some(bases[2])), (bases[2]..Offset::MAX, None)] {
+        for (_, batch) in all.range(fetched.clone()) {
+            log.append_as_follower(batch, NOW).unwrap();
+        }
+        assert_eq!(first_saved(&mut log), Some(fetched.start));
+        log.sync_now().unwrap();
+        assert_eq!(first_saved(&mut log), left);
     }
 }

@@ -57,6 +57,14 @@ fn compacted() -> Arc<LogConfig> {
     Arc::new(LogConfig { cleanup, ..LogConfig::clone(&small()) })
 }
 
+/// Removes the files that Kafka and older releases remove when they open a log.
+fn open_in_kafka(disk: &SimDisk) {
+    let dir = Path::new("/data/t-0");
+    for file in disk.list(dir).unwrap().iter().filter(|file| file.name.ends_with(".deleted")) {
+        disk.remove_file(&dir.join(&file.name)).unwrap();
+    }
+}
+
 fn tp() -> TopicPartition {
     TopicPartition::new("t", 0)
 }

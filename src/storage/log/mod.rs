@@ -94,6 +94,12 @@ pub struct Log {
     registered_in: Option<uuid::Uuid>,
     /// See [`Log::was_truncated`].
     pub(super) was_truncated: bool,
+    /// The offset in the log's [`super::contiguous`] marker.
+    pub(super) contiguous_from: Offset,
+    /// Whether the directory has files of [`recovery::saved`].
+    pub(super) has_saved: bool,
+    /// Set while a repair truncates the log, which then saves the segments that it removes.
+    pub(super) is_saving: bool,
     /// False until the directory was looked at, which the first use does.
     pub(super) loaded: bool,
     pub(super) has_dir: bool,
@@ -190,6 +196,9 @@ impl Log {
             registration,
             registered_in: None,
             was_truncated: false,
+            contiguous_from: super::contiguous::UNKNOWN,
+            has_saved: false,
+            is_saving: false,
             loaded: !exists,
             has_dir: exists,
             failed: false,
@@ -334,6 +343,7 @@ impl Log {
             self.note_unsynced(Ms::MIN);
         }
         self.store_directory_id();
+        self.mark_contiguous();
         Ok(())
     }
 

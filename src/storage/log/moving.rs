@@ -23,6 +23,7 @@ use crate::env::disk::OpenMode;
 use crate::env::shortage;
 use crate::storage::LogConfig;
 use crate::storage::checkpoint::PARTITION_METADATA;
+use crate::storage::contiguous;
 use crate::storage::dir::LogDir;
 use crate::storage::evicted_batches::EvictedBatches;
 use crate::storage::fault::{At, ReadError, StorageError, synced, unless_full};
@@ -167,7 +168,12 @@ impl Log {
     /// Has this copy end where the log does though no records are left up to there: they were compacted away, or lost with the power
     /// after they were deleted.
     fn end_without_records(&mut self, end: Offset, now: Ms) -> Result<(), StorageError> {
-        let ended = self.make_dir().and_then(|()| self.roll(end, now));
+        // This leaves a gap between two segments.
+        self.contiguous_from = contiguous::UNKNOWN;
+        let ended = self
+            .make_dir()
+            .and_then(|()| contiguous::remove(files!(self)))
+            .and_then(|()| self.roll(end, now));
         self.after(ended)?;
         self.end = end;
         Ok(())

@@ -828,6 +828,7 @@ fn a_segment_whose_records_a_power_loss_took_leaves_no_hole_in_a_compacted_log()
         let bases = bases(&log);
         assert!(bases.len() > 2);
         if is_compacted {
+            open_in_kafka(&disk);
             log.dir.note_cleaned(&log.tp, log.registration, bases[2]);
             log.dir.write_cleaned().unwrap();
         }
@@ -858,6 +859,7 @@ fn the_end_of_a_segment_that_a_power_loss_took_leaves_no_hole_in_a_compacted_log
         let bases = bases(&log);
         assert!(bases.len() > 2);
         if is_compacted {
+            open_in_kafka(&disk);
             log.dir.note_cleaned(&log.tp, log.registration, bases[2]);
             log.dir.write_cleaned().unwrap();
         }

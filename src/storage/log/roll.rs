@@ -6,6 +6,7 @@ use super::{Log, files};
 use crate::env::disk::OpenMode;
 use crate::env::shortage;
 use crate::storage::checkpoint::{PARTITION_METADATA, partition_metadata_content};
+use crate::storage::contiguous;
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{Files, LOG, SNAPSHOT};
 use crate::storage::recovery::producers::write_snapshot;
@@ -156,6 +157,11 @@ impl Log {
         };
         self.preallocate(&mut next);
         self.segments.push(next);
+        // An append must not wait for the scan that a longer log needs.
+        let is_first_roll = self.segments.len() == 2 && base == self.end;
+        if is_first_roll && self.config.cleanup.compact && self.contiguous_from == contiguous::UNKNOWN {
+            self.contiguous_from = contiguous::create(files!(self), self.start);
+        }
         self.settled_size = 0;
         if let Some(before) = self.settled.take().filter(|&before| before < base) {
             files!(self).remove(before, SNAPSHOT)?;

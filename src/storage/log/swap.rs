@@ -135,6 +135,9 @@ impl Log {
         let mut segments = self.after(found)?;
         let Some(dirty) = self.dirty_of(&segments, high_watermark, now) else { return Ok(None) };
         segments.truncate(segments.partition_point(|segment| segment.end <= dirty.upto));
+        // Merging two segments would hide a loss between them.
+        self.mark_contiguous();
+        segments.iter().try_for_each(|segment| self.verify_segment_end(segment.base))?;
         let first = segments.first().map_or(0, |segment| segment.base);
         let Some(aborted) = self.aborted_transactions(first, dirty.upto)? else { return Ok(None) };
         let last_of = self.producers.producers().into_iter().map(|(id, entry)| (id, entry.into())).collect();

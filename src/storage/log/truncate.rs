@@ -4,7 +4,7 @@ use super::{Log, files};
 use crate::storage::fault::{At, StorageError, synced};
 use crate::storage::files::{Files, LOG, SNAPSHOT, parse};
 use crate::storage::recovery::tail::Walked;
-use crate::storage::recovery::{producers, truncated};
+use crate::storage::recovery::{producers, saved, truncated};
 use crate::storage::segment::Segment;
 use crate::types::Offset;
 
@@ -54,9 +54,7 @@ impl Log {
         self.settled_size = 0;
         let removed = self.segments.split_off(i + 1);
         // The last one first, and all of them before the cut: a crash leaves no gap.
-        for segment in removed.iter().rev() {
-            self.remove_files(segment.base, 0, false)?;
-        }
+        self.remove_last_segments(&removed, false)?;
         if !removed.is_empty() {
             self.dir.disk().sync_dir(&self.path).at(&self.path)?;
         }
@@ -84,6 +82,23 @@ impl Log {
         self.dir.disk().sync_dir(&self.path).at(&self.path)?;
         self.epochs_dirty |= self.epochs.truncate_from_end(end);
         producers::replay(self, &Walked::NONE)
+    }
+
+    /// Removes the files of the segments that the log ended with, the last one first. A repair saves their records.
+    fn remove_last_segments(
+        &mut self,
+        removed: &[Segment],
+        with_snapshots: bool,
+    ) -> Result<(), StorageError> {
+        let mut end = self.end;
+        for segment in removed.iter().rev() {
+            if self.is_saving && segment.size > 0 && end > self.start {
+                saved::save_segment(files!(self), segment.base..end)?;
+            }
+            self.remove_files(segment.base, 0, with_snapshots)?;
+            end = segment.base;
+        }
+        Ok(())
     }
 
     /// Takes back, durably, that the log is durable above `offset`: it is about to be shorter, and a restart
@@ -137,6 +152,12 @@ impl Log {
         if self.loaded {
             return Ok(());
         }
+        if self.is_saving {
+            let bases = files!(self).list(LOG)?;
+            for &base in bases.iter().rev() {
+                saved::save_segment(files!(self), saved::offsets_of(files!(self), &bases, base))?;
+            }
+        }
         let disk = self.dir.disk();
         for entry in disk.list(&self.path).at(&self.path)?.into_iter().rev() {
             if parse(&entry.name).is_some() {
@@ -163,9 +184,8 @@ impl Log {
         self.recent.clear();
         (self.settled, self.settled_size) = (None, 0);
         // The last one first: what a kill leaves begins where the log began, and can be followed on. A power loss may leave a later start.
-        for segment in self.segments.split_off(0).into_iter().rev() {
-            self.remove_files(segment.base, 0, true)?;
-        }
+        let removed = self.segments.split_off(0);
+        self.remove_last_segments(&removed, true)?;
         self.remove_snapshots_above(-1)?;
         // Gone for good before a file of the same name is made anew.
         self.dir.disk().sync_dir(&self.path).at(&self.path)

@@ -29,7 +29,6 @@ use crate::storage::checkpoint::{self, Offsets};
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, INDEX, LOG, TIME_INDEX, TXN_INDEX, UNFINISHED};
-use crate::storage::gaps;
 use crate::storage::journal::replay::{has_journal, replay};
 use crate::storage::leader_epochs::LeaderEpochs;
 use crate::storage::log::directory_id::remove_directory_id;
@@ -38,6 +37,7 @@ use crate::storage::recovery::read_epochs;
 use crate::storage::recovery::tail::{Broken, find_good, judge};
 use crate::storage::segment::{AbortedTxn, Segment};
 use crate::storage::validate::{StoredError, check_stored};
+use crate::storage::{contiguous, gaps};
 use crate::types::{Offset, TopicId, TopicPartition};
 use crate::wire::batch::BatchHeader;
 use crate::wire::control::{EndTxnMarker, end_txn_batch};
@@ -285,9 +285,11 @@ fn add_lost_ends(
     cleaned_to: Offset,
     damage: &mut Vec<Damage>,
 ) -> Result<(), StorageError> {
-    let segments = gaps::stored_segments(files)?;
+    let (segments, contiguous_from) = (gaps::stored_segments(files)?, contiguous::read(files)?);
     for (i, segment) in segments.iter().enumerate() {
-        let Some(lost) = gaps::lost_after(files, segment, segments[i + 1..].iter(), cleaned_to)? else {
+        let Some(lost) =
+            gaps::lost_after(files, segment, segments[i + 1..].iter(), cleaned_to, contiguous_from)?
+        else {
             continue;
         };
         let is_known =

@@ -3,6 +3,8 @@
 //! Only for whoever can have the rest again from other replicas, and counts for nothing until it has: recovery never does this by
 //! itself (see [`crate::storage::recovery`]). Everything here can be done again after a crash in the middle of it.
 
+use std::sync::Arc;
+
 use uuid::Uuid;
 
 use super::Manager;
@@ -12,6 +14,7 @@ use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError, synced};
 use crate::storage::files::{Files, INDEX, LOG, OF_SEGMENT, TIME_INDEX, TXN_INDEX, parse};
 use crate::storage::log::directory_id::remove_directory_id;
+use crate::storage::recovery::saved::{self, SegmentTail};
 use crate::storage::recovery::truncated::{keep_aside, tracked};
 use crate::types::{Offset, TopicPartition};
 
@@ -66,7 +69,7 @@ impl Manager {
 /// Takes away what `fault`, a [`StorageError::Corrupt`] with which the log of `tp` could not be opened, says to be damaged, and
 /// all that follows it. Gives back the offset that the log is to be recovered from. Blocks.
 fn cut(
-    dir: &LogDir,
+    dir: &Arc<LogDir>,
     tp: &TopicPartition,
     recovery_point: Offset,
     fault: StorageError,
@@ -89,11 +92,18 @@ fn cut(
     tracing::warn!(
         "Truncating {tp} at byte {position} of segment {base}, which is corrupt ({why}); fetching the rest from the leader"
     );
+    saved::begin(files)?;
+    if damaged.is_some() {
+        let (file, offsets) =
+            (files.open(base, LOG, OpenMode::Read)?, saved::offsets_of(files, &bases, base));
+        SegmentTail { dir: Arc::clone(dir), log_path: log.clone(), file, offsets, position }.save()?;
+    }
     dir.note_cut(tp, from);
     dir.write_cleaned()?;
     dir.write_recovery_points()?;
     // The last one first: a crash leaves no gap.
     for &later in bases.iter().rev().filter(|&&later| later > base) {
+        saved::save_segment(files, saved::offsets_of(files, &bases, later))?;
         for suffix in OF_SEGMENT {
             files.remove(later, suffix)?;
         }

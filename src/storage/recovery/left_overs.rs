@@ -1,14 +1,17 @@
 //! What is in a log's directory when it is opened: its segments, and what others left half done.
 
+use crate::storage::contiguous;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{
     CLEANED, DELETED, Files, INDEX, LOG, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX, UNFINISHED, parse,
 };
+use crate::storage::log::{Log, files};
 use crate::storage::segment::Segment;
 use crate::types::Offset;
 
-/// Removes or finishes what was left, and gives back the segments in their order. `start` is the log start offset.
-pub(super) fn clear(files: Files<'_>, start: Offset) -> Result<Vec<Segment>, StorageError> {
+/// Removes or finishes what was left, and gives back the segments in their order. Notes the log's marker and saved files.
+pub(super) fn clear(log: &mut Log) -> Result<Vec<Segment>, StorageError> {
+    let (files, start) = (files!(log), log.start);
     let disk = files.disk;
     let mut names: Vec<String> = disk
         .list(files.dir)
@@ -24,8 +27,11 @@ pub(super) fn clear(files: Files<'_>, start: Offset) -> Result<Vec<Segment>, Sto
     }
     super::truncated::sync_if_interrupted(files, &names)?;
     let mut segments = Vec::new();
-    let mut was_cut = false;
-    for name in &names {
+    log.contiguous_from =
+        names.iter().filter_map(|name| contiguous::parse(name)).max().unwrap_or(contiguous::UNKNOWN);
+    log.has_saved = names.iter().any(|name| super::saved::end_in(name).is_some());
+    let mut was_cut = log.has_saved;
+    for name in names.iter().filter(|name| contiguous::parse(name).is_none()) {
         let path = files.dir.join(name);
         if name.ends_with(DELETED) || name.ends_with(UNFINISHED) {
             let removed = name.strip_suffix(DELETED).and_then(parse);

@@ -26,6 +26,7 @@ mod left_overs;
 mod outdated_epochs;
 pub(super) mod producers;
 pub(super) mod rewrite;
+pub(super) mod saved;
 pub(super) mod tail;
 pub(super) mod truncated;
 pub(super) mod txn_index_sizes;
@@ -45,7 +46,7 @@ use tail::Walked;
 /// Opens the log. `clean` says that the last stop was orderly, so that the log must end where its marks say.
 pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
     let recovery_point = log.synced;
-    let mut segments = left_overs::clear(files!(log), log.start)?;
+    let mut segments = left_overs::clear(log)?;
     txn_index_sizes::remove_short_indexes(files!(log))?;
     log.epochs = read_epochs(files!(log))?;
     log.was_truncated = truncated::is_marked(files!(log));

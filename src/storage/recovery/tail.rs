@@ -31,11 +31,13 @@ use std::sync::Arc;
 use super::chunks::{Chunks, Headers};
 use super::producers::newest_snapshot;
 use super::rewrite::{TailRewriter, rewrite_file};
+use super::saved;
 use super::truncated::{self, KEPT_FILES_MAX};
 use crate::env::File;
 use crate::env::disk::read_exact_at;
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{Files, LOG, OF_SEGMENT};
+use crate::storage::gaps;
 use crate::storage::log::{Log, files};
 use crate::storage::segment::{Segment, Settled, plausible};
 use crate::storage::segments::Segments;
@@ -116,7 +118,8 @@ pub(super) fn recover(
         // where the log would go on.
         let is_lost = || {
             let has_none = || gone.iter().any(|empty| empty.base == end);
-            end >= recovery_point.max(cleaned_to) && (known || has_none())
+            let is_marked = gaps::contradicts_marker(&(end..segment.base), log.contiguous_from);
+            end >= recovery_point.max(cleaned_to) && (known || is_marked || has_none())
         };
         let gap = segment.base != end
             && segment.base > recovery_point.max(log.start)
@@ -159,6 +162,14 @@ pub(super) fn recover(
     for segment in gone.iter().filter(|segment| segment.size > 0).take(KEPT_FILES_MAX - 1) {
         truncated::mark(files!(log), &mut log.was_truncated)?;
         truncated::keep_aside(files!(log), segment.base, 0)?;
+    }
+    // After an interrupted repair, or behind a loss of durable records, these segments are no unsynced writes.
+    if log.has_saved || log.end < recovery_point {
+        let bases: Vec<_> =
+            gone.iter().filter(|segment| segment.size > 0).map(|segment| segment.base).collect();
+        for &base in &bases {
+            saved::save_segment(files!(log), saved::offsets_of(files!(log), &bases, base))?;
+        }
     }
     for segment in &gone {
         for suffix in OF_SEGMENT {
