@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::{CliError, Environment, read_config, sole_controller};
 use crate::config::property::one_line;
 use crate::env::Env;
-use crate::metadata::{MetadataImage, NO_LEADER};
+use crate::metadata::{ConfigResource, MetadataImage, NO_LEADER};
 use crate::quorum::stored_image;
 use crate::storage::{Examined, StoppedDir, StorageError};
 use crate::types::{NodeId, TopicId, TopicPartition};
@@ -156,6 +156,15 @@ impl Known {
                 "other replicas may have its records or a newer leader epoch; name it with -p to repair it anyway",
             );
         }
+        // Consumers would skip the repaired offsets without asking remote storage.
+        let settings = self.image.configs().props(&ConfigResource::topic(&*tp.topic));
+        let is_tiered =
+            settings.get("remote.storage.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+        if !self.is_named && is_tiered {
+            return Err(
+                "remote storage may have its records, and the running node then serves them from there; name it with -p to give them up",
+            );
+        }
         // Its own topic may have been deleted, and this one made, while the node was away.
         if !self.is_named && found.has_lost_id {
             return Err(
@@ -243,7 +252,7 @@ mod tests {
     use crate::env::disk::replace_file;
     use crate::metadata::test_image::image_of;
     use crate::quorum::METADATA_LOG_DIR;
-    use crate::schema::metadata::{PartitionRecord, TopicRecord};
+    use crate::schema::metadata::{ConfigRecord, PartitionRecord, TopicRecord};
     use crate::storage::checkpoint::{RECOVERY_POINT, read_partition_metadata};
     use crate::storage::test_log::make_log;
     use crate::wire::records::BatchBuilder;
@@ -306,6 +315,34 @@ mod tests {
             assert_eq!(id.is_some(), partition.is_some(), "{said}");
         }
         assert!(mend(false, None).ends_with("0 of 1 logs are corrupt"));
+    }
+
+    #[test]
+    fn a_tiered_log_is_repaired_only_by_name() {
+        let topic_id = Uuid::from_u128(7);
+        for is_named in [false, true] {
+            let topic = TopicRecord { name: "orders".into(), topic_id };
+            let partition = PartitionRecord {
+                partition_id: 0,
+                topic_id,
+                replicas: vec![1],
+                isr: vec![1],
+                leader: 1,
+                ..Default::default()
+            };
+            let config = ConfigRecord {
+                resource_type: 2,
+                resource_name: "orders".into(),
+                name: "remote.storage.enable".into(),
+                value: Some("true".into()),
+            };
+            let image = image_of(&[topic.into(), partition.into(), config.into()]);
+            let known = Known { image, me: 1, is_named, copies: BTreeMap::new() };
+            assert_eq!(
+                known.topic_to_mend(&TopicPartition::new("orders", 0), &Examined::default()).is_ok(),
+                is_named
+            );
+        }
     }
 
     #[test]

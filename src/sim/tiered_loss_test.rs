@@ -382,3 +382,73 @@ fn an_emptied_upload_marker_does_not_block_the_cleanup() {
         rig.until_store_has(&[(0, 2)]).await;
     });
 }
+
+fn remove_segment(rig: &Rig<'_>, id: NodeId, base: i64) {
+    rig.hosts[&id].disk.remove_file(&rig.log_path(id).join(format!("{base:020}.log"))).unwrap();
+}
+
+#[test]
+fn a_replica_fetches_a_lost_first_segment_that_the_store_lacks() {
+    for harmed in [1, 2] {
+        with_tiering(&[], async |rig| {
+            rig.create_topic(METADATA_TOPIC, &[3]).await;
+            rig.create(&[1, 2], &["remote.log.copy.disable=true"]).await;
+            rig.produce(10).await;
+            rig.stop(2).await;
+            rig.stop(1).await;
+            remove_segment(rig, harmed, 0);
+            rig.start(1).await;
+            rig.start(2).await;
+            rig.until_local_start(&[1, 2], 0).await;
+            rig.elect(harmed).await;
+            rig.assert_log(0..10).await;
+            let files = || rig.hosts[&harmed].disk.list(rig.log_path(harmed)).unwrap();
+            rig.until("the saved files are deleted", async || {
+                files().iter().all(|it| !it.name.starts_with("saved-"))
+            })
+            .await;
+        });
+    }
+}
+
+#[test]
+fn no_follower_starts_above_offsets_that_are_in_neither_tier() {
+    with_tiering(&[], async |rig| {
+        rig.create_topic(METADATA_TOPIC, &[3]).await;
+        rig.create(&[1, 2], &["remote.log.copy.disable=true"]).await;
+        rig.produce(2).await;
+        rig.stop(2).await;
+        rig.produce(8).await;
+        rig.stop(1).await;
+        remove_segment(rig, 1, 0);
+        rig.start(1).await;
+        rig.start(2).await;
+        rig.until_problem(1, "has no segment with offset 0").await;
+        until_logged(rig, "Cannot start the replica of t-0").await;
+        run_tasks().await;
+        assert_eq!(rig.local_segments(2), [0]);
+        rig.delete_records(3).await;
+        rig.until_isr_has(2).await;
+    });
+}
+
+#[test]
+fn the_store_replaces_a_lost_segment_of_the_only_replica() {
+    for is_emptied in [false, true] {
+        with_tiering(&[], async |rig| {
+            rig.create(&[1], &[]).await;
+            rig.produce(10).await;
+            rig.until_offset(LATEST_TIERED, 8).await;
+            rig.stop(1).await;
+            remove_segment(rig, 1, 3);
+            if is_emptied {
+                replace_file(&rig.hosts[&1].disk, &rig.log_path(1).join(format!("{:020}.log", 3)), &[])
+                    .unwrap();
+            }
+            rig.start(1).await;
+            rig.until("the records are served", async || rig.fetch_some(3).await.is_ok()).await;
+            rig.assert_log(0..10).await;
+            assert_eq!(rig.local_segments(1), [6, 9]);
+        });
+    }
+}

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::coverage::ANY_REPLICA;
 use crate::replica::following::followed::FollowError;
 use crate::replica::following::follower::LogView;
 use crate::replica::manager::ReplicaManager;
@@ -31,8 +32,18 @@ impl ReplicaManager {
         };
         let offset = request.skips_uploaded.then(uploaded_to).flatten().unwrap_or(Offset::MIN);
         let mut state = partition.lock();
-        state.check_leader_epoch(request.leader_epoch)?;
-        let start = state.log().local_start_at(offset).map_err(fault_code)?;
+        let is_for_follower = request.leader_epoch != ANY_REPLICA;
+        if is_for_follower {
+            state.check_leader_epoch(request.leader_epoch)?;
+        } else if state.damage.is_known() {
+            return Err(ErrorCode::KafkaStorageError);
+        }
+        let log = state.log_if_any().ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let start = log.local_start_at(offset).map_err(fault_code)?;
+        drop(state);
+        if is_for_follower {
+            partition.check_follower_may_skip()?;
+        }
         let epochs = start.epochs.entries().iter();
         Ok(LocalStartResponse {
             error_code: 0,
@@ -92,6 +103,10 @@ impl Partition {
                 "Starting the replica of {} at offset {offset}; offsets from {log_start} on are in remote storage",
                 self.name()
             );
+            // A leader of an older release does not check that.
+            if let Some(remote) = self.remote.get() {
+                remote.state.lock().is_covered = false;
+            }
             // Only committed records are uploaded.
             self.lock().high_watermark = offset;
         }

@@ -50,7 +50,7 @@ impl Cleanup {
     }
 
     async fn run(&self) -> Result<(), TieringError> {
-        let is_due = self.due_for_eviction().await?.is_some();
+        let is_due = self.due_for_eviction(Offset::MIN).await?.is_some();
         let local = self.local_state().await?;
         // The copy lag must grow also while the metadata is unavailable.
         self.remote.measure(&self.partition, &self.remote.cached_view().unwrap_or_default(), &local);
@@ -82,11 +82,13 @@ impl Cleanup {
     }
 
     /// The first segment, if it is closed and beyond the local retention. An active one is rolled instead, so that it can be uploaded.
-    async fn due_for_eviction(&self) -> Result<Option<SegmentInfo>, TieringError> {
+    /// A segment that starts below `forced_to` is always due.
+    async fn due_for_eviction(&self, forced_to: Offset) -> Result<Option<SegmentInfo>, TieringError> {
         let (config, now) = (self.config, self.now());
         self.with_log(move |log| {
-            let first =
-                log.local_segment(Offset::MIN)?.filter(|first| exceeds_local_retention(first, &config, now));
+            let first = log
+                .local_segment(Offset::MIN)?
+                .filter(|first| first.info.base < forced_to || exceeds_local_retention(first, &config, now));
             if first.is_some_and(|first| first.is_active) && !log.log_dir().is_full() {
                 log.roll_now(now)?;
             }
@@ -95,8 +97,26 @@ impl Cleanup {
         .await
     }
 
+    /// The end of the first corrupt segment, if no other replica can repair it and remote storage has all of its offsets.
+    async fn replaceable_to(&self, view: &View, local: &LocalState) -> Result<Option<Offset>, TieringError> {
+        if !self.partition.is_damaged() || !self.partition.lock().is_alone() {
+            return Ok(None);
+        }
+        let corrupt =
+            self.with_log(|log| log.corrupt_from().map_or(Ok(None), |from| log.local_segment(from))).await?;
+        let Some(segment) = corrupt.filter(|it| !it.is_active).map(|it| it.info) else { return Ok(None) };
+        let Some(pieces) = self.remote_copy(view, local, &segment) else { return Ok(None) };
+        for piece in pieces {
+            if !self.remote.reaches(&piece.segment, piece.end.min(segment.end) - 1).await? {
+                return Ok(None);
+            }
+        }
+        Ok(Some(segment.end))
+    }
+
     async fn evict(&self, view: &View, local: &LocalState) -> Result<(), TieringError> {
-        while let Some(segment) = self.due_for_eviction().await? {
+        let forced_to = self.replaceable_to(view, local).await?.unwrap_or(Offset::MIN);
+        while let Some(segment) = self.due_for_eviction(forced_to).await? {
             let Some(pieces) = self.remote_copy(view, local, &segment) else { break };
             let begin = move |partition: &Arc<Partition>| {
                 partition.unless_moving(|log| log.begin_eviction(segment.base))
@@ -121,6 +141,14 @@ impl Cleanup {
                 partition.with_tiered_log(|log| log.finish_eviction(&eviction, now))
             };
             self.remote.blocking(&self.partition, evict).await?;
+            if segment.end == forced_to {
+                self.partition.lock().forget_evicted_damage();
+                tracing::warn!(
+                    "Evicted the corrupt local segment {} of {}; remote storage serves its records",
+                    segment.base,
+                    self.remote.key
+                );
+            }
             tracing::debug!(
                 "Deleted the local segment {} of {}, which is in remote storage",
                 segment.base,

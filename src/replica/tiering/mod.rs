@@ -3,7 +3,8 @@
 //! At each `remote.log.manager.task.interval.ms`, a tiered partition gets two tasks: `copy` uploads closed segments, and `cleanup` evicts
 //! local segments and deletes remote ones. `reads` serves fetches from the remote tier, `lookup` serves ListOffsets, and `bootstrap`
 //! starts a follower at the local log start offset. `remote_log` is the state that they share, and `status` what operators see of it.
-//! `adoption`, `verify` and `strays` gather the evidence for using a store, for an eviction and for a deletion.
+//! `adoption`, `verify` and `strays` gather the evidence for using a store, for an eviction and for a deletion. `coverage` finds
+//! offsets that are in neither tier.
 //!
 //! No request to the object store or to `__remote_log_metadata` runs under a partition's lock or in a produce.
 
@@ -11,6 +12,7 @@ mod adoption;
 mod bootstrap;
 mod cleanup;
 mod copy;
+mod coverage;
 mod holds;
 mod lookup;
 mod reads;
@@ -256,6 +258,7 @@ impl ReplicaManager {
     pub(crate) fn start_tiering(self: &Arc<Self>) {
         let Some(tiering) = self.tiering().filter(|it| it.backend.is_ok()).cloned() else { return };
         self.env.tasks.spawn("remote storage probe", Arc::clone(&tiering).watch_store());
+        self.env.tasks.spawn("remote log coverage", Arc::clone(self).watch_coverage(Arc::clone(&tiering)));
         let replicas = Arc::clone(self);
         self.env.tasks.spawn("remote log manager", async move {
             loop {

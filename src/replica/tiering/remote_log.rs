@@ -46,6 +46,8 @@ pub(super) struct RemoteState {
     pub(super) strays: Strays,
     /// Whether tiering is off and the view was found empty since.
     pub(super) is_purged: bool,
+    /// Whether remote storage was found to have every offset below the local log.
+    pub(super) is_covered: bool,
     pub(super) gauges: PartitionGauges,
 }
 

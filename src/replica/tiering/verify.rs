@@ -34,7 +34,11 @@ impl RemoteLog {
     }
 
     /// Whether the store returns a valid batch at or after `offset`.
-    async fn reaches(&self, segment: &Arc<RemoteSegment>, offset: Offset) -> Result<bool, TieringError> {
+    pub(super) async fn reaches(
+        &self,
+        segment: &Arc<RemoteSegment>,
+        offset: Offset,
+    ) -> Result<bool, TieringError> {
         let rest = Piece { segment: Arc::clone(segment), start: offset, end: segment.end };
         let read = self.tiering.backend()?.uncached_reader.read(&rest, 1, &[]).await;
         Ok(!self.checked(segment, read)?.bytes.is_empty())

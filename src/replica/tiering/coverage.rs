@@ -1,0 +1,130 @@
+//! Checks that remote storage has every offset below a replica's first local segment.
+//!
+//! On the disk, a lost first segment looks like an evicted one. Only `__remote_log_metadata` shows the difference, so each replica asks
+//! it once after a start. A replica with a gap is repaired like a corrupt one, but only if another ISR member has the offsets.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::remote_log::{LocalState, RemoteLog};
+use super::{Activity, Tiering, TieringError};
+use crate::replica::manager::ReplicaManager;
+use crate::replica::partition::Partition;
+use crate::replica::upkeep::tail_recovery::SLOT;
+use crate::schema::messages::remote_log::LocalStartRequest;
+use crate::tiered::View;
+use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset};
+
+/// The leader epoch of a LocalStart request that a follower serves too.
+pub(super) const ANY_REPLICA: LeaderEpoch = -2;
+/// The pause before the first check. It grows to the task interval.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const REPLICA_WAIT: Duration = Duration::from_secs(5);
+
+/// The first offset that is in neither tier, and that no leader has deleted.
+fn first_gap(view: &View, mut local: LocalState) -> Option<Offset> {
+    local.complete_with(view);
+    let mut offset = local.log_start;
+    loop {
+        offset = view.covered_to(offset, &local.lineage, &BTreeSet::new());
+        if offset >= local.local_start {
+            return None;
+        }
+        let Some(next) = view.end_of_deleted(offset, &local.lineage) else { return Some(offset) };
+        offset = next;
+    }
+}
+
+/// Fails with [`TieringError::Gap`] if the current metadata shows a gap.
+async fn check(remote: Arc<RemoteLog>, partition: Arc<Partition>) -> Result<(), TieringError> {
+    // The view is the newer of the two, so it has every segment that was evicted.
+    let local = remote.blocking(&partition, |it| it.local_state()).await?;
+    let gap = match local.log_start < local.local_start {
+        true => first_gap(&remote.refresh().await?, local),
+        false => None,
+    };
+    remote.state.lock().is_covered = gap.is_none();
+    gap.map_or(Ok(()), |offset| Err(TieringError::Gap(offset)))
+}
+
+impl Partition {
+    /// Fails unless remote storage is known to have all records that a follower would skip. The follower retries. Blocks.
+    pub(super) fn check_follower_may_skip(self: &Arc<Self>) -> Result<(), ErrorCode> {
+        let Some(remote) = self.remote.get() else { return Ok(()) };
+        let local = self.local_state().map_err(|error| error.code())?;
+        if first_gap(&remote.cached_view().unwrap_or_default(), local).is_none() {
+            return Ok(());
+        }
+        // The cached view may be outdated.
+        remote.spawn_once(self, Activity::Read, check);
+        Err(ErrorCode::ReplicaNotAvailable)
+    }
+}
+
+impl ReplicaManager {
+    /// Checks each tiered replica until it is found complete.
+    pub(super) async fn watch_coverage(self: Arc<Self>, tiering: Arc<Tiering>) {
+        let mut pause = PAUSE_MIN;
+        loop {
+            sleep(pause).await;
+            pause = (pause + pause / 4).min(tiering.settings().interval).max(PAUSE_MIN);
+            let mut unchecked = Vec::new();
+            for topic in self.topics() {
+                unchecked.extend(topic.iter().filter_map(|partition| {
+                    let remote = partition.remote.get().filter(|it| it.config().is_enabled)?;
+                    (!remote.state.lock().is_covered).then(|| (Arc::clone(remote), Arc::clone(partition)))
+                }));
+            }
+            for (remote, partition) in unchecked {
+                // The periodic tasks report the other errors.
+                let checked = check(Arc::clone(&remote), Arc::clone(&partition)).await;
+                let Err(TieringError::Gap(offset)) = checked else { continue };
+                match self.isr_member_with(&partition, offset).await {
+                    Some(node) => start_repair(&partition, offset, node),
+                    None if partition.is_leader() => {
+                        tiering.report(Activity::Read, Some(&remote.key), checked)
+                    }
+                    None => {}
+                }
+            }
+        }
+    }
+
+    /// Another ISR member whose local log has `offset`.
+    async fn isr_member_with(&self, partition: &Partition, offset: Offset) -> Option<NodeId> {
+        let isr = partition.lock().registration.as_ref()?.isr.to_vec();
+        for node in isr {
+            if node == self.node_id {
+                continue;
+            }
+            let request = LocalStartRequest {
+                topic_id: partition.topic_id().0,
+                partition: partition.index(),
+                leader_epoch: ANY_REPLICA,
+                skips_uploaded: false,
+            };
+            let endpoint = self.fetchers.get()?.endpoint(node, SLOT);
+            if let Ok(Ok(start)) = timeout(REPLICA_WAIT, endpoint.local_start(request)).await
+                && start.offset.max(start.log_start_offset) <= offset
+            {
+                return Some(node);
+            }
+        }
+        None
+    }
+}
+
+fn start_repair(partition: &Arc<Partition>, offset: Offset, complete: NodeId) {
+    let mut state = partition.lock();
+    let is_missing = state.log_if_any().is_some_and(|log| log.is_remote(offset).unwrap_or(false));
+    if is_missing && !state.damage.is_known() {
+        let name = partition.name();
+        tracing::error!(
+            "Offset {offset} of {name} is neither on this broker nor in remote storage, but broker {complete} has it"
+        );
+        partition.note_damage(&mut state, offset);
+    }
+}
