@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::conn::Connection;
@@ -21,6 +22,27 @@ pub(super) const CONNECT_MAX: Duration = Duration::from_secs(5);
 const SILENCE: Duration = Duration::from_secs(1);
 /// The pause after a check that failed at once, as it does without a route to the host.
 const CHECK_AGAIN: Duration = Duration::from_millis(200);
+/// The sustained rate of checks that find a working path, and how many more may come at once.
+const NEEDLESS_CHECK_EVERY: Duration = Duration::from_millis(200);
+const NEEDLESS_CHECK_BURST: u32 = 20;
+
+/// Limits the checks of paths to peers that are only slow. In an overloaded cluster, their connections would sustain the overload.
+#[derive(Default)]
+pub(super) struct CheckBudget {
+    /// When the needless checks so far are paid for.
+    paid_at: Mutex<Option<Instant>>,
+}
+
+impl CheckBudget {
+    fn allows_check(&self) -> bool {
+        self.paid_at.lock().is_none_or(|at| at < Instant::now() + NEEDLESS_CHECK_EVERY * NEEDLESS_CHECK_BURST)
+    }
+
+    fn count_needless_check(&self) {
+        let mut paid_at = self.paid_at.lock();
+        *paid_at = (*paid_at).max(Some(Instant::now())).map(|at| at + NEEDLESS_CHECK_EVERY);
+    }
+}
 
 /// Connects, starting another attempt every [`ATTEMPT_EVERY`]. Earlier attempts continue, so a slow link connects too.
 /// Returns the connection and the time that the successful attempt took.
@@ -42,10 +64,19 @@ pub(super) async fn connect(net: &dyn Net, host: &str, port: u16) -> io::Result<
 /// Returns when the path of `connection` has been down and is up again, and the connection still delivers nothing.
 ///
 /// A peer that is only slow never causes this, because its kernel accepts connections promptly.
-pub(super) async fn until_stale(net: &dyn Net, host: &str, port: u16, connection: &Connection) {
+pub(super) async fn until_stale(
+    net: &dyn Net,
+    host: &str,
+    port: u16,
+    connection: &Connection,
+    budget: &CheckBudget,
+) {
     loop {
         let reads = connection.reads();
         sleep(SILENCE).await;
+        if !budget.allows_check() {
+            continue;
+        }
         let mut was_down = false;
         while connection.reads() == reads {
             let began = Instant::now();
@@ -60,6 +91,7 @@ pub(super) async fn until_stale(net: &dyn Net, host: &str, port: u16, connection
             };
             // The path was also down if a later attempt overtook the first one.
             if !was_down && began.elapsed() < round_trip + ATTEMPT_EVERY / 2 {
+                budget.count_needless_check();
                 break;
             }
             // A response that is already on its way arrives within a round trip.
@@ -67,6 +99,22 @@ pub(super) async fn until_stale(net: &dyn Net, host: &str, port: u16, connection
             if connection.reads() == reads {
                 return;
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn needless_checks_are_limited_to_a_burst_and_a_rate() {
+        let budget = CheckBudget::default();
+        for expected in [20, 5, 5] {
+            let allowed =
+                (0..100).take_while(|_| budget.allows_check()).inspect(|_| budget.count_needless_check());
+            assert_eq!(allowed.count(), expected);
+            sleep(SILENCE).await;
         }
     }
 }

@@ -14,7 +14,7 @@ use super::CallError;
 use super::backoff::Backoff;
 use super::conn::{Connection, ConnectionSettings};
 use super::identity::{ExpectedNode, Mismatch};
-use super::path::{self, CONNECT_MAX};
+use super::path::{self, CONNECT_MAX, CheckBudget};
 use super::probe::is_refused;
 use crate::env::net::{BoxFuture, SecuredConn};
 use crate::env::{Env, Net, Tasks};
@@ -64,6 +64,7 @@ struct Shared {
     /// Without it, connections are not checked.
     cluster_id: Option<Arc<str>>,
     warnings: Arc<Repeats>,
+    path_checks: Arc<CheckBudget>,
     slots: Mutex<BTreeMap<(Peer, Check), Arc<Slot>>>,
     totals: Arc<super::CallTotals>,
 }
@@ -118,6 +119,7 @@ impl Pool {
             rng: Mutex::new(env.seeds.rng()),
             cluster_id,
             warnings: Arc::default(),
+            path_checks: Arc::default(),
             slots: Mutex::default(),
             totals: Arc::default(),
         };
@@ -242,7 +244,7 @@ impl Pool {
         tokio::select! {
             biased;
             response = &mut call => response,
-            () = path::until_stale(&*self.shared.net, &peer.host, peer.port, connection) => {
+            () = path::until_stale(&*self.shared.net, &peer.host, peer.port, connection, &self.shared.path_checks) => {
                 Err(connection.close("it stayed silent after a network partition healed"))
             }
         }
@@ -323,7 +325,7 @@ impl Pool {
         let shared = &*self.shared;
         let (net, tasks, settings) = (Arc::clone(&shared.net), shared.tasks.clone(), shared.settings.clone());
         let (cluster_id, warnings) = (shared.cluster_id.clone(), Arc::clone(&shared.warnings));
-        let (host, port) = (Arc::clone(&peer.host), peer.port);
+        let (host, port, path_checks) = (Arc::clone(&peer.host), peer.port, Arc::clone(&shared.path_checks));
         Box::pin(async move {
             let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "the handshake timed out");
             let (conn, _took) = path::connect(&*net, &host, port).await?;
@@ -337,7 +339,7 @@ impl Pool {
                     verified = expected.verify(&connection, &warnings, Instant::now() + CONNECT_MAX) => {
                         verified.map_err(io::Error::other)?;
                     }
-                    () = path::until_stale(&*net, &host, port, &connection) => return Err(timed_out()),
+                    () = path::until_stale(&*net, &host, port, &connection, &path_checks) => return Err(timed_out()),
                 }
             }
             Ok((connection, session_lifetime))
