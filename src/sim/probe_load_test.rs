@@ -115,3 +115,19 @@ fn a_leader_connects_to_new_followers_at_once() {
         assert!(most_probes(cluster, create).await >= 5);
     });
 }
+
+#[test]
+fn many_followers_and_the_majority_take_no_more_probes_than_a_few() {
+    with_cluster_of(40, async |cluster| {
+        cluster.create_topic("wide", &Vec::from_iter(1..=20)).await;
+        sleep(ms(1000)).await;
+        for (hung, limit) in [(CONTROLLER, OUTAGE_PROBES_MAX * 3 / 2), (3, OUTAGE_PROBES_MAX * 5 / 2)] {
+            cluster.tasks(hung).pause();
+            serves(cluster).await;
+            let probes = most_probes(cluster, serves(cluster)).await;
+            assert!(probes <= limit, "{probes} probes after node {hung} hung");
+        }
+        cluster.tasks(3).resume();
+        cluster.tasks(CONTROLLER).resume();
+    });
+}

@@ -4,14 +4,14 @@
 //! If a successor is silent, the leader cannot know. It then serves, as Kafka does, if a majority of the brokers has no controller
 //! either, and stops otherwise, because it is probably the one that is cut off.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::metadata::Brokers;
 use crate::types::{NodeId, Offset};
 
 /// How many brokers stand for the cluster where an estimate is enough.
-const SAMPLE_SIZE: usize = 6;
+pub(super) const SAMPLE_SIZE: usize = 6;
 
 /// The brokers that `me` probes besides its followers: the other unfenced ones, or the fenced ones if there are none. Of a large cluster it
 /// takes two runs of consecutive ids on opposite sides, which span several racks whether ids are assigned to racks in turn or in blocks.
@@ -49,6 +49,8 @@ pub(super) struct Confirmations {
     outage_until: Duration,
     /// See [`sample`]. It is only kept current while there are witnesses.
     sample: Vec<NodeId>,
+    /// How long the latest probe of each broker took.
+    round_trips: BTreeMap<NodeId, Duration>,
 }
 
 impl Confirmations {
@@ -70,6 +72,7 @@ impl Confirmations {
         }
         self.sample = sample(me, brokers);
         self.confirmed.retain(|id, _| brokers.get(*id).is_some());
+        self.round_trips.retain(|id, _| brokers.get(*id).is_some());
         self.witnesses.retain(|id, _| brokers.get(*id).is_some());
         let is_unfenced = |id: NodeId| brokers.get(id).is_some_and(|broker| !broker.fenced);
         let others = brokers.unfenced().filter(|broker| broker.id != me).count();
@@ -79,6 +82,30 @@ impl Confirmations {
         ends.sort_unstable_by(|a, b| b.cmp(a));
         let needed = others.div_ceil(2).max(1);
         self.outage_until = ends.get(needed - 1).copied().unwrap_or_default();
+    }
+
+    pub(super) fn probe_returned(&mut self, peer: NodeId, round_trip: Duration) {
+        self.round_trips.insert(peer, round_trip);
+    }
+
+    /// The round trip of the third slowest of `peers`, which two slow brokers cannot raise. `None` unless a third of them have promised.
+    pub(super) fn common_delay(&self, peers: &BTreeSet<NodeId>, now: Duration) -> Option<Duration> {
+        let confirmed = peers.iter().filter(|id| self.is_confirmed_by(**id, now));
+        let mut times: Vec<Duration> =
+            confirmed.map(|id| self.round_trips.get(id).copied().unwrap_or_default()).collect();
+        times.sort_unstable();
+        (3 * times.len() >= peers.len()).then(|| times.iter().rev().nth(2).copied().unwrap_or_default())
+    }
+
+    /// True if `peer` counts as having no controller.
+    pub(super) fn is_witness(&self, peer: NodeId, now: Duration) -> bool {
+        self.witnesses.get(&peer).is_some_and(|until| now < *until)
+    }
+
+    /// Lets no report of a missing controller count beyond `limit`.
+    pub(super) fn limit_witnesses(&mut self, limit: Duration) {
+        self.witnesses.values_mut().for_each(|until| *until = limit.min(*until));
+        self.outage_until = self.outage_until.min(limit);
     }
 
     /// Forgets the reports of a missing controller that no longer count.

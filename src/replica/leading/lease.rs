@@ -182,6 +182,26 @@ impl Lease {
         confirmations.confirm(peer, confirmation, me, brokers);
     }
 
+    pub(super) fn probe_returned(&self, peer: NodeId, round_trip: Duration) {
+        self.confirmations.write().probe_returned(peer, round_trip);
+    }
+
+    /// See [`Confirmations::common_delay`].
+    pub(super) fn common_delay(&self, peers: &BTreeSet<NodeId>) -> Option<Duration> {
+        self.confirmations.read().common_delay(peers, self.now())
+    }
+
+    /// True if the majority does not last for another `margin`, and a new report of `peer` could add to it.
+    pub(super) fn needs_witness(&self, peer: NodeId, margin: Duration) -> bool {
+        let (confirmations, then) = (self.confirmations.read(), self.now() + margin);
+        !confirmations.is_controller_outage(then) && !confirmations.is_witness(peer, then)
+    }
+
+    /// Ends the reports of a missing controller with the current lease, which shows that they are outdated.
+    pub(super) fn outdate_witnesses(&self) {
+        self.confirmations.write().limit_witnesses(self.now() + self.remaining());
+    }
+
     /// See [`Confirmations::dispute`].
     pub(super) fn dispute(&self, peer: NodeId, offset: Offset) {
         self.confirmations.write().dispute(peer, offset);

@@ -2,8 +2,10 @@
 //!
 //! Promises only matter without a controller lease, so a broker with a fresh lease sends one probe per lease period, whatever the size of
 //! the cluster. That keeps the connections open and their latency known. When the lease runs low it probes its *peers*: the followers of
-//! its partitions and a fixed number of other brokers. It probes all brokers only when it needs their majority. A controller that responds
-//! late is no reason for that, so the probes cannot sustain the overload that delays it.
+//! its partitions and a fixed number of other brokers. It probes all brokers only when it needs their majority.
+//!
+//! An overload delays heartbeats like an outage does, and the probes must not sustain it. So a broker that probes many others asks for
+//! longer promises instead of sending more probes, and does not seek the majority for a peer that is no slower than the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,8 +14,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use super::confirmations::sample;
-use super::probes::Prober;
+use super::confirmations::{SAMPLE_SIZE, sample};
+use super::probes::{ProbeDemand, Prober};
 use crate::env::Tasks;
 use crate::metadata::MetadataImage;
 use crate::types::{BrokerEpoch, NodeId, Offset};
@@ -22,8 +24,8 @@ use crate::types::{BrokerEpoch, NodeId, Offset};
 struct Schedule {
     prober: Arc<Prober>,
     tasks: Tasks,
-    /// Until when each broker's task sends probes. Dropping an entry ends the task.
-    wanted_until: BTreeMap<NodeId, watch::Sender<Instant>>,
+    /// What each broker's task is to send. Dropping an entry ends the task.
+    demands: BTreeMap<NodeId, watch::Sender<ProbeDemand>>,
     peers: BTreeSet<NodeId>,
     /// The broker epoch in which each follower got its first probe.
     connected: BTreeMap<NodeId, BrokerEpoch>,
@@ -33,6 +35,10 @@ struct Schedule {
     idle_turn: (NodeId, Instant),
     /// Since when the lease has been running low.
     low_since: Option<Instant>,
+    /// Since when a peer's promise has been late while the controller seems to be down.
+    late_since: Option<Instant>,
+    /// While the majority is sought: when the brokers that still had a controller are asked again, and the pause after that.
+    next_survey: Option<(Instant, Duration)>,
 }
 
 impl Prober {
@@ -42,12 +48,14 @@ impl Prober {
         let mut schedule = Schedule {
             prober: Arc::clone(&prober),
             tasks,
-            wanted_until: BTreeMap::new(),
+            demands: BTreeMap::new(),
             peers: BTreeSet::new(),
             connected: BTreeMap::new(),
             peers_offset: -1,
             idle_turn: (-1, Instant::now()),
             low_since: None,
+            late_since: None,
+            next_survey: None,
         };
         let mut next_step = Instant::now();
         loop {
@@ -78,14 +86,26 @@ impl Schedule {
         }
         self.update_peers(image);
         let margin = lease.remaining().saturating_sub(interval * 2);
-        let mut needs_all = lease.are_requests_blocked();
+        let others = || image.brokers().iter().map(|broker| broker.id).filter(|id| *id != me);
+        let is_large = image.brokers().len() > SAMPLE_SIZE + 1;
+        // A fenced broker leads nothing, and in a large cluster its clients have enough other brokers to ask.
+        if is_large && image.brokers().get(me).is_none_or(|broker| broker.fenced) {
+            return interval;
+        }
+        if lease.are_requests_blocked() {
+            self.probe(others(), briefly);
+            return tick;
+        }
         if margin.is_zero() {
-            self.probe(self.peers.clone(), briefly);
-            let has_waited = now >= *self.low_since.get_or_insert(now) + interval / 2;
-            // A promise is renewed with two intervals left, so one with less than this is late.
-            needs_all |= has_waited && lease.needs_majority(&self.peers, interval * 3 / 2);
+            self.keep_promises(&self.peers.clone(), briefly);
+            if self.needs_majority(now) {
+                self.seek_majority(others().collect(), briefly);
+            }
         } else {
-            self.low_since = None;
+            (self.low_since, self.late_since, self.next_survey) = (None, None, None);
+            if is_large {
+                lease.outdate_witnesses();
+            }
             let (last, due) = self.idle_turn;
             let next = self.peers.iter().find(|peer| **peer > last).or(self.peers.first());
             if let Some(peer) = next.copied().filter(|_| now >= due) {
@@ -93,10 +113,35 @@ impl Schedule {
                 self.probe([peer], briefly);
             }
         }
-        if needs_all {
-            self.probe(image.brokers().iter().map(|broker| broker.id).filter(|id| *id != me), briefly);
+        if margin.is_zero() { tick } else { margin.min(interval * 2) }
+    }
+
+    /// True if only a majority can stand in for a silent peer. Called while the lease runs low.
+    fn needs_majority(&mut self, now: Instant) -> bool {
+        let (lease, interval) = (self.prober.replicas.lease(), self.prober.timing.interval);
+        let has_waited = now >= *self.low_since.get_or_insert(now) + interval / 2;
+        // A promise is renewed with two intervals left, so one with less than this is late.
+        if !has_waited || !lease.needs_majority(&self.peers, interval * 3 / 2) {
+            (self.late_since, self.next_survey) = (None, None);
+            return false;
         }
-        if needs_all || margin.is_zero() { tick } else { margin.min(interval * 2) }
+        let patience = lease
+            .common_delay(&self.peers)
+            .map_or(interval * 8, |delay| (delay * 4).saturating_sub(interval / 2));
+        self.next_survey.is_some() || now >= *self.late_since.get_or_insert(now) + patience
+    }
+
+    fn seek_majority(&mut self, others: BTreeSet<NodeId>, until: Instant) {
+        self.keep_promises(&(&others - &self.peers), until);
+        let (lease, interval, now) =
+            (self.prober.replicas.lease(), self.prober.timing.interval, Instant::now());
+        let (due, pause) = self.next_survey.unwrap_or((now, interval / 2));
+        if now >= due {
+            self.next_survey = Some((now + pause, pause * 2));
+            for (_, demand) in self.demands.iter().filter(|(id, _)| lease.needs_witness(**id, interval)) {
+                demand.send_modify(|it| it.round += 1);
+            }
+        }
     }
 
     fn update_peers(&mut self, image: &MetadataImage) {
@@ -116,7 +161,7 @@ impl Schedule {
             }
         }
         self.peers.retain(|id| *id != me && image.brokers().get(*id).is_some());
-        self.wanted_until.retain(|id, _| image.brokers().get(*id).is_some());
+        self.demands.retain(|id, _| image.brokers().get(*id).is_some());
         self.connected.retain(|id, _| image.brokers().get(*id).is_some());
         // Once the lease runs low, there is no time for a TLS handshake and a login on a slow link.
         for broker in in_sync.into_iter().filter_map(|id| image.brokers().get(id)) {
@@ -129,12 +174,35 @@ impl Schedule {
     /// Has each of `brokers` probed once per interval until `until`.
     fn probe(&mut self, brokers: impl IntoIterator<Item = NodeId>, until: Instant) {
         for broker in brokers {
-            let wanted = self.wanted_until.entry(broker).or_insert_with(|| {
-                let (sender, receiver) = watch::channel(until);
-                self.tasks.spawn("leadership probes", Arc::clone(&self.prober).probe(broker, receiver));
-                sender
+            self.demand(broker).send_modify(|it| {
+                *it = ProbeDemand {
+                    until: until.max(it.until),
+                    extension: Duration::ZERO,
+                    round: it.round + 1,
+                };
             });
-            wanted.send_modify(|wanted| *wanted = until.max(*wanted));
         }
+    }
+
+    /// Has the promises of `brokers` renewed until `until`, with about as many probes as the sample alone takes.
+    fn keep_promises(&mut self, brokers: &BTreeSet<NodeId>, until: Instant) {
+        let extension = self.prober.timing.interval * (brokers.len() / SAMPLE_SIZE).saturating_sub(1) as u32;
+        for broker in brokers {
+            self.demand(*broker).send_if_modified(|it| {
+                // Only a task whose demand has ended waits for this change.
+                let had_ended = it.until <= Instant::now();
+                (it.until, it.extension) = (until.max(it.until), extension);
+                had_ended
+            });
+        }
+    }
+
+    fn demand(&mut self, broker: NodeId) -> &watch::Sender<ProbeDemand> {
+        self.demands.entry(broker).or_insert_with(|| {
+            let (sender, receiver) =
+                watch::channel(ProbeDemand { until: Instant::now(), extension: Duration::ZERO, round: 0 });
+            self.tasks.spawn("leadership probes", Arc::clone(&self.prober).probe(broker, receiver));
+            sender
+        })
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::confirmations::Confirmation;
 use crate::client::{CallError, ToBrokers};
@@ -49,6 +49,17 @@ fn millis(ms: Ms) -> Duration {
     Duration::from_millis(ms.max(0).unsigned_abs())
 }
 
+/// What the schedule wants of the probes to one broker.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ProbeDemand {
+    /// No probe is sent after this time.
+    pub(super) until: Instant,
+    /// Added to the promise that is requested, and to the pause after it.
+    pub(super) extension: Duration,
+    /// A change ends an extended pause.
+    pub(super) round: u64,
+}
+
 /// Sends this broker's probes.
 pub(crate) struct Prober {
     pub(crate) replicas: Arc<ReplicaManager>,
@@ -59,17 +70,17 @@ pub(crate) struct Prober {
 }
 
 impl Prober {
-    /// Probes `peer` once per interval while the time in `wanted_until` has not passed.
-    pub(super) async fn probe(self: Arc<Self>, peer: NodeId, mut wanted_until: watch::Receiver<Instant>) {
+    /// Probes `peer` once per interval and extension, for as long as `demand` lasts.
+    pub(super) async fn probe(self: Arc<Self>, peer: NodeId, mut demand: watch::Receiver<ProbeDemand>) {
         let (lease, timing) = (self.replicas.lease(), self.timing);
         let mut promise = Allowance::new(timing.promise_ms_min, timing.promise_ms_max);
         // When the previous probe was sent, if it was confirmed.
         let mut previous: Option<Instant> = None;
         let mut yielded_to = -1;
         loop {
-            if yielded_to < 0 && Instant::now() >= *wanted_until.borrow() {
+            if yielded_to < 0 && Instant::now() >= demand.borrow().until {
                 let paused = Instant::now();
-                if wanted_until.wait_for(|until| Instant::now() < *until).await.is_err() {
+                if demand.wait_for(|it| Instant::now() < it.until).await.is_err() {
                     return;
                 }
                 // The pause says nothing about the link, so it must not widen the promise.
@@ -77,11 +88,19 @@ impl Prober {
             }
             let mut interval = timing.interval;
             let (sent, sent_at) = (Instant::now(), lease.now());
+            let ProbeDemand { mut extension, round, .. } = *demand.borrow();
+            let needed_ms = promise.get(self.replicas.now());
+            extension = extension.min(millis(timing.promise_ms_max - needed_ms));
             let request =
-                self.request(promise.get(self.replicas.now()), std::mem::replace(&mut yielded_to, -1));
+                self.request(needed_ms + extension.as_millis() as Ms, std::mem::replace(&mut yielded_to, -1));
             let deadline = sent + millis(timing.promise_ms_max);
             let confirmed_before = previous.take();
-            match self.brokers.call(peer, LANE, VERSION, &request, deadline).await {
+            let outcome = self.brokers.call(peer, LANE, VERSION, &request, deadline).await;
+            match outcome {
+                Ok(_) => lease.probe_returned(peer, sent.elapsed()),
+                Err(_) => extension = Duration::ZERO,
+            }
+            match outcome {
                 Ok(response) if response.replaced_at >= 0 => {
                     lease.dispute(peer, response.replaced_at);
                     lease.applied(self.publisher.image().offset());
@@ -100,6 +119,7 @@ impl Prober {
                         promise.observe(before.elapsed().as_millis() as Ms, self.replicas.now());
                     }
                     previous = Some(sent);
+                    extension = extension.min(millis(response.promised_ms - needed_ms));
                     // The peer may notice the outage later than this broker, and its report is needed before the lease expires.
                     if !response.lacks_controller && lease.check().is_ok() && lease.remaining() <= interval {
                         interval /= 2;
@@ -115,6 +135,13 @@ impl Prober {
                 Err(why) => tracing::debug!("Leadership probe to broker {peer} failed: {why}"),
             }
             sleep_until(sent + interval).await;
+            if !extension.is_zero() {
+                let paused = Instant::now();
+                // Whichever comes first ends the pause.
+                let _ =
+                    timeout_at(sent + interval + extension, demand.wait_for(|it| it.round != round)).await;
+                previous = previous.map(|sent| sent + paused.elapsed());
+            }
         }
     }
 
