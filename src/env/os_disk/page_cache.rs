@@ -1,11 +1,11 @@
 //! Reads that never wait for the disk, on Linux.
 
 use std::fs::File;
-use std::io;
-use std::os::fd::AsRawFd as _;
+use std::io::IoSliceMut;
 use std::os::unix::fs::FileExt as _;
 
 use memmap2::MmapOptions;
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use super::linux::{TMPFS, file_system_type};
 
@@ -25,13 +25,11 @@ enum NoWaitRead {
 }
 
 fn read_no_wait(file: &File, offset: u64, buf: &mut [u8]) -> NoWaitRead {
-    let iov = libc::iovec { iov_base: buf.as_mut_ptr().cast(), iov_len: buf.len() };
-    // SAFETY: `iov` points to the whole of `buf`, which is writable and outlives the call.
-    let n = unsafe { libc::preadv2(file.as_raw_fd(), &iov, 1, offset as libc::off_t, libc::RWF_NOWAIT) };
-    if let Ok(read) = usize::try_from(n) {
-        return NoWaitRead::Read(read);
-    }
-    let is_unsupported = io::Error::last_os_error().raw_os_error() == Some(libc::EOPNOTSUPP);
+    // rustix makes the system call itself. musl has no `preadv2` before 1.2.5.
+    let is_unsupported = match preadv2(file, &mut [IoSliceMut::new(buf)], offset, ReadWriteFlags::NOWAIT) {
+        Ok(read) => return NoWaitRead::Read(read),
+        Err(error) => error == Errno::OPNOTSUPP,
+    };
     match is_unsupported.then(|| file_system_type(file)).flatten() {
         Some(TMPFS) => NoWaitRead::Tmpfs,
         Some(OVERLAYFS) => NoWaitRead::Overlayfs,
