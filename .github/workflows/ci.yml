@@ -1,0 +1,44 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+    inputs:
+      all:
+        description: Run `cargo dev test --all`
+        type: boolean
+        default: false
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    # The tests install Debian packages, create network namespaces and mount loop devices.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init --volume /dev:/dev --sysctl net.ipv6.conf.all.disable_ipv6=0
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # Compatibility checks build earlier releases.
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - uses: Swatinem/rust-cache@v2
+      - if: ${{ !inputs.all }}
+        run: .ci/run && cargo dev check-release
+        env:
+          CARGO_INCREMENTAL: "0"
+      - if: ${{ inputs.all }}
+        run: apt-get update && apt-get install -y valgrind && cargo dev test --all
