@@ -1,25 +1,43 @@
 # The binary is compiled here, so that the build needs only Docker. To use a static binary that is already built:
-#   docker build -t ottla -f docker/Dockerfile --build-context binary=target/x86_64-unknown-linux-musl/release .
+#   docker build -t ottla -f docker/Dockerfile --build-context binary=target/x86_64-unknown-linux-musl/dist .
 FROM rust:1.95-alpine AS binary
 RUN apk add --no-cache musl-dev
 WORKDIR /source
 COPY . .
 # Symbols are a fifth of the binary. A panic still names its file and line.
-ENV CARGO_PROFILE_RELEASE_STRIP=symbols
+ENV CARGO_PROFILE_DIST_STRIP=symbols
 RUN --mount=type=cache,sharing=locked,target=/source/target \
     --mount=type=cache,sharing=locked,target=/usr/local/cargo/registry \
-    cargo build --release --locked && cp target/release/ottla /ottla
+    cargo build --profile dist --locked && cp target/dist/ottla /ottla
+
+FROM rust:1.95-slim-bookworm AS notices
+RUN apt-get update && apt-get install -y --no-install-recommends musl
+WORKDIR /source
+COPY . .
+RUN sh packaging/third-party-notices.sh > THIRD-PARTY-NOTICES
 
 FROM debian:bookworm-slim AS rootfs
 RUN apt-get update && apt-get install -y --no-install-recommends bash-static busybox-static ca-certificates
 COPY docker/build-rootfs.sh /docker/
 COPY docker/rootfs/ /docker/rootfs/
 RUN sh /docker/build-rootfs.sh /rootfs
+# Debian's copyright files refer to the common licences. bash and BusyBox link glibc, and bash links ncurses.
+RUN cp -RL --parents /usr/share/common-licenses /usr/share/doc/libc6/copyright /usr/share/doc/libtinfo6/copyright /rootfs
+
+# The source of the image's GPL programs, which a release exports with `--target sources`.
+FROM rootfs AS download-sources
+WORKDIR /sources
+RUN sed -i 's/^Types: deb$/Types: deb deb-src/' /etc/apt/sources.list.d/debian.sources \
+    && apt-get update && apt-get source --download-only bash busybox glibc ncurses
+
+FROM scratch AS sources
+COPY --from=download-sources /sources/ /
 
 # compat-tests/rig/container.py reads ENV, USER, VOLUME, HEALTHCHECK, ENTRYPOINT and CMD from this stage.
 FROM scratch
 COPY --from=rootfs /rootfs/ /
 COPY --from=binary /ottla /usr/bin/ottla
+COPY --from=notices /source/LICENSE /source/THIRD-PARTY-NOTICES /usr/share/doc/ottla/
 ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin
 ENV OTTLA_IMAGE_HTTP_LISTENER=:9404
 USER 1000:1000
