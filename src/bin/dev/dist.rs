@@ -1,14 +1,17 @@
 //! `cargo dev dist`: a tarball and a Debian package of a statically linked binary, in `target/dist`.
 
 use std::error::Error;
+use std::fmt::Write as _;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap_complete::Shell;
+use sha2::{Digest as _, Sha256};
 
 use crate::install::{command, need};
-use crate::process::{cargo, passes, quietly, root, target};
+use crate::musl;
+use crate::process::{quietly, root, target};
 
 type Fallible<T> = Result<T, Box<dyn Error>>;
 
@@ -34,10 +37,13 @@ pub(crate) struct Args {
 /// Returns true if both archives were written.
 pub(crate) fn run(args: &Args) -> bool {
     let written = || -> Fallible<[PathBuf; 2]> {
-        need(&["dpkg-deb"], &["dpkg"])?;
-        let binary = args.binary.clone().map_or_else(build_static, Ok)?;
+        need(&["dpkg-deb", "musl-gcc"], &["dpkg", "musl-tools"])?;
+        let notices = quietly(command("sh", &["packaging/third-party-notices.sh"]))?;
+        let binary = args.binary.clone().map_or_else(musl::build, Ok)?;
         let out = target().join("dist");
-        Ok([tarball(&binary, &out)?, debian_package(&binary, &out)?])
+        let archives = [tarball(&binary, &notices, &out)?, debian_package(&binary, &notices, &out)?];
+        write_checksums(&archives, &out)?;
+        Ok(archives)
     };
     match written() {
         Ok([tarball, package]) => println!("{}\n{}", tarball.display(), package.display()),
@@ -49,20 +55,16 @@ pub(crate) fn run(args: &Args) -> bool {
     true
 }
 
-/// Builds against musl. A static glibc would still load the system's libraries to resolve host names.
-fn build_static() -> Fallible<PathBuf> {
-    let triple = format!("{}-unknown-linux-musl", std::env::consts::ARCH);
-    need(&["musl-gcc"], &["musl-tools"])?;
-    let libraries = quietly(command("rustc", &["--print", "target-libdir", "--target", &triple]))?;
-    if !Path::new(libraries.trim()).exists() {
-        quietly(command("rustup", &["target", "add", &triple]))?;
+/// Writes `SHA256SUMS` beside the archives, in the format of `sha256sum --check`.
+fn write_checksums(archives: &[PathBuf], out: &Path) -> Fallible<()> {
+    let mut sums = String::new();
+    for archive in archives {
+        for byte in Sha256::digest(fs::read(archive)?) {
+            write!(sums, "{byte:02x}")?;
+        }
+        writeln!(sums, "  {}", archive.strip_prefix(out)?.display())?;
     }
-    let mut build = cargo(&["build", "--release", "--locked", "--bin", "ottla", "--target", &triple]);
-    build.env(format!("CC_{}", triple.replace('-', "_")), "musl-gcc");
-    if !passes(build) {
-        return Err(format!("the build for {triple} failed").into());
-    }
-    Ok(target().join(triple).join("release/ottla"))
+    Ok(fs::write(out.join("SHA256SUMS"), sums)?)
 }
 
 /// A CPU architecture, as Linux and Debian name it.
@@ -152,11 +154,12 @@ impl Drop for Staging {
     }
 }
 
-fn tarball(binary: &Path, out: &Path) -> Fallible<PathBuf> {
+fn tarball(binary: &Path, notices: &str, out: &Path) -> Fallible<PathBuf> {
     let name = format!("ottla-{VERSION}-{}-linux", architecture_of(binary)?.linux);
     let staging = Staging::new(out.join(&name))?;
     staging.copy(binary, "bin/ottla", 0o755)?;
     staging.write_manuals("share")?;
+    staging.write("THIRD-PARTY-NOTICES", notices.as_bytes(), 0o644)?;
     for (from, to, _) in FILES {
         staging.copy(&root().join(from), to, 0o644)?;
     }
@@ -167,13 +170,14 @@ fn tarball(binary: &Path, out: &Path) -> Fallible<PathBuf> {
     Ok(archive)
 }
 
-fn debian_package(binary: &Path, out: &Path) -> Fallible<PathBuf> {
+fn debian_package(binary: &Path, notices: &str, out: &Path) -> Fallible<PathBuf> {
     // In Debian's ordering a pre-release sorts before the release only with a tilde.
     let (version, architecture) = (VERSION.replace('-', "~"), architecture_of(binary)?.debian);
     let name = format!("ottla_{version}_{architecture}");
     let staging = Staging::new(out.join(&name))?;
     staging.copy(binary, "usr/bin/ottla", 0o755)?;
     staging.write_manuals("usr/share")?;
+    staging.write("usr/share/doc/ottla/THIRD-PARTY-NOTICES", notices.as_bytes(), 0o644)?;
     for (from, _, to) in FILES {
         staging.copy(&root().join(from), to, 0o644)?;
     }
@@ -225,12 +229,21 @@ mod tests {
     }
 
     #[test]
+    fn sha256sum_accepts_the_checksums() {
+        let dir = tempfile::tempdir().unwrap();
+        write_checksums(&[executable(dir.path(), 1)], dir.path()).unwrap();
+        let checked = command("sha256sum", &["-c", "SHA256SUMS"]).current_dir(&dir).output().unwrap();
+        assert!(checked.status.success(), "{checked:?}");
+    }
+
+    #[test]
     fn the_tarball_has_the_binary_and_a_configuration() {
         let dir = tempfile::tempdir().unwrap();
-        let archive = tarball(&executable(dir.path(), 1), dir.path()).unwrap();
+        let archive = tarball(&executable(dir.path(), 1), "notices", dir.path()).unwrap();
         let listing = quietly(command("tar", &["-tvzf", &archive.to_string_lossy()])).unwrap();
         assert_listed(&listing, "-rwxr-xr-x 0/0", &format!(" ottla-{VERSION}-aarch64-linux/bin/ottla"));
         assert_listed(&listing, "-rw-r--r-- 0/0", "/config/server.properties");
+        assert_listed(&listing, "-rw-r--r-- 0/0", "/THIRD-PARTY-NOTICES");
         for manual in ["man/man1/ottla.1", "man/man1/ottla-topics-create.1", "zsh/vendor-completions/_ottla"]
         {
             assert_listed(&listing, "-rw-r--r-- 0/0", &format!("/share/{manual}"));
@@ -241,11 +254,12 @@ mod tests {
     #[ignore = "needs dpkg-deb; `cargo dev test` runs this test where it is installed"]
     fn the_debian_package_has_what_its_unit_starts() {
         let dir = tempfile::tempdir().unwrap();
-        let archive = debian_package(&executable(dir.path(), 1), dir.path()).unwrap();
+        let archive = debian_package(&executable(dir.path(), 1), "notices", dir.path()).unwrap();
         let archive = archive.to_str().unwrap();
         let dpkg = |args: &[&str]| quietly(command("dpkg-deb", args)).unwrap();
         let listing = dpkg(&["--contents", archive]);
         assert_listed(&listing, "-rw-r--r-- root/root", "./usr/lib/systemd/system/ottla.service");
+        assert_listed(&listing, "-rw-r--r-- root/root", "./usr/share/doc/ottla/THIRD-PARTY-NOTICES");
         let unit = fs::read_to_string(root().join("packaging/ottla.service")).unwrap();
         let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
         let (binary, config) = start.split_once(" start --config ").unwrap();

@@ -251,7 +251,7 @@ fn go() -> Result<(), String> {
 }
 
 /// A Go that can build the client.
-fn go_program() -> Result<PathBuf, String> {
+pub(crate) fn go_program() -> Result<PathBuf, String> {
     need(&["go"], &["golang-go"])?;
     let version = quietly(command("go", &["version"]))?;
     let minor = version.split("go1.").nth(1).and_then(|rest| rest.split(['.', ' ']).next()?.parse().ok());

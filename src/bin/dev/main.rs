@@ -8,14 +8,18 @@
 mod bench;
 mod bench_recovery;
 mod check_install;
+mod conda;
 #[cfg(target_os = "linux")]
 mod dist;
 mod fix;
 mod fuzz;
 mod install;
 mod lint;
+#[cfg(target_os = "linux")]
+mod musl;
 mod process;
 mod regen;
+mod release_checks;
 #[cfg(feature = "sim")]
 mod sim;
 mod soak;
@@ -47,6 +51,8 @@ enum Command {
     Lint(lint::Args),
     /// Installs ottla from Git and from its package, outside the checkout, and checks that it serves kcat
     CheckInstall(check_install::Args),
+    /// Runs actionlint, cargo-deny and cargo-semver-checks, and installs them if needed
+    CheckRelease(release_checks::Args),
     /// Builds a static Linux tarball and a Debian package in target/dist
     #[cfg(target_os = "linux")]
     Dist(dist::Args),
@@ -73,6 +79,7 @@ fn main() -> ExitCode {
         Command::Regen(args) => regen::run(&args),
         Command::Lint(args) => lint::run(&args),
         Command::CheckInstall(args) => check_install::run(&args),
+        Command::CheckRelease(args) => release_checks::run(&args),
         #[cfg(target_os = "linux")]
         Command::Dist(args) => dist::run(&args),
         Command::Test(args) => test::run(&args),

@@ -1,0 +1,28 @@
+//! Installs pinned packages from conda-forge under `target/compat`.
+
+use std::fs;
+use std::path::PathBuf;
+
+use crate::install::{command, compat};
+use crate::process::quietly;
+
+/// Returns the directory of one version of a package.
+pub(crate) fn prefix(package: &str, version: &str) -> PathBuf {
+    compat().join(format!("{package}-{version}"))
+}
+
+/// Installs a package with micromamba, unless it is already installed. Returns its [`prefix`].
+pub(crate) fn install(package: &str, version: &str, options: &[&str]) -> Result<PathBuf, String> {
+    let dir = prefix(package, version);
+    let stamp = dir.join("installed.stamp");
+    if !stamp.exists() {
+        // micromamba rejects a directory that an interrupted installation left behind.
+        let _ = fs::remove_dir_all(&dir);
+        let mut create = command("micromamba", &["create", "--yes", "--quiet", "--override-channels"]);
+        create.args(options).args(["--channel", "conda-forge", "--prefix"]).arg(&dir);
+        create.arg(format!("{package}=={version}"));
+        quietly(create)?;
+        fs::write(&stamp, "").map_err(|e| format!("{}: {e}", stamp.display()))?;
+    }
+    Ok(dir)
+}
