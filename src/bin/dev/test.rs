@@ -1,6 +1,6 @@
 //! `cargo dev test`: everything that CI checks. Builds, installs what real clients need, and runs every functional test
-//! and the linters. `--all` adds the fuzz targets, both installs, the release checks, and the release build's instruction
-//! counts and load test.
+//! and the linters. `--all` adds the fuzz targets, both installs, the release checks, the instruction counts
+//! and a load test of the shipped build.
 //!
 //! Clients and brokers wait for each other most of the time, so whatever has no deadline runs beside them at a low priority.
 //!
@@ -13,11 +13,11 @@ use std::time::Instant;
 
 use crate::install::{self, Missing};
 use crate::process::{
-    build_for_tests, build_release, built_for_tests, cargo_test, found, integration_tests, passes_aside,
+    build_for_tests, built_for_tests, cargo, cargo_test, found, integration_tests, passes, passes_aside,
     passes_reading, target, unit_tests,
 };
 use crate::tally::{Outcome, Tally};
-use crate::{check_install, fuzz, lint};
+use crate::{check_install, fuzz, lint, release_checks};
 
 /// In the names of the tests on simulated time, and in no others.
 const SIMULATED: &str = "sim::";
@@ -29,7 +29,7 @@ const WORKERS_MAX: usize = 6;
 /// Options of `cargo dev test`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Also the fuzz targets, both installs, the release checks, and the tests of the release build
+    /// Also the fuzz targets, both installs, the release checks, the instruction counts and the shipped build
     #[arg(long, conflicts_with_all = ["rust_only", "compat_only"])]
     all: bool,
     /// Only the Rust tests
@@ -75,8 +75,10 @@ pub(crate) fn run(args: &Args) -> bool {
     if args.all {
         let can_fuzz = !missing.iter().any(|Missing { what, .. }| *what == install::FUZZER);
         let installs = std::thread::spawn(|| tally_of(check_install::check()));
-        checks.merge(check_release_build());
+        checks.merge(tally_of([("instruction counts", instruction_counts())]));
+        checks.merge(check_shipped_build());
         fuzzed = run_fuzzers(can_fuzz);
+        checks.merge(tally_of(release_checks::check()));
         checks.merge(installs.join().expect("it does not panic"));
     }
     println!("\n--- all of it, in {} s", began.elapsed().as_secs());
@@ -89,7 +91,9 @@ pub(crate) fn run(args: &Args) -> bool {
         all.merge(tally);
     }
     if everything && !args.all {
-        println!("not run without --all: fuzz targets, both installs, release checks, the release build");
+        println!(
+            "not run without --all: fuzz targets, both installs, release checks, instruction counts, the shipped build"
+        );
     }
     for Missing { what, why } in &missing {
         println!("not installed, and what needs it skipped: {what}: {why}");
@@ -181,18 +185,19 @@ fn run_fuzzers(can_fuzz: bool) -> Tally {
     fuzzed
 }
 
-/// Counts the instructions of the release build and puts it under load. It has no assertions and no simulator hooks.
-fn check_release_build() -> Tally {
-    if !build_release() {
-        return tally_of([("release build", Outcome::Failed("it does not compile".to_owned()))]);
+/// Puts the binary under load as it is shipped: with LTO, and without assertions or simulator hooks.
+fn check_shipped_build() -> Tally {
+    if !passes(cargo(&["build", "--profile", "dist"])) {
+        return tally_of([("shipped build", Outcome::Failed("it does not compile".to_owned()))]);
     }
+    pytest(&target().join("dist/ottla"), &["compat-tests/test_under_load.py"])
+}
+
+fn instruction_counts() -> Outcome {
     #[cfg(target_os = "linux")]
-    let counts = crate::bench::check_parts();
+    return crate::bench::check_parts();
     #[cfg(not(target_os = "linux"))]
-    let counts = Outcome::Skipped("the baseline is for Linux".to_owned());
-    let mut tally = tally_of([("instruction counts", counts)]);
-    tally.merge(pytest(&target().join("release/ottla"), &["compat-tests/test_under_load.py"]));
-    tally
+    Outcome::Skipped("the baseline is for Linux".to_owned())
 }
 
 /// Prints and counts the outcomes of checks.

@@ -64,7 +64,7 @@ fn difference(baseline: &str, here: &str, variables: &[String], configs: &[PathB
 fn changes_the_counts(variable: &str) -> bool {
     let is_incremental = || std::env::var_os(variable).is_none_or(|value| value != "0");
     variable.ends_with("RUSTFLAGS")
-        || variable.starts_with("CARGO_PROFILE_RELEASE_")
+        || ["CARGO_PROFILE_DEV_OPT_", "CARGO_PROFILE_TEST_RELEASE_"].iter().any(|p| variable.starts_with(p))
         || ["CARGO_BUILD_TARGET", "OTTLA_IO_BACKEND"].contains(&variable)
         || (["CARGO_INCREMENTAL", "CARGO_BUILD_INCREMENTAL"].contains(&variable) && is_incremental())
 }
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn only_variables_that_change_the_optimised_build_prevent_the_comparison() {
         let with = |name: &str| difference(CI, CI, &[name.to_owned()], &[]);
-        for name in ["RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS", "CARGO_PROFILE_RELEASE_OPT_LEVEL"] {
+        for name in ["RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS", "CARGO_PROFILE_DEV_OPT_LEVEL"] {
             assert_eq!(with(name), Some(format!("{name} is set")));
         }
         for name in ["CI", "CARGO_PROFILE_DEV_DEBUG", "CARGO_TARGET_DIR", "CARGO_BUILD_JOBS"] {

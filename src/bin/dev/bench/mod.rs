@@ -27,7 +27,9 @@ use rustix::fs::{FlockOperation, flock};
 use serde_json::{Map, Value, json};
 
 use crate::install;
-use crate::process::{build_release, passes, passes_aside, quietly, target};
+use crate::process::{
+    build_for_tests, build_release, built_for_tests, passes, passes_aside, quietly, target,
+};
 use crate::tally::Outcome;
 use broker::{Kind, Site};
 use report::Runs;
@@ -131,6 +133,11 @@ pub(crate) fn run(args: &Args) -> bool {
     if let Some(times) = args.work {
         return args.scenarios.get(1).is_some_and(|part| parts::work(part, times));
     }
+    if args.scenarios == ["parts"] && !args.here {
+        let mut again = Command::new(built_for_tests("dev"));
+        again.args(std::env::args_os().skip(1)).arg("--here");
+        return build_for_tests() && passes(again);
+    }
     // That scenario generates no load, so any build of this program can measure a given binary.
     let has_binary = args.scenarios == ["scale"] && std::env::var_os("OTTLA_BIN").is_some();
     if cfg!(debug_assertions) && !args.here && !has_binary && args.scenarios != ["chart"] {
@@ -154,13 +161,13 @@ pub(crate) fn check_parts() -> Outcome {
     if let Some(why) = parts::cannot_compare() {
         return Outcome::Skipped(why);
     }
-    let mut check = Command::new(target().join("release/dev"));
+    let mut check = Command::new(built_for_tests("dev"));
     check.args(["bench", "parts", "--check", "--here"]);
     let mut grown = Vec::new();
     let mut read = |line: &str| {
         grown.extend(line.split(' ').next().filter(|_| line.ends_with(parts::GROWN)).map(str::to_owned));
     };
-    if build_release() && passes_aside(check, &mut read) {
+    if build_for_tests() && passes_aside(check, &mut read) {
         Outcome::Passed
     } else if grown.is_empty() {
         Outcome::Failed("the instructions could not be counted".to_owned())

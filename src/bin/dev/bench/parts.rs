@@ -313,7 +313,7 @@ fn count(part: &Part, times: u64) -> io::Result<u64> {
     collected.ok_or_else(|| bad(format!("valgrind gave no count: {said}")))
 }
 
-/// Where the committed counts are. They are those of the `release` profile.
+/// Where the committed counts are. They are those of the `test-release` profile.
 fn file() -> PathBuf {
     root().join("benches/instructions.tsv")
 }
@@ -335,7 +335,7 @@ fn read(path: &Path) -> io::Result<BTreeMap<String, u64>> {
 
 fn written(counts: &BTreeMap<String, u64>, platform: &str) -> String {
     let mut out = format!(
-        "# Instructions of hot parts, counted by `cargo dev bench parts --update` (callgrind, profile release).\n\
+        "# Instructions of hot parts, counted by `cargo dev bench parts --update` (callgrind, profile test-release).\n\
          {PLATFORM}{platform}\n"
     );
     for (name, count) in counts {
