@@ -77,14 +77,17 @@ jobs:
         with:
           merge-multiple: true
       - run: sha256sum ottla* > SHA256SUMS
-      - name: Push the image and draft the release
+      - name: Push the image
+        if: ${{ vars.IMAGE_REGISTRY }}
+        env:
+          REGISTRY: ${{ vars.IMAGE_REGISTRY }}
         run: |
-          image="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
-          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
+          image="$REGISTRY/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
+          docker login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
           for arch in x86_64 aarch64; do
             docker load --input "ottla-${GITHUB_REF_NAME#v}-$arch-image.tar.gz"
             docker tag "ottla:$arch" "$image-$arch"
             docker push "$image-$arch"
           done
           docker buildx imagetools create --tag "$image" "$image-x86_64" "$image-aarch64"
-          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "Image: $image" ottla* SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "" ottla* SHA256SUMS
