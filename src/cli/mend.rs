@@ -25,6 +25,10 @@ use crate::quorum::stored_image;
 use crate::storage::{Examined, StoppedDir, StorageError};
 use crate::types::{NodeId, TopicId, TopicPartition};
 
+/// Only `__remote_log_metadata` shows where the remote records end, and a stopped node cannot query it.
+const WOULD_HIDE_REMOTE_RECORDS: &str = "its first local segment is missing, and a repair would hide the records in remote storage; \
+    follow the steps for tiered partitions in docs/runbooks/files-missing.md";
+
 /// What may be said to `ottla repair`.
 #[derive(Args)]
 pub(super) struct MendArgs {
@@ -189,7 +193,9 @@ fn replace_missing(
     let topic = match (known.is_named, known.copies.contains_key(tp)) {
         (_, true) => Err("its future replica may have the records"),
         (false, _) => Err("restore the directory, or name it with -p to continue without its records"),
-        (true, false) => known.topic_to_mend(tp, &Examined::default()),
+        (true, false) => known.topic_to_mend(tp, &Examined::default()).and_then(|topic| {
+            if known.image.is_tiered(&tp.topic) { Err(WOULD_HIDE_REMOTE_RECORDS) } else { Ok(topic) }
+        }),
     };
     match topic {
         Ok(topic) => dir.recreate(tp, topic).and_then(|()| look_through(dir, tp, Some(known), unique, say)),
@@ -234,6 +240,10 @@ fn look_through(
         ));
         return Ok(false);
     }
+    if known.image.is_tiered(&tp.topic) && dir.fills_head(tp, &found.damage)? {
+        say(format!("not repaired: {WOULD_HIDE_REMOTE_RECORDS}"));
+        return Ok(false);
+    }
     if found.has_lost_id {
         dir.give_id(tp, topic)?;
     }
@@ -249,11 +259,13 @@ fn look_through(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::env::Disk;
     use crate::env::disk::replace_file;
     use crate::metadata::test_image::image_of;
     use crate::quorum::METADATA_LOG_DIR;
     use crate::schema::metadata::{ConfigRecord, PartitionRecord, TopicRecord};
-    use crate::storage::checkpoint::{RECOVERY_POINT, read_partition_metadata};
+    use crate::sim::disk::SimDisk;
+    use crate::storage::checkpoint::{LOG_START, RECOVERY_POINT, read_partition_metadata};
     use crate::storage::test_log::make_log;
     use crate::wire::records::BatchBuilder;
 
@@ -317,27 +329,58 @@ mod tests {
         assert!(mend(false, None).ends_with("0 of 1 logs are corrupt"));
     }
 
+    fn with_tiered_topic(is_named: bool) -> Known {
+        let topic_id = Uuid::from_u128(7);
+        let topic = TopicRecord { name: "orders".into(), topic_id };
+        let partition = PartitionRecord {
+            partition_id: 0,
+            topic_id,
+            replicas: vec![1],
+            isr: vec![1],
+            leader: 1,
+            ..Default::default()
+        };
+        let config = ConfigRecord {
+            resource_type: 2,
+            resource_name: "orders".into(),
+            name: "remote.storage.enable".into(),
+            value: Some("true".into()),
+        };
+        let image = image_of(&[topic.into(), partition.into(), config.into()]);
+        Known { image, me: 1, is_named, copies: BTreeMap::new() }
+    }
+
+    #[test]
+    fn a_repair_does_not_fill_the_remote_offsets_of_a_tiered_log() {
+        let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
+        let (data, tp, known) =
+            (PathBuf::from("/data"), TopicPartition::new("orders", 0), with_tiered_topic(true));
+        disk.create_dir_all(&data).unwrap();
+        replace_file(&*disk, &data.join(RECOVERY_POINT), b"0\n1\norders 0 10\n").unwrap();
+        replace_file(&*disk, &data.join(LOG_START), b"0\n1\norders 0 0\n").unwrap();
+        let dir = StoppedDir::open(Arc::clone(&disk), &data).unwrap();
+        let file = |base: i64, suffix: &str| dir.path_of(&tp).join(format!("{base:020}.{suffix}"));
+        let repairs = || look_through(&dir, &tp, Some(&known), Uuid::nil(), &mut |_| {}).unwrap();
+
+        assert!(!replace_missing(&dir, &tp, Some(&known), Uuid::nil(), &mut |_| {}).unwrap());
+        assert!(!disk.exists(&dir.path_of(&tp)));
+        dir.recreate(&tp, TopicId(Uuid::from_u128(7))).unwrap();
+        assert!(!repairs(), "no segment is left");
+
+        let mut batch = BatchBuilder::new(6);
+        batch.append(0, None, Some(b"value"));
+        replace_file(&*disk, &file(6, "log"), &batch.finish()).unwrap();
+        replace_file(&*disk, &file(3, "index"), b"").unwrap();
+        assert!(!repairs(), "an earlier segment is missing");
+        disk.remove_file(&file(3, "index")).unwrap();
+        assert!(repairs() && dir.examine(&tp).unwrap().is_whole());
+        assert!(!disk.exists(&file(0, "log")));
+    }
+
     #[test]
     fn a_tiered_log_is_repaired_only_by_name() {
-        let topic_id = Uuid::from_u128(7);
         for is_named in [false, true] {
-            let topic = TopicRecord { name: "orders".into(), topic_id };
-            let partition = PartitionRecord {
-                partition_id: 0,
-                topic_id,
-                replicas: vec![1],
-                isr: vec![1],
-                leader: 1,
-                ..Default::default()
-            };
-            let config = ConfigRecord {
-                resource_type: 2,
-                resource_name: "orders".into(),
-                name: "remote.storage.enable".into(),
-                value: Some("true".into()),
-            };
-            let image = image_of(&[topic.into(), partition.into(), config.into()]);
-            let known = Known { image, me: 1, is_named, copies: BTreeMap::new() };
+            let known = with_tiered_topic(is_named);
             assert_eq!(
                 known.topic_to_mend(&TopicPartition::new("orders", 0), &Examined::default()).is_ok(),
                 is_named

@@ -208,6 +208,12 @@ impl StoppedDir {
         Ok(Examined { topic, has_lost_id, damage })
     }
 
+    /// True if repairing `damage` would fill offsets that no local segment precedes. A tiered log may have offloaded them. Blocks.
+    pub(crate) fn fills_head(&self, tp: &TopicPartition, damage: &[Damage]) -> Result<bool, StorageError> {
+        let bases = Files::new(&**self.dir.disk(), &self.path_of(tp)).list(LOG)?;
+        Ok(damage.iter().any(|damage| bases.first().is_none_or(|first| damage.segment < *first)))
+    }
+
     /// Writes down anew which topic the log of `tp` is of. Blocks.
     pub fn give_id(&self, tp: &TopicPartition, id: TopicId) -> Result<(), StorageError> {
         let path = self.path_of(tp).join(checkpoint::PARTITION_METADATA);
