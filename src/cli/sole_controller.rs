@@ -11,6 +11,7 @@ use super::format::java_date;
 use crate::config::BrokerConfig;
 use crate::config::directories::{DirectoryError, MetaProperties};
 use crate::env::Env;
+use crate::metadata::pending_deletions::topics_with_tiering_off;
 use crate::quorum::{StoppedController, Voter};
 use crate::storage::dir::LOCK_FILE;
 
@@ -44,6 +45,18 @@ pub fn go_on_alone(
     let (offset, epoch, topics) = (image.offset(), image.epoch(), image.topics().len());
     say(format!("Found metadata up to offset {offset} of epoch {epoch}{written}, with {topics} topics."));
     say("Records that only the other controllers have are lost if this one continues alone.".to_owned());
+    for topic in image.deleted_topics() {
+        say(format!(
+            "Topic {} ({}) is deleted, but may have been restored since. The recovery keeps it until you restore or purge it.",
+            topic.name, topic.id
+        ));
+    }
+    for topic in topics_with_tiering_off(image) {
+        say(format!(
+            "Topic {topic} has tiering turned off, but may have been tiered since. The recovery sets \
+             remote.log.delete.on.disable=false to keep its remote segments."
+        ));
+    }
     if !write {
         say("Nothing was changed. Pass --write to make it the only controller.".to_owned());
         return Ok(());

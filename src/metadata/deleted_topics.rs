@@ -90,24 +90,53 @@ impl DeletedTopic {
         let configs =
             image.configs().of(&own).iter().map(|(key, value)| config_record(&own, key, Some(value)));
         let partitions = topic.iter().map(|(index, it)| snapshot::partition_record(topic.id.0, index, it));
-        let mut state = Vec::new();
-        for record in configs.chain(partitions) {
-            let frame = record.to_bytes()?;
-            state.put_u32(frame.len() as u32);
-            state.put_slice(&frame);
-        }
+        let mut records = self.piece_records(configs.chain(partitions))?;
+        records.push(self.header_record());
+        Ok(records)
+    }
+
+    /// The records that replace the state which `image` has for this entry.
+    pub(super) fn replace_state(
+        &self,
+        image: &MetadataImage,
+        state: KeptState,
+    ) -> Result<Vec<MetadataRecord>, EncodeError> {
+        let (own, resource) = (ConfigResource::topic(self.name.clone()), resource_of(self.id));
+        let configs = state.configs.iter().map(|(key, value)| config_record(&own, key, Some(value)));
+        let mut records =
+            self.piece_records(configs.chain(state.partitions.into_iter().map(MetadataRecord::from)))?;
+        let old_pieces = image.configs().of(&resource).keys().filter(|key| key.starts_with(RECORDS_PREFIX));
+        let surplus = old_pieces.skip(records.len());
+        records.extend(surplus.map(|key| config_record(&resource, key, None)));
+        Ok(records)
+    }
+
+    pub(super) fn header_record(&self) -> MetadataRecord {
         let DeletedTopic { id, name, deleted_at, expires_at, offset, partition_count, replication_factor } =
             self;
         let header = format!(
             "name={name} deleted={deleted_at} expires={expires_at} offset={offset} partitions={partition_count} \
              replicas={replication_factor}"
         );
-        let resource = resource_of(*id);
+        config_record(&resource_of(*id), HEADER_KEY, Some(&header))
+    }
+
+    fn piece_records(
+        &self,
+        records: impl Iterator<Item = MetadataRecord>,
+    ) -> Result<Vec<MetadataRecord>, EncodeError> {
+        let mut state = Vec::new();
+        for record in records {
+            let frame = record.to_bytes()?;
+            state.put_u32(frame.len() as u32);
+            state.put_slice(&frame);
+        }
+        let resource = resource_of(self.id);
         let pieces = state.chunks(PIECE_BYTES).enumerate().map(|(number, piece)| {
             let key = format!("{RECORDS_PREFIX}{number:05}");
             config_record(&resource, &key, Some(&STANDARD_NO_PAD.encode(piece)))
         });
-        Ok(pieces.chain([config_record(&resource, HEADER_KEY, Some(&header))]).collect())
+        Ok(pieces.collect())
     }
 
     /// Decodes what [`DeletedTopic::records`] has stored. Returns `None` if it is incomplete or malformed.

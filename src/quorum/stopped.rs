@@ -25,7 +25,7 @@ use super::{METADATA_LOG_DIR, QuorumError, batches, propose, quorum_state};
 use crate::env::Disk;
 use crate::metadata::snapshot::partition_record;
 use crate::metadata::supported::features;
-use crate::metadata::{MetadataImage, Partition};
+use crate::metadata::{MetadataImage, Partition, pending_deletions};
 use crate::schema::metadata::{MetadataRecord, ProducerIdsRecord};
 use crate::types::{LeaderEpoch, Ms, NodeId, ProducerId};
 use crate::wire::batch::BatchHeader;
@@ -94,7 +94,9 @@ impl StoppedController {
         let directory = voter.directory;
         let voters = BTreeMap::from([(me, voter)]);
         let mut payloads = vec![Payload::Blank, Payload::Membership(types::membership(voters.clone()))];
-        for records in later(&image, me).chunks(RECORDS_AT_ONCE) {
+        let mut changes = pending_deletions::suspend(&image, EPOCHS_SKIPPED).map_err(io::Error::other)?;
+        changes.extend(later(&image, me));
+        for records in changes.chunks(RECORDS_AT_ONCE) {
             let encoded = propose::encode(records, image.features().metadata_version());
             payloads.push(Payload::Normal(encoded.map_err(io::Error::other)?));
         }

@@ -10,9 +10,12 @@ use tokio::time::sleep;
 use super::scenario::{BROKERS, ms, name};
 use super::store::{Effect, Method};
 use super::tiered_rig::{BATCH_BYTES, EVICT, LATEST_TIERED, Rig, with_tiering};
+use crate::admin::deleted_topics::{self, RestoreOptions};
 use crate::config::Durability;
+use crate::config::directories::MetaProperties;
 use crate::env::Disk as _;
 use crate::env::disk::{read_file, replace_file};
+use crate::quorum::{StoppedController, Voter};
 use crate::schema::api::DeleteTopicsRequest;
 use crate::schema::messages::remote_log::RemoteLogRequest;
 use crate::tiered::{CLUSTER_MARKER, METADATA_TOPIC, PartitionKey, RemoteSegment, SegmentState, View};
@@ -62,6 +65,22 @@ async fn roll_back_metadata(rig: &Rig<'_>, controller: &Backup) {
         controller.restore(rig);
         for id in BROKERS {
             rig.hosts[&id].disk.remove_dir_all(Path::new("/data/__cluster_metadata-0")).unwrap();
+        }
+    })
+    .await;
+}
+
+/// The same, with `ottla repair --sole-controller --write`.
+async fn recover_quorum(rig: &Rig<'_>, controller: &Backup) {
+    restart_all(rig, || {
+        controller.restore(rig);
+        let (disk, data) = (&rig.hosts[&CONTROLLER].disk, Path::new("/data"));
+        let directory = MetaProperties::read(disk, data).unwrap().unwrap().directory_id.unwrap();
+        let voter = Voter { directory, endpoints: vec![("CONTROLLER".into(), "node-4".into(), 9093)] };
+        let stopped = StoppedController::open(Arc::new(disk.clone()), data, CONTROLLER).unwrap().unwrap();
+        stopped.go_on_alone(voter, 0).unwrap();
+        for id in BROKERS {
+            rig.hosts[&id].disk.remove_dir_all(&data.join("__cluster_metadata-0")).unwrap();
         }
     })
     .await;
@@ -451,4 +470,44 @@ fn the_store_replaces_a_lost_segment_of_the_only_replica() {
             assert_eq!(rig.local_segments(1), [6, 9]);
         });
     }
+}
+
+#[test]
+fn a_deleted_topic_does_not_expire_after_a_quorum_recovery() {
+    with_tiering(&["topic.deletion.grace.ms=20000"], async |rig| {
+        let restore = async || {
+            let admin = rig.admin(1).await;
+            Box::pin(deleted_topics::restore(&admin, "t", &RestoreOptions::default())).await.unwrap();
+        };
+        rig.create_offloaded(&[1]).await;
+        delete_topic(rig).await;
+        let while_deleted = Backup::of(rig, CONTROLLER);
+        restore().await;
+        rig.produce(6).await;
+        rig.until_local_start(&[1], 15).await;
+        let lost_epoch = rig.partition("t").unwrap().leader_epoch;
+        recover_quorum(rig, &while_deleted).await;
+        sleep(ms(25_000)).await;
+        restore().await;
+        rig.assert_log(0..16).await;
+        assert!(rig.partition("t").unwrap().leader_epoch > lost_epoch);
+    });
+}
+
+#[test]
+fn tiering_that_is_off_after_a_quorum_recovery_deletes_only_on_a_new_order() {
+    with_tiering(&[], async |rig| {
+        rig.create_topic(METADATA_TOPIC, &[1]).await;
+        rig.create(&[1], &["remote.storage.enable=false", "remote.log.delete.on.disable=true", EVICT]).await;
+        let while_off = Backup::of(rig, CONTROLLER);
+        rig.alter(&["remote.storage.enable=true"]).await.unwrap();
+        rig.produce(10).await;
+        rig.until_local_start(&[1], 9).await;
+        recover_quorum(rig, &while_off).await;
+        until_logged(rig, "the topic is not tiered").await;
+        run_tasks().await;
+        assert_eq!(rig.remote_segments(), [(0, 2), (3, 5), (6, 8)]);
+        rig.alter(&["remote.log.delete.on.disable=true"]).await.unwrap();
+        rig.until_store_has(&[]).await;
+    });
 }
