@@ -45,8 +45,14 @@ pub(super) fn check_deletion(facts: &Facts<'_>, topic: &str) -> Result<(), ApiEr
     check_unused(facts, topic, ErrorCode::TopicDeletionDisabled, "delete")
 }
 
-/// The number of partitions decides in which one a segment's records are looked up.
+/// The number of partitions decides in which one the records of a group, a transaction or a segment are looked up.
 pub(super) fn check_new_partitions(facts: &Facts<'_>, topic: &str) -> Result<(), ApiError> {
+    if topic != REMOTE_LOG_METADATA && INTERNAL_TOPICS.contains(&topic) {
+        let message = format!(
+            "Cannot add partitions to {topic}: its coordinators would no longer find existing groups or transactions."
+        );
+        return Err(ApiError::new(ErrorCode::InvalidPartitions, message));
+    }
     check_unused(facts, topic, ErrorCode::InvalidPartitions, "add partitions to")
 }
 
@@ -130,5 +136,17 @@ mod tests {
         assert!(!deletes(&mut cluster, TRANSACTION_STATE));
         cluster.set(ConfigResource::topic(TRANSACTION_STATE), "deletion.protection.enable", "false");
         assert!(deletes(&mut cluster, TRANSACTION_STATE));
+    }
+
+    #[test]
+    fn the_topic_of_a_coordinator_gets_no_new_partitions() {
+        let mut cluster = cluster();
+        for name in [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE, "t"] {
+            let topics = vec![NewPartitions { topic: name.into(), count: 2, assignments: None }];
+            let reply = cluster.run(Command::CreatePartitions { topics, validate_only: false });
+            assert!(
+                matches!(reply, Ok(Reply::CreatePartitions(results)) if results[0].1.is_ok() == (name == "t"))
+            );
+        }
     }
 }
