@@ -229,6 +229,18 @@ impl Layers {
         self.file.get(key).map(String::as_str)
     }
 
+    /// The dynamic keys with a prefix of tiered storage that were set or changed since `before`. Such keys are read only from the file.
+    pub(crate) fn new_prefixed_tiering_keys(&self, before: &Layers) -> BTreeSet<&str> {
+        let mut keys = BTreeSet::new();
+        for (now, old) in [(&self.cluster, &before.cluster), (&self.broker, &before.broker)] {
+            keys.extend(now.keys().map(String::as_str).filter(|key| old.get(*key) != now.get(*key)));
+        }
+        keys.retain(|key| {
+            broker::property(key).is_none() && super::remote_storage::is_prefixed_key(&self.file, key)
+        });
+        keys
+    }
+
     /// Everything that the file and the command line set.
     pub(super) fn file_entries(&self) -> impl Iterator<Item = (&str, &str)> {
         self.file.iter().map(|(key, value)| (key.as_str(), value.as_str()))

@@ -89,8 +89,10 @@ pub(crate) fn without_effect(before: &Layers, now: &Layers) -> Vec<String> {
         let needs_restart = is_sasl.then_some("SASL settings are read from the file when the node starts");
         Some((key, property?.ignored.or(needs_restart)?))
     });
+    let file_only = now.new_prefixed_tiering_keys(before).into_iter();
     ignored
         .filter(|(key, _)| is_new(key))
+        .chain(file_only.map(|key| (key, "it is read from the file when the node starts")))
         .map(|(key, why)| format!("Configuration {} has no effect: {why}.", one_line(key)))
         .collect()
 }

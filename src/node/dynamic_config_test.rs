@@ -402,3 +402,15 @@ fn producers_are_forgotten_after_the_time_that_holds_now() {
         assert_eq!(producers(), 0);
     });
 }
+
+#[test]
+fn a_dynamic_key_with_a_prefix_of_tiered_storage_is_named_without_its_value() {
+    let before = Layers::new(one_node(&[]));
+    for key in ["rsm.config.storage.aws.secret.access.key", "remote.storage.option.timeout", "rlmm.config.x"]
+    {
+        assert_eq!(
+            without_effect(&before, &before.with_broker(props(&[(key, "9")]))),
+            [format!("Configuration {key} has no effect: it is read from the file when the node starts.")]
+        );
+    }
+}
