@@ -34,6 +34,7 @@ pub(crate) async fn problems(client: &AdminClient) -> Result<Vec<Problem>, Admin
         .collect();
     let [mut no_controller, mut lagging, mut unreachable, mut offline_dirs, mut remote_storage, mut failed] =
         [const { Vec::new() }; 6];
+    let mut unreadable = Vec::new();
     for &broker in &online {
         match log_dirs(client, broker, false).await {
             Ok(dirs) => offline_dirs.extend(
@@ -44,6 +45,10 @@ pub(crate) async fn problems(client: &AdminClient) -> Result<Vec<Problem>, Admin
                 continue;
             }
             Err(error) => failed.push(format!("log directories of broker {broker}: {error}")),
+        }
+        match cluster::unreadable_partitions(client, broker).await {
+            Ok(found) => unreadable.extend(found.map(|found| format!("broker {broker}: {found}"))),
+            Err(error) => failed.push(format!("logs of broker {broker}: {error}")),
         }
         match cluster::remote_storage_problem(client, broker).await {
             Ok(problem) => {
@@ -81,6 +86,11 @@ pub(crate) async fn problems(client: &AdminClient) -> Result<Vec<Problem>, Admin
             "offline_partitions",
             "Offline partitions, which cannot be read or written",
             partitions(&|it, _| it.leader < 0),
+        ),
+        (
+            "unreadable_partitions",
+            "Leaders with a missing or corrupt log; run `ottla explain partition`",
+            unreadable,
         ),
         (
             "under_min_isr_partitions",

@@ -66,7 +66,15 @@ impl Monitor {
 
     pub(crate) async fn cluster_health(&self) -> Verdict {
         match self.broker().filter(|_| self.state() != NodeState::Starting) {
-            Some(broker) => cluster_problems(broker, &mut None).await.into(),
+            Some(broker) => {
+                let mut reasons = cluster_problems(broker, &mut None).await;
+                // The periodic check omits this scan, so that an idle node stays idle.
+                if let Some(found) = broker.replicas.unreadable_partitions(&broker.image()) {
+                    let message = format!("Missing or corrupt on node {}: {found}", broker.config.node_id);
+                    reasons.push(reason("unreadable_partitions", message));
+                }
+                reasons.into()
+            }
             None => {
                 vec![reason("starting", "This node has not caught up with the cluster metadata yet")].into()
             }

@@ -40,6 +40,8 @@ use kafka_protocol::protocol::StrBytes;
 /// A tagged field of DescribeCluster that Kafka ignores. In a request, it asks what is wrong with the broker's remote storage. The
 /// response has the field, in UTF-8, if something is.
 pub(crate) const REMOTE_STORAGE_PROBLEM_TAG: i32 = 10_000;
+/// The same for the partitions that the broker leads with a missing or corrupt log.
+pub(crate) const UNREADABLE_PARTITIONS_TAG: i32 = 10_001;
 
 /// A copy of `text`, as messages of the wire have it.
 pub fn text(text: &str) -> StrBytes {

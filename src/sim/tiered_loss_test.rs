@@ -511,3 +511,18 @@ fn tiering_that_is_off_after_a_quorum_recovery_deletes_only_on_a_new_order() {
         rig.until_store_has(&[]).await;
     });
 }
+
+#[test]
+fn the_health_check_names_an_only_replica_whose_directory_is_missing() {
+    with_tiering(&[], async |rig| {
+        rig.create_offloaded(&[1]).await;
+        assert_eq!(rig.replicas(1).unreadable_partitions(&rig.image(1)), None);
+        rig.stop(1).await;
+        rig.hosts[&1].disk.remove_dir_all(rig.log_path(1)).unwrap();
+        rig.start(1).await;
+        rig.leader_of("t").await;
+        let problems = Box::pin(crate::admin::health::problems(&rig.admin(1).await)).await.unwrap();
+        let problem = problems.iter().find(|it| it.kind == "unreadable_partitions").unwrap();
+        assert_eq!(problem.items, ["broker 1: 1 partition (t-0)"]);
+    });
+}

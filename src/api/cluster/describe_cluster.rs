@@ -10,7 +10,7 @@ use crate::metadata::versions::CONTROLLER_REGISTRATION;
 use crate::metadata::{Endpoint, MetadataImage};
 use crate::schema::api::describe_cluster_response::DescribeClusterBroker;
 use crate::schema::api::{DescribeClusterRequest, DescribeClusterResponse};
-use crate::schema::{REMOTE_STORAGE_PROBLEM_TAG, text};
+use crate::schema::{REMOTE_STORAGE_PROBLEM_TAG, UNREADABLE_PARTITIONS_TAG, text};
 use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
@@ -78,6 +78,12 @@ impl Api for DescribeCluster {
             && let Some(problem) = cx.broker.replicas.tiering_problem()
         {
             response.unknown_tagged_fields.insert(REMOTE_STORAGE_PROBLEM_TAG, problem.into());
+        }
+        if request.unknown_tagged_fields.contains_key(&UNREADABLE_PARTITIONS_TAG)
+            && cx.authorize(Operation::Describe, Resource::Cluster)
+            && let Some(partitions) = cx.broker.replicas.unreadable_partitions(&cx.broker.image())
+        {
+            response.unknown_tagged_fields.insert(UNREADABLE_PARTITIONS_TAG, partitions.into());
         }
         if cx.version < ENDPOINT_TYPES_FROM { response } else { response.with_endpoint_type(here) }
     }

@@ -18,6 +18,7 @@ mod read;
 mod status;
 mod sync;
 mod transactions;
+mod unreadable;
 mod validation;
 
 use std::sync::atomic::AtomicI64;

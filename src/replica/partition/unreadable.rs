@@ -1,0 +1,44 @@
+//! Finds the partitions that have a leader in the metadata but cannot be served, for the health checks.
+
+use super::Role;
+use crate::metadata::MetadataImage;
+use crate::replica::manager::{ReplicaManager, Slot};
+use crate::telemetry::text::counted;
+
+const EXAMPLES_MAX: usize = 20;
+
+impl ReplicaManager {
+    /// Counts and names the partitions that this broker leads with a missing or corrupt log, if there are any.
+    pub(crate) fn unreadable_partitions(&self, image: &MetadataImage) -> Option<String> {
+        let mut names = Vec::new();
+        for topic in self.topics() {
+            for (index, slot) in (0..).zip(&topic.partitions) {
+                if is_unreadable(slot)
+                    && image
+                        .topics()
+                        .partition(&topic.name, index)
+                        .is_some_and(|it| it.leader == self.node_id)
+                {
+                    names.push(format!("{}-{index}", topic.name));
+                }
+            }
+        }
+        let count = names.len();
+        names.sort_unstable();
+        names.truncate(EXAMPLES_MAX);
+        let more = if count > names.len() { ", ..." } else { "" };
+        (count > 0).then(|| format!("{} ({}{more})", counted(count, "partition"), names.join(", ")))
+    }
+}
+
+fn is_unreadable(slot: &Slot) -> bool {
+    match slot {
+        Slot::Elsewhere => false,
+        Slot::Offline | Slot::Damaged => true,
+        // A hung disk can hold the lock forever, so a busy partition is left to the next check.
+        Slot::Here(partition) => partition
+            .state
+            .try_lock()
+            .is_some_and(|state| state.damage.is_known() || matches!(state.role, Role::Offline)),
+    }
+}
