@@ -320,8 +320,17 @@ impl ReplicaManager {
     pub(in crate::replica) fn go_on_moving(&self, partition: &Arc<Partition>) {
         // A copy of what is lost stays where it is, and where a directory is out of use it waits for the next start.
         let is_found = partition.lock().log_if_any().is_some_and(|log| log.is_on_disk());
-        if is_found
+        let is_future_replaceable = |log: &Log| {
+            let kept = self.logs.keep_future_if_needed(log, || self.rng.lock().uuid());
+            kept.inspect_err(|error| {
+                tracing::error!("Cannot check the future replica of {}: {error}", log.partition())
+            })
+            .is_ok()
+        };
+        let may_resume = is_found
             && self.logs.has_all_dirs()
+            && partition.lock().log_if_any().is_some_and(|log| is_future_replaceable(log));
+        if may_resume
             && let Some(to) = self.logs.take_future(&partition.name(), partition.topic_id())
             && let Err(error) = self.move_to(partition, &to)
         {

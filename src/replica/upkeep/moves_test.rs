@@ -741,3 +741,36 @@ async fn a_log_without_a_stored_directory_id_is_reported() {
     disk.remove_file(Path::new(&file)).unwrap();
     assert_eq!(reported(disk, id_of(7), vec![id_of(0), id_of(1)]).await, [id_of(0)]);
 }
+
+/// The disk of a broker that shut down gracefully during a move, and the directory of the source log.
+async fn stopped_in_a_move() -> (SimDisk, usize) {
+    let broker = Broker::start(SimDisk::new(), id_of(0));
+    let from = broker.dir();
+    (0..50).for_each(|value| broker.append(value));
+    broker.copy_unheard(1 - from).await;
+    broker.replicas.close();
+    broker.replicas.logs().close(5).unwrap();
+    (broker.end(false).await, from)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_future_replica_does_not_hide_a_missing_log() {
+    let (disk, from) = stopped_in_a_move().await;
+    disk.remove_dir_all(&Path::new(DIRS[from]).join("t-0")).unwrap();
+    let broker = Broker::start(disk, id_of(from));
+    assert_eq!(broker.replicas.partition("t", 0).err(), Some(ErrorCode::KafkaStorageError));
+    broker.begin_with_copy(1 - from).await.check(0, 50);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_future_replica_is_kept_only_if_its_source_has_lost_records() {
+    for is_lost in [false, true] {
+        let (disk, from) = stopped_in_a_move().await;
+        if is_lost {
+            disk.remove_file(&Path::new(DIRS[from]).join("t-0/00000000000000000000.log")).unwrap();
+        }
+        let broker = Broker::start(disk, id_of(from));
+        let entries = broker.disk.list(Path::new(DIRS[1 - from])).unwrap();
+        assert_eq!(entries.iter().any(|entry| entry.name.ends_with("-stray")), is_lost);
+    }
+}

@@ -56,8 +56,6 @@ impl Manager {
         let state = self.state.lock();
         let (dir, end) = match state.found.get(tp) {
             Some(entry) => is_emptied(tp, entry).then_some((&entry.dir, entry.recovery_point))?,
-            // An interrupted move has rules of its own.
-            None if state.futures.contains_key(tp) => return None,
             None => state.missing.get(tp).and_then(|dir| Some((dir, dir.marks(tp)?.recovery_point)))?,
         };
         let is_registered = registered.is_none() || registered == dir.id();

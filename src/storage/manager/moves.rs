@@ -11,9 +11,9 @@ use super::{Entry, Manager, Retired};
 use crate::storage::checkpoint;
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
-use crate::storage::files::FUTURE;
+use crate::storage::files::{FUTURE, Files, LOG};
 use crate::storage::log::Log;
-use crate::types::{Ms, TopicId, TopicPartition};
+use crate::types::{Ms, Offset, TopicId, TopicPartition};
 
 /// Bytes of a dot and a [`Uuid`] in a name.
 const UNIQUE_BYTES: usize = 33;
@@ -47,11 +47,40 @@ impl Manager {
         self.delete(retired.map(Retired::at_once).into_iter().collect(), Ms::MIN)
     }
 
+    /// Renames the future replica of `source` to `…-stray` if it may have records that `source` has lost. Blocks.
+    pub(crate) fn keep_future_if_needed(
+        &self,
+        source: &Log,
+        unique: impl FnOnce() -> Uuid,
+    ) -> Result<(), StorageError> {
+        let tp = source.partition();
+        let Some((dir, path)) = self.state.lock().futures.get(tp).cloned() else { return Ok(()) };
+        let (own, copied) = (segment_sizes(source.log_dir(), &source.path)?, segment_sizes(&dir, &path)?);
+        let Some(&(last, _)) = copied.last() else { return Ok(()) };
+        // A moving log is not compacted, so it has at least the bytes of its copy, except for the segments that retention has deleted.
+        let first = own.first().map_or(0, |(base, _)| *base).min(source.start);
+        let bytes = |segments: &[(Offset, u64)]| -> u64 {
+            segments.iter().filter(|(base, _)| (first..=last).contains(base)).map(|(_, len)| len).sum()
+        };
+        if bytes(&own) >= bytes(&copied) {
+            return Ok(());
+        }
+        let to = rename_dir(&dir, &path, tp, unique(), "stray")?;
+        tracing::warn!(
+            "Renamed the future replica of {tp} to {}: it has records that its source log lacks",
+            to.display()
+        );
+        // The move restarts, and finds nothing to remove under the old name.
+        sync_names(&dir)
+    }
+
     /// Where the log of this topic was on its way to when the broker stopped. The copy that was not whole is removed.
     pub fn take_future(&self, tp: &TopicPartition, id: TopicId) -> Option<Arc<LogDir>> {
         let (dir, path) = self.state.lock().futures.remove(tp)?;
         let on_disk = dir.watch(checkpoint::read_partition_metadata(&**dir.disk(), &path)).ok()?;
-        dir.doom(Ms::MIN, path);
+        if dir.disk().exists(&path) {
+            dir.doom(Ms::MIN, path);
+        }
         on_disk.is_none_or(|found| found == id).then_some(dir)
     }
 
@@ -140,6 +169,16 @@ impl Manager {
         let is_of_another = matches!(found, Ok(found) if found != Some(id));
         (!is_of_another).then_some(path)
     }
+}
+
+/// The base offset and the size of each segment in `log`, in order.
+fn segment_sizes(dir: &LogDir, log: &Path) -> Result<Vec<(Offset, u64)>, StorageError> {
+    let files = Files::new(&**dir.disk(), log);
+    let size = |base: Offset| {
+        let path = files.path(base, LOG);
+        files.disk.metadata(&path).map(|it| (base, it.len)).at(&path)
+    };
+    dir.watch(files.list(LOG).and_then(|bases| bases.into_iter().map(size).collect()))
 }
 
 /// Sets a log aside that has moved away: the broker died before it could delete it. It may still be the only whole one, if the copy has not
