@@ -148,7 +148,8 @@ impl Partition {
         epoch: LeaderEpoch,
         to: Offset,
     ) -> Result<LogView, FollowError> {
-        self.shorten(epoch, |log| log.truncate_to(to))
+        let is_committed = to < self.high_watermark();
+        self.shorten(epoch, |log| if is_committed { log.truncate_committed(to) } else { log.truncate_to(to) })
     }
 
     /// Removes every record; the next one has the offset `at`. Blocks for the disk.

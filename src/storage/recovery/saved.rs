@@ -145,6 +145,25 @@ impl Log {
         truncated
     }
 
+    /// Truncates committed records that the leader lacks, and saves them as far as the disk allows. Blocks.
+    pub(crate) fn truncate_committed(&mut self, offset: Offset) -> Result<(), StorageError> {
+        self.ready()?;
+        if !self.has_dir || offset >= self.end {
+            return self.truncate_to(offset);
+        }
+        match self.segment_tail(offset).and_then(|tail| tail.map_or(Ok(()), |tail| tail.save())) {
+            Ok(()) => tracing::warn!(
+                "Saving the committed records from offset {offset} on in {}/{PREFIX}*. Copy the files before the log grows past them again",
+                self.path.display()
+            ),
+            Err(error) => tracing::warn!("Cannot save all truncated records of {}: {error}", self.tp),
+        }
+        (self.has_saved, self.is_saving) = (true, true);
+        let truncated = self.truncate_to(offset);
+        self.is_saving = false;
+        truncated
+    }
+
     /// Deletes the saved files whose offsets are durable in the log again. Must not be called while a repair is pending.
     pub(crate) fn release_saved(&mut self) {
         if !self.has_saved || self.is_offline() {
