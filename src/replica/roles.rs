@@ -121,7 +121,7 @@ impl ReplicaManager {
                 (Some(Slot::Elsewhere | Slot::Offline | Slot::Damaged) | None, false) => Slot::Elsewhere,
             };
             if let Slot::Here(partition) = &slot {
-                self.assign_role(partition, registration);
+                self.assign_role(partition, registration, is_restored);
                 if let Some(fetchers) = self.fetchers.get() {
                     fetchers.assign(partition, registration);
                 }

@@ -1,4 +1,4 @@
-//! Compares log ends before a replica leads whose log recovery truncated.
+//! Compares log ends before a replica leads whose log may lack acknowledged records.
 //!
 //! If all replicas lose power, the controller elects the last leader although it may have lost records. Its followers would then truncate
 //! acknowledged records that they still have. So a replica that is elected as the only ISR member after recovery truncated its log does not
@@ -7,6 +7,9 @@
 //! 1. It asks the other replicas for their last leader epoch and log end offset, for up to [`REPLICA_WAIT`].
 //! 2. It fetches the missing records from the most advanced replica whose log continues its own.
 //! 3. It syncs them and begins to lead. Until then no follower truncates, because it gets no response from a leader.
+//!
+//! The last known leader (KIP-966) may run on an older copy of its disk, and the leader of a restored topic may have lost its kept log.
+//! They compare too. Without evidence of a loss, they do not wait for a replica outside the ISR that is down.
 //!
 //! Both requests are ordinary follower fetches in the new leader epoch, which a replica serves if the sender is its leader. Kafka and older
 //! releases return NOT_LEADER_OR_FOLLOWER and are left out.
@@ -27,9 +30,12 @@ use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Partition, Role, State};
 use crate::replica::{FetchedFrom, FetchedPartition, FollowerFetchRequest, LeaderEndpoint};
 use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use crate::wire::batch::Batch;
 
 /// How long a replica that does not respond is waited for.
 const REPLICA_WAIT: Duration = Duration::from_secs(10);
+/// The same for a replica outside the ISR, if nothing indicates a loss.
+const PRECAUTION_WAIT: Duration = Duration::from_secs(1);
 /// The pause before a request is sent again.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// How often it is checked whether the fetched records are durable.
@@ -56,17 +62,35 @@ impl Default for TailRecoveries {
     }
 }
 
+/// What preceded a change of a partition's role.
+#[derive(Clone, Copy)]
+struct History {
+    /// A comparison has begun and not ended.
+    is_comparing: bool,
+    /// The change restores the deleted topic.
+    is_restored: bool,
+    /// The broker found clean shutdown markers when it started.
+    had_clean_shutdown: bool,
+}
+
 impl ReplicaManager {
     /// Gives `partition` the role that `registration` assigns, after comparing log ends if that is needed.
     pub(in crate::replica) fn assign_role(
         &self,
         partition: &Arc<Partition>,
         registration: &Arc<Registration>,
+        is_restored: bool,
     ) {
         let (recoveries, key) = (&self.shared.tail_recoveries, (partition.topic_id(), partition.index()));
         let fetchers = self.fetchers.get();
         let mut pending = recoveries.pending.lock();
-        let Some(fetchers) = fetchers.filter(|_| partition.defer_leadership(registration)) else {
+        let epoch = registration.leader_epoch;
+        let history = History {
+            is_comparing: pending.contains_key(&key),
+            is_restored,
+            had_clean_shutdown: self.logs.clean_shutdown_epoch().is_some(),
+        };
+        let Some(fetchers) = fetchers.filter(|_| partition.defer_leadership(registration, history)) else {
             let was_pending = pending.remove(&key).is_some();
             drop(pending);
             partition.become_what(registration);
@@ -75,7 +99,6 @@ impl ReplicaManager {
             }
             return;
         };
-        let epoch = registration.leader_epoch;
         if pending.insert(key, Arc::clone(registration)).is_some_and(|known| known.leader_epoch == epoch) {
             return;
         }
@@ -101,17 +124,30 @@ impl Partition {
     }
 
     /// Returns true, and leaves the partition without a role, if log ends must be compared before it leads.
-    fn defer_leadership(&self, registration: &Arc<Registration>) -> bool {
+    fn defer_leadership(&self, registration: &Arc<Registration>, history: History) -> bool {
         let (mut state, me) = (self.lock(), self.shared.node_id);
         let is_candidate =
             matches!(state.role, Role::NotLeader { epoch, .. } if epoch <= registration.leader_epoch);
+        let is_last_known_leader = state.registration.as_ref().is_some_and(|before| {
+            before.isr.is_empty() && !before.elr.contains(&me) && before.last_known_elr.contains(&me)
+        });
         let Some(log) = state.log_if_any() else { return false };
         let is_in_isr_with_others = registration.isr.len() > 1 && registration.isr.contains(&me);
         if is_in_isr_with_others || registration.replicas.len() == 1 {
             log.forget_truncation();
+        }
+        if !is_candidate || registration.leader != me || registration.replicas.len() == 1 {
             return false;
         }
-        if !is_candidate || registration.leader != me || !log.was_truncated() {
+        if is_last_known_leader && history.had_clean_shutdown {
+            // The controller trusts a broker whose marker is from its last run, so this disk is from an earlier one.
+            log.mark_as_outdated();
+        }
+        let must_compare = history.is_comparing
+            || is_last_known_leader
+            || (history.is_restored && !log.is_on_disk())
+            || (!is_in_isr_with_others && log.was_truncated());
+        if !must_compare {
             return false;
         }
         // With no epoch, fetches of followers get UNKNOWN_LEADER_EPOCH and are retried.
@@ -132,17 +168,30 @@ struct TailRecovery {
 impl TailRecovery {
     async fn run(self) {
         let (name, own_end) = (self.partition.name(), self.partition.log_offsets().1);
-        tracing::warn!(
-            "Recovery truncated {name} at offset {own_end}. Comparing log end offsets with the other replicas before leading \
-             in epoch {}",
-            self.epoch
-        );
-        let ends =
-            join_all(self.replicas.iter().map(|(node, endpoint)| self.log_end(*node, &**endpoint))).await;
+        let is_marked = self.with_state(|state| state.log().was_truncated()) == Some(true);
+        if is_marked {
+            tracing::warn!(
+                "Recovery truncated {name} at offset {own_end}, or the log is outdated. Comparing log end offsets with the other \
+                 replicas before leading in epoch {}",
+                self.epoch
+            );
+        }
+        let ends = join_all(
+            self.replicas.iter().map(|(node, endpoint)| self.log_end(*node, &**endpoint, is_marked)),
+        )
+        .await;
         let ahead = ends.into_iter().zip(&self.replicas).filter_map(|(end, replica)| Some((end?, replica)));
         let mut ahead: Vec<_> = ahead.collect();
         ahead.sort_by_key(|&(end, _)| Reverse(end));
-        for ((_, end), (node, endpoint)) in ahead.into_iter().filter(|&((_, end), _)| end > own_end) {
+        for ((_, end, start), (node, endpoint)) in ahead.into_iter().filter(|&((_, end, _), _)| end > own_end)
+        {
+            self.with_state(|state| {
+                // A broker that dies while it fetches must compare again.
+                state.log().mark_as_outdated();
+                if state.log().log_end_offset() == 0 && start > 0 {
+                    restart_empty_log(state, start);
+                }
+            });
             if self.fetch_up_to(end, &**endpoint).await {
                 tracing::warn!("Restored offsets {own_end} to {} of {name} from replica {node}", end - 1);
                 break;
@@ -152,7 +201,8 @@ impl TailRecovery {
         // The marker must outlive a power loss for as long as the fetched records may not.
         self.partition.request_sync();
         let deadline = Instant::now() + REPLICA_WAIT;
-        let is_syncing = |state: &mut State| state.is_dirty() && !state.log().is_offline();
+        let is_syncing =
+            |state: &mut State| state.log().was_truncated() && state.is_dirty() && !state.log().is_offline();
         while self.with_state(is_syncing) == Some(true) && Instant::now() < deadline {
             sleep(SYNC_POLL).await;
         }
@@ -185,15 +235,23 @@ impl TailRecovery {
         is_current.then(|| act(&mut state))
     }
 
-    /// The leader epoch of a replica's last record, and its log end offset.
-    async fn log_end(&self, node: NodeId, endpoint: &dyn LeaderEndpoint) -> Option<(LeaderEpoch, Offset)> {
+    /// The leader epoch of a replica's last record, its log end offset and its log start offset.
+    async fn log_end(
+        &self,
+        node: NodeId,
+        endpoint: &dyn LeaderEndpoint,
+        is_marked: bool,
+    ) -> Option<(LeaderEpoch, Offset, Offset)> {
+        let is_in_isr =
+            |state: &mut State| state.registration.as_ref().is_some_and(|it| it.isr.contains(&node));
+        let is_awaited = is_marked || self.with_state(is_in_isr)?;
         // No replica has records of the new epoch, so each reports where its log diverges from it.
-        let fetched = self.fetch(endpoint, self.partition.log_offsets().1, self.epoch).await;
-        if fetched.is_none() {
+        let fetched = self.fetch(endpoint, self.partition.log_offsets().1, self.epoch, is_awaited).await;
+        if fetched.is_none() && is_marked {
             let name = self.partition.name();
             tracing::warn!("Replica {node} of {name} did not report its log end offset and is left out");
         }
-        fetched?.diverging
+        fetched.and_then(|it| it.diverging.map(|(epoch, end)| (epoch, end, it.log_start)))
     }
 
     /// Appends a replica's records up to `end`. Returns false if its log does not continue this one, or a request or append fails.
@@ -209,9 +267,15 @@ impl TailRecovery {
             if offset >= end {
                 return true;
             }
-            let fetched = self.fetch(endpoint, offset, last_epoch).await;
+            let fetched = self.fetch(endpoint, offset, last_epoch, true).await;
             let Some(fetched) = fetched.filter(|fetched| fetched.diverging.is_none()) else { return false };
             let append = |state: &mut State| {
+                // After DeleteRecords, the first batch may begin below the log start offset.
+                let start = state.log().log_start_offset();
+                let base = Batch::first_of(&fetched.records).map_or(offset, |it| it.header().base_offset());
+                if start == offset && (0..offset).contains(&base) {
+                    restart_empty_log(state, base);
+                }
                 let appended = crate::env::shortage::waiting(|| {
                     state.log().append_as_follower(&fetched.records, self.env.clock.now())
                 });
@@ -220,7 +284,7 @@ impl TailRecovery {
                 });
                 let bytes = bytes.unwrap_or(0);
                 state.unread.came(bytes as i64);
-                bytes > 0 && state.take_over(fetched.high_watermark, 0).is_ok()
+                bytes > 0 && state.take_over(fetched.high_watermark, start).is_ok()
             };
             if self.with_state(append) != Some(true) {
                 return false;
@@ -229,11 +293,13 @@ impl TailRecovery {
     }
 
     /// Fetches until the replica returns records or a diverging epoch. Returns `None` if it does not within [`REPLICA_WAIT`], or never will.
+    /// Unless the replica `is_awaited`, it has only [`PRECAUTION_WAIT`], and a failed connection is not retried.
     async fn fetch(
         &self,
         endpoint: &dyn LeaderEndpoint,
         offset: Offset,
         last_fetched_epoch: LeaderEpoch,
+        is_awaited: bool,
     ) -> Option<FetchedPartition> {
         let from = FetchedFrom {
             topic_id: self.partition.topic_id(),
@@ -254,10 +320,13 @@ impl TailRecovery {
             partitions: vec![from],
             forgotten: Vec::new(),
         };
-        let deadline = Instant::now() + REPLICA_WAIT;
+        let deadline = Instant::now() + if is_awaited { REPLICA_WAIT } else { PRECAUTION_WAIT };
         while Instant::now() < deadline {
             self.with_state(|_| ())?;
             let response = timeout_at(deadline, endpoint.fetch(&request)).await.ok()?;
+            if response.is_err() && !is_awaited {
+                return None;
+            }
             if let Some(fetched) = response.ok().and_then(|mut response| response.partitions.pop()) {
                 match fetched.error {
                     ErrorCode::None if fetched.diverging.is_some() || !fetched.records.is_empty() => {
@@ -272,6 +341,18 @@ impl TailRecovery {
         }
         None
     }
+}
+
+/// Lets a log without records start at `offset`.
+fn restart_empty_log(state: &mut State, offset: Offset) {
+    match state.log().truncate_fully_and_start_at(offset) {
+        Ok(()) => state.high_watermark = offset,
+        Err(error) => {
+            let name = state.log().partition().clone();
+            tracing::warn!("Failed to start {name} at offset {offset}: {error}");
+        }
+    }
+    state.log_was_cut();
 }
 
 #[cfg(test)]

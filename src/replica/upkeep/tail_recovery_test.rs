@@ -5,7 +5,8 @@ use std::path::Path;
 use super::*;
 use crate::env::Disk as _;
 use crate::env::disk::read_file;
-use crate::replica::test_cluster::{Cluster, consumer_read};
+use crate::replica::test_cluster::{Cluster, TOPIC, consumer_read, new_partition};
+use crate::schema::metadata::{PartitionChangeRecord, RemoveTopicRecord, TopicRecord};
 
 /// Ten records are acknowledged. Broker 2 has only the first nine, and the last two are corrupt on broker 1. All brokers are down.
 async fn after_power_loss() -> Arc<Cluster> {
@@ -83,4 +84,92 @@ async fn only_the_newest_truncated_tails_are_kept() {
         kept.iter().filter_map(|name| name.strip_prefix("truncated-")?.split('-').next()).collect();
     assert_eq!(numbers, ["3", "4", "5", "6"]);
     cluster.stop().await;
+}
+
+/// All brokers are down. Broker 1 is the last known leader, and its disk has only `own` of the ten acknowledged records.
+async fn with_outdated_disk(own: i64, is_clean: bool) -> Arc<Cluster> {
+    let cluster = Cluster::without_journal(1);
+    cluster.produce_each(1, 0..own).await;
+    if is_clean {
+        cluster.shut_down(1).await
+    } else {
+        cluster.crash(1, false).await
+    }
+    cluster.elect(2, &[2, 3]);
+    cluster.produce_each(2, own..10).await;
+    cluster.shut_down(2).await;
+    cluster.shut_down(3).await;
+    cluster.elect(NO_LEADER, &[]);
+    let change = PartitionChangeRecord {
+        partition_id: 0,
+        topic_id: TOPIC.0,
+        last_known_elr: Some(vec![1]),
+        ..Default::default()
+    };
+    cluster.publish(&[change.into()]);
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_known_leader_fetches_what_its_outdated_disk_lacks() {
+    for (own, is_clean) in [(4, true), (0, true), (4, false), (0, false)] {
+        let cluster = with_outdated_disk(own, is_clean).await;
+        cluster.start(1);
+        cluster.elect(1, &[1]);
+        if is_clean {
+            sleep(REPLICA_WAIT / 2).await;
+        }
+        cluster.start(2);
+        cluster.until_in_sync(&[1, 2]).await;
+        cluster.until_equal().await;
+        assert_eq!(cluster.content(1).len(), 10);
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crashed_leader_does_not_wait_and_a_late_replica_saves_what_it_truncates() {
+    let cluster = with_outdated_disk(4, false).await;
+    cluster.start(1);
+    cluster.elect(1, &[1]);
+    sleep(RETRY_AFTER).await;
+    assert!(cluster.partition(1).is_leader());
+    let read = |name: &str| read_file(&cluster.disks[&2], &Path::new("/d/t-0").join(name), 1 << 20).unwrap();
+    let before = read("00000000000000000000.log");
+    cluster.start(2);
+    cluster.until_in_sync(&[1, 2]).await;
+    let after = read("00000000000000000000.log");
+    let saved = read(&format!("saved-0-10-byte-{}", after.len()));
+    assert_eq!([after, saved].concat(), before);
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_leader_without_its_log_fetches_it_from_the_isr() {
+    for (start, end) in [(0, 10), (3, 10), (0, 0)] {
+        let cluster = Cluster::without_journal(1);
+        cluster.crash(1, false).await;
+        cluster.elect(2, &[2, 3]);
+        cluster.produce_each(2, 0..end).await;
+        cluster.until_equal().await;
+        for node in [2, 3] {
+            cluster.partition(node).lock().take_over(end, start).unwrap();
+        }
+        cluster.disks[&1].remove_dir_all(Path::new("/d")).unwrap();
+        cluster.start(1);
+        let topic = TopicRecord { name: "t".into(), topic_id: TOPIC.0 };
+        let removal = RemoveTopicRecord { topic_id: TOPIC.0 };
+        let mut records = vec![removal.into(), topic.into(), new_partition(0, &[1, 2, 3])];
+        for leader in [2, 1] {
+            records.push(
+                PartitionChangeRecord { partition_id: 0, topic_id: TOPIC.0, leader, ..Default::default() }
+                    .into(),
+            );
+        }
+        cluster.publish(&records);
+        sleep(PRECAUTION_WAIT / 2).await;
+        assert!(cluster.partition(1).is_leader());
+        assert_eq!([1, 2, 3].map(|node| cluster.partition(node).log_offsets()), [(start, end); 3]);
+        cluster.stop().await;
+    }
 }

@@ -47,6 +47,15 @@ impl Log {
         }
     }
 
+    /// Marks a log that may lack records which another replica has. Without a directory, only this process remembers it. Opens the log.
+    pub(crate) fn mark_as_outdated(&mut self) {
+        if self.ready().is_ok() && self.has_dir {
+            // A failure takes the log directory offline and is logged there.
+            let _ = self.dir.watch(mark(files!(self), &mut self.was_truncated));
+        }
+        self.was_truncated = true;
+    }
+
     /// The log is known to lack nothing that another replica could give it. A log that was not opened yet stays as it is.
     pub(crate) fn forget_truncation(&mut self) {
         if std::mem::take(&mut self.was_truncated) {
