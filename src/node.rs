@@ -258,7 +258,8 @@ impl Node {
             };
             let registration = broker_registration(env, setup, &advertised, &features, &logs);
             let begins = Box::pin(BrokerLife::begin(&config, around, registration));
-            let begun = life.insert(while_taking_part(&quorum, begins).await??);
+            let registered = while_taking_part(&quorum, begins).await?;
+            let begun = life.insert(registered.inspect_err(|_| catch_up.on_registration_failed())?);
             // The image has caught up with the registration.
             catch_up.complete().await?;
             if let Some(warning) = listeners::shared_place(&publisher.image(), config.node_id) {

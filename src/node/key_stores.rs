@@ -63,11 +63,23 @@ impl TlsSettings {
         }
     }
 
-    /// The error of a start. Dynamic settings cannot be changed on a node that is down, so it says how to start without them.
-    pub(super) fn start_error(&self, listener: &str, mut error: SecurityConfigError) -> NodeError {
+    fn is_dynamic(&self, listener: &str) -> bool {
         let mut keys =
             self.layers.dynamic_keys().into_iter().chain(self.unresolved.iter().map(|(key, _)| key.as_str()));
-        if keys.any(|key| unprefixed(key, listener).starts_with("ssl.")) {
+        keys.any(|key| unprefixed(key, listener).starts_with("ssl."))
+    }
+
+    /// What to log if the broker cannot register through the controller listener `listener`.
+    pub(super) fn registration_hint(&self, listener: &str) -> Option<String> {
+        self.is_dynamic(listener).then(|| format!(
+            "Controller listener {listener} has dynamic TLS settings, which override the configuration file. If they prevent \
+             the registration, start with {DYNAMIC_ENABLE_KEY}=false"
+        ))
+    }
+
+    /// The error of a start. Dynamic settings cannot be changed on a node that is down, so it says how to start without them.
+    pub(super) fn start_error(&self, listener: &str, mut error: SecurityConfigError) -> NodeError {
+        if self.is_dynamic(listener) {
             error.why = format!(
                 "{}. The listener has dynamic TLS settings, which override the configuration file; to start without them, set \
                  {DYNAMIC_ENABLE_KEY}=false",
@@ -89,6 +101,8 @@ pub(super) struct KeyStores {
 struct State {
     dynamic: watch::Receiver<Configs>,
     settings: TlsSettings,
+    /// Until then only files are reloaded: the replay passes through superseded settings, which the controllers may reject.
+    has_caught_up: bool,
     /// The last error of each listener, so that it is logged once.
     errors: BTreeMap<Arc<str>, SecurityConfigError>,
 }
@@ -113,7 +127,12 @@ impl KeyStores {
         if !uses_dynamic_settings(&setup.layers) {
             tracing::warn!("Dynamic TLS settings have no effect on this node: {DYNAMIC_ENABLE_KEY} is false");
         }
-        let state = Mutex::new(State { dynamic: dynamic.clone(), settings, errors: BTreeMap::new() });
+        let state = Mutex::new(State {
+            dynamic: dynamic.clone(),
+            settings,
+            has_caught_up: false,
+            errors: BTreeMap::new(),
+        });
         let stores =
             Arc::new(KeyStores { env: env.clone(), node_id: setup.config.node_id, listeners, state });
         let followed = Arc::clone(&stores);
@@ -134,6 +153,7 @@ impl KeyStores {
         let stores = Arc::clone(self);
         let reset = move || {
             let mut state = stores.state.lock();
+            state.has_caught_up = true;
             stores.refresh_settings(&mut state);
             let reset = |(name, tls): &(Arc<str>, Arc<TlsContext>)| {
                 let loaded = state.settings.listener(name).and_then(|config| tls.reset(&config));
@@ -146,7 +166,7 @@ impl KeyStores {
 
     /// Blocks.
     fn refresh_settings(&self, state: &mut State) {
-        if state.dynamic.has_changed().unwrap_or(false) {
+        if state.has_caught_up && state.dynamic.has_changed().unwrap_or(false) {
             let dynamic = state.dynamic.borrow_and_update().clone();
             state.settings =
                 TlsSettings::resolve(&*self.env.disk, &state.settings.layers, self.node_id, &dynamic);
@@ -170,5 +190,35 @@ impl KeyStores {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::test_image::image_of;
+    use crate::schema::metadata::ConfigRecord;
+
+    #[tokio::test]
+    async fn replayed_settings_apply_only_once_the_node_has_caught_up() {
+        let (sender, dynamic) = watch::channel(Configs::default());
+        let settings = TlsSettings::of(&Layers::new(crate::config::Props::default()));
+        let state = Mutex::new(State { dynamic, settings, has_caught_up: false, errors: BTreeMap::new() });
+        let stores = Arc::new(KeyStores { env: Env::os(), node_id: 1, listeners: Vec::new(), state });
+        let hint = || stores.state.lock().settings.registration_hint("CTL");
+        let record = ConfigRecord {
+            resource_type: 4,
+            resource_name: "1".to_owned(),
+            name: "listener.name.ctl.ssl.truststore.location".to_owned(),
+            value: Some("ca.pem".to_owned()),
+        };
+        sender.send_replace(image_of(&[record.into()]).configs().clone());
+        stores.reload();
+        assert_eq!(hint(), None);
+        stores.catch_up().await.unwrap();
+        assert!(hint().unwrap().contains(DYNAMIC_ENABLE_KEY));
+        sender.send_replace(Configs::default());
+        stores.reload();
+        assert_eq!(hint(), None);
     }
 }

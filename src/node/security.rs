@@ -63,9 +63,17 @@ pub(super) async fn start(env: &Env, setup: &Setup, publisher: &Publisher) -> Re
     }
     let view =
         SecurityView::new(config.node_id, Arc::clone(&security), credentials.unwrap_or_default(), stored);
+    let registration_hint =
+        config.controller_listener_names.first().and_then(|name| tls.registration_hint(name));
     let key_stores = KeyStores::follow(env, setup, &security, tls, view.settings());
     view.follow(&env.tasks, publisher);
-    let catch_up = SecurityCatchUp { security: Arc::clone(&security), view, key_stores, controller_login };
+    let catch_up = SecurityCatchUp {
+        security: Arc::clone(&security),
+        view,
+        key_stores,
+        controller_login,
+        registration_hint,
+    };
     Ok(Secured { security, to_brokers, to_controllers, catch_up })
 }
 
@@ -261,9 +269,17 @@ pub(super) struct SecurityCatchUp {
     view: Arc<SecurityView>,
     key_stores: Option<Arc<KeyStores>>,
     controller_login: Option<Arc<dyn ClientMechanism>>,
+    registration_hint: Option<String>,
 }
 
 impl SecurityCatchUp {
+    /// Call this when the broker gives up on its registration.
+    pub(super) fn on_registration_failed(&self) {
+        if let Some(hint) = &self.registration_hint {
+            tracing::warn!("{hint}");
+        }
+    }
+
     /// Call this when the image shows the registration of this process.
     pub(super) async fn complete(&self) -> Result<(), NodeError> {
         self.view.discard_stored();
