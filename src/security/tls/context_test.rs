@@ -425,6 +425,16 @@ fn a_reload_keeps_the_names_and_the_connections_between_nodes() {
 }
 
 #[test]
+fn a_node_that_only_connects_keeps_trusting_the_ca_of_its_certificate() {
+    let broker = context(&[node("server")], CLIENT);
+    let error = broker.validate(&config(&[node("server"), trusting("other-ca.pem")])).unwrap_err();
+    assert_has(&error.to_string(), &["could not connect"]);
+    assert_eq!(broker.validate(&config(&[node("more-names")])), Ok(()));
+    let without_certificate = context(&[trusting("ca.pem")], CLIENT);
+    assert_eq!(without_certificate.validate(&config(&[trusting("other-ca.pem")])), Ok(()));
+}
+
+#[test]
 fn an_expired_certificate_can_be_replaced_between_nodes() {
     struct TestClock(parking_lot::Mutex<i64>);
     impl crate::env::Clock for TestClock {
