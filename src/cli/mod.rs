@@ -17,6 +17,7 @@ pub mod logging;
 mod mend;
 mod migrate;
 pub mod releases;
+mod runtime;
 mod scram;
 pub mod sole_controller;
 pub mod start;

@@ -12,10 +12,12 @@ use std::time::Duration;
 
 use clap::Args;
 use sha2::{Digest as _, Sha256};
+use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use uuid::Uuid;
 
 use super::format::{FormatOptions, Voters, format, java_date, was_cut_short};
+use super::runtime::build_or_exit;
 use super::{CliError, Environment, overrides, read_properties, warnings};
 use crate::config::broker::security_check;
 use crate::config::directories::{DirectoryError, Ensemble, MetaProperties, is_untouched, new_directory_id};
@@ -114,19 +116,18 @@ pub(super) fn run_node(env: &Env, setup: &Setup, announcement: &Announcement) ->
     open_files::reserve_descriptor_table();
     let no_threads = |e: io::Error| CliError::Other(format!("cannot start threads: {e}"));
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(processors + SPARE_THREADS)
-        .enable_all()
-        .thread_name("ottla")
-        .build()
-        .map_err(no_threads)?;
+    let runtime = build_or_exit(
+        Builder::new_multi_thread()
+            .worker_threads(processors + SPARE_THREADS)
+            .enable_all()
+            .thread_name("ottla"),
+    )
+    .map_err(no_threads)?;
     // Quorum and heartbeats: where requests keep every other thread busy, these do not wait for their turn.
-    let vital = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(VITAL_THREADS)
-        .enable_all()
-        .thread_name("ottla-vital")
-        .build()
-        .map_err(no_threads)?;
+    let vital = build_or_exit(
+        Builder::new_multi_thread().worker_threads(VITAL_THREADS).enable_all().thread_name("ottla-vital"),
+    )
+    .map_err(no_threads)?;
     let threads = Threads { main: runtime.handle().clone(), vital: vital.handle().clone() };
     let env = Env { tasks: Tasks::os_on(threads), ..env.clone() };
     let outcome = runtime.block_on(serve(&env, setup, announcement));
