@@ -206,3 +206,14 @@ async fn malformed_and_oversized_first_messages_are_rejected() {
         assert!(error.detail.contains("malformed"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_salt_that_changes_during_the_login_is_not_logged_as_a_wrong_password() {
+    let (server, image) = server();
+    let mut login = Challenged::new(&server, "n,,", "bob").await;
+    image.store(image_of(&[user_record("bob", HASH, "pencil")]).load_full());
+    let last = login.signed("c=biws,r=NONCE");
+    let error = login.send(&last).await.unwrap_err();
+    assert!(error.detail.contains("changed during the login"), "{error}");
+    assert!(!error.message.contains("changed"));
+}

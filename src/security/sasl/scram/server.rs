@@ -97,6 +97,7 @@ struct Challenge {
     client_first: Box<[u8]>,
     server_first: String,
     server_nonce: String,
+    salt: Box<[u8]>,
 }
 
 impl ServerExchange for Exchange {
@@ -148,7 +149,7 @@ impl Shared {
         let server_nonce = nonce(&self.seeds).map_err(|e| self.rejected(&e.to_string()))?;
         let server_first =
             format!("r={}{server_nonce},s={},i={iterations}", first.nonce, STANDARD.encode(salt));
-        Ok(Challenge { client_first: message.into(), server_first, server_nonce })
+        Ok(Challenge { client_first: message.into(), server_first, server_nonce, salt: salt.into() })
     }
 
     /// It is the same at every attempt, as a stored salt is.
@@ -189,7 +190,15 @@ impl Shared {
             self.hash.digest(&client_key) == *stored_key && last.proof.len() == self.hash.output_len();
         let account = account.map_err(rejected)?;
         if !is_proven {
-            return Err(rejected("wrong password"));
+            let image = self.image.load();
+            let credential = image.scram().get(&first.user, self.hash.code());
+            let has_changed =
+                !first.is_token && credential.is_some_and(|it| it.salt[..] != challenge.salt[..]);
+            return Err(rejected(if has_changed {
+                "the credential changed during the login"
+            } else {
+                "wrong password"
+            }));
         }
         let signature = STANDARD.encode(self.hash.hmac(&account.server_key, &signed).expose());
         Ok(ServerStep::Authenticated {
