@@ -2,6 +2,8 @@
 import contextlib
 import resource
 import socket
+import struct
+import urllib.request
 
 import pytest
 
@@ -48,6 +50,22 @@ def test_idle_connections_on_every_listener_block_neither_storage_nor_new_client
         write_to_each(node, "orders", 40)
     assert count_records(node, "orders") == 40
     assert "ERROR" not in node.since_start()
+
+
+def test_probes_and_followers_connect_when_active_clients_fill_the_budget(node):
+    with contextlib.ExitStack() as clients:
+        def is_served(client_id):
+            connection = clients.enter_context(socket.create_connection((node.host, node.port), 30))
+            with contextlib.suppress(ConnectionError):
+                connection.sendall(wire.framed(struct.pack(">hhi", wire.API_VERSIONS, 0, 1) + wire.string(client_id)))
+                return bool(connection.recv(1))
+            return False
+
+        assert not all(is_served("client") for _ in range(2 * LIMIT))
+        for path in ("health/live", "metrics"):
+            with urllib.request.urlopen(f"http://127.0.0.1:{node.http_port}/{path}", timeout=30) as response:
+                assert response.status == 200
+        assert is_served("node-2")
 
 
 def test_a_write_fails_during_a_shortage_and_succeeds_after_it(node):

@@ -23,6 +23,7 @@ pub mod internal_topics;
 mod large_requests;
 mod mutation_quota;
 pub(crate) mod operations;
+pub(crate) mod peer_kind;
 mod producer_ids;
 pub mod registry;
 mod request;

@@ -178,14 +178,14 @@ impl RequestContext {
 }
 
 /// Requests before the login have no principal, and would all be charged to the anonymous one.
-fn awaits_login(connection: &ConnectionInfo) -> bool {
+pub(super) fn awaits_login(connection: &ConnectionInfo) -> bool {
     SASL_PROTOCOLS.contains(&connection.listener.security_protocol)
         && connection.authenticated.get().is_none()
 }
 
 /// True for requests that only nodes send. A client that shares a node's principal must not be able to stall replication, the quorum or
 /// heartbeats by using up the budget.
-fn is_node_api(cx: &RequestContext) -> bool {
+pub(super) fn is_node_api(cx: &RequestContext) -> bool {
     match cx.api_key {
         Fetch::KEY => cx.connection.listener.is_controller,
         // ApiVersions, as nodes send it to check which node a connection has reached.

@@ -72,6 +72,12 @@ pub trait Listener: Send + Sync {
 
     /// Declares that only nodes connect here. They take precedence over clients when file descriptors are scarce.
     fn reserve_for_nodes(&mut self) {}
+    /// Declares that both nodes and clients connect here. The server tells them apart with [`Conn::peer_identifier`].
+    #[doc(hidden)]
+    fn share_with_nodes(&mut self) {}
+    /// Declares that health probes and scrapes arrive here. They are accepted even when file descriptors are scarce.
+    #[doc(hidden)]
+    fn reserve_for_http(&mut self) {}
 }
 
 /// A connection.
@@ -111,6 +117,12 @@ pub trait Conn: Send + Sync {
     /// Sends the end of the stream after what was written; input can still be read. `Unsupported` where closing is all there is.
     fn shut_down_output(&self) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
+    }
+    /// On a listener that nodes share with clients, a function to call with whether the peer is a node. It returns false if the
+    /// connection has to close for lack of file descriptors.
+    #[doc(hidden)]
+    fn peer_identifier(&self) -> Option<Box<dyn FnOnce(bool) -> bool + Send + Sync>> {
+        None
     }
     /// The other end.
     fn peer_addr(&self) -> io::Result<SocketAddr>;

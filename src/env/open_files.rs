@@ -75,6 +75,11 @@ impl Budget {
         shared.saturating_sub(self.connections.load(Ordering::Relaxed)).max(file_reserve(shared))
     }
 
+    /// How many spare descriptors one kind of connection may use beyond [`Budget::connections_max`].
+    pub(super) fn spare_connections_max(&self) -> usize {
+        ((self.limit)() / 64).clamp(2, 64)
+    }
+
     pub(super) fn connections_max(&self) -> usize {
         let shared = self.shared();
         shared - (self.files.load(Ordering::Relaxed) + file_reserve(shared)).min(shared / 2)

@@ -297,6 +297,14 @@ impl Listener for OsListener {
     fn reserve_for_nodes(&mut self) {
         self.origin = Origin::Node;
     }
+
+    fn share_with_nodes(&mut self) {
+        self.origin = Origin::Shared;
+    }
+
+    fn reserve_for_http(&mut self) {
+        self.origin = Origin::Http;
+    }
 }
 
 impl Conn for OsConn {
@@ -324,7 +332,9 @@ impl Conn for OsConn {
     }
 
     fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.0.poll_write_ready(cx)
+        let ready = self.0.poll_write_ready(cx);
+        self.0.note_output(ready.is_pending());
+        ready
     }
 
     #[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
@@ -359,6 +369,11 @@ impl Conn for OsConn {
 
     fn shut_down_output(&self) -> io::Result<()> {
         Ok(rustix::net::shutdown(&**self.0, rustix::net::Shutdown::Write)?)
+    }
+
+    fn peer_identifier(&self) -> Option<Box<dyn FnOnce(bool) -> bool + Send + Sync>> {
+        let socket = self.0.is_shared().then(|| Arc::clone(&self.0))?;
+        Some(Box::new(move |is_node| socket.identify(is_node)))
     }
 
     fn peer_addr(&self) -> io::Result<SocketAddr> {

@@ -41,13 +41,14 @@ pub(crate) struct HttpListener {
 impl HttpListener {
     /// With `may_move`, a port that is in use is replaced with a free one.
     pub(crate) async fn bind(env: &Env, host: &str, port: u16, may_move: bool) -> io::Result<HttpListener> {
-        let listener = match may_move {
+        let mut listener = match may_move {
             false => env.net.listen(host, port).await?,
             true => match env.net.listen_at_once(host, port).await {
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => env.net.listen(host, 0).await?,
                 bound => bound?,
             },
         };
+        listener.reserve_for_http();
         Ok(HttpListener { address: listener.local_addr()?, listener })
     }
 

@@ -123,6 +123,8 @@ struct Connection {
     has_responded: bool,
     /// Set until the client of a SASL listener has authenticated.
     handshake: Option<Handshake>,
+    /// [`Conn::peer_identifier`], until a request has shown whether the peer is a node.
+    identify: Option<Box<dyn FnOnce(bool) -> bool + Send + Sync>>,
     /// `None` on a node without metrics.
     timing: Option<Box<Timing>>,
 }
@@ -147,6 +149,7 @@ pub(super) async fn serve_secured(
     place: Arc<Place>,
     mut handshake: Option<Handshake>,
 ) {
+    let identify = conn.peer_identifier();
     if let Some(handshake) = &mut handshake {
         let Some(secured) =
             Box::pin(handshake.accept_tls(conn, &broker, &info, &place, &settings.stopping)).await
@@ -164,6 +167,7 @@ pub(super) async fn serve_secured(
         handshake: handshake.filter(|_| sasl_bytes_max.is_some()),
         inbox: sasl_bytes_max
             .map_or_else(|| ReadBuffer::of_client(settings.request_bytes_max), ReadBuffer::before_login),
+        identify,
         held: None,
         waiting: VecDeque::new(),
         appending: None,
@@ -412,6 +416,13 @@ impl Connection {
             if !self.waiting.is_empty() && !registry::may_overlap(&frame) {
                 self.held = Some(frame);
                 return;
+            }
+            if self.identify.is_some()
+                && let Some(is_node) = crate::api::peer_kind::is_node(&self.broker, &self.info, &frame)
+                && self.identify.take().is_some_and(|identify| !identify(is_node))
+            {
+                return self
+                    .refuse("too many open files (LimitNOFILE, ulimit -n), and no connection is idle");
             }
             if self.half_closed.is_some() {
                 // An earlier fetch was told to stop waiting. A JoinGroup would take that for the shutdown of the node.

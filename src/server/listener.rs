@@ -85,6 +85,8 @@ impl Server {
         let is_for_nodes = is_for_nodes(&broker.config, &self.info);
         if is_for_nodes {
             self.listener.reserve_for_nodes();
+        } else if self.info.is_for_brokers(&broker.config) {
+            self.listener.share_with_nodes();
         }
         let entrance = Entrance { listener: Arc::clone(&self.info.name), is_for_nodes };
         let stop = settings.stopping.token();

@@ -49,6 +49,16 @@ impl Listener for DualListener {
         self.v4.local_addr()
     }
 
+    fn share_with_nodes(&mut self) {
+        self.v4.share_with_nodes();
+        self.v6.share_with_nodes();
+    }
+
+    fn reserve_for_http(&mut self) {
+        self.v4.reserve_for_http();
+        self.v6.reserve_for_http();
+    }
+
     fn reserve_for_nodes(&mut self) {
         self.v4.reserve_for_nodes();
         self.v6.reserve_for_nodes();
