@@ -41,6 +41,8 @@ struct DirWatch {
     hung_after: Allowance,
     /// For the logs, the journal and its checkpoint: the number of the oldest unfinished fsync, and for how long it has been the oldest.
     syncs: [Option<(u64, Ms)>; 3],
+    /// [`LogDir::sync_steps`], and for how long it has not changed.
+    steps: (u32, Ms),
     /// A task that ends once the locks that were held at an earlier check have been released, and for how long it has run.
     locks: Option<(JoinHandle<()>, Ms)>,
     /// The ISRs that this broker has left during the present hang. An idle replica rejoins at once, and must not leave again and again.
@@ -102,10 +104,11 @@ impl DiskWatchdog {
             }
         };
         let limit = watch.hung_after.get(now);
+        let is_sync_hung = watch.check_syncs(limit);
         if watch.locks.as_ref().is_some_and(|(_, waited)| *waited >= limit) {
             return Some(Hang::ReadOrWrite);
         }
-        watch.syncs.iter().flatten().any(|(_, waited)| *waited >= limit).then_some(Hang::Fsync)
+        is_sync_hung.then_some(Hang::Fsync)
     }
 
     /// A busy partition can be locked at every check, so only waiting for its lock tells whether it is ever released.
@@ -172,7 +175,22 @@ impl DiskWatchdog {
 impl DirWatch {
     fn new(dir: &Arc<LogDir>) -> DirWatch {
         let hung_after = Allowance::new(HUNG_AFTER_MS_MIN, HUNG_AFTER_MS_MAX);
-        DirWatch { dir: Arc::clone(dir), hung_after, syncs: [None; 3], locks: None, left: BTreeSet::new() }
+        DirWatch {
+            dir: Arc::clone(dir),
+            hung_after,
+            syncs: [None; 3],
+            steps: (dir.sync_steps(), 0),
+            locks: None,
+            left: BTreeSet::new(),
+        }
+    }
+
+    /// True if a sync hangs. One that exceeds `limit` while the disk finishes fsyncs is only slow, and a new leader would add to the load.
+    fn check_syncs(&mut self, limit: Ms) -> bool {
+        let steps = self.dir.sync_steps();
+        self.steps = (steps, if steps == self.steps.0 { self.steps.1 + CHECK_EVERY_MS } else { 0 });
+        let limit = if self.steps.1 < limit { HUNG_AFTER_MS_MAX } else { limit };
+        self.syncs.iter().flatten().any(|(_, waited)| *waited >= limit)
     }
 
     fn contains(&self, partition: &Partition) -> bool {
@@ -196,6 +214,25 @@ mod tests {
         ) -> BoxFuture<'a, Result<Vec<Result<Altered, ErrorCode>>, ErrorCode>> {
             Box::pin(std::future::ready(Err(ErrorCode::NotController)))
         }
+    }
+
+    #[tokio::test]
+    async fn a_long_sync_is_a_hang_only_once_no_fsync_finishes() {
+        let cluster = Cluster::with_partition(Durability::Replicated, 2);
+        let mut watch = DirWatch::new(&cluster.manager(1).logs().dirs()[0]);
+        watch.syncs[0] = Some((1, 2 * HUNG_AFTER_MS_MIN));
+        watch.dir.count_sync_step();
+        for _ in 0..HUNG_AFTER_MS_MIN / CHECK_EVERY_MS {
+            assert!(!watch.check_syncs(HUNG_AFTER_MS_MIN));
+        }
+        assert!(watch.check_syncs(HUNG_AFTER_MS_MIN));
+        watch.syncs[0] = Some((1, HUNG_AFTER_MS_MAX));
+        watch.dir.count_sync_step();
+        assert!(
+            watch.check_syncs(HUNG_AFTER_MS_MIN),
+            "other logs' progress excuses it only up to the maximum"
+        );
+        cluster.stop().await;
     }
 
     #[tokio::test]

@@ -39,6 +39,15 @@ impl DirNews {
 }
 
 impl LogDir {
+    /// Records progress within a sync that takes several fsyncs, as that of a new log does.
+    pub(crate) fn count_sync_step(&self) {
+        self.sync_steps.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn sync_steps(&self) -> u32 {
+        self.sync_steps.load(Ordering::Relaxed)
+    }
+
     /// True once it has failed; it stays so until the node starts again.
     pub fn is_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)

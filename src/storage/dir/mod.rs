@@ -46,6 +46,8 @@ pub struct LogDir {
     cordoned: AtomicBool,
     /// Logs that were handed out or found, with or without a directory.
     logs: AtomicUsize,
+    /// See [`LogDir::count_sync_step`].
+    sync_steps: AtomicU32,
     table: Mutex<Table>,
     /// Checkpoint files are written one at a time, the newest table last.
     writing: Mutex<Points>,
@@ -80,6 +82,7 @@ impl LogDir {
             news,
             failed: AtomicBool::new(false),
             full_for: AtomicU32::new(0),
+            sync_steps: AtomicU32::new(0),
             cordoned: AtomicBool::new(false),
             logs: AtomicUsize::new(0),
             table: Mutex::default(),

@@ -95,7 +95,10 @@ impl SyncJob {
 
     /// False if there was no room for the leader epochs. The records have them too, so that nothing is lost by it.
     fn sync(&self, bulk: BulkSync) -> Result<bool, StorageError> {
-        for file in &self.files {
+        for (index, file) in self.files.iter().enumerate() {
+            if index > 0 {
+                self.dir.count_sync_step();
+            }
             bulk.finish_file(&self.dir, &**file).at(&self.dir.path_of(&self.tp))?;
         }
         if !self.is_there() {
@@ -120,6 +123,7 @@ impl SyncJob {
     fn sync_names(&self, bulk: BulkSync) -> Result<bool, StorageError> {
         let mut whole = true;
         for (path, content) in &self.replace {
+            self.dir.count_sync_step();
             match replace_file(&**self.dir.disk(), path, content).at(path) {
                 Err(full) if full.is_full() => {
                     self.dir.note_full();
@@ -129,6 +133,7 @@ impl SyncJob {
             }
         }
         for path in &self.dirs {
+            self.dir.count_sync_step();
             bulk.finish_dir(&self.dir, path).at(path)?;
         }
         Ok(whole)
