@@ -132,7 +132,11 @@ pub(crate) fn cargo_test(targets: &[&str]) -> Command {
 
 /// The library's unit tests. They need a second compilation of the library, and run too briefly to repay optimising it.
 pub(crate) fn unit_tests() -> Command {
-    cargo_test(&["--lib", "--config", "profile.test-release.package.ottla.opt-level=0"])
+    let mut tests = cargo_test(&["--lib"]);
+    for setting in ["opt-level=0", "codegen-units=256", "incremental=true"] {
+        tests.arg("--config").arg(format!("profile.test-release.package.ottla.{setting}"));
+    }
+    tests
 }
 
 /// The tests of every target that links the library.
