@@ -526,3 +526,26 @@ fn the_health_check_names_an_only_replica_whose_directory_is_missing() {
         assert_eq!(problem.items, ["broker 1: 1 partition (t-0)"]);
     });
 }
+
+#[test]
+fn an_outdated_disk_does_not_lead_if_the_newer_records_are_evicted() {
+    with_tiering(&[], async |rig| {
+        rig.create_topic(METADATA_TOPIC, &[3]).await;
+        rig.create(&[1, 2], &[EVICT]).await;
+        rig.produce(2).await;
+        rig.stop(1).await;
+        let backup = Backup::of(rig, 1);
+        rig.start(1).await;
+        rig.until_isr_has(1).await;
+        rig.produce(8).await;
+        rig.until_local_start(&[1, 2], 9).await;
+        rig.stop(2).await;
+        rig.stop(1).await;
+        backup.restore(rig);
+        rig.start(2).await;
+        rig.start(1).await;
+        until_logged(rig, "Not leading t-0").await;
+        run_tasks().await;
+        assert_eq!(rig.local_segments(2), [9]);
+    });
+}

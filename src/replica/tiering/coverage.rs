@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::remote_log::{LocalState, RemoteLog};
 use super::{Activity, Tiering, TieringError};
+use crate::replica::LeaderEndpoint;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
 use crate::replica::upkeep::tail_recovery::SLOT;
@@ -51,6 +52,18 @@ async fn check(remote: Arc<RemoteLog>, partition: Arc<Partition>) -> Result<(), 
 }
 
 impl Partition {
+    /// The first offset in the local log of another replica, if it responds.
+    pub(in crate::replica) async fn local_start_on(&self, replica: &dyn LeaderEndpoint) -> Option<Offset> {
+        let request = LocalStartRequest {
+            topic_id: self.topic_id().0,
+            partition: self.index(),
+            leader_epoch: ANY_REPLICA,
+            skips_uploaded: false,
+        };
+        let start = timeout(REPLICA_WAIT, replica.local_start(request)).await.ok()?.ok()?;
+        Some(start.offset.max(start.log_start_offset))
+    }
+
     /// Fails unless remote storage is known to have all records that a follower would skip. The follower retries. Blocks.
     pub(super) fn check_follower_may_skip(self: &Arc<Self>) -> Result<(), ErrorCode> {
         let Some(remote) = self.remote.get() else { return Ok(()) };
@@ -100,16 +113,8 @@ impl ReplicaManager {
             if node == self.node_id {
                 continue;
             }
-            let request = LocalStartRequest {
-                topic_id: partition.topic_id().0,
-                partition: partition.index(),
-                leader_epoch: ANY_REPLICA,
-                skips_uploaded: false,
-            };
             let endpoint = self.fetchers.get()?.endpoint(node, SLOT);
-            if let Ok(Ok(start)) = timeout(REPLICA_WAIT, endpoint.local_start(request)).await
-                && start.offset.max(start.log_start_offset) <= offset
-            {
+            if partition.local_start_on(&*endpoint).await.is_some_and(|start| start <= offset) {
                 return Some(node);
             }
         }

@@ -183,20 +183,38 @@ impl TailRecovery {
         let ahead = ends.into_iter().zip(&self.replicas).filter_map(|(end, replica)| Some((end?, replica)));
         let mut ahead: Vec<_> = ahead.collect();
         ahead.sort_by_key(|&(end, _)| Reverse(end));
-        for ((_, end, start), (node, endpoint)) in ahead.into_iter().filter(|&((_, end, _), _)| end > own_end)
+        let own_epoch = self.with_state(|state| state.log().epoch_for_offset(own_end - 1).ok()?).flatten();
+        // A replica that has newer records, which this one cannot fetch.
+        let mut better_replica = None;
+        for ((epoch, end, start), (node, endpoint)) in
+            ahead.into_iter().filter(|&((_, end, _), _)| end > own_end)
         {
+            let is_newer = Some(epoch) >= own_epoch;
             self.with_state(|state| {
                 // A broker that dies while it fetches must compare again.
                 state.log().mark_as_outdated();
-                if state.log().log_end_offset() == 0 && start > 0 {
+                // The replica's log start offset shows that all records of this log have been deleted.
+                if is_newer && start > state.log().log_end_offset() {
                     restart_empty_log(state, start);
                 }
             });
             if self.fetch_up_to(end, &**endpoint).await {
                 tracing::warn!("Restored offsets {own_end} to {} of {name} from replica {node}", end - 1);
+                better_replica = better_replica.filter(|(_, better_end)| *better_end > end);
                 break;
             }
             tracing::warn!("Cannot restore {name} up to offset {end} from replica {node}");
+            if is_newer && self.partition.is_tiered() {
+                let local_start = self.partition.local_start_on(&**endpoint).await;
+                let is_evicted = local_start > Some(self.partition.log_offsets().1);
+                better_replica = better_replica.or(is_evicted.then_some((*node, end)));
+            }
+        }
+        if let Some((node, end)) = better_replica {
+            return tracing::error!(
+                "Not leading {name}: its log is outdated, and replica {node} has records up to offset {end}. Stop this broker and run \
+                 an unclean election, so that replica {node} leads"
+            );
         }
         // The marker must outlive a power loss for as long as the fetched records may not.
         self.partition.request_sync();
@@ -343,7 +361,7 @@ impl TailRecovery {
     }
 }
 
-/// Lets a log without records start at `offset`.
+/// Lets a log whose records are all deleted start at `offset`.
 fn restart_empty_log(state: &mut State, offset: Offset) {
     match state.log().truncate_fully_and_start_at(offset) {
         Ok(()) => state.high_watermark = offset,

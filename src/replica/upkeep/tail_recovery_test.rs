@@ -173,3 +173,15 @@ async fn a_restored_leader_without_its_log_fetches_it_from_the_isr() {
         cluster.stop().await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_outdated_leader_continues_at_the_log_start_of_a_newer_replica() {
+    let cluster = with_outdated_disk(4, true).await;
+    cluster.start(2);
+    cluster.partition(2).lock().take_over(10, 7).unwrap();
+    cluster.start(1);
+    cluster.elect(1, &[1]);
+    cluster.until_in_sync(&[1, 2]).await;
+    assert_eq!([1, 2].map(|node| cluster.partition(node).log_offsets()), [(7, 10); 2]);
+    cluster.stop().await;
+}
