@@ -139,7 +139,10 @@ async fn a_crashed_leader_does_not_wait_and_a_late_replica_saves_what_it_truncat
     cluster.start(2);
     cluster.until_in_sync(&[1, 2]).await;
     let after = read("00000000000000000000.log");
-    let saved = read(&format!("saved-0-10-byte-{}", after.len()));
+    cluster.produce_each(1, 4..12).await;
+    cluster.until_equal().await;
+    cluster.partition(2).lock().release_saved();
+    let saved = read(&format!("saved-0-10-byte-{}.committed-1", after.len()));
     assert_eq!([after, saved].concat(), before);
     cluster.stop().await;
 }

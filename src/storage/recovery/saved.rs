@@ -67,6 +67,19 @@ pub(in crate::storage) fn save_segment(files: Files<'_>, offsets: Range<Offset>)
     }
 }
 
+/// Exempts the saved files with records from `offset` on from deletion. The leader gives their offsets to other records.
+fn keep_permanently(files: Files<'_>, offset: Offset) -> io::Result<()> {
+    for entry in
+        files.disk.list(files.dir)?.iter().filter(|it| end_in(&it.name).is_some_and(|end| end > offset))
+    {
+        let mut names =
+            (1..u32::MAX).map(|number| files.dir.join(format!("{}.committed-{number}", entry.name)));
+        let unused = names.find(|name| !files.disk.exists(name)).ok_or(io::ErrorKind::AlreadyExists)?;
+        files.disk.rename(&files.dir.join(&entry.name), &unused)?;
+    }
+    Ok(())
+}
+
 /// The part of a segment that a repair is about to truncate.
 pub(crate) struct SegmentTail {
     pub(in crate::storage) dir: Arc<LogDir>,
@@ -153,7 +166,7 @@ impl Log {
         }
         match self.segment_tail(offset).and_then(|tail| tail.map_or(Ok(()), |tail| tail.save())) {
             Ok(()) => tracing::warn!(
-                "Saving the committed records from offset {offset} on in {}/{PREFIX}*. Copy the files before the log grows past them again",
+                "Saving the committed records from offset {offset} on in {}/{PREFIX}*. Delete the files when you no longer need them",
                 self.path.display()
             ),
             Err(error) => tracing::warn!("Cannot save all truncated records of {}: {error}", self.tp),
@@ -161,6 +174,12 @@ impl Log {
         (self.has_saved, self.is_saving) = (true, true);
         let truncated = self.truncate_to(offset);
         self.is_saving = false;
+        if let Err(error) = keep_permanently(files!(self), offset) {
+            tracing::warn!(
+                "The saved records of {} are deleted when the log grows past them: {error}",
+                self.tp
+            );
+        }
         truncated
     }
 
