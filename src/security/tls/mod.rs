@@ -176,9 +176,10 @@ impl TlsContext {
                 })?;
             }
         }
-        // A broker does not have the controllers' certificates, so its own stands in for them. Its new certificate is not tried as a
-        // server's, because it may be valid for clients only.
-        if !self.usage.accepts && old.check_connects_to(&old).is_ok() {
+        // A broker does not have the controllers' certificates, so its own stands in for them. Either one will do: the new one may
+        // be valid for clients only, and the old one is replaced if both stores are renewed at once.
+        if !self.usage.accepts && old.check_connects_to(&old).is_ok() && new.check_connects_to(&new).is_err()
+        {
             new.check_connects_to(&old).map_err(|why| {
                 let why = format!("this node could not connect to a node with its current certificate after this change: {why}");
                 config.error(source::TRUSTSTORE_LOCATION, why)
