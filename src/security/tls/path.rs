@@ -63,7 +63,12 @@ pub(super) fn validate(certificates: &[&[u8]], now: UnixTime) -> Result<Vec<usiz
         verify(&decoded, now)
     };
     match attempt(true) {
-        Err(PathError { kind: PathErrorKind::Untrusted | PathErrorKind::Malformed, .. }) => attempt(false),
+        Err(first @ PathError { kind: PathErrorKind::Untrusted | PathErrorKind::Malformed, .. }) => {
+            // Without hints, a CA's old key can end the path at the peer's certificate. The first attempt then shows the real dead end.
+            let went_further = matches!(first.kind, PathErrorKind::Untrusted) && first.index > Some(0);
+            attempt(false)
+                .map_err(|second| if went_further && second.index == Some(0) { first } else { second })
+        }
         result => result,
     }
 }

@@ -108,22 +108,29 @@ fn the_length_of_a_chain_is_limited() {
 fn a_cross_signed_ca_is_followed_to_the_trusted_root_in_any_order() {
     use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
-    let [trusted, foreign, ca, client] = ["trusted", "foreign", "ca", "client"].map(|name| {
+    let [trusted, foreign, ca, old_ca, client] = ["trusted", "foreign", "ca", "ca", "client"].map(|name| {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = if name == "client" { IsCa::NoCa } else { IsCa::Ca(BasicConstraints::Unconstrained) };
+        params.use_authority_key_identifier_extension = true;
         (params, KeyPair::generate().unwrap())
     });
-    let [root, foreign_root, good, dead_end, leaf] =
-        [(&trusted, &trusted), (&foreign, &foreign), (&ca, &trusted), (&ca, &foreign), (&client, &ca)].map(
-            |((params, key), issuer)| {
-                params.signed_by(key, &Issuer::from_params(&issuer.0, &issuer.1)).unwrap().pem()
-            },
-        );
+    let [root, foreign_root, good, dead_end, leaf, old_key] = [
+        (&trusted, &trusted),
+        (&foreign, &foreign),
+        (&ca, &trusted),
+        (&ca, &foreign),
+        (&client, &ca),
+        (&old_ca, &trusted),
+    ]
+    .map(|((params, key), issuer)| {
+        params.signed_by(key, &Issuer::from_params(&issuer.0, &issuer.1)).unwrap().pem()
+    });
     let case = Case::from([("trust".to_owned(), root.clone())]);
     for (rest, is_accepted) in [
         (format!("{good}{dead_end}"), true),
         (format!("{dead_end}{good}"), true),
+        (format!("{old_key}{dead_end}{good}"), true),
         (format!("{dead_end}{foreign_root}{good}"), true),
         (format!("{dead_end}{dead_end}{foreign_root}{root}"), false),
     ] {
