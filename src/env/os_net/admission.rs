@@ -248,7 +248,8 @@ impl Socket {
         let reason = match (self.origin, newcomer) {
             (Origin::Outgoing, _) => return None,
             _ if last_active.is_none() && idle >= SILENT_MAX => Expendable::Silent,
-            _ if is_node && newcomer.is_client() => return None,
+            // On a shared listener without an authorizer, any client can pass for a node, so idle ones are replaced there too.
+            (Origin::Node, _) if newcomer.is_client() => return None,
             _ if idle >= IDLE_MAX => Expendable::Idle,
             (_, Origin::Node) if !is_node => Expendable::ActiveClient,
             _ => return None,
@@ -311,8 +312,9 @@ mod tests {
         let follower = admit().unwrap();
         assert!(follower.identify(true));
         assert!(ADMISSION.state.lock().open.keys().eq([&follower.id]));
-        tokio::time::advance(IDLE_MAX).await;
         assert!(!admit().unwrap().identify(false));
+        tokio::time::advance(IDLE_MAX).await;
+        assert!(admit().unwrap().identify(false), "an idle connection is replaced, whatever it claims to be");
     }
 
     #[tokio::test(start_paused = true)]
