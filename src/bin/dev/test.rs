@@ -21,8 +21,6 @@ use crate::{check_install, fuzz, lint, release_checks};
 
 /// In the names of the tests on simulated time, and in no others.
 const SIMULATED: &str = "sim::";
-/// A compatibility test mostly waits, so each core can serve two.
-const WORKERS_PER_CORE: usize = 2;
 /// A worker runs up to three JVMs.
 const WORKERS_MAX: usize = 6;
 
@@ -105,10 +103,11 @@ pub(crate) fn run(args: &Args) -> bool {
     all.failed == 0
 }
 
-/// Returns the number of pytest workers. Apache Kafka's clusters need the machine to themselves.
+/// Returns the number of pytest workers: one per core, because a cluster under load fills one.
+/// Apache Kafka's clusters need the machine to themselves.
 fn workers(against: &str) -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    if against == "kafka" { 0 } else { WORKERS_MAX.min(WORKERS_PER_CORE * cores) }
+    if against == "kafka" { 0 } else { WORKERS_MAX.min(cores) }
 }
 
 fn pytest(binary: &Path, options: &[&str]) -> Tally {
