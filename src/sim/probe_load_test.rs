@@ -131,3 +131,15 @@ fn many_followers_and_the_majority_take_no_more_probes_than_a_few() {
         cluster.tasks(CONTROLLER).resume();
     });
 }
+
+#[test]
+fn extended_promises_of_the_majority_do_not_keep_a_cut_off_leader_serving() {
+    with_cluster_of(40, async |cluster| {
+        [CONTROLLER, 3].iter().for_each(|id| cluster.tasks(*id).pause());
+        sleep(ms(1200)).await;
+        cluster.cut(1, &Vec::from_iter(cluster.hosts.keys().copied().filter(|id| *id != 1)));
+        [CONTROLLER, 3].iter().for_each(|id| cluster.tasks(*id).resume());
+        sleep(ms(1500)).await;
+        assert_eq!(produce(&mut cluster.client(1).await, "t", 1).await, Err(ErrorCode::NotLeaderOrFollower));
+    });
+}

@@ -32,6 +32,8 @@ pub(super) fn sample(me: NodeId, brokers: &Brokers) -> Vec<NodeId> {
 pub(in crate::replica) struct Confirmation {
     /// Until then the broker serves no partition that it takes over from this one.
     pub(in crate::replica) until: Duration,
+    /// The part of the promise that only saves probes.
+    pub(in crate::replica) extension: Duration,
     /// The broker gets no heartbeat responses from a controller, or its process is gone.
     pub(in crate::replica) lacks_controller: bool,
 }
@@ -47,6 +49,8 @@ pub(super) struct Confirmations {
     disputed: BTreeMap<NodeId, Offset>,
     /// Until then a majority of the brokers is known to have no controller.
     outage_until: Duration,
+    /// When the newest such report would end without its extension. A broker that is cut off must not serve on old reports for longer.
+    witnessed_until: Duration,
     /// See [`sample`]. It is only kept current while there are witnesses.
     sample: Vec<NodeId>,
     /// How long the latest probe of each broker took.
@@ -65,6 +69,8 @@ impl Confirmations {
         self.confirmed.insert(peer, confirmation.until);
         if confirmation.lacks_controller {
             self.witnesses.insert(peer, confirmation.until);
+            self.witnessed_until =
+                self.witnessed_until.max(confirmation.until.saturating_sub(confirmation.extension));
         }
         if self.witnesses.is_empty() {
             // A healthy broker does not scan the cluster.
@@ -81,7 +87,7 @@ impl Confirmations {
         let mut ends: Vec<Duration> = witnesses.map(|(_, until)| *until).collect();
         ends.sort_unstable_by(|a, b| b.cmp(a));
         let needed = others.div_ceil(2).max(1);
-        self.outage_until = ends.get(needed - 1).copied().unwrap_or_default();
+        self.outage_until = ends.get(needed - 1).copied().unwrap_or_default().min(self.witnessed_until);
     }
 
     pub(super) fn probe_returned(&mut self, peer: NodeId, round_trip: Duration) {
@@ -169,7 +175,7 @@ mod tests {
             };
             let image = image_of(&(1..=7).map(broker).collect::<Vec<_>>());
             let mut confirmations = Confirmations::default();
-            let witness = Confirmation { until: second, lacks_controller: true };
+            let witness = Confirmation { until: second, lacks_controller: true, ..Confirmation::default() };
             if unfenced > 1 {
                 confirmations.confirm(7, witness, 1, image.brokers());
             }
@@ -189,7 +195,7 @@ mod tests {
             assert!(confirmations.is_controller_outage(Duration::ZERO), "{unfenced} brokers");
             confirmations.confirm(
                 2,
-                Confirmation { until: 2 * second, lacks_controller: false },
+                Confirmation { until: 2 * second, ..Confirmation::default() },
                 1,
                 image.brokers(),
             );

@@ -197,6 +197,10 @@ impl Lease {
         !confirmations.is_controller_outage(then) && !confirmations.is_witness(peer, then)
     }
 
+    pub(super) fn is_witness(&self, peer: NodeId) -> bool {
+        self.confirmations.read().is_witness(peer, self.now())
+    }
+
     /// Ends the reports of a missing controller with the current lease, which shows that they are outdated.
     pub(super) fn outdate_witnesses(&self) {
         self.confirmations.write().limit_witnesses(self.now() + self.remaining());

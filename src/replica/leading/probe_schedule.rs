@@ -133,6 +133,11 @@ impl Schedule {
 
     fn seek_majority(&mut self, others: BTreeSet<NodeId>, until: Instant) {
         self.keep_promises(&(&others - &self.peers), until);
+        // The majority counts only while some report is recent, so a few peers are probed without an extension.
+        let witnesses: Vec<_> =
+            self.peers.iter().copied().filter(|id| self.prober.replicas.lease().is_witness(*id)).collect();
+        let step = witnesses.len().div_ceil(SAMPLE_SIZE / 2).max(1);
+        self.probe(witnesses.into_iter().step_by(step), until);
         let (lease, interval, now) =
             (self.prober.replicas.lease(), self.prober.timing.interval, Instant::now());
         let (due, pause) = self.next_survey.unwrap_or((now, interval / 2));

@@ -113,13 +113,16 @@ impl Prober {
                 }
                 Ok(response) if response.promised_ms > 0 => {
                     let until = sent_at + millis(response.promised_ms.min(request.promise_ms));
-                    self.confirm(peer, Confirmation { until, lacks_controller: response.lacks_controller });
+                    extension = extension.min(millis(response.promised_ms - needed_ms));
+                    self.confirm(
+                        peer,
+                        Confirmation { until, extension, lacks_controller: response.lacks_controller },
+                    );
                     // A promise has to last from one probe until the response to the next.
                     if let Some(before) = confirmed_before {
                         promise.observe(before.elapsed().as_millis() as Ms, self.replicas.now());
                     }
                     previous = Some(sent);
-                    extension = extension.min(millis(response.promised_ms - needed_ms));
                     // The peer may notice the outage later than this broker, and its report is needed before the lease expires.
                     if !response.lacks_controller && lease.check().is_ok() && lease.remaining() <= interval {
                         interval /= 2;
@@ -165,7 +168,7 @@ impl Prober {
     async fn confirm_if_gone(&self, peer: NodeId) {
         let until = self.replicas.lease().now() + millis(self.timing.promise_ms_min);
         if self.brokers.refuses_connections(peer).await {
-            self.confirm(peer, Confirmation { until, lacks_controller: true });
+            self.confirm(peer, Confirmation { until, extension: Duration::ZERO, lacks_controller: true });
         }
     }
 
