@@ -133,9 +133,9 @@ def topic(broker, name):
             done.exception(90)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def tools():
-    """Kafka's own command-line tools, all in one JVM."""
+    """Kafka's own command-line tools, in one JVM per file. Some leave a client running, which logs warnings once the file's broker is gone."""
     runner = Tools()
     yield runner
     runner.close()
