@@ -25,7 +25,7 @@ impl Stage<'_> {
             self.is_reassigned(topic) || (self.cx.options.rots && self.is_workload_topic(topic))
         };
         let stable = if now.epoch == controller.epoch {
-            leaders_stable::check(&before, &monitor.newest(), may_move)
+            leaders_stable::check(controller.epoch, &before, &monitor.newest(), may_move)
         } else {
             Err(format!("controller {} was elected in epoch {}", now.leader, now.epoch))
         };

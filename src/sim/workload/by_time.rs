@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::{Context, EARLIEST, list_offset};
+use super::{Context, EARLIEST, LATEST, list_offset};
 use crate::sim::model::Slot;
 use crate::sim::route::Routed;
 use crate::types::{Ms, Offset};
@@ -24,6 +24,11 @@ pub(super) async fn look(
     let some = read.iter().step_by(read.len().div_ceil(LOOKED_FOR)).map(|(_, timestamp)| *timestamp);
     for timestamp in some.chain([latest, latest + 1]) {
         let (first, found) = (first_since(read, timestamp), list_offset(client, slot, timestamp).await?);
+        // A record that was produced without acks=all may have been committed since the read.
+        let is_unread = first == NOWHERE && read.last().is_some_and(|(last, _)| found > *last);
+        if is_unread && found < list_offset(client, slot, LATEST).await? {
+            continue;
+        }
         // Retention may have taken it meanwhile.
         if found != first && (first == NOWHERE || list_offset(client, slot, EARLIEST).await? <= first) {
             let why =
