@@ -459,8 +459,7 @@ impl Fetcher {
 
     /// Brings the session up to date with partitions that something has happened to. True if the leader has yet to see of one
     /// of them whether the logs go together.
-    fn settle(&mut self) -> bool {
-        let now = self.fetchers.shared.now();
+    fn settle(&mut self, now: Ms) -> bool {
         self.unsettled.extend(self.notices.take_fetched());
         let room_changes = self.fetchers.dir_news.room_changes();
         if self.room_changes != room_changes {
@@ -508,7 +507,8 @@ impl Fetcher {
 
     /// The next fetch; `None` if nothing is to be fetched now.
     fn plan(&mut self) -> Option<FollowerFetchRequest> {
-        let is_new = self.settle();
+        let now = self.fetchers.shared.now();
+        let is_new = self.settle(now);
         if self.session.is_idle() {
             return None;
         }
@@ -517,12 +517,23 @@ impl Fetcher {
             session_id: part.id,
             session_epoch: part.epoch,
             // Until it is answered the leader is told of no sync, which appends may wait for.
-            wait_ms_max: if is_new { 0 } else { self.fetchers.settings.wait_ms_max },
+            wait_ms_max: if is_new { 0 } else { self.wait_ms_max(now) },
             bytes_min: self.fetchers.settings.bytes_min,
             bytes_max: self.fetchers.settings.response_bytes_max,
             partitions: part.partitions,
             forgotten: part.forgotten,
         })
+    }
+
+    /// How long the leader may hold a fetch. The wait ends with the first backoff: a follower often learns of an election before the new
+    /// leader does, and acks=all writes would otherwise stall until the fetch of the other partitions times out.
+    fn wait_ms_max(&self, now: Ms) -> i32 {
+        let unsettled = self.unsettled.iter().filter_map(|key| self.followed.get(key));
+        let backoffs = unsettled.filter_map(|it| match it.following.next(now) {
+            Next::WaitUntil(at) => i32::try_from(at - now).ok(),
+            _ => None,
+        });
+        backoffs.fold(self.fetchers.settings.wait_ms_max, i32::min)
     }
 
     async fn fetch(&mut self, request: FollowerFetchRequest) {

@@ -10,6 +10,7 @@ use crate::client::ANSWER_BYTES_MAX;
 use crate::config::test_props::one_node;
 use crate::config::topic::Durability;
 use crate::config::{BrokerConfig, Layers};
+use crate::metadata::MetadataDelta;
 use crate::replica::following::followed::Took;
 use crate::replica::test_cluster::{Cluster, DEADLINE, LAG_MS, new_partition};
 use crate::replica::{Acks, Append, ProduceWaitSlot};
@@ -340,6 +341,26 @@ async fn a_partition_that_is_new_does_not_wait_for_the_fetch_under_way() {
     // The followers wait for records of what they follow already.
     tokio::time::sleep(Duration::from_millis(100)).await;
     cluster.publish(&[new_partition(1, &[1, 2, 3])]);
+    assert_second_partition_replicates_at_once(&cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_does_not_wait_for_the_fetch_of_other_partitions() {
+    let cluster = Cluster::with_partition(Durability::Fsync, 2);
+    cluster.produce(1, "a").await.unwrap();
+    cluster.until_equal().await;
+    // The followers learn of the partition first, so the leader rejects their first fetch of it.
+    cluster.state.lock().uninformed.push(1);
+    let (mut image, record) = (cluster.state.lock().image.clone(), new_partition(1, &[1, 2, 3]));
+    let mut delta = MetadataDelta::from(&image);
+    image.apply(&record, &mut delta).unwrap();
+    cluster.publish(&[record]);
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    cluster.manager(1).apply(&image, &delta);
+    assert_second_partition_replicates_at_once(&cluster).await;
+}
+
+async fn assert_second_partition_replicates_at_once(cluster: &Cluster) {
     let began = Instant::now();
     let new = cluster.state.lock().hosts[&1].manager.partition("t", 1).unwrap();
     let mut wait = ProduceWaitSlot::default();
