@@ -12,12 +12,12 @@
 //!
 //! Followers are served at once, and so are coordinators that write: what every in-sync replica must have is safe whoever believes to lead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -218,17 +218,42 @@ impl Predecessors {
 
     /// Asks whenever something begins to wait. `lease` is this broker's own.
     async fn run(&self, ask: &AskToGiveWay, lease: &Lease) {
+        // Each broker has its own request, so that a silent one does not delay the handover from the others.
+        let (mut requests, mut in_flight) = (FuturesUnordered::new(), BTreeSet::new());
+        // For each offset that is waited for, the brokers that have yet to step down, and up to which offset.
+        let mut pending: BTreeMap<Offset, BTreeMap<NodeId, Offset>> = BTreeMap::new();
         loop {
             let wanted = self.wanted.load(Ordering::Acquire);
-            if self.check(wanted).is_ok() {
-                self.asked.notified().await;
-                continue;
+            let replaced = self.replaced.lock().clone();
+            if self.check(wanted).is_err() {
+                pending
+                    .entry(wanted)
+                    .or_insert_with(|| replaced.iter().map(|(id, it)| (*id, it.at)).collect());
             }
-            *self.asked_at.lock() = Instant::now();
-            let replaced: Vec<_> = self.replaced.lock().iter().map(|(id, it)| (*id, *it)).collect();
-            join_all(replaced.into_iter().map(|(id, it)| self.replace(id, it, ask, lease))).await;
-            self.settled.store(wanted, Ordering::Release);
-            self.answered.notify_waiters();
+            for brokers in pending.values_mut() {
+                brokers.retain(|id, _| replaced.contains_key(id));
+                for &id in brokers.keys().filter(|id| in_flight.insert(**id)) {
+                    let it = replaced[&id];
+                    requests.push(async move {
+                        self.replace(id, it, ask, lease).await;
+                        (id, it.at)
+                    });
+                }
+            }
+            while let Some(first) = pending.first_entry().filter(|first| first.get().is_empty()) {
+                self.settled.store(first.remove_entry().0, Ordering::Release);
+                self.answered.notify_waiters();
+            }
+            tokio::select! {
+                biased;
+                Some((id, up_to)) = requests.next() => {
+                    in_flight.remove(&id);
+                    for brokers in pending.values_mut() {
+                        brokers.retain(|other, at| *other != id || *at > up_to);
+                    }
+                }
+                () = self.asked.notified() => {}
+            }
         }
     }
 
@@ -252,8 +277,11 @@ impl Predecessors {
 
     /// Records that broker `id` no longer serves what was taken from it up to offset `at`. More may have been taken from it since.
     pub(super) fn has_given_way(&self, id: NodeId, at: Offset) {
-        self.replaced.lock().retain(|other, it| *other != id || it.at > at);
-        self.answered.notify_waiters();
+        let mut replaced = self.replaced.lock();
+        if replaced.get(&id).is_some_and(|it| it.at <= at) {
+            replaced.remove(&id);
+            self.answered.notify_waiters();
+        }
     }
 
     /// The offset of the last change that took a leadership from broker `id`.

@@ -231,3 +231,20 @@ async fn a_partition_waits_only_for_the_brokers_that_may_have_led_it() {
         assert_eq!(served(), [false, serves_second]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_broker_does_not_delay_a_later_handover_from_another() {
+    let mut view = View::new(&[1]);
+    view.change(&[elects(0, 1), elects(1, 3)]);
+    sleep(LEASE_MAX).await;
+    view.change(&[]);
+    let mut served = Vec::new();
+    for index in [0, 1] {
+        view.change(&[elects(index, ME)]);
+        let at = view.predecessors.begin();
+        sleep(SOON).await;
+        served.push(view.predecessors.check_partition(at, (TopicId(TOPIC), index)).is_ok());
+    }
+    assert_eq!(served, [false, true]);
+    assert_eq!(view.take_asked().len(), 2, "each broker is asked once");
+}
