@@ -146,8 +146,8 @@ impl Confirmations {
 
     /// True if at least half of the sample has no controller.
     pub(super) fn sample_lacks_controller(&self, now: Duration) -> bool {
-        let witnesses = self.sample.iter().filter_map(|id| self.witnesses.get(id));
-        witnesses.filter(|until| now < **until).count() >= self.sample.len().div_ceil(2).max(1)
+        self.sample.iter().filter(|id| self.is_witness(**id, now)).count()
+            >= self.sample.len().div_ceil(2).max(1)
     }
 
     /// True in a controller outage, or if the whole sample responds and suggests one. This estimate never lets a leader serve.

@@ -134,8 +134,10 @@ impl Schedule {
     fn seek_majority(&mut self, others: BTreeSet<NodeId>, until: Instant) {
         self.keep_promises(&(&others - &self.peers), until);
         // The majority counts only while some report is recent, so a few peers are probed without an extension.
-        let witnesses: Vec<_> =
-            self.peers.iter().copied().filter(|id| self.prober.replicas.lease().is_witness(*id)).collect();
+        // If no peer reports the outage, other brokers take their place.
+        let is_witness = |id: &NodeId| self.prober.replicas.lease().is_witness(*id);
+        let candidates = if self.peers.iter().any(is_witness) { &self.peers } else { &others };
+        let witnesses: Vec<_> = candidates.iter().copied().filter(is_witness).collect();
         let step = witnesses.len().div_ceil(SAMPLE_SIZE / 2).max(1);
         self.probe(witnesses.into_iter().step_by(step), until);
         let (lease, interval, now) =
