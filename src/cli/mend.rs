@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::{CliError, Environment, read_config, sole_controller};
 use crate::config::property::one_line;
 use crate::env::Env;
-use crate::metadata::{ConfigResource, MetadataImage, NO_LEADER};
+use crate::metadata::{MetadataImage, NO_LEADER};
 use crate::quorum::stored_image;
 use crate::storage::{Examined, StoppedDir, StorageError};
 use crate::types::{NodeId, TopicId, TopicPartition};
@@ -161,10 +161,7 @@ impl Known {
             );
         }
         // Consumers would skip the repaired offsets without asking remote storage.
-        let settings = self.image.configs().props(&ConfigResource::topic(&*tp.topic));
-        let is_tiered =
-            settings.get("remote.storage.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
-        if !self.is_named && is_tiered {
+        if !self.is_named && self.image.is_tiered(&tp.topic) {
             return Err(
                 "remote storage may have its records, and the running node then serves them from there; name it with -p to give them up",
             );

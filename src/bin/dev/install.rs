@@ -165,16 +165,7 @@ fn prometheus() -> Result<(), String> {
 /// The S3 server of the tiered storage tests. Debian has no package of it.
 fn minio() -> Result<(), String> {
     let dir = compat().join("minio");
-    once("minio", &[], &dir.join("bin/minio"), || {
-        if !found("micromamba") {
-            return Err("install micromamba, which fetches minio-server from conda-forge".to_owned());
-        }
-        // micromamba rejects a directory that an interrupted installation left behind.
-        let _ = std::fs::remove_dir_all(&dir);
-        let mut create = command("micromamba", &["create", "--yes", "--quiet", "--override-channels"]);
-        create.args(["--channel", "conda-forge", "--prefix"]).arg(&dir).arg("minio-server");
-        quietly(create).map(drop)
-    })
+    once("minio", &[], &dir.join("bin/minio"), || crate::conda::create(&dir, "minio-server", &[]))
 }
 
 /// Apache Kafka, through Maven. -> its class path

@@ -174,12 +174,8 @@ fn rustfmt(tree: &Tree) -> Result<Vec<String>, String> {
 
 fn clippy(tree: &Tree) -> Result<Vec<String>, String> {
     let mut clippy = cargo(&["clippy", "--quiet", "--workspace", "--all-targets"]);
-    // The tests' profile has the build scripts and macros compiled already. The scratch trees of this module's tests lack it.
-    clippy.args(if tree.dir == root().canonicalize().unwrap_or_default() {
-        &TEST_BUILD[..]
-    } else {
-        &["--all-features"]
-    });
+    // The tests' profile has the build scripts and macros compiled already.
+    clippy.args(TEST_BUILD);
     // A denied lint in an exempt file must not stop the build.
     let output = tree.run(clippy.args(["--message-format=json", "--", "--cap-lints=warn"]))?;
     // The library is compiled twice, with and without its tests, and reports most findings both times.
@@ -250,7 +246,10 @@ mod tests {
         fn failing(new_files: &[(&str, &str)]) -> Vec<&'static str> {
             let dir = tempfile::tempdir().unwrap();
             let tree = [
-                ("Cargo.toml", "[package]\nname = \"linted\"\nedition = \"2024\"\n[workspace]\n"),
+                (
+                    "Cargo.toml",
+                    "[package]\nname = \"linted\"\nedition = \"2024\"\n[workspace]\n[profile.test-release]\ninherits = \"dev\"\n",
+                ),
                 (EXEMPT_LIST, "# A comment.\nold.py\nsrc/old.rs\n"),
                 ("src/lib.rs", "pub mod new;\npub mod old;\n"),
                 ("src/old.rs", BAD_RUST),
