@@ -154,6 +154,11 @@ pub fn definition() -> clap::Command {
 
 /// Runs the command that `args` state (the program's name first) in the real world.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
+    run_command(args.into_iter().collect())
+}
+
+/// Not generic, because every crate that calls [`run`] would then compile all commands again.
+fn run_command(args: Vec<OsString>) -> ExitCode {
     let mut environment: Environment = std::env::vars_os()
         .filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)))
         .collect();
