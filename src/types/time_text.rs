@@ -21,6 +21,10 @@ pub(crate) enum TimeSpec {
 impl TimeSpec {
     /// Parses an ISO 8601 date or time, which is in UTC unless it has an offset, or an age.
     pub(crate) fn parse(text: &str) -> Option<TimeSpec> {
+        // `6M` means six months in Grafana and Elasticsearch. As six minutes, it would make `delete-records` delete nearly everything.
+        if text.contains('M') && !text.contains(['T', 't']) {
+            return None;
+        }
         parse_datetime(text).map(TimeSpec::At).or_else(|| parse_duration(text).map(TimeSpec::Ago))
     }
 
@@ -119,6 +123,7 @@ mod tests {
             ("1969-12-31T23:59:59.9995", -1),
             ("9999-12-31T23:59:59Z", 253_402_300_799_000),
             ("1h30m", LEAP_DAY - HOUR * 3 / 2),
+            ("PT90M", LEAP_DAY - HOUR * 3 / 2),
             ("4294967295d", 0),
         ] {
             assert_eq!(TimeSpec::parse(text).map(|it| it.resolve(LEAP_DAY)), Some(expected), "{text}");
@@ -127,9 +132,16 @@ mod tests {
 
     #[test]
     fn invalid_and_ambiguous_times_are_rejected() {
-        for text in
-            ["", "2023-02-29", "2024-02-29T24:00", "20240229", "08:00:00", "2024-02-29T01:00[Europe/Paris]"]
-        {
+        for text in [
+            "",
+            "6M",
+            "1M15s",
+            "2023-02-29",
+            "2024-02-29T24:00",
+            "20240229",
+            "08:00:00",
+            "2024-02-29T01:00[Europe/Paris]",
+        ] {
             assert_eq!(TimeSpec::parse(text), None, "{text}");
         }
     }
