@@ -545,6 +545,8 @@ fn an_outdated_disk_does_not_lead_if_the_newer_records_are_evicted() {
         rig.start(2).await;
         rig.start(1).await;
         until_logged(rig, "Not leading t-0").await;
+        until_logged(rig, "Stop the brokers of all replicas except 2").await;
+        assert_eq!(rig.replicas(1).unreadable_partitions(&rig.image(1)).unwrap(), "1 partition (t-0)");
         run_tasks().await;
         assert_eq!(rig.local_segments(2), [9]);
     });

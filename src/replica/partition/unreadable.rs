@@ -8,7 +8,7 @@ use crate::telemetry::text::counted;
 const EXAMPLES_MAX: usize = 20;
 
 impl ReplicaManager {
-    /// Counts and names the partitions that this broker leads with a missing or corrupt log, if there are any.
+    /// Counts and names the partitions that this broker leads with a missing, corrupt or outdated log, if there are any.
     pub(crate) fn unreadable_partitions(&self, image: &MetadataImage) -> Option<String> {
         let mut names = Vec::new();
         for topic in self.topics() {
@@ -36,9 +36,10 @@ fn is_unreadable(slot: &Slot) -> bool {
         Slot::Elsewhere => false,
         Slot::Offline | Slot::Damaged => true,
         // A hung disk can hold the lock forever, so a busy partition is left to the next check.
-        Slot::Here(partition) => partition
-            .state
-            .try_lock()
-            .is_some_and(|state| state.damage.is_known() || matches!(state.role, Role::Offline)),
+        Slot::Here(partition) => partition.state.try_lock().is_some_and(|mut state| {
+            let is_outdated = matches!(state.role, Role::NotLeader { .. })
+                && state.log_if_any().is_some_and(|log| log.was_truncated());
+            is_outdated || state.damage.is_known() || matches!(state.role, Role::Offline)
+        }),
     }
 }
