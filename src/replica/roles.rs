@@ -346,7 +346,14 @@ impl ReplicaManager {
             let unique = self.rng.lock().uuid();
             // A snapshot only lacks the replica, and may come from controllers that have lost metadata.
             let outcome = match delta.is_snapshot {
-                true => self.logs.retire_as_stray(log, unique).map(|()| None),
+                true => self
+                    .logs
+                    .retire_as_stray(
+                        log,
+                        unique,
+                        "the controller's snapshot has no such replica on this broker",
+                    )
+                    .map(|()| None),
                 false => self.logs.retire(log, unique),
             };
             match outcome {

@@ -227,7 +227,7 @@ impl Partition {
             state.moving = None;
             self.log_dir.store(Arc::clone(&moving.to));
             // Its name goes before the partition is used again.
-            (from, slot.take().map(|old| logs.retire(old, moving.unique)))
+            (from, slot.take().map(|old| logs.retire_source(old, moving.unique)))
         };
         // A failure is that of the directory it was in, or of the one it is in now: whoever writes there meets it.
         let outcome = moving.to.write_recovery_points();

@@ -774,3 +774,17 @@ async fn a_future_replica_is_kept_only_if_its_source_has_lost_records() {
         assert_eq!(entries.iter().any(|entry| entry.name.ends_with("-stray")), is_lost);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_move_keeps_the_saved_records_of_its_source() {
+    let broker = Broker::start(SimDisk::new(), id_of(0));
+    let (from, saved) = (broker.dir(), "saved-0-5.committed-1");
+    broker.append(0);
+    let path = Path::new(DIRS[from]).join("t-0").join(saved);
+    broker.disk.open(&path, crate::env::disk::OpenMode::Create).unwrap();
+    broker.place(1 - from);
+    broker.until("it has moved", |broker| broker.dir() != from).await;
+    let stray = broker.on_disk().into_iter().find(|dir| dir.ends_with("-stray")).unwrap();
+    assert!(broker.disk.exists(&Path::new(&stray).join(saved)));
+    broker.check(0, 1);
+}

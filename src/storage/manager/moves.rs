@@ -47,6 +47,14 @@ impl Manager {
         self.delete(retired.map(Retired::at_once).into_iter().collect(), Ms::MIN)
     }
 
+    /// Retires the source of a finished move. It becomes a stray log if it has saved records, which a move does not copy. Blocks.
+    pub(crate) fn retire_source(&self, source: Log, unique: Uuid) -> Result<Option<Retired>, StorageError> {
+        if !source.may_have_saved_files() {
+            return self.retire(source, unique);
+        }
+        self.retire_as_stray(source, unique, "the replica has moved without its saved-* files").map(|()| None)
+    }
+
     /// Renames the future replica of `source` to `…-stray` if it may have records that `source` has lost. Blocks.
     pub(crate) fn keep_future_if_needed(
         &self,

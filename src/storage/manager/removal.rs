@@ -49,8 +49,8 @@ impl Manager {
         Ok(path.map(|path| Retired { dir, path, delay_ms }))
     }
 
-    /// Renames an open log to `…-stray`, because the metadata no longer has it and no record says that it was deleted. Blocks.
-    pub(crate) fn retire_as_stray(&self, log: Log, unique: Uuid) -> Result<(), StorageError> {
+    /// Renames an open log to `…-stray`, because it is out of use but may hold the only copy of some records. Blocks.
+    pub(crate) fn retire_as_stray(&self, log: Log, unique: Uuid, why: &str) -> Result<(), StorageError> {
         let (dir, tp) = (log.log_dir().clone(), log.partition().clone());
         let from = log.has_dir.then(|| log.path.to_path_buf());
         drop(log);
@@ -60,9 +60,7 @@ impl Manager {
         // A new log of this name must not be created inside the old one, so a full disk is a failure too.
         let to = rename_dir(&dir, &from, &tp, unique, "stray").inspect_err(|fault| dir.fail(fault))?;
         let (from, to) = (from.display(), to.display());
-        tracing::warn!(
-            "Renamed the stray log {from} to {to}: the controller's snapshot has no such replica on this broker"
-        );
+        tracing::warn!("Renamed the stray log {from} to {to}: {why}");
         Ok(())
     }
 

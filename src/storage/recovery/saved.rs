@@ -183,6 +183,18 @@ impl Log {
         truncated
     }
 
+    /// True if the log's directory has saved files or cannot be listed. Blocks.
+    pub(in crate::storage) fn may_have_saved_files(&self) -> bool {
+        let is_saved = |name: &str| name.starts_with(PREFIX) && !name.ends_with(DELETED);
+        self.has_dir
+            && self
+                .dir
+                .disk()
+                .list(&self.path)
+                .ok()
+                .is_none_or(|entries| entries.iter().any(|it| is_saved(&it.name)))
+    }
+
     /// Deletes the saved files whose offsets are durable in the log again. Must not be called while a repair is pending.
     pub(crate) fn release_saved(&mut self) {
         if !self.has_saved || self.is_offline() {
