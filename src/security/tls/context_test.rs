@@ -431,7 +431,8 @@ fn a_node_that_only_connects_keeps_trusting_the_ca_of_its_certificate() {
     assert_has(&error.to_string(), &["could not connect"]);
     assert_eq!(broker.validate(&config(&[node("more-names")])), Ok(()));
     let renewed = [node("untrusted"), trusting("other-ca.pem")];
-    assert_eq!(broker.validate(&config(&renewed)), Ok(()));
+    assert_has(&broker.validate(&config(&renewed)).unwrap_err().to_string(), &["could not connect"]);
+    assert_eq!(broker.reload(&config(&renewed)), Ok(true));
     let without_certificate = context(&[trusting("ca.pem")], CLIENT);
     assert_eq!(without_certificate.validate(&config(&[trusting("other-ca.pem")])), Ok(()));
 }

@@ -120,9 +120,10 @@ impl TlsContext {
         self.configs.load().identities.expiries()
     }
 
-    /// Checks that [`TlsContext::reload`] would accept `config`, and changes nothing. Blocks.
+    /// Checks a dynamic change to `config`, and changes nothing. Blocks.
     pub(crate) fn validate(&self, config: &ListenerConfig) -> Result<(), SecurityConfigError> {
-        self.replacement(config).map(drop)
+        // Unlike replaced files, a dynamic setting cannot be undone by a broker that it has locked out.
+        self.replacement(config)?.map_or(Ok(()), |new| self.check_trusts_controllers(config, &new))
     }
 
     /// Uses `config` for new connections if a setting or a file has changed, and returns whether one has. After an error the
@@ -176,16 +177,28 @@ impl TlsContext {
                 })?;
             }
         }
-        // A broker does not have the controllers' certificates, so its own stands in for them. Either one will do: the new one may
-        // be valid for clients only, and the old one is replaced if both stores are renewed at once.
-        if !self.usage.accepts && old.check_connects_to(&old).is_ok() && new.check_connects_to(&new).is_err()
-        {
-            new.check_connects_to(&old).map_err(|why| {
-                let why = format!("this node could not connect to a node with its current certificate after this change: {why}");
-                config.error(source::TRUSTSTORE_LOCATION, why)
-            })?;
-        }
+        // The files of both stores may be renewed at once, on all nodes.
+        self.check_trusts_controllers(config, &new)
+            .or_else(|error| new.check_connects_to(&new).map_err(|_| error))?;
         Ok(Some(new))
+    }
+
+    /// A broker does not have the controllers' certificates, so its own current one stands in for them.
+    fn check_trusts_controllers(
+        &self,
+        config: &ListenerConfig,
+        new: &Configs,
+    ) -> Result<(), SecurityConfigError> {
+        let old = self.configs.load_full();
+        if self.usage.accepts || old.check_connects_to(&old).is_err() {
+            return Ok(());
+        }
+        new.check_connects_to(&old).map_err(|why| {
+            let why = format!(
+                "this node could not connect to a node with its current certificate after this change: {why}"
+            );
+            config.error(source::TRUSTSTORE_LOCATION, why)
+        })
     }
 }
 
