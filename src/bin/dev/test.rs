@@ -7,7 +7,7 @@
 //! The run ends with the names of the failed tests and then the sum, alone on the last line: `N passed, N failed, N skipped`.
 //! In CI (`CI=true`) a skipped check or compatibility test fails the run: there, everything can be installed.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
@@ -17,7 +17,7 @@ use crate::process::{
     passes_reading, target, unit_tests,
 };
 use crate::tally::{Outcome, Tally};
-use crate::{check_install, fuzz, lint, release_checks};
+use crate::{check_install, fuzz, lint, musl, release_checks};
 
 /// In the names of the tests on simulated time, and in no others.
 const SIMULATED: &str = "sim::";
@@ -51,13 +51,14 @@ pub(crate) fn run(args: &Args) -> bool {
     let everything = !args.rust_only && !args.compat_only;
     let [mut rust, mut fuzzed, mut compat, mut checks] = <[Tally; 4]>::default();
     let needs_build = !args.compat_only || args.against == "ottla";
-    let build = std::thread::spawn(move || !needs_build || build_for_tests());
-    let missing = if args.rust_only { Vec::new() } else { install::all() };
-    let is_built = build.join().expect("it does not panic");
+    let installs = (!args.rust_only).then(|| std::thread::spawn(install::all));
+    let is_built = !needs_build || build_for_tests();
     if !is_built {
         rust.record("build", Outcome::Failed("it does not compile".to_owned()));
     }
+    // The installs mostly wait for the network, so the next compilation does not wait for them.
     let beside = (!args.compat_only).then(|| std::thread::spawn(move || work_without_deadlines(everything)));
+    let missing = installs.map(|it| it.join().expect("it does not panic")).unwrap_or_default();
     if !args.rust_only && is_built {
         let workers = workers(&args.against).to_string();
         let mut options = vec!["compat-tests", "--against", &args.against, "-n", &workers];
@@ -74,10 +75,14 @@ pub(crate) fn run(args: &Args) -> bool {
         let can_fuzz = !missing.iter().any(|Missing { what, .. }| *what == install::FUZZER);
         let installs = std::thread::spawn(|| tally_of(check_install::check()));
         checks.merge(tally_of([("instruction counts", instruction_counts())]));
-        checks.merge(check_shipped_build());
+        let shipped = build_as_shipped();
         fuzzed = run_fuzzers(can_fuzz);
         checks.merge(tally_of(release_checks::check()));
         checks.merge(installs.join().expect("it does not panic"));
+        checks.merge(match shipped {
+            Ok(binary) => pytest(&binary, &["compat-tests/test_under_load.py"]),
+            Err(why) => tally_of([("shipped build", Outcome::Failed(why))]),
+        });
     }
     println!("\n--- all of it, in {} s", began.elapsed().as_secs());
     let is_incomplete = compat.skipped + checks.skipped > 0 || !missing.is_empty();
@@ -184,12 +189,13 @@ fn run_fuzzers(can_fuzz: bool) -> Tally {
     fuzzed
 }
 
-/// Puts the binary under load as it is shipped: with LTO, and without assertions or simulator hooks.
-fn check_shipped_build() -> Tally {
-    if !passes(cargo(&["build", "--profile", "dist"])) {
-        return tally_of([("shipped build", Outcome::Failed("it does not compile".to_owned()))]);
+/// Builds the binary with LTO, and without assertions or simulator hooks. On Linux it is the static one of the packages and the image.
+fn build_as_shipped() -> Result<PathBuf, String> {
+    if cfg!(target_os = "linux") {
+        return musl::build().map_err(|e| e.to_string());
     }
-    pytest(&target().join("dist/ottla"), &["compat-tests/test_under_load.py"])
+    let is_built = passes(cargo(&["build", "--profile", "dist"]));
+    is_built.then(|| target().join("dist/ottla")).ok_or_else(|| "it does not compile".to_owned())
 }
 
 fn instruction_counts() -> Outcome {
