@@ -447,6 +447,8 @@ fn no_follower_starts_above_offsets_that_are_in_neither_tier() {
         run_tasks().await;
         assert_eq!(rig.local_segments(2), [0]);
         rig.delete_records(3).await;
+        run_tasks().await;
+        assert_eq!(rig.replicas(1).tiering_problem(), None);
         rig.until_isr_has(2).await;
     });
 }

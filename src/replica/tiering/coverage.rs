@@ -16,7 +16,7 @@ use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
 use crate::replica::upkeep::tail_recovery::SLOT;
 use crate::schema::messages::remote_log::LocalStartRequest;
-use crate::tiered::View;
+use crate::tiered::{PartitionKey, View};
 use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 /// The leader epoch of a LocalStart request that a follower serves too.
@@ -80,21 +80,26 @@ impl Partition {
 impl ReplicaManager {
     /// Checks each tiered replica until it is found complete.
     pub(super) async fn watch_coverage(self: Arc<Self>, tiering: Arc<Tiering>) {
-        let mut pause = PAUSE_MIN;
+        let (mut pause, mut with_gap) = (PAUSE_MIN, BTreeSet::<Arc<PartitionKey>>::new());
         loop {
             sleep(pause).await;
             pause = (pause + pause / 4).min(tiering.settings().interval).max(PAUSE_MIN);
-            let mut unchecked = Vec::new();
+            let (mut unchecked, had_gap) = (Vec::new(), std::mem::take(&mut with_gap));
             for topic in self.topics() {
                 unchecked.extend(topic.iter().filter_map(|partition| {
                     let remote = partition.remote.get().filter(|it| it.config().is_enabled)?;
-                    (!remote.state.lock().is_covered).then(|| (Arc::clone(remote), Arc::clone(partition)))
+                    (!remote.state.lock().is_covered || had_gap.contains(&remote.key))
+                        .then(|| (Arc::clone(remote), Arc::clone(partition)))
                 }));
             }
             for (remote, partition) in unchecked {
                 // The periodic tasks report the other errors.
                 let checked = check(Arc::clone(&remote), Arc::clone(&partition)).await;
+                if checked.is_ok() && had_gap.contains(&remote.key) {
+                    tiering.report(Activity::Read, Some(&remote.key), Ok(()));
+                }
                 let Err(TieringError::Gap(offset)) = checked else { continue };
+                with_gap.insert(Arc::clone(&remote.key));
                 match self.isr_member_with(&partition, offset).await {
                     Some(node) => start_repair(&partition, offset, node),
                     None if partition.is_leader() => {
