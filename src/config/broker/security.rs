@@ -187,7 +187,7 @@ properties! {
     "ssl.keystore.type", String, Is("JKS"), Any, PerBroker;
     /// Rules that make a user name of a certificate's subject.
     "ssl.principal.mapping.rules", String, Is("DEFAULT"), Any, ReadOnly;
-    /// Newest TLS version that is used.
+    /// Newest TLS version of outgoing connections.
     "ssl.protocol", String, Is("TLSv1.3"), Any, PerBroker;
     /// Java's TLS provider.
     "ssl.provider", String, Null, Any, PerBroker,
