@@ -302,7 +302,8 @@ async fn delete_records(
 ) -> Result<(), AdminError> {
     let partitions = values::selected_partitions(client, std::slice::from_ref(&args.topic)).await?;
     let ends = topics::offsets_at(client, &partitions, LATEST).await?;
-    let mut plan = match args.before_datetime.map(|time| time.resolve(cx.env.clock.now())) {
+    let cutoff = args.before_datetime.map(|time| time.resolve(cx.env.clock.now()));
+    let mut plan = match cutoff {
         Some(ms) => topics::offsets_at(client, &partitions, ms.max(0)).await?,
         None => ends.clone(),
     };
@@ -324,7 +325,8 @@ async fn delete_records(
         cx.out.confirm(
             args.confirmation,
             &format!(
-                "Delete records from {} of topic {}?",
+                "Delete records{} from {} of topic {}?",
+                cutoff.map(|ms| format!(" before {}", deleted::utc(ms))).unwrap_or_default(),
                 counted(before.len(), "partition"),
                 args.topic.topic
             ),

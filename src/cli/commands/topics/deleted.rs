@@ -51,7 +51,7 @@ fn topic_id(text: &str) -> Result<TopicId, &'static str> {
     id.ok_or("use an id that `ottla topics list --deleted` shows")
 }
 
-fn utc(ms: Ms) -> String {
+pub(super) fn utc(ms: Ms) -> String {
     let Civil { year, month, day, hour, minute, second, .. } = civil(ms);
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
 }
