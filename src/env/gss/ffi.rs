@@ -71,6 +71,13 @@ macro_rules! functions {
         }
 
         impl Functions {
+            /// A static binary must not use libloading at all: that links musl, and its `malloc`, ahead of mimalloc.
+            #[cfg(all(target_env = "musl", target_feature = "crt-static"))]
+            pub(super) fn load() -> std::io::Result<Functions> {
+                Err(std::io::Error::other("this binary is statically linked"))
+            }
+
+            #[cfg(not(all(target_env = "musl", target_feature = "crt-static")))]
             pub(super) fn load() -> Result<Functions, libloading::Error> {
                 // SAFETY: The library's initialisers have no preconditions.
                 let library = unsafe { libloading::Library::new(FILE_NAME) }?;
