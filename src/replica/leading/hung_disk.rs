@@ -41,12 +41,28 @@ struct DirWatch {
     hung_after: Allowance,
     /// For the logs, the journal and its checkpoint: the number of the oldest unfinished fsync, and for how long it has been the oldest.
     syncs: [Option<(u64, Ms)>; 3],
-    /// [`LogDir::sync_steps`], and for how long it has not changed.
-    steps: (u32, Ms),
+    sync_progress: Progress,
+    /// Of syncs and of the creation of logs.
+    any_progress: Progress,
     /// A task that ends once the locks that were held at an earlier check have been released, and for how long it has run.
     locks: Option<(JoinHandle<()>, Ms)>,
     /// The ISRs that this broker has left during the present hang. An idle replica rejoins at once, and must not leave again and again.
     left: BTreeSet<(TopicId, PartitionIndex, LeaderEpoch)>,
+}
+
+/// A count of completed disk calls, and for how long it has not changed.
+struct Progress {
+    steps: u32,
+    stalled_ms: Ms,
+}
+
+impl Progress {
+    /// Records the count at a check. Returns `limit`, or the maximum if the count has changed within `limit`.
+    fn limit(&mut self, steps: u32, limit: Ms) -> Ms {
+        self.stalled_ms = if steps == self.steps { self.stalled_ms + CHECK_EVERY_MS } else { 0 };
+        self.steps = steps;
+        if self.stalled_ms < limit { HUNG_AFTER_MS_MAX } else { limit }
+    }
 }
 
 /// What of a log directory hangs.
@@ -104,11 +120,7 @@ impl DiskWatchdog {
             }
         };
         let limit = watch.hung_after.get(now);
-        let is_sync_hung = watch.check_syncs(limit);
-        if watch.locks.as_ref().is_some_and(|(_, waited)| *waited >= limit) {
-            return Some(Hang::ReadOrWrite);
-        }
-        is_sync_hung.then_some(Hang::Fsync)
+        watch.hang(limit)
     }
 
     /// A busy partition can be locked at every check, so only waiting for its lock tells whether it is ever released.
@@ -179,18 +191,26 @@ impl DirWatch {
             dir: Arc::clone(dir),
             hung_after,
             syncs: [None; 3],
-            steps: (dir.sync_steps(), 0),
+            sync_progress: Progress { steps: dir.sync_steps(), stalled_ms: 0 },
+            any_progress: Progress {
+                steps: dir.sync_steps().wrapping_add(dir.creation_steps()),
+                stalled_ms: 0,
+            },
             locks: None,
             left: BTreeSet::new(),
         }
     }
 
-    /// True if a sync hangs. One that exceeds `limit` while the disk finishes fsyncs is only slow, and a new leader would add to the load.
-    fn check_syncs(&mut self, limit: Ms) -> bool {
-        let steps = self.dir.sync_steps();
-        self.steps = (steps, if steps == self.steps.0 { self.steps.1 + CHECK_EVERY_MS } else { 0 });
-        let limit = if self.steps.1 < limit { HUNG_AFTER_MS_MAX } else { limit };
-        self.syncs.iter().flatten().any(|(_, waited)| *waited >= limit)
+    /// Work that exceeds `limit` while the disk completes other calls is only slow, and a new leader would add to the load.
+    fn hang(&mut self, limit: Ms) -> Option<Hang> {
+        let (syncs, creations) = (self.dir.sync_steps(), self.dir.creation_steps());
+        // Files can be created in the page cache while every fsync hangs, so that excuses no sync.
+        let sync_limit = self.sync_progress.limit(syncs, limit);
+        let lock_limit = self.any_progress.limit(syncs.wrapping_add(creations), limit);
+        if self.locks.as_ref().is_some_and(|(_, waited)| *waited >= lock_limit) {
+            return Some(Hang::ReadOrWrite);
+        }
+        self.syncs.iter().flatten().any(|(_, waited)| *waited >= sync_limit).then_some(Hang::Fsync)
     }
 
     fn contains(&self, partition: &Partition) -> bool {
@@ -223,15 +243,28 @@ mod tests {
         watch.syncs[0] = Some((1, 2 * HUNG_AFTER_MS_MIN));
         watch.dir.count_sync_step();
         for _ in 0..HUNG_AFTER_MS_MIN / CHECK_EVERY_MS {
-            assert!(!watch.check_syncs(HUNG_AFTER_MS_MIN));
+            assert_eq!(watch.hang(HUNG_AFTER_MS_MIN), None);
         }
-        assert!(watch.check_syncs(HUNG_AFTER_MS_MIN));
+        assert_eq!(watch.hang(HUNG_AFTER_MS_MIN), Some(Hang::Fsync));
         watch.syncs[0] = Some((1, HUNG_AFTER_MS_MAX));
         watch.dir.count_sync_step();
-        assert!(
-            watch.check_syncs(HUNG_AFTER_MS_MIN),
+        assert_eq!(
+            watch.hang(HUNG_AFTER_MS_MIN),
+            Some(Hang::Fsync),
             "other logs' progress excuses it only up to the maximum"
         );
+        cluster.stop().await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_wait_for_a_lock_is_no_hang_while_logs_are_created() {
+        let cluster = Cluster::with_partition(Durability::Replicated, 2);
+        let mut watch = DirWatch::new(&cluster.manager(1).logs().dirs()[0]);
+        watch.locks = Some((Tasks::simulated().spawn("lock", async {}), 2 * HUNG_AFTER_MS_MIN));
+        watch.any_progress.stalled_ms = HUNG_AFTER_MS_MIN;
+        assert_eq!(watch.hang(HUNG_AFTER_MS_MIN), Some(Hang::ReadOrWrite));
+        cluster.produce(1, "first").await.unwrap();
+        assert_eq!(watch.hang(HUNG_AFTER_MS_MIN), None);
         cluster.stop().await;
     }
 

@@ -48,6 +48,15 @@ impl LogDir {
         self.sync_steps.load(Ordering::Relaxed)
     }
 
+    /// Records progress in the creation of a log, which takes several disk calls under its partition's lock.
+    pub(crate) fn count_creation_step(&self) {
+        self.creation_steps.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn creation_steps(&self) -> u32 {
+        self.creation_steps.load(Ordering::Relaxed)
+    }
+
     /// True once it has failed; it stays so until the node starts again.
     pub fn is_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)

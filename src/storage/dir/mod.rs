@@ -48,6 +48,8 @@ pub struct LogDir {
     logs: AtomicUsize,
     /// See [`LogDir::count_sync_step`].
     sync_steps: AtomicU32,
+    /// See [`LogDir::count_creation_step`].
+    creation_steps: AtomicU32,
     table: Mutex<Table>,
     /// Checkpoint files are written one at a time, the newest table last.
     writing: Mutex<Points>,
@@ -83,6 +85,7 @@ impl LogDir {
             failed: AtomicBool::new(false),
             full_for: AtomicU32::new(0),
             sync_steps: AtomicU32::new(0),
+            creation_steps: AtomicU32::new(0),
             cordoned: AtomicBool::new(false),
             logs: AtomicUsize::new(0),
             table: Mutex::default(),

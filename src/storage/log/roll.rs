@@ -74,6 +74,7 @@ impl Log {
     /// Makes the directory and the first segment.
     fn first_segment(&mut self, base: Offset, now: Ms) -> Result<(), StorageError> {
         self.make_dir()?;
+        self.dir.count_creation_step();
         let mut segment = Segment::create(files!(self), base, now)?;
         self.preallocate(&mut segment);
         self.segments.push(segment);
@@ -87,6 +88,7 @@ impl Log {
         }
         shortage::waiting(|| self.dir.make_way(&self.tp))?;
         self.dir.disk().create_dir_all(&self.path).at(&self.path)?;
+        self.dir.count_creation_step();
         self.registration = self.dir.register(&self.tp, self.start, self.start);
         (self.parent_dirty, self.dir_dirty) = (true, true);
         let path = self.path.join(PARTITION_METADATA);
@@ -94,6 +96,7 @@ impl Log {
         file.set_len(0).at(&path)?;
         file.write_at(0, &[IoSlice::new(&partition_metadata_content(self.topic_id))]).at(&path)?;
         self.also_sync.push(file);
+        self.dir.count_creation_step();
         (self.has_dir, self.is_new) = (true, true);
         self.epochs_dirty = true;
         shortage::waiting(|| self.store_directory_id());
