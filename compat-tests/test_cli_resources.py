@@ -150,6 +150,8 @@ def test_delete_records(cli, broker, topic):
     cli.run("topics", "delete-records", t, "--all", status=2)
     assert fields(cli.items("topics", "delete-records", t, "--all", "--dry-run"), "start_offset") == [10, 0] and starts() == [0, 0]
     assert cli.errors("topics", "delete-records", t, "--before-offset", 3, "-y") == [None, "OFFSET_OUT_OF_RANGE"] and starts() == [3, 0]
+    question = cli.run("topics", "delete-records", f"{t}:0", "--before-datetime", "2024-02-29T01:00:04+01:00", status=2).stderr
+    assert "Delete records before 2024-02-29" in question and "00:00:04" in question
     cli.run("topics", "delete-records", f"{t}:0", "--before-datetime", "2024-02-29T01:00:04.5+01:00", "-y")
     assert starts() == [5, 0]
     assert "no partition 7" in cli.run("topics", "delete-records", f"{t}:7", "--all", "-y", status=1).stderr

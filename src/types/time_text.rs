@@ -22,10 +22,10 @@ impl TimeSpec {
     /// Parses an ISO 8601 date or time, which is in UTC unless it has an offset, or an age.
     pub(crate) fn parse(text: &str) -> Option<TimeSpec> {
         // `6M` means six months in Grafana and Elasticsearch. As six minutes, it would make `delete-records` delete nearly everything.
-        if text.contains('M') && !text.contains(['T', 't']) {
-            return None;
-        }
-        parse_datetime(text).map(TimeSpec::At).or_else(|| parse_duration(text).map(TimeSpec::Ago))
+        // Only the `T` of ISO 8601 before it shows that minutes are meant.
+        let may_mean_months = text.split(['T', 't']).next().is_some_and(|date| date.contains('M'));
+        let age = || parse_duration(text).filter(|_| !may_mean_months);
+        parse_datetime(text).map(TimeSpec::At).or_else(|| age().map(TimeSpec::Ago))
     }
 
     /// Returns milliseconds since the Unix epoch.
@@ -116,6 +116,7 @@ mod tests {
             ("2024-02-29", LEAP_DAY),
             ("2024-02-29 01:00", LEAP_DAY + HOUR),
             ("2024-02-29T01:00+01", LEAP_DAY),
+            ("2024-02-29 01:00+01:00[Europe/Madrid]", LEAP_DAY),
             ("2024-02-29T01:00:00+0100", LEAP_DAY),
             ("2024-02-28T23:00:00.5-01:00", LEAP_DAY + 500),
             ("2024-02-29T00:00:00.123999999999Z", LEAP_DAY + 123),
