@@ -130,6 +130,9 @@ impl TlsContext {
     /// previous certificates stay in use. Blocks.
     pub(crate) fn reload(&self, config: &ListenerConfig) -> Result<bool, SecurityConfigError> {
         let Some(configs) = self.replacement(config)? else { return Ok(false) };
+        // The files of both stores may be renewed at once, on all nodes.
+        self.check_trusts_controllers(config, &configs)
+            .or_else(|error| configs.check_connects_to(&configs).map_err(|_| error))?;
         log_warnings(config, &configs);
         self.configs.store(Arc::new(configs));
         Ok(true)
@@ -177,9 +180,6 @@ impl TlsContext {
                 })?;
             }
         }
-        // The files of both stores may be renewed at once, on all nodes.
-        self.check_trusts_controllers(config, &new)
-            .or_else(|error| new.check_connects_to(&new).map_err(|_| error))?;
         Ok(Some(new))
     }
 
