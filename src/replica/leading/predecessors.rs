@@ -153,10 +153,14 @@ impl Predecessors {
                 promises.replaced_at.insert(id, image.offset());
             }
         }
+        let count_before = replaced.len();
         replaced.retain(|id, it| {
             it.may_have_lease &= is_unfenced(*id);
             *id != me && it.may_lead(it.since, *lease_max)
         });
+        if replaced.len() < count_before {
+            self.answered.notify_waiters();
+        }
         let newest = replaced.values().map(|it| it.at).max();
         self.newest.store(newest.unwrap_or(-1), Ordering::Release);
     }

@@ -248,3 +248,17 @@ async fn a_silent_broker_does_not_delay_a_later_handover_from_another() {
     assert_eq!(served, [false, true]);
     assert_eq!(view.take_asked().len(), 2, "each broker is asked once");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_stops_waiting_when_its_predecessor_is_fenced() {
+    let mut view = View::new(&[1, 3]);
+    view.change(&[elects(0, 1), elects(1, 3)]);
+    sleep(LEASE_MAX).await;
+    view.change(&[]);
+    view.change(&[elects(0, ME), elects(1, ME)]);
+    let (at, predecessors) = (view.predecessors.begin(), Arc::clone(&view.predecessors));
+    let mut wait = Box::pin(predecessors.until_settled(at, Some((TopicId(TOPIC), 1))));
+    assert!(timeout(SOON, &mut wait).await.is_err());
+    view.change(&[fences(3)]);
+    assert!(timeout(SOON, wait).await.is_ok(), "broker 1 is still silent, but has not led this partition");
+}
