@@ -529,27 +529,44 @@ fn the_health_check_names_an_only_replica_whose_directory_is_missing() {
     });
 }
 
+/// Has broker 1 elected on a backup that ends below the local log of broker 2.
+async fn elect_outdated_disk(rig: &Rig<'_>) {
+    rig.create(&[1, 2], &[EVICT]).await;
+    rig.produce(2).await;
+    rig.stop(1).await;
+    let backup = Backup::of(rig, 1);
+    rig.start(1).await;
+    rig.until_isr_has(1).await;
+    rig.produce(8).await;
+    rig.until_local_start(&[1, 2], 9).await;
+    rig.stop(2).await;
+    rig.stop(1).await;
+    backup.restore(rig);
+    rig.start(2).await;
+    rig.start(1).await;
+    until_logged(rig, "Not leading t-0").await;
+}
+
 #[test]
 fn an_outdated_disk_does_not_lead_if_the_newer_records_are_evicted() {
     with_tiering(&[], async |rig| {
         rig.create_topic(METADATA_TOPIC, &[3]).await;
-        rig.create(&[1, 2], &[EVICT]).await;
-        rig.produce(2).await;
-        rig.stop(1).await;
-        let backup = Backup::of(rig, 1);
-        rig.start(1).await;
-        rig.until_isr_has(1).await;
-        rig.produce(8).await;
-        rig.until_local_start(&[1, 2], 9).await;
-        rig.stop(2).await;
-        rig.stop(1).await;
-        backup.restore(rig);
-        rig.start(2).await;
-        rig.start(1).await;
-        until_logged(rig, "Not leading t-0").await;
+        elect_outdated_disk(rig).await;
         until_logged(rig, "Stop the brokers of all replicas except 2").await;
         assert_eq!(rig.replicas(1).unreadable_partitions(&rig.image(1)).unwrap(), "1 partition (t-0)");
         run_tasks().await;
+        assert_eq!(rig.local_segments(2), [9]);
+    });
+}
+
+#[test]
+fn a_replica_is_not_repaired_from_a_leader_that_ends_below_its_gap() {
+    with_tiering(&[], async |rig| {
+        rig.create_topic(METADATA_TOPIC, &[1]).await;
+        elect_outdated_disk(rig).await;
+        run_tasks().await;
+        run_tasks().await;
+        assert!(rig.lines.with("but broker 1 has it").is_empty());
         assert_eq!(rig.local_segments(2), [9]);
     });
 }

@@ -113,7 +113,13 @@ impl ReplicaManager {
 
     /// Another ISR member whose local log has `offset`.
     async fn isr_member_with(&self, partition: &Partition, offset: Offset) -> Option<NodeId> {
-        let isr = partition.lock().registration.as_ref()?.isr.to_vec();
+        let isr = {
+            let state = partition.lock();
+            let registration = state.registration.as_ref()?;
+            // A replica reports only where its log starts. It ends above the gap if this log is a prefix of the leader's.
+            let is_prefix = registration.leader == self.node_id || state.fits_in == registration.leader_epoch;
+            is_prefix.then(|| registration.isr.to_vec())?
+        };
         for node in isr {
             if node == self.node_id {
                 continue;
