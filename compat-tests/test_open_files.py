@@ -9,12 +9,14 @@ import pytest
 
 from rig import wire
 from rig.broker import Broker, free_port
+from rig.cluster import Cluster
 from rig.partitions import count_records, create, write_to_each
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("Kafka exits when it runs out of descriptors")
 
 LIMIT = 160
+WITH_LIMIT = ["prlimit", f"--nofile={LIMIT}:{LIMIT}"]
 KAFKA_STORAGE_ERROR = 56
 
 
@@ -22,7 +24,7 @@ KAFKA_STORAGE_ERROR = 56
 def node(ends):
     http_port = free_port()
     properties = {"http.listener": f"127.0.0.1:{http_port}"}
-    broker = ends(Broker("open-files", properties, inside=["prlimit", f"--nofile={LIMIT}:{LIMIT}"]))
+    broker = ends(Broker("open-files", properties, inside=WITH_LIMIT))
     broker.http_port = http_port
     broker.start()
     return broker
@@ -52,7 +54,13 @@ def test_idle_connections_on_every_listener_block_neither_storage_nor_new_client
     assert "ERROR" not in node.since_start()
 
 
-def test_probes_and_followers_connect_when_active_clients_fill_the_budget(node):
+def test_probes_and_followers_connect_when_active_clients_fill_the_budget(ends):
+    cluster, http_port = ends(Cluster("open-files", nodes=2, controllers=1)), free_port()
+    node = cluster.nodes[0]
+    node.inside = WITH_LIMIT
+    node.properties["http.listener"] = f"127.0.0.1:{http_port}"
+    node.write_config()
+    cluster.start()
     with contextlib.ExitStack() as clients:
         def is_served(client_id):
             connection = clients.enter_context(socket.create_connection((node.host, node.port), 30))
@@ -63,8 +71,9 @@ def test_probes_and_followers_connect_when_active_clients_fill_the_budget(node):
 
         assert not all(is_served("client") for _ in range(2 * LIMIT))
         for path in ("health/live", "metrics"):
-            with urllib.request.urlopen(f"http://127.0.0.1:{node.http_port}/{path}", timeout=30) as response:
+            with urllib.request.urlopen(f"http://127.0.0.1:{http_port}/{path}", timeout=30) as response:
                 assert response.status == 200
+        assert not is_served("node-1") and not is_served("node-7"), "neither is the id of another broker"
         assert is_served("node-2")
 
 

@@ -19,7 +19,9 @@ pub(crate) fn is_node(broker: &Arc<Broker>, connection: &Arc<ConnectionInfo>, fr
     }
     let header = RequestHeader::decode(&mut frame.clone()).ok()?;
     let cx = RequestContext::new(Arc::clone(broker), Arc::clone(connection), header);
-    if cx.client_id.strip_prefix("node-").is_some_and(|id| id.parse::<u32>().is_ok()) {
+    // Applications are named after their hosts too, so the id has to be that of another broker.
+    let claimed = cx.client_id.strip_prefix("node-").and_then(|id| id.parse().ok());
+    if claimed.is_some_and(|id| id != broker.config.node_id && broker.image().brokers().get(id).is_some()) {
         return Some(cx.has_node_principal());
     }
     if !is_node_api(&cx) {
