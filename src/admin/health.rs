@@ -89,7 +89,7 @@ pub(crate) async fn problems(client: &AdminClient) -> Result<Vec<Problem>, Admin
         ),
         (
             "unreadable_partitions",
-            "Leaders with a missing or corrupt log; run `ottla explain partition`",
+            "Leaders with a missing, corrupt or outdated log; run `ottla explain partition`",
             unreadable,
         ),
         (

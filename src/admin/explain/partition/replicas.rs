@@ -97,6 +97,11 @@ impl PartitionFacts {
         self.leading()?.log().filter(|it| it.is_leader)
     }
 
+    /// The elected leader reports that it has not taken the role.
+    fn is_leader_inactive(&self) -> bool {
+        self.leading().and_then(Replica::log).is_some_and(|it| !it.is_leader)
+    }
+
     pub(super) fn leader_error(&self) -> Option<&ProbeError> {
         self.leading()?.activity.as_ref()?.as_ref().err()
     }
@@ -172,9 +177,7 @@ impl PartitionFacts {
                     return None;
                 }
                 Err(error) => error.to_string(),
-                Ok(it) if it.error_code != 0 || (is_leader && !it.is_leader) => {
-                    replica_failure(it.error_code)
-                }
+                Ok(it) if it.error_code != 0 => replica_failure(it.error_code),
                 Ok(_) => return None,
             };
             Some(format!("Broker {} did not describe its replica: {why}", replica.broker))
@@ -253,10 +256,9 @@ impl PartitionFacts {
             let next_step = "Bring a replica back into the ISR. The next findings say why each is missing.";
             return Some(Finding::new("UNDER_MIN_ISR", Severity::Problem, cause, evidence, next_step));
         }
-        let cause = format!(
-            "The ISR of {name} lacks the replicas {}. Reads and writes still work.",
-            id_list(&missing)
-        );
+        let is_serving = self.leader_activity().is_some_and(|it| !it.is_corrupt && !it.is_disk_full);
+        let effect = if is_serving { " Reads and writes still work." } else { "" };
+        let cause = format!("The ISR of {name} lacks the replicas {}.{effect}", id_list(&missing));
         let next_step = "Bring these replicas back into the ISR. The next findings say why each is missing.";
         (!missing.is_empty())
             .then(|| Finding::new("UNDER_REPLICATED", Severity::Warning, cause, evidence, next_step))
@@ -326,6 +328,20 @@ impl PartitionFacts {
                     "The log directory of {name} on broker {broker} has no space left, so the replica cannot append."
                 ),
                 format!("Free disk space on broker {broker}. See docs/runbooks/disk-full.md."),
+            )
+        } else if self.is_leader_inactive() {
+            // No follower can fetch, so its lag is not a finding of its own.
+            self.leader.filter(|leader| *leader == broker)?;
+            evidence = self.summary().into_iter().chain(self.replicas.iter().map(Replica::state)).collect();
+            (
+                "LEADER_INACTIVE",
+                format!(
+                    "Broker {broker} is elected for {name} but does not lead it, so reads and writes fail."
+                ),
+                format!(
+                    "This is normal for a moment after an election. If it lasts, search the log of broker {broker} for \"Not leading\", \
+                     which names the replica with the newest records."
+                ),
             )
         } else if Some(broker) == self.leader {
             let Some(ProbeError::Unreachable(_)) = self.leader_error() else { return None };

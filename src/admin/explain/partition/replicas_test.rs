@@ -111,3 +111,13 @@ fn a_broker_that_was_just_fenced_has_no_failed_log_directory() {
         assert_eq!(codes(&facts), ["UNDER_REPLICATED", expected]);
     }
 }
+
+#[test]
+fn a_leader_that_has_not_taken_its_role_is_the_cause() {
+    let mut facts = facts(&[1, 2], 10);
+    assert!(facts.findings()[0].cause.contains("still work"));
+    activity(&mut facts, 1).is_leader = false;
+    assert_eq!(codes(&facts), ["UNDER_REPLICATED", "LEADER_INACTIVE"]);
+    assert!(!facts.findings()[0].cause.contains("still work"));
+    assert_eq!(facts.findings()[1].severity, Severity::Problem);
+}
