@@ -19,8 +19,9 @@ use crate::types::{Ms, NodeId, Offset};
 /// The most partitions that a reason names.
 const EXAMPLES_MAX: usize = 5;
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
-/// A voter that has had the whole metadata log within this time counts towards the majority.
+/// A voter that has had the whole metadata log within this time is given until then to respond again.
 const CAUGHT_UP_MS_MAX: Ms = 2000;
+const VOTER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -70,7 +71,8 @@ impl Monitor {
                 let mut reasons = cluster_problems(broker, &mut None).await;
                 // The periodic check omits this scan, so that an idle node stays idle.
                 if let Some(found) = broker.replicas.unreadable_partitions(&broker.image()) {
-                    let message = format!("Missing or corrupt on node {}: {found}", broker.config.node_id);
+                    let message =
+                        format!("Missing, corrupt or outdated on node {}: {found}", broker.config.node_id);
                     reasons.push(reason("unreadable_partitions", message));
                 }
                 reasons.into()
@@ -83,10 +85,12 @@ impl Monitor {
 
     pub(crate) async fn safe_to_stop(&self) -> Verdict {
         let Some(broker) = self.broker() else { return self.readiness() };
+        // This may take a while, so the metadata is read afterwards.
+        let voters = responding_voters(broker.config.node_id, || sample_quorum(broker)).await;
         let (me, image, layers) = (broker.config.node_id, broker.image(), broker.layers.load_full());
         let checked = broker.tasks.run_blocking(move || partitions_without(&image, &layers, me)).await;
         let mut verdict = checked.unwrap_or_else(|| self.readiness());
-        match voters(broker).await {
+        match voters {
             // Without a controller, no other broker can take over this one's partitions.
             None => verdict.reasons.push(no_controller()),
             Some(voters) => check_quorum_without(&voters, me, &mut verdict),
@@ -211,8 +215,36 @@ fn partitions_without(image: &MetadataImage, layers: &Layers, me: NodeId) -> Ver
     }
 }
 
-/// Returns each voter and whether it is caught up, according to the active controller.
-async fn voters(broker: &Broker) -> Option<Vec<(NodeId, bool)>> {
+/// The active controller's view of the quorum. The times are of its clock.
+struct QuorumSample {
+    leader: NodeId,
+    now: Ms,
+    /// When each voter last had the whole metadata log.
+    voters: Vec<(NodeId, Ms)>,
+}
+
+/// Returns each voter and whether it has been caught up since this call began. An earlier response does not count, because a script may have
+/// stopped that voter a moment ago.
+async fn responding_voters<F>(me: NodeId, sample: impl Fn() -> F) -> Option<Vec<(NodeId, bool)>>
+where
+    F: Future<Output = Option<QuorumSample>>,
+{
+    let mut latest = sample().await?;
+    let (leader, since, deadline) = (latest.leader, latest.now, Instant::now() + QUORUM_TIMEOUT);
+    let has_responded = |&(id, at): &(NodeId, Ms)| id == leader || at > since;
+    loop {
+        let others = || latest.voters.iter().filter(|(id, _)| *id != me);
+        let has_majority = others().filter(|it| has_responded(it)).count() > latest.voters.len() / 2;
+        let is_awaited = others().any(|it| !has_responded(it) && latest.now - it.1 <= CAUGHT_UP_MS_MAX);
+        if has_majority || !is_awaited || Instant::now() >= deadline {
+            return Some(latest.voters.iter().map(|it| (it.0, has_responded(it))).collect());
+        }
+        tokio::time::sleep(VOTER_POLL_INTERVAL).await;
+        latest = sample().await.filter(|it| it.leader == leader)?;
+    }
+}
+
+async fn sample_quorum(broker: &Broker) -> Option<QuorumSample> {
     let topic = TopicData::default().with_topic_name(text("__cluster_metadata").into());
     let request = DescribeQuorumRequest::default()
         .with_topics(vec![topic.with_partitions(vec![PartitionData::default()])]);
@@ -231,7 +263,7 @@ async fn voters(broker: &Broker) -> Option<Vec<(NodeId, bool)>> {
             (quorum.leader_id.0, voters.clone().map(|(_, at)| at).max()?, voters.collect())
         }
     };
-    Some(voters.into_iter().map(|(id, at)| (id, id == leader || now - at <= CAUGHT_UP_MS_MAX)).collect())
+    Some(QuorumSample { leader, now, voters })
 }
 
 fn check_quorum_without(voters: &[(NodeId, bool)], me: NodeId, verdict: &mut Verdict) {
@@ -276,6 +308,16 @@ pub(crate) async fn log_changes(broker: &Broker) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_voter_that_has_just_stopped_does_not_count() {
+        let started = Instant::now();
+        let sample = || async {
+            let now = 1000 + started.elapsed().as_millis() as Ms;
+            Some(QuorumSample { leader: 1, now, voters: vec![(1, now), (2, now - 100), (3, 1000)] })
+        };
+        assert_eq!(responding_voters(1, sample).await.unwrap(), [(1, true), (2, true), (3, false)]);
+    }
 
     #[test]
     fn a_voter_may_stop_if_the_others_are_a_majority_or_never_can_be() {
