@@ -7,6 +7,8 @@ pub(crate) mod lines;
 pub mod log_level;
 mod log_limiter;
 mod meter;
+// `api` exports the type, and the fuzzer leaves that module out.
+#[cfg_attr(fuzzing, allow(unreachable_pub))]
 pub(crate) mod rate_limit;
 mod repeats;
 pub(crate) mod text;
