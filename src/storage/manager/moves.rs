@@ -52,7 +52,9 @@ impl Manager {
         if !source.may_have_saved_files() {
             return self.retire(source, unique);
         }
-        self.retire_as_stray(source, unique, "the replica has moved without its saved-* files").map(|()| None)
+        let dir = Arc::clone(source.log_dir());
+        self.retire_as_stray(source, unique, "the replica has moved without its saved-* files")?;
+        sync_names(&dir).map(|()| None)
     }
 
     /// Renames the future replica of `source` to `…-stray` if it may have records that `source` has lost. Blocks.
