@@ -110,6 +110,7 @@ pub fn start(env: &Env, quorum: Quorum, config: ControllerConfig) -> ControllerH
         stats: Arc::clone(&stats),
         env: env.clone(),
         outage: Outage::at_start(2 * millis(config.session_timeout_ms)),
+        last_active_epoch: None,
         queue: queue.downgrade(),
         started: Instant::now(),
         rng: env.seeds.rng(),
@@ -134,6 +135,8 @@ struct Controller {
     rng: Rng,
     taken: Taken,
     outage: Outage,
+    /// The epoch in which this controller was last active.
+    last_active_epoch: Option<LeaderEpoch>,
     quorum: Quorum,
     leadership: watch::Receiver<Leadership>,
     config: ControllerConfig,
@@ -295,6 +298,7 @@ impl Controller {
             let lasted = Duration::from_millis(if had_brokers { alone_until.unsigned_abs() } else { 0 });
             self.old_leases_end.send_replace(Some(self.started + lasted));
         }
+        self.last_active_epoch = Some(epoch);
         self.look_after_brokers(&image);
         tracing::info!("Became the active controller in epoch {epoch} at metadata offset {}", image.offset());
         self.outage.end();
@@ -329,6 +333,10 @@ impl Controller {
     /// Until when a broker is believed in that this controller has not heard yet: until no lease can be left that an earlier
     /// one has given, and for long enough to be heard, which takes longer after a long `outage` and on slow links.
     fn first_sessions_end(&self, epoch: LeaderEpoch, outage: Duration, round_trip: Duration) -> Ms {
+        if self.last_active_epoch == Some(epoch) {
+            // The quorum was too slow to confirm this controller, although it elected no other. Heartbeats are probably as late.
+            return self.monotonic_ms() + self.config.patience_ms.max(self.config.session_timeout_ms) + 1;
+        }
         let (session, last_word) = (self.session_timeout(), self.quorum.last_word_before(epoch));
         let shortest = session / FIRST_SESSION;
         let to_reconnect = outage.max(last_word.elapsed()).saturating_sub(shortest).max(shortest);

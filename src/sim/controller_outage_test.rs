@@ -129,6 +129,23 @@ fn a_controller_that_was_paused_fences_no_broker() {
 }
 
 #[test]
+fn a_controller_whose_quorum_was_slow_gives_a_late_broker_a_whole_session() {
+    with_controllers(&[4, 5], async |cluster| {
+        let before = cluster.state(1, "t");
+        cluster.cut(4, &[5]);
+        sleep(ms(1000)).await;
+        cluster.hosts[&4].net.mend_all();
+        cluster.create_topic("after", &BROKERS).await;
+        cluster.tasks(3).pause();
+        sleep(ms(6000)).await;
+        assert_eq!(cluster.state(1, "t"), before, "a broker was fenced");
+        sleep(ms(4000)).await;
+        assert_ne!(cluster.state(1, "t"), before, "the session has expired");
+        cluster.tasks(3).resume();
+    });
+}
+
+#[test]
 fn a_controller_that_was_cut_off_from_all_brokers_fences_none() {
     with_controllers(&[4], async |cluster| {
         let fault = async {
