@@ -26,6 +26,8 @@ const CHECK_EVERY_MS: Ms = 500;
 const HUNG_AFTER_MS_MIN: Ms = 2500;
 /// The limit grows up to this value on a disk whose operations are slow but finish, so that leadership does not flap.
 const HUNG_AFTER_MS_MAX: Ms = 15_000;
+/// A check that begins this late shows that the process waits for a CPU, and so do the threads that use the disk.
+const STARVED_DELAY_MS: Ms = 100;
 
 /// Watches the log directories of one broker.
 pub(crate) struct DiskWatchdog {
@@ -39,6 +41,8 @@ pub(crate) struct DiskWatchdog {
 struct DirWatch {
     dir: Arc<LogDir>,
     hung_after: Allowance,
+    /// Until then the limit is the maximum, because the process has been short of CPU time.
+    starved_until: Ms,
     /// For the logs, the journal and its checkpoint: the number of the oldest unfinished fsync, and for how long it has been the oldest.
     syncs: [Option<(u64, Ms)>; 3],
     sync_progress: Progress,
@@ -81,7 +85,9 @@ impl DiskWatchdog {
                 self.publisher.wait_for(image.offset() + 1).await;
                 continue;
             }
+            let due = self.replicas.now() + CHECK_EVERY_MS;
             tokio::time::sleep(Duration::from_millis(CHECK_EVERY_MS.unsigned_abs())).await;
+            watches.iter_mut().for_each(|watch| watch.note_wake_up(due, self.replicas.now()));
             let locked = self.partitions(|partition| partition.state.is_locked());
             let hangs: Vec<_> = watches.iter_mut().map(|watch| self.check(watch, &locked)).collect();
             self.replicas.lease().set_requests_blocked(hangs.contains(&Some(Hang::ReadOrWrite)));
@@ -119,8 +125,7 @@ impl DiskWatchdog {
                 self.await_locks(here.cloned().collect()).map(|task| (task, 0))
             }
         };
-        let limit = watch.hung_after.get(now);
-        watch.hang(limit)
+        watch.hang(watch.limit(now))
     }
 
     /// A busy partition can be locked at every check, so only waiting for its lock tells whether it is ever released.
@@ -155,7 +160,7 @@ impl DiskWatchdog {
                  replicas now lead. Check the disk",
                 watch.dir.path().display(),
                 if hang == Hang::Fsync { "an fsync" } else { "a read or write" },
-                watch.hung_after.get(self.replicas.now()),
+                watch.limit(self.replicas.now()),
                 watch.left.len() - left_before,
             );
         }
@@ -190,6 +195,7 @@ impl DirWatch {
         DirWatch {
             dir: Arc::clone(dir),
             hung_after,
+            starved_until: 0,
             syncs: [None; 3],
             sync_progress: Progress { steps: dir.sync_steps(), stalled_ms: 0 },
             any_progress: Progress {
@@ -199,6 +205,17 @@ impl DirWatch {
             locks: None,
             left: BTreeSet::new(),
         }
+    }
+
+    fn note_wake_up(&mut self, due: Ms, now: Ms) {
+        if now - due >= STARVED_DELAY_MS {
+            self.starved_until = now + HUNG_AFTER_MS_MAX;
+        }
+    }
+
+    /// How long one operation may take.
+    fn limit(&self, now: Ms) -> Ms {
+        if now < self.starved_until { HUNG_AFTER_MS_MAX } else { self.hung_after.get(now) }
     }
 
     /// Work that exceeds `limit` while the disk completes other calls is only slow, and a new leader would add to the load.
@@ -265,6 +282,17 @@ mod tests {
         assert_eq!(watch.hang(HUNG_AFTER_MS_MIN), Some(Hang::ReadOrWrite));
         cluster.produce(1, "first").await.unwrap();
         assert_eq!(watch.hang(HUNG_AFTER_MS_MIN), None);
+        cluster.stop().await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shortage_of_cpu_time_widens_the_limit_for_a_while() {
+        let cluster = Cluster::with_partition(Durability::Fsync, 2);
+        let mut watch = DirWatch::new(&cluster.manager(1).logs().dirs()[0]);
+        watch.note_wake_up(500, 510);
+        assert_eq!(watch.limit(510), HUNG_AFTER_MS_MIN);
+        watch.note_wake_up(1000, 1300);
+        assert_eq!([10_000, 20_000].map(|now| watch.limit(now)), [HUNG_AFTER_MS_MAX, HUNG_AFTER_MS_MIN]);
         cluster.stop().await;
     }
 
