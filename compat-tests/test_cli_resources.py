@@ -152,7 +152,8 @@ def test_delete_records(cli, broker, topic):
     assert cli.errors("topics", "delete-records", t, "--before-offset", 3, "-y") == [None, "OFFSET_OUT_OF_RANGE"] and starts() == [3, 0]
     question = cli.run("topics", "delete-records", f"{t}:0", "--before-datetime", "2024-02-29T01:00:04+01:00", status=2).stderr
     assert "Delete records before 2024-02-29" in question and "00:00:04" in question
-    cli.run("topics", "delete-records", f"{t}:0", "--before-datetime", "2024-02-29T01:00:04.5+01:00", "-y")
+    deleted = cli.run("topics", "delete-records", f"{t}:0", "--before-datetime", "2024-02-29T01:00:04.5+01:00", "-y")
+    assert "The cutoff is 2024-02-29" in deleted.stderr
     assert starts() == [5, 0]
     assert "no partition 7" in cli.run("topics", "delete-records", f"{t}:7", "--all", "-y", status=1).stderr
 

@@ -65,8 +65,8 @@ fn irregular_datetime(text: &str) -> Option<Ms> {
 
 /// Parses `90s`, `1h30m`, `7d` or `P1DT12H`, in either case. A day has 24 hours. Months, years and negative durations are rejected.
 pub(crate) fn parse_duration(text: &str) -> Option<Ms> {
-    // jiff would read the time of day 08:00:00 as eight hours.
-    if text.contains(':') {
+    // jiff would read the time of day 08:00:00 as eight hours, and `2,160h` as 2.16 hours.
+    if text.contains([':', ',']) {
         return None;
     }
     let text = text.to_ascii_lowercase();
@@ -137,6 +137,8 @@ mod tests {
             "",
             "6M",
             "1M15s",
+            "2,160h",
+            "PT604,800S",
             "2023-02-29",
             "2024-02-29T24:00",
             "20240229",

@@ -110,7 +110,7 @@ struct DeleteRecordsArgs {
     /// Delete the records before this offset
     #[arg(long, group = "bound", value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     before_offset: Option<i64>,
-    /// Delete the records before this time, as in 2026-03-01T14:30:00Z
+    /// Delete the records before this time or age, as in 2026-03-01T14:30:00Z, 7d or 90m (minutes)
     #[arg(long, group = "bound", value_name = "TIME", value_parser = values::datetime)]
     before_datetime: Option<TimeSpec>,
     /// Delete all records
@@ -303,6 +303,9 @@ async fn delete_records(
     let partitions = values::selected_partitions(client, std::slice::from_ref(&args.topic)).await?;
     let ends = topics::offsets_at(client, &partitions, LATEST).await?;
     let cutoff = args.before_datetime.map(|time| time.resolve(cx.env.clock.now()));
+    if let Some(ms) = cutoff.filter(|_| !cx.out.is_json()) {
+        cx.out.note(&format!("The cutoff is {}", deleted::utc(ms)));
+    }
     let mut plan = match cutoff {
         Some(ms) => topics::offsets_at(client, &partitions, ms.max(0)).await?,
         None => ends.clone(),
