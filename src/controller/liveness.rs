@@ -161,6 +161,15 @@ impl Liveness {
         self.expect(broker, epoch, now + pace.session.get(now), is_local);
     }
 
+    /// Lengthens the sessions after the quorum was too slow to confirm this controller, because heartbeats are probably as late. A broker that
+    /// sent none to `before` keeps its deadline, so that a controller which loses its quorum again and again still fences it.
+    pub(super) fn resume_after(&mut self, before: &Liveness, now: Ms) {
+        for (id, session) in &mut self.sessions {
+            let silent = before.sessions.get(id).filter(|_| !before.paces.contains_key(id));
+            session.ends = session.ends.max(silent.map_or(now + self.patience, |it| it.ends));
+        }
+    }
+
     /// Lengthens all sessions by a stall of this controller, in which it could not receive heartbeats.
     pub(super) fn excuse_stall(&mut self, stall: Ms, now: Ms) {
         for session in self.sessions.values_mut() {

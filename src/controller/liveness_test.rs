@@ -184,3 +184,18 @@ fn who_may_have_a_long_lease_is_believed_in_for_as_long_though_it_was_heard_sinc
     live.heard(BROKER, EPOCH + 1, 20, false);
     assert_eq!(live.expired(20 + LEASE), [(BROKER, EPOCH + 1)], "its next process has no such lease");
 }
+
+#[test]
+fn a_controller_that_resumes_twice_lengthens_only_the_sessions_of_brokers_that_sent_a_heartbeat() {
+    let resume = |before: &Liveness, now| {
+        let mut live = Liveness::new(1500, 9000);
+        (1..=2).for_each(|id| live.expect(id, 7, now + 500, false));
+        live.resume_after(before, now);
+        live
+    };
+    let mut first = resume(&Liveness::new(1500, 9000), 0);
+    first.heard(1, 7, 1000, false);
+    let second = resume(&first, 5000);
+    assert_eq!([8999, 9000, 14_000].map(|now| second.expired(now).len()), [0, 1, 2]);
+    assert_eq!(second.expired(9000), [(2, 7)]);
+}

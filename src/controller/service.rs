@@ -110,7 +110,7 @@ pub fn start(env: &Env, quorum: Quorum, config: ControllerConfig) -> ControllerH
         stats: Arc::clone(&stats),
         env: env.clone(),
         outage: Outage::at_start(2 * millis(config.session_timeout_ms)),
-        last_active_epoch: None,
+        last_active: None,
         queue: queue.downgrade(),
         started: Instant::now(),
         rng: env.seeds.rng(),
@@ -135,8 +135,8 @@ struct Controller {
     rng: Rng,
     taken: Taken,
     outage: Outage,
-    /// The epoch in which this controller was last active.
-    last_active_epoch: Option<LeaderEpoch>,
+    /// The epoch in which this controller was last active, and its sessions then.
+    last_active: Option<(LeaderEpoch, Liveness)>,
     quorum: Quorum,
     leadership: watch::Receiver<Leadership>,
     config: ControllerConfig,
@@ -213,6 +213,7 @@ impl Controller {
                         let ended = self.lead(&mut active).await;
                         self.stats.is_active.store(false, Ordering::Release);
                         self.note_outage(active.certain_at);
+                        self.last_active = Some((epoch, active.live));
                         ended
                     }
                     Err(ProposeError::Stopped(why)) => Err(why),
@@ -290,6 +291,9 @@ impl Controller {
         for broker in image.brokers().unfenced() {
             live.expect(broker.id, broker.epoch, until, broker.id == self.own_broker());
         }
+        if let Some((_, before)) = self.last_active.take().filter(|(last, _)| *last == epoch) {
+            live.resume_after(&before, self.monotonic_ms());
+        }
         // Who does not know yet what earlier controllers have decided has what is left of the lease that it got from them.
         live.note_taken(&self.taken.newest(), self.monotonic_ms());
         if self.old_leases_end.borrow().is_none() {
@@ -298,7 +302,6 @@ impl Controller {
             let lasted = Duration::from_millis(if had_brokers { alone_until.unsigned_abs() } else { 0 });
             self.old_leases_end.send_replace(Some(self.started + lasted));
         }
-        self.last_active_epoch = Some(epoch);
         self.look_after_brokers(&image);
         tracing::info!("Became the active controller in epoch {epoch} at metadata offset {}", image.offset());
         self.outage.end();
@@ -333,10 +336,6 @@ impl Controller {
     /// Until when a broker is believed in that this controller has not heard yet: until no lease can be left that an earlier
     /// one has given, and for long enough to be heard, which takes longer after a long `outage` and on slow links.
     fn first_sessions_end(&self, epoch: LeaderEpoch, outage: Duration, round_trip: Duration) -> Ms {
-        if self.last_active_epoch == Some(epoch) {
-            // The quorum was too slow to confirm this controller, although it elected no other. Heartbeats are probably as late.
-            return self.monotonic_ms() + self.config.patience_ms.max(self.config.session_timeout_ms) + 1;
-        }
         let (session, last_word) = (self.session_timeout(), self.quorum.last_word_before(epoch));
         let shortest = session / FIRST_SESSION;
         let to_reconnect = outage.max(last_word.elapsed()).saturating_sub(shortest).max(shortest);
