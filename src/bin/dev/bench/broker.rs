@@ -36,6 +36,10 @@ const JVM: [&str; 8] = [
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Kind {
     Kafka,
+    /// The ottla binary that `--baseline` names.
+    Baseline,
+    /// ottla with `acks.all.durability=replicated`.
+    Replicated,
     Ottla,
 }
 
@@ -43,8 +47,15 @@ impl Kind {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Kind::Kafka => "kafka",
+            Kind::Baseline => "baseline",
+            Kind::Replicated => "replicated",
             Kind::Ottla => "ottla",
         }
+    }
+
+    /// Kafka or ottla, which is what the prefix of a `--set` selects.
+    fn product(self) -> Kind {
+        if self == Kind::Kafka { Kind::Kafka } else { Kind::Ottla }
     }
 }
 
@@ -59,6 +70,8 @@ pub(crate) struct Site {
     pub(crate) set: Vec<(Option<Kind>, String, String)>,
     /// Kafka's class path.
     pub(crate) class_path: String,
+    /// The binary of [`Kind::Baseline`].
+    pub(crate) baseline: Option<PathBuf>,
 }
 
 /// ottla's binary.
@@ -144,9 +157,12 @@ impl Broker {
             text += &format!("{key}={value}\n");
         }
         for (whose, key, value) in &site.set {
-            if whose.is_none_or(|whose| whose == kind) {
+            if whose.is_none_or(|whose| whose == kind.product()) {
                 text += &format!("{key}={value}\n");
             }
+        }
+        if kind == Kind::Replicated {
+            text += "acks.all.durability=replicated\n";
         }
         std::fs::write(dir.join("server.properties"), text)?;
         let broker = Broker {
@@ -154,7 +170,11 @@ impl Broker {
             dir,
             port,
             class_path: site.class_path.clone(),
-            ottla_binary: ottla_binary(),
+            ottla_binary: site
+                .baseline
+                .clone()
+                .filter(|_| kind == Kind::Baseline)
+                .unwrap_or_else(ottla_binary),
             process: None,
         };
         if kind == Kind::Kafka {
@@ -238,7 +258,7 @@ impl Broker {
     /// Starts the process. -> the moment before that
     pub(crate) fn launch(&mut self) -> io::Result<Instant> {
         let mut command = match self.kind {
-            Kind::Ottla => {
+            Kind::Ottla | Kind::Baseline | Kind::Replicated => {
                 let mut command = Command::new(&self.ottla_binary);
                 command.args(["start", "--cluster-id", CLUSTER_ID, "--config"]);
                 command

@@ -47,9 +47,9 @@ const PORT: u16 = 28_092;
 pub(crate) struct Args {
     /// Scenarios, `all`, `parts` (instruction counts), `scale` (large clusters), `headline` (the README's figures) or `chart`; none prints a list
     scenarios: Vec<String>,
-    /// Runs Apache Kafka on the same work, in turns, and prints ratios
-    #[arg(long, value_parser = ["kafka"])]
-    against: Option<String>,
+    /// Runs the same work in turns on Apache Kafka, on ottla in `replicated` mode or on both, and prints ratios
+    #[arg(long, value_delimiter = ',', value_parser = ["kafka", "replicated"])]
+    against: Vec<String>,
     /// Runs of each broker
     #[arg(long, default_value_t = 1)]
     runs: usize,
@@ -77,7 +77,7 @@ pub(crate) struct Args {
     /// Writes medians and all runs as JSON
     #[arg(long)]
     json: Option<PathBuf>,
-    /// scale: another ottla binary to compare with
+    /// Another ottla binary to compare with
     #[arg(long, value_name = "PATH")]
     baseline: Option<PathBuf>,
     /// scale: the cluster sizes
@@ -103,6 +103,16 @@ impl Args {
         Duration::from_secs_f64(self.warmup.unwrap_or(usual))
     }
 
+    /// The brokers to run. The last is compared with each of the others.
+    fn kinds(&self) -> Vec<Kind> {
+        let is_chosen = |kind: &Kind| match kind {
+            Kind::Kafka | Kind::Replicated => self.against.iter().any(|name| name == kind.name()),
+            Kind::Baseline => self.baseline.is_some(),
+            Kind::Ottla => true,
+        };
+        [Kind::Kafka, Kind::Baseline, Kind::Replicated, Kind::Ottla].into_iter().filter(is_chosen).collect()
+    }
+
     /// Prepares to run brokers: installs Kafka if it is needed, and raises the open file limit that they inherit.
     fn site(&self, with_kafka: bool) -> io::Result<Site> {
         let class_path = match with_kafka {
@@ -110,11 +120,16 @@ impl Args {
             false => String::new(),
         };
         ottla::env::open_files::allow_all();
+        let baseline = self.baseline.as_ref().map(|path| {
+            path.canonicalize()
+                .map_err(|error| io::Error::other(format!("--baseline {}: {error}", path.display())))
+        });
         Ok(Site {
             dir: self.dir.clone().unwrap_or_else(|| target().join("bench")),
             port: self.port,
             set: self.set.iter().map(|text| property(text)).collect::<io::Result<_>>()?,
             class_path,
+            baseline: baseline.transpose()?,
         })
     }
 
@@ -177,7 +192,7 @@ pub(crate) fn check_parts() -> Outcome {
 }
 
 fn list() {
-    println!("cargo dev bench SCENARIO… [--against kafka] [--runs N]\n");
+    println!("cargo dev bench SCENARIO… [--against kafka,replicated] [--baseline PATH] [--runs N]\n");
     for scenario in ALL {
         println!("{:18} {}", scenario.name, scenario.about);
     }
@@ -239,12 +254,15 @@ fn about(args: &Args, warmup: Duration, kinds: &[Kind]) -> Value {
     if kinds.contains(&Kind::Kafka) {
         about["java"] = json!(says(broker::java(), "--version"));
     }
+    if let Some(baseline) = args.baseline.as_ref().and_then(|path| path.canonicalize().ok()) {
+        about["baseline"] = json!(says(baseline, "--version"));
+    }
     about
 }
 
 fn scenarios(args: &Args) -> io::Result<bool> {
     let chosen = chosen(&args.scenarios)?;
-    let kinds = if args.against.is_some() { vec![Kind::Kafka, Kind::Ottla] } else { vec![Kind::Ottla] };
+    let kinds = args.kinds();
     let site = args.site(kinds.contains(&Kind::Kafka))?;
     let about = about(args, args.warmup(), &kinds);
     println!("{about}");
@@ -298,6 +316,22 @@ fn lock_machine() -> io::Result<Option<std::fs::File>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse(line: &str) -> Result<Args, clap::Error> {
+        let command = <Args as clap::Args>::augment_args(clap::Command::new("bench").no_binary_name(true));
+        clap::FromArgMatches::from_arg_matches(&command.try_get_matches_from(line.split(' '))?)
+    }
+
+    #[test]
+    fn ottla_runs_after_the_brokers_that_it_is_compared_with() {
+        let kinds = |line| parse(line).unwrap().kinds();
+        assert_eq!(kinds("fetch"), [Kind::Ottla]);
+        assert_eq!(kinds("--against kafka fetch"), [Kind::Kafka, Kind::Ottla]);
+        assert_eq!(
+            kinds("fetch --against replicated,kafka --baseline old"),
+            [Kind::Kafka, Kind::Baseline, Kind::Replicated, Kind::Ottla]
+        );
+    }
 
     #[test]
     fn properties_are_for_one_or_both() {

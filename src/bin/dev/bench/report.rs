@@ -102,8 +102,9 @@ pub(crate) fn run_line(scenario: &Scenario, metrics: &Metrics) -> String {
 }
 
 /// The table of a scenario: a median for each broker, its spread where there are several runs, and the ratio
-/// to the first.
+/// of the last broker to each of the others.
 pub(crate) fn table(scenario: &Scenario, all: &[Runs]) -> String {
+    let Some((subject, others)) = all.split_last() else { return String::new() };
     let mut out = format!("\n{}: {}\n\n{:28}", scenario.name, scenario.about, "");
     for of in all {
         out += &format!("{:>12}", of.kind.name());
@@ -111,13 +112,12 @@ pub(crate) fn table(scenario: &Scenario, all: &[Runs]) -> String {
             out += &format!("{:>22}", "(least .. most)");
         }
     }
-    for of in all.iter().skip(1) {
-        out += &format!("{:>14}", format!("{}/{}", of.kind.name(), all[0].kind.name()));
+    for of in others {
+        out += &format!("{:>18}", format!("{}/{}", subject.kind.name(), of.kind.name()));
     }
     out.push('\n');
     for name in names(scenario, all) {
         out += &format!("{} {name:26}", sign(scenario, name));
-        let base = all[0].spread(name);
         for of in all {
             let spread = of.spread(name);
             out += &format!("{:>12}", spread.map_or("-".to_owned(), |s| number(s.median)));
@@ -126,11 +126,11 @@ pub(crate) fn table(scenario: &Scenario, all: &[Runs]) -> String {
                 out += &format!("{:>22}", range.unwrap_or_default());
             }
         }
-        for of in all.iter().skip(1) {
-            let ratio = base.zip(of.spread(name)).filter(|(base, _)| base.median != 0.0);
+        for of in others {
+            let ratio = of.spread(name).zip(subject.spread(name)).filter(|(base, _)| base.median != 0.0);
             let ratio =
                 ratio.map_or("-".to_owned(), |(base, mine)| format!("{:.3}", mine.median / base.median));
-            out += &format!("{ratio:>14}");
+            out += &format!("{ratio:>18}");
         }
         out.push('\n');
     }
@@ -183,6 +183,15 @@ mod tests {
     fn numbers_have_three_digits_that_count() {
         let shown = [0.0, 0.0123, 0.256, 1.5, 42.0, 570.9, 5_190_000.0, -12345.0].map(number);
         assert_eq!(shown, ["0", "0.0123", "0.256", "1.50", "42.0", "571", "5,190,000", "-12,345"]);
+    }
+
+    #[test]
+    fn a_table_compares_ottla_with_each_other_broker() {
+        let all = [(Kind::Baseline, 100.0), (Kind::Replicated, 400.0), (Kind::Ottla, 300.0)];
+        let table =
+            table(&super::super::scenario::ALL[0], &all.map(|(kind, value)| Runs { kind, ..runs(&[value]) }));
+        let words = table.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(words.contains("ottla/baseline ottla/replicated ^ mb_s 100 400 300 3.000 0.750"), "{table}");
     }
 
     #[test]
