@@ -14,6 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::client::{Client, Topic, create, until};
 use super::measure::{Memory, cpu_seconds};
+use super::sync_delay::SyncDelay;
 use crate::process::target;
 
 /// How long a broker may take to answer, and to end when told to.
@@ -72,6 +73,7 @@ pub(crate) struct Site {
     pub(crate) class_path: String,
     /// The binary of [`Kind::Baseline`].
     pub(crate) baseline: Option<PathBuf>,
+    pub(crate) sync_delay: Option<SyncDelay>,
 }
 
 /// ottla's binary.
@@ -104,6 +106,7 @@ pub(crate) struct Broker {
     port: u16,
     class_path: String,
     ottla_binary: PathBuf,
+    sync_delay: Option<SyncDelay>,
     process: Option<Child>,
 }
 
@@ -175,6 +178,7 @@ impl Broker {
                 .clone()
                 .filter(|_| kind == Kind::Baseline)
                 .unwrap_or_else(ottla_binary),
+            sync_delay: site.sync_delay.clone(),
             process: None,
         };
         if kind == Kind::Kafka {
@@ -266,13 +270,16 @@ impl Broker {
             Kind::Kafka => self.jvm(&JVM, "kafka.Kafka"),
         };
         command.arg(self.config()).current_dir(&self.dir);
+        if let Some(delay) = &self.sync_delay {
+            delay.apply(&mut command);
+        }
         command.stdin(Stdio::null()).stdout(self.log()?).stderr(self.log()?);
         let began = Instant::now();
         self.process = Some(command.spawn()?);
         Ok(began)
     }
 
-    /// Waits for an answer to ApiVersions.
+    /// Waits for an answer to ApiVersions. Fails if a sync delay is set and has no effect.
     pub(crate) fn wait_answers(&mut self) -> io::Result<()> {
         let address = self.address();
         let mut ended = None;
@@ -288,7 +295,10 @@ impl Broker {
         match (ended, answers) {
             (Some(status), _) => Err(self.failure(&format!("ended at its start: {status}"))),
             (None, Err(error)) => Err(self.failure(&format!("does not answer: {error}"))),
-            (None, Ok(())) => Ok(()),
+            (None, Ok(())) => match &self.sync_delay {
+                Some(delay) => delay.verify(&self.dir).map_err(|problem| self.failure(&problem)),
+                None => Ok(()),
+            },
         }
     }
 

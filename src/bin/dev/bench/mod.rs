@@ -17,6 +17,7 @@ mod parts;
 mod report;
 mod scale;
 mod scenario;
+mod sync_delay;
 
 use std::io;
 use std::path::PathBuf;
@@ -34,6 +35,7 @@ use crate::tally::Outcome;
 use broker::{Kind, Site};
 use report::Runs;
 use scenario::{ALL, Cx, Metrics, Scenario};
+use sync_delay::SyncDelay;
 
 /// Seconds until a JVM has compiled what it runs; less flatters whoever has no need of it.
 const WARMUP_S: f64 = 30.0;
@@ -62,6 +64,9 @@ pub(crate) struct Args {
     /// Gigabytes of data, where a scenario goes by size
     #[arg(long)]
     gigabytes: Option<f64>,
+    /// Adds this delay to each fsync and fdatasync of every broker, as a network disk does
+    #[arg(long, value_name = "MS", value_parser = sync_delay::parse_ms)]
+    sync_delay_ms: Option<f64>,
     /// Little of everything: shows that it works, says nothing about speed
     #[arg(long)]
     quick: bool,
@@ -130,6 +135,7 @@ impl Args {
             set: self.set.iter().map(|text| property(text)).collect::<io::Result<_>>()?,
             class_path,
             baseline: baseline.transpose()?,
+            sync_delay: self.sync_delay_ms.map(SyncDelay::build).transpose()?,
         })
     }
 
@@ -249,6 +255,7 @@ fn about(args: &Args, warmup: Duration, kinds: &[Kind]) -> Value {
         "warmup_s": warmup.as_secs_f64(),
         "quick": args.quick,
         "set": args.set,
+        "sync_delay_ms": args.sync_delay_ms,
         "ottla": says(broker::ottla_binary(), "--version"),
     });
     if kinds.contains(&Kind::Kafka) {
