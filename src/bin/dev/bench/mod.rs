@@ -8,6 +8,7 @@ mod baseline;
 mod broker;
 mod chart;
 mod client;
+mod cluster;
 mod compressed;
 mod frames;
 mod headline;

@@ -3,38 +3,22 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::thread::{scope, sleep};
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use ottla::schema::api::create_topics_request::CreatableTopic;
-use ottla::schema::api::metadata_response::MetadataResponsePartition;
-use ottla::schema::api::produce_request::{PartitionProduceData, TopicProduceData};
-use ottla::schema::api::{CreateTopicsRequest, MetadataRequest, MetadataResponse, ProduceRequest};
-use ottla::schema::text;
 use serde_json::{Map, json};
 
 use super::broker::{Broker, Kind, Site, ottla_binary};
-use super::client::{Client, PRODUCE_VERSION, until};
-use super::frames::{Shape, batch};
+use super::cluster::Cluster;
 use super::report::{self, Runs, number};
 use super::scenario::Metrics;
 use super::{Args, about, lock_machine};
 
-const TOPIC: &str = "scale";
 const PARTITIONS_PER_BROKER: i32 = 10;
-const REPLICAS: i16 = 3;
 /// The first nodes are also the controllers.
 const VOTERS: usize = 3;
 /// The failover time is the median of this many kills.
 const KILLS: usize = 5;
-/// The first version with leader epochs.
-const METADATA_VERSION: i16 = 7;
-const CREATE_TOPICS_VERSION: i16 = 4;
-/// A run fails if one of its steps takes longer.
-const STEP_MAX: Duration = Duration::from_secs(60);
-const RETRY_AFTER: Duration = Duration::from_millis(5);
-const POLL_EVERY: Duration = Duration::from_millis(100);
 /// The target for idle CPU time and failover time, as a multiple of the baseline.
 const RATIO_MAX: f64 = 1.25;
 
@@ -137,88 +121,4 @@ fn measure(args: &Args, site: &Site, binary: &Path, count: u16) -> io::Result<Me
         ("failover_max_ms", failovers.last().map_or(f64::NAN, ms)),
         (UNASKED_MOVES, f64::from(moves - asked_moves)),
     ]))
-}
-
-/// The brokers in the order of their ids, which start at 1. The first is never killed.
-struct Cluster(Vec<Broker>);
-
-impl Cluster {
-    fn cpu_seconds(&self) -> f64 {
-        self.0.iter().map(Broker::cpu_seconds).sum()
-    }
-
-    fn metadata(&self) -> io::Result<MetadataResponse> {
-        Client::connect(self.0[0].address())?
-            .call(METADATA_VERSION, &MetadataRequest::default().with_topics(None))
-    }
-
-    fn partitions(&self) -> io::Result<Vec<MetadataResponsePartition>> {
-        Ok(self.metadata()?.topics.into_iter().flat_map(|topic| topic.partitions).collect())
-    }
-
-    fn create_topic(&self, partitions: i32) -> io::Result<()> {
-        until(STEP_MAX, POLL_EVERY, || {
-            require(self.metadata()?.brokers.len() == self.0.len(), "a broker is fenced")
-        })?;
-        let topic = CreatableTopic::default()
-            .with_name(text(TOPIC).into())
-            .with_num_partitions(partitions)
-            .with_replication_factor(REPLICAS);
-        let request = CreateTopicsRequest::default()
-            .with_topics(vec![topic])
-            .with_timeout_ms(STEP_MAX.as_millis() as i32);
-        let response = Client::connect(self.0[0].address())?.call(CREATE_TOPICS_VERSION, &request)?;
-        require(
-            response.topics.iter().all(|it| it.error_code == 0),
-            &format!("CreateTopics failed: {response:?}"),
-        )?;
-        self.wait_for_full_isrs(partitions)
-    }
-
-    fn wait_for_full_isrs(&self, partitions: i32) -> io::Result<()> {
-        until(STEP_MAX, POLL_EVERY, || {
-            let full = self.partitions()?.iter().filter(|it| it.isr_nodes.len() == REPLICAS as usize).count();
-            require(full == partitions as usize, "a partition is under-replicated")
-        })
-    }
-
-    /// Writes a record to each of the partitions with acks=all, to all leaders at once. Returns the time until the last acknowledgement.
-    fn write(&self, mut pending: Vec<i32>) -> io::Result<Duration> {
-        let began = Instant::now();
-        until(STEP_MAX, RETRY_AFTER, || {
-            let mut by_leader: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
-            for partition in self.partitions()?.iter().filter(|it| pending.contains(&it.partition_index)) {
-                by_leader.entry(partition.leader_id.0).or_default().push(partition.partition_index);
-            }
-            let written: Vec<i32> = scope(|scope| {
-                let led = (1..).zip(&self.0).filter_map(|(id, broker)| Some((broker, by_leader.get(&id)?)));
-                let writers: Vec<_> =
-                    led.map(|(broker, led)| scope.spawn(move || produce(broker, led))).collect();
-                writers.into_iter().filter_map(|writer| writer.join().ok()?.ok()).flatten().collect()
-            });
-            pending.retain(|index| !written.contains(index));
-            require(pending.is_empty(), &format!("{} partitions accept no record", pending.len()))
-        })?;
-        Ok(began.elapsed())
-    }
-}
-
-/// Sends one record for each of the partitions, and returns those that acknowledged it.
-fn produce(leader: &Broker, partitions: &[i32]) -> io::Result<Vec<i32>> {
-    let shape = Shape { batch_bytes: 0, value_bytes: 100, variants: 1, compressor: None };
-    let records = Bytes::from(batch(&shape, 0).0);
-    let data =
-        |index: &i32| PartitionProduceData::default().with_index(*index).with_records(Some(records.clone()));
-    let topic = TopicProduceData::default()
-        .with_name(text(TOPIC).into())
-        .with_partition_data(partitions.iter().map(data).collect());
-    let request =
-        ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000).with_topic_data(vec![topic]);
-    let response = Client::connect(leader.address())?.call(PRODUCE_VERSION, &request)?;
-    let results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-    Ok(results.filter(|it| it.error_code == 0).map(|it| it.index).collect())
-}
-
-fn require(holds: bool, problem: &str) -> io::Result<()> {
-    if holds { Ok(()) } else { Err(io::Error::other(problem)) }
 }
