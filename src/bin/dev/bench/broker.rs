@@ -196,9 +196,14 @@ impl Broker {
     }
 
     /// Starts a cluster of combined nodes, and waits until each responds.
-    pub(crate) fn start_cluster(kind: Kind, site: &Site, nodes: u16) -> io::Result<Vec<Broker>> {
+    pub(crate) fn start_cluster(
+        kind: Kind,
+        site: &Site,
+        nodes: u16,
+        properties: &[(&str, &str)],
+    ) -> io::Result<Vec<Broker>> {
         let ports = free_port_pairs(site.port, nodes)?;
-        let prepare = |id| Broker::prepare_node(kind, site, &[], id, &ports, ports.len());
+        let prepare = |id| Broker::prepare_node(kind, site, properties, id, &ports, ports.len());
         Broker::launch_all((1..=ports.len()).map(prepare).collect::<io::Result<_>>()?)
     }
 

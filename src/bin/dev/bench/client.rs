@@ -185,12 +185,22 @@ impl Client {
 
     /// Offsets of all partitions, topic after topic; `timestamp` is -1 for the end and -2 for the start.
     pub(crate) fn offsets(&mut self, topics: &[Topic], timestamp: i64) -> io::Result<Vec<i64>> {
+        self.offsets_where(topics, timestamp, |_| true)
+    }
+
+    /// The same for only the partitions whose index `is_wanted` accepts.
+    pub(crate) fn offsets_where(
+        &mut self,
+        topics: &[Topic],
+        timestamp: i64,
+        is_wanted: impl Fn(&i32) -> bool,
+    ) -> io::Result<Vec<i64>> {
         let mut request = api::ListOffsetsRequest::default();
         request.replica_id = (-1).into();
         for topic in topics {
             let mut asked = api::list_offsets_request::ListOffsetsTopic::default();
             asked.name = text(&topic.name).into();
-            for index in 0..topic.partitions {
+            for index in (0..topic.partitions).filter(&is_wanted) {
                 let mut partition = api::list_offsets_request::ListOffsetsPartition::default();
                 partition.partition_index = index;
                 partition.timestamp = timestamp;
@@ -211,7 +221,7 @@ impl Client {
         }
         let mut out = Vec::new();
         for topic in topics {
-            for index in 0..topic.partitions {
+            for index in (0..topic.partitions).filter(&is_wanted) {
                 let offset = found.get(&(topic.name.clone(), index));
                 out.push(*offset.ok_or_else(|| bad(format!("no offset of {}-{index}", topic.name)))?);
             }

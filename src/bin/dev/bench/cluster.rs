@@ -15,6 +15,7 @@ use ottla::schema::text;
 use super::broker::Broker;
 use super::client::{Client, PRODUCE_VERSION, until};
 use super::frames::{Shape, batch};
+use super::load::produce::Node;
 
 pub(super) const TOPIC: &str = "bench";
 const REPLICAS: i16 = 3;
@@ -40,7 +41,29 @@ impl Cluster {
     }
 
     pub(super) fn partitions(&self) -> io::Result<Vec<MetadataResponsePartition>> {
-        Ok(self.metadata()?.topics.into_iter().flat_map(|topic| topic.partitions).collect())
+        Ok(self
+            .metadata()?
+            .topics
+            .into_iter()
+            .filter(|topic| !topic.is_internal)
+            .flat_map(|topic| topic.partitions)
+            .collect())
+    }
+
+    /// Returns each broker with the partitions that it leads.
+    pub(super) fn nodes(&self) -> io::Result<Vec<Node>> {
+        let mut all = self.partitions()?;
+        all.sort_by_key(|it| it.partition_index);
+        let node = |(id, broker): (i32, &Broker)| Node {
+            address: broker.address(),
+            pid: broker.pid(),
+            partitions: all.iter().filter(|it| it.leader_id.0 == id).map(|it| it.partition_index).collect(),
+        };
+        Ok((1..).zip(&self.0).map(node).collect())
+    }
+
+    pub(super) fn under_replicated(&self) -> io::Result<usize> {
+        Ok(self.partitions()?.iter().filter(|it| it.isr_nodes.len() < REPLICAS as usize).count())
     }
 
     pub(super) fn create_topic(&self, partitions: i32) -> io::Result<()> {

@@ -110,7 +110,8 @@ fn machine_seconds() -> f64 {
 
 /// A stretch of time over which CPU is counted.
 pub(crate) struct Window {
-    broker: u32,
+    brokers: Vec<u32>,
+    client: u32,
     began: Instant,
     broker_s: f64,
     client_s: f64,
@@ -120,19 +121,25 @@ pub(crate) struct Window {
 impl Window {
     /// Begins now. `broker` is a process id; the client is this process.
     pub(crate) fn begin(broker: u32) -> Window {
+        Window::begin_for(vec![broker], std::process::id())
+    }
+
+    /// Begins now, for these process ids. The brokers' CPU times are summed.
+    pub(crate) fn begin_for(brokers: Vec<u32>, client: u32) -> Window {
         Window {
-            broker,
             began: Instant::now(),
-            broker_s: cpu_seconds(broker),
-            client_s: cpu_seconds(std::process::id()),
+            broker_s: brokers.iter().copied().map(cpu_seconds).sum(),
+            client_s: cpu_seconds(client),
+            brokers,
+            client,
             machine_s: machine_seconds(),
         }
     }
 
     /// What was used since.
     pub(crate) fn end(&self) -> Usage {
-        let broker_s = cpu_seconds(self.broker) - self.broker_s;
-        let client_s = cpu_seconds(std::process::id()) - self.client_s;
+        let broker_s = self.brokers.iter().copied().map(cpu_seconds).sum::<f64>() - self.broker_s;
+        let client_s = cpu_seconds(self.client) - self.client_s;
         let other_s = (machine_seconds() - self.machine_s - broker_s - client_s).max(0.0);
         Usage { wall_s: self.began.elapsed().as_secs_f64(), broker_s, client_s, other_s }
     }

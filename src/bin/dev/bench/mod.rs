@@ -14,6 +14,7 @@ mod frames;
 mod headline;
 mod load;
 mod measure;
+mod overrides;
 mod parts;
 mod report;
 mod scale;
@@ -34,6 +35,7 @@ use crate::process::{
 };
 use crate::tally::Outcome;
 use broker::{Kind, Site};
+use overrides::Overrides;
 use report::Runs;
 use scenario::{ALL, Cx, Metrics, Scenario};
 use sync_delay::SyncDelay;
@@ -65,6 +67,8 @@ pub(crate) struct Args {
     /// Gigabytes of data, where a scenario goes by size
     #[arg(long)]
     gigabytes: Option<f64>,
+    #[command(flatten)]
+    overrides: Box<Overrides>,
     /// Adds this delay to each fsync and fdatasync of every broker, as a network disk does
     #[arg(long, value_name = "MS", value_parser = sync_delay::parse_ms)]
     sync_delay_ms: Option<f64>,
@@ -142,7 +146,15 @@ impl Args {
 
     fn cx<'a>(&self, kind: Kind, site: &'a Site) -> Cx<'a> {
         let window = self.seconds.map(Duration::from_secs_f64);
-        Cx { kind, site, warmup: self.warmup(), window, gigabytes: self.gigabytes, quick: self.quick }
+        Cx {
+            kind,
+            site,
+            warmup: self.warmup(),
+            window,
+            gigabytes: self.gigabytes,
+            overrides: *self.overrides,
+            quick: self.quick,
+        }
     }
 }
 
@@ -151,6 +163,10 @@ pub(crate) fn run(args: &Args) -> bool {
     if args.scenarios.is_empty() {
         list();
         return true;
+    }
+    if let Err(error) = args.scenarios.iter().try_for_each(|name| args.overrides.check(name)) {
+        println!("{error}");
+        return false;
     }
     if let Some(times) = args.work {
         return args.scenarios.get(1).is_some_and(|part| parts::work(part, times));
@@ -256,6 +272,7 @@ fn about(args: &Args, warmup: Duration, kinds: &[Kind]) -> Value {
         "warmup_s": warmup.as_secs_f64(),
         "quick": args.quick,
         "set": args.set,
+        "overrides": args.overrides,
         "sync_delay_ms": args.sync_delay_ms,
         "ottla": says(broker::ottla_binary(), "--version"),
     });
@@ -339,6 +356,21 @@ mod tests {
             kinds("fetch --against replicated,kafka --baseline old"),
             [Kind::Kafka, Kind::Baseline, Kind::Replicated, Kind::Ottla]
         );
+    }
+
+    #[test]
+    fn an_override_is_rejected_where_it_has_no_effect() {
+        let applies = |line, scenario| parse(line).unwrap().overrides.check(scenario).is_ok();
+        assert!(applies(
+            "--partitions 100 --connections 16 --in-flight 5 --batch-bytes 16384",
+            "produce-max"
+        ));
+        assert!(applies("--partitions 1000 --rate 100", "production"));
+        assert!(applies("--quick", "headline"));
+        assert!(!applies("--partitions 1", "headline"));
+        assert!(!applies("--in-flight 5", "production"));
+        assert!(!applies("--batch-bytes 16384", "produce-lz4"));
+        assert!(parse("--connections 0").is_err());
     }
 
     #[test]

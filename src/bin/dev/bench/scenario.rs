@@ -2,6 +2,7 @@
 
 mod groups;
 mod librdkafka;
+mod replication;
 
 use std::io;
 use std::path::Path;
@@ -14,9 +15,10 @@ use super::broker::{Broker, Kind, Site};
 use super::client::{Client, Topic, create, offsets_of, until, wait_for};
 use super::compressed::Compressor;
 use super::frames::{Acknowledged, Shape, batch, produce};
-use super::load::produce::{Produced, Until};
+use super::load::produce::{Node, Produced, Until};
 use super::load::{connect, fetch, latency, produce as produce_load, scatter};
 use super::measure::{Histogram, Usage, Window};
+use super::overrides::Overrides;
 
 /// Named numbers of one run, in the order they are shown.
 #[derive(Clone, Debug, Default)]
@@ -63,6 +65,7 @@ pub(crate) struct Cx<'a> {
     pub(crate) window: Option<Duration>,
     /// Gigabytes of data, where the command line says so.
     pub(crate) gigabytes: Option<f64>,
+    pub(crate) overrides: Overrides,
     /// Little of everything: to see that it works.
     pub(crate) quick: bool,
 }
@@ -74,6 +77,21 @@ impl Cx<'_> {
 
     fn seconds(&self, usual: u64) -> Until {
         Until::Time { warmup: self.warmup, window: self.window(usual) }
+    }
+
+    fn partitions(&self, default: i32) -> i32 {
+        self.overrides.partitions.unwrap_or(default)
+    }
+
+    /// Applies the command line's overrides to the defaults of a timed produce load.
+    fn produce_plan(&self, shape: Shape, (connections, in_flight): (usize, usize)) -> produce_load::Plan {
+        let batch_bytes = self.overrides.batch_bytes.map_or(shape.batch_bytes, |bytes| bytes as usize);
+        produce_load::Plan {
+            shape: Shape { batch_bytes, ..shape },
+            connections: self.overrides.connections.map_or(connections, usize::from),
+            in_flight: self.overrides.in_flight.map_or(in_flight, usize::from),
+            until: self.seconds(10),
+        }
     }
 
     fn window(&self, usual: u64) -> Duration {
@@ -238,6 +256,8 @@ pub(crate) const ALL: &[Scenario] = &[
         ],
         run: partitions,
     },
+    replication::MAX,
+    replication::SMALL,
     librdkafka::ONE_NODE,
     librdkafka::THREE_NODES,
     groups::OFFSET_COMMITS,
@@ -266,14 +286,24 @@ fn load(
     until: Until,
 ) -> io::Result<Produced> {
     let plan = produce_load::Plan { shape, connections, in_flight, until };
-    produce_load::run(broker.address(), broker.pid(), topic, &plan)
+    produce_load::run(&[only_node(broker, topic)], topic, &plan)
+}
+
+fn only_node(broker: &Broker, topic: &Topic) -> Node {
+    Node { address: broker.address(), pid: broker.pid(), partitions: (0..topic.partitions).collect() }
 }
 
 /// `each`: connections, and how many requests each of them has in flight.
 fn produce_at(cx: &Cx<'_>, shape: Shape, partitions: i32, each: (usize, usize)) -> io::Result<Metrics> {
     let broker = cx.start(&[])?;
-    let topic = broker.topic("bench", partitions, &[])?;
-    let done = load(&broker, &topic, shape, each, cx.seconds(10))?;
+    let topic = broker.topic("bench", cx.partitions(partitions), &[])?;
+    let done = produce_load::run(&[only_node(&broker, &topic)], &topic, &cx.produce_plan(shape, each))?;
+    let mut metrics = produce_metrics(&done);
+    metrics.memory(&broker)?;
+    Ok(metrics)
+}
+
+fn produce_metrics(done: &Produced) -> Metrics {
     let seconds = done.usage.wall_s;
     let mut metrics = Metrics::default();
     metrics
@@ -284,9 +314,8 @@ fn produce_at(cx: &Cx<'_>, shape: Shape, partitions: i32, each: (usize, usize)) 
         .put("broker_cpu_us_per_req", done.usage.broker_s * 1e6 / done.requests as f64)
         .acknowledged(&done.acknowledged)
         .put("checked_records", done.total_records as f64)
-        .usage(&done.usage)
-        .memory(&broker)?;
-    Ok(metrics)
+        .usage(&done.usage);
+    metrics
 }
 
 fn produce_compressed(cx: &Cx<'_>, compressor: Compressor) -> io::Result<Metrics> {

@@ -16,7 +16,7 @@ use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 
 use super::wrong;
-use crate::bench::client::{Client, Topic, offsets_of};
+use crate::bench::client::{Client, Topic, until};
 use crate::bench::frames::{Acknowledged, Frames, Shape};
 use crate::bench::measure::{Histogram, Usage, Window};
 
@@ -33,10 +33,33 @@ pub(crate) enum Until {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     pub(crate) shape: Shape,
+    /// Connections to each leader.
     pub(crate) connections: usize,
     /// Requests that a connection has sent and not seen answered.
     pub(crate) in_flight: usize,
     pub(crate) until: Until,
+}
+
+/// A broker and the partitions that it leads, in ascending order. Leadership must not move during a load.
+pub(crate) struct Node {
+    pub(crate) address: SocketAddr,
+    pub(crate) pid: u32,
+    pub(crate) partitions: Vec<i32>,
+}
+
+/// Returns the end offset of each partition, as its leader reports it.
+fn end_offsets(leaders: &[&Node], topic: &Topic) -> io::Result<Vec<i64>> {
+    let mut ends = vec![0; topic.partitions as usize];
+    for leader in leaders {
+        let leads = |index: &i32| leader.partitions.binary_search(index).is_ok();
+        let offsets = until(Duration::from_secs(30), Duration::from_millis(20), || {
+            Client::connect(leader.address)?.offsets_where(std::slice::from_ref(topic), -1, leads)
+        })?;
+        for (partition, offset) in leader.partitions.iter().zip(offsets) {
+            ends[*partition as usize] = offset;
+        }
+    }
+    Ok(ends)
 }
 
 /// What was done.
@@ -176,19 +199,20 @@ impl Connection {
 }
 
 /// Partitions are spread over connections; where there are more connections than partitions, some share one.
-fn connect(address: SocketAddr, topic: &Topic, frames: &Frames, count: usize) -> io::Result<Vec<Connection>> {
+fn partitions_of_connection(led: &[i32], index: usize, count: usize) -> Vec<i32> {
+    led.iter().copied().skip(index % led.len()).step_by(count).collect()
+}
+
+/// Opens `count` connections to each leader.
+fn connect(leaders: &[&Node], frames: &Frames, count: usize) -> io::Result<Vec<Connection>> {
     let mut connections = Vec::new();
-    for index in 0..count {
-        let mut partitions: Vec<i32> =
-            (0..topic.partitions).filter(|p| *p as usize % count == index).collect();
-        if partitions.is_empty() {
-            partitions.push((index % topic.partitions as usize) as i32);
-        }
+    for (leader, index) in leaders.iter().flat_map(|leader| (0..count).map(move |index| (leader, index))) {
+        let partitions = partitions_of_connection(&leader.partitions, index, count);
         // Variant by variant, so that partitions take turns.
         let mine = (0..frames.shape.variants).flat_map(|variant| {
             partitions.iter().map(move |partition| frames.of_partition(*partition).start + variant)
         });
-        let stream = Client::connect(address)?.into_stream();
+        let stream = Client::connect(leader.address)?.into_stream();
         stream.set_nonblocking(true)?;
         connections.push(Connection {
             frames: mine.collect(),
@@ -217,15 +241,16 @@ impl Tally {
     }
 }
 
-/// Runs the load to its end and checks it. `pid` is the broker's process.
-pub(crate) fn run(address: SocketAddr, pid: u32, topic: &Topic, plan: &Plan) -> io::Result<Produced> {
+/// Runs the load to its end and checks it.
+pub(crate) fn run(nodes: &[Node], topic: &Topic, plan: &Plan) -> io::Result<Produced> {
     let frames = Frames::build(topic, plan.shape)?;
     let batch_records = frames.frames[0].records;
     if frames.frames.iter().any(|frame| frame.records != batch_records) {
         return Err(wrong("batches of different sizes: their offsets could not be checked"));
     }
-    let mut connections = connect(address, topic, &frames, plan.connections)?;
-    let starts = offsets_of(address, topic, -1)?;
+    let leaders: Vec<&Node> = nodes.iter().filter(|node| !node.partitions.is_empty()).collect();
+    let mut connections = connect(&leaders, &frames, plan.connections)?;
+    let starts = end_offsets(&leaders, topic)?;
     let mut ledgers: Vec<Ledger> =
         starts.iter().map(|start| Ledger { start: *start, batches: 0, base_sum: 0 }).collect();
     let poll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
@@ -240,7 +265,8 @@ pub(crate) fn run(address: SocketAddr, pid: u32, topic: &Topic, plan: &Plan) -> 
         Until::Bytes(bytes) => (began, None, bytes),
     };
     let mut warm = warm_at <= began;
-    let mut window = Window::begin(pid);
+    let begin_window = || Window::begin_for(nodes.iter().map(|node| node.pid).collect(), std::process::id());
+    let mut window = begin_window();
     let mut usage = None;
     let mut tally = Tally::new();
     let (mut started_bytes, mut total_records, mut total_bytes) = (0, 0, 0);
@@ -255,7 +281,7 @@ pub(crate) fn run(address: SocketAddr, pid: u32, topic: &Topic, plan: &Plan) -> 
         if !warm && now >= warm_at {
             warm = true;
             tally = Tally::new();
-            window = Window::begin(pid);
+            window = begin_window();
         }
         if !stopping && (end_at.is_some_and(|end| now >= end) || started_bytes >= bytes_limit) {
             stopping = true;
@@ -325,7 +351,7 @@ pub(crate) fn run(address: SocketAddr, pid: u32, topic: &Topic, plan: &Plan) -> 
         }
     }
     let usage = usage.unwrap_or_else(|| window.end());
-    for (partition, end) in offsets_of(address, topic, -1)?.into_iter().enumerate() {
+    for (partition, end) in end_offsets(&leaders, topic)?.into_iter().enumerate() {
         ledgers[partition].check(partition, end, batch_records)?;
     }
     Ok(Produced {
@@ -348,6 +374,15 @@ mod tests {
         let mut ledger = Ledger { start: 100, batches: 0, base_sum: 0 };
         bases.iter().for_each(|base| ledger.add(*base));
         ledger
+    }
+
+    #[test]
+    fn connections_divide_or_share_the_partitions_of_their_leader() {
+        let spread = |count| {
+            (0..count).map(|index| partitions_of_connection(&[1, 4, 7], index, count)).collect::<Vec<_>>()
+        };
+        assert_eq!(spread(2), [vec![1, 7], vec![4]]);
+        assert_eq!(spread(5), [[1], [4], [7], [1], [4]]);
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub(super) const THREE_NODES: Scenario = Scenario {
 
 fn run(cx: &Cx<'_>, nodes: u16, partitions: usize) -> io::Result<Metrics> {
     install::venv().map_err(io::Error::other)?;
-    let brokers = Broker::start_cluster(cx.kind, cx.site, nodes)?;
+    let brokers = Broker::start_cluster(cx.kind, cx.site, nodes, &[])?;
     let addresses: Vec<String> = brokers.iter().map(|broker| broker.address().to_string()).collect();
     let mut load = Command::new(install::python())
         .arg(root().join("compat-tests/bench_librdkafka.py"))

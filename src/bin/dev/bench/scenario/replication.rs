@@ -1,0 +1,51 @@
+//! The produce scenarios on three nodes with three replicas.
+
+use std::io;
+
+use super::{BATCHES, Cx, Metrics, PARTITIONS, SINGLE, Scenario, produce_metrics};
+use crate::bench::broker::Broker;
+use crate::bench::client::Topic;
+use crate::bench::cluster::{Cluster, TOPIC};
+use crate::bench::frames::Shape;
+use crate::bench::load::produce;
+
+pub(super) const NODES: u16 = 3;
+
+pub(super) const MAX: Scenario = Scenario {
+    name: "repl3-max",
+    about: "as produce-max, with three replicas on three nodes and 2 connections to each",
+    more: &["mb_s"],
+    less: &["broker_cpu_s_per_gb", "ack_p50_ms", "ack_p99_ms"],
+    run: |cx| run(cx, BATCHES, (2, 2)),
+};
+
+pub(super) const SMALL: Scenario = Scenario {
+    name: "repl3-small",
+    about: "as produce-small, with three replicas on three nodes and 20 connections to each",
+    more: &["req_s"],
+    less: &["broker_cpu_us_per_req", "ack_p50_ms", "ack_p99_ms"],
+    run: |cx| run(cx, SINGLE, (20, 1)),
+};
+
+/// Starts the nodes, creates the topic and waits for full ISRs.
+pub(super) fn start(cx: &Cx<'_>, default_partitions: i32) -> io::Result<(Cluster, Topic)> {
+    let properties = [("min.insync.replicas", "2"), ("offsets.topic.replication.factor", "3")];
+    let cluster = Cluster(Broker::start_cluster(cx.kind, cx.site, NODES, &properties)?);
+    let topic = Topic { name: TOPIC.to_owned(), partitions: cx.partitions(default_partitions) };
+    cluster.create_topic(topic.partitions)?;
+    Ok((cluster, topic))
+}
+
+/// Adds the nodes' total memory, and the number of shrunken ISRs, which would flatter the other results.
+pub(super) fn finish(cluster: &Cluster, mut metrics: Metrics) -> io::Result<Metrics> {
+    let rss_kib = cluster.0.iter().map(|broker| Ok(broker.memory()?.rss)).sum::<io::Result<f64>>()?;
+    metrics.put("rss_mib", rss_kib / 1024.0).put("under_replicated", cluster.under_replicated()? as f64);
+    Ok(metrics)
+}
+
+/// `each` is the number of connections to a leader, and of requests in flight on a connection.
+fn run(cx: &Cx<'_>, shape: Shape, each: (usize, usize)) -> io::Result<Metrics> {
+    let (cluster, topic) = start(cx, PARTITIONS)?;
+    let done = produce::run(&cluster.nodes()?, &topic, &cx.produce_plan(shape, each))?;
+    finish(&cluster, produce_metrics(&done))
+}
