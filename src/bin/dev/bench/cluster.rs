@@ -9,7 +9,9 @@ use bytes::Bytes;
 use ottla::schema::api::create_topics_request::CreatableTopic;
 use ottla::schema::api::metadata_response::MetadataResponsePartition;
 use ottla::schema::api::produce_request::{PartitionProduceData, TopicProduceData};
-use ottla::schema::api::{CreateTopicsRequest, MetadataRequest, MetadataResponse, ProduceRequest};
+use ottla::schema::api::{
+    CreateTopicsRequest, DescribeLogDirsRequest, MetadataRequest, MetadataResponse, ProduceRequest,
+};
 use ottla::schema::text;
 
 use super::broker::Broker;
@@ -22,6 +24,7 @@ const REPLICAS: i16 = 3;
 /// The first version with leader epochs.
 const METADATA_VERSION: i16 = 7;
 const CREATE_TOPICS_VERSION: i16 = 4;
+const DESCRIBE_LOG_DIRS_VERSION: i16 = 1;
 /// A run fails if one of its steps takes longer.
 const STEP_MAX: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_millis(5);
@@ -60,6 +63,18 @@ impl Cluster {
             partitions: all.iter().filter(|it| it.leader_id.0 == id).map(|it| it.partition_index).collect(),
         };
         Ok((1..).zip(&self.0).map(node).collect())
+    }
+
+    /// Returns the total size of all replicas of the topic.
+    pub(super) fn stored_bytes(&self) -> io::Result<i64> {
+        let request = DescribeLogDirsRequest { topics: None };
+        let stored_by = |broker: &Broker| {
+            let response = Client::connect(broker.address())?.call(DESCRIBE_LOG_DIRS_VERSION, &request)?;
+            let topics =
+                response.results.iter().flat_map(|dir| &dir.topics).filter(|it| it.name.0 == text(TOPIC));
+            Ok(topics.flat_map(|topic| &topic.partitions).map(|it| it.partition_size).sum::<i64>())
+        };
+        self.0.iter().map(stored_by).sum()
     }
 
     pub(super) fn under_replicated(&self) -> io::Result<usize> {

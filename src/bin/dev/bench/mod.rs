@@ -10,6 +10,7 @@ mod chart;
 mod client;
 mod cluster;
 mod compressed;
+mod disk;
 mod frames;
 mod headline;
 mod load;

@@ -2,6 +2,7 @@
 
 mod groups;
 mod librdkafka;
+mod production;
 mod replication;
 
 use std::io;
@@ -14,6 +15,7 @@ use rustix::fs::{Advice, fadvise, fdatasync};
 use super::broker::{Broker, Kind, Site};
 use super::client::{Client, Topic, create, offsets_of, until, wait_for};
 use super::compressed::Compressor;
+use super::disk;
 use super::frames::{Acknowledged, Shape, batch, produce};
 use super::load::produce::{Node, Produced, Until};
 use super::load::{connect, fetch, latency, produce as produce_load, scatter};
@@ -81,6 +83,11 @@ impl Cx<'_> {
 
     fn partitions(&self, default: i32) -> i32 {
         self.overrides.partitions.unwrap_or(default)
+    }
+
+    /// Records per second.
+    fn rate(&self, default: usize) -> f64 {
+        self.overrides.rate.map_or(self.count(default) as f64, f64::from)
     }
 
     /// Applies the command line's overrides to the defaults of a timed produce load.
@@ -258,6 +265,7 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     replication::MAX,
     replication::SMALL,
+    production::PRODUCTION,
     librdkafka::ONE_NODE,
     librdkafka::THREE_NODES,
     groups::OFFSET_COMMITS,
@@ -376,7 +384,9 @@ fn fetch_all(cx: &Cx<'_>) -> io::Result<Metrics> {
     let mb_s = |done: &fetch::Fetched| done.batch_bytes as f64 / 1e6 / done.usage.wall_s;
     let cpu = |done: &fetch::Fetched| done.usage.broker_s / (done.batch_bytes as f64 / 1e9);
     evict(&broker.data())?;
+    let read_before = disk::bytes_read(broker.pid());
     let cold = read_back(&broker, &topic, written, false)?;
+    let from_disk = disk::bytes_read(broker.pid()) - read_before;
     let mut hot = read_back(&broker, &topic, written, false)?;
     for _ in 0..2 {
         let again = read_back(&broker, &topic, written, false)?;
@@ -391,6 +401,7 @@ fn fetch_all(cx: &Cx<'_>) -> io::Result<Metrics> {
         .put("hot_cpu_s_per_gb", cpu(&hot))
         .put("cold_mb_s", mb_s(&cold))
         .put("cold_cpu_s_per_gb", cpu(&cold))
+        .put("cold_from_disk", from_disk / cold.batch_bytes as f64)
         .put("fetches", hot.fetches as f64)
         .put("checked_records", verified.records as f64)
         .usage(&hot.usage)

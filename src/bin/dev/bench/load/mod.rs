@@ -2,6 +2,7 @@
 
 pub(crate) mod commits;
 pub(crate) mod connect;
+pub(crate) mod external;
 pub(crate) mod fetch;
 pub(crate) mod latency;
 pub(crate) mod members;

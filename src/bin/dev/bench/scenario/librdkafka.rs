@@ -1,12 +1,11 @@
 //! Real clients: librdkafka producers at a fixed rate, and a consumer group that reads along.
 
-use std::io::{self, BufRead as _, BufReader};
-use std::process::{Command, Stdio};
+use std::io;
+use std::process::Command;
 
-use serde_json::Value;
-
-use super::{Cx, Metrics, Scenario, wrong};
+use super::{Cx, Metrics, Scenario};
 use crate::bench::broker::Broker;
+use crate::bench::load::external;
 use crate::install;
 use crate::process::root;
 
@@ -33,31 +32,20 @@ fn run(cx: &Cx<'_>, nodes: u16, partitions: usize) -> io::Result<Metrics> {
     install::venv().map_err(io::Error::other)?;
     let brokers = Broker::start_cluster(cx.kind, cx.site, nodes, &[])?;
     let addresses: Vec<String> = brokers.iter().map(|broker| broker.address().to_string()).collect();
-    let mut load = Command::new(install::python())
-        .arg(root().join("compat-tests/bench_librdkafka.py"))
+    let mut load = Command::new(install::python());
+    load.arg(root().join("compat-tests/bench_librdkafka.py"))
         .arg(addresses.join(","))
         .args([cx.count(partitions).max(12).to_string(), nodes.to_string(), RECORDS_PER_SECOND.to_string()])
-        .args([cx.warmup, cx.window(20)].map(|duration| duration.as_secs_f64().to_string()))
-        .stdout(Stdio::piped())
-        .spawn()?;
-    // Each line marks a moment: the start of the window, its end, and the results.
-    let lines = BufReader::new(load.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
-    let marks: Vec<(String, f64)> =
-        lines.map(|line| (line, brokers.iter().map(Broker::cpu_seconds).sum())).collect();
-    let status = load.wait()?;
-    let ([(_, cpu_at_start), (_, cpu_at_stop), (results, _)], true) = (marks.as_slice(), status.success())
-    else {
-        return Err(wrong(format!("the librdkafka clients failed: {status}")));
-    };
-    let results: Value = serde_json::from_str(results)?;
-    let number = |name: &str| results[name].as_f64().unwrap_or(f64::NAN);
+        .args([cx.warmup, cx.window(20)].map(|duration| duration.as_secs_f64().to_string()));
+    let cpu_seconds = || brokers.iter().map(Broker::cpu_seconds).sum::<f64>();
+    let (cpu, results) = external::run(load, |_| cpu_seconds(), |at_start| cpu_seconds() - at_start)?;
     let rss_kib = brokers.iter().map(|broker| Ok(broker.memory()?.rss)).sum::<io::Result<f64>>()?;
     let mut metrics = Metrics::default();
     metrics
-        .put("broker_cpu_us_per_msg", (cpu_at_stop - cpu_at_start) * 1e6 / number("records"))
-        .put("p50_ms", number("p50_ms"))
-        .put("p99_ms", number("p99_ms"))
+        .put("broker_cpu_us_per_msg", cpu * 1e6 / results.get("records"))
+        .put("p50_ms", results.get("p50_ms"))
+        .put("p99_ms", results.get("p99_ms"))
         .put("rss_mib", rss_kib / 1024.0)
-        .put("checked_records", number("records"));
+        .put("checked_records", results.get("records"));
     Ok(metrics)
 }
