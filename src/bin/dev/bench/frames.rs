@@ -60,6 +60,11 @@ pub(crate) fn batch(shape: &Shape, salt: u64) -> (Vec<u8>, u64) {
 
 /// A request with acks=all that appends one batch to one partition.
 pub(crate) fn produce(topic: &str, partition: i32, correlation: i32, batch: Vec<u8>) -> io::Result<Vec<u8>> {
+    frame(&produce_request(topic, partition, batch), PRODUCE_VERSION, correlation)
+}
+
+/// The same request before it is encoded.
+pub(crate) fn produce_request(topic: &str, partition: i32, batch: Vec<u8>) -> api::ProduceRequest {
     let mut data = api::produce_request::PartitionProduceData::default();
     data.index = partition;
     data.records = Some(batch.into());
@@ -70,7 +75,7 @@ pub(crate) fn produce(topic: &str, partition: i32, correlation: i32, batch: Vec<
     request.acks = -1;
     request.timeout_ms = 30_000;
     request.topic_data.push(of_topic);
-    frame(&request, PRODUCE_VERSION, correlation)
+    request
 }
 
 /// What the broker said to one such request.

@@ -4,6 +4,7 @@ mod groups;
 mod librdkafka;
 mod production;
 mod replication;
+mod transactions;
 
 use std::io;
 use std::path::Path;
@@ -263,6 +264,7 @@ pub(crate) const ALL: &[Scenario] = &[
         ],
         run: partitions,
     },
+    transactions::ONE_PRODUCER,
     replication::MAX,
     replication::SMALL,
     production::PRODUCTION,
