@@ -1,6 +1,7 @@
 //! The scenarios: what is started, what load meets it, which numbers come out. One entry in [`ALL`] each.
 
 mod groups;
+mod lagging;
 mod librdkafka;
 mod production;
 mod replication;
@@ -264,6 +265,7 @@ pub(crate) const ALL: &[Scenario] = &[
         ],
         run: partitions,
     },
+    lagging::CONSUMER,
     transactions::ONE_PRODUCER,
     replication::MAX,
     replication::SMALL,

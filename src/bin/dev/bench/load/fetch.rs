@@ -8,14 +8,14 @@ use std::io::{self, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla::schema::{api, text};
 use ottla::wire::batch::{Batch, BatchHeader, HEADER_BYTES};
 use ottla::wire::records::Records;
 use rustix::net::{RecvFlags, recv};
 
-use super::{joined, wrong};
+use super::{joined, sleep_until, wrong};
 use crate::bench::client::{Client, FETCH_VERSION, Topic, frame, offsets_of};
 use crate::bench::measure::{Usage, Window};
 
@@ -149,6 +149,23 @@ struct Reader {
 }
 
 impl Reader {
+    fn connect(
+        address: SocketAddr,
+        topic: &Topic,
+        positions: Vec<Position>,
+        verify: bool,
+    ) -> io::Result<Reader> {
+        Ok(Reader {
+            stream: Client::connect(address)?.into_stream(),
+            topic: topic.name.clone(),
+            positions,
+            verify,
+            correlation: 0,
+            discard: vec![0; DISCARD_BYTES],
+            batch: Vec::new(),
+        })
+    }
+
     /// One fetch. -> (bytes of batches, records)
     fn fetch(&mut self) -> io::Result<(u64, u64)> {
         self.correlation += 1;
@@ -294,16 +311,7 @@ pub(crate) fn begin(address: SocketAddr, pid: u32, topic: &Topic, plan: &Plan) -
                 .filter(|p| *p as usize % plan.connections == connection)
                 .map(|p| Position { partition: p, next: starts[p as usize], end: ends[p as usize] })
                 .collect();
-            let stream = Client::connect(address)?.into_stream();
-            let mut reader = Reader {
-                stream,
-                topic: topic.name.clone(),
-                positions,
-                verify: plan.verify,
-                correlation: 0,
-                discard: vec![0; DISCARD_BYTES],
-                batch: Vec::new(),
-            };
+            let mut reader = Reader::connect(address, topic, positions, plan.verify)?;
             let (all, mine, tail) = (all.clone(), mine.clone(), plan.tail_records);
             threads.push(std::thread::spawn(move || {
                 let mut idle = 0;
@@ -337,6 +345,28 @@ pub(crate) fn begin(address: SocketAddr, pid: u32, topic: &Topic, plan: &Plan) -
 /// Reads everything there is.
 pub(crate) fn run(address: SocketAddr, pid: u32, topic: &Topic, plan: &Plan) -> io::Result<Fetched> {
     begin(address, pid, topic, plan)?.finish()
+}
+
+/// Reads for `time` at `rate` records per second, from an offset of each partition at which a batch starts. Returns bytes and records.
+pub(crate) fn paced(
+    address: SocketAddr,
+    topic: &Topic,
+    starts: &[i64],
+    rate: f64,
+    time: Duration,
+) -> io::Result<(u64, u64)> {
+    let positions = (0..).zip(starts).map(|(partition, &next)| Position { partition, next, end: i64::MAX });
+    let mut reader = Reader::connect(address, topic, positions.collect(), false)?;
+    let (began, mut bytes, mut records) = (Instant::now(), 0, 0);
+    while began.elapsed() < time {
+        let (new_bytes, new_records) = reader.fetch()?;
+        bytes += new_bytes;
+        records += new_records;
+        // The response's size limit must not starve the partitions that are furthest behind.
+        reader.positions.sort_by_key(|position| position.next);
+        sleep_until(began + Duration::from_secs_f64(records as f64 / rate).min(time));
+    }
+    Ok((bytes, records))
 }
 
 /// How long a consumer may take to be in its first waiting fetch.
