@@ -30,8 +30,16 @@ fn run(scenarios: &[&str], port: &str) -> String {
 
 #[test]
 fn a_short_run_of_the_benchmark_passes_its_own_checks() {
-    let scenarios =
-        ["produce-max", "produce-small", "produce-lz4-4m", "fetch", "offset-commits", "offsets-load"];
+    let scenarios = [
+        "produce-max",
+        "produce-small",
+        "produce-lz4-4m",
+        "fetch",
+        "offset-commits",
+        "offsets-load",
+        "repl3-small",
+        "txn-1",
+    ];
     let said = run(&scenarios, "28592");
     let checked: Vec<f64> = said
         .lines()
