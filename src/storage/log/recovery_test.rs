@@ -332,6 +332,30 @@ fn what_a_start_reads_after_a_kill_does_not_grow_with_the_log() {
 }
 
 #[test]
+fn a_start_after_a_kill_does_not_scan_a_synced_segment_whose_timestamps_do_not_rise() {
+    let config = Arc::new(LogConfig { settle_bytes: 20_000, checked_bytes: 0, ..LogConfig::default() });
+    let calls = |count: usize| {
+        let disk = SimDisk::new();
+        let (manager, mut log) = log_on(&disk, config.clone());
+        for timestamp in std::iter::once(NOW + 5).chain(std::iter::repeat_n(NOW, count)) {
+            append(&mut log, &batch(100, timestamp - 1000)).unwrap();
+        }
+        log.sync_now().unwrap();
+        manager.tick(NOW + 60_000);
+        let largest = log.max_timestamp_offset().unwrap();
+        drop((manager, log));
+        disk.kill();
+        let before = disk.calls();
+        let (_manager, mut log) = log_on(&disk, config.clone());
+        let calls = disk.calls() - before;
+        assert_eq!(log.max_timestamp_offset().unwrap(), largest);
+        calls
+    };
+    let (short, long) = (calls(100), calls(2000));
+    assert!(long < short * 3 / 2, "{short} calls for a short log, {long} for one twenty times as long");
+}
+
+#[test]
 fn a_log_that_was_cut_is_flushed_after_as_many_records_as_any_other() {
     let config = LogConfig { flush_messages: 3, ..LogConfig::default() };
     let (_manager, mut log) = log_on(&SimDisk::new(), Arc::new(config));
