@@ -9,6 +9,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread::JoinHandle;
 use std::time::Instant;
 
 use crate::install::{self, Missing};
@@ -67,9 +68,9 @@ pub(crate) fn run(args: &Args) -> bool {
     }
     if let Some(beside) = beside {
         let (simulated, linted) = beside.join().expect("it does not panic");
-        rust.merge(simulated);
         checks.merge(linted);
         rust.merge(real_time_tests());
+        rust.merge(simulated.join().expect("it does not panic"));
     }
     if args.all {
         let can_fuzz = !missing.iter().any(|Missing { what, .. }| *what == install::FUZZER);
@@ -156,11 +157,19 @@ fn real_time_tests() -> Tally {
     tally
 }
 
-/// Runs the tests on simulated time and the linters at a low priority, and returns their results in that order.
-fn work_without_deadlines(with_linters: bool) -> (Tally, Tally) {
-    let mut simulated = rust_tests(passes_aside, unit_tests(), &[SIMULATED]);
+/// Compiles the unit tests and runs the linters at a low priority, and then starts the tests on simulated time. Those do not hold Cargo's
+/// build lock, so they can continue beside the other Rust tests.
+fn work_without_deadlines(with_linters: bool) -> (JoinHandle<Tally>, Tally) {
+    let mut build = unit_tests();
+    build.arg("--no-run");
+    // The runs of these tests report a compilation error.
+    passes_aside(build, &mut |_| {});
     let linted = if with_linters { tally_of(lint::check()) } else { Tally::default() };
-    simulated.merge(rust_tests(passes_aside, integration_tests(), &[SIMULATED]));
+    let simulated = std::thread::spawn(|| {
+        let mut tally = rust_tests(passes_aside, unit_tests(), &[SIMULATED]);
+        tally.merge(rust_tests(passes_aside, integration_tests(), &[SIMULATED]));
+        tally
+    });
     (simulated, linted)
 }
 
