@@ -24,7 +24,8 @@ impl TimeSpec {
         // `6M` means six months in Grafana and Elasticsearch. As six minutes, it would make `delete-records` delete nearly everything.
         // Only the `T` of ISO 8601 before it shows that minutes are meant.
         let may_mean_months = text.split(['T', 't']).next().is_some_and(|date| date.contains('M'));
-        let age = || parse_duration(text).filter(|_| !may_mean_months);
+        // The dot of `2.160h` may be a thousands separator.
+        let age = || parse_duration(text).filter(|_| !may_mean_months && !text.contains('.'));
         parse_datetime(text).map(TimeSpec::At).or_else(|| age().map(TimeSpec::Ago))
     }
 
@@ -45,6 +46,10 @@ fn regular_datetime(text: &str) -> Option<Ms> {
     // A bare number could be a timestamp, and a zone name needs a time zone database.
     let pieces = Pieces::parse(text).ok().filter(|_| text.parse::<i64>().is_err())?;
     if pieces.time_zone_annotation().is_some() && pieces.offset().is_none() {
+        return None;
+    }
+    // jiff would read the `08-20` of a file name as 08:00 with an offset of 20 hours.
+    if text.split_once(['T', 't', ' ']).is_some_and(|(_, time)| time.get(2..3) == Some("-")) {
         return None;
     }
     let local = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
@@ -138,6 +143,8 @@ mod tests {
             "6M",
             "1M15s",
             "2,160h",
+            "2.160h",
+            "2024-02-29T08-20",
             "PT604,800S",
             "2023-02-29",
             "2024-02-29T24:00",
