@@ -38,6 +38,8 @@ pub struct Liveness {
     patience: Ms,
     /// See [`Liveness::rest`].
     rests: bool,
+    /// See [`Liveness::resume_after`].
+    is_resumed: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -102,7 +104,16 @@ impl Liveness {
     /// what was taken from it, until its lease has been over for `patience`.
     pub fn new(timeout: Ms, patience: Ms) -> Liveness {
         let (sessions, leaving, news) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Liveness { sessions, paces: BTreeMap::new(), leaving, news, timeout, patience, rests: false }
+        Liveness {
+            sessions,
+            paces: BTreeMap::new(),
+            leaving,
+            news,
+            timeout,
+            patience,
+            rests: false,
+            is_resumed: false,
+        }
     }
 
     /// The controller is about to be away, and nobody decides anything until it is back. From now on no session ends, and who knows
@@ -162,10 +173,12 @@ impl Liveness {
     }
 
     /// Lengthens the sessions after the quorum was too slow to confirm this controller, because heartbeats are probably as late. A broker that
-    /// sent none to `before` keeps its deadline, so that a controller which loses its quorum again and again still fences it.
+    /// has sent none since the last such time keeps its deadline, so that a controller which loses its quorum repeatedly still fences it.
     pub(super) fn resume_after(&mut self, before: &Liveness, now: Ms) {
+        self.is_resumed = true;
         for (id, session) in &mut self.sessions {
-            let silent = before.sessions.get(id).filter(|_| !before.paces.contains_key(id));
+            let silent =
+                before.sessions.get(id).filter(|_| before.is_resumed && !before.paces.contains_key(id));
             session.ends = session.ends.max(silent.map_or(now + self.patience, |it| it.ends));
         }
     }

@@ -193,7 +193,9 @@ fn a_controller_that_resumes_twice_lengthens_only_the_sessions_of_brokers_that_s
         live.resume_after(before, now);
         live
     };
-    let mut first = resume(&Liveness::new(1500, 9000), 0);
+    let mut elected = Liveness::new(1500, 9000);
+    elected.expect(2, 7, 500, false);
+    let mut first = resume(&elected, 0);
     first.heard(1, 7, 1000, false);
     let second = resume(&first, 5000);
     assert_eq!([8999, 9000, 14_000].map(|now| second.expired(now).len()), [0, 1, 2]);
