@@ -356,6 +356,23 @@ fn a_start_after_a_kill_does_not_scan_a_synced_segment_whose_timestamps_do_not_r
 }
 
 #[test]
+fn a_segment_whose_rebuilt_indexes_find_no_space_is_not_marked_intact() {
+    for is_full in [false, true] {
+        let (disk, config) =
+            (SimDisk::new(), Arc::new(LogConfig { index_interval_bytes: 0, ..LogConfig::default() }));
+        let (manager, mut log) = log_on(&disk, config.clone());
+        fill(&mut log, 10);
+        log.sync_now().unwrap();
+        drop((manager, log));
+        disk.crash(&mut Rng::new(1));
+        disk.set_capacity(is_full.then(|| disk.used()));
+        let _recovered = log_on(&disk, config);
+        let segment = disk.open(Path::new("/data/t-0/00000000000000000000.log"), OpenMode::Read).unwrap();
+        assert_eq!(segment.is_intact(), !is_full);
+    }
+}
+
+#[test]
 fn a_log_that_was_cut_is_flushed_after_as_many_records_as_any_other() {
     let config = LogConfig { flush_messages: 3, ..LogConfig::default() };
     let (_manager, mut log) = log_on(&SimDisk::new(), Arc::new(config));

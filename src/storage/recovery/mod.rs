@@ -112,7 +112,11 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
             if !file.is_intact() || file.was_sync_interrupted() || Some(segment.base) != active {
                 segment.index_files().iter().try_for_each(|index| rewrite_file(files, &**index))?;
             }
-            file.mark_intact();
+            match segment.write_out_indexes(files) {
+                // The next start would trust the incomplete indexes of an intact segment.
+                Err(error) if error.is_full() => file.unmark(),
+                written => written.map(|()| file.mark_intact())?,
+            }
             log.also_sync.extend(segment.index_files());
         }
         for at in files.list(SNAPSHOT)?.into_iter().filter(|&at| at >= recovery_point) {
