@@ -332,27 +332,23 @@ fn what_a_start_reads_after_a_kill_does_not_grow_with_the_log() {
 }
 
 #[test]
-fn a_start_after_a_kill_does_not_scan_a_synced_segment_whose_timestamps_do_not_rise() {
+fn a_start_after_a_kill_finds_the_largest_timestamp_that_a_shortened_time_index_lacks() {
     let config = Arc::new(LogConfig { settle_bytes: 20_000, checked_bytes: 0, ..LogConfig::default() });
-    let calls = |count: usize| {
-        let disk = SimDisk::new();
-        let (manager, mut log) = log_on(&disk, config.clone());
-        for timestamp in std::iter::once(NOW + 5).chain(std::iter::repeat_n(NOW, count)) {
-            append(&mut log, &batch(100, timestamp - 1000)).unwrap();
-        }
-        log.sync_now().unwrap();
-        manager.tick(NOW + 60_000);
-        let largest = log.max_timestamp_offset().unwrap();
-        drop((manager, log));
-        disk.kill();
-        let before = disk.calls();
-        let (_manager, mut log) = log_on(&disk, config.clone());
-        let calls = disk.calls() - before;
-        assert_eq!(log.max_timestamp_offset().unwrap(), largest);
-        calls
-    };
-    let (short, long) = (calls(100), calls(2000));
-    assert!(long < short * 3 / 2, "{short} calls for a short log, {long} for one twenty times as long");
+    let disk = SimDisk::new();
+    let (manager, mut log) = log_on(&disk, config.clone());
+    for index in 0..100 {
+        append(&mut log, &batch(100, NOW - if index == 50 { 1000 } else { 9000 })).unwrap();
+    }
+    log.sync_now().unwrap();
+    manager.tick(NOW + 60_000);
+    let largest = log.max_timestamp_offset().unwrap();
+    drop((manager, log));
+    disk.kill();
+    let index = disk.open(Path::new("/data/t-0/00000000000000000000.timeindex"), OpenMode::Write).unwrap();
+    assert!(index.len().unwrap() > 12);
+    index.set_len(12).unwrap();
+    let (_manager, mut log) = log_on(&disk, config);
+    assert_eq!(log.max_timestamp_offset().unwrap(), largest);
 }
 
 #[test]

@@ -295,11 +295,10 @@ impl Segment {
         let mut max =
             TimestampOffset { timestamp: known.timestamp, offset: base + i64::from(known.relative_offset) };
         // The time index may have lost more of its end than the other, and with it a later timestamp than it knows now. Where both are
-        // settled it has not, so a segment whose timestamps do not rise is not read from its start.
-        let last_settled = u32::try_from(settled.upto - 1 - base).unwrap_or(0);
+        // settled it has not.
         let from = match is_settled {
             true => last.position,
-            false => offsets.lookup(known.relative_offset.max(last_settled)).at(&index_path)?,
+            false => offsets.lookup(known.relative_offset).at(&index_path)?,
         };
         let mut walk = Walk::new(self.file(files)?, from, last.position);
         // What is damaged there is for readers to find.
