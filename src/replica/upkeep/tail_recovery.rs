@@ -213,7 +213,8 @@ impl TailRecovery {
         if let Some((node, end)) = better_replica {
             return tracing::error!(
                 "Not leading {name}: its log is outdated, and replica {node} has records up to offset {end}. Stop the brokers of all \
-                 replicas except {node}, including this one, and then run an unclean election. It does not compare log end offsets"
+                 replicas except {node}, including this one, and then run an unclean election. It does not compare log end offsets. \
+                 If that would stop a majority of the controllers, see docs/architecture/storage.md"
             );
         }
         // The marker must outlive a power loss for as long as the fetched records may not.
