@@ -64,6 +64,11 @@ impl Source {
                 Err(_) => fs::copy(from, to).map(drop)?,
             }
         }
+        // Cargo would reuse an earlier build: the files of a package have a fixed time, and it does not check those of a Git checkout.
+        let profile = if is_release { "release" } else { "dev" };
+        let mut clean = cargo(&["clean", "--package", "ottla", "--profile", profile, "--manifest-path"]);
+        clean.arg(copy.join("Cargo.toml")).arg("--target-dir").arg(target_dir);
+        quietly(clean)?;
         let mut install = cargo(&["install", "--quiet", "--locked", "--root"]);
         install.arg(scratch).arg("--target-dir").arg(target_dir);
         match self {
@@ -199,7 +204,7 @@ mod tests {
     use super::*;
 
     /// Installs, from each source, a crate whose checkout configuration sets `--cfg checkout`. Returns what the binary prints.
-    fn install_both_ways(main: &str) -> [Result<String, String>; 2] {
+    fn install_both_ways(main: &str, target_dir: &Path) -> [Result<String, String>; 2] {
         let tree = tempfile::tempdir().unwrap();
         let package = concat!("name = \"ottla\"\nversion = \"", env!("CARGO_PKG_VERSION"), "\"\n");
         for (name, content) in [
@@ -219,20 +224,35 @@ mod tests {
         std::os::unix::fs::symlink("/no/such/file", tree.path().join("dangling")).unwrap();
         Source::ALL.map(|source| {
             let scratch = tempfile::tempdir().unwrap();
-            let binary = source.install(tree.path(), scratch.path(), &scratch.path().join("target"), false);
+            let binary = source.install(tree.path(), scratch.path(), target_dir, false);
             quietly(Command::new(binary.map_err(|e| e.to_string())?))
         })
     }
 
     #[test]
     fn installs_do_not_see_the_flags_of_the_checkout() {
-        let printed = install_both_ways("fn main() { print!(\"{}\", cfg!(any(checkout, tokio_unstable))) }");
+        let printed = install_both_ways(
+            "fn main() { print!(\"{}\", cfg!(any(checkout, tokio_unstable))) }",
+            tempfile::tempdir().unwrap().path(),
+        );
         assert_eq!(printed, [Ok("false".to_owned()), Ok("false".to_owned())]);
     }
 
     #[test]
+    fn a_second_install_builds_the_changed_source() {
+        let target_dir = tempfile::tempdir().unwrap();
+        for text in ["first", "second"] {
+            let printed = install_both_ways(&format!("fn main() {{ print!({text:?}) }}"), target_dir.path());
+            assert_eq!(printed, [Ok(text.to_owned()), Ok(text.to_owned())]);
+        }
+    }
+
+    #[test]
     fn a_file_that_the_package_lacks_fails_that_install() {
-        let [package, git] = install_both_ways("fn main() { print!(include_str!(\"unpackaged.txt\")) }");
+        let [package, git] = install_both_ways(
+            "fn main() { print!(include_str!(\"unpackaged.txt\")) }",
+            tempfile::tempdir().unwrap().path(),
+        );
         assert!(package.unwrap_err().contains("failed to compile"));
         assert_eq!(git.unwrap(), "text");
     }
