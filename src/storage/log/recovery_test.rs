@@ -332,23 +332,62 @@ fn what_a_start_reads_after_a_kill_does_not_grow_with_the_log() {
 }
 
 #[test]
-fn a_start_after_a_kill_finds_the_largest_timestamp_that_a_shortened_time_index_lacks() {
-    let config = Arc::new(LogConfig { settle_bytes: 20_000, checked_bytes: 0, ..LogConfig::default() });
-    let disk = SimDisk::new();
-    let (manager, mut log) = log_on(&disk, config.clone());
+fn a_start_finds_the_largest_timestamp_that_a_shortened_time_index_lacks() {
+    for case in 0..24 {
+        let (is_rolled, is_synced, is_killed, index_len) =
+            (case & 1 > 0, case & 2 > 0, case & 4 > 0, case / 8 * 6);
+        let config = Arc::new(LogConfig { settle_bytes: 20_000, checked_bytes: 0, ..LogConfig::default() });
+        let disk = SimDisk::new();
+        let (manager, mut log) = log_on(&disk, config.clone());
+        for index in 0..100 {
+            append(&mut log, &batch(100, NOW - if index == 50 { 1000 } else { 9000 })).unwrap();
+            if is_rolled && index == 90 {
+                log.roll_now(NOW).unwrap();
+            }
+        }
+        if is_synced {
+            log.sync_now().unwrap();
+            manager.tick(NOW + 60_000);
+        }
+        let largest = log.max_timestamp_offset().unwrap();
+        log.close(!is_killed).unwrap();
+        if !is_killed {
+            manager.close(1).unwrap();
+        }
+        drop(manager);
+        disk.kill();
+        let index =
+            disk.open(Path::new("/data/t-0/00000000000000000000.timeindex"), OpenMode::Write).unwrap();
+        assert!(index.len().unwrap() > 12);
+        index.set_len(index_len).unwrap();
+        let (_manager, mut log) = log_on(&disk, config);
+        assert_eq!(log.max_timestamp_offset().unwrap(), largest, "case {case}");
+    }
+}
+
+#[test]
+fn a_recorded_max_timestamp_is_ignored_once_its_batch_is_truncated() {
+    let (disk, config) = (SimDisk::new(), Arc::new(LogConfig { retention_ms: 5000, ..LogConfig::default() }));
+    let (_manager, mut log) = log_on(&disk, config);
     for index in 0..100 {
         append(&mut log, &batch(100, NOW - if index == 50 { 1000 } else { 9000 })).unwrap();
     }
-    log.sync_now().unwrap();
-    manager.tick(NOW + 60_000);
-    let largest = log.max_timestamp_offset().unwrap();
-    drop((manager, log));
+    log.roll_now(NOW).unwrap();
+    assert_eq!(log.delete_old_segments(NOW, 10_000).unwrap(), 0);
+    log.truncate_to(5000).unwrap();
+    assert_eq!(log.delete_old_segments(NOW, 5000).unwrap(), 1);
+}
+
+#[test]
+fn a_start_on_a_full_disk_keeps_the_mark_of_an_intact_segment() {
+    let (disk, config) =
+        (SimDisk::new(), Arc::new(LogConfig { index_interval_bytes: 0, ..LogConfig::default() }));
+    fill(&mut log_on(&disk, config.clone()).1, 10);
     disk.kill();
-    let index = disk.open(Path::new("/data/t-0/00000000000000000000.timeindex"), OpenMode::Write).unwrap();
-    assert!(index.len().unwrap() > 12);
-    index.set_len(12).unwrap();
-    let (_manager, mut log) = log_on(&disk, config);
-    assert_eq!(log.max_timestamp_offset().unwrap(), largest);
+    disk.set_capacity(Some(disk.used()));
+    let _recovered = log_on(&disk, config);
+    // Without the mark, the next start has to rewrite the records, which takes space on a copy-on-write file system.
+    assert!(disk.open(Path::new("/data/t-0/00000000000000000000.log"), OpenMode::Read).unwrap().is_intact());
 }
 
 #[test]

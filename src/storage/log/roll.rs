@@ -9,6 +9,7 @@ use crate::storage::checkpoint::{PARTITION_METADATA, partition_metadata_content}
 use crate::storage::contiguous;
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{Files, LOG, SNAPSHOT};
+use crate::storage::recovery::max_timestamps;
 use crate::storage::recovery::producers::write_snapshot;
 use crate::storage::recovery::rewrite::rewrite_file;
 use crate::storage::segment::Segment;
@@ -64,11 +65,16 @@ impl Log {
         self.settled_size = active.size;
         // Whoever finds the snapshot believes the indexes up to there, so it comes last.
         active.finish(files!(self))?;
+        self.store_max_timestamps()?;
         write_snapshot(files!(self), self.end, &self.producers)?;
         if let Some(before) = self.settled.replace(self.end).filter(|&before| before < self.end) {
             files!(self).remove(before, SNAPSHOT)?;
         }
         Ok(())
+    }
+
+    pub(super) fn store_max_timestamps(&mut self) -> Result<(), StorageError> {
+        max_timestamps::store(files!(self), &mut self.segments)
     }
 
     /// Makes the directory and the first segment.
@@ -146,6 +152,7 @@ impl Log {
         // The snapshot comes last, as in `settle_down`.
         active.finish(files!(self))?;
         let index_files = active.index_files();
+        unless_full(self.store_max_timestamps())?;
         self.take_snapshot(base)?;
         self.also_sync.extend(index_files);
         let mut next = match Segment::create(files!(self), base, now) {

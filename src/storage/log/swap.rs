@@ -20,7 +20,7 @@ use crate::storage::cleaner::holds::{self, Bounds};
 use crate::storage::cleaner::plan::{self, SegmentInfo};
 use crate::storage::cleaner::tombstones::TombstoneScan;
 use crate::storage::cleaner::{Begin, CleanerMemory, Cleaning, Dirty, Ready};
-use crate::storage::fault::{At, StorageError};
+use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{CLEANED, Files, INDEX, LOG, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX};
 use crate::types::{Ms, Offset};
 
@@ -259,7 +259,7 @@ impl Log {
         self.swap = None;
         self.swaps = self.swaps.wrapping_add(1);
         self.forget_named();
-        Ok(())
+        unless_full(self.store_max_timestamps())
     }
 
     /// Takes note that a pass has ended well. [`crate::storage::dir::LogDir::write_cleaned`] makes that durable.

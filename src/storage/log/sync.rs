@@ -321,6 +321,7 @@ impl Log {
             let files = active.index_files();
             // The job must hold the segment too: if it fails, only the segment's mark tells recovery to rewrite the indexes.
             active.unsynced |= !untouched;
+            let finished = finished.and_then(|()| unless_full(self.store_max_timestamps()));
             self.after(finished)?;
             if !untouched {
                 self.also_sync.extend(files);

@@ -23,6 +23,8 @@
 
 pub(super) mod chunks;
 mod left_overs;
+pub(super) mod max_timestamps;
+mod number_pairs;
 mod outdated_epochs;
 pub(super) mod producers;
 pub(super) mod rewrite;
@@ -32,7 +34,7 @@ pub(super) mod truncated;
 pub(super) mod txn_index_sizes;
 
 use super::checkpoint::{malformed, read_text};
-use super::fault::StorageError;
+use super::fault::{StorageError, unless_full};
 use super::files::{Files, LOG, SNAPSHOT};
 use super::leader_epochs::LeaderEpochs;
 use super::log::{LEADER_EPOCHS, Log, files};
@@ -48,6 +50,7 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
     let recovery_point = log.synced;
     let mut segments = left_overs::clear(log)?;
     txn_index_sizes::remove_short_indexes(files!(log))?;
+    max_timestamps::load(files!(log), &mut segments)?;
     log.epochs = read_epochs(files!(log))?;
     log.was_truncated = truncated::is_marked(files!(log));
     let first_base = segments.first().map(|s| s.base);
@@ -104,6 +107,10 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
         // Segments below the log start offset are among them: they are looked at until they are removed.
         let first = log.segments.floor(recovery_point);
         let active = log.segments.active().map(|active| active.base);
+        log.segments.iter_mut().for_each(Segment::note_early_max);
+        let stored = max_timestamps::store(files, &mut log.segments);
+        let has_max_timestamps = stored.is_ok();
+        unless_full(stored)?;
         for segment in log.segments.iter_mut().skip(first) {
             segment.unsynced = true;
             segment.aborted.distrust();
@@ -113,9 +120,9 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
                 segment.index_files().iter().try_for_each(|index| rewrite_file(files, &**index))?;
             }
             match segment.write_out_indexes(files) {
-                // The next start would trust the incomplete indexes of an intact segment.
-                Err(error) if error.is_full() => file.unmark(),
-                written => written.map(|()| file.mark_intact())?,
+                Ok(()) if has_max_timestamps => file.mark_intact(),
+                // The mark stays as it is. A new one would make the next start trust files that a power loss has shortened.
+                written => unless_full(written)?,
             }
             log.also_sync.extend(segment.index_files());
         }

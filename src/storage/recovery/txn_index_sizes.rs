@@ -6,8 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::env::disk::{put_in_place, write_beside};
-use crate::storage::checkpoint::read_text;
+use super::number_pairs::{read, write};
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{Files, TXN_INDEX};
 use crate::types::Offset;
@@ -19,47 +18,29 @@ pub(in crate::storage) fn record(files: Files<'_>, base: Offset) -> Result<(), S
     // Compaction writes its indexes under other names, without the log's lock.
     let is_in_place = files.path(base, TXN_INDEX).extension().is_some_and(|it| it == TXN_INDEX);
     let Some(size) = index_size(files, base).filter(|_| is_in_place) else { return Ok(()) };
-    let mut sizes = read(files)?;
+    let mut sizes = read(files, FILE_NAME)?;
     if sizes.insert(base, size) == Some(size) {
         return Ok(());
     }
     while let Some(deleted) = sizes.first_entry().filter(|first| index_size(files, *first.key()).is_none()) {
         deleted.remove();
     }
-    write(files, &sizes)
+    unless_full(write(files, FILE_NAME, sizes))
 }
 
 /// Removes the indexes that are smaller than recorded. Blocks.
 pub(super) fn remove_short_indexes(files: Files<'_>) -> Result<(), StorageError> {
     let is_short = |&(base, size): &(Offset, u64)| index_size(files, base).is_some_and(|found| found < size);
-    let (short, intact): (BTreeMap<_, _>, BTreeMap<_, _>) = read(files)?.into_iter().partition(is_short);
+    let (short, intact): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        read(files, FILE_NAME)?.into_iter().partition(is_short);
     if short.is_empty() {
         return Ok(());
     }
     short.keys().try_for_each(|base| files.remove(*base, TXN_INDEX))?;
     files.disk.sync_dir(files.dir).at(files.dir)?;
-    write(files, &intact)
+    unless_full(write(files, FILE_NAME, intact))
 }
 
 fn index_size(files: Files<'_>, base: Offset) -> Option<u64> {
     files.disk.metadata(&files.path(base, TXN_INDEX)).ok().map(|file| file.len)
-}
-
-fn read(files: Files<'_>) -> Result<BTreeMap<Offset, u64>, StorageError> {
-    let text = match read_text(files.disk, &files.dir.join(FILE_NAME)) {
-        Err(StorageError::Corrupt { .. }) => None,
-        text => text?,
-    };
-    let parse = |line: &str| {
-        let (base, size) = line.split_once(' ')?;
-        Some((base.parse().ok()?, size.parse().ok()?))
-    };
-    Ok(text.unwrap_or_default().lines().filter_map(parse).collect())
-}
-
-fn write(files: Files<'_>, sizes: &BTreeMap<Offset, u64>) -> Result<(), StorageError> {
-    let lines: Vec<String> = sizes.iter().map(|(base, size)| format!("{base} {size}\n")).collect();
-    let path = files.dir.join(FILE_NAME);
-    let written = write_beside(files.disk, &path, lines.concat().as_bytes());
-    unless_full(written.and_then(|_| put_in_place(files.disk, &path)).at(&path))
 }

@@ -155,9 +155,49 @@ impl Segment {
                 max = TimestampOffset { timestamp: batch.max_timestamp, offset: batch.last_offset };
             }
         }
+        let max = self.with_early_max(files, &offsets, max, from)?;
         let bytes_since_entry = self.size - from;
         self.indexes = Some(Box::new(Indexes { offsets, times, max, bytes_since_entry }));
         Ok(())
+    }
+
+    /// Raises `max` to [`Segment::early_max`] if a batch before the position `end` confirms that.
+    fn with_early_max(
+        &mut self,
+        files: Files<'_>,
+        offsets: &OffsetIndex,
+        max: TimestampOffset,
+        end: u32,
+    ) -> Result<TimestampOffset, StorageError> {
+        let Some(early) = self.early_max.filter(|early| early.timestamp > max.timestamp) else {
+            return Ok(max);
+        };
+        let relative = u32::try_from(early.offset - self.base).unwrap_or(u32::MAX);
+        let from = offsets.lookup(relative).at(&files.path(self.base, INDEX))?;
+        let mut walk = Walk::new(self.file(files)?, from, end);
+        loop {
+            match walk.next(files, self.base) {
+                Ok(Some(batch)) if batch.last_offset < early.offset => {}
+                Ok(Some(batch)) if batch.max_timestamp > max.timestamp => {
+                    return Ok(TimestampOffset { timestamp: batch.max_timestamp, offset: batch.last_offset });
+                }
+                // Readers report corruption.
+                Ok(_) | Err(StorageError::Corrupt { .. }) => return Ok(max),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Updates [`Segment::early_max`] if the indexes are loaded.
+    pub(in crate::storage) fn note_early_max(&mut self) {
+        let Some(indexes) = &self.indexes else { return };
+        let last_indexed = indexes.offsets.last().map(|last| self.base + i64::from(last.relative_offset));
+        if Some(indexes.max.offset) < last_indexed
+            && indexes.max.timestamp >= 0
+            && self.early_max.replace(indexes.max) != Some(indexes.max)
+        {
+            self.is_early_max_stored = false;
+        }
     }
 
     /// Builds both indexes anew from the headers in the log.
@@ -295,10 +335,11 @@ impl Segment {
         let mut max =
             TimestampOffset { timestamp: known.timestamp, offset: base + i64::from(known.relative_offset) };
         // The time index may have lost more of its end than the other, and with it a later timestamp than it knows now. Where both are
-        // settled it has not.
+        // settled it has not, so a segment whose timestamps do not rise is not read from its start.
+        let last_settled = u32::try_from(settled.upto - 1 - base).unwrap_or(0);
         let from = match is_settled {
             true => last.position,
-            false => offsets.lookup(known.relative_offset).at(&index_path)?,
+            false => offsets.lookup(known.relative_offset.max(last_settled)).at(&index_path)?,
         };
         let mut walk = Walk::new(self.file(files)?, from, last.position);
         // What is damaged there is for readers to find.
@@ -307,6 +348,7 @@ impl Segment {
                 max = TimestampOffset { timestamp: batch.max_timestamp, offset: batch.last_offset };
             }
         }
+        let max = self.with_early_max(files, &offsets, max, last.position)?;
         self.indexes = Some(Box::new(Indexes { offsets, times, max, bytes_since_entry: u32::MAX }));
         Ok(last.position)
     }

@@ -79,6 +79,9 @@ pub(super) struct Segment {
     /// Which of its bytes may be served.
     pub(super) verified: Verified,
     pub(super) end_check: Option<EndCheck>,
+    /// The largest timestamp, unless it is in the last batches: see [`super::recovery::max_timestamps`].
+    pub(super) early_max: Option<TimestampOffset>,
+    pub(super) is_early_max_stored: bool,
     file: Option<Arc<dyn File>>,
     indexes: Option<Box<Indexes>>,
     /// What a closed segment's indexes said, kept when they are not.
@@ -113,6 +116,8 @@ impl Segment {
             aborted: AbortedList::empty(base),
             lacks_indexes: false,
             end_check: None,
+            early_max: None,
+            is_early_max_stored: false,
             verified: Verified::default(),
             file: Some(file),
             indexes: Some(Box::new(Indexes::empty(base))),
@@ -147,6 +152,8 @@ impl Segment {
             aborted: AbortedList::found(base),
             lacks_indexes: false,
             end_check: None,
+            early_max: None,
+            is_early_max_stored: false,
             verified: Verified::nothing_of(size),
             file: None,
             indexes: None,
@@ -270,6 +277,7 @@ impl Segment {
     /// The segment is closed or the log is: the time index gets its last entry, both indexes are written out.
     pub(super) fn finish(&mut self, files: Files<'_>) -> Result<(), StorageError> {
         self.aborted.finish(files)?;
+        self.note_early_max();
         let base = self.base;
         match &mut self.indexes {
             Some(indexes) => {
