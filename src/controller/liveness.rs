@@ -53,6 +53,8 @@ struct Session {
     taken: Vec<Taking>,
     /// The broker and this controller are one process: they cannot lose sight of each other.
     is_local: bool,
+    /// For how long this controller has been active without a heartbeat, before it last lost its quorum.
+    silent_ms: Ms,
 }
 
 /// The heartbeats of one process of a broker.
@@ -172,14 +174,19 @@ impl Liveness {
         self.expect(broker, epoch, now + pace.session.get(now), is_local);
     }
 
-    /// Lengthens the sessions after the quorum was too slow to confirm this controller, because heartbeats are probably as late. A broker that
-    /// has sent none since the last such time keeps its deadline, so that a controller which loses its quorum repeatedly still fences it.
-    pub(super) fn resume_after(&mut self, before: &Liveness, now: Ms) {
+    /// Lengthens the sessions after the quorum was too slow to confirm this controller, because heartbeats are probably as late. `before`
+    /// was active for `active_ms`. A broker that has sent no heartbeat since the last such time keeps its deadline, and its time to
+    /// reconnect is reduced by the time it has had, so that a controller which loses its quorum repeatedly still fences it.
+    pub(super) fn resume_after(&mut self, before: &Liveness, active_ms: Ms, now: Ms) {
         self.is_resumed = true;
         for (id, session) in &mut self.sessions {
-            let silent =
-                before.sessions.get(id).filter(|_| before.is_resumed && !before.paces.contains_key(id));
-            session.ends = session.ends.max(silent.map_or(now + self.patience, |it| it.ends));
+            match before.sessions.get(id).filter(|_| before.is_resumed && !before.paces.contains_key(id)) {
+                Some(silent) if silent.epoch == session.epoch => {
+                    session.silent_ms = silent.silent_ms + active_ms;
+                    session.ends = silent.ends.max(session.ends - session.silent_ms);
+                }
+                _ => session.ends = session.ends.max(now + self.patience),
+            }
         }
     }
 
@@ -226,7 +233,7 @@ impl Liveness {
             Some(known) => Session { ends: known.ends.max(until), is_local, ..known },
             None => {
                 self.leaving.remove(&broker);
-                Session { epoch, ends: until, applied: -1, taken: Vec::new(), is_local }
+                Session { epoch, ends: until, applied: -1, taken: Vec::new(), is_local, silent_ms: 0 }
             }
         };
         self.sessions.insert(broker, session);

@@ -190,7 +190,7 @@ fn a_controller_that_resumes_twice_lengthens_only_the_sessions_of_brokers_that_s
     let resume = |before: &Liveness, now| {
         let mut live = Liveness::new(1500, 9000);
         (1..=2).for_each(|id| live.expect(id, 7, now + 500, false));
-        live.resume_after(before, now);
+        live.resume_after(before, 0, now);
         live
     };
     let mut elected = Liveness::new(1500, 9000);
@@ -200,4 +200,16 @@ fn a_controller_that_resumes_twice_lengthens_only_the_sessions_of_brokers_that_s
     let second = resume(&first, 5000);
     assert_eq!([8999, 9000, 14_000].map(|now| second.expired(now).len()), [0, 1, 2]);
     assert_eq!(second.expired(9000), [(2, 7)]);
+}
+
+#[test]
+fn a_silent_broker_expires_although_each_active_period_is_shorter_than_the_time_to_reconnect() {
+    let mut live = Liveness::new(1500, 9000);
+    let expired_at = (0..60_000).step_by(2700).find(|&now| {
+        let before = std::mem::replace(&mut live, Liveness::new(1500, 9000));
+        live.expect(1, 7, now + 2000, false);
+        live.resume_after(&before, 1200, now);
+        !live.expired(now + 1200).is_empty()
+    });
+    assert_eq!(expired_at, Some(8100));
 }

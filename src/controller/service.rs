@@ -135,8 +135,8 @@ struct Controller {
     rng: Rng,
     taken: Taken,
     outage: Outage,
-    /// The epoch in which this controller was last active, and its sessions then.
-    last_active: Option<(LeaderEpoch, Liveness)>,
+    /// The epoch in which this controller was last active, its sessions then, and for how long it was active.
+    last_active: Option<(LeaderEpoch, Liveness, Duration)>,
     quorum: Quorum,
     leadership: watch::Receiver<Leadership>,
     config: ControllerConfig,
@@ -210,10 +210,11 @@ impl Controller {
                 Some(epoch) => match self.activate(epoch).await {
                     Ok(mut active) => {
                         self.stats.is_active.store(true, Ordering::Release);
+                        let since = active.certain_at;
                         let ended = self.lead(&mut active).await;
                         self.stats.is_active.store(false, Ordering::Release);
                         self.note_outage(active.certain_at);
-                        self.last_active = Some((epoch, active.live));
+                        self.last_active = Some((epoch, active.live, active.certain_at - since));
                         ended
                     }
                     Err(ProposeError::Stopped(why)) => Err(why),
@@ -291,8 +292,8 @@ impl Controller {
         for broker in image.brokers().unfenced() {
             live.expect(broker.id, broker.epoch, until, broker.id == self.own_broker());
         }
-        if let Some((_, before)) = self.last_active.take().filter(|(last, _)| *last == epoch) {
-            live.resume_after(&before, self.monotonic_ms());
+        if let Some((_, before, lasted)) = self.last_active.take().filter(|(last, ..)| *last == epoch) {
+            live.resume_after(&before, lasted.as_millis() as Ms, self.monotonic_ms());
         }
         // Who does not know yet what earlier controllers have decided has what is left of the lease that it got from them.
         live.note_taken(&self.taken.newest(), self.monotonic_ms());
