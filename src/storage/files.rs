@@ -118,3 +118,8 @@ pub(super) fn is_of_records(name: &str) -> bool {
     let name = [SWAP, CLEANED, DELETED].iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name);
     matches!(parse(name), Some((_, LOG)))
 }
+
+/// True for the records, indexes and producer snapshot of a segment, also if they are being deleted.
+pub(super) fn is_of_segment(name: &str) -> bool {
+    parse(name.strip_suffix(DELETED).unwrap_or(name)).is_some_and(|(_, suffix)| OF_SEGMENT.contains(&suffix))
+}

@@ -785,6 +785,9 @@ async fn a_move_keeps_the_saved_records_of_its_source() {
     broker.place(1 - from);
     broker.until("it has moved", |broker| broker.dir() != from).await;
     let stray = broker.on_disk().into_iter().find(|dir| dir.ends_with("-stray")).unwrap();
+    let segment = Path::new(&stray).join("00000000000000000000.log");
+    broker.replicas.tick(0);
+    assert!(!broker.disk.exists(&segment));
     assert!(broker.disk.exists(&Path::new(&stray).join(saved)));
     broker.check(0, 1);
 }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::removal::{NAME_BYTES_MAX, rename_dir, sync_names};
+use super::removal::{NAME_BYTES_MAX, remove_records, rename_dir, sync_names};
 use super::{Entry, Manager, Retired};
 use crate::storage::checkpoint;
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
-use crate::storage::files::{FUTURE, Files, LOG};
+use crate::storage::files::{FUTURE, Files, LOG, is_of_segment};
 use crate::storage::log::Log;
 use crate::types::{Ms, Offset, TopicId, TopicPartition};
 
@@ -47,14 +47,36 @@ impl Manager {
         self.delete(retired.map(Retired::at_once).into_iter().collect(), Ms::MIN)
     }
 
-    /// Retires the source of a finished move. It becomes a stray log if it has saved records, which a move does not copy. Blocks.
+    /// Retires the source of a finished move. A move does not copy saved records, so those stay in a stray log. Blocks.
     pub(crate) fn retire_source(&self, source: Log, unique: Uuid) -> Result<Option<Retired>, StorageError> {
         if !source.may_have_saved_files() {
             return self.retire(source, unique);
         }
-        let dir = Arc::clone(source.log_dir());
-        self.retire_as_stray(source, unique, "the replica has moved without its saved-* files")?;
-        sync_names(&dir).map(|()| None)
+        let (dir, tp, from) =
+            (Arc::clone(source.log_dir()), source.partition().clone(), source.path.to_path_buf());
+        drop(source);
+        dir.unregister(&tp);
+        dir.discount_log();
+        if dir.is_failed() {
+            return Ok(None);
+        }
+        let rename = || rename_dir(&dir, &from, &tp, unique, "stray");
+        let renamed = match rename() {
+            Err(full) if full.is_full() => remove_records(&**dir.disk(), &from).and_then(|()| rename()),
+            renamed => renamed,
+        };
+        // A new log of this name must not be created inside the old one.
+        let to = renamed.inspect_err(|fault| dir.fail(fault))?;
+        tracing::warn!(
+            "Keeping the saved-* files of {tp} in {}: the replica has moved without them",
+            to.display()
+        );
+        sync_names(&dir)?;
+        let entries = dir.watch(dir.disk().list(&to).at(&to))?;
+        for entry in entries.iter().filter(|entry| is_of_segment(&entry.name)) {
+            dir.doom(Ms::MIN, to.join(&entry.name));
+        }
+        Ok(None)
     }
 
     /// Renames the future replica of `source` to `…-stray` if it may have records that `source` has lost. Blocks.

@@ -235,19 +235,23 @@ pub(super) fn take_away(
 /// Removes a log under its own name. As long as a power loss leaves records, it leaves whose they are too, or they would pass for damage to
 /// the next log of that name; and as long as it leaves that, also that the log has moved away.
 fn remove_in_place(disk: &dyn Disk, log: &Path) -> Result<(), StorageError> {
-    let sync = || disk.sync_dir(log).at(log);
+    remove_records(disk, log)?;
+    let id = log.join(checkpoint::PARTITION_METADATA);
+    if disk.exists(&id) {
+        disk.remove_file(&id).at(&id)?;
+        disk.sync_dir(log).at(log)?;
+    }
+    disk.remove_dir_all(log).at(log)
+}
+
+/// Durably removes the segments of a log.
+pub(super) fn remove_records(disk: &dyn Disk, log: &Path) -> Result<(), StorageError> {
     // The last ones first: what is left is shorter than it was durable, and does not pass for whole.
     for entry in disk.list(log).at(log)?.iter().rev().filter(|entry| is_of_records(&entry.name)) {
         let path = log.join(&entry.name);
         disk.remove_file(&path).at(&path)?;
     }
-    sync()?;
-    let id = log.join(checkpoint::PARTITION_METADATA);
-    if disk.exists(&id) {
-        disk.remove_file(&id).at(&id)?;
-        sync()?;
-    }
-    disk.remove_dir_all(log).at(log)
+    disk.sync_dir(log).at(log)
 }
 
 pub(super) fn rename_dir(
