@@ -536,7 +536,10 @@ fn enable_journals(
     logs: &LogManager,
     sync_after_ms: Ms,
 ) -> Result<(), StorageError> {
+    let tail_bytes = u64::try_from(layers.number("log.tail.bytes"))
+        .unwrap_or_else(|_| crate::env::memory_limit().map_or(u64::MAX, |limit| limit / 8).min(256 << 20));
     let config = JournalConfig {
+        tail_bytes: tail_bytes / logs.dirs().len().max(1) as u64,
         bytes: layers.number("log.journal.bytes").unsigned_abs(),
         append_bytes_max: layers.number("log.journal.max.append.bytes") as u32,
         // A checkpoint syncs many logs at once, so it has to come before they are due one by one.

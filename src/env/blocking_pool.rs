@@ -7,7 +7,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -57,6 +57,14 @@ pub(super) fn run<R: Send + 'static>(
     let call: Box<dyn FnOnce() + Send> = Box::new(move || drop(sender.send(call())));
     start(runtime, call);
     result
+}
+
+/// Runs a call that blocks, in a task that cannot await. Another thread takes over the other tasks of this one meanwhile.
+pub(crate) fn block_in_place<R>(call: impl FnOnce() -> R) -> R {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(call),
+        _ => call(),
+    }
 }
 
 fn queue(runtime: &Handle, call: impl FnOnce() + Send + 'static) -> bool {

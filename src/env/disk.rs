@@ -94,6 +94,12 @@ pub trait Disk: Send + Sync {
         let _: &Path = path;
         Ok(false)
     }
+    /// [`File::supports_direct`] for the files in the directory `dir`.
+    #[doc(hidden)]
+    fn supports_direct(&self, dir: &Path) -> bool {
+        let _: &Path = dir;
+        false
+    }
     /// Overrides how many logs are synced one by one before [`Disk::sync_all`] is used. The simulator varies it.
     fn synced_one_by_one_max(&self) -> Option<usize> {
         None
@@ -131,6 +137,22 @@ pub trait File: Send + Sync + fmt::Debug {
     fn confirm_sync(&self, dir: &Path) -> io::Result<()> {
         let _: &Path = dir;
         Ok(())
+    }
+
+    /// Hands to the kernel what this handle still holds in memory. [`File::sync`] includes it, and [`Disk::sync_all`] does not. Blocks.
+    #[doc(hidden)]
+    fn flush(&self) -> io::Result<()> {
+        Ok(())
+    }
+    /// True if the file system has direct I/O, and writes to space that [`File::allocate`] has reserved cannot find it full.
+    #[doc(hidden)]
+    fn supports_direct(&self) -> bool {
+        false
+    }
+    /// Another handle, whose writes bypass the page cache and still need a sync. Their addresses, offsets and lengths must be aligned.
+    #[doc(hidden)]
+    fn open_direct(&self) -> Option<Arc<dyn File>> {
+        None
     }
 
     /// Has the system remember the file from here on, for [`File::is_intact`]. Where it cannot, nothing happens.

@@ -227,6 +227,14 @@ impl CachedFile {
         failure.as_ref().map_or(Ok(()), |error| Err(io::Error::new(error.kind(), error.to_string())))
     }
 
+    /// Opens a second descriptor of the file. Returns `None` if none is free, or the file has lost its name.
+    pub(super) fn open_again(self: &Arc<Self>, tune: fn(&File)) -> Option<Arc<CachedFile>> {
+        let (own, path) = (self.get().ok()?, Arc::clone(&self.path.lock()));
+        let file = File::options().read(true).write(self.options.is_writable).open(&path).ok()?;
+        let is_same = identity(&file.metadata().ok()?) == identity(&own.metadata().ok()?);
+        is_same.then(|| self.cache.insert(&path, file, FileOptions { tune, ..self.options }))
+    }
+
     #[cold]
     fn reopen(self: &Arc<Self>) -> io::Result<Arc<File>> {
         let path = self.path.lock();

@@ -3,6 +3,7 @@
 //! [`Env`] is made once, in `node.rs` or by the simulator, and handed to constructors; a component keeps only the
 //! part that it uses. Waiting is `tokio::time` everywhere, which the simulator runs on virtual time.
 
+pub(crate) mod aligned;
 mod allocator;
 mod backend;
 mod blocking_pool;
@@ -14,6 +15,7 @@ pub(crate) mod gss;
 pub(crate) mod http_client;
 pub(crate) mod http_io;
 mod memory_file;
+mod memory_limit;
 mod names;
 pub mod net;
 pub mod object_store;
@@ -38,9 +40,11 @@ use std::sync::Arc;
 
 pub use allocator::Allocator;
 pub(crate) use backend::IoBackend;
+pub(crate) use blocking_pool::block_in_place;
 pub use clock::Clock;
 pub use disk::{Disk, File};
 pub(crate) use memory_file::MemoryFile;
+pub(crate) use memory_limit::memory_limit;
 pub use net::{Conn, Listener, Net};
 pub use read_buffer::ReadBuffer;
 pub(crate) use reserved_port::ReservedPort;

@@ -42,6 +42,11 @@ const LOCK_RETRY: Duration = Duration::from_millis(10);
 pub(super) trait Platform: std::fmt::Debug + Send + Sync + 'static {
     /// Sets options on a file that was just opened.
     fn tune(file: &std::fs::File);
+    fn supports_direct(_: &std::fs::File) -> bool {
+        false
+    }
+    /// [`Platform::tune`] for [`File::open_direct`].
+    fn tune_direct(_: &std::fs::File) {}
     /// Implements [`File::sync`].
     fn sync_data(file: &std::fs::File) -> io::Result<()>;
     /// Makes the entries of an open directory durable.
@@ -238,6 +243,10 @@ impl<P: Platform> Disk for OsDisk<P> {
         Ok(true)
     }
 
+    fn supports_direct(&self, dir: &Path) -> bool {
+        FILES.acquire(|| std::fs::File::open(dir)).is_ok_and(|dir| P::supports_direct(&dir))
+    }
+
     fn free_space(&self, path: &Path) -> io::Result<u64> {
         let stat = rustix::fs::statvfs(path)?;
         Ok(stat.f_bavail * stat.f_frsize)
@@ -304,7 +313,23 @@ fn write_all_at(file: &std::fs::File, mut offset: u64, parts: &[IoSlice<'_>]) ->
 
 impl<P: Platform> File for OsFile<P> {
     fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
-        self.cached.modify(|file| write_all_at(file, offset, parts))
+        self.cached.modify(|file| match write_all_at(file, offset, parts) {
+            // Direct I/O may need a larger alignment, or be missing below overlayfs. The page cache accepts any write.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                rustix::fs::fcntl_setfl(file, rustix::fs::OFlags::empty())?;
+                write_all_at(file, offset, parts)
+            }
+            written => written,
+        })
+    }
+
+    fn supports_direct(&self) -> bool {
+        self.cached.get().is_ok_and(|file| P::supports_direct(&file))
+    }
+
+    fn open_direct(&self) -> Option<Arc<dyn File>> {
+        let cached = self.supports_direct().then(|| self.cached.open_again(P::tune_direct))??;
+        Some(Arc::new(OsFile::<P> { cached, mark: IntactMark::new(), pinned: OnceLock::new() }))
     }
 
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {

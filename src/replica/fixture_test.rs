@@ -125,7 +125,12 @@ impl Cluster {
             env.clock.now(),
         );
         let logs = Arc::new(logs.unwrap());
-        let journal = JournalConfig { bytes: 1 << 20, append_bytes_max: 4096, checkpoint_after_ms: 30_000 };
+        let journal = JournalConfig {
+            bytes: 1 << 20,
+            append_bytes_max: 4096,
+            tail_bytes: 1 << 22,
+            checkpoint_after_ms: 30_000,
+        };
         logs.dirs()
             .iter()
             .filter(|_| state.has_journal)

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -9,8 +10,13 @@ use tokio::time::Instant;
 use super::manager::ReplicaManager;
 use super::partition::Partition;
 use crate::env::Tasks;
-use crate::storage::SyncDone;
 use crate::storage::dir::{LogDir, SYNCED_ONE_BY_ONE_MAX};
+use crate::storage::{FRAMES_IN_FLIGHT_MAX, Round, SyncDone};
+
+/// Faster commits do not overlap: they wait for the CPU more than for the disk.
+const SLOW_COMMIT: Duration = Duration::from_micros(500);
+/// A task completes a commit of more partitions, so that the next commit does not wait for their locks and wake-ups.
+const COMPLETED_INLINE_MAX: usize = 2;
 
 pub(super) struct JournalSyncer {
     tasks: Tasks,
@@ -23,12 +29,16 @@ pub(super) struct JournalSyncer {
 #[derive(Default)]
 struct Queue {
     /// Partitions own their syncers, so these references are weak.
-    partitions: Vec<Weak<Partition>>,
-    /// Whether a thread is committing or about to.
-    is_running: bool,
-    /// How many commits have begun.
+    partitions: Vec<(Round, Weak<Partition>)>,
+    /// How many threads are committing or about to.
+    threads: usize,
+    /// How many of them wait for the disk.
+    in_flight: usize,
+    /// The moving average of a commit's duration.
+    commit_time: Duration,
+    /// How many commits have ended.
     commits: u64,
-    /// How many logs checkpoints have finished with.
+    /// Counts the logs that checkpoints have written or synced.
     checkpointed: u64,
     /// Whether a log that the checkpoint is syncing needs its next sync.
     is_checkpoint_awaited: bool,
@@ -49,14 +59,27 @@ impl JournalSyncer {
         &self.dir
     }
 
-    /// Commits the journal, then calls [`Partition::journal_committed`]. Requests that arrive during a commit share the next one.
-    pub(super) fn request(self: &Arc<Self>, partition: &Arc<Partition>) {
+    /// To be called after each journaled append. `waiting` gets [`Partition::journal_committed`] once its round has been committed.
+    pub(super) fn request(self: &Arc<Self>, waiting: Option<(Round, &Arc<Partition>)>) {
+        if waiting.is_none() && !self.dir.has_journal_backlog() {
+            return;
+        }
         let mut queue = self.queue.lock();
-        queue.partitions.push(Arc::downgrade(partition));
-        if !std::mem::replace(&mut queue.is_running, true) {
+        queue.partitions.extend(waiting.map(|(round, partition)| (round, Arc::downgrade(partition))));
+        if self.needs_thread(&queue) {
+            queue.threads += 1;
             drop(queue);
             self.start("sync lane", JournalSyncer::commit_until_idle);
         }
+    }
+
+    /// Appends that arrive during a commit share the next one. That begins early only if they are many and the disk is slow.
+    fn needs_thread(&self, queue: &Queue) -> bool {
+        let may_overlap = queue.threads == queue.in_flight
+            && queue.threads < FRAMES_IN_FLIGHT_MAX
+            && queue.commit_time >= SLOW_COMMIT
+            && self.dir.has_journal_backlog();
+        !queue.partitions.is_empty() && (queue.threads == 0 || may_overlap)
     }
 
     /// A log cannot begin its next sync until the checkpoint has finished with it.
@@ -67,7 +90,10 @@ impl JournalSyncer {
     /// Numbers for the commit in progress, and for a checkpoint's sync if that holds up a log. Each stays the same while its sync hangs.
     pub(super) fn awaited(&self) -> [Option<u64>; 2] {
         let queue = self.queue.lock();
-        [queue.is_running.then_some(queue.commits), queue.is_checkpoint_awaited.then_some(queue.checkpointed)]
+        [
+            (queue.threads > 0).then_some(queue.commits),
+            queue.is_checkpoint_awaited.then_some(queue.checkpointed),
+        ]
     }
 
     fn start(self: &Arc<Self>, name: &'static str, work: fn(&Arc<JournalSyncer>)) {
@@ -79,31 +105,54 @@ impl JournalSyncer {
     }
 
     fn commit_until_idle(self: &Arc<Self>) {
-        let mut waiting = Vec::new();
-        loop {
-            {
-                let mut queue = self.queue.lock();
-                if queue.partitions.is_empty() {
-                    queue.is_running = false;
-                    return;
-                }
-                std::mem::swap(&mut queue.partitions, &mut waiting);
-                queue.commits += 1;
-            }
+        while let Some(mut waiting) = self.begin_commit() {
             let started = Instant::now();
             // After an error each partition finds its log directory offline, or its records uncommitted and syncs them itself.
-            let has_synced = self.dir.commit_journal().unwrap_or(false);
-            let mut duration = has_synced.then(|| started.elapsed());
-            for partition in waiting.drain(..).filter_map(|partition| partition.upgrade()) {
-                partition.journal_committed();
-                if let Some(duration) = duration.take() {
-                    partition.shared.stats.record_fsync(self.dir.path(), duration);
+            let duration = self.dir.commit_journal().unwrap_or(false).then(|| started.elapsed());
+            self.end_commit(duration, &mut waiting);
+            if let (Some(duration), Some(partition)) =
+                (duration, waiting.iter().find_map(|(_, it)| it.upgrade()))
+            {
+                partition.shared.stats.record_fsync(self.dir.path(), duration);
+            }
+            let count = waiting.len();
+            let complete = move || {
+                for (round, partition) in waiting {
+                    partition.upgrade().inspect(|partition| partition.journal_committed(round));
                 }
+            };
+            if count > COMPLETED_INLINE_MAX {
+                self.tasks.spawn("sync lane", async move { complete() });
+            } else {
+                complete();
             }
             self.checkpoint_if_due();
-            // The producers that were just acknowledged get to send again, and to share the next commit.
-            self.tasks.yield_thread();
+            if count > 1 {
+                // The producers that were just acknowledged get to send again, and to share the next commit.
+                self.tasks.yield_thread();
+            }
         }
+    }
+
+    /// Returns the waiting partitions, or `None` if the calling thread is not needed any more.
+    fn begin_commit(&self) -> Option<Vec<(Round, Weak<Partition>)>> {
+        let mut queue = self.queue.lock();
+        queue.threads -= 1;
+        self.needs_thread(&queue).then(|| {
+            queue.threads += 1;
+            queue.in_flight += 1;
+            let next = Vec::with_capacity(queue.partitions.len());
+            std::mem::replace(&mut queue.partitions, next)
+        })
+    }
+
+    /// Adds the partitions to `waiting` whose appends were in time for the commit, although their requests were not.
+    fn end_commit(&self, duration: Option<Duration>, waiting: &mut Vec<(Round, Weak<Partition>)>) {
+        let (mut queue, committed) = (self.queue.lock(), self.dir.committed_round());
+        queue.in_flight -= 1;
+        queue.commits += 1;
+        queue.commit_time = (queue.commit_time * 7 + duration.unwrap_or(queue.commit_time)) / 8;
+        waiting.extend(queue.partitions.extract_if(.., |(round, _)| *round <= committed));
     }
 
     pub(super) fn checkpoint_if_due(self: &Arc<Self>) {
@@ -128,7 +177,11 @@ impl JournalSyncer {
         let mut shared = Vec::new();
         for partition in partitions {
             match partition.begin_checkpoint_sync(&self.dir) {
-                Some(job) if at_once && job.has_only_records() => shared.push((partition, job)),
+                Some(job) if at_once && job.has_only_records() => {
+                    job.write_tails();
+                    self.queue.lock().checkpointed += 1;
+                    shared.push((partition, job));
+                }
                 Some(job) => self.end_sync(&partition, job.run()),
                 None => {}
             }

@@ -27,6 +27,7 @@ mod roles;
 mod settings;
 mod shared;
 mod stats;
+mod sync_schedule;
 #[cfg(test)]
 #[path = "fixture_test.rs"]
 mod test_cluster;

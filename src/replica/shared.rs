@@ -28,9 +28,8 @@ use crate::types::{BrokerEpoch, Ms, NodeId};
 
 /// Default of `replica.lag.time.max.ms`.
 const LAG_MS_MAX: Ms = 30_000;
-/// How many syncs run side by side in a log directory: a file system merges concurrent ones far better than it does one after another, but
-/// past some eight its journal gains nothing more.
-const SYNC_LANES: usize = 8;
+/// How many logs of a log directory are synced at once. A network disk reaches its bandwidth only with many requests in flight.
+const SYNC_LANES: usize = 64;
 /// How many partitions are verified concurrently for waiting reads.
 const VERIFIER_LANES: usize = 4;
 

@@ -851,8 +851,22 @@ impl Disk for SimDisk {
         }
         let life = state.life;
         drop(state);
-        end(go, Arc::new(SimFile { disk: self.clone(), ino, life, name, writable: mode != OpenMode::Read }))
-            .map(|file| file as Arc<dyn File>)
+        end(
+            go,
+            Arc::new(SimFile {
+                disk: self.clone(),
+                ino,
+                life,
+                name,
+                writable: mode != OpenMode::Read,
+                is_direct: false,
+            }),
+        )
+        .map(|file| file as Arc<dyn File>)
+    }
+
+    fn supports_direct(&self, _dir: &Path) -> bool {
+        crate::types::Threshold::DirectBlockBytes.or(0u16) > 0
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -1039,6 +1053,7 @@ struct SimFile {
     life: u64,
     name: String,
     writable: bool,
+    is_direct: bool,
 }
 
 impl fmt::Debug for SimFile {
@@ -1121,6 +1136,15 @@ impl SimFile {
 impl File for SimFile {
     fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
         assert!(self.writable, "{} was opened to read", self.name);
+        if self.is_direct {
+            let bits =
+                parts.iter().fold(offset as usize, |bits, part| bits | part.len() | part.as_ptr().addr());
+            assert!(
+                bits.is_multiple_of(crate::env::aligned::block_bytes()),
+                "unaligned direct write to {}",
+                self.name
+            );
+        }
         let mut bytes: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
         self.with(Call::Write, |file, _, room| {
             let at = offset as usize;
@@ -1156,6 +1180,19 @@ impl File for SimFile {
             file.pending.push(FileOp::SetLen(len as usize));
             Ok(())
         })
+    }
+
+    fn supports_direct(&self) -> bool {
+        self.disk.supports_direct(Path::new(&self.name))
+    }
+
+    // A direct write stays in the disk's cache until a sync, so a power loss treats it like a buffered one.
+    fn open_direct(&self) -> Option<Arc<dyn File>> {
+        let mut state = self.disk.state.lock();
+        let is_possible = state.life == self.life && self.supports_direct();
+        let Node::File(file) = state.nodes.get_mut(&self.ino).filter(|_| is_possible)? else { return None };
+        file.handles += 1;
+        Some(Arc::new(SimFile { disk: self.disk.clone(), name: self.name.clone(), is_direct: true, ..*self }))
     }
 
     fn confirm_sync(&self, _dir: &Path) -> io::Result<()> {

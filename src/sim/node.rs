@@ -400,6 +400,7 @@ fn overrides(options: &Options) -> Vec<String> {
             [(options.seed % 5) as usize];
     overrides.push(format!("log.journal.bytes={journal_bytes}"));
     overrides.push(format!("log.journal.max.append.bytes={append_bytes}"));
+    overrides.push(format!("log.tail.bytes={}", [16 << 10, 64 << 10, 4 << 20][(options.seed % 3) as usize]));
     if options.compacts {
         overrides.push("log.cleaner.backoff.ms=300".to_owned());
         overrides.push("log.cleaner.min.cleanable.ratio=0.1".to_owned());

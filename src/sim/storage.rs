@@ -32,6 +32,7 @@ use crate::wire::batch::{BatchHeader, batches};
 use crate::wire::control::{EndTxnMarker, end_txn_batch};
 use crate::wire::records::BatchBuilder;
 use journal::JournalPlan;
+pub(super) use journal::tail_thresholds;
 
 /// Batches that a producer may have in flight, and retries.
 const RETRIED_BATCHES: usize = 5;
@@ -103,6 +104,8 @@ struct Model {
     deleted_to: Offset,
     /// Reported durable.
     synced: Offset,
+    /// Acknowledged with acks=1, so it has to survive a kill.
+    written: Offset,
     end: Offset,
     next_sequence: i32,
     producer_epoch: i16,
@@ -265,6 +268,10 @@ impl World {
     /// Opens the storage as a starting broker does, recovering what must be, and takes every partition that
     /// should be there.
     pub fn open(&mut self) -> Result<(), Stop> {
+        if self.journal.is_some() {
+            crate::types::Threshold::set_all(tail_thresholds(self.options.seed));
+            self.disk.set_synced_one_by_one_max(if self.options.syncs_all { 0 } else { usize::MAX });
+        }
         let paths: Vec<PathBuf> = (0..self.options.dirs).map(|i| PathBuf::from(format!("/d{i}"))).collect();
         let config = ManagerConfig {
             checkpoint_interval_ms: 5000,
@@ -516,6 +523,7 @@ impl World {
             return Ok(());
         }
         model.synced = model.synced.min(cut.unwrap_or(to));
+        model.written = 0;
         model.maybe = model.batches.split_off(&cut.unwrap_or(to));
         // The producer starts anew: what it sent is gone.
         model.producer_epoch += 1;
@@ -533,6 +541,7 @@ impl World {
         let (log, model) = self.parts(tp)?;
         let at = log.log_end_offset() + ahead;
         (model.synced, model.deleted_to) = (0, 0);
+        model.written = 0;
         model.maybe = std::mem::take(&mut model.batches);
         model.producer_epoch += 1;
         model.next_sequence = 0;
@@ -677,20 +686,23 @@ impl World {
 
     /// Cuts the power, and has it back. `rng` decides what of the unsynced survives.
     pub fn crash(&mut self, rng: &mut Rng) {
-        self.logs.clear();
-        self.copies.clear();
-        self.made.clear();
-        self.manager = None;
         self.disk.crash(rng);
+        self.models.values_mut().for_each(|model| model.written = 0);
+        self.drop_process();
     }
 
     /// Kills the process; the system goes on.
     pub fn kill(&mut self) {
+        self.disk.kill();
+        self.drop_process();
+    }
+
+    /// The disk must be out of reach by now, or the logs would write their tails.
+    fn drop_process(&mut self) {
         self.logs.clear();
         self.copies.clear();
         self.made.clear();
         self.manager = None;
-        self.disk.kill();
     }
 
     /// Checks every partition against its model; after a crash, what was not durable may be missing.
@@ -712,6 +724,11 @@ impl World {
             let (start, end) = (log.log_start_offset(), log.log_end_offset());
             ensure!(start <= end, "{tp}: starts at {start}, ends at {end}");
             ensure!(end >= model.synced, "{tp}: ends at {end}, was durable up to {}", model.synced);
+            let written = std::mem::take(&mut model.written);
+            ensure!(
+                end >= written || model.maybe_deleted,
+                "{tp}: ends at {end} after a kill, was written up to {written}"
+            );
             ensure!(start >= model.deleted_to, "{tp}: starts at {start}, deleted up to {}", model.deleted_to);
             let all_gone = model.batches.is_empty();
             // Where nothing was durable the first segment may be lost and a later one not.

@@ -255,3 +255,20 @@ fn planted_journal_bugs_are_found() {
         assert!((0..20).any(fails), "{bug:?} passes 20 seeds");
     }
 }
+
+#[test]
+fn planted_bugs_in_the_order_of_writes_are_found() {
+    use crate::types::WriteBug::*;
+    let bugs = [
+        DefersAcknowledgedAppends,
+        SyncsWithoutTail,
+        SyncsFileSystemBeforeTails,
+        RollsWithoutTail,
+        CommitsOutOfOrder,
+    ];
+    for bug in bugs {
+        bug.plant();
+        let fails = |seed| run_world(with_journal(journal_options(seed), None), None, 120, 5, true).is_err();
+        assert!((0..600).any(fails), "{bug:?} passes 600 seeds");
+    }
+}

@@ -15,7 +15,7 @@
 //!
 //! # Durability
 //!
-//! Appends reach the page cache. What is durable is said by [`Log::synced_end_offset`], and moves only when a
+//! Appends reach the page cache, or the `tail` of their segment. What is durable is said by [`Log::synced_end_offset`], and moves only when a
 //! [`SyncJob`] or a commit of the log directory's `journal` has succeeded. Nothing is ever synced twice after a
 //! failure: a failed sync ends the log directory's use.
 //!
@@ -36,25 +36,27 @@ mod journal;
 pub mod leader_epochs;
 mod log;
 mod manager;
+pub(crate) mod padding;
 pub mod producer_state;
 mod recovery;
 pub mod retention;
 mod segment;
 mod segments;
 mod slice;
+mod tail;
 pub mod validate;
 
 pub use cleaner::{CleanerMemory, CleanerStep, Cleaning, Dirty};
 pub use config::{CleanupPolicy, Compaction, LogConfig};
 pub use fault::{ReadError, StorageError};
 pub(crate) use gaps::check_for_lost_records;
-pub(crate) use journal::JournalConfig;
+pub(crate) use journal::{FRAMES_IN_FLIGHT_MAX, JournalConfig, Round};
 pub(crate) use log::TimestampLookup;
 pub use log::{
     AppendBy, AppendError, AppendInfo, Checked, Cold, IndexJob, IndexMade, Log, Missing, ReadOutcome,
     SegmentCheck, SyncDone, SyncJob, TimestampFound, TxnIndexJob, TxnIndexMade, WaitsFor,
 };
-pub(crate) use log::{Integrity, LocalSegment, LocalStart, LogRead, SegmentExport, VerifyJob};
+pub(crate) use log::{Integrity, LocalSegment, LocalStart, LogRead, SegmentExport, VerifyJob, WriteMode};
 pub(crate) use manager::REMOTE_STORAGE_DIR;
 pub use manager::{
     ConfigOf, Damage, Due, Examined, Manager, ManagerConfig, RecoveryProgress, Retired, StoppedDir,

@@ -21,6 +21,7 @@ pub use ids::{
     TopicPartition, uuid_from_base64, uuid_to_base64,
 };
 pub(crate) use murmur2::murmur2;
+pub(crate) use planted::WriteBug;
 pub use planted::{Bug, TieringBug};
 pub use rng::Rng;
 pub(crate) use threshold::Threshold;

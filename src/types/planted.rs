@@ -105,6 +105,47 @@ impl TieringBug {
     }
 }
 
+/// A broken ordering rule of the write path.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum WriteBug {
+    /// An append stays in memory although it is acknowledged before it is durable.
+    DefersAcknowledgedAppends,
+    /// A segment is synced without writing its tail.
+    SyncsWithoutTail,
+    /// A checkpoint syncs the file system without writing the tails.
+    SyncsFileSystemBeforeTails,
+    /// The next segment begins while the tail of the last one is in memory only.
+    RollsWithoutTail,
+    /// A frame of the journal counts while an earlier one is in flight.
+    CommitsOutOfOrder,
+    /// Replay applies the frames after a lost one.
+    ReplaysAfterLostFrame,
+}
+
+impl WriteBug {
+    /// True if this bug is planted in what runs on the calling thread.
+    #[cfg(test)]
+    pub(crate) fn is_planted(self) -> bool {
+        PLANTED_IN_WRITES.get() == Some(self)
+    }
+
+    #[cfg(not(test))]
+    #[inline(always)]
+    pub(crate) fn is_planted(self) -> bool {
+        false
+    }
+
+    #[cfg(test)]
+    pub(crate) fn plant(self) {
+        PLANTED_IN_WRITES.set(Some(self));
+    }
+}
+
+#[cfg(test)]
+thread_local! {
+    static PLANTED_IN_WRITES: std::cell::Cell<Option<WriteBug>> = const { std::cell::Cell::new(None) };
+}
+
 #[cfg(any(test, feature = "sim"))]
 thread_local! {
     static PLANTED_IN_TIERING: std::cell::Cell<Option<TieringBug>> = const { std::cell::Cell::new(None) };

@@ -41,6 +41,14 @@ pub(crate) enum Threshold {
     PipelinedProduces,
     /// Remote segments in one response of their coordinator.
     RemoteSegmentsPerResponse,
+    /// The alignment of direct writes. A simulated disk has direct I/O only if this is set.
+    DirectBlockBytes,
+    /// Bytes of a segment's tail from which it is written with direct I/O.
+    DirectWriteBytes,
+    /// Bytes in one chunk of a segment's tail.
+    TailChunkBytes,
+    /// Appends that are written at once before a log gets a tail.
+    AppendsBeforeTail,
 }
 
 impl Threshold {

@@ -19,13 +19,14 @@ use crate::quorum::StoredMetadata;
 use crate::storage::DirSurvey;
 
 /// The prefixes of the broker settings that only ottla has.
-const OTTLA_PREFIXES: [&str; 11] = [
+const OTTLA_PREFIXES: [&str; 12] = [
     "acks.all.durability",
     "audit.log.",
     "broker.lease.ms",
     "connection.authentication.timeout.ms",
     "http.",
     "log.journal.",
+    "log.tail.bytes",
     "metrics.consumer.lag.",
     "metrics.kafka.exporter.",
     "ssl.dynamic.config.enable",

@@ -65,7 +65,7 @@ properties! {
     /// Maximum size of each log directory's journal, through which small appends of all partitions share one sync.
     /// About as much again is reserved for its replay. With 0, every partition syncs its own files.
     "log.journal.bytes", Long, Is("134217728"), AtLeast(0), ReadOnly;
-    /// A partition with more than this waiting for a sync skips the journal and syncs its segment, so that large
+    /// A partition with more than this waiting for the next commit skips the journal and syncs its segment, so that large
     /// batches are not written twice.
     "log.journal.max.append.bytes", Int, Is("49152"), Between(0, 8_388_608), ReadOnly;
     /// How far in the future a record's timestamp may be.
@@ -99,6 +99,10 @@ properties! {
     "log.segment.bytes", Int, Is("1073741824"), AtLeast(1_048_576), ClusterWide;
     /// How long a deleted segment's files stay on disk under another name.
     "log.segment.delete.delay.ms", Long, Is("60000"), AtLeast(0), ClusterWide;
+    /// Memory for the newest records of busy partitions, which are served from there and written to their segments in
+    /// large direct writes. With -1, an eighth of the memory limit, and at most 256 MiB. With 0, segments are written
+    /// through the page cache.
+    "log.tail.bytes", Long, Is("-1"), AtLeast(-1), ReadOnly;
     /// Maximum size of a record batch after decompression.
     "max.decompressed.message.bytes", Int, Is("2147483639"), Between(1, 2_147_483_639), ClusterWide;
     /// Maximum size of a record batch, after compression.

@@ -27,6 +27,9 @@ pub(super) const TMPFS: u32 = 0x0102_1994;
 /// ext4, XFS, Btrfs, F2FS and tmpfs. The cache of any other file system may be on another machine.
 const LOCAL_FILE_SYSTEMS: [u32; 5] = [0xEF53, 0x5846_5342, 0x9123_683E, 0xF2F5_2010, TMPFS];
 
+/// ext4, XFS and overlayfs, which is nearly always on one of the two. Copy-on-write file systems cannot reserve space for a rewrite.
+const DIRECT_FILE_SYSTEMS: [u32; 3] = [0xEF53, 0x5846_5342, 0x794C_7630];
+
 /// The first kernel whose `syncfs` reports a failed commit of the file system's own journal. Before 5.8 it reports no error at all.
 const SYNCFS_REPORTS_ERRORS_SINCE: (u32, u32) = (5, 17);
 
@@ -42,6 +45,15 @@ impl Platform for Linux {
         // Otherwise the first read after each write updates the access time and may wait for the journal. The call
         // fails unless this process owns the file.
         let _ = rustix::fs::fcntl_setfl(file, OFlags::NOATIME);
+    }
+
+    fn supports_direct(file: &File) -> bool {
+        file_system_type(file).is_some_and(|kind| DIRECT_FILE_SYSTEMS.contains(&kind))
+    }
+
+    fn tune_direct(file: &File) {
+        // If this fails, the same writes go through the page cache.
+        let _ = rustix::fs::fcntl_setfl(file, OFlags::DIRECT);
     }
 
     fn sync_data(file: &File) -> io::Result<()> {

@@ -73,7 +73,7 @@ impl Partition {
         let records = of_leader(epoch, took.records);
         let mut has_room = true;
         if !records.is_empty() {
-            match state.log().append_as_follower(records, now) {
+            match state.log_to_append(crate::replica::Acks::All).append_as_follower(records, now) {
                 Ok(_appended) => {
                     state.unread.came(records.len() as i64);
                     self.traffic().add(crate::replica::Traffic::ReplicationBytesIn, records.len() as u64);

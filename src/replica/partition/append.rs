@@ -133,8 +133,9 @@ impl Partition {
         append: &Append,
         wait: &mut ProduceWaitSlot,
     ) -> Result<Appended, AppendError> {
-        let settings = self.settings.load();
         let mut state = self.state.lock();
+        // Outdated `replicated` durability would acknowledge an append that the log defers.
+        let settings = self.settings.load();
         let epoch = state.leadership_in(append.in_epoch)?;
         // What coordinators append is for all replicas, and safe without a lease.
         if append.origin != AppendOrigin::Coordinator {
@@ -149,7 +150,8 @@ impl Partition {
         }
         let Verification { is_required: verify, guard } = append.verification;
         let by = AppendBy { origin: append.origin, leader_epoch: epoch, guard, verify };
-        let info = match state.log().append_as_leader(records, &mut plan, by, append.now) {
+        let info = match state.log_to_append(append.acks).append_as_leader(records, &mut plan, by, append.now)
+        {
             Ok(info) => info,
             Err(e) => return Err(self.refused(&mut state, e)),
         };

@@ -36,6 +36,7 @@ use super::purgatory::{FetchWaiter, WaitingFetches, WaitingProduces};
 use super::settings::PartitionSettings;
 use super::shared::Shared;
 use super::stats::TopicTraffic;
+use super::sync_schedule::SyncSchedule;
 use super::tiering::RemoteLog;
 use super::upkeep::damage::Damage;
 use super::upkeep::moves::Move;
@@ -48,7 +49,6 @@ use crate::types::{
     ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicName, TopicPartition,
 };
 use high_watermark::Unread;
-use sync::SyncState;
 
 pub use append::{Acks, Append, AppendError, Appended, Verification};
 pub use queries::{Deleted, OffsetAsker, OffsetAt, OffsetQuery};
@@ -108,9 +108,7 @@ pub(super) struct State {
     /// Indexes of closed segments.
     lost_index: Lost,
     pub(super) quiet: Quiet,
-    sync: SyncState,
-    /// Whether the partition is queued for a commit of the journal.
-    awaits_commit: bool,
+    schedule: SyncSchedule,
     /// Whom to tell of ended syncs, while another broker leads.
     pub(super) sync_notices: Option<Arc<SyncNotices>>,
     /// The epoch in which the leader last found this log to be the beginning of its own; -1 if the log was cut since.
@@ -173,8 +171,7 @@ impl Partition {
             lost_lists: Lost::Nothing,
             lost_index: Lost::Nothing,
             quiet: Quiet::new(topic_id, index),
-            sync: SyncState::Idle,
-            awaits_commit: false,
+            schedule: SyncSchedule::default(),
             sync_notices: None,
             fits_in: -1,
             follower_lag: 0,
@@ -245,7 +242,7 @@ impl Partition {
     /// waited for. Blocks.
     pub(super) fn give_up_log_to_close(&self) -> Option<Log> {
         let mut state = self.refuse_all(ErrorCode::NotLeaderOrFollower);
-        self.sync_ended.wait_while_for(&mut state, |state| state.is_syncing(), SYNC_WAIT);
+        self.sync_ended.wait_while_for(&mut state, |state| state.schedule.is_syncing(), SYNC_WAIT);
         state.log.take()
     }
 
@@ -266,8 +263,10 @@ impl Partition {
         let mut state = self.state.lock();
         if let Some(log) = &mut state.log {
             log.set_config(Arc::clone(&settings.log));
-            if settings.durability != Durability::Fsync {
-                log.stop_journaling();
+            if settings.durability != Durability::Fsync
+                && let Err(fault) = log.stop_journaling()
+            {
+                self.went_offline(&mut state, &fault);
             }
         }
         let rules = self.rules(&settings);

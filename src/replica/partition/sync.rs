@@ -4,25 +4,10 @@ use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 
-use super::{Partition, State};
+use super::{Acks, Partition, State};
 use crate::config::topic::Durability;
 use crate::storage::dir::LogDir;
-use crate::storage::{Log, StorageError, SyncDone, SyncJob};
-
-/// Where a partition stands with the syncer.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum SyncState {
-    /// Nothing to sync.
-    Idle,
-    /// In the queue.
-    Queued,
-    /// A sync runs.
-    Running,
-    /// A sync runs, and something has been appended since it began.
-    RunningAndDirty,
-    /// A checkpoint of the journal syncs the log, and nothing waits for it.
-    Checkpointing,
-}
+use crate::storage::{Log, Round, StorageError, SyncDone, SyncJob, WriteMode};
 
 impl Partition {
     /// Syncs what is appended, and lets through what has waited for it. Blocks; the syncer calls it.
@@ -40,7 +25,7 @@ impl Partition {
 
     pub(in crate::replica) fn begin_sync(&self) -> Option<SyncJob> {
         let mut state = self.state.lock();
-        state.sync = SyncState::Running;
+        state.schedule.begin_sync();
         state.log.as_mut().and_then(Log::sync_job)
     }
 
@@ -48,17 +33,17 @@ impl Partition {
     /// [`Partition::end_sync`] has to follow a job.
     pub(in crate::replica) fn begin_checkpoint_sync(&self, dir: &Arc<LogDir>) -> Option<SyncJob> {
         let mut state = self.state.lock();
-        if state.sync != SyncState::Idle {
+        if !state.schedule.is_idle() {
             return None;
         }
         let job = state.log.as_mut().filter(|log| Arc::ptr_eq(log.log_dir(), dir))?.sync_job()?;
-        state.sync = SyncState::Checkpointing;
+        state.schedule.begin_checkpoint();
         Some(job)
     }
 
     pub(in crate::replica) fn end_sync(self: &Arc<Self>, done: Option<SyncDone>) {
         let mut state = self.state.lock();
-        let again = std::mem::replace(&mut state.sync, SyncState::Idle) == SyncState::RunningAndDirty;
+        let again = state.schedule.end_sync();
         self.sync_ended.notify_all();
         let Some(log) = &mut state.log else { return };
         let outcome = done.map_or(Ok(()), |done| log.synced(done));
@@ -67,12 +52,12 @@ impl Partition {
     }
 
     /// Lets through what has waited for a commit of the journal. Records that it did not cover are committed or synced next.
-    pub(in crate::replica) fn journal_committed(self: &Arc<Self>) {
+    pub(in crate::replica) fn journal_committed(self: &Arc<Self>, round: Round) {
         let mut state = self.state.lock();
-        state.awaits_commit = false;
+        state.schedule.end_commit(round);
         let Some(log) = &mut state.log else { return };
         let outcome = log.journal_committed();
-        let again = outcome.is_ok() && log.awaits_journal();
+        let again = outcome.is_ok() && log.awaited_round().is_some();
         self.after_sync(&mut state, outcome);
         self.unlock(state, again);
     }
@@ -108,21 +93,19 @@ impl Partition {
         let is_journaled = self.settings.load().durability == Durability::Fsync
             && state.is_dirty()
             && state.log().journal_tail();
-        if !is_journaled {
+        let Some(round) = state.log.as_ref().and_then(Log::awaited_round).filter(|_| is_journaled) else {
             return self.unlock_and_sync_files(state);
-        }
-        let is_queued = std::mem::replace(&mut state.awaits_commit, true);
+        };
+        let is_new = state.schedule.request_commit(round);
         drop(state);
-        if !is_queued {
-            self.shared.journal_syncer_of(self).request(self);
-        }
+        self.shared.journal_syncer_of(self).request(is_new.then_some((round, self)));
     }
 
     fn unlock_and_sync_files(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
-        if state.sync == SyncState::Checkpointing {
+        if state.schedule.is_checkpointing() {
             self.shared.journal_syncer_of(self).checkpoint_is_awaited();
         }
-        let ask = state.sync_wanted();
+        let ask = state.schedule.request_sync();
         drop(state);
         if ask {
             self.shared.request_sync(Arc::clone(self));
@@ -131,9 +114,11 @@ impl Partition {
 }
 
 impl State {
-    /// True while a sync runs.
-    pub(super) fn is_syncing(&self) -> bool {
-        !matches!(self.sync, SyncState::Idle | SyncState::Queued)
+    /// The log, set up for an append that is acknowledged as `acks` says. A follower's append counts as [`Acks::All`].
+    pub(in crate::replica) fn log_to_append(&mut self, acks: Acks) -> &mut Log {
+        // The log defers only while it is journaling, which a change to `replicated` durability ends under this lock.
+        self.log().set_write_mode(if acks == Acks::All { WriteMode::Deferred } else { WriteMode::Immediate });
+        self.log()
     }
 
     /// True if records are appended that are not synced yet.
@@ -145,18 +130,5 @@ impl State {
     /// is not durable. Such a log is set aside after a power loss, with all that is in it: that is not to last.
     pub(in crate::replica) fn is_to_be_synced(&mut self, durability: Durability) -> bool {
         (durability == Durability::Fsync || self.log().is_new()) && self.is_dirty()
-    }
-
-    /// True if a sync has to be asked for: none is queued, and none runs that could ask by itself.
-    fn sync_wanted(&mut self) -> bool {
-        let (next, ask) = match self.sync {
-            SyncState::Idle => (SyncState::Queued, true),
-            SyncState::Queued => (SyncState::Queued, false),
-            SyncState::Running | SyncState::RunningAndDirty | SyncState::Checkpointing => {
-                (SyncState::RunningAndDirty, false)
-            }
-        };
-        self.sync = next;
-        ask
     }
 }

@@ -52,15 +52,16 @@ impl Partition {
         index: usize,
         wait: &mut ProduceWaitSlot,
     ) -> Result<Appended, AppendError> {
-        let settings = self.settings.load();
         let mut state = self.lock();
+        let settings = self.settings.load();
         let epoch = state.leadership_in(end.in_epoch)?;
         let rules = self.rules(&settings);
         if let Role::Leader(leader) = &state.role {
             leader.check_before_append(&rules)?;
         }
         let producer = (end.producer_id, end.producer_epoch);
-        let appended = state.log().append_marker(producer, end.marker, end.txn_version, epoch, now);
+        let appended =
+            state.log_to_append(Acks::All).append_marker(producer, end.marker, end.txn_version, epoch, now);
         let info: AppendInfo = match appended {
             Ok(info) => info,
             Err(e) => return Err(self.refused(&mut state, e)),

@@ -4,6 +4,7 @@
 
 use crate::sim::fault_plan::{EXTENDED_FROM, pick};
 use crate::sim::node::Machine;
+use crate::sim::storage::tail_thresholds;
 use crate::types::{NodeId, Rng, Threshold};
 
 /// The values that each constant may be lowered to.
@@ -55,7 +56,7 @@ impl SizePlan {
     pub(super) fn from_seed(seed: u64) -> Option<SizePlan> {
         let rng = &mut Rng::new(seed ^ 0x7369_7a65_7370_6c6e);
         (seed >= EXTENDED_FROM).then(|| SizePlan {
-            thresholds: draw(THRESHOLDS, rng),
+            thresholds: [draw(THRESHOLDS, rng), tail_thresholds(seed)].concat(),
             settings: draw(SETTINGS, rng),
             synced_one_by_one_max: pick(&[0, 1, 4, 64], rng),
             strong_syncfs: pick(&[0, 0xff, 0xff, rng.below(0x100)], rng),

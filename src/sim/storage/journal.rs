@@ -8,8 +8,8 @@ use super::{Stop, World};
 use crate::env::Disk;
 use crate::sim::disk::SimDisk;
 use crate::sim::sabotage::{BrokenDisk, Sabotage};
-use crate::storage::JournalConfig;
-use crate::types::{Rng, TopicPartition};
+use crate::storage::{JournalConfig, WriteMode};
+use crate::types::{Rng, Threshold, TopicPartition};
 
 /// A bug that a journal could have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,8 +32,9 @@ impl JournalPlan {
         let mut rng = Rng::new(seed ^ 0x6a6f_7572_6e61_6c21);
         let bytes = [8000, 20_000, 200_000][rng.below(3) as usize];
         let append_bytes_max = [150, 400, 5000][rng.below(3) as usize];
+        let tail_bytes = [4096, 16_384, 1 << 20][rng.below(3) as usize];
         JournalPlan {
-            config: JournalConfig { bytes, append_bytes_max, checkpoint_after_ms: 2500 },
+            config: JournalConfig { bytes, append_bytes_max, tail_bytes, checkpoint_after_ms: 2500 },
             bug: None,
         }
     }
@@ -48,19 +49,56 @@ impl JournalPlan {
     }
 }
 
+/// Gives three of four seeds a disk with direct I/O, and tails that a few small batches fill.
+pub(in crate::sim) fn tail_thresholds(seed: u64) -> Vec<(Threshold, u16)> {
+    let mut rng = Rng::new(seed ^ 0x7461_696c_7369_7a65);
+    if rng.chance(4) {
+        return Vec::new();
+    }
+    let choices = [
+        (Threshold::DirectBlockBytes, [512, 512]),
+        (Threshold::TailChunkBytes, [512, 1024]),
+        (Threshold::DirectWriteBytes, [0, 300]),
+        (Threshold::AppendsBeforeTail, [0, 1]),
+    ];
+    choices.map(|(threshold, values)| (threshold, values[rng.below(2) as usize])).into()
+}
+
 impl World {
     pub(super) fn journal_step(&mut self, tp: &TopicPartition) -> Result<(), Stop> {
-        match self.rng.below(12) {
+        self.parts(tp)?.0.set_write_mode(WriteMode::Deferred);
+        match self.rng.below(16) {
             0..=1 => self.journal_or_sync(tp),
             2..=7 => {
                 self.append(tp)?;
                 self.journal_or_sync(tp)?;
-                self.commit()
+                self.commit()?;
+                if self.rng.chance(4) {
+                    self.begin_checkpoints()?;
+                    self.parts(tp)?.0.log_dir().end_journal_checkpoint()?;
+                }
+                Ok(())
             }
             8 => self.append_during_sync(tp),
             9 => self.begin_checkpoints(),
+            10..=12 => {
+                self.append(tp)?;
+                self.journal_or_sync(tp)?;
+                // The next commit writes its own frame before this one.
+                Ok(self.parts(tp)?.0.log_dir().begin_journal_commit()?)
+            }
+            13 => self.append_with_leader_ack(tp),
             _ => Ok(self.manager()?.dirs().iter().try_for_each(|dir| dir.end_journal_checkpoint())?),
         }
+    }
+
+    fn append_with_leader_ack(&mut self, tp: &TopicPartition) -> Result<(), Stop> {
+        self.parts(tp)?.0.set_write_mode(WriteMode::Immediate);
+        self.append(tp)?;
+        let (log, model) = self.parts(tp)?;
+        model.written = model.end;
+        log.set_write_mode(WriteMode::Deferred);
+        Ok(())
     }
 
     fn journal_or_sync(&mut self, tp: &TopicPartition) -> Result<(), Stop> {

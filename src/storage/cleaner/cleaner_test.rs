@@ -861,8 +861,12 @@ fn a_copy_has_the_same_segments_though_there_are_gaps_between_them() {
 fn the_journal_is_not_replayed_into_compacted_segments() {
     for seed in 0..10 {
         let mut bench = Bench::new(seed);
-        let config =
-            crate::storage::JournalConfig { bytes: 1 << 20, append_bytes_max: 4096, checkpoint_after_ms: 1 };
+        let config = crate::storage::JournalConfig {
+            bytes: 1 << 20,
+            append_bytes_max: 4096,
+            tail_bytes: 0,
+            checkpoint_after_ms: 1,
+        };
         bench.log.log_dir().enable_journal(config, seed);
         bench.log.journal_tail();
         (0..40).for_each(|_| bench.fill(2));

@@ -7,7 +7,7 @@ use super::{LogDir, SYNCED_ONE_BY_ONE_MAX};
 use crate::env::File;
 use crate::storage::fault::{StorageError, synced, unless_full};
 use crate::storage::files::{Files, LOG};
-use crate::storage::journal::{Journal, JournalConfig, Journaled};
+use crate::storage::journal::{Journal, JournalConfig, Journaled, Round};
 use crate::types::{Ms, Offset, TopicPartition};
 
 /// Segments by partition and base offset, each with the handle that wrote it if that still exists.
@@ -40,6 +40,22 @@ impl LogDir {
         self.with_journal(Journal::commit)
     }
 
+    /// Begins a commit that a later one has to end.
+    #[cfg(any(test, feature = "sim"))]
+    pub(crate) fn begin_journal_commit(&self) -> Result<(), StorageError> {
+        self.with_journal(Journal::begin_commit).map(drop)
+    }
+
+    /// The last round of the journal that is durable.
+    pub(crate) fn committed_round(&self) -> Round {
+        self.journal().map_or(0, Journal::committed)
+    }
+
+    /// True if so many appends wait that another commit should begin before those in flight have ended.
+    pub(crate) fn has_journal_backlog(&self) -> bool {
+        self.journal().is_some_and(Journal::has_backlog)
+    }
+
     /// Durably revokes all entries of `tp`. Blocks if there are any.
     pub(in crate::storage) fn revoke_journaled(&self, tp: &TopicPartition) -> Result<(), StorageError> {
         self.journal().inspect(|journal| journal.revoke(tp, Offset::MAX));
@@ -51,7 +67,12 @@ impl LogDir {
     }
 
     pub(in crate::storage) fn tick_journal(&self, now: Ms) {
-        self.journal().inspect(|journal| journal.tick(now, self.is_full()));
+        // A failure takes the directory offline and is logged there.
+        let _ = self.with_journal(|journal| {
+            journal.tick(now, self.is_full());
+            journal.tails().tick(now, self.is_full());
+            synced(journal.tails().check(), &self.path)
+        });
     }
 
     /// True if the journal is filling up, has old entries or has found the disk full.
@@ -99,6 +120,9 @@ impl LogDir {
 
     /// Syncs the segments that still exist. Blocks.
     pub(in crate::storage) fn sync_segments(&self, segments: &UnsyncedSegments) -> Result<(), StorageError> {
+        // The tail of a log that has been dropped may have failed to reach its segment.
+        synced(self.journal().map_or(Ok(()), |journal| journal.tails().check()), &self.path)?;
+        synced(segments.values().flatten().try_for_each(|file| file.flush()), &self.path)?;
         let bulk = self.begin_bulk_sync(self.are_many(segments.len(), SYNCED_ONE_BY_ONE_MAX));
         for ((tp, base), writer) in segments {
             let path = self.path_of(tp);

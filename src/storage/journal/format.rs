@@ -13,9 +13,16 @@ pub(super) const FRAME_HEADER_BYTES: usize = 32;
 /// No frame has more bytes of entries. Replay allocates no more than this for one.
 pub(super) const FRAME_BYTES_MAX: usize = 32 << 20;
 
+/// So many frames may wait for the disk at once.
+pub(crate) const FRAMES_IN_FLIGHT_MAX: usize = 4;
+
 const MAGIC: &[u8; 8] = b"OTTLAJNL";
 /// The format version of a log directory that has a journal.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
+/// Version 2 has zeros for the block size and for the counts of overlapped frames.
+const OLDEST_VERSION: u32 = 2;
+/// The count of overlapped frames is stored above so many bits of a frame's length.
+const LENGTH_BITS: u32 = 28;
 const APPEND: u8 = 1;
 const REVOKE: u8 = 2;
 
@@ -25,6 +32,16 @@ pub(super) struct Header {
     /// Random and secret, so that no client can store a record that passes for a frame once its own frame is partly overwritten.
     pub(super) salt: u64,
     pub(super) generation: u64,
+    /// Frames begin at multiples of it.
+    pub(super) block_bytes: usize,
+}
+
+/// A frame's place among the others.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct FrameNumber {
+    pub(super) sequence: u64,
+    /// How many of the preceding frames were still in flight. All before those were durable.
+    pub(super) overlapped: u32,
 }
 
 /// Why a sector is not a header.
@@ -43,6 +60,7 @@ impl Header {
         sector.put_u32(VERSION);
         sector.put_u64(self.salt);
         sector.put_u64(self.generation);
+        sector.put_u32(self.block_bytes as u32);
         sector.resize(SECTOR - 4, 0);
         sector.put_u32(crc32c::crc32c(&sector));
         sector.repeat(2)
@@ -55,38 +73,48 @@ impl Header {
             return Err(HeaderError::Invalid);
         };
         match fields.get_u32() {
-            VERSION => Ok(Header { salt: fields.get_u64(), generation: fields.get_u64() }),
+            OLDEST_VERSION..=VERSION => Ok(Header {
+                salt: fields.get_u64(),
+                generation: fields.get_u64(),
+                block_bytes: (fields.get_u32() as usize).max(SECTOR),
+            }),
             other => Err(HeaderError::Version(other)),
         }
     }
 
     /// The header of the frame with these `entries`.
-    pub(super) fn frame(self, sequence: u64, entries: &[u8]) -> [u8; FRAME_HEADER_BYTES] {
+    pub(super) fn frame(self, number: FrameNumber, entries: &[u8]) -> [u8; FRAME_HEADER_BYTES] {
         let mut bytes = [0; FRAME_HEADER_BYTES];
         let mut out = &mut bytes[..];
         out.put_u64(self.salt);
         out.put_u64(self.generation);
-        out.put_u64(sequence);
-        out.put_u32(entries.len() as u32);
+        out.put_u64(number.sequence);
+        out.put_u32(number.overlapped << LENGTH_BITS | entries.len() as u32);
         let (fields, crc) = bytes.split_at_mut(FRAME_HEADER_BYTES - 4);
         crc.copy_from_slice(&crc32c::crc32c_append(crc32c::crc32c(fields), entries).to_be_bytes());
         bytes
     }
 
-    /// The sequence number and the length of the entries, if `bytes` begin like a frame of this generation. Neither is verified yet.
-    pub(super) fn peek_frame(self, mut bytes: &[u8]) -> Option<(u64, usize)> {
+    /// The number and the length of the entries, if `bytes` begin like a frame of this generation. Neither is verified yet.
+    pub(super) fn peek_frame(self, mut bytes: &[u8]) -> Option<(FrameNumber, usize)> {
         if bytes.len() < FRAME_HEADER_BYTES
             || (bytes.get_u64(), bytes.get_u64()) != (self.salt, self.generation)
         {
             return None;
         }
-        Some((bytes.get_u64(), bytes.get_u32() as usize))
+        let (sequence, len) = (bytes.get_u64(), bytes.get_u32());
+        Some((FrameNumber { sequence, overlapped: len >> LENGTH_BITS }, (len % (1 << LENGTH_BITS)) as usize))
     }
-}
 
-/// The bytes that a frame takes in its file.
-pub(super) fn frame_bytes(entries: usize) -> usize {
-    (FRAME_HEADER_BYTES + entries).next_multiple_of(SECTOR)
+    /// Where the first frame begins.
+    pub(super) fn first_frame(self) -> u64 {
+        HEADERS_BYTES.next_multiple_of(self.block_bytes) as u64
+    }
+
+    /// The bytes that a frame takes in its file.
+    pub(super) fn frame_bytes(self, entries: usize) -> u64 {
+        (FRAME_HEADER_BYTES + entries).next_multiple_of(self.block_bytes) as u64
+    }
 }
 
 /// Where whole batches are stored in a log.

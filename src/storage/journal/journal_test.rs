@@ -13,7 +13,7 @@ use crate::wire::records::BatchBuilder;
 
 const NOW: Ms = 1_700_000_000_000;
 const CONFIG: JournalConfig =
-    JournalConfig { bytes: 200_000, append_bytes_max: 1000, checkpoint_after_ms: 30_000 };
+    JournalConfig { bytes: 200_000, append_bytes_max: 1000, tail_bytes: 0, checkpoint_after_ms: 30_000 };
 const META: &str = "#\n#Sat Dec 26 10:00:00 UTC 2026\ncluster.id=abc\nnode.id=1\nversion=1\n";
 
 struct Broker {
@@ -376,12 +376,13 @@ fn no_flipped_bit_in_the_journal_loses_records_silently() {
 #[test]
 fn a_journal_of_a_newer_release_stops_the_start() {
     let disk = formatted_disk();
-    let mut header = format::Header { salt: 1, generation: 0 }.encode()[..SECTOR - 4].to_vec();
-    header[11] = 3;
+    let mut header =
+        format::Header { salt: 1, generation: 0, block_bytes: SECTOR }.encode()[..SECTOR - 4].to_vec();
+    header[11] = 4;
     header.extend(crc32c::crc32c(&header).to_be_bytes());
     replace_file(&disk, Path::new("/d/journal.0"), &header).unwrap();
     let error = Manager::open(Arc::new(disk), &["/d".into()], ManagerConfig::default(), NOW).unwrap_err();
-    assert!(error.to_string().contains("journal format version 3 needs a newer release"), "{error}");
+    assert!(error.to_string().contains("journal format version 4 needs a newer release"), "{error}");
 }
 
 #[test]
@@ -421,4 +422,61 @@ fn replay_finds_space_on_a_disk_that_has_filled_up_since_the_power_loss() {
     lose_journaled_records(&disk, broker);
     disk.set_capacity(Some(disk.used()));
     assert_eq!(Broker::open(&disk, 5).ends(), [61; 5]);
+}
+
+/// Commits one record, then two in overlapping commits, then `later` more. Returns the broker after a power loss that has left zeros in
+/// the place of the first overlapping frame. Only the first of its two logs has entries.
+fn after_losing_an_overlapped_frame(disk: &SimDisk, later: usize) -> Broker {
+    let mut broker = Broker::with_records(disk, 2);
+    broker.logs.truncate(1);
+    broker.produce();
+    append(&mut broker.logs[0], 10).unwrap();
+    broker.dir().begin_journal_commit().unwrap();
+    (0..=later).for_each(|_| broker.produce());
+    lose_journaled_records(disk, broker);
+    let journal = disk.open(Path::new("/d/journal.0"), OpenMode::Write).unwrap();
+    journal.write_at(3 * SECTOR as u64, &[IoSlice::new(&[0; SECTOR])]).unwrap();
+    Broker::open(disk, 0)
+}
+
+#[test]
+fn a_lost_frame_is_corruption_only_if_a_later_one_knew_it_to_be_durable() {
+    for later in [0, 1] {
+        let disk = formatted_disk();
+        after_losing_an_overlapped_frame(&disk, later);
+        let is_marked =
+            ["/d/t-0/tail-truncated", "/d/t-1/tail-truncated"].map(|it| disk.exists(Path::new(it)));
+        assert_eq!(is_marked, [true, true]);
+        let segment = disk.metadata(Path::new("/d/t-0/00000000000000000000.log")).unwrap();
+        assert_eq!(segment.len, [2, 5][later] * 78, "the frames after a corrupt one are replayed");
+    }
+}
+
+#[test]
+fn replay_ends_at_a_lost_frame_that_was_in_flight() {
+    let end_after_replay = || {
+        let disk = formatted_disk();
+        let manager = after_losing_an_overlapped_frame(&disk, 0).manager;
+        manager
+            .log(&TopicPartition::new("t", 0), topic_id(0), Arc::default(), None)
+            .ok()
+            .map(|log| log.log_end_offset())
+    };
+    assert_eq!(end_after_replay(), Some(2));
+    crate::types::WriteBug::ReplaysAfterLostFrame.plant();
+    assert_eq!(end_after_replay(), None, "the hole in the segment looks like corruption");
+}
+
+#[test]
+fn a_commit_fails_with_an_earlier_one_that_it_overlaps() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 1);
+    broker.produce();
+    append(&mut broker.logs[0], 10).unwrap();
+    broker.dir().begin_journal_commit().unwrap();
+    append(&mut broker.logs[0], 10).unwrap();
+    let committed = broker.dir().committed_round();
+    disk.inject(Fault { path_contains: "journal.".to_owned(), call: Call::Sync, after: 1, times: 1 });
+    assert!(broker.dir().commit_journal().is_err() && broker.dir().is_failed());
+    assert_eq!(broker.dir().committed_round(), committed);
 }

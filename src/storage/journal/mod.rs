@@ -1,6 +1,6 @@
 //! The write-ahead journal of a log directory: one sync makes the small appends of all its logs durable.
 //!
-//! An append is written to its segment and copied into the journal's buffer. [`Journal::commit`] writes the buffer as one frame and syncs
+//! An append goes to its segment, or the [tail](super::tail) of that, and is copied into the journal's buffer. [`Journal::commit`] writes the buffer as one frame and syncs
 //! it. The segments are synced later, by a checkpoint, which then frees the journal's space. After a crash, [`replay`] writes the entries
 //! back into the segments before any log is opened.
 //!
@@ -10,11 +10,14 @@
 //! * Entries are revoked durably before the bytes that they describe are truncated or replaced.
 //! * The journal may reject any append. The log then syncs its own files.
 
+mod commit;
 mod format;
+mod frame;
 pub(super) mod replay;
 mod scan;
 mod writer;
 
+use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -23,29 +26,35 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use super::fault::StorageError;
+use super::fault::{StorageError, unless_full};
+use super::tail::TailPool;
+use crate::env::aligned::{self, AlignedBuf};
 use crate::env::{Disk, File};
 use crate::types::{FastMap, Ms, Offset, TopicPartition};
-use format::{FRAME_BYTES_MAX, HEADERS_BYTES, frame_bytes};
+use format::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES, HEADERS_BYTES, Header, SECTOR};
 use writer::Writer;
 
+pub(super) use commit::Commit;
+pub(crate) use format::FRAMES_IN_FLIGHT_MAX;
 pub(super) use format::Placement;
 
 /// Appends are rejected while this much waits for a commit, which leaves the rest of a frame to revocations.
 const BUFFER_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
-/// A buffer that has grown beyond this is freed after its commit.
-const KEPT_BUFFER_BYTES_MAX: usize = 1 << 20;
+/// So many waiting appends justify the CPU time and the write request of an overlapping commit.
+const BACKLOG_APPENDS: usize = 12;
 
 /// Counts the buffers. An entry is durable once [`Journal::committed`] has reached the round that it was added in.
-pub(super) type Round = u64;
+pub(crate) type Round = u64;
 
 /// The limits of a journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct JournalConfig {
     /// `log.journal.bytes`: the size of both files together.
     pub(crate) bytes: u64,
-    /// `log.journal.max.append.bytes`: the most that one log may have uncommitted.
+    /// `log.journal.max.append.bytes`: the most that one log may have in one commit.
     pub(crate) append_bytes_max: u32,
+    /// The directory's share of `log.tail.bytes`.
+    pub(crate) tail_bytes: u64,
     /// Entries of this age cause a checkpoint.
     pub(crate) checkpoint_after_ms: Ms,
 }
@@ -73,7 +82,16 @@ struct Generation {
 
 #[derive(Default)]
 struct State {
-    buffer: Vec<u8>,
+    /// Empty, or space for a frame's header and the entries of the next commit.
+    buffer: AlignedBuf,
+    /// The number of appends in `buffer`.
+    appends: usize,
+    /// The entry that is being encoded, without its batches.
+    entry: Vec<u8>,
+    /// The buffers of earlier commits.
+    spare: Vec<AlignedBuf>,
+    /// The oldest first.
+    in_flight: VecDeque<Arc<Commit>>,
     /// The round of `buffer`.
     round: Round,
     active: Generation,
@@ -85,25 +103,30 @@ struct State {
 }
 
 impl State {
+    fn push_entry(&mut self) {
+        self.buffer.pad_to(FRAME_HEADER_BYTES);
+        self.buffer.extend_from_slice(&self.entry);
+    }
+
     fn generations(&mut self) -> impl Iterator<Item = &mut Generation> {
         self.sealed.iter_mut().chain([&mut self.active])
     }
 }
 
-/// The files, and a buffer to swap with the one that is being filled.
-struct Output {
-    writer: Writer,
-    spare: Vec<u8>,
-}
-
-/// See the module. `output` is locked before `state`, and is held while the disk is waited for.
+/// See the module. The order of locks is `writer`, a commit's frame, `state`. Only `state` is never held during a disk call.
 pub(super) struct Journal {
     config: JournalConfig,
+    block_bytes: usize,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    tails: Arc<TailPool>,
     state: Mutex<State>,
-    output: Mutex<Output>,
+    writer: Mutex<Writer>,
     committed: AtomicU64,
+    /// Mirrors `State::round` for readers without the lock.
+    round: AtomicU64,
+    /// See [`Journal::has_backlog`].
+    has_backlog: AtomicBool,
     /// Mirrors `State::stalled_in` for readers without the lock.
     is_stalled: AtomicBool,
     /// A write or sync failed for another reason than a full disk. The files are not touched again.
@@ -113,17 +136,42 @@ pub(super) struct Journal {
 impl Journal {
     /// A journal without files. The directory must have none either: see [`replay`].
     pub(super) fn new(disk: Arc<dyn Disk>, dir: PathBuf, config: JournalConfig, salt: u64) -> Journal {
-        let writer = Writer::new(Arc::clone(&disk), dir.clone(), salt, config.bytes / 2);
+        let block_bytes = if disk.supports_direct(&dir) { aligned::block_bytes() } else { SECTOR };
+        let header = Header { salt, generation: 0, block_bytes };
         Journal {
             config,
+            block_bytes,
+            tails: TailPool::new(config.tail_bytes),
+            state: Mutex::new(State { round: 1, ..State::default() }),
+            writer: Mutex::new(Writer::new(Arc::clone(&disk), dir.clone(), header, config.bytes / 2)),
             disk,
             dir,
-            state: Mutex::new(State { round: 1, ..State::default() }),
-            output: Mutex::new(Output { writer, spare: Vec::new() }),
             committed: AtomicU64::new(0),
+            round: AtomicU64::new(1),
+            has_backlog: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
             is_failed: AtomicBool::new(false),
         }
+    }
+
+    pub(super) fn tails(&self) -> &Arc<TailPool> {
+        &self.tails
+    }
+
+    /// The round that appends are added to.
+    pub(super) fn round(&self) -> Round {
+        self.round.load(Ordering::Relaxed)
+    }
+
+    fn next_round(&self, state: &mut State) {
+        (state.round, state.appends) = (state.round + 1, 0);
+        self.round.store(state.round, Ordering::Relaxed);
+        self.has_backlog.store(false, Ordering::Relaxed);
+    }
+
+    /// True if so much waits that another commit should begin before those in flight have ended.
+    pub(super) fn has_backlog(&self) -> bool {
+        self.has_backlog.load(Ordering::Relaxed)
     }
 
     pub(super) fn append_bytes_max(&self) -> u32 {
@@ -131,7 +179,7 @@ impl Journal {
     }
 
     fn generation_bytes_max(&self) -> u64 {
-        (self.config.bytes / 2).saturating_sub(HEADERS_BYTES as u64)
+        (self.config.bytes / 2).saturating_sub(HEADERS_BYTES.max(self.block_bytes) as u64)
     }
 
     /// The last round that is durable.
@@ -154,15 +202,20 @@ impl Journal {
     ) -> Option<Round> {
         let len: usize = parts.iter().map(|part| part.len()).sum();
         let state = &mut *self.state.lock();
-        let before = state.buffer.len();
-        format::begin_append(&mut state.buffer, tp, at, len);
-        let buffered = state.buffer.len() + len;
-        let fits = state.active.bytes + frame_bytes(buffered) as u64 <= self.generation_bytes_max();
+        state.entry.clear();
+        format::begin_append(&mut state.entry, tp, at, len);
+        let buffered = state.buffer.len().max(FRAME_HEADER_BYTES) + state.entry.len() + len;
+        let fits = state.active.bytes + buffered.next_multiple_of(self.block_bytes) as u64
+            <= self.generation_bytes_max();
         if !fits || buffered > BUFFER_BYTES_MAX || state.stalled_in.is_some() {
-            state.buffer.truncate(before);
             return None;
         }
+        state.push_entry();
         parts.iter().for_each(|part| state.buffer.extend_from_slice(part));
+        state.appends += 1;
+        if state.appends >= BACKLOG_APPENDS {
+            self.has_backlog.store(true, Ordering::Relaxed);
+        }
         match state.active.logs.get_mut(tp) {
             Some(log) => {
                 match log.segments.last_mut().filter(|(base, _)| *base == at.segment) {
@@ -199,7 +252,9 @@ impl Journal {
         if has_entries {
             // A stalled journal drops all its entries before it commits again, which revokes them too.
             if state.stalled_in.is_none() {
-                format::put_revoke(&mut state.buffer, tp, below);
+                state.entry.clear();
+                format::put_revoke(&mut state.entry, tp, below);
+                state.push_entry();
             }
             state.last_revocation = state.round;
         }
@@ -209,44 +264,6 @@ impl Journal {
     pub(super) fn commit_revocations(&self) -> Result<(), StorageError> {
         let last = self.state.lock().last_revocation;
         if last <= self.committed() { Ok(()) } else { self.commit().map(drop) }
-    }
-
-    /// Makes everything durable that was added before the call. Returns false if that took no write. Blocks.
-    pub(super) fn commit(&self) -> Result<bool, StorageError> {
-        self.write_buffer(&mut self.output.lock(), false)
-    }
-
-    /// With `seal`, later entries belong to the next generation.
-    fn write_buffer(&self, output: &mut Output, seal: bool) -> Result<bool, StorageError> {
-        self.check_not_failed()?;
-        let (generation, round, logs) = {
-            let state = &mut *self.state.lock();
-            let (generation, round, logs) = (state.active.number, state.round, state.active.logs.len());
-            if seal {
-                let next = Generation { number: generation + 1, ..Generation::default() };
-                state.sealed = Some(std::mem::replace(&mut state.active, next));
-            }
-            if state.stalled_in.is_some() {
-                return Err(StorageError::Full { path: writer::path_of(&self.dir, generation) });
-            }
-            if state.buffer.is_empty() {
-                return Ok(false);
-            }
-            if !seal {
-                state.active.bytes += frame_bytes(state.buffer.len()) as u64;
-            }
-            std::mem::swap(&mut state.buffer, &mut output.spare);
-            state.round += 1;
-            (generation, round, logs)
-        };
-        let written = output.writer.write(generation, &output.spare, logs);
-        output.spare.clear();
-        output.spare.shrink_to(KEPT_BUFFER_BYTES_MAX);
-        match &written {
-            Ok(()) => self.committed.store(round, Ordering::Release),
-            Err(error) => self.stall(error),
-        }
-        written.map(|()| true)
     }
 
     /// Later entries may continue those that could not be written, so none of them may be written either.
@@ -268,6 +285,9 @@ impl Journal {
     /// Ages the entries. On a full disk they count as old at once, because a checkpoint frees their space.
     pub(super) fn tick(&self, now: Ms, is_disk_full: bool) {
         let mut state = self.state.lock();
+        if state.buffer.is_empty() && state.in_flight.is_empty() {
+            (state.buffer, state.spare) = Default::default();
+        }
         let active = &mut state.active;
         if active.bytes > 0 || !active.logs.is_empty() {
             let age = now.abs_diff(*active.since.get_or_insert(now));
@@ -277,15 +297,24 @@ impl Journal {
 
     pub(super) fn is_checkpoint_due(&self) -> bool {
         let state = self.state.lock();
-        let is_filling = state.active.bytes >= self.generation_bytes_max() / 4 * 3 && state.active.bytes > 0;
+        let mut due_at = self.generation_bytes_max() / 4 * 3;
+        if self.config.tail_bytes > 0 {
+            // The tails hold the entries of both generations until their checkpoints.
+            due_at = due_at.min((self.config.tail_bytes / 3).max(due_at / 8));
+        }
+        let is_filling = state.active.bytes >= due_at && state.active.bytes > 0;
         is_filling || state.active.is_old || state.sealed.is_some() || state.stalled_in.is_some()
     }
 
     /// Ends the active generation, unless an earlier one still awaits [`Journal::retire_sealed`]. Blocks.
     pub(super) fn seal(&self) -> Result<(), StorageError> {
-        let mut output = self.output.lock();
-        let is_sealed = self.state.lock().sealed.is_some();
-        if is_sealed { Ok(()) } else { self.write_buffer(&mut output, true).map(drop) }
+        let mut writer = self.writer.lock();
+        if self.state.lock().sealed.is_some() {
+            return Ok(());
+        }
+        // No frame may be in flight when its file is retired, or when the next generation's first frame is written.
+        let begun = self.begin_frame(&mut writer, true);
+        self.drain(Round::MAX).and(begun.map(drop))
     }
 
     /// The logs that have entries in the sealed generation, ordered by name.
@@ -300,12 +329,12 @@ impl Journal {
 
     /// Drops the sealed generation, whose entries are all durable in their segments. With `shrink`, frees its disk space. Blocks.
     pub(super) fn retire_sealed(&self, shrink: bool) -> Result<(), StorageError> {
-        let mut output = self.output.lock();
+        let mut writer = self.writer.lock();
         self.check_not_failed()?;
         let Some(number) = self.state.lock().sealed.as_ref().map(|sealed| sealed.number) else {
             return Ok(());
         };
-        if let Err(error) = output.writer.retire(number, shrink) {
+        if let Err(error) = writer.retire(number, shrink) {
             self.stall(&error);
             return Err(error);
         }
@@ -314,7 +343,8 @@ impl Journal {
         if state.stalled_in == Some(number) {
             // Every entry that was ever accepted is in its segment now, and none can be replayed.
             self.committed.store(state.round, Ordering::Release);
-            (state.round, state.stalled_in) = (state.round + 1, None);
+            self.next_round(&mut state);
+            state.stalled_in = None;
             self.is_stalled.store(false, Ordering::Release);
         }
         Ok(())
@@ -325,7 +355,8 @@ impl Journal {
         &self,
         sync_segments: impl FnOnce(Vec<(TopicPartition, Journaled)>) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let _output = self.output.lock();
+        let _writer = self.writer.lock();
+        unless_full(self.drain(Round::MAX))?;
         self.check_not_failed()?;
         self.stall(&StorageError::Offline { path: self.dir.clone() });
         let mut state = self.state.lock();

@@ -93,9 +93,11 @@ impl Survey {
                     }
                 }
                 Found::Invalid(frame) => survey.suspects.extend(entries(frame).map(|(tp, _)| tp)),
+                // Corruption of an acknowledged frame looks the same, and its logs are unknown.
+                Found::Overtaken => survey.has_gap = true,
                 Found::Gap(path, position) => {
                     tracing::error!(
-                        "The journal {} is corrupt before byte {position}. If the machine lost power, logs in this directory may \
+                        "The journal {} is corrupt before byte {position}. Logs in this directory may \
                          lack acknowledged records; each compares its end with the other replicas before it leads",
                         path.display()
                     );

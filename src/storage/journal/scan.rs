@@ -1,17 +1,17 @@
-//! Reads the frames of the journal files that a crash has left, and distinguishes a torn last frame from corruption.
+//! Reads the frames of the journal files that a crash has left, and distinguishes torn last frames from corruption.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::format::{
-    FRAME_BYTES_MAX, FRAME_HEADER_BYTES, HEADERS_BYTES, Header, HeaderError, SECTOR, frame_bytes,
+    FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FrameNumber, HEADERS_BYTES, Header, HeaderError, SECTOR,
 };
 use super::writer::path_of;
 use crate::env::disk::{OpenMode, read_exact_at};
 use crate::env::{Disk, File};
 use crate::storage::fault::{At, StorageError};
-use crate::types::Threshold;
+use crate::types::{Threshold, WriteBug};
 
 /// The least that is read at once.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -22,6 +22,8 @@ pub(super) enum Found<'a> {
     Frame(&'a [u8]),
     /// The entries of a frame that fails its CRC: it is torn or corrupt.
     Invalid(&'a [u8]),
+    /// A frame is missing that may still have been in flight. The frames after it count as invalid.
+    Overtaken,
     /// Frames that were durable are missing before this position of this file.
     Gap(&'a Path, u64),
 }
@@ -80,32 +82,45 @@ impl JournalFiles {
                 visit(Found::Gap(path, 0))?;
                 continue;
             };
-            let mut reader = Reader { file: &**file, len: file.len().at(path)?, start: 0, bytes: Vec::new() };
-            let (mut position, mut expected) = (HEADERS_BYTES as u64, HEADERS_BYTES as u64);
-            // Each frame is synced before the next is written, so a valid one proves that everything before it was durable.
-            while position < reader.len {
-                let peeked = header.peek_frame(reader.at(position, FRAME_HEADER_BYTES).at(path)?);
-                let Some((sequence, len)) = peeked else {
-                    position += SECTOR as u64;
+            let mut reader = Reader::new(&**file, header).at(path)?;
+            let (mut expected, mut is_torn) = (header.first_frame(), false);
+            while let Some((position, number, entries)) = reader.next_frame().at(path)? {
+                let Some(number) = number.filter(|_| !is_torn) else {
+                    visit(Found::Invalid(entries))?;
                     continue;
                 };
-                let frame = reader.at(position, FRAME_HEADER_BYTES + len.min(FRAME_BYTES_MAX)).at(path)?;
-                let (stored, entries) = frame.split_at(FRAME_HEADER_BYTES);
-                if stored != header.frame(sequence, entries) {
-                    visit(Found::Invalid(entries))?;
-                    position += SECTOR as u64;
-                    continue;
-                }
-                if position != expected || next_sequence.is_some_and(|next| next != sequence) {
-                    visit(Found::Gap(path, position))?;
+                if position != expected || next_sequence.is_some_and(|next| next != number.sequence) {
+                    // The first frame of a file is durable before the next begins.
+                    is_torn = match next_sequence.filter(|_| expected > header.first_frame()) {
+                        Some(lost) => !self.was_durable(lost)?,
+                        None => false,
+                    };
+                    visit(if is_torn { Found::Overtaken } else { Found::Gap(path, position) })?;
+                    if is_torn && !WriteBug::ReplaysAfterLostFrame.is_planted() {
+                        continue;
+                    }
                 }
                 visit(Found::Frame(entries))?;
-                position += frame_bytes(len) as u64;
-                (expected, next_sequence) = (position, sequence.checked_add(1));
+                (expected, next_sequence) =
+                    (position + header.frame_bytes(entries.len()), number.sequence.checked_add(1));
                 newest = Some(header.generation);
             }
         }
         Ok(newest)
+    }
+
+    /// True if any frame began after the frame `sequence` had become durable.
+    fn was_durable(&self, sequence: u64) -> Result<bool, StorageError> {
+        for FoundFile { path, file, header } in &self.0 {
+            let Some(header) = *header else { continue };
+            let mut reader = Reader::new(&**file, header).at(path)?;
+            while let Some((_, number, _)) = reader.next_frame().at(path)? {
+                if number.is_some_and(|it| it.sequence.saturating_sub(it.overlapped.into()) > sequence) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 }
 
@@ -120,12 +135,52 @@ fn read_headers(file: &dyn File) -> io::Result<[Result<Header, HeaderError>; 2]>
 struct Reader<'a> {
     file: &'a dyn File,
     len: u64,
+    header: Header,
+    /// Where the search for the next frame begins.
+    position: u64,
     /// The position of `bytes`.
     start: u64,
     bytes: Vec<u8>,
 }
 
+/// A frame's position, its number if it is valid, and its entries.
+type ReadFrame<'a> = (u64, Option<FrameNumber>, &'a [u8]);
+
 impl Reader<'_> {
+    fn new(file: &dyn File, header: Header) -> io::Result<Reader<'_>> {
+        Ok(Reader {
+            file,
+            len: file.len()?,
+            header,
+            position: header.first_frame(),
+            start: 0,
+            bytes: Vec::new(),
+        })
+    }
+
+    fn next_frame(&mut self) -> io::Result<Option<ReadFrame<'_>>> {
+        let header = self.header;
+        while self.position < self.len {
+            let position = self.position;
+            self.position += header.block_bytes as u64;
+            let Some((number, len)) = header.peek_frame(self.at(position, FRAME_HEADER_BYTES)?) else {
+                continue;
+            };
+            let whole = FRAME_HEADER_BYTES + len.min(FRAME_BYTES_MAX);
+            let (stored, entries) = self.at(position, whole)?.split_at(FRAME_HEADER_BYTES);
+            let is_valid = stored == header.frame(number, entries);
+            if is_valid {
+                self.position = position + header.frame_bytes(len);
+            }
+            return Ok(Some((
+                position,
+                is_valid.then_some(number),
+                &self.at(position, whole)?[FRAME_HEADER_BYTES..],
+            )));
+        }
+        Ok(None)
+    }
+
     /// The `len` bytes at `position`, or fewer at the end of the file.
     fn at(&mut self, position: u64, len: usize) -> io::Result<&[u8]> {
         let left = usize::try_from(self.len - position).unwrap_or(usize::MAX);

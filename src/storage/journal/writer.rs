@@ -1,11 +1,13 @@
-//! Creates, writes and removes the two journal files. Every call blocks until its effect is durable.
+//! Creates and removes the two journal files, and places frames in them. Every call may block.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::format::{HEADERS_BYTES, Header, SECTOR, frame_bytes};
+use super::format::{FRAME_HEADER_BYTES, FRAMES_IN_FLIGHT_MAX, FrameNumber, HEADERS_BYTES, Header};
+use super::frame::Frame;
 use crate::config::directories::set_journal_guard;
+use crate::env::aligned::AlignedBuf;
 use crate::env::disk::OpenMode;
 use crate::env::{Disk, File};
 use crate::storage::fault::{At, StorageError, synced, unless_full};
@@ -15,8 +17,6 @@ use crate::storage::fault::{At, StorageError, synced, unless_full};
 const GROWTH_BYTES_MAX: usize = 128 << 10;
 /// Replay may need a new block for each log, however little it writes there.
 const BLOCK_BYTES: u64 = 4096;
-/// The rest of a frame's last sector, and one step of growth.
-static ZEROS: [u8; SECTOR + GROWTH_BYTES_MAX] = [0; SECTOR + GROWTH_BYTES_MAX];
 
 /// The file that holds a generation. Consecutive generations alternate between two. No partition's directory can have such a name.
 pub(super) fn path_of(dir: &Path, generation: u64) -> PathBuf {
@@ -25,7 +25,9 @@ pub(super) fn path_of(dir: &Path, generation: u64) -> PathBuf {
 
 struct JournalFile {
     file: Arc<dyn File>,
-    path: PathBuf,
+    /// The handles that frames are written through, opened on first use.
+    lanes: [Option<Arc<dyn File>>; FRAMES_IN_FLIGHT_MAX],
+    path: Arc<Path>,
     /// Where the next frame begins.
     position: u64,
     len: u64,
@@ -36,7 +38,8 @@ struct JournalFile {
 pub(super) struct Writer {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    salt: u64,
+    /// The header of the first generation.
+    header: Header,
     growth_bytes: u64,
     /// `None` until the first frame: a directory whose appends are never synced gets no journal.
     files: Option<[JournalFile; 2]>,
@@ -45,13 +48,21 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(disk: Arc<dyn Disk>, dir: PathBuf, salt: u64, file_bytes: u64) -> Writer {
-        let growth_bytes = (file_bytes / 8).clamp(1, GROWTH_BYTES_MAX as u64);
-        Writer { disk, dir, salt, growth_bytes, files: None, sequence: 0 }
+    pub(super) fn new(disk: Arc<dyn Disk>, dir: PathBuf, header: Header, file_bytes: u64) -> Writer {
+        let growth_bytes =
+            (file_bytes / 8).clamp(1, GROWTH_BYTES_MAX as u64).next_multiple_of(header.block_bytes as u64);
+        Writer { disk, dir, header, growth_bytes, files: None, sequence: 0 }
     }
 
-    /// Adds a frame to `generation`, which then has entries of `logs` logs.
-    pub(super) fn write(&mut self, generation: u64, entries: &[u8], logs: usize) -> Result<(), StorageError> {
+    /// Gives a frame the next place in `generation`, which then has entries of `logs` logs. `overlapped` frames are in flight.
+    pub(super) fn place(
+        &mut self,
+        generation: u64,
+        mut bytes: AlignedBuf,
+        logs: usize,
+        lane: usize,
+        overlapped: usize,
+    ) -> Result<Frame, StorageError> {
         let files = match &mut self.files {
             Some(files) => files,
             None => {
@@ -60,20 +71,24 @@ impl Writer {
             }
         };
         let target = &mut files[(generation % 2) as usize];
-        let header = Header { salt: self.salt, generation }.frame(self.sequence, entries);
-        let next = target.position + frame_bytes(entries.len()) as u64;
+        let (header, position, len) = (Header { generation, ..self.header }, target.position, bytes.len());
+        let next = position + header.frame_bytes(len - FRAME_HEADER_BYTES);
         let padded_to = if next > target.len { next.next_multiple_of(self.growth_bytes) } else { next };
-        let zeros = (padded_to - target.position) as usize - header.len() - entries.len();
-        let parts = [IoSlice::new(&header), IoSlice::new(entries), IoSlice::new(&ZEROS[..zeros])];
+        bytes.pad_to((padded_to - position) as usize);
         let needed = target.len.max(padded_to) + next + logs as u64 * BLOCK_BYTES;
         if needed > target.allocated {
             target.allocate(needed + self.growth_bytes)?;
         }
-        target.file.write_at(target.position, &parts).at(&target.path)?;
-        synced(target.file.sync(), &target.path)?;
+        let number = FrameNumber { sequence: self.sequence, overlapped: overlapped as u32 };
+        let (file, path) = (target.lane(&*self.disk, lane)?, Arc::clone(&target.path));
+        let mut frame = Frame { file, path, position, header, number, bytes, len, is_written: false };
+        if padded_to > next {
+            // The zeros must not overwrite the next frames.
+            frame.write()?;
+        }
         (target.position, target.len) = (next, target.len.max(padded_to));
         self.sequence += 1;
-        Ok(())
+        Ok(frame)
     }
 
     fn create(&self, first: u64) -> Result<[JournalFile; 2], StorageError> {
@@ -81,9 +96,15 @@ impl Writer {
         let create = |generation: u64| {
             let path = path_of(&self.dir, generation);
             let file = self.disk.open(&path, OpenMode::Create).at(&path)?;
-            let mut created =
-                JournalFile { file, path, position: 0, len: HEADERS_BYTES as u64, allocated: 0 };
-            created.begin(Header { salt: self.salt, generation }).map(|()| created)
+            let mut created = JournalFile {
+                file,
+                lanes: Default::default(),
+                path: path.into(),
+                position: 0,
+                len: HEADERS_BYTES as u64,
+                allocated: 0,
+            };
+            created.begin(Header { generation, ..self.header }).map(|()| created)
         };
         let files = [create(first.next_multiple_of(2))?, create(first | 1)?];
         self.disk.sync_dir(&self.dir).at(&self.dir)?;
@@ -94,7 +115,7 @@ impl Writer {
     pub(super) fn retire(&mut self, generation: u64, shrink: bool) -> Result<(), StorageError> {
         let Some(files) = &mut self.files else { return Ok(()) };
         let target = &mut files[(generation % 2) as usize];
-        let header = Header { salt: self.salt, generation: generation + 2 };
+        let header = Header { generation: generation + 2, ..self.header };
         match target.begin(header) {
             // A copy-on-write file system needs space to overwrite. A file without a header counts as empty.
             Err(error) if error.is_full() => {
@@ -114,6 +135,22 @@ impl Writer {
 }
 
 impl JournalFile {
+    /// All lanes are direct or none is, because a direct write cannot run beside a buffered one to the same pages.
+    fn lane(&mut self, disk: &dyn Disk, lane: usize) -> Result<Arc<dyn File>, StorageError> {
+        if self.lanes[lane].is_none() {
+            let is_buffered = self.lanes.iter().flatten().any(|it| Arc::ptr_eq(it, &self.file));
+            self.lanes[lane] = match self.lanes.iter().flatten().next() {
+                None => self.file.open_direct().or_else(|| Some(Arc::clone(&self.file))),
+                Some(_) if is_buffered => Some(disk.open(&self.path, OpenMode::Write).at(&self.path)?),
+                Some(_) => self.file.open_direct(),
+            };
+        }
+        // Without a free descriptor, two frames share a handle.
+        Ok(Arc::clone(
+            self.lanes[lane].iter().chain(self.lanes.iter().flatten()).next().unwrap_or(&self.file),
+        ))
+    }
+
     /// A power loss frees the space of unsynced segment bytes, and something else may take it before the next start. Replay would then
     /// find the disk full, and the node could not start to delete anything. So the journal holds that space itself.
     fn allocate(&mut self, upto: u64) -> Result<(), StorageError> {
@@ -128,7 +165,7 @@ impl JournalFile {
     fn begin(&mut self, header: Header) -> Result<(), StorageError> {
         self.file.write_at(0, &[IoSlice::new(&header.encode())]).at(&self.path)?;
         synced(self.file.sync(), &self.path)?;
-        self.position = HEADERS_BYTES as u64;
+        self.position = header.first_frame();
         Ok(())
     }
 }

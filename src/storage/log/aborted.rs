@@ -171,6 +171,8 @@ impl Log {
             return None;
         }
         let i = self.segments.iter().position(|segment| segment.aborted.is_lost())?;
+        // The job opens the segment by name. A failure takes the log directory offline.
+        self.segments.get(i)?.open_file().map_or(Ok(()), |file| file.flush()).ok()?;
         Some(TxnIndexJob {
             dir: Arc::clone(&self.dir),
             path: self.path.clone(),

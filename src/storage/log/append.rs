@@ -115,6 +115,9 @@ impl Log {
         match self.producers.check(plan.header(), by.origin, by.guard, by.verify)? {
             Verdict::Append => {}
             Verdict::Duplicate(batch) => {
+                if self.deferral.is_immediate() {
+                    self.release_tail()?;
+                }
                 (info.first_offset, info.last_offset) = (batch.first_offset(), batch.last_offset);
                 info.append_time = info.append_time.map(|_| batch.timestamp);
                 (info.bytes, info.duplicate) = (0, true);
@@ -239,7 +242,20 @@ impl Log {
         let interval = self.config.index_interval_bytes;
         let Some(active) = self.segments.active() else { return Err(self.dir.offline().into()) };
         let (from, mut position) = ((active.base, active.size), active.size);
-        let written = active.append(files!(self), parts, places, interval, now);
+        // A tail frees the disk space beyond the end of its segment, which would undo `preallocate`.
+        let may_defer = self.deferral.admit(now)
+            && self.journal.is_wanted()
+            && !self.config.preallocate
+            && !self.dir.is_full();
+        let tails = self.dir.journal().filter(|_| may_defer).map(|journal| journal.tails());
+        let written = match tails.map(|tails| active.defer(files!(self), tails, parts, places, interval, now))
+        {
+            Some(Some(deferred)) => deferred,
+            rejected => {
+                rejected.inspect(|_| self.deferral.back_off());
+                active.append(files!(self), parts, places, interval, now)
+            }
+        };
         if written.is_err() {
             self.journal.write_failed();
         }

@@ -63,7 +63,7 @@ impl Log {
         Some(Cold {
             dir: Arc::clone(&self.dir),
             path: self.path.clone(),
-            segments: others.map(|s| Segment::found(s.base, s.size, s.modified)).collect(),
+            segments: others.map(Segment::reader).collect(),
             from,
             position,
             lists: if is_committed { self.unread_lists(from).collect() } else { Vec::new() },

@@ -94,9 +94,11 @@ impl Log {
         self.is_journaled_to_end()
     }
 
-    /// Stops copying appends to the journal, because they no longer have to be durable.
-    pub(crate) fn stop_journaling(&mut self) {
+    /// Stops copying appends to the journal, because they no longer have to be durable. Deferred appends are written, since they may
+    /// be acknowledged from now on.
+    pub(crate) fn stop_journaling(&mut self) -> Result<(), StorageError> {
         self.journal.is_wanted = false;
+        self.release_tail()
     }
 
     /// Advances [`Log::synced_end_offset`] over what the journal has committed.
@@ -113,9 +115,9 @@ impl Log {
         Ok(())
     }
 
-    /// True if the log has entries that are not committed.
-    pub(crate) fn awaits_journal(&self) -> bool {
-        !self.journal.pending.is_empty()
+    /// The round of the log's last entry, unless that is committed.
+    pub(crate) fn awaited_round(&self) -> Option<Round> {
+        self.journal.pending.last().map(|pending| pending.round)
     }
 
     fn is_journaled_to_end(&self) -> bool {
@@ -143,7 +145,7 @@ impl Log {
     /// appends pile up behind them; the log then syncs its segment, so that they are written once.
     fn journal_allowance(&self) -> usize {
         let Some(journal) = self.dir.journal() else { return 0 };
-        let waiting = self.journal.pending.iter().filter(|pending| pending.round > journal.committed());
+        let waiting = self.journal.pending.iter().filter(|pending| pending.round >= journal.round());
         (journal.append_bytes_max() as usize).saturating_sub(waiting.map(|pending| pending.bytes).sum())
     }
 
@@ -184,6 +186,7 @@ impl Log {
     /// Revokes the log's entries before it is truncated to `offset`, or replay would undo the truncation. The journaled records that stay
     /// are synced first. Blocks.
     pub(super) fn leave_journal(&mut self, offset: Offset) -> Result<(), StorageError> {
+        self.release_tail()?;
         let journaled = self.journal.pending.last().map_or(self.journal.committed, |pending| pending.end);
         if journaled > self.synced {
             let (files, first) = (files!(self), self.segments.floor(self.synced));

@@ -30,6 +30,7 @@ mod append;
 mod check;
 mod cold;
 mod completeness;
+mod deferral;
 pub(super) mod directory_id;
 mod export;
 mod indexes;
@@ -55,6 +56,7 @@ pub use aborted::{TxnIndexJob, TxnIndexMade};
 pub use append::{AppendBy, AppendError, AppendInfo};
 pub use check::{Checked, SegmentCheck};
 pub use cold::Cold;
+pub(crate) use deferral::WriteMode;
 pub(crate) use export::SegmentExport;
 pub use indexes::{IndexJob, IndexMade};
 pub use lookup::TimestampFound;
@@ -140,6 +142,7 @@ pub struct Log {
     next_start: Offset,
     pub(super) synced: Offset,
     journal: JournalProgress,
+    deferral: deferral::Deferral,
     pub(super) end: Offset,
     unsynced_since: Ms,
     unsynced_from: Offset,
@@ -224,6 +227,7 @@ impl Log {
             next_start: start,
             synced: end,
             journal: JournalProgress::default(),
+            deferral: Default::default(),
             end,
             unsynced_since: 0,
             unsynced_from: end,

@@ -155,7 +155,7 @@ impl Log {
             file: segment.file(files!(self))?,
             position: u64::from(batch.position),
             len,
-            is_new: batch.base_offset >= self.synced.max(newest_from),
+            is_new: batch.base_offset >= self.synced.max(newest_from) && segment.tail().is_none(),
         });
         let outcome = ReadOutcome { slice, goes_on, ..ReadOutcome::nothing(segment.base, batch.position) };
         Ok((outcome, fits.then_some((i, batch))))

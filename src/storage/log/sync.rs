@@ -66,6 +66,11 @@ impl SyncJob {
         SyncDone { dir: self.dir, upto: self.upto, generation: self.generation, whole, result }
     }
 
+    /// Writes the tails of the job's segments, which has to precede a [`BulkSync`]. [`SyncJob::finish`] reports a failure. Blocks.
+    pub(crate) fn write_tails(&self) {
+        let _ = self.files.iter().try_for_each(|file| file.flush());
+    }
+
     /// Replaces the job's files without syncing them, so that a [`BulkSync`] covers them. Until the job has finished, a power loss may
     /// leave them half written. After an error the job replaces them itself. Blocks.
     pub(in crate::storage) fn put_files_in_place(&mut self) -> Result<(), StorageError> {

@@ -160,7 +160,7 @@ pub(super) fn check_journal(dir: &LogDir) -> Result<(), StorageError> {
     }
     let Some(file) = missing_file(dir) else { return Ok(()) };
     tracing::warn!(
-        "The journal file {} is missing or empty. If it was removed after a power loss, logs in this directory may lack acknowledged \
+        "The journal file {} is missing or empty. If it was removed after a crash, logs in this directory may lack acknowledged \
          records; each compares its end with the other replicas before it leads",
         file.display()
     );

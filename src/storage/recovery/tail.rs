@@ -39,6 +39,7 @@ use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{Files, LOG, OF_SEGMENT};
 use crate::storage::gaps;
 use crate::storage::log::{Log, files};
+use crate::storage::padding::is_padding;
 use crate::storage::segment::{Segment, Settled, plausible};
 use crate::storage::segments::Segments;
 use crate::storage::validate::{StoredError, check_stored};
@@ -100,6 +101,8 @@ pub(super) fn recover(
                     segment.complete_indexes(files!(log), interval, next_base, &log.epochs)?;
                     segment.index_files().iter().try_for_each(|index| rewrite_file(files!(log), &**index))?;
                     log.also_sync.extend(segment.index_files());
+                    // Nor is the removal of its padding known to be durable.
+                    segment.unsynced = true;
                 }
                 end = next_base;
                 kept.push(segment);
@@ -135,9 +138,9 @@ pub(super) fn recover(
             break;
         }
         let found = segment.size;
-        let outcome = recover_segment(log, &mut segment, recovery_point, &mut rest)?;
+        let (outcome, padding) = recover_segment(log, &mut segment, recovery_point, &mut rest)?;
         is_intact &= outcome.is_intact;
-        is_shorter |= segment.size < found;
+        is_shorter |= segment.size + padding < found;
         end = outcome.end;
         // Of a segment that was being removed and that a power loss brought back, nothing is read. The producers' snapshot
         // behind it knows more than it does: of those in segments that did not come back, too.
@@ -237,13 +240,14 @@ struct Recovered {
     is_intact: bool,
 }
 
-/// Walks one segment: by its headers where what they say is known to be there, from there on by checksum.
+/// Walks one segment: by its headers where what they say is known to be there, from there on by checksum. Also returns the bytes of
+/// padding that it has removed. Those need no sync, because zeros that come back are padding again.
 fn recover_segment(
     log: &mut Log,
     segment: &mut Segment,
     recovery_point: Offset,
     later: &mut VecDeque<Segment>,
-) -> Result<Recovered, StorageError> {
+) -> Result<(Recovered, u32), StorageError> {
     let files = files!(log);
     let interval = log.config.index_interval_bytes;
     let base = segment.base;
@@ -269,8 +273,16 @@ fn recover_segment(
     let mut reader = Chunks::new(file.clone(), size);
     let mut headers = Headers::new(file.clone(), size);
     let limit = later.front().filter(|next| next.size > 0).map_or(Offset::MAX, |next| next.base);
+    let mut padding = 0;
     let outcome = loop {
         if position == size {
+            break Recovered { end, cut: false, is_intact };
+        }
+        if is_padding(&*file, position.into(), size.into()).at(&files.path(base, LOG))?
+            && end >= recovery_point
+        {
+            file.set_len(u64::from(position)).at(&files.path(base, LOG))?;
+            padding = size - position;
             break Recovered { end, cut: false, is_intact };
         }
         let checked = if position > 0 && end == base { i64::MIN } else { end };
@@ -353,7 +365,11 @@ fn recover_segment(
     // Memory has them, as it has those of any log that is written to. Where it forgets those of a closed segment, its records are
     // looked through instead.
     unless_full(segment.write_out_indexes(files))?;
-    Ok(outcome)
+    if position == size && size > 0 && !log.config.preallocate && file.supports_direct() {
+        // This frees the disk space that a tail has reserved.
+        unless_full(file.set_len(size.into()).at(&files.path(base, LOG)))?;
+    }
+    Ok((outcome, padding))
 }
 
 /// A place where no valid batch begins, and the offset that should come there.

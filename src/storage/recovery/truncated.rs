@@ -66,6 +66,8 @@ impl Log {
 
     /// Keeps a copy of the bytes from `offset` on before a repair truncates them. The repair does not depend on it. Blocks.
     pub(super) fn keep_aside_from(&mut self, offset: Offset) {
+        // The truncation reports a failure.
+        let _ = self.release_tail();
         let (files, interval) = (files!(self), self.config.index_interval_bytes);
         let Some(segment) = self.segments.get_mut(self.segments.floor(offset)) else { return };
         let position = segment.find(files, offset, interval).ok().flatten().map_or(0, |batch| batch.position);

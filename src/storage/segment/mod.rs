@@ -26,9 +26,10 @@ use std::sync::Arc;
 use super::LogConfig;
 use super::fault::{At, StorageError};
 use super::files::{Files, INDEX, LOG, TIME_INDEX, TXN_INDEX};
+use super::tail::{TailOwner, TailPool, TailedFile};
 use crate::env::File;
 use crate::env::disk::OpenMode;
-use crate::types::{Ms, Offset};
+use crate::types::{Ms, Offset, WriteBug};
 use aborted::AbortedList;
 use indexes::Indexes;
 use verified::Verified;
@@ -83,6 +84,7 @@ pub(super) struct Segment {
     pub(super) early_max: Option<TimestampOffset>,
     pub(super) is_early_max_stored: bool,
     file: Option<Arc<dyn File>>,
+    tail: Option<TailOwner>,
     indexes: Option<Box<Indexes>>,
     /// What a closed segment's indexes said, kept when they are not.
     max: Option<TimestampOffset>,
@@ -120,6 +122,7 @@ impl Segment {
             is_early_max_stored: false,
             verified: Verified::default(),
             file: Some(file),
+            tail: None,
             indexes: Some(Box::new(Indexes::empty(base))),
             max: None,
         })
@@ -156,6 +159,7 @@ impl Segment {
             is_early_max_stored: false,
             verified: Verified::nothing_of(size),
             file: None,
+            tail: None,
             indexes: None,
             max: None,
         }
@@ -181,17 +185,22 @@ impl Segment {
         if self.is_unnamed {
             return;
         }
-        self.file = None;
+        (self.file, self.tail) = (None, None);
         self.max = self.indexes.take().map(|indexes| indexes.max).or(self.max);
         self.aborted.drop_list();
     }
 
-    /// Gives back what was reserved for the segment and is not filled.
+    /// Makes the file end with the last batch: writes the tail, and frees its padding and all reserved disk space.
     pub(super) fn give_back_room(
         &mut self,
         files: Files<'_>,
         config: &LogConfig,
     ) -> Result<(), StorageError> {
+        if let Some(tail) = self.tail().filter(|_| !WriteBug::RollsWithoutTail.is_planted()) {
+            tail.finish().at(&files.path(self.base, LOG))?;
+            // A power loss must not bring the padding back.
+            self.unsynced = true;
+        }
         // Of one that was found in the directory only the settings say whether it may have any.
         if !self.has_spare_room && !config.preallocate {
             return Ok(());
@@ -225,6 +234,48 @@ impl Segment {
             file.set_len(u64::from(self.size)).at(&path())?;
             return Err(StorageError::io(&path(), e));
         }
+        self.note_appended(files, batches, index_interval, now)
+    }
+
+    /// [`Segment::append`] into the segment's tail. Returns `None` if that is impossible.
+    pub(super) fn defer(
+        &mut self,
+        files: Files<'_>,
+        pool: &Arc<TailPool>,
+        parts: &[IoSlice<'_>],
+        batches: &[BatchAt],
+        index_interval: u32,
+        now: Ms,
+    ) -> Option<Result<(), StorageError>> {
+        let file = self.file.as_mut().filter(|_| self.indexes.is_some())?;
+        if self.tail.is_none() && pool.has_capacity() && file.supports_direct() {
+            let tailed = TailedFile::new(Arc::clone(file), pool);
+            *file = tailed.clone();
+            self.tail = Some(TailOwner(tailed));
+        }
+        self.tail()?.append(u64::from(self.size), parts, now)?;
+        self.unsynced = true;
+        Some(self.note_appended(files, batches, index_interval, now))
+    }
+
+    /// The segment's file, if appends to it have ever been deferred.
+    pub(super) fn tail(&self) -> Option<&TailedFile> {
+        self.tail.as_ref().map(|owner| &*owner.0)
+    }
+
+    /// A segment on the same files, for reads without the log's lock.
+    pub(super) fn reader(&self) -> Segment {
+        let file = self.tail.as_ref().and(self.file.clone());
+        Segment { file, ..Segment::found(self.base, self.size, self.modified) }
+    }
+
+    fn note_appended(
+        &mut self,
+        files: Files<'_>,
+        batches: &[BatchAt],
+        index_interval: u32,
+        now: Ms,
+    ) -> Result<(), StorageError> {
         self.modified = now;
         // Recovery may have shortened the segment since it was found.
         self.verified.truncate(self.size);

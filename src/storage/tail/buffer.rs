@@ -1,0 +1,127 @@
+//! Consecutive bytes of a file, in chunks of one size.
+
+use std::collections::VecDeque;
+use std::io::IoSlice;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::env::aligned::{AlignedBuf, block_bytes};
+use crate::types::Threshold;
+
+/// The size of a chunk, which is a multiple of [`block_bytes`].
+pub(super) fn chunk_bytes() -> usize {
+    Threshold::TailChunkBytes.or(32 << 10)
+}
+
+pub(super) struct Chunk {
+    bytes: AlignedBuf,
+    /// The count of free chunks that this one was taken from. A snapshot's copy has none.
+    budget: Option<Arc<AtomicUsize>>,
+}
+
+impl Chunk {
+    /// Returns `None` if `budget` is used up.
+    pub(super) fn allocate(budget: &Arc<AtomicUsize>) -> Option<Chunk> {
+        budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(1)).ok()?;
+        Some(Chunk { bytes: AlignedBuf::with_capacity(chunk_bytes()), budget: Some(Arc::clone(budget)) })
+    }
+
+    pub(super) fn cleared(mut self) -> Chunk {
+        self.bytes.clear();
+        self
+    }
+}
+
+impl Drop for Chunk {
+    fn drop(&mut self) {
+        if let Some(budget) = &self.budget {
+            budget.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+pub(super) struct Buffer {
+    /// The position of the first byte, which is a multiple of [`block_bytes`].
+    start: u64,
+    full: VecDeque<Arc<Chunk>>,
+    /// The last chunk, unless it is full.
+    open: Option<Chunk>,
+}
+
+impl Buffer {
+    pub(super) fn new(start: u64) -> Buffer {
+        Buffer { start, full: VecDeque::new(), open: None }
+    }
+
+    pub(super) fn start(&self) -> u64 {
+        self.start
+    }
+
+    pub(super) fn end(&self) -> u64 {
+        self.start
+            + (self.full.len() * chunk_bytes() + self.open.as_ref().map_or(0, |it| it.bytes.len())) as u64
+    }
+
+    /// How many new chunks `bytes` more take.
+    pub(super) fn chunks_needed(&self, bytes: usize) -> usize {
+        let spare = self.open.as_ref().map_or(0, |open| chunk_bytes() - open.bytes.len());
+        bytes.saturating_sub(spare).div_ceil(chunk_bytes())
+    }
+
+    /// How many chunks end at or before `position`.
+    pub(super) fn chunks_before(&self, position: u64) -> usize {
+        (position - self.start) as usize / chunk_bytes()
+    }
+
+    /// Appends `bytes`. `spare` must have [`Buffer::chunks_needed`] chunks.
+    pub(super) fn extend(&mut self, mut bytes: &[u8], spare: &mut Vec<Chunk>) {
+        while !bytes.is_empty() {
+            let open =
+                self.open.get_or_insert_with(|| spare.pop().expect("the caller has counted the chunks"));
+            let (piece, rest) = bytes.split_at(bytes.len().min(chunk_bytes() - open.bytes.len()));
+            open.bytes.extend_from_slice(piece);
+            self.full.extend(self.open.take_if(|open| open.bytes.len() == chunk_bytes()).map(Arc::new));
+            bytes = rest;
+        }
+    }
+
+    /// Removes the first chunk if it ends at or before `position`.
+    pub(super) fn pop_before(&mut self, position: u64) -> Option<Arc<Chunk>> {
+        if self.chunks_before(position) == 0 {
+            return None;
+        }
+        self.start += chunk_bytes() as u64;
+        self.full.pop_front()
+    }
+
+    /// The bytes of `range`, as far as there are any. It must not begin before [`Buffer::start`].
+    pub(super) fn slices(&self, range: Range<u64>) -> impl Iterator<Item = IoSlice<'_>> {
+        let (mut position, end) = (range.start, range.end.min(self.end()));
+        std::iter::from_fn(move || {
+            let left = end.checked_sub(position).filter(|&left| left > 0)? as usize;
+            let chunk = self.full.get(self.chunks_before(position)).map(|it| &**it).or(self.open.as_ref())?;
+            let rest = &chunk.bytes[(position - self.start) as usize % chunk_bytes()..];
+            let piece = &rest[..rest.len().min(left)];
+            position += piece.len() as u64;
+            Some(IoSlice::new(piece))
+        })
+    }
+
+    /// A buffer with the blocks that hold `range`, for a system call without the lock. Zeros fill the last block.
+    pub(super) fn snapshot(&self, range: Range<u64>) -> Buffer {
+        let (first, last) = (self.chunks_before(range.start), self.chunks_before(range.end));
+        let copy = |open: &Chunk| {
+            let padded = open.bytes.len().next_multiple_of(block_bytes());
+            let mut bytes = AlignedBuf::with_capacity(chunk_bytes());
+            bytes.extend_from_slice(&open.bytes);
+            bytes.pad_to(padded);
+            Chunk { bytes, budget: None }
+        };
+        Buffer {
+            start: self.start + (first * chunk_bytes()) as u64,
+            full: self.full.range(first..self.full.len().min(last + 1)).cloned().collect(),
+            open: self.open.as_ref().filter(|_| last >= self.full.len()).map(copy),
+        }
+    }
+}
