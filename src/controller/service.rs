@@ -476,7 +476,10 @@ impl Controller {
     /// which everything that had come was served. False as [`Controller::serve`].
     async fn end_sessions(&mut self, active: &mut Active, heard_by: Option<Ms>) -> bool {
         let expired = heard_by.map(|at| self.expired(active, at)).unwrap_or_default();
-        let mut batch = Vec::with_capacity(expired.len());
+        if expired.is_empty() {
+            return true;
+        }
+        let (mut batch, sessions) = (Vec::with_capacity(expired.len()), active.live.clone());
         for (broker, epoch) in expired {
             tracing::info!(
                 "Fencing broker {broker} (epoch {epoch}): its session expired, or its metadata is too far behind"
@@ -485,7 +488,12 @@ impl Controller {
             let command = Queued::Cluster(Command::FenceBroker { broker, epoch });
             batch.push(Waiting::new(command, oneshot::channel().0));
         }
-        batch.is_empty() || self.serve(active, batch).await
+        let is_served = self.serve(active, batch).await;
+        if !is_served {
+            // A broker without a session would get a new one when this controller resumes.
+            active.live = sessions;
+        }
+        is_served
     }
 
     /// Decides commands and has what comes of it committed, in as few entries as their size allows. False if a proposal

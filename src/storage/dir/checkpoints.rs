@@ -224,7 +224,12 @@ impl LogDir {
         }
         self.watch(checkpoint::write_clean_shutdown(&*self.disk, &self.path, broker_epoch))?;
         // Files of segments that went lately: the next start finds them only where somebody uses the log.
-        self.table.lock().doomed.retain(|_, path| path.to_string_lossy().ends_with(DELETED));
+        // It never finds those of a moved replica.
+        let is_due = |name: &str| name.ends_with(DELETED) || crate::storage::files::is_of_segment(name);
+        self.table
+            .lock()
+            .doomed
+            .retain(|_, path| path.file_name().is_some_and(|it| is_due(&it.to_string_lossy())));
         self.remove_doomed(Ms::MAX)
     }
 }

@@ -16,7 +16,8 @@ const FILE_NAME: &str = "max-timestamps";
 pub(super) fn load(files: Files<'_>, segments: &mut [Segment]) -> Result<(), StorageError> {
     for (offset, timestamp) in number_pairs::read(files, FILE_NAME)? {
         let before = segments.partition_point(|segment| segment.base <= offset);
-        if let Some(segment) = segments[..before].last_mut() {
+        // A second line is that of a later segment, which a truncation has removed.
+        if let Some(segment) = segments[..before].last_mut().filter(|segment| segment.early_max.is_none()) {
             segment.early_max = Some(TimestampOffset { timestamp, offset });
             segment.is_early_max_stored = true;
         }

@@ -158,6 +158,7 @@ impl Segment {
         let max = self.with_early_max(files, &offsets, max, from)?;
         let bytes_since_entry = self.size - from;
         self.indexes = Some(Box::new(Indexes { offsets, times, max, bytes_since_entry }));
+        self.note_early_max();
         Ok(())
     }
 
