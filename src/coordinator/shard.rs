@@ -177,6 +177,12 @@ pub trait Shard: Sized + 'static {
         false
     }
 
+    /// True if no client waits for the records of `command`. They may then linger for a few milliseconds, to be committed together with
+    /// the next command's. Such commands must be independent of each other, as for [`Shard::shares_append`].
+    fn defers_append(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// True if `soft` was changed in step with the record when it was decided. If such a record cannot be appended,
     /// `soft` is built anew from `hard`.
     fn is_mirrored(record: &Self::Record) -> bool;

@@ -158,6 +158,8 @@ impl From<AppendError> for Refused {
 pub type SharedLog = Arc<dyn PartitionLog>;
 
 #[cfg(test)]
+mod deferred_append_test;
+#[cfg(test)]
 mod memory_log;
 #[cfg(test)]
 #[path = "runtime_test.rs"]

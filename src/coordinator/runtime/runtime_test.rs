@@ -598,7 +598,7 @@ async fn what_an_expression_matches_is_found_out_aside_and_comes_back() {
     panic!("nobody says which topics match");
 }
 
-async fn transactions(log: Arc<MemoryLog>) -> Arc<Coordinator<TxnShard>> {
+pub(super) async fn transactions(log: Arc<MemoryLog>) -> Arc<Coordinator<TxnShard>> {
     let settings = Settings { name: "transactions", ..groups(Codec::None).settings.clone() };
     let config = Arc::new(TxnConfigs::default());
     let transactions = Coordinator::new(&Env::os(), settings, config, MetadataImage::empty());

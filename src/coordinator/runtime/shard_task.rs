@@ -24,6 +24,8 @@ const COMMANDS_PER_TURN: usize = 64;
 const STALL: Duration = Duration::from_secs(1);
 /// How long a partition is left alone that has records of a newer release. Nothing but compaction can take them away from here.
 const NEWER_REST: Duration = Duration::from_secs(60);
+/// How long deferred records ([`Shard::defers_append`]) wait for the next command. It covers a client's round trip.
+const LINGER: Duration = Duration::from_millis(5);
 
 /// What was decided and not appended yet.
 struct Decided<S: Shard> {
@@ -82,8 +84,10 @@ pub(super) struct ShardTask<S: Shard> {
     tickets: u64,
     parked: FastMap<Ticket, ReplyTo<S::Reply>>,
     replies: Replies<S::Reply>,
-    /// Of commands that share one append ([`Shard::shares_append`]). Empty but for the middle of a turn.
+    /// Of commands that share one append ([`Shard::shares_append`]). Between turns it holds only deferred records.
     shared: Decided<S>,
+    /// When to append `shared`, if all its records are deferred.
+    linger_until: Option<Instant>,
 }
 
 impl<S: Shard> ShardTask<S> {
@@ -115,6 +119,7 @@ impl<S: Shard> ShardTask<S> {
             parked: FastMap::default(),
             replies,
             shared: Decided::nothing(),
+            linger_until: None,
         }
     }
 
@@ -220,7 +225,7 @@ impl<S: Shard> ShardTask<S> {
                             return;
                         }
                     }
-                    if !self.append_shared() {
+                    if self.linger_until.is_none() && !self.append_shared() {
                         return;
                     }
                 },
@@ -235,7 +240,7 @@ impl<S: Shard> ShardTask<S> {
     fn wake_at(&self) -> Option<Instant> {
         let due = S::next_deadline(&self.soft);
         let due = due.map(|at| self.began + Duration::from_millis(at.max(0) as u64));
-        [due, self.replies.next_expiry()].into_iter().flatten().min()
+        [due, self.linger_until, self.replies.next_expiry()].into_iter().flatten().min()
     }
 
     fn with_cx<R>(&mut self, call: impl FnOnce(&S::Hard, &mut S::Soft, &mut Cx<'_, S::Config>) -> R) -> R {
@@ -276,7 +281,8 @@ impl<S: Shard> ShardTask<S> {
             Envelope::Call { call, to } => return self.call(call, to),
             Envelope::EndTxn { end, to } => return self.end_transaction(&end, to),
         };
-        let shares = S::shares_append(&self.hard, &command);
+        let defers = S::defers_append(&command);
+        let shares = defers || S::shares_append(&self.hard, &command);
         if !shares && !self.append_shared() {
             return false;
         }
@@ -293,6 +299,11 @@ impl<S: Shard> ShardTask<S> {
             }
         }
         if shares && out.as_producer.is_none() && out.work.is_empty() {
+            if !defers {
+                self.linger_until = None;
+            } else if self.shared.together.is_empty() && !out.records.is_empty() {
+                self.linger_until = Some(Instant::now() + LINGER);
+            }
             self.shared.add(out, Some(ticket));
             return true;
         }
@@ -347,12 +358,16 @@ impl<S: Shard> ShardTask<S> {
 
     /// Appends what has waited for that. False if the partition is not led any more.
     fn append_shared(&mut self) -> bool {
+        self.linger_until = None;
         let shared = std::mem::replace(&mut self.shared, Decided::nothing());
         shared.together.is_empty() || self.append(shared)
     }
 
     /// Does what is due.
     fn on_time(&mut self) -> bool {
+        if !self.append_shared() {
+            return false;
+        }
         self.replies.expire();
         while S::next_deadline(&self.soft).is_some_and(|at| at <= self.monotonic()) {
             let mut out = Output::default();
@@ -366,6 +381,9 @@ impl<S: Shard> ShardTask<S> {
     }
 
     fn metadata_changed(&mut self, image: MetadataImage, delta: &MetadataDelta) -> bool {
+        if !self.append_shared() {
+            return false;
+        }
         // Some images may have been missed; then the difference has to be found.
         let found = match delta.before.offset() == self.image.offset() {
             true => None,

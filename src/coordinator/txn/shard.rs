@@ -80,6 +80,12 @@ impl Shard for TxnShard {
         matches!(command, Command::MarkersWritten(_))
     }
 
+    /// If the record that completes a transaction started a commit, the next transaction's first record would queue behind that commit.
+    /// These commands are independent: each reads one transactional id, and [`Pending::written`] completes a transaction only once.
+    fn defers_append(command: &Command) -> bool {
+        matches!(command, Command::MarkersWritten(_))
+    }
+
     fn replay(hard: &mut Hard, _at: Offset, entry: Entry<TxnRecord>) {
         match entry {
             Entry::Record { record, .. } => hard.replay(record),
