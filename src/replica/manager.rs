@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use imbl::Vector;
 use parking_lot::{Mutex, RwLock};
 
-use super::following::fetcher::Fetchers;
+use super::following::assignment::Fetchers;
 use super::kept_logs::KeptLogs;
 use super::leading::follower_waits::FollowerWaits;
 use super::leading::lease::Lease;

@@ -37,7 +37,7 @@ mod upkeep;
 
 pub(crate) use decompression::{INLINE_BYTES_MAX, MEDIUM_BYTES_MAX};
 pub(crate) use fetch_plan::{FetchClient, FetchPlan, FetchReads, FetchTarget};
-pub use following::fetcher::{Endpoints, FetcherSettings};
+pub use following::assignment::{Endpoints, FetcherSettings};
 pub use following::leader_endpoint::{
     Asked, BoundsAnswer, EndpointError, FetchedFrom, FetchedPartition, FollowerFetchAnswer,
     FollowerFetchRequest, LeaderEndpoint, ReplicaSynced, SYNCED_END_OFFSET_TAG, SyncedPartition,

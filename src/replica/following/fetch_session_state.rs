@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::Key;
 use super::leader_endpoint::FetchedFrom;
 use crate::types::{ErrorCode, PartitionIndex, TopicId};
-
-type Key = (TopicId, PartitionIndex);
 
 /// The session with one leader: what is wanted of it, and what of that it does not know yet. A request costs what it says,
 /// however many partitions there are that nothing happens to.

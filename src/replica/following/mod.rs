@@ -1,15 +1,20 @@
-//! What this broker does where another one leads.
+//! The follower side of replication. See `docs/architecture/replication.md`.
 //!
-//! - `fetcher`: a loop for each leader that fetches and appends. `follower` (pure) says what is next for a partition, `followed` does it
-//!   to the log.
-//! - `leader_endpoint`: the leader as it is asked; `remote_leader` reaches it over the network, in `leader_messages`.
-//!   `fetch_session_state` and `sync_notices` are what it has been told, and what it has yet to be told.
+//! - `assignment` gives each partition to a `fetcher`, the loop that fetches and appends. `recovery` has that loop's slow paths.
+//! - `follower` (pure) decides a partition's next step, and `followed` applies it to the log.
+//! - `leader_endpoint` is the interface to a leader. `remote_leader` implements it over the network, with `leader_messages`.
+//! - `fetch_session_state` and `sync_notices` track what the leader has yet to learn. `notice_delivery` sends the notices.
 
+pub(super) mod assignment;
 mod fetch_session_state;
-pub(super) mod fetcher;
+mod fetcher;
 pub(super) mod followed;
 pub mod follower;
 pub(super) mod leader_endpoint;
 pub mod leader_messages;
+mod notice_delivery;
+mod recovery;
 pub(super) mod remote_leader;
 pub(super) mod sync_notices;
+
+type Key = (crate::types::TopicId, crate::types::PartitionIndex);

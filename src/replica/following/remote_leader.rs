@@ -11,7 +11,7 @@ use std::time::Duration;
 use kafka_protocol::protocol::{Request, StrBytes};
 use tokio::time::Instant;
 
-use super::fetcher::Endpoints;
+use super::assignment::Endpoints;
 use super::leader_endpoint::{
     Asked, BoundsAnswer, EndpointError, FollowerFetchAnswer, FollowerFetchRequest, LeaderEndpoint,
     ReplicaSynced, SyncedPartition,

@@ -1,0 +1,222 @@
+//! Assigns each followed partition to a fetcher: one for each leader and `num.replica.fetchers` slot.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::Key;
+use super::fetcher::{Change, Fetcher, Inbox};
+use super::leader_endpoint::LeaderEndpoint;
+use super::remote_leader::FETCH_LANES;
+use crate::client::ANSWER_BYTES_MAX;
+use crate::config::BrokerConfig;
+use crate::env::Env;
+use crate::metadata::{NO_LEADER, Partition as Registration};
+use crate::replica::manager::ReplicaManager;
+use crate::replica::partition::Partition;
+use crate::replica::shared::Shared;
+use crate::storage::dir::DirNews;
+use crate::types::{LeaderEpoch, Ms, NodeId, PartitionIndex, TopicId};
+
+/// Most bytes that are asked for at once. One batch may come on top, and an answer that is not taken would come again and again.
+const RESPONSE_BYTES_MAX: i32 = (ANSWER_BYTES_MAX / 2) as i32;
+
+/// Gives the way to a broker for a slot. Called once for each leader and slot; finds the broker anew when it has moved.
+pub type Endpoints = Box<dyn Fn(NodeId, u32) -> Arc<dyn LeaderEndpoint> + Send + Sync>;
+
+/// How to fetch.
+#[derive(Clone, Copy, Debug)]
+pub struct FetcherSettings {
+    /// `num.replica.fetchers` to begin with, from 1 to 32; see [`ReplicaManager::set_fetchers`].
+    pub slots: u32,
+    /// `replica.fetch.wait.max.ms`.
+    pub wait_ms_max: i32,
+    /// `replica.fetch.min.bytes`.
+    pub bytes_min: i32,
+    /// `replica.fetch.response.max.bytes`, as far as such an answer can be taken.
+    pub response_bytes_max: i32,
+    /// `replica.fetch.max.bytes`.
+    pub partition_bytes_max: u32,
+    /// `replica.fetch.backoff.ms`.
+    pub backoff_ms: Ms,
+}
+
+impl From<&BrokerConfig> for FetcherSettings {
+    fn from(config: &BrokerConfig) -> FetcherSettings {
+        FetcherSettings {
+            slots: slots(config.num_replica_fetchers),
+            wait_ms_max: config.replica_fetch_wait_max_ms,
+            bytes_min: config.replica_fetch_min_bytes,
+            response_bytes_max: config.replica_fetch_response_max_bytes.min(RESPONSE_BYTES_MAX),
+            partition_bytes_max: config.replica_fetch_max_bytes.max(0) as u32,
+            backoff_ms: config.replica_fetch_backoff_ms,
+        }
+    }
+}
+
+/// As many loops as there are connections for.
+fn slots(fetchers: usize) -> u32 {
+    fetchers.clamp(1, FETCH_LANES.len()) as u32
+}
+
+/// All loops of a broker.
+pub(in crate::replica) struct Fetchers {
+    pub(super) env: Env,
+    pub(super) shared: Arc<Shared>,
+    pub(super) dir_news: Arc<DirNews>,
+    endpoints: Endpoints,
+    pub(super) settings: FetcherSettings,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// How many loops a leader's partitions are shared out to.
+    slots: u32,
+    /// A leader's loops stay, and rest while it leads nothing.
+    inboxes: BTreeMap<(NodeId, u32), Arc<Inbox>>,
+    followed: BTreeMap<Key, Assigned>,
+}
+
+/// Who fetches a partition from whom.
+struct Assigned {
+    partition: Arc<Partition>,
+    leader: NodeId,
+    epoch: LeaderEpoch,
+    /// Of the loop that has it. Two that fetch in one epoch could undo what the other has done.
+    slot: u32,
+}
+
+impl Fetchers {
+    /// A way to send follower requests to `node` over the connection of `slot`.
+    pub(in crate::replica) fn endpoint(&self, node: NodeId, slot: u32) -> Arc<dyn LeaderEndpoint> {
+        (self.endpoints)(node, slot)
+    }
+
+    /// Shares the partitions out to so many loops for each leader from now on.
+    fn set_slots(self: &Arc<Self>, slots: u32) {
+        let mut state = self.state.lock();
+        state.slots = slots;
+        let moves = state.followed.iter().filter(|(key, now)| now.slot != slot_of(**key, state.slots));
+        let moves: Vec<_> = moves.map(|(key, now)| (*key, now.leader, now.slot)).collect();
+        for (key, leader, slot) in moves {
+            state.inbox(self, leader, slot).tell(key, Change::PassOn);
+        }
+    }
+
+    /// The loop that had a partition has let it go.
+    pub(super) fn passed_on(self: &Arc<Self>, key: Key, leader: NodeId, by: u32) {
+        let mut state = self.state.lock();
+        let slot = slot_of(key, state.slots);
+        let Some(now) = state.followed.get_mut(&key).filter(|now| (now.leader, now.slot) == (leader, by))
+        else {
+            return;
+        };
+        now.slot = slot;
+        let follow = Change::Follow(Arc::clone(&now.partition), now.epoch);
+        state.inbox(self, leader, slot).tell(key, follow);
+    }
+
+    /// Sees to it that `partition` is fetched from whom `registration` names, or from nobody.
+    pub(in crate::replica) fn assign(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        registration: &Registration,
+    ) {
+        let key = (partition.topic_id(), partition.index());
+        let (leader, epoch) = (registration.leader, registration.leader_epoch);
+        let follows = leader != self.shared.node_id && leader != NO_LEADER;
+        let mut state = self.state.lock();
+        let mut slot = slot_of(key, state.slots);
+        let before = state.followed.get(&key).map(|before| (before.leader, before.epoch, before.slot));
+        if let Some((old, of, held)) = before
+            && (old, of) == (leader, epoch)
+        {
+            if follows && !partition.is_damaged() {
+                return;
+            }
+            slot = held;
+        }
+        if let Some((old, _, held)) = before
+            && !(follows && (old, held) == (leader, slot))
+        {
+            state.inbox(self, old, held).tell(key, Change::Leave);
+        }
+        if follows && partition.followed_epoch() == Some(epoch) {
+            let partition = Arc::clone(partition);
+            state.inbox(self, leader, slot).tell(key, Change::Follow(Arc::clone(&partition), epoch));
+            state.followed.insert(key, Assigned { partition, leader, epoch, slot });
+        } else {
+            state.followed.remove(&key);
+        }
+    }
+
+    /// The partition is gone.
+    pub(in crate::replica) fn leave(self: &Arc<Self>, topic_id: TopicId, partition: PartitionIndex) {
+        let key = (topic_id, partition);
+        let mut state = self.state.lock();
+        if let Some(gone) = state.followed.remove(&key) {
+            state.inbox(self, gone.leader, gone.slot).tell(key, Change::Leave);
+        }
+    }
+}
+
+/// Which of a leader's loops a partition is for.
+fn slot_of(key: Key, slots: u32) -> u32 {
+    let hash = (key.0.0.as_u128() as u64).wrapping_mul(31).wrapping_add(key.1 as u64);
+    (hash % u64::from(slots)) as u32
+}
+
+impl State {
+    fn inbox(&mut self, fetchers: &Arc<Fetchers>, leader: NodeId, slot: u32) -> Arc<Inbox> {
+        let inbox = self.inboxes.entry((leader, slot));
+        Arc::clone(inbox.or_insert_with(|| Fetcher::spawn(fetchers, leader, slot)))
+    }
+}
+
+impl ReplicaManager {
+    /// Begins to fetch what other brokers lead, as the metadata names it from here on: call it before any is applied.
+    pub fn start_fetching(&self, endpoints: Endpoints, settings: FetcherSettings) {
+        let state = State { slots: settings.slots, inboxes: BTreeMap::new(), followed: BTreeMap::new() };
+        let fetchers = Fetchers {
+            env: self.env.clone(),
+            shared: Arc::clone(&self.shared),
+            dir_news: Arc::clone(self.logs.news()),
+            endpoints,
+            settings,
+            state: Mutex::new(state),
+        };
+        if self.fetchers.set(Arc::new(fetchers)).is_err() {
+            tracing::error!("The replica fetchers were started twice");
+        }
+    }
+
+    /// Takes a new `num.replica.fetchers` into use. A partition changes from one loop to another between two fetches.
+    pub fn set_fetchers(&self, count: usize) {
+        if let Some(fetchers) = self.fetchers.get() {
+            fetchers.set_slots(slots(count));
+        }
+    }
+
+    /// The `num.replica.fetchers` in use; 0 before anything is fetched.
+    #[cfg(test)]
+    pub(crate) fn fetchers(&self) -> u32 {
+        self.fetchers.get().map_or(0, |fetchers| fetchers.state.lock().slots)
+    }
+
+    /// The fetches per second of the slowest fetcher that has partitions, or 0 if none has any.
+    pub(crate) fn min_fetch_rate(&self) -> f64 {
+        let Some(state) = self.fetchers.get().map(|fetchers| fetchers.state.lock()) else { return 0.0 };
+        let busy: std::collections::BTreeSet<_> =
+            state.followed.values().map(|it| (it.leader, it.slot)).collect();
+        busy.iter()
+            .filter_map(|key| state.inboxes.get(key))
+            .map(|it| it.fetches.per_second())
+            .reduce(f64::min)
+            .unwrap_or(0.0)
+    }
+}
+
+#[cfg(test)]
+#[path = "fetcher_test.rs"]
+mod tests;

@@ -1,0 +1,165 @@
+//! How a fetcher recovers partitions that it cannot append to: diverged logs, out-of-range offsets and full disks.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+
+use super::Key;
+use super::fetcher::{Fetcher, Followed};
+use super::followed::FollowError;
+use super::follower::{Next, Todo};
+use super::leader_endpoint::Asked;
+use crate::replica::partition::Partition;
+use crate::replica::throttle::LOOK_FOR_ROOM_MS;
+use crate::types::{ErrorCode, LeaderEpoch, Threshold};
+
+/// Logs that are cut side by side.
+const CUTS_AT_ONCE: usize = 64;
+
+fn asked_of(key: Key, partition: &Partition, leader_epoch: LeaderEpoch) -> Asked {
+    Asked { topic_id: key.0, topic: Arc::clone(partition.topic()), partition: key.1, leader_epoch }
+}
+
+impl Fetcher {
+    /// Follows partitions for which there was no room, once there is some, or their leader has deleted what takes it.
+    pub(super) async fn look_for_room(&mut self) {
+        if self.without_room.is_empty() || self.fetchers.shared.now() < self.room_due {
+            return;
+        }
+        let waiting = self.without_room.iter();
+        let asked: Vec<Asked> =
+            waiting.map(|(key, (partition, epoch))| asked_of(*key, partition, *epoch)).collect();
+        // Who does not answer has deleted nothing, as far as is known.
+        let mut answers = self.endpoint.bounds(&asked).await.unwrap_or_default().into_iter();
+        for (key, (partition, epoch)) in std::mem::take(&mut self.without_room) {
+            let leader_start = answers.next().and_then(Result::ok).map_or(0, |(start, _)| start);
+            if partition.has_no_room() && leader_start <= partition.log_offsets().0 {
+                self.without_room.insert(key, (partition, epoch));
+            } else {
+                self.follow(key, partition, epoch, leader_start).await;
+            }
+        }
+        self.room_due = self.fetchers.shared.now() + LOOK_FOR_ROOM_MS;
+    }
+
+    /// Removes records from several logs side by side. Each has to have written down first that it is not durable so far any more, and what
+    /// is written tells of all logs of a directory: so one write does for many.
+    pub(super) async fn cut(&mut self, cuts: Vec<(Key, Todo)>) {
+        for some in cuts.chunks(Threshold::ConcurrentTruncations.or(CUTS_AT_ONCE)) {
+            let mut under_way = Vec::with_capacity(some.len());
+            for &(key, todo) in some {
+                let Some(Followed { partition, following }) = self.followed.get(&key) else { continue };
+                let (partition, epoch) = (Arc::clone(partition), following.leader_epoch());
+                let cut = self.blocking(move || match todo {
+                    Todo::Truncate(to) => partition.truncate(epoch, to),
+                    Todo::StartOver(at) => partition.start_over(epoch, at),
+                    Todo::Take | Todo::Nothing => partition.followed_view(epoch),
+                });
+                under_way.push(async move { (key, cut.await) });
+            }
+            let done = join_all(under_way).await;
+            for (key, changed) in done {
+                self.log_changed(key, changed);
+            }
+        }
+    }
+
+    /// The partitions that `wanted` is true of, to ask where their leader's logs begin and end.
+    fn asking(&self, wanted: impl Fn(&Partition, Next) -> bool) -> (Vec<Key>, Vec<Asked>) {
+        let now = self.fetchers.shared.now();
+        let unsettled = self.unsettled.iter().filter_map(|key| self.followed.get_key_value(key));
+        let asked = unsettled.filter(|(_, f)| wanted(&f.partition, f.following.next(now)));
+        asked.map(|(key, f)| (*key, asked_of(*key, &f.partition, f.following.leader_epoch()))).unzip()
+    }
+
+    pub(super) async fn ask_bounds(&mut self) {
+        let (keys, asked) = self.asking(|_, next| next == Next::Bounds);
+        if asked.is_empty() {
+            return;
+        }
+        let mut answers = match self.endpoint.bounds(&asked).await {
+            Ok(answers) => answers.into_iter(),
+            Err(why) => {
+                tracing::debug!("Request to broker {} failed: {why}", self.leader);
+                Vec::new().into_iter()
+            }
+        };
+        let now = self.fetchers.shared.now();
+        let mut cuts = Vec::new();
+        for key in keys {
+            let answer = answers.next().unwrap_or(Err(ErrorCode::RequestTimedOut));
+            let Some(Followed { partition, following }) = self.followed.get_mut(&key) else { continue };
+            let todo = match partition.followed_view(following.leader_epoch()) {
+                Ok(view) => following.on_bounds(answer, view, now),
+                Err(_not_following) => {
+                    self.drop_out(key);
+                    continue;
+                }
+            };
+            self.unsettled.insert(key);
+            if matches!(todo, Todo::Truncate(_) | Todo::StartOver(_)) {
+                cuts.push((key, todo));
+            }
+        }
+        self.cut(cuts).await;
+    }
+
+    /// Restarts the logs in `behind_local_start` where their leader says. After a failure the next fetch puts a partition there again.
+    pub(super) async fn skip_remote_records(&mut self) {
+        let keys: Vec<Key> = std::mem::take(&mut self.behind_local_start).into_iter().collect();
+        for some in keys.chunks(Threshold::ConcurrentTruncations.or(CUTS_AT_ONCE)) {
+            let this = &*self;
+            let restarts = some.iter().filter_map(|key| this.followed.get_key_value(key)).map(|(&key, followed)| async move {
+                let (partition, epoch) = (Arc::clone(&followed.partition), followed.following.leader_epoch());
+                let response = match partition.local_start_request(epoch) {
+                    Ok(request) => this.endpoint.local_start(request).await.map_err(|error| error.to_string()),
+                    Err(why) => Err(why),
+                };
+                match response {
+                    Ok(response) => Some((key, this.blocking(move || partition.restart_at(epoch, &response)).await)),
+                    Err(why) => {
+                        if this.repeats.is_due("tiered") {
+                            tracing::warn!("Cannot start the replica of {} at its leader's local log start offset: {why}", partition.name());
+                        }
+                        None
+                    }
+                }
+            });
+            for (key, changed) in join_all(restarts).await.into_iter().flatten() {
+                self.log_changed(key, changed);
+            }
+        }
+    }
+
+    /// Where logs have no room nothing is fetched for them, and they would not hear what their leader has deleted.
+    pub(super) async fn ask_starts(&mut self) {
+        let now = self.fetchers.shared.now();
+        if now < self.starts_due {
+            return;
+        }
+        let (keys, asked) =
+            self.asking(|partition, next| matches!(next, Next::Fetch { .. }) && partition.has_no_room());
+        if asked.is_empty() {
+            return;
+        }
+        self.starts_due = now + LOOK_FOR_ROOM_MS;
+        // Who does not answer is asked again.
+        let answers = self.endpoint.bounds(&asked).await.unwrap_or_default();
+        for (key, answer) in keys.into_iter().zip(answers) {
+            let (Some(followed), Ok((log_start, _))) = (self.followed.get(&key), answer) else { continue };
+            if log_start <= followed.partition.log_offsets().0 {
+                continue;
+            }
+            if followed.partition.has_only_records_before(log_start) {
+                // The answer to a fetch would have led there.
+                self.act(key, Todo::StartOver(log_start), None).await;
+                continue;
+            }
+            let (partition, epoch) = (Arc::clone(&followed.partition), followed.following.leader_epoch());
+            let taken = self.blocking(move || partition.take_start(epoch, log_start)).await;
+            if matches!(taken, Err(FollowError::NotFollowing | FollowError::Disk)) {
+                self.drop_out(key);
+            }
+        }
+    }
+}
