@@ -88,6 +88,23 @@ struct Assigned {
 }
 
 impl Fetchers {
+    pub(super) fn new(
+        manager: &ReplicaManager,
+        endpoints: Endpoints,
+        settings: FetcherSettings,
+    ) -> Arc<Fetchers> {
+        let state = State { slots: settings.slots, inboxes: BTreeMap::new(), followed: BTreeMap::new() };
+        let fetchers = Fetchers {
+            env: manager.env.clone(),
+            shared: Arc::clone(&manager.shared),
+            dir_news: Arc::clone(manager.logs.news()),
+            endpoints,
+            settings,
+            state: Mutex::new(state),
+        };
+        Arc::new(fetchers)
+    }
+
     /// A way to send follower requests to `node` over the connection of `slot`.
     pub(in crate::replica) fn endpoint(&self, node: NodeId, slot: u32) -> Arc<dyn LeaderEndpoint> {
         (self.endpoints)(node, slot)
@@ -177,16 +194,7 @@ impl State {
 impl ReplicaManager {
     /// Begins to fetch what other brokers lead, as the metadata names it from here on: call it before any is applied.
     pub fn start_fetching(&self, endpoints: Endpoints, settings: FetcherSettings) {
-        let state = State { slots: settings.slots, inboxes: BTreeMap::new(), followed: BTreeMap::new() };
-        let fetchers = Fetchers {
-            env: self.env.clone(),
-            shared: Arc::clone(&self.shared),
-            dir_news: Arc::clone(self.logs.news()),
-            endpoints,
-            settings,
-            state: Mutex::new(state),
-        };
-        if self.fetchers.set(Arc::new(fetchers)).is_err() {
+        if self.fetchers.set(Fetchers::new(self, endpoints, settings)).is_err() {
             tracing::error!("The replica fetchers were started twice");
         }
     }

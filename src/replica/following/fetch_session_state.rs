@@ -1,10 +1,10 @@
 //! A fetch session as the follower sees it (KIP-227): what the leader remembers, so that only changes are sent.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::Key;
 use super::leader_endpoint::FetchedFrom;
-use crate::types::{ErrorCode, PartitionIndex, TopicId};
+use crate::types::{ErrorCode, FastMap, PartitionIndex, TopicId};
 
 /// The session with one leader: what is wanted of it, and what of that it does not know yet. A request costs what it says,
 /// however many partitions there are that nothing happens to.
@@ -14,9 +14,9 @@ pub(super) struct SessionState {
     /// Of the next request; 0 begins a new session.
     epoch: i32,
     /// Everything that is fetched.
-    wanted: BTreeMap<Key, FetchedFrom>,
-    /// What of it has changed since the last request.
-    news: BTreeSet<Key>,
+    wanted: FastMap<Key, FetchedFrom>,
+    /// What of it has changed since the last request. It may hold duplicates, and partitions that were forgotten since.
+    news: Vec<Key>,
     /// What is not fetched any more since then.
     forgotten: BTreeSet<Key>,
 }
@@ -39,13 +39,20 @@ impl SessionState {
         // A leader takes up what a request names before it forgets what it names: both must not be in one.
         self.forgotten.remove(&key);
         self.wanted.insert(key, from);
-        self.news.insert(key);
+        self.news.push(key);
+    }
+
+    /// True if the leader's session already has `from`, except for a higher synced offset.
+    pub(super) fn lacks_only_synced(&self, from: &FetchedFrom) -> bool {
+        self.epoch != 0
+            && self.asked(from.topic_id, from.partition).is_some_and(|known| {
+                known.synced < from.synced && *known == FetchedFrom { synced: known.synced, ..*from }
+            })
     }
 
     /// From now on a partition is not fetched.
     pub(super) fn forget(&mut self, key: Key) {
         if self.wanted.remove(&key).is_some() {
-            self.news.remove(&key);
             self.forgotten.insert(key);
         }
     }
@@ -57,13 +64,16 @@ impl SessionState {
 
     /// The request that fetches what is wanted.
     pub(super) fn plan(&mut self) -> SessionPart {
-        let (news, forgotten) = (std::mem::take(&mut self.news), std::mem::take(&mut self.forgotten));
+        let mut forgotten = std::mem::take(&mut self.forgotten);
         let (id, epoch) = (self.id, self.epoch);
         if epoch == 0 {
-            let partitions = self.wanted.values().cloned().collect();
-            return SessionPart { id, epoch, partitions, forgotten: Vec::new() };
+            self.news.extend(self.wanted.keys());
+            forgotten.clear();
         }
-        let partitions = news.iter().filter_map(|key| self.wanted.get(key).cloned()).collect();
+        self.news.sort_unstable();
+        self.news.dedup();
+        let mut partitions = Vec::with_capacity(self.news.len());
+        partitions.extend(self.news.drain(..).filter_map(|key| self.wanted.get(&key).cloned()));
         SessionPart { id, epoch, partitions, forgotten: forgotten.into_iter().collect() }
     }
 

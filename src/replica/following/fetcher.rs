@@ -16,17 +16,17 @@ use tokio::sync::Notify;
 use super::Key;
 use super::assignment::Fetchers;
 use super::fetch_session_state::SessionState;
-use super::followed::{FollowError, Took};
+use super::followed::{FetchState, FollowError, Took};
 use super::follower::{Fetched, Following, LogView, Next, Todo};
 use super::leader_endpoint::{
     EndpointError, FetchedFrom, FetchedPartition, FollowerFetchAnswer, FollowerFetchRequest, LeaderEndpoint,
 };
-use super::notice_delivery::tell_synced;
+use super::notice_delivery::send_notices;
 use super::sync_notices::SyncNotices;
 use crate::replica::partition::Partition;
 use crate::storage::AppendError;
 use crate::telemetry::Repeats;
-use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId, Offset};
+use crate::types::{ErrorCode, FastMap, LeaderEpoch, Ms, NodeId, Offset};
 
 /// How long after a partition came to a loop whose fetch waits the leader is told to answer.
 const END_WAIT_AFTER: Duration = Duration::from_millis(2);
@@ -77,10 +77,10 @@ pub(super) struct Fetcher {
     session: SessionState,
     /// What the log directories' news said when this loop looked at all its partitions for them.
     room_changes: u64,
-    pub(super) followed: BTreeMap<Key, Followed>,
+    pub(super) followed: FastMap<Key, Followed>,
     /// Partitions to look at before the next request: something has happened to them, or they are not being fetched. All
-    /// others are fetched as the session has it.
-    pub(super) unsettled: BTreeSet<Key>,
+    /// others are fetched as the session has it. It may hold duplicates, and partitions that are no longer followed.
+    pub(super) unsettled: Vec<Key>,
     /// Tiered partitions that have to skip the records which their leader has only in remote storage.
     pub(super) behind_local_start: BTreeSet<Key>,
     /// When it is asked again what the leader has deleted of logs without room.
@@ -110,8 +110,8 @@ impl Fetcher {
             notices: Arc::clone(&notices),
             session: SessionState::default(),
             room_changes: fetchers.dir_news.room_changes(),
-            followed: BTreeMap::new(),
-            unsettled: BTreeSet::new(),
+            followed: FastMap::default(),
+            unsettled: Vec::new(),
             behind_local_start: BTreeSet::new(),
             starts_due: 0,
             without_room: BTreeMap::new(),
@@ -120,7 +120,7 @@ impl Fetcher {
             repeats: Repeats::default(),
         };
         fetchers.env.tasks.spawn("replica fetcher", fetcher.run());
-        fetchers.env.tasks.spawn("replica sync notices", tell_synced(endpoint, notices));
+        fetchers.env.tasks.spawn("replica sync notices", send_notices(endpoint, notices));
         inbox
     }
 
@@ -225,14 +225,14 @@ impl Fetcher {
             self.behind_local_start.insert(key);
         }
         self.followed.insert(key, Followed { partition, following });
-        self.unsettled.insert(key);
+        self.unsettled.push(key);
         self.act(key, todo, None).await;
     }
 
     /// This loop does not follow the partition any more.
     pub(super) fn drop_out(&mut self, key: Key) {
         self.followed.remove(&key);
-        self.unsettled.remove(&key);
+        self.notices.retract(key);
         self.behind_local_start.remove(&key);
         self.session.forget(key);
         if self.followed.is_empty() {
@@ -249,19 +249,22 @@ impl Fetcher {
             self.room_changes = room_changes;
             self.unsettled.extend(self.followed.keys());
         }
-        let (mut still_unsettled, mut is_new) = (BTreeSet::new(), false);
-        for key in std::mem::take(&mut self.unsettled) {
+        self.unsettled.sort_unstable();
+        self.unsettled.dedup();
+        let (mut still_unsettled, mut is_new) = (Vec::new(), false);
+        for key in self.unsettled.drain(..) {
             let Some(Followed { partition, following }) = self.followed.get(&key) else { continue };
             let leader_epoch = following.leader_epoch();
             let from = match following.next(now) {
                 // Its time comes: too much has been fetched for replicas that are held back.
                 Next::Fetch { .. } if partition.is_held_back_for().is_some() => {
-                    still_unsettled.insert(key);
+                    still_unsettled.push(key);
                     None
                 }
                 Next::Fetch { offset, last_fetched_epoch } => {
-                    is_new |= !partition.fits(leader_epoch);
-                    partition.fetched_bounds(leader_epoch).map(|(log_start, synced)| FetchedFrom {
+                    let state = partition.fetch_state(leader_epoch);
+                    is_new |= !state.as_ref().is_some_and(|state| state.is_validated);
+                    state.map(|FetchState { log_start, synced, .. }| FetchedFrom {
                         topic_id: key.0,
                         partition: key.1,
                         offset,
@@ -273,18 +276,19 @@ impl Fetcher {
                     })
                 }
                 Next::WaitUntil(_) | Next::Bounds => {
-                    still_unsettled.insert(key);
+                    still_unsettled.push(key);
                     None
                 }
                 // Until it comes through the inbox again.
                 Next::AwaitMetadata => None,
             };
             match from {
+                Some(from) if self.session.lacks_only_synced(&from) && self.notices.has_reported(&from) => {}
                 Some(from) => self.session.want(from),
                 None => self.session.forget(key),
             }
         }
-        self.unsettled = still_unsettled;
+        self.unsettled.extend(still_unsettled);
         is_new
     }
 
@@ -296,6 +300,7 @@ impl Fetcher {
             return None;
         }
         let part = self.session.plan();
+        self.notices.carried_by(&part.partitions);
         Some(FollowerFetchRequest {
             session_id: part.id,
             session_epoch: part.epoch,
@@ -345,8 +350,9 @@ impl Fetcher {
         }
         self.silent_since = None;
         let mut cuts = Vec::new();
+        let now = self.fetchers.shared.now();
         for fetched in answer.partitions {
-            match self.took(&fetched) {
+            match self.took(&fetched, now) {
                 Some((key, todo @ (Todo::Truncate(_) | Todo::StartOver(_)))) => cuts.push((key, todo)),
                 Some((key, todo)) => self.act(key, todo, Some(&fetched)).await,
                 None => {}
@@ -390,22 +396,23 @@ impl Fetcher {
         }
         for (key, followed) in &mut self.followed {
             followed.following.unreachable(now);
-            self.unsettled.insert(*key);
+            self.unsettled.push(*key);
         }
     }
 
     /// Takes in what came of a partition, and says what that calls for.
-    fn took(&mut self, fetched: &FetchedPartition) -> Option<(Key, Todo)> {
+    fn took(&mut self, fetched: &FetchedPartition, now: Ms) -> Option<(Key, Todo)> {
         let key = (fetched.topic_id, fetched.partition);
         let asked_at = self.session.asked(fetched.topic_id, fetched.partition)?.offset;
-        let now = self.fetchers.shared.now();
         let Followed { partition, following } = self.followed.get_mut(&key)?;
-        self.unsettled.insert(key);
+        self.unsettled.push(key);
         let told = Fetched { error: fetched.error, diverging: fetched.diverging };
         if told.error.is_err() {
             tracing::debug!("Fetch of {} failed with {}", partition.name(), told.error);
         }
-        let log_end = partition.log_offsets().1;
+        // Only errors and divergence depend on the log end offset, which costs a lock.
+        let needs_log_end = told.error.is_err() || told.diverging.is_some();
+        let log_end = if needs_log_end { partition.log_offsets().1 } else { asked_at };
         if told.error == ErrorCode::OffsetMovedToTieredStorage && asked_at == log_end {
             self.behind_local_start.insert(key);
         }
@@ -449,9 +456,10 @@ impl Fetcher {
     }
 
     pub(super) fn log_changed(&mut self, key: Key, changed: Result<LogView, FollowError>) {
-        let now = self.fetchers.shared.now();
         let Some(Followed { partition, following }) = self.followed.get_mut(&key) else { return };
-        self.unsettled.insert(key);
+        if self.unsettled.last() != Some(&key) {
+            self.unsettled.push(key);
+        }
         match changed {
             Ok(view) => following.log_changed(view),
             // Not the disk is at fault but what is on it, of which nobody else has to tell: the replica is to leave, and to be cut.
@@ -472,17 +480,17 @@ impl Fetcher {
                         self.leader
                     );
                 }
-                self.try_again(key, now);
+                self.try_again(key);
             }
-            Err(FollowError::NoRoom) => self.try_again(key, now),
+            Err(FollowError::NoRoom) => self.try_again(key),
         }
     }
 
     /// Fetches from the end of the log as it is, after a while.
-    fn try_again(&mut self, key: Key, now: Ms) {
+    fn try_again(&mut self, key: Key) {
         let Some(Followed { partition, following }) = self.followed.get_mut(&key) else { return };
         match partition.followed_view(following.leader_epoch()) {
-            Ok(view) => following.append_failed(view, now),
+            Ok(view) => following.append_failed(view, self.fetchers.shared.now()),
             Err(_not_following) => self.drop_out(key),
         }
     }

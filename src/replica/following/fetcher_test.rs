@@ -175,9 +175,11 @@ async fn a_leader_is_told_of_no_sync_while_the_log_may_have_to_be_cut() {
     cluster.elect(2, &[1, 2, 3]);
     let on_disk = |cluster: &Cluster| cluster.partition(1).lock().log().synced_end_offset();
     cluster.until("the lost record on the disk", |cluster| on_disk(cluster) == 2).await;
-    assert_eq!(cluster.partition(1).synced_end(1), None);
+    assert_eq!(cluster.partition(1).lock().synced_end(), None);
     cluster.state.lock().cut_off.clear();
-    cluster.until("the logs go together", |cluster| cluster.partition(1).synced_end(1) == Some(1)).await;
+    cluster
+        .until("the logs go together", |cluster| cluster.partition(1).lock().synced_end() == Some((1, 1)))
+        .await;
     let began = Instant::now();
     assert_eq!(cluster.produce(2, "b").await, Ok(1));
     assert!(began.elapsed() < Duration::from_millis(400), "from here on news of syncs go out");

@@ -37,6 +37,14 @@ pub(in crate::replica) struct Took<'a> {
     pub(in crate::replica) log_start: Offset,
 }
 
+/// What a fetch needs to know of a log besides its end.
+pub(super) struct FetchState {
+    pub(super) log_start: Offset,
+    pub(super) synced: Offset,
+    /// Whether the leader has found this log to be a prefix of its own.
+    pub(super) is_validated: bool,
+}
+
 impl Partition {
     /// Begins to follow in `epoch`. Ended syncs are told to `notices` from here on.
     pub(super) fn follow(
@@ -46,6 +54,7 @@ impl Partition {
     ) -> Result<LogView, FollowError> {
         let mut state = self.lock();
         state.following(epoch)?;
+        self.retract_sync_notice(&state);
         state.sync_notices = Some(Arc::clone(notices));
         let view = view(&mut state).map_err(|fault| {
             // A log that was stopped in order shows only now that it has rotted. Whoever wants to follow has it cut at once.
@@ -135,6 +144,7 @@ impl Partition {
         if start != end || !(0..end).contains(&base) || next <= end {
             return Ok(());
         }
+        self.retract_sync_notice(&state);
         let begun = state.log().truncate_fully_and_start_at(base);
         state.log_was_cut();
         begun.map_err(|fault| self.failed(&mut state, &fault))?;
@@ -168,6 +178,7 @@ impl Partition {
     ) -> Result<LogView, FollowError> {
         let mut state = self.lock();
         state.following(epoch)?;
+        self.retract_sync_notice(&state);
         let outcome = cut(state.log());
         state.log_was_cut();
         outcome.map_err(|fault| self.failed(&mut state, &fault))?;
@@ -199,27 +210,20 @@ impl Partition {
         self.lock().log_if_any()?.end_offset_for_epoch(epoch).ok()?
     }
 
-    /// Where the log begins, and what of it is on the disk: what a fetch says besides the log's end. `None` if this broker
-    /// does not follow in `epoch`.
-    pub(super) fn fetched_bounds(&self, epoch: LeaderEpoch) -> Option<(Offset, Offset)> {
+    /// Returns `None` if this broker does not follow in `epoch`.
+    pub(super) fn fetch_state(&self, epoch: LeaderEpoch) -> Option<FetchState> {
         let mut state = self.lock();
         state.following(epoch).ok()?;
-        state.log_if_any().map(|log| (log.log_start_offset(), log.synced_end_offset()))
+        let is_validated = state.fits_in == epoch;
+        let log = state.log_if_any()?;
+        Some(FetchState { log_start: log.log_start_offset(), synced: log.synced_end_offset(), is_validated })
     }
 
-    /// Whether the leader of `epoch` has found this log to be the beginning of its own.
-    pub(super) fn fits(&self, epoch: LeaderEpoch) -> bool {
-        self.lock().fits_in == epoch
-    }
-
-    /// What of the log is on the disk, as news for the leader of `epoch`; `None` if this broker does not follow in it, or the log
-    /// may have to be cut yet. News of what is cut off then could reach the leader after the records that it sends instead,
-    /// and would pass for news of those.
-    pub(super) fn synced_end(&self, epoch: LeaderEpoch) -> Option<Offset> {
-        let mut state = self.lock();
-        state.following(epoch).ok()?;
-        let fits = state.fits_in == epoch;
-        state.log_if_any().filter(|_| fits).map(|log| log.synced_end_offset())
+    /// Keeps a queued notice from being sent once the log may be truncated. See [`State::synced_end`].
+    pub(in crate::replica) fn retract_sync_notice(&self, state: &State) {
+        if let Some(notices) = &state.sync_notices {
+            notices.retract((self.topic_id(), self.index()));
+        }
     }
 
     /// The epoch in which another broker leads, as far as is known here.
@@ -240,6 +244,14 @@ impl Partition {
 }
 
 impl State {
+    /// The leader epoch and the synced end offset for a notice. `None` if this broker does not follow, or may still have to truncate: a
+    /// notice about the truncated records could reach the leader after it has sent their replacements, and would count for those.
+    pub(in crate::replica) fn synced_end(&mut self) -> Option<(LeaderEpoch, Offset)> {
+        let epoch = self.fits_in;
+        self.following(epoch).ok()?;
+        Some((epoch, self.log_if_any()?.synced_end_offset()))
+    }
+
     pub(in crate::replica) fn following(&self, wanted: LeaderEpoch) -> Result<(), FollowError> {
         match self.role {
             Role::NotLeader { epoch, .. } if epoch == wanted => Ok(()),

@@ -1,38 +1,63 @@
 //! Delivers sync notices: the follower's sender task, and the entry point on the leader.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::leader_endpoint::{LeaderEndpoint, SyncedPartition};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep_until};
+
+use super::leader_endpoint::LeaderEndpoint;
 use super::sync_notices::SyncNotices;
 use crate::replica::manager::ReplicaManager;
 
-/// Tells the leader of ended syncs, all that gather while one notice is under way with the next.
-pub(super) async fn tell_synced(endpoint: Arc<dyn LeaderEndpoint>, notices: Arc<SyncNotices>) {
+/// The most notices of one fetcher that await a response. Later offsets are merged into the next notice or fetch.
+const IN_FLIGHT_MAX: usize = 4;
+/// The minimum interval between overlapping notices. A journal commit reports its partitions one by one, and would otherwise fill the
+/// window with notices of one partition each.
+const OVERLAP_AFTER: Duration = Duration::from_micros(250);
+
+/// Sends the notices of one fetcher. They may arrive in any order, because the leader keeps the highest offset.
+pub(super) async fn send_notices(endpoint: Arc<dyn LeaderEndpoint>, notices: Arc<SyncNotices>) {
+    let mut in_flight = FuturesUnordered::new();
+    let mut sent_at = Instant::now();
     loop {
-        let (synced, end_wait) = notices.take().await;
-        if end_wait && let Err(why) = endpoint.end_wait().await {
-            // The wait ends by itself before long.
-            tracing::debug!("Failed to end the wait of a follower fetch: {why}");
-        }
-        let told: Vec<SyncedPartition> = synced
-            .into_iter()
-            .filter_map(|partition| {
-                let leader_epoch = partition.followed_epoch()?;
-                Some(SyncedPartition {
-                    topic_id: partition.topic_id(),
-                    partition: partition.index(),
-                    leader_epoch,
-                    synced: partition.synced_end(leader_epoch)?,
-                })
-            })
-            .collect();
-        if !told.is_empty()
-            && let Err(why) = endpoint.synced(&told).await
-        {
-            // The next fetch says it too.
-            tracing::debug!("Failed to report synced offsets to the leader: {why}");
+        let not_before = (!in_flight.is_empty()).then_some(sent_at + OVERLAP_AFTER);
+        let ready = async {
+            notices.ready().await;
+            if let Some(at) = not_before.filter(|at| Instant::now() < *at) {
+                sleep_until(at).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            Some(()) = in_flight.next() => {}
+            () = ready, if in_flight.len() < IN_FLIGHT_MAX => {
+                sent_at = Instant::now();
+                in_flight.push(send(&*endpoint, &notices));
+            }
         }
     }
+}
+
+/// Sends what is queued. The offsets are sent as soon as they are taken, because they cannot be retracted afterwards.
+async fn send(endpoint: &dyn LeaderEndpoint, notices: &SyncNotices) {
+    let (notice, ends_wait) = notices.take(Instant::now());
+    let report = async {
+        if !notice.is_empty()
+            && let Err(why) = endpoint.synced(&notice).await
+        {
+            tracing::debug!("Failed to report synced offsets to the leader: {why}");
+            notices.failed(&notice);
+        }
+    };
+    let end_wait = async {
+        if ends_wait && let Err(why) = endpoint.end_wait().await {
+            // The wait still ends after `replica.fetch.wait.max.ms`.
+            tracing::debug!("Failed to end the wait of a follower fetch: {why}");
+        }
+    };
+    tokio::join!(report, end_wait);
 }
 
 impl ReplicaManager {
@@ -50,3 +75,7 @@ impl ReplicaManager {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "notice_delivery_test.rs"]
+mod tests;

@@ -1,5 +1,6 @@
 //! How a fetcher recovers partitions that it cannot append to: diverged logs, out-of-range offsets and full disks.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -68,8 +69,12 @@ impl Fetcher {
     fn asking(&self, wanted: impl Fn(&Partition, Next) -> bool) -> (Vec<Key>, Vec<Asked>) {
         let now = self.fetchers.shared.now();
         let unsettled = self.unsettled.iter().filter_map(|key| self.followed.get_key_value(key));
-        let asked = unsettled.filter(|(_, f)| wanted(&f.partition, f.following.next(now)));
-        asked.map(|(key, f)| (*key, asked_of(*key, &f.partition, f.following.leader_epoch()))).unzip()
+        let asked: BTreeMap<_, _> =
+            unsettled.filter(|(_, f)| wanted(&f.partition, f.following.next(now))).collect();
+        asked
+            .into_iter()
+            .map(|(key, f)| (*key, asked_of(*key, &f.partition, f.following.leader_epoch())))
+            .unzip()
     }
 
     pub(super) async fn ask_bounds(&mut self) {
@@ -96,7 +101,7 @@ impl Fetcher {
                     continue;
                 }
             };
-            self.unsettled.insert(key);
+            self.unsettled.push(key);
             if matches!(todo, Todo::Truncate(_) | Todo::StartOver(_)) {
                 cuts.push((key, todo));
             }

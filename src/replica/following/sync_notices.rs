@@ -1,17 +1,27 @@
-//! What leaders have to be told beside the fetches: that a disk has caught up, and that there is more to fetch.
+//! The synced offsets that a follower has yet to report to one leader, and whether a notice or a fetch reports them.
+//!
+//! An offset goes out with whichever is sent first. A fetch repeats a notice only if that failed, or is still the partition's latest after
+//! [`REPEAT_AFTER`].
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Weak};
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
+use super::Key;
+use super::leader_endpoint::{FetchedFrom, SyncedPartition};
 use crate::replica::partition::Partition;
-use crate::types::{PartitionIndex, TopicId};
+use crate::types::{FastMap, LeaderEpoch, Offset};
 
-type Key = (TopicId, PartitionIndex);
+/// The age at which a fetch repeats a notice. A response does not prove that the notice counts: a leader ignores or forgets notices when the
+/// follower is removed from the ISR or registers again, and then relies on the offset in its fetch session.
+pub(super) const REPEAT_AFTER: Duration = Duration::from_millis(250);
+/// The minimum interval between two scans for such notices.
+const SCAN_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What one leader has to be told. A partition is in it once, however often it was synced.
+/// The reports that one fetcher owes its leader. Its lock is a leaf lock, which may be taken under a partition's.
 #[derive(Default)]
 pub(in crate::replica) struct SyncNotices {
     news: Mutex<News>,
@@ -20,25 +30,48 @@ pub(in crate::replica) struct SyncNotices {
 
 #[derive(Default)]
 struct News {
-    /// Partitions own the notices to their leader, so these do not own them.
-    synced: BTreeMap<Key, Weak<Partition>>,
+    /// The latest offset of each partition that no request has carried yet.
+    queued: FastMap<Key, SyncedPartition>,
+    /// The latest notice of each partition and when it was sent, until a fetch has to repeat it.
+    sent: FastMap<Key, (SyncedPartition, Instant)>,
+    scanned_at: Option<Instant>,
     end_wait: bool,
-    /// Partitions of which the next fetch has to say what is synced, since a notice may get lost, or come too early to count,
-    /// or where their log begins now.
+    /// Partitions whose synced offset or log start offset the next fetch has to report.
     fetched: BTreeSet<Key>,
     /// Partitions that are in sync, and damaged.
     damaged: BTreeSet<Key>,
 }
 
+fn key_of(notice: &SyncedPartition) -> Key {
+    (notice.topic_id, notice.partition)
+}
+
+fn reports_same_offset(notice: &SyncedPartition, from: &FetchedFrom) -> bool {
+    (notice.leader_epoch, notice.synced) == (from.leader_epoch, from.synced)
+}
+
 impl SyncNotices {
-    /// The disk of `partition` has caught up.
-    pub(in crate::replica) fn add(&self, partition: &Arc<Partition>) {
-        let key = (partition.topic_id(), partition.index());
+    /// Records that a sync has ended. The caller holds the partition's lock, so that no truncation can come between `State::synced_end`
+    /// and this call. Without `synced_end`, only a fetch may report the sync.
+    pub(in crate::replica) fn add(&self, key: Key, synced_end: Option<(LeaderEpoch, Offset)>) {
         let mut news = self.news.lock();
-        news.synced.insert(key, Arc::downgrade(partition));
-        news.fetched.insert(key);
+        let Some((leader_epoch, synced)) = synced_end else {
+            news.fetched.insert(key);
+            return;
+        };
+        let is_first = news.queued.is_empty();
+        news.queued.insert(key, SyncedPartition { topic_id: key.0, partition: key.1, leader_epoch, synced });
         drop(news);
-        self.wake.notify_one();
+        if is_first {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Drops the notices of a partition whose log may be truncated. A queued offset would count for the records that replace the tail.
+    pub(super) fn retract(&self, key: Key) {
+        let mut news = self.news.lock();
+        news.queued.remove(&key);
+        news.sent.remove(&key);
     }
 
     /// Records of `partition` were deleted here: the next fetch says where its log begins now.
@@ -63,22 +96,69 @@ impl SyncNotices {
         self.wake.notify_one();
     }
 
-    /// Partitions that were synced, or begin elsewhere, since it was asked last, for the next fetch.
-    pub(in crate::replica) fn take_fetched(&self) -> BTreeSet<Key> {
-        std::mem::take(&mut self.news.lock().fetched)
+    /// Returns the partitions that the next fetch should report, unordered and possibly repeated. Queued offsets stay queued until
+    /// [`SyncNotices::carried_by`], because the fetch may have to leave their partitions out.
+    pub(in crate::replica) fn take_fetched(&self) -> Vec<Key> {
+        let now = Instant::now();
+        let mut news = self.news.lock();
+        let mut keys = Vec::from_iter(std::mem::take(&mut news.fetched));
+        keys.extend(news.queued.keys());
+        if news.scanned_at.is_none_or(|at| now >= at + SCAN_INTERVAL) {
+            news.scanned_at = Some(now);
+            keys.extend(news.sent.extract_if(|_, (_, at)| now >= *at + REPEAT_AFTER).map(|(key, _)| key));
+        }
+        keys
     }
 
-    /// All there is, once there is anything: partitions that were synced, and whether a wait is to end.
-    pub(super) async fn take(&self) -> (Vec<Arc<Partition>>, bool) {
-        loop {
-            let (synced, end_wait) = {
-                let mut news = self.news.lock();
-                (std::mem::take(&mut news.synced), std::mem::take(&mut news.end_wait))
-            };
-            if end_wait || !synced.is_empty() {
-                return (synced.into_values().filter_map(|of| of.upgrade()).collect(), end_wait);
+    /// True if a recent notice has reported the synced offset of `from`, and has not failed.
+    pub(super) fn has_reported(&self, from: &FetchedFrom) -> bool {
+        let news = self.news.lock();
+        news.sent
+            .get(&(from.topic_id, from.partition))
+            .is_some_and(|(sent, _)| reports_same_offset(sent, from))
+    }
+
+    /// Drops the queued offsets that a fetch is about to carry. If that fetch fails, the next one starts a session and repeats them.
+    pub(super) fn carried_by(&self, fetch: &[FetchedFrom]) {
+        let mut news = self.news.lock();
+        for from in fetch {
+            let key = (from.topic_id, from.partition);
+            if news.queued.get(&key).is_some_and(|queued| reports_same_offset(queued, from)) {
+                news.queued.remove(&key);
             }
+        }
+    }
+
+    /// Waits until there is something to send.
+    pub(super) async fn ready(&self) {
+        let is_empty = || {
+            let news = self.news.lock();
+            news.queued.is_empty() && !news.end_wait
+        };
+        while is_empty() {
             self.wake.notified().await;
         }
+    }
+
+    /// Returns the next notice, sorted by partition, and whether the waiting fetch has to end.
+    pub(super) fn take(&self, now: Instant) -> (Vec<SyncedPartition>, bool) {
+        let mut news = self.news.lock();
+        let mut notice: Vec<_> = news.queued.drain().map(|(_, synced)| synced).collect();
+        news.sent.extend(notice.iter().map(|synced| (key_of(synced), (*synced, now))));
+        let end_wait = std::mem::take(&mut news.end_wait);
+        drop(news);
+        notice.sort_unstable_by_key(key_of);
+        (notice, end_wait)
+    }
+
+    /// Has a fetch replace a failed notice at once. The notice itself is never resent, because a log may have been truncated since.
+    pub(super) fn failed(&self, notice: &[SyncedPartition]) {
+        let mut news = self.news.lock();
+        for key in notice.iter().map(key_of) {
+            news.sent.remove(&key);
+            news.fetched.insert(key);
+        }
+        drop(news);
+        self.end_wait();
     }
 }

@@ -72,8 +72,8 @@ impl Partition {
         if rules.durability == Durability::Fsync || state.is_alone() {
             self.advance(state, &rules);
         }
-        if let Some(notices) = &state.sync_notices {
-            notices.add(self);
+        if let (synced_end, Some(notices)) = (state.synced_end(), &state.sync_notices) {
+            notices.add((self.topic_id(), self.index()), synced_end);
         }
     }
 

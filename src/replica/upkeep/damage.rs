@@ -138,6 +138,7 @@ impl Partition {
         let mut state = self.lock();
         // Nor is the leader told of syncs that end from here on.
         state.fits_in = -1;
+        self.retract_sync_notice(&state);
         let (Role::NotLeader { .. }, Some(registration)) = (&state.role, &state.registration) else { return };
         let me = self.shared.node_id;
         if !state.damage.is_known() || !registration.isr.contains(&me) {

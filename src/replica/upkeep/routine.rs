@@ -162,7 +162,6 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
     use std::path::Path;
     use std::time::Duration;
 
@@ -181,12 +180,12 @@ mod tests {
         let notices = follower.lock().sync_notices.clone().expect("it follows");
         notices.take_fetched();
         follower.with_log(|_| Ok(()));
-        assert_eq!(notices.take_fetched(), BTreeSet::new());
+        assert_eq!(notices.take_fetched(), []);
         follower.with_log(|log| {
             assert!(log.advance_log_start_offset(2).unwrap());
             Ok(())
         });
-        assert_eq!(notices.take_fetched(), BTreeSet::from([(TOPIC, 0)]));
+        assert_eq!(notices.take_fetched(), [(TOPIC, 0)]);
         drop((follower, notices));
         cluster.stop().await;
     }
