@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use tokio_util::task::TaskTracker;
@@ -19,6 +19,9 @@ use super::net::BoxFuture;
 use super::signal::{Signal, SignalWatch};
 use super::stealable::spawn_stealable;
 use crate::types::Rng;
+
+/// The threads of a node that read ahead at once. More would queue in the disk in front of the writes of producers.
+const READ_AHEAD_THREADS_MAX: usize = 8;
 
 /// Spawns the tasks of one node. Clones share the node.
 ///
@@ -48,6 +51,7 @@ struct Node {
     dead: Signal,
     tracker: TaskTracker,
     blocking: Blocking,
+    read_ahead: Semaphore,
     /// What of the node is paused; simulated ones only.
     paused: Option<watch::Sender<Paused>>,
     /// `None` for wherever the caller runs.
@@ -141,7 +145,8 @@ impl Tasks {
             Blocking::Inline | Blocking::Late(..) => Some(watch::Sender::new(Paused::Nothing)),
         };
         let (dead, tracker) = (Signal::default(), TaskTracker::new());
-        let node = Node { dead, tracker, blocking, paused, threads };
+        let read_ahead = Semaphore::new(READ_AHEAD_THREADS_MAX);
+        let node = Node { dead, tracker, blocking, read_ahead, paused, threads };
         Tasks { node: Arc::new(node), is_vital: false }
     }
 
@@ -231,6 +236,12 @@ impl Tasks {
             None => blocking_pool::run(&Handle::current(), call),
         };
         result.await.ok()
+    }
+
+    /// [`Tasks::run_blocking`] on a bounded number of threads. A hung disk can occupy all of them, so no request may wait for this call.
+    pub(crate) async fn run_read_ahead(&self, read: impl FnOnce() + Send + 'static) {
+        let _permit = self.node.read_ahead.acquire().await;
+        self.run_blocking(read).await;
     }
 
     async fn simulate_blocking_delay(&self) {

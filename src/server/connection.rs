@@ -478,7 +478,7 @@ impl Connection {
         self.time(|timing| timing.responded(request.times, request.api_key, Some(&response)));
         self.stopping |= response.is_last();
         self.has_responded = true;
-        self.turn += self.outbox.push(response);
+        self.turn += self.outbox.push(response, &self.settings.tasks);
         let has_probed = self.half_closed.as_mut().is_some_and(|it| std::mem::take(&mut it.has_probed));
         if has_probed && !self.outbox.skip_leading_zero() {
             self.outbox = Outbox::default();

@@ -10,6 +10,7 @@ mod in_process;
 mod limits;
 mod listener;
 mod memory;
+mod read_ahead;
 mod response;
 mod timing;
 

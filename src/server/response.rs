@@ -1,26 +1,31 @@
 //! Answers on their way out: bytes by gathered writes, parts of log files by `sendfile`.
 //!
 //! A file that is not in memory is first read in on a thread that may block, so that one reader of old data does not
-//! hold up everybody else on the reactor's thread. While a piece of it is sent, the next one is read.
+//! hold up everybody else on the reactor's thread. [`ReadAhead`] reads the following pieces meanwhile.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
-use bytes::Bytes;
-use tokio::sync::oneshot;
+use bytes::{Bytes, BytesMut};
+use smallvec::SmallVec;
 
+use super::read_ahead::ReadAhead;
 use crate::api::{Part, Response};
 use crate::env::{Conn, Tasks};
 use crate::security::tls::PLAINTEXT_OFFSET;
 use crate::storage::FileSlice;
 
 /// How many slices one write gathers at most.
-const SLICES_PER_WRITE_MAX: usize = 32;
+const SLICES_PER_WRITE_MAX: usize = 256;
+/// Small file slices are copied until a write has this many bytes.
+const GATHER_BYTES_MAX: usize = 128 * 1024;
 /// How much is sent before it is another connection's turn.
 const SEND_BYTES_MAX: u64 = 1 << 20;
 /// How much of cold files is read at a time.
-const READ_BYTES: u64 = 512 << 10;
+const READ_BYTES: u64 = 1 << 20;
+/// How much of a cold response is requested beyond the piece that is sent next.
+const AHEAD_BYTES: u64 = 4 * READ_BYTES;
 /// Room for a piece of a file where the connection cannot send it by itself.
 const COPY_BYTES: usize = 64 * 1024;
 /// A part of a file that is no longer is copied and goes out with what is around it. To send it from the file takes several calls
@@ -35,8 +40,10 @@ pub(super) struct Outbox {
     from_files: u64,
     /// Up to where the files are known to be in memory.
     resident_to: u64,
-    /// What is being read from there on.
-    ahead: Option<ReadAhead>,
+    /// The end of the last piece that was passed to `ahead`. A probe could mistake a partly read piece for a resident one.
+    requested_to: u64,
+    /// Allocated when the connection first reads old records.
+    ahead: Option<Box<ReadAhead>>,
     /// True from any write until a flush succeeds: TLS accepts bytes that the socket has not taken yet.
     is_unflushed: bool,
 }
@@ -60,36 +67,17 @@ struct Piece {
     to: u64,
 }
 
-/// A piece that is being read.
-struct ReadAhead {
-    to: u64,
-    done: oneshot::Receiver<io::Result<()>>,
-}
-
-impl ReadAhead {
-    /// Has it read where blocking holds up nobody.
-    fn begin(piece: Piece, tasks: &Tasks) -> ReadAhead {
-        let Piece { slices, to } = piece;
-        let (told, done) = oneshot::channel();
-        let pool = tasks.clone();
-        tasks.spawn("read of old records", async move {
-            let read = move || slices.iter().try_for_each(|s| s.file.prefetch(s.position, u64::from(s.len)));
-            if let Some(result) = pool.run_blocking(read).await {
-                // The connection may be gone.
-                let _ = told.send(result);
-            }
-        });
-        ReadAhead { to, done }
-    }
-}
-
 impl Outbox {
     /// Adds an answer, and says how many bytes of it were made for it: what lies in files was there.
-    pub(super) fn push(&mut self, response: Response) -> usize {
+    pub(super) fn push(&mut self, response: Response, tasks: &Tasks) -> usize {
         let mut made = 0;
         for part in response.into_parts() {
-            if let Part::Bytes(bytes) = &part {
-                made += bytes.len();
+            match &part {
+                Part::Bytes(bytes) => made += bytes.len(),
+                Part::File(slice) if ReadAhead::applies_to(slice) => {
+                    self.ahead.get_or_insert_default().follow(slice, tasks)
+                }
+                Part::File(_) => {}
             }
             self.parts.push_back(part);
         }
@@ -111,18 +99,27 @@ impl Outbox {
         self.parts.is_empty() && !self.is_unflushed
     }
 
-    /// Waits until the next piece of the files is in memory, and has the one behind it read meanwhile.
+    /// Waits until the next piece of the files is in memory, and requests the following ones.
     pub(super) async fn read_files(&mut self, tasks: &Tasks) -> io::Result<()> {
-        let ReadAhead { to, done } = match self.ahead.take() {
-            Some(ahead) => ahead,
-            None => ReadAhead::begin(self.files_from(self.from_files), tasks),
-        };
-        done.await.unwrap_or_else(|_| Err(io::ErrorKind::Interrupted.into()))?;
-        self.resident_to = to;
-        let next = self.files_from(to);
-        if next.slices.iter().any(|slice| !slice.file.is_resident(slice.position, u64::from(slice.len))) {
-            self.ahead = Some(ReadAhead::begin(next, tasks));
+        let Piece { slices, to } = self.files_from(self.from_files);
+        let mut from = self.requested_to.max(to);
+        while from < to + AHEAD_BYTES {
+            let next = self.files_from(from);
+            if next.slices.is_empty() {
+                break;
+            }
+            for FileSlice { file, position, len, is_new } in next.slices {
+                if !is_new && !file.is_resident(position, u64::from(len)) {
+                    self.ahead.get_or_insert_default().request(&file, position, u64::from(len), tasks);
+                    self.requested_to = next.to;
+                }
+            }
+            from = next.to;
         }
+        // If the piece is already being read, the kernel waits for that read and does not repeat it.
+        let read = move || slices.iter().try_for_each(|s| s.file.prefetch(s.position, u64::from(s.len)));
+        tasks.run_blocking(read).await.ok_or(io::ErrorKind::Interrupted)??;
+        self.resident_to = to;
         Ok(())
     }
 
@@ -178,8 +175,8 @@ impl Outbox {
                 Some(Part::File(slice)) => {
                     let mut len = u64::from(slice.len).min(SEND_BYTES_MAX);
                     if self.from_files >= self.resident_to {
-                        let is_in_memory = slice.is_new || slice.file.is_resident(slice.position, len);
-                        if self.ahead.is_some() || !is_in_memory {
+                        let is_requested = self.from_files < self.requested_to;
+                        if !slice.is_new && (is_requested || !slice.file.is_resident(slice.position, len)) {
                             return Ok(Progress::Cold);
                         }
                         // A peer takes far less at a time than is looked at; what follows is not looked at again.
@@ -211,41 +208,44 @@ impl Outbox {
 
     /// Turns small parts of files among those that are written next into bytes, up to the first that is large or not in memory.
     fn copy_small_files(&mut self) {
-        let mut room = COPY_BYTES;
-        for part in self.parts.iter_mut().take(SLICES_PER_WRITE_MAX) {
+        let (mut budget, mut file_bytes) = (GATHER_BYTES_MAX, 0);
+        for part in self.parts.iter().take(SLICES_PER_WRITE_MAX) {
             match part {
-                Part::Bytes(bytes) => room = room.saturating_sub(bytes.len()),
+                Part::Bytes(bytes) => budget = budget.saturating_sub(bytes.len()),
+                Part::File(slice) if slice.len as usize > SMALL_BYTES.min(budget) => break,
                 Part::File(slice) => {
-                    let len = slice.len as usize;
-                    if len > SMALL_BYTES.min(room) {
-                        return;
-                    }
-                    let mut piece = vec![0; len];
-                    if !slice.file.read_resident(slice.position, &mut piece) {
-                        return;
-                    }
-                    room -= len;
-                    self.from_files += len as u64;
-                    *part = Part::Bytes(Bytes::from(piece));
+                    budget -= slice.len as usize;
+                    file_bytes += slice.len as usize;
                 }
             }
+        }
+        // The slices share one allocation.
+        let mut buffer = BytesMut::zeroed(file_bytes);
+        for part in &mut self.parts {
+            if buffer.is_empty() {
+                return;
+            }
+            let Part::File(slice) = part else { continue };
+            let len = slice.len as usize;
+            let mut piece =
+                if len == buffer.len() { std::mem::take(&mut buffer) } else { buffer.split_to(len) };
+            if !slice.file.read_resident(slice.position, &mut piece) {
+                return;
+            }
+            self.from_files += len as u64;
+            *part = Part::Bytes(piece.freeze());
         }
     }
 
     /// Writes the run of byte parts at the front.
     fn write_bytes(&mut self, conn: &dyn Conn) -> io::Result<usize> {
-        let mut slices = [IoSlice::new(&[]); SLICES_PER_WRITE_MAX];
-        let mut count = 0;
-        for part in &self.parts {
+        let mut slices = SmallVec::<[IoSlice<'_>; SLICES_PER_WRITE_MAX]>::new();
+        for part in self.parts.iter().take(SLICES_PER_WRITE_MAX) {
             let Part::Bytes(bytes) = part else { break };
-            if count == slices.len() {
-                break;
-            }
-            slices[count] = IoSlice::new(bytes);
-            count += 1;
+            slices.push(IoSlice::new(bytes));
         }
-        let more_follows = count < self.parts.len();
-        let written = conn.try_write(&slices[..count], more_follows)?;
+        let written = conn.try_write(&slices, slices.len() < self.parts.len())?;
+        drop(slices);
         self.advance_bytes(written);
         Ok(written)
     }
@@ -381,11 +381,17 @@ mod tests {
         file: Arc<dyn File>,
         asked: AtomicUsize,
         resident_to: AtomicU64,
+        prefetched: Mutex<Vec<(u64, u64)>>,
     }
 
     impl Watched {
         fn new(file: Arc<dyn File>) -> Watched {
-            Watched { file, asked: AtomicUsize::new(0), resident_to: AtomicU64::new(u64::MAX) }
+            Watched {
+                file,
+                asked: AtomicUsize::new(0),
+                resident_to: AtomicU64::new(u64::MAX),
+                prefetched: Mutex::default(),
+            }
         }
     }
 
@@ -418,6 +424,7 @@ mod tests {
             offset + len <= self.resident_to.load(Ordering::Relaxed)
         }
         fn prefetch(&self, offset: u64, len: u64) -> io::Result<()> {
+            self.prefetched.lock().push((offset, len));
             self.resident_to.fetch_max(offset + len, Ordering::Relaxed);
             Ok(())
         }
@@ -430,7 +437,7 @@ mod tests {
     fn a_response_is_not_done_until_the_transport_has_flushed_it() {
         let peer = SlowPeer { blocked_flushes: Mutex::new(1), ..SlowPeer::default() };
         let mut outbox = Outbox::default();
-        outbox.push(Response::from_bytes(Bytes::from_static(b"response")));
+        outbox.push(Response::from_bytes(Bytes::from_static(b"response")), &Tasks::os());
         assert!(matches!(outbox.write(&peer).unwrap(), Progress::Blocked) && !outbox.is_empty());
         assert!(matches!(outbox.write(&peer).unwrap(), Progress::Done) && outbox.is_empty());
         assert_eq!(*peer.writes.lock(), [b"response"]);
@@ -439,7 +446,7 @@ mod tests {
     #[test]
     fn a_turn_that_ends_with_the_last_part_leaves_the_flush_to_the_next_turn() {
         let mut outbox = Outbox::default();
-        outbox.push(Response::from_bytes(vec![0; SEND_BYTES_MAX as usize].into()));
+        outbox.push(Response::from_bytes(vec![0; SEND_BYTES_MAX as usize].into()), &Tasks::os());
         assert!(matches!(outbox.write(&SlowPeer::default()).unwrap(), Progress::Yield));
         assert!(!outbox.is_empty());
     }
@@ -518,14 +525,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn cold_files_are_read_before_they_are_sent_and_a_piece_ahead() {
+    async fn cold_files_are_read_before_they_are_sent_and_several_pieces_ahead() {
         let dir = tempfile::tempdir().unwrap();
-        let len = READ_BYTES * 5 / 4;
+        let len = READ_BYTES * 13 / 4;
         let cold = |name: &str| {
             let file = Env::os().disk.open(&dir.path().join(name), OpenMode::CreateNew).unwrap();
             Arc::new(Watched { resident_to: AtomicU64::new(0), ..Watched::new(file) })
         };
-        let (files, tasks, peer) = ([cold("a"), cold("b")], Tasks::os(), SlowPeer::default());
+        let (files, tasks, peer) = ([cold("a"), cold("b")], Tasks::simulated(), SlowPeer::default());
         let resident = |file: usize| files[file].resident_to.load(Ordering::Relaxed);
         let mut outbox = Outbox::default();
         for file in &files {
@@ -537,15 +544,10 @@ mod tests {
         assert_eq!(peer.from_file.lock().len(), 0, "nothing is sent that would have to be waited for");
         outbox.read_files(&tasks).await.unwrap();
         // Nothing of the first piece is sent yet.
-        let ahead = async {
-            while resident(1) < READ_BYTES * 3 / 4 {
-                tokio::time::sleep(std::time::Duration::from_millis(1)).await;
-            }
-        };
-        tokio::time::timeout(std::time::Duration::from_secs(10), ahead).await.unwrap();
+        tasks.ended().await;
         assert_eq!(
             (resident(0), resident(1)),
-            (len, READ_BYTES * 3 / 4),
+            (len, READ_BYTES + AHEAD_BYTES - len),
             "the end of one and the front of the next"
         );
         loop {
@@ -559,6 +561,67 @@ mod tests {
         }
         let sent: usize = peer.from_file.lock().iter().map(|(_, taken)| taken).sum();
         assert_eq!((sent as u64, resident(0), resident(1)), (2 * len, len, len));
+    }
+
+    const MIB: u64 = 1 << 20;
+
+    fn watched(resident_to: u64) -> Arc<Watched> {
+        let dir = tempfile::tempdir().unwrap();
+        let file = Env::os().disk.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
+        Arc::new(Watched { resident_to: AtomicU64::new(resident_to), ..Watched::new(file) })
+    }
+
+    /// Returns what is read ahead for fetches of 1 MiB at `positions`.
+    async fn reads_beyond(file: Arc<Watched>, positions: &[u64]) -> Vec<(u64, u64)> {
+        let (mut ahead, tasks) = (ReadAhead::default(), Tasks::simulated());
+        for &position in positions {
+            ahead.follow(&FileSlice { file: file.clone(), position, len: MIB as u32, is_new: false }, &tasks);
+        }
+        tasks.ended().await;
+        file.prefetched.lock().clone()
+    }
+
+    #[tokio::test]
+    async fn only_sequential_fetches_of_a_cold_file_read_beyond_the_response() {
+        // Each slice ends with 100 bytes of an incomplete batch.
+        let sequential: Vec<u64> = (0..8).map(|fetch| fetch * (MIB - 100)).collect();
+        assert_eq!(
+            reads_beyond(watched(0), &sequential).await,
+            [
+                (2 * MIB - 100, 100),
+                (3 * MIB - 200, MIB + 200),
+                (4 * MIB, 2 * MIB),
+                (6 * MIB, 2 * MIB),
+                (8 * MIB, 2 * MIB)
+            ]
+        );
+        assert!(reads_beyond(watched(u64::MAX), &sequential).await.is_empty());
+        assert!(reads_beyond(watched(0), &[0, 9, 20, 20, 5, 7].map(|at| at * MIB)).await.is_empty());
+    }
+
+    #[tokio::test]
+    async fn queued_read_ahead_is_bounded_and_ends_with_the_connection() {
+        for (is_open, reads) in [(true, 64), (false, 0)] {
+            let (ahead, tasks, watched) = (ReadAhead::default(), Tasks::simulated(), watched(0));
+            let file: Arc<dyn File> = watched.clone();
+            (0..1000).for_each(|position| ahead.request(&file, position, 1, &tasks));
+            let _ahead = is_open.then_some(ahead);
+            tasks.ended().await;
+            assert_eq!(watched.prefetched.lock().len(), reads);
+        }
+    }
+
+    #[test]
+    fn a_hundred_small_slices_take_one_write() {
+        let (file, content) = (watched(u64::MAX), Bytes::from(pattern(110_000)));
+        file.write_at(0, &[IoSlice::new(&content)]).unwrap();
+        let (mut outbox, peer) = (Outbox::default(), SlowPeer::default());
+        for at in (0..content.len()).step_by(1100) {
+            let slice = FileSlice { file: file.clone(), position: at as u64 + 40, len: 1060, is_new: true };
+            outbox.parts.extend([Part::Bytes(content.slice(at..at + 40)), Part::File(slice)]);
+        }
+        assert!(matches!(outbox.write(&peer).unwrap(), Progress::Done));
+        assert!(*peer.writes.lock() == [content.to_vec()]);
     }
 
     #[test]
