@@ -1,7 +1,8 @@
 //! The answer to a fetch, written by hand: records stay in their files.
 //!
 //! kafka-protocol would copy every record into one buffer. Here the fields around them are encoded into small pieces of
-//! memory, and the records between them are parts of log files that the server sends from where they lie.
+//! memory, and the records between them are parts of log files that the server sends from where they lie. Small slices that are in
+//! memory are copied instead, so that a response with many of them takes one buffer and one write.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -9,6 +10,7 @@ use crate::api::response::{Written, begin_frame};
 use crate::api::{RequestContext, Response};
 use crate::replica::PartitionRead;
 use crate::schema::codec::put_varint;
+use crate::storage::FileSlice;
 use crate::types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
 /// From this version on clients know that a log directory can fail (KIP-112).
@@ -21,6 +23,10 @@ const TOPIC_ID_FROM: i16 = 13;
 pub(super) const NODE_ENDPOINTS_FROM: i16 = 16;
 /// An estimate of the bytes around one partition's records.
 const PARTITION_BYTES: usize = 64;
+/// The largest slice of records that is copied into the response.
+const INLINE_SLICE_BYTES_MAX: usize = 8 << 10;
+/// The most bytes of records that one response copies. A client that does not read its response holds this memory.
+const INLINE_BYTES_MAX: usize = 128 << 10;
 
 /// One topic's part of the answer.
 pub(super) struct TopicAnswer<'a> {
@@ -46,10 +52,14 @@ pub(super) fn encode(
     endpoints: &[NodeEndpoint],
 ) -> Response {
     let partitions: usize = topics.iter().map(|t| t.partitions.len()).sum();
+    let lengths = topics.iter().flat_map(|t| &t.partitions).map(|(_, read)| read.records_len() as usize);
+    let inline_budget =
+        lengths.filter(|&len| len <= INLINE_SLICE_BYTES_MAX).sum::<usize>().min(INLINE_BYTES_MAX);
     let header_version = i16::from(cx.version >= FLEXIBLE_FROM);
     let mut writer = Writer {
         version: cx.version,
-        buffer: begin_frame(cx, header_version, 32 + partitions * PARTITION_BYTES),
+        buffer: begin_frame(cx, header_version, 32 + partitions * PARTITION_BYTES + inline_budget),
+        inline_budget,
         written: Written::default(),
     };
     writer.message(error, session_id, topics, endpoints);
@@ -68,6 +78,8 @@ struct Writer {
     version: i16,
     buffer: BytesMut,
     written: Written,
+    /// How many more bytes of records may be copied into `buffer`.
+    inline_budget: usize,
 }
 
 impl Writer {
@@ -127,7 +139,7 @@ impl Writer {
         }
     }
 
-    /// The length of the records in the buffer, the records as a part of their own.
+    /// The length of the records in the buffer, then the records: copied, or as a part of their own.
     fn records(&mut self, read: &PartitionRead) {
         let len = read.records.as_ref().map_or(0, |slice| slice.len);
         if self.version >= FLEXIBLE_FROM {
@@ -137,9 +149,25 @@ impl Writer {
         }
         if let Some(slice) = &read.records
             && len > 0
+            && !self.try_inline(slice)
         {
             self.written.push_file(&mut self.buffer, slice.clone());
         }
+    }
+
+    /// Copies a small slice into the buffer, unless that would wait for the disk.
+    fn try_inline(&mut self, slice: &FileSlice) -> bool {
+        let (start, len) = (self.buffer.len(), slice.len as usize);
+        if len > self.inline_budget.min(INLINE_SLICE_BYTES_MAX) {
+            return false;
+        }
+        self.inline_budget -= len;
+        self.buffer.resize(start + len, 0);
+        let is_copied = slice.file.read_resident(slice.position, &mut self.buffer[start..]);
+        if !is_copied {
+            self.buffer.truncate(start);
+        }
+        is_copied
     }
 
     fn partition_tags(&mut self, read: &PartitionRead) {
@@ -225,7 +253,8 @@ mod tests {
     #[test]
     fn clients_that_know_no_failed_directories_are_sent_to_the_next_leader() {
         let told = |version: i16, error: ErrorCode| {
-            let mut writer = Writer { version, buffer: BytesMut::new(), written: Written::default() };
+            let mut writer =
+                Writer { version, buffer: BytesMut::new(), written: Written::default(), inline_budget: 0 };
             writer.partition(0, PartitionRead::failed(error));
             i16::from_be_bytes([writer.buffer[4], writer.buffer[5]])
         };
