@@ -682,6 +682,10 @@ mod large_answers;
 mod fetch_waits;
 
 #[cfg(test)]
+#[path = "node/idle_fetch_test.rs"]
+mod idle_fetch;
+
+#[cfg(test)]
 #[path = "node/topic_again_test.rs"]
 mod topic_again;
 

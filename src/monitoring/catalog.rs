@@ -39,7 +39,7 @@ metrics! {
         MESSAGES_IN: Counter "kafka_server_brokertopicmetrics_messagesin_total" [topic];
         /// Partition appends that were requested.
         PRODUCE_REQUESTS: Counter "kafka_server_brokertopicmetrics_totalproducerequests_total" [topic];
-        /// Partition reads that were requested.
+        /// Partition reads that were requested, without the idle partitions that a fetch session skips.
         FETCH_REQUESTS: Counter "kafka_server_brokertopicmetrics_totalfetchrequests_total" [topic];
         /// Partition appends that failed, except for stale client metadata.
         FAILED_PRODUCE_REQUESTS: Counter "kafka_server_brokertopicmetrics_failedproducerequests_total" [topic];

@@ -330,6 +330,23 @@ fn every_fetch_of_a_session_needs_read() {
     });
 }
 
+#[test]
+fn a_revoked_acl_fails_an_idle_partition_of_a_session() {
+    on_a_node_with(SECURED, |machine, mut admin| async move {
+        let node = machine.node().expect("the node runs");
+        allow(&mut admin, "alice", Read, Topic("t")).await;
+        let mut alice = connect(&machine, ALICE).await;
+        let request = |topics: &[&str], epoch| {
+            fetch(node, 18, None, topics, 0).with_max_wait_ms(0).with_session_epoch(epoch)
+        };
+        let id = call(&mut alice, 18, &request(&["t"], 0)).await.session_id;
+        assert_eq!(fetched(&call(&mut alice, 18, &request(&[], 1).with_session_id(id)).await), []);
+        add_acl(&mut admin, Permission::Deny, "alice", Read, Topic("t")).await;
+        let response = call(&mut alice, 18, &request(&[], 2).with_session_id(id)).await;
+        assert_eq!(fetched(&response), [(TopicAuthorizationFailed, false)]);
+    });
+}
+
 /// CVE-2018-1288: a client's fetch with a replica id was treated as a follower's.
 #[test]
 fn only_a_node_fetches_as_a_follower_or_uses_a_followers_session() {

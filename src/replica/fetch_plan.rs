@@ -15,16 +15,62 @@ use super::tiering::PendingRead;
 use super::upkeep::damage::Reader;
 use crate::env::Tasks;
 use crate::storage::WaitsFor;
-use crate::types::{BrokerEpoch, ErrorCode, NodeId};
+use crate::types::{BrokerEpoch, ErrorCode, NodeId, Offset};
 
 /// One partition that a fetch reads.
 pub(crate) struct FetchTarget {
     pub(crate) key: FetchKey,
     pub(crate) wanted: Wanted,
     pub(crate) found: Result<Arc<Partition>, ErrorCode>,
+    /// The partition's slot in the session, or its position in a full request.
+    pub(crate) slot: usize,
+    /// The last result, while the partition has reported no change since.
+    idle: Option<IdleRead>,
 }
 
-/// The partitions of one fetch. They are read once, and again whenever a waiting fetch is woken.
+impl FetchTarget {
+    pub(crate) fn new(
+        slot: usize,
+        key: FetchKey,
+        wanted: Wanted,
+        found: Result<Arc<Partition>, ErrorCode>,
+    ) -> FetchTarget {
+        FetchTarget { key, wanted, found, slot, idle: None }
+    }
+}
+
+/// The result of a quiet read, in the compact form that a waiting fetch keeps.
+#[derive(Clone, Copy)]
+struct IdleRead {
+    high_watermark: Offset,
+    last_stable_offset: Offset,
+    log_start_offset: Offset,
+    lists_aborted: bool,
+}
+
+impl IdleRead {
+    fn of(read: &PartitionRead) -> Option<IdleRead> {
+        (read.is_quiet && read.records.is_none()).then_some(IdleRead {
+            high_watermark: read.high_watermark,
+            last_stable_offset: read.last_stable_offset,
+            log_start_offset: read.log_start_offset,
+            lists_aborted: read.aborted.is_some(),
+        })
+    }
+
+    fn to_read(self) -> PartitionRead {
+        PartitionRead {
+            high_watermark: self.high_watermark,
+            last_stable_offset: self.last_stable_offset,
+            log_start_offset: self.log_start_offset,
+            aborted: self.lists_aborted.then(Vec::new),
+            is_quiet: true,
+            ..PartitionRead::failed(ErrorCode::None)
+        }
+    }
+}
+
+/// The partitions of one fetch. They are read once, and those that are not idle are read again whenever a waiting fetch is woken.
 pub(crate) struct FetchPlan {
     pub(crate) targets: Vec<FetchTarget>,
     pub(crate) bytes_max: u32,
@@ -37,6 +83,10 @@ pub(crate) struct FetchPlan {
     pub(crate) rack: Option<String>,
     /// The session of a follower that skips idle partitions.
     pub(crate) news: Option<Arc<SessionNews>>,
+    /// Set if the targets are the due partitions of a session: its id, and its next epoch when this fetch began.
+    pub(crate) session: Option<(i32, i32)>,
+    /// Set if a consumer's fetch skips idle partitions: the metadata offset at which they were read.
+    pub(crate) metadata_offset: Option<Offset>,
 }
 
 /// The connection that fetches.
@@ -92,12 +142,26 @@ impl FetchReads {
 }
 
 impl FetchPlan {
-    /// Reads every partition. The first pass defers what is not in memory.
-    pub(crate) fn read_all(&self, client: FetchClient<'_>, is_first: bool) -> FetchReads {
+    /// Makes the next pass read the targets whose slots have changed.
+    pub(crate) fn invalidate(&mut self, has_changed: impl Fn(usize) -> bool) {
+        self.targets
+            .iter_mut()
+            .filter(|target| has_changed(target.slot))
+            .for_each(|target| target.idle = None);
+    }
+
+    /// Returns a result for every target, without touching idle partitions. The first pass defers what is not in memory.
+    pub(crate) fn read_all(&mut self, client: FetchClient<'_>, is_first: bool) -> FetchReads {
         let waits_for = if is_first { WaitsFor::Nothing } else { WaitsFor::Disk };
         let reads = Vec::with_capacity(self.targets.len());
         let mut result = FetchReads { reads, bytes: 0, is_urgent: false, is_cold: false, remote: Vec::new() };
         for index in 0..self.targets.len() {
+            let target = &self.targets[index];
+            if let Some(idle) = target.idle {
+                result.is_urgent |= self.has_new_start(&target.wanted, idle.log_start_offset);
+                result.reads.push(idle.to_read());
+                continue;
+            }
             let attempt = Attempt {
                 is_first,
                 waits_for,
@@ -105,6 +169,7 @@ impl FetchPlan {
                 whole_batch: result.bytes == 0,
             };
             let read = self.read(client, index, attempt, &mut result);
+            self.targets[index].idle = IdleRead::of(&read);
             result.reads.push(read);
         }
         result
@@ -168,6 +233,11 @@ impl FetchPlan {
         }
     }
 
+    /// A waiting follower learns of a new log start offset at once.
+    fn has_new_start(&self, wanted: &Wanted, log_start_offset: Offset) -> bool {
+        self.follower.is_some() && log_start_offset > wanted.log_start_offset
+    }
+
     /// How many more bytes of records the response may have.
     fn space(&self, reads: &FetchReads) -> u32 {
         self.bytes_max.saturating_sub(u32::try_from(reads.bytes).unwrap_or(u32::MAX))
@@ -181,7 +251,7 @@ impl FetchPlan {
         attempt: Attempt,
         reads: &mut FetchReads,
     ) -> PartitionRead {
-        let FetchTarget { wanted, found, .. } = &self.targets[index];
+        let FetchTarget { wanted, found, slot, .. } = &self.targets[index];
         let partition = match found {
             Ok(partition) => partition,
             Err(error) => {
@@ -190,7 +260,7 @@ impl FetchPlan {
             }
         };
         let is_throttled = self.follower.is_some_and(|(node, _)| partition.holds_back(node));
-        let (read, deferred) = partition.read_or_defer(&Read {
+        let request = Read {
             offset: wanted.fetch_offset,
             bytes_max: if is_throttled { 0 } else { (wanted.max_bytes.max(0) as u32).min(attempt.bytes_max) },
             whole_batch: attempt.whole_batch && !is_throttled,
@@ -213,7 +283,10 @@ impl FetchPlan {
                 synced: wanted.synced_end_offset,
                 is_first: attempt.is_first,
             }),
-        });
+        };
+        let is_watching = self.metadata_offset.is_some() && (client.waits || self.session.is_some());
+        let (read, deferred) =
+            partition.read_or_defer(&request, is_watching.then_some((client.waiter, *slot)));
         match deferred {
             Some(Deferred::Cold) => reads.is_cold = true,
             Some(Deferred::Remote(pending)) => reads.remote.push((index, pending)),
@@ -223,9 +296,7 @@ impl FetchPlan {
             partition.sent_to_follower(read.records_len());
         }
         reads.bytes += i64::from(read.records_len());
-        // A waiting follower learns of a new log start offset at once.
-        let has_new_start =
-            self.follower.is_some() && !attempt.is_first && read.log_start_offset > wanted.log_start_offset;
+        let has_new_start = !attempt.is_first && self.has_new_start(wanted, read.log_start_offset);
         reads.is_urgent |= read.is_urgent() || read.goes_on || has_new_start;
         read
     }

@@ -44,6 +44,10 @@ pub struct FetchWaiter {
     /// Ends the waits that bring nothing, one after another. It stays when a wait is over, and is put off by the next one: to set a new one
     /// for each had the thread that watches the sockets woken, to learn of an earlier end.
     timer: Mutex<Option<Pin<Box<Sleep>>>>,
+    /// The slots of the watched partitions that have changed. A watch reports once, which bounds the list.
+    changed: Mutex<Vec<usize>>,
+    /// The number of fetches that the connection has started.
+    fetch_count: AtomicU64,
 }
 
 impl FetchWaiter {
@@ -62,7 +66,19 @@ impl FetchWaiter {
             over: AtomicBool::new(false),
             notify: Arc::default(),
             timer: Mutex::default(),
+            changed: Mutex::default(),
+            fetch_count: AtomicU64::new(0),
         })
+    }
+
+    /// Counts a fetch, and returns its sequence number on the connection.
+    pub(crate) fn next_fetch(&self) -> u64 {
+        self.fetch_count.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Takes the slots that [`WaitingFetches::watch`] has reported. Call it after [`FetchWaiter::arm`], or a wake-up may be lost.
+    pub(crate) fn take_changed(&self) -> Vec<usize> {
+        std::mem::take(&mut self.changed.lock())
     }
 
     /// Begins a pass over partitions: from now on what arrives counts towards `bytes`. Take [`FetchWaiter::woken`]
@@ -145,10 +161,25 @@ const DECIDED_WITHIN: Duration = Duration::from_secs(2);
 /// How many waiters a partition has before it looks for the first time whether some of them are gone.
 const SWEEP_FROM: usize = 4;
 
+/// A connection's registration at a partition.
+struct WaitingFetch {
+    waiter: Arc<FetchWaiter>,
+    /// Set while the connection skips the partition: the partition's slot in the fetch or its session.
+    watched_slot: Option<usize>,
+}
+
+impl WaitingFetch {
+    fn report_change(&mut self) {
+        if let Some(slot) = self.watched_slot.take() {
+            self.waiter.changed.lock().push(slot);
+        }
+    }
+}
+
 /// The fetches that wait at one partition, or for one share group at it. Thousands may, and each that comes or goes costs little.
 #[derive(Default)]
 pub struct WaitingFetches {
-    waiters: BTreeMap<u64, Arc<FetchWaiter>>,
+    waiters: BTreeMap<u64, WaitingFetch>,
     /// With so many, those that are gone are looked for.
     sweep_at: usize,
 }
@@ -156,17 +187,36 @@ pub struct WaitingFetches {
 impl WaitingFetches {
     /// Adds a waiter; one that is there already is there once.
     pub fn add(&mut self, waiter: &Arc<FetchWaiter>) {
+        self.register(waiter);
+    }
+
+    /// Adds a waiter, and reports `slot` to it at the next change of the partition.
+    pub(super) fn watch(&mut self, waiter: &Arc<FetchWaiter>, slot: usize) {
+        self.register(waiter).watched_slot = Some(slot);
+    }
+
+    /// Reports a change that belongs in the next response but does not end a wait.
+    pub(super) fn report_change(&mut self) {
+        self.waiters.values_mut().for_each(WaitingFetch::report_change);
+    }
+
+    fn register(&mut self, waiter: &Arc<FetchWaiter>) -> &mut WaitingFetch {
         if self.waiters.len() >= self.sweep_at.max(SWEEP_FROM) && !self.waiters.contains_key(&waiter.id) {
             // At an idle partition only connections that are gone could make it grow for ever.
-            self.waiters.retain(|_, known| !known.dead.load(Ordering::Acquire));
+            self.waiters.retain(|_, known| !known.waiter.dead.load(Ordering::Acquire));
             self.sweep_at = 2 * self.waiters.len();
         }
-        self.waiters.entry(waiter.id).or_insert_with(|| Arc::clone(waiter));
+        self.waiters
+            .entry(waiter.id)
+            .or_insert_with(|| WaitingFetch { waiter: Arc::clone(waiter), watched_slot: None })
     }
 
     /// Forgets a waiter that waits no more.
     pub fn forget(&mut self, waiter: &FetchWaiter) {
-        self.waiters.remove(&waiter.id);
+        if let Some(mut fetch) = self.waiters.remove(&waiter.id) {
+            // A session on the same connection must register again.
+            fetch.report_change();
+        }
     }
 
     /// How many waiters there are.
@@ -182,7 +232,10 @@ impl WaitingFetches {
     /// Tells every waiter that `bytes` more can be read; those that have enough are forgotten.
     pub(super) fn arrived(&mut self, bytes: i64) {
         if !self.waiters.is_empty() {
-            self.waiters.retain(|_, waiter| !waiter.arrived(bytes));
+            self.waiters.retain(|_, fetch| {
+                fetch.report_change();
+                !fetch.waiter.arrived(bytes)
+            });
         }
     }
 
@@ -425,6 +478,21 @@ mod tests {
         }
         waiter.retire();
         assert!(waiter.timer.lock().is_none());
+    }
+
+    #[test]
+    fn a_watch_reports_once_and_does_not_outlive_its_connection() {
+        let mut fetches = WaitingFetches::default();
+        for slot in 0..1000 {
+            let waiter = FetchWaiter::new();
+            fetches.watch(&waiter, slot);
+            fetches.report_change();
+            fetches.report_change();
+            assert_eq!(waiter.take_changed(), [slot]);
+            fetches.watch(&waiter, slot);
+            waiter.retire();
+        }
+        assert!(fetches.len() <= 8, "{} are kept", fetches.len());
     }
 
     #[test]

@@ -8,18 +8,17 @@ use bytes::Bytes;
 use kafka_protocol::protocol::{Decodable, StrBytes};
 use tokio::time::Instant;
 
-use super::access::check_topic;
 use super::fetch_outcome;
 use super::fetch_response::{self, NODE_ENDPOINTS_FROM, NodeEndpoint, TopicAnswer};
+use super::fetch_targets::{self, TargetResolver};
 use crate::api::{Answer, On, RequestContext, Response, Served, Wait};
-use crate::replica::fetch_session::{FetchKey, Fetcher, Plan, Session, Told, Wanted};
+use crate::replica::fetch_session::{FetchKey, Fetcher, Plan, ReadConditions, Session, Told, Wanted};
 use crate::replica::{
-    FetchClient, FetchPlan, FetchReads, FetchTarget, Isolation, Partition, PartitionRead,
-    SYNCED_END_OFFSET_TAG, SessionNews,
+    FetchClient, FetchPlan, FetchReads, FetchTarget, Isolation, PartitionRead, SYNCED_END_OFFSET_TAG,
 };
 use crate::schema::api::FetchRequest;
 use crate::security::acl::{Operation, Resource};
-use crate::types::{BrokerEpoch, ErrorCode, FastSet, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use crate::types::{BrokerEpoch, ErrorCode, FastSet, LeaderEpoch, NodeId, Offset, TopicId};
 
 /// From this version on consumers tell their rack, and may read from followers (KIP-392).
 const RACK_FROM: i16 = 11;
@@ -70,13 +69,13 @@ impl Served for Fetch {
             woken.as_mut().enable();
             cx.connection.fetch_waiter.arm(min_bytes);
         }
-        let (plan, pass) = match plan_fetch(&cx, &request) {
+        let (plan, mut pass) = match plan_fetch(&cx, &request) {
             Ok(planned) => planned,
             Err(error) => {
                 return Answer::Ready(fetch_response::encode(&cx, error, 0, Vec::new(), &[]));
             }
         };
-        let now_or_never = !may_wait || (pass.targets.is_empty() && pass.news.is_none());
+        let now_or_never = !may_wait || (pass.targets.is_empty() && pass.session.is_none());
         let is_done =
             move |reads: &FetchReads| (now_or_never && !reads.has_only_remote()) || reads.satisfy(min_bytes);
         let reads = pass.read_all(client(&cx, !now_or_never), true);
@@ -128,7 +127,7 @@ impl Served for Fetch {
                     woken.as_mut().enable();
                     waiter.arm(min_bytes);
                 }
-                look_again(&mut parked.pass, &parked.cx, &plan);
+                let in_time = fetch_targets::refresh(&parked.cx, &mut parked.pass, !in_time) && in_time;
                 let reads = parked.pass.read_all(client(&parked.cx, in_time), false);
                 if !in_time || is_done(&reads) {
                     if reads.remote_deadline().is_some() {
@@ -214,7 +213,8 @@ fn plan_fetch(cx: &RequestContext, request: &FetchRequest) -> Result<(Plan, Fetc
         partition,
     };
     let added = request.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|p| {
+        let topic_key = key(&topic.topic, topic.topic_id, 0);
+        topic.partitions.iter().map(move |p| {
             let wanted = Wanted {
                 fetch_offset: p.fetch_offset,
                 log_start_offset: p.log_start_offset,
@@ -223,7 +223,7 @@ fn plan_fetch(cx: &RequestContext, request: &FetchRequest) -> Result<(Plan, Fetc
                 last_fetched_epoch: p.last_fetched_epoch,
                 synced_end_offset: synced_end_offset(&p.unknown_tagged_fields),
             };
-            (key(&topic.topic, topic.topic_id, p.partition), wanted)
+            (FetchKey { partition: p.partition, ..topic_key.clone() }, wanted)
         })
     });
     let forgotten = request
@@ -231,6 +231,7 @@ fn plan_fetch(cx: &RequestContext, request: &FetchRequest) -> Result<(Plan, Fetc
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|&p| key(&topic.topic, topic.topic_id, p)));
     let now = cx.broker.clock.now();
+    let bytes_max = bytes_max(cx, request);
     let (id, epoch) = (request.session_id, request.session_epoch);
     let mut sessions = cx.broker.fetch_sessions.of(id).lock();
     let follower = follower(cx.version, request);
@@ -238,104 +239,67 @@ fn plan_fetch(cx: &RequestContext, request: &FetchRequest) -> Result<(Plan, Fetc
     // A session of another principal is treated as one that does not exist.
     let is_foreign = |session: &mut Session| session.is_foreign_to(cx.principal().text(), fetcher);
     let id = if cx.has_authorizer() && sessions.get_mut(id).is_some_and(is_foreign) { 0 } else { id };
-    let mut readable =
-        ReadableTopics { cx, is_checked: follower.is_none() && cx.has_authorizer(), last: None };
-    let mut target = |key: FetchKey, wanted: Wanted| FetchTarget {
-        found: readable.check(&key).and_then(|()| find(cx, &key)),
-        key,
-        wanted,
-    };
+    // The offset is read before authorization, so that an ACL change in between causes another full pass.
+    let metadata_offset =
+        if follower.is_none() { fetch_targets::metadata_offset_under_lease(cx) } else { None };
     if let Some(news) = sessions.get_mut(id).and_then(|session| session.news()) {
-        let partitions = forgotten.clone().filter_map(|key| find(cx, &key).ok());
+        let mut resolver = TargetResolver::new(cx, false);
+        let partitions = forgotten.clone().filter_map(|key| resolver.find(&key).ok());
         partitions.for_each(|partition| partition.forgotten_by(news));
     }
     let plan = sessions.plan(id, epoch, fetcher, added.clone(), forgotten, now);
-    let mut news = None;
-    let targets = match plan {
+    let mut pass = FetchPlan {
+        targets: Vec::new(),
+        bytes_max,
+        isolation: Isolation::from_level(request.isolation_level),
+        follower,
+        from_any_replica: cx.version >= RACK_FROM,
+        rack: (follower.is_none() && cx.broker.config.rack_aware_reads && !request.rack_id.is_empty())
+            .then(|| request.rack_id.to_string()),
+        news: None,
+        session: None,
+        metadata_offset,
+    };
+    let session = match plan {
         Plan::Refused(error) => return Err(error),
-        Plan::Sessionless => {
-            drop(sessions);
-            each_once(added.map(|(key, wanted)| target(key, wanted)).collect())
-        }
+        Plan::Sessionless => None,
         Plan::Full(id) => {
             if let Some(session) = sessions.get_mut(id).filter(|_| cx.has_authorizer()) {
                 session.set_owner(Arc::clone(cx.principal().text()));
             }
-            news = sessions.get_mut(id).and_then(|session| begin_round(cx, session));
-            drop(sessions);
-            each_once(added.map(|(key, wanted)| target(key, wanted)).collect())
+            sessions.get_mut(id).filter(|session| session.news().is_some()).map(|session| (id, session))
         }
-        Plan::Incremental(id) => match sessions.get_mut(id) {
-            None => return Err(ErrorCode::FetchSessionIdNotFound),
-            Some(session) => {
-                news = begin_round(cx, session);
-                session.wanted().map(|(key, &wanted)| target(key.clone(), wanted)).collect()
-            }
-        },
+        Plan::Incremental(id) => Some((id, sessions.get_mut(id).ok_or(ErrorCode::FetchSessionIdNotFound)?)),
     };
-    let bytes_max = bytes_max(cx, request);
-    let isolation = Isolation::from_level(request.isolation_level);
-    let rack = (follower.is_none() && cx.broker.config.rack_aware_reads && !request.rack_id.is_empty())
-        .then(|| request.rack_id.to_string());
-    Ok((
-        plan,
-        FetchPlan {
-            targets,
-            bytes_max,
-            isolation,
-            follower,
-            from_any_replica: cx.version >= RACK_FROM,
-            rack,
-            news,
-        },
-    ))
-}
-
-/// Adds the partitions that something has happened to since the round began.
-fn look_again(pass: &mut FetchPlan, cx: &RequestContext, plan: &Plan) {
-    let (Some(news), Plan::Full(id) | Plan::Incremental(id)) = (&pass.news, plan) else { return };
-    let stirred = news.take();
-    if stirred.is_empty() {
-        return;
-    }
-    let mut sessions = cx.broker.fetch_sessions.of(*id).lock();
-    let Some(session) = sessions.get_mut(*id) else { return };
-    stirred.into_iter().for_each(|key| session.look_at(&by_id(key)));
-    // Those that are there already come in the same order.
-    let mut known = std::mem::take(&mut pass.targets).into_iter().peekable();
-    let target = |(key, wanted): (&FetchKey, &Wanted)| {
-        let before = known.next_if(|target| target.key == *key && target.wanted == *wanted);
-        before.unwrap_or_else(|| FetchTarget { found: find(cx, key), key: key.clone(), wanted: *wanted })
+    let waiter = &cx.connection.fetch_waiter;
+    let (sequence, changed) = (waiter.next_fetch(), waiter.take_changed());
+    let mut resolver = TargetResolver::new(cx, follower.is_none() && cx.has_authorizer());
+    let Some((id, session)) = session else {
+        drop(sessions);
+        let targets = added.enumerate().map(|(slot, (key, wanted))| resolver.target(slot, key, wanted));
+        pass.targets = each_once(targets.collect());
+        return Ok((plan, pass));
     };
-    pass.targets = session.wanted().map(target).collect();
-}
-
-/// Authorizes the topics of a consumer's fetch, including those that only its session names.
-struct ReadableTopics<'a> {
-    cx: &'a RequestContext,
-    is_checked: bool,
-    /// The last decision. The partitions of a topic usually follow one another.
-    last: Option<(FetchKey, Result<(), ErrorCode>)>,
-}
-
-impl ReadableTopics<'_> {
-    fn check(&mut self, key: &FetchKey) -> Result<(), ErrorCode> {
-        if !self.is_checked {
-            return Ok(());
-        }
-        if let Some((last, decision)) = &self.last
-            && (last.topic_id, &last.topic) == (key.topic_id, &key.topic)
-        {
-            return *decision;
-        }
-        let decision = match &key.topic {
-            Some(name) => check_topic(self.cx, Operation::Read, name),
-            None => (self.cx.broker.replicas.topic_by_id(key.topic_id).ok_or(ErrorCode::UnknownTopicId))
-                .and_then(|topic| check_topic(self.cx, Operation::Read, &topic.name)),
-        };
-        self.last = Some((key.clone(), decision));
-        decision
+    pass.session = Some((id, session.next_epoch()));
+    pass.news = session.news().cloned();
+    if let Some(news) = &pass.news {
+        pass.metadata_offset = None;
+        let stirred = news.begin_round(cx.broker.replicas.now(), waiter);
+        stirred.into_iter().for_each(|key| session.look_at(&fetch_targets::by_id(key)));
+    } else {
+        let conditions = metadata_offset.map(|metadata_offset| ReadConditions {
+            connection: waiter.reader().0,
+            metadata_offset,
+            version: cx.version,
+            isolation_level: request.isolation_level,
+            rack: pass.rack.clone(),
+        });
+        session.check_conditions(conditions, sequence, now);
+        changed.into_iter().for_each(|slot| session.mark_due(slot));
     }
+    pass.targets =
+        session.due().map(|(slot, key, wanted)| resolver.target(slot, key.clone(), *wanted)).collect();
+    Ok((plan, pass))
 }
 
 /// The response to a client that fetches as a node without CLUSTER_ACTION. No partition and no session is touched.
@@ -367,19 +331,6 @@ fn bytes_max(cx: &RequestContext, request: &FetchRequest) -> u32 {
     allowed.min(cx.fetch_quota_bytes_max())
 }
 
-fn by_id((topic_id, partition): (TopicId, PartitionIndex)) -> FetchKey {
-    FetchKey { topic_id, topic: None, partition }
-}
-
-fn find(cx: &RequestContext, key: &FetchKey) -> Result<Arc<Partition>, ErrorCode> {
-    let replicas = &cx.broker.replicas;
-    let topic = match &key.topic {
-        None => replicas.topic_by_id(key.topic_id).ok_or(ErrorCode::UnknownTopicId),
-        Some(name) => replicas.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition),
-    };
-    topic.and_then(|topic| topic.partition(key.partition))
-}
-
 /// Who leads a partition that this broker has no replica of, as the metadata have it, so that the client goes on there at once (KIP-951).
 fn leader_elsewhere(cx: &RequestContext, key: &FetchKey, error: ErrorCode) -> Option<(NodeId, LeaderEpoch)> {
     if error != ErrorCode::NotLeaderOrFollower || cx.version < NODE_ENDPOINTS_FROM {
@@ -389,14 +340,6 @@ fn leader_elsewhere(cx: &RequestContext, key: &FetchKey, error: ErrorCode) -> Op
     let partition = image.topics().get_by_id(key.topic_id)?.partition(key.partition)?;
     let is_other = partition.leader >= 0 && partition.leader != cx.broker.config.node_id;
     is_other.then_some((partition.leader, partition.leader_epoch))
-}
-
-/// A round of a session begins that passes partitions by. Brings those in that have told of something since the last one.
-fn begin_round(cx: &RequestContext, session: &mut Session) -> Option<Arc<SessionNews>> {
-    let news = Arc::clone(session.news()?);
-    let stirred = news.begin_round(cx.broker.replicas.now(), &cx.connection.fetch_waiter);
-    stirred.into_iter().for_each(|key| session.look_at(&by_id(key)));
-    Some(news)
 }
 
 /// Why a fetch is not looked at: a follower of another cluster.
@@ -444,14 +387,12 @@ fn answer(cx: &RequestContext, plan: &Plan, pass: &FetchPlan, reads: FetchReads)
             read.current_leader = leader_elsewhere(cx, &target.key, error);
         }
         if let Some(session) = &mut session {
-            if read.is_quiet {
-                session.pass_by(&target.key);
-            }
-            let told = told(&read);
-            if only_news && !session.is_news(&target.key, &told) {
+            // A superseded fetch must not hide a partition from its successor.
+            let is_idle = read.is_quiet && pass.session == Some((id, session.next_epoch()));
+            let is_news = session.record_result(target.slot, &target.key, &told(&read), is_idle);
+            if only_news && !is_news {
                 continue;
             }
-            session.tell(&target.key, &told);
         }
         leaders_differ |= read.current_leader.is_some();
         let key = &target.key;

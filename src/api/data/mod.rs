@@ -7,6 +7,7 @@ mod describe_producers;
 mod fetch;
 mod fetch_outcome;
 mod fetch_response;
+mod fetch_targets;
 mod list_offsets;
 mod offset_for_leader_epoch;
 mod produce;

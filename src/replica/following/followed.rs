@@ -273,6 +273,7 @@ impl State {
         self.advance_high_watermark(to, None);
         let log_start = log_start.min(self.high_watermark);
         if log_start > start {
+            self.fetches.report_change();
             match self.log().advance_log_start_offset(log_start) {
                 // Bounded by the end of the log, so it is in range.
                 Ok(_) | Err(ReadError::OffsetOutOfRange { .. }) => {}

@@ -4,8 +4,8 @@
 //! changed and an answer holds only partitions with news. The cache has a fixed number of places; a session that was not
 //! used for a while gives its place to a newer one.
 //!
-//! A follower's session looks at a partition again only when the partition has told it to ([`SessionNews`]), or while there is more
-//! to say to it than was said. Everybody else's looks at all partitions in each round.
+//! A fetch reads only the partitions that are *due*. An idle partition becomes due when a request names it or when it reports a change:
+//! to [`SessionNews`] for a follower, and to the connection's waiter for a consumer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,6 +19,9 @@ pub const INITIAL_EPOCH: i32 = 0;
 pub const FINAL_EPOCH: i32 = -1;
 /// A session that was used less than this long ago keeps its place.
 pub const EVICTION_MS_MIN: Ms = 120_000;
+
+/// A consumer's request reads all partitions if no request has done so for this long. This bounds the delay of an unreported change.
+const FULL_PASS_INTERVAL_MS: Ms = 1000;
 
 /// Partitions that the sessions of one cache may hold together, be there such partitions or not. They take some 200 bytes
 /// each, and stay when who named them has gone.
@@ -67,11 +70,33 @@ pub struct Told {
 
 #[derive(Clone, Debug)]
 struct Place {
+    key: FetchKey,
     wanted: Wanted,
     high_watermark: Offset,
     log_start_offset: Offset,
     /// Position in the order in which partitions are served.
     turn: u64,
+}
+
+impl Place {
+    fn is_news(&self, told: &Told) -> bool {
+        told.has_news
+            || told.record_bytes > 0
+            || self.high_watermark != told.high_watermark
+            || self.log_start_offset != told.log_start_offset
+    }
+}
+
+/// What a consumer's reads depend on besides the partitions. Idle partitions are skipped only while it stays the same.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct ReadConditions {
+    /// The connection, which receives the partitions' reports and determines the principal and the listener.
+    pub(crate) connection: u64,
+    /// Covers ACLs, topics and the brokers' racks.
+    pub(crate) metadata_offset: Offset,
+    pub(crate) version: i16,
+    pub(crate) isolation_level: i8,
+    pub(crate) rack: Option<String>,
 }
 
 /// Who fetches.
@@ -91,11 +116,16 @@ pub struct Session {
     fetcher: Fetcher,
     /// The principal that created it, if an authorizer is configured.
     owner: Option<Arc<str>>,
-    places: BTreeMap<FetchKey, Place>,
-    order: BTreeMap<u64, FetchKey>,
-    /// Of a follower that names topics by id: the turns of the partitions to look at, and where those that are passed by tell
-    /// what happens to them.
-    due: Option<(BTreeSet<u64>, Arc<SessionNews>)>,
+    /// The partitions. An index into it is a *slot*.
+    places: Vec<Place>,
+    slots: BTreeMap<FetchKey, usize>,
+    /// The slots to read, by turn.
+    due: BTreeMap<u64, usize>,
+    /// Set for a follower that names topics by id.
+    news: Option<Arc<SessionNews>>,
+    /// The conditions of a consumer's last request, and that request's sequence number on its connection.
+    last_fetch: Option<(ReadConditions, u64)>,
+    full_pass_at: Ms,
     next_turn: u64,
     used_at: Ms,
 }
@@ -106,9 +136,12 @@ impl Session {
             epoch: 1,
             fetcher,
             owner: None,
-            places: BTreeMap::new(),
-            order: BTreeMap::new(),
-            due: (fetcher.is_follower && fetcher.uses_topic_ids).then(Default::default),
+            places: Vec::new(),
+            slots: BTreeMap::new(),
+            due: BTreeMap::new(),
+            last_fetch: None,
+            full_pass_at: now,
+            news: (fetcher.is_follower && fetcher.uses_topic_ids).then(Default::default),
             next_turn: 0,
             used_at: now,
         }
@@ -132,96 +165,132 @@ impl Session {
         self.places.len()
     }
 
+    /// The epoch of the next request. A waiting fetch that sees it change has been superseded.
+    pub(crate) fn next_epoch(&self) -> i32 {
+        self.epoch
+    }
+
     fn want(&mut self, key: FetchKey, wanted: Wanted) {
-        if let Some(place) = self.places.get_mut(&key) {
-            if place.wanted.current_leader_epoch != wanted.current_leader_epoch {
-                // What is answered first in an epoch is news: a follower learns by it that the logs go together.
-                place.high_watermark = -1;
-            }
-            place.wanted = wanted;
-            if let Some((due, _)) = &mut self.due {
-                due.insert(place.turn);
-            }
-            return;
+        let slot = *self.slots.entry(key).or_insert_with_key(|key| {
+            let (key, turn) = (key.clone(), self.next_turn);
+            self.next_turn += 1;
+            // Whatever is answered first is news.
+            self.places.push(Place { key, wanted, high_watermark: -1, log_start_offset: -1, turn });
+            self.places.len() - 1
+        });
+        let place = &mut self.places[slot];
+        if place.wanted.current_leader_epoch != wanted.current_leader_epoch {
+            // What is answered first in an epoch is news: a follower learns by it that the logs go together.
+            place.high_watermark = -1;
         }
-        let turn = self.take_turn(key.clone());
-        // Whatever is answered first is news.
-        self.places.insert(key, Place { wanted, high_watermark: -1, log_start_offset: -1, turn });
-    }
-
-    fn take_turn(&mut self, key: FetchKey) -> u64 {
-        let turn = self.next_turn;
-        self.next_turn += 1;
-        self.order.insert(turn, key);
-        if let Some((due, _)) = &mut self.due {
-            due.insert(turn);
-        }
-        turn
-    }
-
-    fn give_up_turn(&mut self, turn: u64) {
-        self.order.remove(&turn);
-        if let Some((due, _)) = &mut self.due {
-            due.remove(&turn);
-        }
+        place.wanted = wanted;
+        self.mark_due(slot);
     }
 
     fn forget(&mut self, key: &FetchKey) {
-        if let Some(place) = self.places.remove(key) {
-            self.give_up_turn(place.turn);
+        let Some(slot) = self.slots.remove(key) else { return };
+        self.due.remove(&self.places.swap_remove(slot).turn);
+        if let Some(moved) = self.places.get(slot) {
+            self.slots.insert(moved.key.clone(), slot);
+            // The partition would report its old slot until it is read again.
+            self.mark_due(slot);
+        }
+        if self.places.len() < self.places.capacity() / 4 {
+            self.places.shrink_to_fit();
         }
     }
 
     /// The partitions to read, in the order in which to serve them.
     pub fn wanted(&self) -> impl Iterator<Item = (&FetchKey, &Wanted)> {
-        let all = self.due.is_none().then(|| self.order.values()).into_iter().flatten();
-        let due = self.due.iter().flat_map(|(due, _)| due).filter_map(|turn| self.order.get(turn));
-        all.chain(due).filter_map(|key| self.places.get(key).map(|place| (key, &place.wanted)))
+        self.due().map(|(_, key, wanted)| (key, wanted))
     }
 
-    /// Where partitions that are passed by tell what happens to them; `None` if every one is looked at in each round.
+    /// [`Session::wanted`] with the slots.
+    pub(crate) fn due(&self) -> impl ExactSizeIterator<Item = (usize, &FetchKey, &Wanted)> {
+        self.due.values().map(|&slot| (slot, &self.places[slot].key, &self.places[slot].wanted))
+    }
+
+    pub(crate) fn slot_of(&self, key: &FetchKey) -> Option<usize> {
+        self.slots.get(key).copied()
+    }
+
+    /// Makes a partition due. An outdated slot costs at most one needless read.
+    pub(crate) fn mark_due(&mut self, slot: usize) {
+        if let Some(place) = self.places.get(slot) {
+            self.due.insert(place.turn, slot);
+        }
+    }
+
+    pub(crate) fn mark_all_due(&mut self) {
+        if self.due.len() < self.places.len() {
+            self.due = self.places.iter().enumerate().map(|(slot, place)| (place.turn, slot)).collect();
+        }
+    }
+
+    /// Makes every partition due unless the conditions are known and equal those of the last request. `sequence` shows whether another
+    /// fetch has used the connection in between, and so has taken this session's reports.
+    pub(crate) fn check_conditions(&mut self, conditions: Option<ReadConditions>, sequence: u64, now: Ms) {
+        let is_unchanged = self.last_fetch.as_ref().is_some_and(|(last, last_sequence)| {
+            conditions.as_ref() == Some(last) && sequence == last_sequence + 1
+        });
+        if !is_unchanged || !(0..FULL_PASS_INTERVAL_MS).contains(&(now - self.full_pass_at)) {
+            self.mark_all_due();
+            self.full_pass_at = now;
+        }
+        self.last_fetch = conditions.map(|conditions| (conditions, sequence));
+    }
+
+    /// Where a follower's idle partitions report changes; `None` for other sessions.
     pub fn news(&self) -> Option<&Arc<SessionNews>> {
-        self.due.as_ref().map(|(_, news)| news)
+        self.news.as_ref()
     }
 
     /// A partition is to be looked at. Nothing happens if it is fetched no more.
     pub fn look_at(&mut self, key: &FetchKey) {
-        if let (Some((due, _)), Some(place)) = (&mut self.due, self.places.get(key)) {
-            due.insert(place.turn);
+        if let Some(slot) = self.slot_of(key) {
+            self.mark_due(slot);
         }
     }
 
     /// A partition will tell when it is to be looked at again.
     pub fn pass_by(&mut self, key: &FetchKey) {
-        if let (Some((due, _)), Some(place)) = (&mut self.due, self.places.get(key)) {
-            due.remove(&place.turn);
+        if let Some(slot) = self.slot_of(key).filter(|_| self.news.is_some()) {
+            self.due.remove(&self.places[slot].turn);
         }
     }
 
     /// True if the answer for `key` must be sent in an incremental answer.
     pub fn is_news(&self, key: &FetchKey, told: &Told) -> bool {
-        let Some(place) = self.places.get(key) else { return false };
-        told.has_news
-            || told.record_bytes > 0
-            || place.high_watermark != told.high_watermark
-            || place.log_start_offset != told.log_start_offset
+        self.slot_of(key).is_some_and(|slot| self.places[slot].is_news(told))
     }
 
     /// Remembers what is being sent. A partition that got records goes to the end of the order, so that one with much
     /// data does not starve the others.
     pub fn tell(&mut self, key: &FetchKey, told: &Told) {
-        let Some(place) = self.places.get_mut(key) else { return };
+        if let Some(slot) = self.slot_of(key) {
+            self.record_result(slot, key, told, false);
+        }
+    }
+
+    /// Records a partition's result, and returns whether an incremental response must include it. `slot` saves the lookup if it is
+    /// still that of `key`. An idle partition is no longer due.
+    pub(crate) fn record_result(&mut self, slot: usize, key: &FetchKey, told: &Told, is_idle: bool) -> bool {
+        let is_valid = self.places.get(slot).is_some_and(|place| place.key == *key);
+        let Some(slot) = is_valid.then_some(slot).or_else(|| self.slot_of(key)) else { return false };
+        let place = &mut self.places[slot];
+        let is_news = place.is_news(told);
         // An error is repeated for as long as it lasts.
         place.high_watermark = if told.has_news { -1 } else { told.high_watermark };
         place.log_start_offset = told.log_start_offset;
         if told.record_bytes > 0 {
-            let old = place.turn;
-            self.give_up_turn(old);
-            let turn = self.take_turn(key.clone());
-            if let Some(place) = self.places.get_mut(key) {
-                place.turn = turn;
-            }
+            self.due.remove(&place.turn);
+            place.turn = self.next_turn;
+            self.next_turn += 1;
+            self.due.insert(place.turn, slot);
+        } else if is_idle {
+            self.due.remove(&place.turn);
         }
+        is_news
     }
 }
 

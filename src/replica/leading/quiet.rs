@@ -1,6 +1,6 @@
 //! Idle partitions, which a follower's fetch session does not look at.
 //!
-//! A follower that is in sync and has all there is, where all of it is readable, leaves its session's news with the partition, and a round of the session passes
+//! A follower that is in sync and has all there is leaves its session's news with the partition, and a round of the session passes
 //! it by until the partition has said that something has happened to it: records, a high watermark, a log start, another role or
 //! in-sync set. Everybody else is looked at in each round: who is not in sync may join once a broker is unfenced, or after
 //! the controller has refused it, and nothing at the partition tells of that.
@@ -54,14 +54,11 @@ impl SessionNews {
         self.0.lock().round_at
     }
 
-    fn tell(&self, key: (TopicId, PartitionIndex), bytes: i64) {
+    /// Reports a change. Returns the session's waiter if the change does not end its wait.
+    fn tell(&self, key: (TopicId, PartitionIndex), bytes: i64) -> Option<Arc<FetchWaiter>> {
         let mut news = self.0.lock();
         news.stirred.insert(key);
-        if bytes > 0
-            && let Some(waiter) = &news.waiter
-        {
-            waiter.arrived(bytes);
-        }
+        news.waiter.as_ref().filter(|waiter| bytes == 0 || !waiter.arrived(bytes)).cloned()
     }
 }
 
@@ -69,12 +66,19 @@ impl SessionNews {
 pub(in crate::replica) struct Quiet {
     partition: (TopicId, PartitionIndex),
     followers: Vec<(NodeId, Arc<SessionNews>)>,
+    #[cfg(test)]
+    pub(in crate::replica) read_count: usize,
 }
 
 impl Quiet {
     /// None at first.
     pub(in crate::replica) fn new(topic_id: TopicId, partition: PartitionIndex) -> Quiet {
-        Quiet { partition: (topic_id, partition), followers: Vec::new() }
+        Quiet {
+            partition: (topic_id, partition),
+            followers: Vec::new(),
+            #[cfg(test)]
+            read_count: 0,
+        }
     }
 
     /// From now on the session is told. False if another one of the same follower is that has gone round since this one did last:
@@ -108,6 +112,12 @@ impl Partition {
         self.lock().quiet.followers.len()
     }
 
+    /// The number of reads since the last call.
+    #[cfg(test)]
+    pub(crate) fn take_read_count(&self) -> usize {
+        std::mem::take(&mut self.lock().quiet.read_count)
+    }
+
     /// A session that had this partition does not fetch it any more.
     pub fn forgotten_by(&self, session: &Arc<SessionNews>) {
         let mut state = self.lock();
@@ -122,19 +132,23 @@ impl Partition {
 impl State {
     /// Tells the sessions that pass the partition by to look at it again.
     pub(in crate::replica) fn stir(&mut self, what: Stir) {
-        if self.quiet.followers.is_empty() {
-            return;
+        // Consumers see an append only when the high watermark passes it.
+        if !matches!(what, Stir::Records(_)) {
+            self.fetches.report_change();
         }
         let bytes = match what {
             Stir::Records(bytes) => bytes,
             Stir::Soon => 0,
             Stir::Now => AT_ONCE,
         };
-        for (node, news) in std::mem::take(&mut self.quiet.followers) {
+        while let Some((node, news)) = self.quiet.followers.pop() {
             if let Role::Leader(leader) = &mut self.role {
                 leader.stood_still(node, news.round_at());
             }
-            news.tell(self.quiet.partition, bytes);
+            if let Some(waiter) = news.tell(self.quiet.partition, bytes) {
+                // Otherwise the next append would not wake the fetch.
+                self.wake_on_append(&waiter);
+            }
         }
     }
 
@@ -142,6 +156,14 @@ impl State {
     pub(in crate::replica) fn may_be_passed_by(&mut self, node: NodeId, news: &Arc<SessionNews>) -> bool {
         let Some(log_end) = self.log_if_any().map(|log| log.log_end_offset()) else { return false };
         let Role::Leader(leader) = &self.role else { return false };
-        leader.has_everything(node, log_end, self.high_watermark) && self.quiet.add(node, news)
+        // A replica outside the ISR holds the high watermark back until a timeout, which only a read notices. With a full ISR, every
+        // advance has an event, so the follower need not poll for it.
+        let is_isr_full = leader.isr().len() > leader.followers().len();
+        let settled_to = if is_isr_full { log_end } else { self.high_watermark };
+        leader.has_everything(node, log_end, settled_to) && self.quiet.add(node, news)
     }
 }
+
+#[cfg(test)]
+#[path = "quiet_test.rs"]
+mod tests;

@@ -202,7 +202,7 @@ impl Partition {
         state.follower_fetches.forget(waiter);
     }
 
-    /// How many connections have fetches waiting here.
+    /// How many connections have fetches waiting here, or watch this partition for their session.
     pub fn waiting_fetches(&self) -> usize {
         let state = self.lock();
         state.fetches.len() + state.follower_fetches.len()
@@ -326,6 +326,7 @@ impl State {
     /// To be called whenever records were cut off the end of the log, or all of them removed.
     pub(super) fn log_was_cut(&mut self) {
         self.fits_in = -1;
+        self.fetches.report_change();
         let Some(log) = &self.log else { return };
         self.produces.cut(log.log_start_offset()..log.log_end_offset());
         self.unread.cut(log.log_end_offset());

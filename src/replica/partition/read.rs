@@ -155,6 +155,15 @@ impl PartitionRead {
         self.records.as_ref().map_or(0, |slice| slice.len)
     }
 
+    /// Whether the consumer has every record that it may see. An empty result alone may be due to a full response or a deferred read.
+    fn is_at_end(&self, read: &Read<'_>) -> bool {
+        let end = match read.isolation {
+            Isolation::ReadUncommitted => self.high_watermark,
+            Isolation::ReadCommitted => self.last_stable_offset,
+        };
+        read.offset >= end && self.records.is_none() && !self.is_urgent()
+    }
+
     /// True if it says something that must not wait for more data.
     pub fn is_urgent(&self) -> bool {
         self.error.is_err() || self.diverging_epoch.is_some() || self.preferred_replica.is_some()
@@ -165,18 +174,24 @@ impl Partition {
     /// Reads as the leader; for consumers that may read from followers (KIP-392), also as a follower. A follower's read tells
     /// how far the follower is.
     pub fn read(self: &Arc<Self>, read: &Read<'_>) -> PartitionRead {
-        self.read_or_defer(read).0
+        self.read_or_defer(read, None).0
     }
 
-    /// [`Partition::read`], with what the reader would have to wait for.
+    /// [`Partition::read`], with what the reader would have to wait for. If a consumer has read everything, the result is quiet and the
+    /// next change is reported to the waiter in `watch`, under the given slot.
     pub(in crate::replica) fn read_or_defer(
         self: &Arc<Self>,
         read: &Read<'_>,
+        watch: Option<(&Arc<FetchWaiter>, usize)>,
     ) -> (PartitionRead, Option<Deferred>) {
         if read.waits_for == WaitsFor::Index {
             self.verify(read.offset, read.bytes_max, 0, false);
         }
         let mut state = self.state.lock();
+        #[cfg(test)]
+        {
+            state.quiet.read_count += 1;
+        }
         // Followers are answered without a lease: what they have makes nothing readable that could be lost.
         if read.follower.is_none()
             && matches!(state.role, Role::Leader(_))
@@ -224,6 +239,14 @@ impl Partition {
             && !found.is_urgent()
         {
             found.is_quiet = state.may_be_passed_by(follower.node, news);
+        }
+        if let Some((waiter, slot)) = watch
+            && found.is_at_end(read)
+            && unfinished.remote.is_none()
+            && !read.rack.is_some_and(|rack| state.may_redirect(self, rack))
+        {
+            state.fetches.watch(waiter, slot);
+            found.is_quiet = true;
         }
         if let Some(waiter) = read.waiter
             && !found.is_urgent()
@@ -339,6 +362,19 @@ fn verified_read_error_code(error: ReadError) -> ErrorCode {
 }
 
 impl State {
+    /// Registers a follower's waiting fetch for the next append.
+    pub(in crate::replica) fn wake_on_append(&mut self, waiter: &Arc<FetchWaiter>) {
+        self.follower_fetches.add(waiter);
+    }
+
+    /// Whether a follower's progress, which consumers are not notified of, could make it the preferred replica for `rack`.
+    fn may_redirect(&self, partition: &Partition, rack: Rack<'_>) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let brokers = partition.shared.brokers.load();
+        let in_rack = |node| brokers.get(node).is_some_and(|b| b.rack.as_deref() == Some(rack.name));
+        leader.followers().iter().any(|follower| in_rack(follower.node))
+    }
+
     /// Wakes the waiting fetches of consumers and followers.
     pub(in crate::replica) fn wake_fetches(&mut self) {
         self.fetches.wake_all();

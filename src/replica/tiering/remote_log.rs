@@ -96,6 +96,8 @@ impl Partition {
         act: impl FnOnce(&mut Log) -> Result<T, StorageError>,
     ) -> Result<T, TieringError> {
         let mut state = self.lock();
+        // Remote retention may advance the log start offset.
+        state.fetches.report_change();
         let log = state.log_if_any().filter(|log| log.is_tiered() && !log.is_offline());
         Ok(act(log.ok_or(TieringError::Superseded)?)?)
     }
