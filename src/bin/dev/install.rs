@@ -7,6 +7,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use parking_lot::ReentrantMutex;
+
 use crate::process::{found, quietly, root, target};
 
 /// Something that could not be installed, and why.
@@ -33,6 +35,9 @@ type Step = fn() -> Result<(), String>;
 /// What the fuzz targets are linked with.
 pub(crate) const FUZZER: &str = "C++ compiler for the fuzzer";
 
+/// Held while apt runs or its results are checked: a second apt would fail, and a program exists before it is configured.
+static APT: ReentrantMutex<()> = ReentrantMutex::new(());
+
 /// Installs everything. -> what is missing
 pub(crate) fn all() -> Vec<Missing> {
     let steps: [(&'static str, Step); _] = [
@@ -55,9 +60,13 @@ pub(crate) fn all() -> Vec<Missing> {
     println!("--- installing what real clients need, under {}", compat().display());
     let mut missing = Vec::new();
     let _ = std::fs::create_dir_all(compat());
-    for (what, step) in steps {
+    // The steps mostly wait for different registries, so they run concurrently.
+    let running = steps.map(|(what, step)| (what, step, std::thread::spawn(step)));
+    let finished =
+        running.map(|(what, step, thread)| (what, step, thread.join().expect("it does not panic")));
+    for (what, step, result) in finished {
         // What comes from afar may fail to come now and then.
-        match step().or_else(|_| step()) {
+        match result.or_else(|_| step()) {
             Ok(()) => println!("{what}: installed"),
             Err(why) => {
                 println!("{what}: missing: {why}");
@@ -101,6 +110,7 @@ fn system_packages(packages: &[&str]) -> Result<(), String> {
     if !root || !found("apt-get") {
         return Err(format!("install {} (only root can do it here, with apt-get)", packages.join(" ")));
     }
+    let _apt = APT.lock();
     let apt = |args: &[&str]| {
         let mut apt = command("apt-get", args);
         apt.env("DEBIAN_FRONTEND", "noninteractive");
@@ -112,6 +122,7 @@ fn system_packages(packages: &[&str]) -> Result<(), String> {
 
 /// Installs the system `packages` unless all `programs` are there.
 pub(crate) fn need(programs: &[&str], packages: &[&str]) -> Result<(), String> {
+    let _apt = APT.lock();
     if programs.iter().all(|p| found(p)) { Ok(()) } else { system_packages(packages) }
 }
 
@@ -155,6 +166,7 @@ fn prometheus() -> Result<(), String> {
     let dir = compat().join("prometheus");
     once("prometheus", &[], &dir.join("usr/bin/promtool"), || {
         std::fs::create_dir_all(&dir).map_err(|e| e.to_string())?;
+        let _apt = APT.lock();
         let script = "{ apt-get download -qq prometheus || { apt-get update -qq && apt-get download -qq prometheus; }; } \
                       && dpkg-deb -x prometheus_*.deb . && rm prometheus_*.deb";
         let dir = dir.to_string_lossy();
