@@ -180,8 +180,9 @@ def test_log_dump_and_verify(broker, topic, tmp_path):
     for corrupt in [data[:-1], data[:-1] + bytes([data[-1] ^ 1]), data[:second] * 2, data[:second] + b"\xff" * 100]:
         copy.write_bytes(corrupt)
         assert [p["position"] for p in json.loads(ottla("log", "verify", copy, "--json", status=1).stdout)["problems"]] == [second]
-    copy.write_bytes(data + bytes(5000))
-    ottla("log", "verify", tmp_path)
+    for zeros in (1, -len(data) % 4096, 5000):
+        copy.write_bytes(data + bytes(zeros))
+        ottla("log", "verify", tmp_path)
     assert b"missing" in ottla("log", "dump", tmp_path / "missing", status=1).stderr
 
 

@@ -75,7 +75,7 @@ impl SegmentReader {
         Batch::first_of(&self.buffer).map(Some).map_err(|error| error.to_string())
     }
 
-    /// A preallocated segment ends with zeros.
+    /// A preallocated or padded segment ends with zeros.
     fn is_rest_zero(&mut self) -> Result<bool, String> {
         const CHUNK_BYTES: usize = 1 << 20;
         for position in (self.position..self.len).step_by(CHUNK_BYTES) {

@@ -36,7 +36,7 @@ mod journal;
 pub mod leader_epochs;
 mod log;
 mod manager;
-pub(crate) mod padding;
+mod padding;
 pub mod producer_state;
 mod recovery;
 pub mod retention;

@@ -32,6 +32,7 @@ use crate::storage::files::{Files, INDEX, LOG, TIME_INDEX, TXN_INDEX, UNFINISHED
 use crate::storage::journal::replay::{has_journal, replay};
 use crate::storage::leader_epochs::LeaderEpochs;
 use crate::storage::log::directory_id::remove_directory_id;
+use crate::storage::padding::is_padding;
 use crate::storage::recovery::chunks::Chunks;
 use crate::storage::recovery::read_epochs;
 use crate::storage::recovery::tail::{Broken, find_good, judge};
@@ -351,6 +352,12 @@ fn look_into(
             }
             Ok(_) | Err(_) => at,
         };
+        // Below the recovery point, zeros stand in the place of durable records.
+        if broken.end >= recovery_point
+            && is_padding(&*file, broken.position.into(), size.into()).at(&path)?
+        {
+            break;
+        }
         match judge(recovery_point, files, base, &file, size, broken, later) {
             Ok(()) => return Ok(None),
             Err(StorageError::Corrupt { .. }) => {}

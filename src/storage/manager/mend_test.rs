@@ -345,3 +345,17 @@ fn a_power_loss_while_a_log_is_mended_costs_no_more() {
         }
     }
 }
+
+#[test]
+fn padding_is_not_corruption_unless_it_replaces_durable_records() {
+    let disk = disk_with(10, true);
+    let places = places(&disk);
+    let file = disk.open(Path::new(FIRST_SEGMENT), OpenMode::Create).unwrap();
+    file.set_len(4096).unwrap();
+    assert!(stopped(&disk).examine(&tp()).unwrap().is_whole());
+
+    file.set_len(places[9]).unwrap();
+    file.set_len(4096).unwrap();
+    let expected = Damage { segment: 0, bytes: places[9]..4096, offsets: 18..20 };
+    assert_eq!(stopped(&disk).examine(&tp()).unwrap().damage, [expected]);
+}
