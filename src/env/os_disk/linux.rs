@@ -71,7 +71,11 @@ impl Platform for Linux {
             return Ok(false);
         }
         // Where its result does not count, it still saves each of the following fsyncs a journal commit.
-        rustix::fs::syncfs(dir).map_err(io::Error::other)?;
+        // It goes through libc so that the benchmark's preloaded library can delay it.
+        // SAFETY: the call takes no pointer.
+        if unsafe { libc::syncfs(dir.as_raw_fd()) } != 0 {
+            return Err(io::Error::other(io::Error::last_os_error()));
+        }
         Ok(syncfs_reports_errors(&kernel_release()))
     }
 

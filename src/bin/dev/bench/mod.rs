@@ -70,7 +70,7 @@ pub(crate) struct Args {
     gigabytes: Option<f64>,
     #[command(flatten)]
     overrides: Box<Overrides>,
-    /// Adds this delay to each fsync and fdatasync of every broker, as a network disk does
+    /// Adds this delay to each fsync, fdatasync and syncfs of every broker, as a network disk does
     #[arg(long, value_name = "MS", value_parser = sync_delay::parse_ms)]
     sync_delay_ms: Option<f64>,
     /// Little of everything: shows that it works, says nothing about speed

@@ -7,11 +7,12 @@
 #include <time.h>
 #include <unistd.h>
 
-static int (*libc_fsync)(int), (*libc_fdatasync)(int);
+static int (*libc_fsync)(int), (*libc_fdatasync)(int), (*libc_syncfs)(int);
 
 __attribute__((constructor)) static void resolve(void) {
     libc_fsync = dlsym(RTLD_NEXT, "fsync");
     libc_fdatasync = dlsym(RTLD_NEXT, "fdatasync");
+    libc_syncfs = dlsym(RTLD_NEXT, "syncfs");
 }
 
 static void delay(void) {
@@ -32,4 +33,9 @@ int fsync(int fd) {
 int fdatasync(int fd) {
     delay();
     return libc_fdatasync(fd);
+}
+
+int syncfs(int fd) {
+    delay();
+    return libc_syncfs(fd);
 }

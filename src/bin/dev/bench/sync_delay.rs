@@ -1,4 +1,4 @@
-//! `--sync-delay-ms`: models a network disk with a preloaded library that delays each `fsync` and `fdatasync`.
+//! `--sync-delay-ms`: models a network disk with a preloaded library that delays each `fsync`, `fdatasync` and `syncfs`.
 //!
 //! This needs no support from the broker. A static binary ignores the library, so the library creates a marker file when it first
 //! delays a call, and a broker without that file fails the run.
