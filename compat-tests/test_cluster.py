@@ -10,7 +10,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
-from rig import faults, places, stalls, wire
+from rig import faults, places, segments, stalls, wire
 from rig.admin import answered, create_topics
 from rig.broker import START_SECONDS, against, free_port
 from rig.cluster import Cluster
@@ -292,11 +292,12 @@ def test_records_that_rot_on_a_leader_are_fetched_again(whole, name):
     """A consumer that finds a checksum wrong and asks again is given the records by another replica."""
     topic = make(whole, name)
     sent = [str(n) for n in range(500)]
-    for at in range(0, 500, 50):
-        fill(whole, topic, sent[at : at + 50])
+    for at in range(0, 500, 100):
+        fill(whole, topic, sent[at : at + 100])
     whole.until_in_sync(topic)
     leader = whole.until_led(topic)
     [log] = faults.logs_of(leader, topic)
+    until("the leader has no tail in memory", lambda: segments.end_offset(log) == len(sent) and not segments.is_padded(log))
     faults.change_value(log, random.Random(name).choice(sent[100:]))
     consumer = Consumer({"bootstrap.servers": whole.bootstrap, "group.id": "reader", "check.crcs": True, "log_level": 0})
     consumer.assign([TopicPartition(topic, 0, 0)])

@@ -5,7 +5,7 @@ import pytest
 
 from rig import faults
 from rig.cluster import Cluster
-from rig.load import check, under_load
+from rig.load import check, fill, under_load
 from rig.wait import until
 
 pytestmark = pytest.mark.disks
@@ -34,6 +34,9 @@ def test_all_nodes_lose_power_at_once(shared, name):
     for _ in range(2):
         mark = len(load.acked)
         until("there is something to lose", lambda: len(load.acked) > mark + 300)
+        # A large batch is written directly to the segments, and the small ones after it stay in the tails.
+        fill(shared, topic, ["x" * 100_000])
+        load.goes_on()
         faults.lose_power(shared.nodes)
         began, mark = time.monotonic(), len(load.acked)
         shared.start()

@@ -5,6 +5,7 @@ import time
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+from rig import segments
 from rig.admin import answered, create_topics
 from rig.cluster import Cluster
 from rig.load import Load
@@ -104,7 +105,8 @@ def test_values_match_what_the_clients_did(monitored):
     cluster, prometheus, _ = monitored
     topic = "kafka_server_brokertopicmetrics_{}_total{{topic='orders'}}".format
     expect(prometheus, f"sum({topic('messagesin')})", 3 * RECORDS)
-    on_disk = sum(segment.stat().st_size for segment in cluster.nodes[0].data.glob("orders-*/*.log"))
+    until("the tails are written", lambda: all(segments.end_offset(log) == RECORDS for log in cluster.nodes[0].data.glob("orders-*")))
+    on_disk = sum(segments.batch_bytes(segment) for segment in cluster.nodes[0].data.glob("orders-*/*.log"))
     assert on_disk > 3 * RECORDS * VALUE_BYTES
     expect(prometheus, f"sum({topic('bytesin')})", on_disk)
     expect(prometheus, f"sum({topic('bytesout')})", on_disk)

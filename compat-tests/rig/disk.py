@@ -1,4 +1,4 @@
-"""A node's own disk: an ext4 file system on a loop device over a file that grows as it is filled.
+"""A node's own disk: an ext4 or XFS file system on a loop device over a file that grows as it is filled.
 
 What it can do that a directory cannot: be full, fail, and lose power with all that was not synced.
 """
@@ -11,6 +11,7 @@ import subprocess
 
 from .wait import until
 
+# XFS uses the same request and flag.
 EXT4_IOC_SHUTDOWN = 0x8004587D
 # Not even the journal is written out: what is not on the disk at this moment never will be.
 NOLOGFLUSH = 2
@@ -22,14 +23,15 @@ def run(*command):
 
 
 class Disk:
-    def __init__(self, where, megabytes=1024):
+    def __init__(self, where, megabytes=1024, file_system="ext4"):
         self.image, self.root = where.with_suffix(".img"), where
         self.path = where / "data"  # the root holds lost+found, which is nobody's
         self.mounted = False
         with open(self.image, "wb") as image:
             image.truncate(megabytes << 20)
         # Without blocks that only root may fill: nodes are root here.
-        run("mkfs.ext4", "-q", "-F", "-m", "0", "-E", "lazy_itable_init=1,lazy_journal_init=1", self.image)
+        options = ["-F", "-m", "0", "-E", "lazy_itable_init=1,lazy_journal_init=1"] if file_system == "ext4" else []
+        run(f"mkfs.{file_system}", "-q", *options, self.image)
         where.mkdir(parents=True)
         atexit.register(self.end)
         self.mount()

@@ -10,7 +10,7 @@ import shutil
 import struct
 import time
 
-from . import places, wire
+from . import places, segments, wire
 from .broker import Broker
 from .cluster import Cluster
 from .wait import until
@@ -346,7 +346,7 @@ def tear_tail(cluster, topic, random_):
 def tear(log, random_, most=200):
     """Takes the last bytes of a log away, or puts rubbish behind them."""
     segment = max(log.glob("*.log"))
-    size = segment.stat().st_size
+    size = segments.batch_bytes(segment)
     with open(segment, "r+b") as f:
         if random_.random() < 0.5:
             f.truncate(max(0, size - random_.randrange(1, most)))
@@ -364,9 +364,9 @@ def flip_byte(cluster, topic, random_):
 
 def flip(log, random_):
     """Changes a byte in the middle of a segment. -> where"""
-    segment = random_.choice([f for f in sorted(log.glob("*.log")) if f.stat().st_size > 200])
+    segment = random_.choice([f for f in sorted(log.glob("*.log")) if segments.batch_bytes(f) > 200])
     with open(segment, "r+b") as f:
-        at = segment.stat().st_size * random_.randrange(30, 70) // 100
+        at = segments.batch_bytes(segment) * random_.randrange(30, 70) // 100
         f.seek(at)
         old = f.read(1)[0]
         f.seek(at)

@@ -148,7 +148,10 @@ pub(crate) fn python_environment(name: &str, requirements: &str) -> Result<(), S
 
 /// What makes namespaces and file systems, where we are root and such tests run.
 fn networks_and_disks() -> Result<(), String> {
-    need(&["ip", "nsenter", "mount", "mkfs.ext4"], &["iproute2", "util-linux", "mount", "e2fsprogs"])
+    need(
+        &["ip", "nsenter", "mount", "mkfs.ext4", "mkfs.xfs"],
+        &["iproute2", "util-linux", "mount", "e2fsprogs", "xfsprogs"],
+    )
 }
 
 fn kcat() -> Result<(), String> {
