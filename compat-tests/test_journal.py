@@ -1,17 +1,21 @@
 """The journal's effect on who can open a log directory."""
+import subprocess
 import tarfile
 from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from rig.admin import answered
+from rig import places, segments
+from rig.admin import answered, committed
 from rig.broker import READY, Broker
+from rig.remote_storage import TIERING
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("Kafka has no journal")
 
 FORMAT_1 = Path(__file__).parent / "fixtures" / "format-1.tar.gz"
+FORMAT_2 = FORMAT_1.with_name("format-2.tar.gz")
 
 
 def produce_singly(broker, topic, values):
@@ -78,6 +82,25 @@ def test_a_directory_of_format_version_1_opens_and_gets_a_journal(ends):
     group.close()
     produce_singly(broker, "orders", more)
     assert journal_files(broker)
+    broker.kill()
+    broker.start()
+    assert read_committed(broker, "orders", len(stored + more)) == stored + more
+
+
+def test_a_crashed_directory_of_format_version_2_opens_with_every_record(ends):
+    broker = ends(Broker("format-2", TIERING | {"offsets.retention.minutes": 50_000_000}))  # The fixture ages.
+    with tarfile.open(FORMAT_2) as archive:
+        archive.extractall(broker.dir, filter="data")
+    assert segments.end_offset(broker.data / "orders-0") == 10
+    assert int(min(broker.data.glob("tiered-0/*.log")).stem) > 0
+    broker.start()
+    stored, more = [b"%d" % n for n in range(20)] + [b"committed"], [b"after-%d" % n for n in range(20)]
+    assert read_committed(broker, "orders", len(stored)) == stored
+    assert committed(broker, "billing") == {0: 7}
+    subprocess.run([places.OTTLA, "topics", "restore", "deleted", "-b", broker.bootstrap], check=True)
+    for topic in ("tiered", "deleted"):
+        assert read_committed(broker, topic, 5) == stored[:5]
+    produce_singly(broker, "orders", more)
     broker.kill()
     broker.start()
     assert read_committed(broker, "orders", len(stored + more)) == stored + more

@@ -81,7 +81,9 @@ pub(crate) fn run(args: &Args) -> bool {
         checks.merge(tally_of(release_checks::check()));
         checks.merge(installs.join().expect("it does not panic"));
         checks.merge(match shipped {
-            Ok(binary) => pytest(&binary, &["compat-tests/test_under_load.py"]),
+            Ok(binary) => {
+                pytest(&binary, &["compat-tests/test_under_load.py", "compat-tests/mixed_releases.py"])
+            }
             Err(why) => tally_of([("shipped build", Outcome::Failed(why))]),
         });
     }

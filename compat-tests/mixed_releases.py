@@ -1,0 +1,65 @@
+"""Nodes of release 0.2.0 and of this build replicate from each other.
+
+The release is compiled once unless OTTLA_OTHER_BIN names its binary, so only `cargo dev test --all` runs this file.
+"""
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from rig import places
+from rig.admin import create_topics
+from rig.cluster import Cluster
+from rig.load import Load, check, fill
+
+RELEASE = "163ea1b"
+
+
+@pytest.fixture
+def released() -> Path:
+    if places.OTHER_RELEASE:
+        return Path(places.OTHER_RELEASE)
+    binary = places.COMPAT / f"ottla-{RELEASE}"
+    if not binary.exists():
+        archive = subprocess.run(["git", "archive", RELEASE], cwd=places.PACKAGE, capture_output=True)
+        if archive.returncode:
+            pytest.skip(f"commit {RELEASE} is missing; clone the full Git history")
+        with tempfile.TemporaryDirectory() as source:
+            subprocess.run(["tar", "-x"], input=archive.stdout, cwd=source, check=True)
+            subprocess.run(["cargo", "build", "--locked", "--bin", "ottla", "--target-dir", "target"], cwd=source, check=True)
+            shutil.move(Path(source, "target/debug/ottla"), binary)
+    return binary
+
+
+def test_both_releases_lead_and_follow(released: Path, ends: Callable[[Cluster], Cluster]) -> None:
+    cluster = ends(Cluster("mixed"))
+    for node in cluster.nodes:
+        node.program = released
+    cluster.start()
+    old, new = cluster.node(1), cluster.node(2)
+    new.kill()
+    new.program = places.OTTLA
+    new.start()
+
+    for topic, leader, follower in [("old-leads", old, new), ("new-leads", new, old)]:
+        create_topics(cluster, topic, assignment=[[cluster.number(leader), cluster.number(follower), 3]], config={"min.insync.replicas": "3"})
+        cluster.until_in_sync(topic)
+        assert cluster.until_led(topic) is leader
+        load = Load(cluster, topic)
+        for _ in range(5):
+            fill(cluster, topic, ["x" * 100_000] * 3)
+            load.goes_on()
+        acked = load.end()
+        leader.kill()
+        leader.start()
+        cluster.until_in_sync(topic)
+        assert cluster.until_led(topic) is follower
+        check(cluster, topic, acked)
+
+    for node in cluster.nodes:
+        assert node.stop()[0] == 0
+    for topic in ("old-leads", "new-leads"):
+        assert len({(node.data / f"{topic}-0" / f"{0:020}.log").read_bytes() for node in cluster.nodes}) == 1, f"the replicas of {topic} differ"
