@@ -15,6 +15,11 @@ use crate::storage::recovery::rewrite::rewrite_file;
 use crate::storage::segment::Segment;
 use crate::types::{Ms, Offset, TopicPartition};
 
+/// Direct writes bypass the page cache, so a start has to read from the disk whatever is not settled. Such a segment is settled after the
+/// larger of these sizes, and after the smaller one at most once in [`UNCACHED_SETTLE_MS`].
+const UNCACHED_SETTLE_BYTES: std::ops::Range<u32> = (256 << 10)..(4 << 20);
+const UNCACHED_SETTLE_MS: u64 = 5000;
+
 impl Log {
     /// Sees to it that there is an active segment with room for a batch.
     pub(super) fn make_room(
@@ -51,10 +56,18 @@ impl Log {
             return self.roll(first, now);
         }
         // Where there are very many producers their snapshot is a good part of what is written.
-        let due = u64::from(self.config.settle_bytes).max(self.producers.snapshot_bytes() as u64 * 16);
+        let due = match active.tail() {
+            None => self.config.settle_bytes,
+            Some(_) if now.abs_diff(active.settled_at) < UNCACHED_SETTLE_MS => {
+                self.config.settle_bytes.min(UNCACHED_SETTLE_BYTES.end)
+            }
+            Some(_) => self.config.settle_bytes.min(UNCACHED_SETTLE_BYTES.start),
+        };
+        let due = u64::from(due).max(self.producers.snapshot_bytes() as u64 * 16);
         if u64::from(active.size.saturating_sub(self.settled_size)) < due {
             return Ok(());
         }
+        active.settled_at = now;
         unless_full(self.settle_down())
     }
 
@@ -67,7 +80,12 @@ impl Log {
         active.finish(files!(self))?;
         self.store_max_timestamps()?;
         write_snapshot(files!(self), self.end, &self.producers)?;
-        if let Some(before) = self.settled.replace(self.end).filter(|&before| before < self.end) {
+        let mut outdated = self.settled.replace(self.end);
+        if let Some(active) = self.segments.active().filter(|active| active.tail().is_some()) {
+            // A kill may lose the deferred appends before the new snapshot, which is then of no use.
+            outdated = std::mem::replace(&mut active.spare_snapshot, outdated);
+        }
+        if let Some(before) = outdated.filter(|&before| before < self.end) {
             files!(self).remove(before, SNAPSHOT)?;
         }
         Ok(())
@@ -151,7 +169,7 @@ impl Log {
         active.give_back_room(files!(self), &self.config)?;
         // The snapshot comes last, as in `settle_down`.
         active.finish(files!(self))?;
-        let index_files = active.index_files();
+        let (index_files, spare_snapshot) = (active.index_files(), active.spare_snapshot);
         unless_full(self.store_max_timestamps())?;
         self.take_snapshot(base)?;
         self.also_sync.extend(index_files);
@@ -173,7 +191,9 @@ impl Log {
             self.contiguous_from = contiguous::create(files!(self), self.start);
         }
         self.settled_size = 0;
-        if let Some(before) = self.settled.take().filter(|&before| before < base) {
+        for before in
+            [self.settled.take(), spare_snapshot].into_iter().flatten().filter(|&before| before < base)
+        {
             files!(self).remove(before, SNAPSHOT)?;
         }
         self.recent.clear();

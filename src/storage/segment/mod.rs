@@ -83,6 +83,10 @@ pub(super) struct Segment {
     /// The largest timestamp, unless it is in the last batches: see [`super::recovery::max_timestamps`].
     pub(super) early_max: Option<TimestampOffset>,
     pub(super) is_early_max_stored: bool,
+    /// When its indexes and a producer snapshot were last written while it was active.
+    pub(super) settled_at: Ms,
+    /// The offset of the snapshot before that one, if it was kept.
+    pub(super) spare_snapshot: Option<Offset>,
     file: Option<Arc<dyn File>>,
     tail: Option<TailOwner>,
     indexes: Option<Box<Indexes>>,
@@ -123,6 +127,8 @@ impl Segment {
             verified: Verified::default(),
             file: Some(file),
             tail: None,
+            settled_at: 0,
+            spare_snapshot: None,
             indexes: Some(Box::new(Indexes::empty(base))),
             max: None,
         })
@@ -160,6 +166,8 @@ impl Segment {
             verified: Verified::nothing_of(size),
             file: None,
             tail: None,
+            settled_at: 0,
+            spare_snapshot: None,
             indexes: None,
             max: None,
         }
