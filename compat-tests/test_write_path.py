@@ -2,6 +2,7 @@
 import contextlib
 import random
 import shutil
+import struct
 import subprocess
 
 import pytest
@@ -56,10 +57,16 @@ def ottla(node, *arguments):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def until_led(node):
-    error_at = 22 + len(TOPIC)
+def until_led(node, high_watermark=0):
+    """After a crash, the high watermark reaches the acknowledged records only once the log is synced."""
+
+    def is_ready():
+        response = connection.ask(wire.fetch(1, TOPIC, 0, max_bytes=1, max_wait_ms=0))
+        error, found = struct.unpack_from(">hq", response, 22 + len(TOPIC))
+        return not error and found >= high_watermark
+
     with wire.Wire(node) as connection:
-        until("the node leads", lambda: connection.ask(wire.fetch(1, TOPIC, 0, max_bytes=1, max_wait_ms=0))[error_at:error_at + 2] == b"\0\0")
+        until(f"the node leads with a high watermark of {high_watermark}", is_ready)
 
 
 class Writer:
@@ -100,7 +107,7 @@ class Writer:
             assert not is_busy() and self.is_in_segments()
 
     def check(self):
-        until_led(self.node)
+        until_led(self.node, max(self.acked) + 1)
         found = {message.offset(): message.value() for message in records(self.node, TOPIC) if message.value() not in self.rejected}
         assert list(found) == list(self.acked)
         assert [offset for offset, value in self.acked.items() if found[offset] != value] == []

@@ -105,3 +105,24 @@ async fn the_watchdog_sees_a_checkpoint_only_if_it_holds_up_a_log() {
     drop((partition, dir));
     cluster.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_only_replica_reports_no_outdated_end_offset_after_a_kill() {
+    use crate::replica::{Isolation, OffsetQuery};
+
+    let cluster = Cluster::with_partition(Durability::Fsync, 1);
+    cluster.publish(&(1..PARTITIONS).map(|index| new_partition(index, &[1])).collect::<Vec<_>>());
+    for _ in 0..3 {
+        produce_to_all(&cluster).await;
+    }
+    cluster.crash(1, false).await;
+    cluster.start(1);
+    let latest = |cluster: &Cluster| {
+        let (partition, query) =
+            (cluster.manager(1).partition("t", 1).unwrap(), OffsetQuery::Latest(Isolation::ReadUncommitted));
+        partition.find_offset(query, -1).map(|found| found.unwrap().offset)
+    };
+    cluster.until("the end offset is available", |cluster| latest(cluster).is_ok()).await;
+    assert_eq!(latest(&cluster), Ok(3));
+    cluster.stop().await;
+}

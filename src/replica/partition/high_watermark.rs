@@ -89,12 +89,10 @@ impl Partition {
 
 impl State {
     /// That the high watermark has reached the start of this leader's epoch: else `OFFSET_NOT_AVAILABLE`, since readers may
-    /// have seen more of the leader before (KIP-207).
+    /// have seen more of the leader before (KIP-207). After a crash, an only replica is behind too until it has synced its log.
     pub(super) fn check_caught_up(&self) -> Result<(), ErrorCode> {
         match &self.role {
-            Role::Leader(leader)
-                if !leader.followers().is_empty() && self.high_watermark < leader.epoch_start() =>
-            {
+            Role::Leader(leader) if self.high_watermark < leader.epoch_start() => {
                 Err(ErrorCode::OffsetNotAvailable)
             }
             _ => Ok(()),
