@@ -25,6 +25,8 @@ pub struct TxnIndexJob {
     swaps: u32,
     /// Base offset and bytes of the segment, behind those of all before it.
     segments: Vec<(Offset, u32)>,
+    /// The segment's open file. The job opens it by name, so its tail has to be written first.
+    file: Option<Arc<dyn crate::env::File>>,
     /// Where the segment ends.
     upto: Offset,
     /// True if nothing is appended to it any more.
@@ -62,6 +64,7 @@ impl TxnIndexJob {
         let base = self.base();
         let path = files.path(base, TXN_INDEX);
         tracing::info!("Rebuilding the transaction index {}", path.display());
+        self.file.iter().try_for_each(|file| file.flush()).at(&self.path)?;
         // What is known of the producers before the segment tells where its transactions began.
         let mut producers = newest_snapshot(files, base)?.unwrap_or_default();
         let mut list = Vec::new();
@@ -171,14 +174,13 @@ impl Log {
             return None;
         }
         let i = self.segments.iter().position(|segment| segment.aborted.is_lost())?;
-        // The job opens the segment by name. A failure takes the log directory offline.
-        self.segments.get(i)?.open_file().map_or(Ok(()), |file| file.flush()).ok()?;
         Some(TxnIndexJob {
             dir: Arc::clone(&self.dir),
             path: self.path.clone(),
             generation: self.generation,
             swaps: self.swaps,
             segments: self.segments.iter().take(i + 1).map(|segment| (segment.base, segment.size)).collect(),
+            file: self.segments.get(i)?.open_file().cloned(),
             upto: self.segments.end_of(i, self.end),
             is_closed: i + 1 < self.segments.len(),
         })

@@ -53,7 +53,7 @@ impl Log {
             interval: self.config.index_interval_bytes,
             generation: self.generation,
             swaps: self.swaps,
-            segment: Segment::found(lacking.base, lacking.size, lacking.modified),
+            segment: lacking.reader(),
         })
     }
 
