@@ -480,3 +480,34 @@ fn a_commit_fails_with_an_earlier_one_that_it_overlaps() {
     assert!(broker.dir().commit_journal().is_err() && broker.dir().is_failed());
     assert_eq!(broker.dir().committed_round(), committed);
 }
+
+#[test]
+fn a_revocation_counts_although_the_frame_that_it_overlaps_is_corrupt() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 1);
+    broker.produce();
+    append(&mut broker.logs[0], 10).unwrap();
+    broker.dir().begin_journal_commit().unwrap();
+    broker.logs[0].truncate_to(1).unwrap();
+    drop(broker);
+    disk.crash(&mut Rng::new(1));
+    assert!(disk.rot(Path::new("/d/journal.0"), 3 * SECTOR as u64, 3));
+    assert_eq!(Broker::open(&disk, 1).ends(), [1]);
+}
+
+#[test]
+fn a_lost_index_is_rebuilt_with_the_batches_in_the_tail() {
+    crate::types::Threshold::set_all(vec![(crate::types::Threshold::DirectBlockBytes, 512)]);
+    let disk = formatted_disk();
+    let manager =
+        Manager::open(Arc::new(disk.clone()), &["/d".into()], ManagerConfig::default(), NOW).unwrap();
+    manager.dirs()[0].enable_journal(JournalConfig { tail_bytes: 1 << 20, ..CONFIG }, 1);
+    let mut log = manager.log(&TopicPartition::new("t", 0), topic_id(0), Arc::default(), None).unwrap();
+    log.set_write_mode(crate::storage::WriteMode::Deferred);
+    log.journal_tail();
+    (0..20).for_each(|_| append(&mut log, 10).unwrap());
+    assert_eq!(disk.metadata(Path::new("/d/t-0/00000000000000000000.log")).unwrap().len, 8 * 78);
+    log.segments.active().unwrap().lacks_indexes = true;
+    log.index_made(log.index_job().unwrap().run()).unwrap();
+    assert!(log.index_job().is_none());
+}

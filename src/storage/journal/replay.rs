@@ -93,8 +93,21 @@ impl Survey {
                     }
                 }
                 Found::Invalid(frame) => survey.suspects.extend(entries(frame).map(|(tp, _)| tp)),
-                // Corruption of an acknowledged frame looks the same, and its logs are unknown.
-                Found::Overtaken => survey.has_gap = true,
+                // The missing frame may instead have been acknowledged and corrupted. Its logs are unknown, and a log that has revoked
+                // entries may have synced other records in their place.
+                Found::Overtaking(frame) => {
+                    if !std::mem::replace(&mut survey.has_gap, true) {
+                        tracing::warn!(
+                            "A journal ends with commits that reached the disk out of order; each log in its directory compares its \
+                             end with the other replicas before it leads"
+                        );
+                    }
+                    for (tp, change) in entries(frame) {
+                        if let Change::Revoke(below) = change {
+                            survey.revocations.entry(tp).or_default().push((u64::MAX, below));
+                        }
+                    }
+                }
                 Found::Gap(path, position) => {
                     tracing::error!(
                         "The journal {} is corrupt before byte {position}. Logs in this directory may \

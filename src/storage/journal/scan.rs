@@ -22,8 +22,8 @@ pub(super) enum Found<'a> {
     Frame(&'a [u8]),
     /// The entries of a frame that fails its CRC: it is torn or corrupt.
     Invalid(&'a [u8]),
-    /// A frame is missing that may still have been in flight. The frames after it count as invalid.
-    Overtaken,
+    /// The entries of a valid frame after a missing one that may still have been in flight.
+    Overtaking(&'a [u8]),
     /// Frames that were durable are missing before this position of this file.
     Gap(&'a Path, u64),
 }
@@ -85,20 +85,22 @@ impl JournalFiles {
             let mut reader = Reader::new(&**file, header).at(path)?;
             let (mut expected, mut is_torn) = (header.first_frame(), false);
             while let Some((position, number, entries)) = reader.next_frame().at(path)? {
-                let Some(number) = number.filter(|_| !is_torn) else {
+                let Some(number) = number else {
                     visit(Found::Invalid(entries))?;
                     continue;
                 };
-                if position != expected || next_sequence.is_some_and(|next| next != number.sequence) {
+                if !is_torn
+                    && (position != expected || next_sequence.is_some_and(|next| next != number.sequence))
+                {
                     // The first frame of a file is durable before the next begins.
-                    is_torn = match next_sequence.filter(|_| expected > header.first_frame()) {
-                        Some(lost) => !self.was_durable(lost)?,
-                        None => false,
-                    };
-                    visit(if is_torn { Found::Overtaken } else { Found::Gap(path, position) })?;
-                    if is_torn && !WriteBug::ReplaysAfterLostFrame.is_planted() {
-                        continue;
+                    match next_sequence.filter(|_| expected > header.first_frame()) {
+                        Some(lost) if !self.was_durable(lost)? => is_torn = true,
+                        _ => visit(Found::Gap(path, position))?,
                     }
+                }
+                if is_torn && !WriteBug::ReplaysAfterLostFrame.is_planted() {
+                    visit(Found::Overtaking(entries))?;
+                    continue;
                 }
                 visit(Found::Frame(entries))?;
                 (expected, next_sequence) =
