@@ -193,6 +193,7 @@ struct State {
     has_room_for_names: bool,
     has_room_for_files: bool,
     has_room_for_syncs: bool,
+    has_room_to_overwrite: bool,
     is_in_memory: bool,
     faults: Vec<Fault>,
     descriptors: DescriptorShortage,
@@ -227,6 +228,7 @@ impl SimDisk {
             has_room_for_names: true,
             has_room_for_files: true,
             has_room_for_syncs: true,
+            has_room_to_overwrite: true,
             is_in_memory: true,
             faults: Vec::new(),
             descriptors: DescriptorShortage::default(),
@@ -313,6 +315,12 @@ impl SimDisk {
     /// find none.
     pub fn set_room_for_syncs(&self, has: bool) {
         self.state.lock().has_room_for_syncs = has;
+    }
+
+    /// Fails every write, as a full copy-on-write file system does.
+    #[cfg(test)]
+    pub(crate) fn reject_overwrites(&self) {
+        self.state.lock().has_room_to_overwrite = false;
     }
 
     /// Whether files can be read without waiting for the disk, as far as one can tell.
@@ -1136,6 +1144,9 @@ impl SimFile {
 impl File for SimFile {
     fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
         assert!(self.writable, "{} was opened to read", self.name);
+        if !self.disk.state.lock().has_room_to_overwrite {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         if self.is_direct {
             let bits =
                 parts.iter().fold(offset as usize, |bits, part| bits | part.len() | part.as_ptr().addr());

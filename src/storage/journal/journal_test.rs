@@ -511,3 +511,12 @@ fn a_lost_index_is_rebuilt_with_the_batches_in_the_tail() {
     log.index_made(log.index_job().unwrap().run()).unwrap();
     assert!(log.index_job().is_none());
 }
+
+#[test]
+fn replay_after_a_kill_needs_no_space_on_a_copy_on_write_file_system() {
+    let disk = formatted_disk();
+    Broker::with_records(&disk, 1).produce();
+    disk.kill();
+    disk.reject_overwrites();
+    assert_eq!(Broker::open(&disk, 1).ends(), [2]);
+}

@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use super::format::{Change, Placement, entries};
 use super::scan::{Found, JournalFiles};
 use super::writer;
-use crate::env::Disk;
+use crate::env::disk::read_exact_at;
+use crate::env::{Disk, File};
 use crate::storage::checkpoint::{Offsets, PARTITION_METADATA, read_partition_metadata};
 use crate::storage::dir::{LogDir, UnsyncedSegments};
 use crate::storage::fault::{At, StorageError};
@@ -242,7 +243,20 @@ fn write(
         None => files.open_if_there(run.segment, LOG)?,
     };
     let Some(file) = file else { return Ok(()) };
-    file.write_at(run.position, &[IoSlice::new(&run.bytes)]).at(&files.path(run.segment, LOG))?;
+    match file.write_at(run.position, &[IoSlice::new(&run.bytes)]).at(&files.path(run.segment, LOG)) {
+        // A copy-on-write file system needs space even to overwrite.
+        Err(error) if error.is_full() && is_stored(&*file, run) => {}
+        outcome => outcome?,
+    }
     written.insert(key, Some(file));
     Ok(())
+}
+
+/// True if the segment has the bytes already, and no sync can have failed to write them.
+fn is_stored(file: &dyn File, run: &Run) -> bool {
+    let mut stored = vec![0; run.bytes.len()];
+    file.is_intact()
+        && !file.was_sync_interrupted()
+        && read_exact_at(file, run.position, &mut stored).is_ok()
+        && stored == run.bytes
 }

@@ -41,6 +41,8 @@ pub(super) struct Writer {
     /// The header of the first generation.
     header: Header,
     growth_bytes: u64,
+    /// Reserved besides. A full Btrfs rejects a small write until a few hundred KiB are free.
+    spare_bytes: u64,
     /// `None` until the first frame: a directory whose appends are never synced gets no journal.
     files: Option<[JournalFile; 2]>,
     /// The number of the next frame. Replay takes a gap for corruption.
@@ -51,7 +53,7 @@ impl Writer {
     pub(super) fn new(disk: Arc<dyn Disk>, dir: PathBuf, header: Header, file_bytes: u64) -> Writer {
         let growth_bytes =
             (file_bytes / 8).clamp(1, GROWTH_BYTES_MAX as u64).next_multiple_of(header.block_bytes as u64);
-        Writer { disk, dir, header, growth_bytes, files: None, sequence: 0 }
+        Writer { disk, dir, header, growth_bytes, spare_bytes: file_bytes / 128, files: None, sequence: 0 }
     }
 
     /// Gives a frame the next place in `generation`, which then has entries of `logs` logs. `overlapped` frames are in flight.
@@ -75,7 +77,7 @@ impl Writer {
         let next = position + header.frame_bytes(len - FRAME_HEADER_BYTES);
         let padded_to = if next > target.len { next.next_multiple_of(self.growth_bytes) } else { next };
         bytes.pad_to((padded_to - position) as usize);
-        let needed = target.len.max(padded_to) + next + logs as u64 * BLOCK_BYTES;
+        let needed = target.len.max(padded_to) + next + logs as u64 * BLOCK_BYTES + self.spare_bytes;
         if needed > target.allocated {
             target.allocate(needed + self.growth_bytes)?;
         }
