@@ -391,6 +391,19 @@ fn a_start_on_a_full_disk_keeps_the_mark_of_an_intact_segment() {
 }
 
 #[test]
+fn a_log_recovers_on_a_disk_that_cannot_create_its_index_files() {
+    let (disk, config) = (SimDisk::new(), Arc::new(LogConfig::default()));
+    fill(&mut log_on(&disk, config.clone()).1, 10);
+    disk.kill();
+    disk.set_room_for_files(false);
+    let (_manager, mut log) = log_on(&disk, config);
+    assert_eq!(read_all(&mut log, 0, 500).len(), 10);
+    disk.set_room_for_files(true);
+    fill(&mut log, 1);
+    log.close(true).unwrap();
+}
+
+#[test]
 fn a_segment_whose_rebuilt_indexes_find_no_space_is_not_marked_intact() {
     for is_full in [false, true] {
         let (disk, config) =

@@ -258,8 +258,9 @@ impl Segment {
     fn start_indexes(&mut self, files: Files<'_>) -> Result<(), StorageError> {
         let mut indexes = Indexes::empty(self.base);
         let path = files.path(self.base, INDEX);
-        indexes.offsets.finish(|| files.disk.open(&path, OpenMode::Create)).at(&path)?;
-        indexes.finish(files, self.base)?;
+        // A full XFS cannot create the files. The entries then stay in memory.
+        unless_full(indexes.offsets.finish(|| files.disk.open(&path, OpenMode::Create)).at(&path))?;
+        unless_full(indexes.finish(files, self.base))?;
         self.indexes = Some(Box::new(indexes));
         Ok(())
     }
