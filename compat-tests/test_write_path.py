@@ -102,7 +102,7 @@ class Writer:
             return segments.is_padded(self.log) and not self.is_in_segments()
 
         if self.has_tail:
-            until("the partition uses direct writes and its tail", is_busy)
+            until("the partition uses direct writes and its tail", is_busy, every=0)
         else:
             assert not is_busy() and self.is_in_segments()
 

@@ -10,6 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::buffer::{Buffer, Chunk};
 use super::pool::{Evictable, TailPool};
 use crate::env::aligned::block_bytes;
+use crate::env::disk::read_exact_at;
 use crate::env::{Conn, File, block_in_place};
 use crate::types::{Ms, Threshold, WriteBug};
 
@@ -108,11 +109,9 @@ impl TailedFile {
     fn begin(&self, end: u64, now: Ms) -> Option<()> {
         let mut partial = vec![0; end as usize % block_bytes()];
         let mut buffer = Buffer::new(end - partial.len() as u64);
-        if !self.pool.has_capacity()
-            || !(partial.is_empty() || self.file.read_resident(buffer.start(), &mut partial))
-        {
-            return None;
-        }
+        self.pool.has_capacity().then_some(())?;
+        // The last append has just written these bytes, so they are cached.
+        read_exact_at(&*self.file, buffer.start(), &mut partial).ok()?;
         buffer.extend(&partial, &mut self.pool.take(buffer.chunks_needed(partial.len()))?);
         *self.tail.lock() =
             Some(Tail { buffer, began_at: end, written: end, reserved: end, appended_at: now });
