@@ -58,11 +58,18 @@ impl Stage<'_> {
 
         let (disk, deadline) = (self.member(victim).machine.disk.clone(), Instant::now() + RECOVERY);
         let mut has_followed = false;
+        // A running node may serve the intact batch from its tail, and finds the corruption only when it reads the file.
+        let may_be_in_tail = down.is_none() && disk.supports_direct(&corruption.path);
+        let mut restart_at = may_be_in_tail.then(|| Instant::now() + RECOVERY / 4);
         while read_file(&disk, &corruption.path, u64::MAX)
             .is_ok_and(|now| now.starts_with(&corruption.prefix))
         {
             if Instant::now() > deadline {
                 return Err(format!("after {RECOVERY:?}, node {victim} has not repaired {topic}-{index}"));
+            }
+            if restart_at.take_if(|at| Instant::now() > *at).is_some() {
+                self.disrupt(&[victim], Disruption::Stop, 0).await?;
+                self.cluster.start_all().await?;
             }
             let leads = self.cluster.monitor.leader_of(&(topic.to_owned(), index)) == Some(victim);
             // A victim that led before the bit flipped must step down once. After that, moving the leadership away would hide an outage.
