@@ -111,15 +111,22 @@ impl Buffer {
     /// A buffer with the blocks that hold `range`, for a system call without the lock. Zeros fill the last block.
     pub(super) fn snapshot(&self, range: Range<u64>) -> Buffer {
         let (first, last) = (self.chunks_before(range.start), self.chunks_before(range.end));
+        let start = self.start + (first * chunk_bytes()) as u64;
+        // Full chunks are shared. Of the open one, the blocks before the range need no copy.
+        let skipped = if first < self.full.len() {
+            0
+        } else {
+            (range.start - start) as usize / block_bytes() * block_bytes()
+        };
         let copy = |open: &Chunk| {
-            let padded = open.bytes.len().next_multiple_of(block_bytes());
-            let mut bytes = AlignedBuf::with_capacity(chunk_bytes());
-            bytes.extend_from_slice(&open.bytes);
+            let padded = open.bytes.len().next_multiple_of(block_bytes()) - skipped;
+            let mut bytes = AlignedBuf::with_capacity(padded);
+            bytes.extend_from_slice(&open.bytes[skipped..]);
             bytes.pad_to(padded);
             Chunk { bytes, budget: None }
         };
         Buffer {
-            start: self.start + (first * chunk_bytes()) as u64,
+            start: start + skipped as u64,
             full: self.full.range(first..self.full.len().min(last + 1)).cloned().collect(),
             open: self.open.as_ref().filter(|_| last >= self.full.len()).map(copy),
         }
