@@ -120,6 +120,12 @@ pub(crate) enum WriteBug {
     CommitsOutOfOrder,
     /// Replay applies the frames after a lost one.
     ReplaysAfterLostFrame,
+    /// A follower sends a queued sync notice after it has truncated its log.
+    SendsRetractedNotice,
+    /// A leader takes the offset of a sync notice that a later one has overtaken.
+    TakesOvertakenNotice,
+    /// A coordinator handles a request before it appends the lingering `CompleteCommit`.
+    OvertakesLingeringRecord,
 }
 
 impl WriteBug {

@@ -13,7 +13,7 @@ use crate::coordinator::txn::command::{AddPartitions, EndTxn, InitProducerId, Ma
 use crate::coordinator::txn::state::{Partitions, State};
 use crate::coordinator::txn::{Command, Reply, TxnShard};
 use crate::env::net::BoxFuture;
-use crate::types::{ErrorCode, TransactionVersion};
+use crate::types::{ErrorCode, TransactionVersion, WriteBug};
 
 type Response = BoxFuture<'static, Result<Reply, Refused>>;
 
@@ -144,6 +144,13 @@ async fn a_transaction_takes_two_commits_for_its_three_state_records() {
 async fn a_read_after_end_txn_sees_the_completed_transaction() {
     let (mut fixture, ..) = lingering(TransactionVersion::V2).await;
     assert_eq!(fixture.state("x").await, State::CompleteCommit);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_that_overtakes_the_lingering_record_sees_a_prepared_transaction() {
+    let (mut fixture, ..) = lingering(TransactionVersion::V2).await;
+    WriteBug::OvertakesLingeringRecord.plant();
+    assert_eq!(fixture.state("x").await, State::PrepareCommit);
 }
 
 #[tokio::test(start_paused = true)]

@@ -15,7 +15,7 @@ use crate::coordinator::shard::{Cx, Entry, Output, Producer, Shard, Ticket};
 use crate::env::clock::at_or_never;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::replica::{TxnEnd, Verification};
-use crate::types::{FastMap, Ms, Offset, PartitionIndex, Rng};
+use crate::types::{FastMap, Ms, Offset, PartitionIndex, Rng, WriteBug};
 
 /// Commands taken from the queue before anything else is looked at.
 const COMMANDS_PER_TURN: usize = 64;
@@ -283,7 +283,7 @@ impl<S: Shard> ShardTask<S> {
         };
         let defers = S::defers_append(&command);
         let shares = defers || S::shares_append(&self.hard, &command);
-        if !shares && !self.append_shared() {
+        if !shares && !WriteBug::OvertakesLingeringRecord.is_planted() && !self.append_shared() {
             return false;
         }
         self.tickets += 1;

@@ -14,7 +14,7 @@ use crate::replica::{
     Asked, BoundsAnswer, EndpointError, FetchedFrom, FetchedPartition, FollowerFetchAnswer,
     FollowerFetchRequest, SyncedPartition,
 };
-use crate::types::{ErrorCode, Offset};
+use crate::types::{ErrorCode, Offset, WriteBug};
 use crate::wire::records::BatchBuilder;
 
 /// The synced offsets of a request, and its response. Dropping the sender fails the request.
@@ -181,6 +181,18 @@ async fn truncation_and_corruption_retract_a_queued_notice() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn without_retraction_a_notice_reports_truncated_records() {
+    let mut script = Script::start().await;
+    let mut in_flight = script.fill_window().await;
+    WriteBug::SendsRetractedNotice.plant();
+    script.cluster.partition(2).truncate(0, 1).unwrap();
+    script.cluster.partition(2).sync();
+    in_flight.pop().unwrap().send(()).unwrap();
+    assert_eq!(next(&mut script.notices).await.0, [QUEUED]);
+    script.cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_fetch_repeats_a_delivered_notice_once_and_only_after_a_delay() {
     let mut script = Script::start().await;
     script.notice_of(2).await.send(()).unwrap();
@@ -231,6 +243,12 @@ async fn a_sync_before_the_log_is_validated_is_reported_only_by_a_fetch() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_keeps_the_highest_of_reordered_notices() {
+    assert_eq!(synced_after_reordered_notices().await, Some(3));
+    WriteBug::TakesOvertakenNotice.plant();
+    assert_eq!(synced_after_reordered_notices().await, Some(2));
+}
+
+async fn synced_after_reordered_notices() -> Option<Offset> {
     let cluster = Cluster::with_partition(Durability::Replicated, 1);
     cluster.produce(1, "a").await.unwrap();
     cluster.until("the first sync of the new log", |cluster| !cluster.partition(2).lock().is_dirty()).await;
@@ -247,6 +265,6 @@ async fn a_leader_keeps_the_highest_of_reordered_notices() {
         }
         _ => None,
     };
-    assert_eq!(synced, Some(3));
     cluster.stop().await;
+    synced
 }

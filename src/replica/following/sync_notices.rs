@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::Key;
 use super::leader_endpoint::{FetchedFrom, SyncedPartition};
 use crate::replica::partition::Partition;
-use crate::types::{FastMap, LeaderEpoch, Offset};
+use crate::types::{FastMap, LeaderEpoch, Offset, WriteBug};
 
 /// The age at which a fetch repeats a notice. A response does not prove that the notice counts: a leader ignores or forgets notices when the
 /// follower is removed from the ISR or registers again, and then relies on the offset in its fetch session.
@@ -69,6 +69,9 @@ impl SyncNotices {
 
     /// Drops the notices of a partition whose log may be truncated. A queued offset would count for the records that replace the tail.
     pub(super) fn retract(&self, key: Key) {
+        if WriteBug::SendsRetractedNotice.is_planted() {
+            return;
+        }
         let mut news = self.news.lock();
         news.queued.remove(&key);
         news.sent.remove(&key);

@@ -15,7 +15,7 @@
 
 use crate::config::topic::Durability;
 use crate::metadata::{Brokers, Partition as Registration};
-use crate::types::{BrokerEpoch, Bug, ErrorCode, LeaderEpoch, Ms, NodeId, Offset};
+use crate::types::{BrokerEpoch, Bug, ErrorCode, LeaderEpoch, Ms, NodeId, Offset, WriteBug};
 
 /// An offset that nobody has told yet.
 const UNKNOWN: Offset = -1;
@@ -471,7 +471,9 @@ impl Leader {
         if follower.log_end == UNKNOWN || follower.broker_epoch != broker_epoch {
             return false;
         }
-        if follower.synced.is_some_and(|known| known >= synced) {
+        if follower.synced.is_some_and(|known| known >= synced)
+            && !WriteBug::TakesOvertakenNotice.is_planted()
+        {
             return false;
         }
         // It may be more than the leader knows the follower to have: the fetch that says so comes by another connection. Until
