@@ -186,3 +186,17 @@ def test_a_tail_is_kept_while_the_disk_is_full(node, kind, is_killed):
     writer.make_busy()
     writer.check()
     writer.stop_and_check_files()
+
+
+@pytest.mark.parametrize("kind", ["tmpfs"])
+def test_a_shutdown_that_cannot_close_a_log_on_a_full_disk_exits_with_1(node, kind):
+    writer = Writer(node, kind)
+    writer.make_busy()
+    # The producer snapshot finds no space. The checkpoints do, because the journal is removed before them.
+    usage = shutil.disk_usage(node.data)
+    run("mount", "-o", f"remount,size={usage.used}", node.data)
+    assert node.stop()[0] == 1
+    run("mount", "-o", f"remount,size={usage.total}", node.data)
+    node.start()
+    writer.check()
+    writer.stop_and_check_files()

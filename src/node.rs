@@ -357,6 +357,15 @@ impl Node {
 
     /// Stops in order: hands over what it leads, takes in nothing new, answers what is under way, writes everything out.
     pub async fn stop(mut self) -> Result<(), StorageError> {
+        self.shut_down(false).await
+    }
+
+    /// [`Node::stop`], which also fails if a log could not be closed or a log directory is not ready for Kafka.
+    pub(crate) async fn stop_and_verify(mut self) -> Result<(), StorageError> {
+        self.shut_down(true).await
+    }
+
+    async fn shut_down(&mut self, verifies: bool) -> Result<(), StorageError> {
         self.monitoring.set_state(NodeState::PendingControlledShutdown);
         let has_others = self.has_others();
         // Others may lead on, and must be able to fetch what they lack until they do.
@@ -397,10 +406,16 @@ impl Node {
         let audit = self.reception.security.audit.clone();
         let stopped = self.env.tasks.run_blocking(move || {
             audit.flush();
-            replicas.close();
-            logs.close(epoch)
+            let closed = replicas.try_close();
+            logs.close(epoch)?;
+            if verifies { closed.and_then(|()| logs.verify_closed()) } else { Ok(()) }
         });
-        let outcome = stopped.await.unwrap_or(Ok(()));
+        let outcome = stopped.await.unwrap_or_else(|| match self.logs.dirs().first().filter(|_| verifies) {
+            Some(dir) => {
+                Err(StorageError::io(dir.path(), std::io::Error::other("closing the logs panicked")))
+            }
+            None => Ok(()),
+        });
         self.env.tasks.kill();
         outcome
     }

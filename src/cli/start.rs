@@ -179,7 +179,7 @@ async fn serve(env: &Env, setup: &Setup, announcement: &Announcement) -> Result<
         return Err(CliError::Other(format!("Shutting down after a fatal error: {why}")));
     }
     tracing::info!("Shutting down");
-    match node.stop().await {
+    match node.stop_and_verify().await {
         Ok(()) => {
             tracing::info!("Shutdown complete");
             Ok(ExitCode::SUCCESS)

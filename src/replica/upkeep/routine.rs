@@ -83,6 +83,11 @@ impl ReplicaManager {
     /// Closes every log in order: what is in memory goes to the disk, and the next start need not look for damage.
     /// Requests are refused from here on. Blocks.
     pub fn close(&self) {
+        let _logged = self.try_close();
+    }
+
+    /// [`ReplicaManager::close`], which also returns the first failure.
+    pub(crate) fn try_close(&self) -> Result<(), StorageError> {
         self.cleaner.stop();
         self.checkpoint_high_watermarks();
         self.leave_moves();
@@ -90,9 +95,9 @@ impl ReplicaManager {
         let topics = self.topics();
         let partitions = topics.iter().flat_map(|topic| topic.iter());
         let logs = partitions.filter_map(|partition| partition.give_up_log_to_close());
-        if let Err(fault) = self.logs.close_logs(logs) {
+        self.logs.close_logs(logs).inspect_err(|fault| {
             tracing::error!("Failed to close the logs cleanly, so the next start recovers them: {fault}");
-        }
+        })
     }
 
     fn with(&self, name: &TopicPartition, act: impl FnOnce(&Arc<Partition>)) {

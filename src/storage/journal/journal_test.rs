@@ -520,3 +520,21 @@ fn replay_after_a_kill_needs_no_space_on_a_copy_on_write_file_system() {
     disk.reject_overwrites();
     assert_eq!(Broker::open(&disk, 1).ends(), [2]);
 }
+
+#[test]
+fn a_shutdown_that_leaves_a_journal_or_its_guard_fails_verification() {
+    for is_offline in [false, true] {
+        let disk = formatted_disk();
+        let mut broker = Broker::with_records(&disk, 1);
+        broker.produce();
+        broker.manager.close_logs(std::mem::take(&mut broker.logs)).unwrap();
+        if is_offline {
+            broker.dir().fail(&StorageError::Offline { path: "/d".into() });
+        }
+        broker.manager.close(1).unwrap();
+        assert_eq!(disk.exists(Path::new("/d/journal.0")), is_offline);
+        assert_eq!(broker.manager.verify_closed().is_err(), is_offline);
+        crate::config::directories::set_journal_guard(&disk, Path::new("/d"), true).unwrap();
+        assert!(broker.manager.verify_closed().is_err());
+    }
+}

@@ -11,7 +11,8 @@
 use std::sync::Arc;
 
 use super::Manager;
-use crate::storage::fault::StorageError;
+use crate::config::directories::{META_PROPERTIES, has_journal_guard};
+use crate::storage::fault::{At, StorageError};
 use crate::storage::log::{Log, SyncJob};
 use crate::types::BrokerEpoch;
 
@@ -65,6 +66,24 @@ impl Manager {
             }
         }
         outcome
+    }
+
+    /// Fails if [`Manager::close`] may have left a directory that Kafka cannot open. Blocks.
+    pub(crate) fn verify_closed(&self) -> Result<(), StorageError> {
+        // An offline directory keeps its journal.
+        if let Some((path, _)) = self.unusable.first() {
+            return Err(StorageError::Offline { path: path.clone() });
+        }
+        for dir in &self.dirs {
+            if dir.is_failed() {
+                return Err(dir.offline());
+            }
+            // The removal of a journal leaves the guard if the disk is full.
+            if has_journal_guard(&**dir.disk(), dir.path()).at(dir.path())? {
+                return Err(StorageError::Full { path: dir.path().join(META_PROPERTIES) });
+            }
+        }
+        Ok(())
     }
 }
 
