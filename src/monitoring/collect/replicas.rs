@@ -64,6 +64,10 @@ fn write_totals(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Result {
     out.family(metric::FETCHER_MIN_RATE)?.sample(&[Text("Replica")], manager.min_fetch_rate())?;
     out.single(metric::FETCH_SESSIONS, snapshot.broker.fetch_sessions.count())?;
     out.single(metric::OFFLINE_LOG_DIRS, manager.logs().dirs().iter().filter(|dir| dir.is_failed()).count())?;
+    let mut tails = out.family(metric::TAIL_MEMORY)?;
+    for dir in manager.logs().dirs() {
+        tails.sample(&[Text(&dir.path().to_string_lossy())], dir.tail_memory_bytes())?;
+    }
     let mut fsyncs = out.family(metric::FSYNC_DURATION)?;
     for (dir, histogram) in &manager.stats().fsyncs {
         let histogram = histogram.lock().clone();

@@ -56,6 +56,11 @@ impl LogDir {
         self.journal().is_some_and(Journal::has_backlog)
     }
 
+    /// The memory that the tails of this directory's segments hold.
+    pub(crate) fn tail_memory_bytes(&self) -> usize {
+        self.journal().map_or(0, |journal| journal.tails().used_bytes())
+    }
+
     /// Durably revokes all entries of `tp`. Blocks if there are any.
     pub(in crate::storage) fn revoke_journaled(&self, tp: &TopicPartition) -> Result<(), StorageError> {
         self.journal().inspect(|journal| journal.revoke(tp, Offset::MAX));

@@ -495,8 +495,8 @@ fn a_revocation_counts_although_the_frame_that_it_overlaps_is_corrupt() {
     assert_eq!(Broker::open(&disk, 1).ends(), [1]);
 }
 
-#[test]
-fn a_lost_index_is_rebuilt_with_the_batches_in_the_tail() {
+/// A log with 8 records in its segment file and 12 more in its tail.
+fn log_with_tail() -> (Manager, Log) {
     crate::types::Threshold::set_all(vec![(crate::types::Threshold::DirectBlockBytes, 512)]);
     let disk = formatted_disk();
     let manager =
@@ -507,6 +507,20 @@ fn a_lost_index_is_rebuilt_with_the_batches_in_the_tail() {
     log.journal_tail();
     (0..20).for_each(|_| append(&mut log, 10).unwrap());
     assert_eq!(disk.metadata(Path::new("/d/t-0/00000000000000000000.log")).unwrap().len, 8 * 78);
+    (manager, log)
+}
+
+#[test]
+fn a_directory_reports_the_memory_of_a_tail_until_that_is_idle() {
+    let (_manager, log) = log_with_tail();
+    assert_eq!(log.log_dir().tail_memory_bytes(), 32 << 10);
+    log.log_dir().tick_journal(NOW + 5000);
+    assert_eq!(log.log_dir().tail_memory_bytes(), 0);
+}
+
+#[test]
+fn a_lost_index_is_rebuilt_with_the_batches_in_the_tail() {
+    let (_manager, mut log) = log_with_tail();
     log.segments.active().unwrap().lacks_indexes = true;
     log.index_made(log.index_job().unwrap().run()).unwrap();
     assert!(log.index_job().is_none());

@@ -48,7 +48,6 @@ impl TailPool {
     }
 
     /// The bytes that the tails hold.
-    #[cfg(test)]
     pub(in crate::storage) fn used_bytes(&self) -> usize {
         (self.chunks_max - self.free_chunks.load(std::sync::atomic::Ordering::Relaxed)) * chunk_bytes()
     }
