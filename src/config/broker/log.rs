@@ -101,7 +101,7 @@ properties! {
     "log.segment.delete.delay.ms", Long, Is("60000"), AtLeast(0), ClusterWide;
     /// Memory for the newest records of busy partitions, which are served from there and written to their segments in
     /// large direct writes. With -1, an eighth of the memory limit, and at most 256 MiB. With 0, segments are written
-    /// through the page cache.
+    /// through the page cache. Any other value also bounds the journal's buffers.
     "log.tail.bytes", Long, Is("-1"), AtLeast(-1), ReadOnly;
     /// Maximum size of a record batch after decompression.
     "max.decompressed.message.bytes", Int, Is("2147483639"), Between(1, 2_147_483_639), ClusterWide;

@@ -552,3 +552,28 @@ fn a_shutdown_that_leaves_a_journal_or_its_guard_fails_verification() {
         assert!(broker.manager.verify_closed().is_err());
     }
 }
+
+#[test]
+fn the_memory_for_tails_bounds_the_buffers_and_an_idle_journal_frees_them() {
+    let manager =
+        Manager::open(Arc::new(formatted_disk()), &["/d".into()], ManagerConfig::default(), NOW).unwrap();
+    let dir = &manager.dirs()[0];
+    dir.enable_journal(
+        JournalConfig { bytes: 128 << 20, append_bytes_max: 16 << 20, tail_bytes: 32 << 20, ..CONFIG },
+        1,
+    );
+    let mut log = manager.log(&TopicPartition::new("t", 0), topic_id(0), Arc::default(), None).unwrap();
+    append(&mut log, 10).unwrap();
+    assert!(!log.journal_tail());
+    log.sync_now().unwrap();
+    for fits in [true, true, false] {
+        append(&mut log, 250_000).unwrap();
+        assert_eq!(log.journal_tail(), fits);
+    }
+    log.sync_now().unwrap();
+    assert_eq!(log.synced_end_offset(), 4);
+    dir.commit_journal().unwrap();
+    dir.tick_journal(NOW);
+    let state = dir.journal().unwrap().state.lock();
+    assert_eq!((state.buffer.capacity(), state.spare.len()), (0, 0));
+}

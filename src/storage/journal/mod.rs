@@ -38,8 +38,12 @@ pub(super) use commit::Commit;
 pub(crate) use format::FRAMES_IN_FLIGHT_MAX;
 pub(super) use format::Placement;
 
-/// Appends are rejected while this much waits for a commit, which leaves the rest of a frame to revocations.
+/// The highest limit of the appends in one commit, which leaves the rest of a frame to revocations.
 const BUFFER_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
+/// The lowest such limit. Below it, too many logs would sync their own segments.
+const BUFFER_BYTES_MIN: usize = 512 << 10;
+/// The frames in flight, the next one, and the copy of a buffer that grows. Spare buffers are reused before another is allocated.
+const BUFFERS_MAX: usize = FRAMES_IN_FLIGHT_MAX + 2;
 /// So many waiting appends justify the CPU time and the write request of an overlapping commit.
 const BACKLOG_APPENDS: usize = 12;
 
@@ -57,6 +61,24 @@ pub(crate) struct JournalConfig {
     pub(crate) tail_bytes: u64,
     /// Entries of this age cause a checkpoint.
     pub(crate) checkpoint_after_ms: Ms,
+}
+
+impl JournalConfig {
+    /// The part of `tail_bytes` that is set aside for the journal's buffers: an eighth, in whole MiB.
+    fn buffer_budget(&self) -> u64 {
+        const MIB: u64 = 1 << 20;
+        (self.tail_bytes / 8 / MIB * MIB).min((BUFFERS_MAX * BUFFER_BYTES_MAX) as u64)
+    }
+
+    /// Appends are rejected while this much waits for a commit.
+    fn buffer_bytes_max(&self) -> usize {
+        if self.tail_bytes == 0 {
+            return BUFFER_BYTES_MAX;
+        }
+        // A frame also carries the zeros that its file grows by.
+        let padded = self.buffer_budget() as usize / BUFFERS_MAX;
+        padded.saturating_sub(writer::GROWTH_BYTES_MAX).max(BUFFER_BYTES_MIN)
+    }
 }
 
 /// What one generation holds of a log.
@@ -141,7 +163,7 @@ impl Journal {
         Journal {
             config,
             block_bytes,
-            tails: TailPool::new(config.tail_bytes),
+            tails: TailPool::new(config.tail_bytes - config.buffer_budget()),
             state: Mutex::new(State { round: 1, ..State::default() }),
             writer: Mutex::new(Writer::new(Arc::clone(&disk), dir.clone(), header, config.bytes / 2)),
             disk,
@@ -207,7 +229,7 @@ impl Journal {
         let buffered = state.buffer.len().max(FRAME_HEADER_BYTES) + state.entry.len() + len;
         let fits = state.active.bytes + buffered.next_multiple_of(self.block_bytes) as u64
             <= self.generation_bytes_max();
-        if !fits || buffered > BUFFER_BYTES_MAX || state.stalled_in.is_some() {
+        if !fits || buffered > self.config.buffer_bytes_max() || state.stalled_in.is_some() {
             return None;
         }
         state.push_entry();

@@ -14,7 +14,7 @@ use crate::storage::fault::{At, StorageError, synced, unless_full};
 
 /// A file grows by zeros in steps of at most this size. Syncing an overwrite is about twice as fast as syncing an append, which also
 /// has to store the new length and blocks.
-const GROWTH_BYTES_MAX: usize = 128 << 10;
+pub(super) const GROWTH_BYTES_MAX: usize = 128 << 10;
 /// Replay may need a new block for each log, however little it writes there.
 const BLOCK_BYTES: u64 = 4096;
 
