@@ -200,3 +200,15 @@ def test_a_shutdown_that_cannot_close_a_log_on_a_full_disk_exits_with_1(node, ki
     node.start()
     writer.check()
     writer.stop_and_check_files()
+
+
+@pytest.mark.parametrize("kind", ["ext4"])
+def test_recovery_keeps_the_modification_time_of_an_unchanged_segment(node, kind):
+    writer = Writer(node, kind)
+    writer.write(SMALL)
+    writer.stop_and_check_files()
+    [segment] = writer.log.glob("*.log")
+    modified = segment.stat().st_mtime_ns
+    node.start()
+    writer.restart_and_check()
+    assert segment.stat().st_mtime_ns == modified

@@ -379,6 +379,16 @@ impl<P: Platform> File for OsFile<P> {
         self.cached.modify(|file| P::allocate(file, offset, len))
     }
 
+    fn free_reserved(&self) -> io::Result<()> {
+        self.cached.modify(|file| {
+            let before = file.metadata()?;
+            file.set_len(before.len())?;
+            // Only the file's owner may set its times.
+            let _best_effort = file.set_modified(before.modified()?);
+            Ok(())
+        })
+    }
+
     fn is_resident(&self, offset: u64, len: u64) -> bool {
         self.cached.get().is_ok_and(|file| P::is_resident(&file, offset, len))
     }

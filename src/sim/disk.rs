@@ -1248,6 +1248,18 @@ impl File for SimFile {
         })
     }
 
+    fn free_reserved(&self) -> io::Result<()> {
+        let modified = match self.disk.state.lock().nodes.get(&self.ino) {
+            Some(Node::File(file)) => file.modified,
+            _ => 0,
+        };
+        self.with(Call::Write, |file, _, _| {
+            (file.room, file.modified) = (file.room.min(file.content.len()), modified);
+            file.pending.push(FileOp::SetLen(file.content.len()));
+            Ok(())
+        })
+    }
+
     fn is_resident(&self, _offset: u64, _len: u64) -> bool {
         self.disk.state.lock().is_in_memory
     }

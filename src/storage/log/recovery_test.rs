@@ -1019,3 +1019,22 @@ fn a_truncation_that_a_kill_has_interrupted_is_synced_before_the_next_append() {
         }
     }
 }
+
+#[test]
+fn recovery_frees_reserved_space_and_keeps_the_modification_time() {
+    crate::types::Threshold::set_all(vec![(crate::types::Threshold::DirectBlockBytes, 512)]);
+    let (disk, segment) = (SimDisk::new(), Path::new(FIRST_SEGMENT));
+    disk.set_now(NOW);
+    let (manager, mut log) = log_on(&disk, small());
+    fill(&mut log, 3);
+    log.sync_now().unwrap();
+    manager.tick(NOW + 60_000);
+    disk.open(segment, OpenMode::Write).unwrap().allocate(0, 1 << 20).unwrap();
+    drop((manager, log));
+    disk.kill();
+    disk.set_now(NOW + 100_000);
+    let (_manager, mut log) = log_on(&disk, small());
+    assert_eq!(read_all(&mut log, 0, 1000).len(), 3);
+    assert!(disk.used() < 1 << 20);
+    assert_eq!(disk.metadata(segment).unwrap().modified, NOW);
+}

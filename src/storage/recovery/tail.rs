@@ -367,7 +367,7 @@ fn recover_segment(
     unless_full(segment.write_out_indexes(files))?;
     if position == size && size > 0 && !log.config.preallocate && file.supports_direct() {
         // This frees the disk space that a tail has reserved.
-        unless_full(file.set_len(size.into()).at(&files.path(base, LOG)))?;
+        unless_full(file.free_reserved().at(&files.path(base, LOG)))?;
     }
     Ok((outcome, padding))
 }
