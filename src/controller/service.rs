@@ -101,6 +101,12 @@ pub struct ControllerConfig {
 
 /// Starts the controller of a node that takes part in the quorum.
 pub fn start(env: &Env, quorum: Quorum, config: ControllerConfig) -> ControllerHandle {
+    let (controller, handle) = create(env, quorum, config);
+    env.tasks.spawn("controller", controller.run());
+    handle
+}
+
+fn create(env: &Env, quorum: Quorum, config: ControllerConfig) -> (Controller, ControllerHandle) {
     let (queue, commands) = mpsc::channel(QUEUE_MAX);
     let rests = Arc::new(AtomicBool::new(false));
     let (tells_end, old_leases_end) = watch::channel(None);
@@ -123,8 +129,7 @@ pub fn start(env: &Env, quorum: Quorum, config: ControllerConfig) -> ControllerH
         old_leases_end: tells_end,
     };
     let all_heard = controller.session_timeout() / FIRST_SESSION;
-    env.tasks.spawn("controller", controller.run());
-    ControllerHandle { queue, rests, all_heard, old_leases_end, stats }
+    (controller, ControllerHandle { queue, rests, all_heard, old_leases_end, stats })
 }
 
 struct Controller {

@@ -50,6 +50,17 @@ fn bootstrap() -> Vec<MetadataRecord> {
     vec![FeatureLevelRecord { name: METADATA_VERSION.into(), feature_level: METADATA_VERSION_MAX }.into()]
 }
 
+fn controller_config(has_broker: bool, session_timeout_ms: Ms) -> ControllerConfig {
+    ControllerConfig {
+        rules: rules(),
+        has_broker,
+        session_timeout_ms,
+        patience_ms: 9000,
+        inter_broker_listener: "PLAINTEXT".to_owned(),
+        bootstrap: bootstrap(),
+    }
+}
+
 struct Node {
     env: Env,
     quorum: Quorum,
@@ -63,14 +74,7 @@ async fn start_node(dir: &std::path::Path) -> Node {
 async fn start_node_with(dir: &std::path::Path, has_broker: bool, session_timeout_ms: Ms) -> Node {
     let env = Env::os();
     let quorum = Quorum::start(&env, quorum_config(dir), Publisher::new()).await.unwrap();
-    let config = ControllerConfig {
-        rules: rules(),
-        has_broker,
-        session_timeout_ms,
-        patience_ms: 9000,
-        inter_broker_listener: "PLAINTEXT".to_owned(),
-        bootstrap: bootstrap(),
-    };
+    let config = controller_config(has_broker, session_timeout_ms);
     let controller = ActiveController::new(Some(start(&env, quorum.clone(), config)), quorum.clone(), None);
     Node { env, quorum, controller }
 }
@@ -213,6 +217,23 @@ async fn a_silent_broker_is_fenced_however_busy_the_controller_is() {
         }
     });
     futures_util::future::join_all(busy).await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_broker_keeps_its_expired_session_if_the_quorum_rejects_the_fence() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start_node(dir.path()).await;
+    let broker_epoch = node.join().await;
+    let (mut controller, _handle) = create(&node.env, node.quorum.clone(), controller_config(true, 9000));
+    let epoch = controller.leadership.borrow().epoch;
+    let mut active = controller.activate(epoch).await.unwrap();
+    active.live = Liveness::new(9000, 9000);
+    active.live.expect(1, broker_epoch, 0, false);
+    // The quorum rejects every proposal in this epoch.
+    active.epoch = -1;
+    assert!(!controller.end_sessions(&mut active, Some(1)).await);
+    assert_eq!(active.live.expired(1), [(1, broker_epoch)]);
     node.stop().await;
 }
 

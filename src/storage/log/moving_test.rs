@@ -115,3 +115,19 @@ fn a_log_that_ends_behind_its_records_can_move() {
     assert_eq!(log.log_dir().path(), Path::new("/other"));
     assert_eq!(append(&mut log, &batch(3, NOW)).unwrap().first_offset, 6);
 }
+
+#[test]
+fn a_shutdown_deletes_the_segments_of_a_moved_log_that_has_saved_files() {
+    let (disk, saved) = (SimDisk::new(), "saved-0-5.committed-1");
+    let (manager, mut log) = log_on(&disk, small());
+    fill(&mut log, 3);
+    log.sync_now().unwrap();
+    disk.open(&Path::new("/data/t-0").join(saved), OpenMode::Create).unwrap();
+    assert!(manager.retire_source(log, uuid::Uuid::from_u128(1)).unwrap().is_none());
+    let entries = disk.list(Path::new("/data")).unwrap();
+    let stray = Path::new("/data").join(&entries.iter().find(|it| it.name.ends_with("-stray")).unwrap().name);
+    let present = || ["00000000000000000000.log", saved].map(|name| disk.exists(&stray.join(name)));
+    assert_eq!(present(), [true, true]);
+    manager.close(1).unwrap();
+    assert_eq!(present(), [false, true]);
+}

@@ -365,6 +365,45 @@ fn a_start_finds_the_largest_timestamp_that_a_shortened_time_index_lacks() {
     }
 }
 
+const MAX_TIMESTAMPS: &str = "/data/t-0/max-timestamps";
+
+/// Stops a log whose first segment has its largest timestamp in the middle, calls `change`, and shortens that segment's time index.
+fn assert_max_timestamp_survives(is_rolled: bool, change: impl FnOnce(&SimDisk)) {
+    let disk = SimDisk::new();
+    let (manager, mut log) = log_on(&disk, Arc::default());
+    for index in 0..100 {
+        append(&mut log, &batch(100, NOW - if index == 50 { 1000 } else { 9000 })).unwrap();
+        if is_rolled && index == 90 {
+            log.roll_now(NOW).unwrap();
+        }
+    }
+    let largest = log.max_timestamp_offset().unwrap();
+    stop(&disk, manager, log, 1);
+    change(&disk);
+    let index = Path::new(FIRST_SEGMENT).with_extension("timeindex");
+    disk.open(&index, OpenMode::Write).unwrap().set_len(12).unwrap();
+    let (_manager, mut log) = log_on(&disk, Arc::default());
+    assert_eq!(log.max_timestamp_offset().unwrap(), largest);
+}
+
+#[test]
+fn the_max_timestamp_of_a_removed_segment_does_not_hide_that_of_the_previous_one() {
+    assert_max_timestamp_survives(false, |disk| {
+        let file = disk.open(Path::new(MAX_TIMESTAMPS), OpenMode::Write).unwrap();
+        file.write_at(file.len().unwrap(), &[std::io::IoSlice::new(b"20000 5\n")]).unwrap();
+    });
+}
+
+#[test]
+fn the_max_timestamp_of_a_closed_segment_is_recorded_once_its_indexes_are_loaded() {
+    assert_max_timestamp_survives(true, |disk| {
+        disk.remove_file(Path::new(MAX_TIMESTAMPS)).unwrap();
+        let (manager, mut log) = log_on(disk, Arc::default());
+        log.max_timestamp_offset().unwrap();
+        stop(disk, manager, log, 2);
+    });
+}
+
 #[test]
 fn a_recorded_max_timestamp_is_ignored_once_its_batch_is_truncated() {
     let (disk, config) = (SimDisk::new(), Arc::new(LogConfig { retention_ms: 5000, ..LogConfig::default() }));
