@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::removal::{NAME_BYTES_MAX, remove_records, rename_dir, sync_names};
+use super::removal::{NAME_BYTES_MAX, remove_records, rename_dir, sync_names, unregister};
 use super::{Entry, Manager, Retired};
 use crate::storage::checkpoint;
 use crate::storage::dir::LogDir;
@@ -52,14 +52,7 @@ impl Manager {
         if !source.may_have_saved_files() {
             return self.retire(source, unique);
         }
-        let (dir, tp, from) =
-            (Arc::clone(source.log_dir()), source.partition().clone(), source.path.to_path_buf());
-        drop(source);
-        dir.unregister(&tp);
-        dir.discount_log();
-        if dir.is_failed() {
-            return Ok(None);
-        }
+        let Some((dir, tp, from)) = unregister(source) else { return Ok(None) };
         let rename = || rename_dir(&dir, &from, &tp, unique, "stray");
         let renamed = match rename() {
             Err(full) if full.is_full() => remove_records(&**dir.disk(), &from).and_then(|()| rename()),

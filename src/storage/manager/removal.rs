@@ -36,27 +36,15 @@ impl Manager {
     /// makes that durable; until then a power loss may bring the name back, and the topic id in the directory tells whose
     /// it is. `unique` makes the new name unique. `None` if there is nothing to delete.
     pub fn retire(&self, log: Log, unique: Uuid) -> Result<Option<Retired>, StorageError> {
-        let (dir, tp, delay_ms) =
-            (log.log_dir().clone(), log.partition().clone(), log.config().file_delete_delay_ms);
-        let (has_dir, from) = (log.has_dir, log.path.to_path_buf());
-        drop(log);
-        dir.unregister(&tp);
-        dir.discount_log();
-        if !has_dir || dir.is_failed() {
-            return Ok(None);
-        }
+        let delay_ms = log.config().file_delete_delay_ms;
+        let Some((dir, tp, from)) = unregister(log) else { return Ok(None) };
         let path = take_away(&dir, &from, &tp, unique)?;
         Ok(path.map(|path| Retired { dir, path, delay_ms }))
     }
 
     /// Renames an open log to `…-stray`, because it is out of use but may hold the only copy of some records. Blocks.
     pub(crate) fn retire_as_stray(&self, log: Log, unique: Uuid, why: &str) -> Result<(), StorageError> {
-        let (dir, tp) = (log.log_dir().clone(), log.partition().clone());
-        let from = log.has_dir.then(|| log.path.to_path_buf());
-        drop(log);
-        dir.unregister(&tp);
-        dir.discount_log();
-        let Some(from) = from.filter(|_| !dir.is_failed()) else { return Ok(()) };
+        let Some((dir, tp, from)) = unregister(log) else { return Ok(()) };
         // A new log of this name must not be created inside the old one, so a full disk is a failure too.
         let to = rename_dir(&dir, &from, &tp, unique, "stray").inspect_err(|fault| dir.fail(fault))?;
         let (from, to) = (from.display(), to.display());
@@ -242,6 +230,16 @@ fn remove_in_place(disk: &dyn Disk, log: &Path) -> Result<(), StorageError> {
         disk.sync_dir(log).at(log)?;
     }
     disk.remove_dir_all(log).at(log)
+}
+
+/// Drops a log and removes it from its log directory's table. Returns its location, unless it has no files or the directory is offline.
+pub(super) fn unregister(log: Log) -> Option<(Arc<LogDir>, TopicPartition, PathBuf)> {
+    let (dir, tp) = (Arc::clone(log.log_dir()), log.partition().clone());
+    let path = log.has_dir.then(|| log.path.to_path_buf());
+    drop(log);
+    dir.unregister(&tp);
+    dir.discount_log();
+    path.filter(|_| !dir.is_failed()).map(|path| (dir, tp, path))
 }
 
 /// Durably removes the segments of a log.
