@@ -527,6 +527,17 @@ fn a_lost_index_is_rebuilt_with_the_batches_in_the_tail() {
 }
 
 #[test]
+fn a_lost_transaction_index_is_rebuilt_without_writing_the_tail() {
+    let (_manager, mut log) = log_with_tail();
+    log.segments.active().unwrap().aborted.drop_list();
+    assert!(log.aborted_transactions(0, 20).unwrap().is_none());
+    log.txn_index_made(log.txn_index_job().unwrap().run()).unwrap();
+    assert!(log.aborted_transactions(0, 20).unwrap().is_some());
+    let segment = log.log_dir().disk().metadata(Path::new("/d/t-0/00000000000000000000.log"));
+    assert_eq!(segment.unwrap().len, 8 * 78);
+}
+
+#[test]
 fn replay_after_a_kill_needs_no_space_on_a_copy_on_write_file_system() {
     let disk = formatted_disk();
     Broker::with_records(&disk, 1).produce();

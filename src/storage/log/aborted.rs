@@ -23,10 +23,8 @@ pub struct TxnIndexJob {
     path: Box<Path>,
     generation: u32,
     swaps: u32,
-    /// Base offset and bytes of the segment, behind those of all before it.
-    segments: Vec<(Offset, u32)>,
-    /// The segment's open file. The job opens it by name, so its tail has to be written first.
-    file: Option<Arc<dyn crate::env::File>>,
+    /// Readers of all earlier segments, and then of the segment itself.
+    segments: Vec<Segment>,
     /// Where the segment ends.
     upto: Offset,
     /// True if nothing is appended to it any more.
@@ -48,32 +46,27 @@ pub struct TxnIndexMade {
 
 impl TxnIndexJob {
     /// Reads the segment. Blocks for as long as that takes.
-    pub fn run(self) -> TxnIndexMade {
-        let found = self.find();
-        let first = self.segments.first().map_or(0, |&(base, _)| base);
+    pub fn run(mut self) -> TxnIndexMade {
+        let segments = std::mem::take(&mut self.segments);
+        let [first, base] = [segments.first(), segments.last()].map(|it| it.map_or(0, |it| it.base));
+        let found = self.find(base, segments);
         let (generation, swaps) = (self.generation, self.swaps);
-        TxnIndexMade { generation, swaps, first, base: self.base(), upto: self.upto, found }
+        TxnIndexMade { generation, swaps, first, base, upto: self.upto, found }
     }
 
-    fn base(&self) -> Offset {
-        self.segments.last().map_or(0, |&(base, _)| base)
-    }
-
-    fn find(&self) -> Result<(Vec<AbortedTxn>, bool), StorageError> {
+    fn find(&self, base: Offset, segments: Vec<Segment>) -> Result<(Vec<AbortedTxn>, bool), StorageError> {
         let files = files!(self);
-        let base = self.base();
         let path = files.path(base, TXN_INDEX);
         tracing::info!("Rebuilding the transaction index {}", path.display());
-        self.file.iter().try_for_each(|file| file.flush()).at(&self.path)?;
         // What is known of the producers before the segment tells where its transactions began.
         let mut producers = newest_snapshot(files, base)?.unwrap_or_default();
         let mut list = Vec::new();
-        let ends = self.segments.iter().skip(1).map(|&(next, _)| next).chain([self.upto]);
-        for (&(base, size), end) in self.segments.iter().zip(ends) {
+        let mut segments = segments.into_iter().peekable();
+        while let Some(mut segment) = segments.next() {
+            let end = segments.peek().map_or(self.upto, |next| next.base);
             let from = producers.end_offset();
             if end > from {
                 list.clear();
-                let mut segment = Segment::found(base, size, 0);
                 replay_segment(files, &mut segment, 0, from..Offset::MAX, &mut producers, &mut list)?;
                 producers.advance_to(end);
             }
@@ -179,8 +172,7 @@ impl Log {
             path: self.path.clone(),
             generation: self.generation,
             swaps: self.swaps,
-            segments: self.segments.iter().take(i + 1).map(|segment| (segment.base, segment.size)).collect(),
-            file: self.segments.get(i)?.open_file().cloned(),
+            segments: self.segments.iter().take(i + 1).map(Segment::reader).collect(),
             upto: self.segments.end_of(i, self.end),
             is_closed: i + 1 < self.segments.len(),
         })

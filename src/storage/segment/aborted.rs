@@ -177,7 +177,7 @@ impl AbortedList {
     }
 
     /// Forgets the list if the file has it.
-    pub(super) fn drop_list(&mut self) {
+    pub(in crate::storage) fn drop_list(&mut self) {
         if self.state == State::Written {
             self.first = self.first();
             (self.list, self.state) = (Vec::new(), State::Unread);
