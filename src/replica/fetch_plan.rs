@@ -8,9 +8,9 @@ use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
 use super::fetch_session::{FetchKey, Wanted};
-use super::leading::quiet::SessionNews;
 use super::partition::{Deferred, FollowerRead, Isolation, Partition, PartitionRead, Rack, Read};
 use super::purgatory::FetchWaiter;
+use super::state::SessionNews;
 use super::tiering::PendingRead;
 use super::upkeep::damage::Reader;
 use crate::env::Tasks;

@@ -6,7 +6,8 @@
 //!
 //! # Rooms
 //!
-//! - `partition`: one partition, its log and its lock, whoever leads it.
+//! - `state`: the types that own a partition's log, high watermark and replication state. They do not import `partition`.
+//! - `partition`: one partition, with the lock around those types and the operations that span them.
 //! - `leading`: what is done for followers. What a leader concludes from them is [`leader`], pure.
 //! - `following`: how records are copied from leaders. What a follower does next is [`follower`], pure.
 //! - `fetch_plan`: the reads of one fetch.
@@ -26,8 +27,8 @@ mod purgatory;
 mod roles;
 mod settings;
 mod shared;
+mod state;
 mod stats;
-mod sync_schedule;
 #[cfg(test)]
 #[path = "fixture_test.rs"]
 mod test_cluster;
@@ -51,7 +52,6 @@ pub(crate) use leading::hung_disk::DiskWatchdog;
 pub use leading::lease::Lease;
 pub use leading::predecessors::AskToGiveWay;
 pub(crate) use leading::probes::{METADATA_WAIT, ProbeTiming, Prober};
-pub use leading::quiet::SessionNews;
 pub use leading::session_shards::ShardedSessions;
 pub use leading::{fetch_session, leader};
 pub use manager::{ReplicaManager, TopicReplicas};
@@ -63,6 +63,7 @@ pub use partition::{
 pub use purgatory::{FetchWaiter, ProduceWait, ProduceWaitSlot, WaitingFetches};
 pub use roles::SettingsOf;
 pub use settings::PartitionSettings;
+pub use state::SessionNews;
 pub(crate) use stats::Traffic;
 pub use throttle::UNLIMITED as UNLIMITED_RATE;
 pub(crate) use tiering::{

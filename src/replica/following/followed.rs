@@ -9,7 +9,7 @@ use super::follower::LogView;
 use super::sync_notices::SyncNotices;
 use crate::config::topic::Durability;
 use crate::replica::partition::{Partition, Role, State};
-use crate::storage::{self, Log, ReadError, StorageError};
+use crate::storage::{self, Log, StorageError, WriteMode};
 use crate::types::{LeaderEpoch, Ms, Offset};
 use crate::wire::batch::{Batch, batches};
 
@@ -55,7 +55,7 @@ impl Partition {
         let mut state = self.lock();
         state.following(epoch)?;
         self.retract_sync_notice(&state);
-        state.sync_notices = Some(Arc::clone(notices));
+        state.follower.report_to(notices);
         let view = view(&mut state).map_err(|fault| {
             // A log that was stopped in order shows only now that it has rotted. Whoever wants to follow has it cut at once.
             if state.is_log_damaged() && !state.may_elect(self.shared.node_id) {
@@ -64,7 +64,7 @@ impl Partition {
             self.failed(&mut state, &fault)
         })?;
         // What was appended under another leader must be synced too before it counts.
-        let sync = self.settings.load().durability == Durability::Fsync && state.is_dirty();
+        let sync = state.log.needs_sync(self.settings.load().durability);
         self.unlock(state, sync);
         Ok(view)
     }
@@ -78,13 +78,13 @@ impl Partition {
     ) -> Result<LogView, FollowError> {
         let mut state = self.lock();
         state.following(epoch)?;
-        state.fits_in = epoch;
+        state.follower.validate(epoch);
         let records = of_leader(epoch, took.records);
         let mut has_room = true;
         if !records.is_empty() {
-            match state.log_to_append(crate::replica::Acks::All).append_as_follower(records, now) {
+            match state.log.for_append(WriteMode::Deferred).append_as_follower(records, now) {
                 Ok(_appended) => {
-                    state.unread.came(records.len() as i64);
+                    state.commit.on_append(records.len() as i64);
                     self.traffic().add(crate::replica::Traffic::ReplicationBytesIn, records.len() as u64);
                 }
                 Err(storage::AppendError::Fault(fault)) => match self.failed(&mut state, &fault) {
@@ -102,7 +102,7 @@ impl Partition {
             return Err(FollowError::NoRoom);
         }
         let view = view(&mut state).map_err(|fault| self.failed(&mut state, &fault))?;
-        let sync = state.is_to_be_synced(self.settings.load().durability);
+        let sync = state.log.needs_sync_after_append(self.settings.load().durability);
         self.unlock(state, sync);
         Ok(view)
     }
@@ -117,7 +117,8 @@ impl Partition {
         let mut state = self.lock();
         state.following(epoch)?;
         // What a leader has deleted was below its high watermark, which says something of this log too where the two go together.
-        let high_watermark = if state.fits_in == epoch { log_start } else { state.high_watermark };
+        let high_watermark =
+            if state.follower.is_validated_in(epoch) { log_start } else { state.commit.high_watermark() };
         state.take_over(high_watermark, log_start).map_err(|fault| self.failed(&mut state, &fault))
     }
 
@@ -148,7 +149,7 @@ impl Partition {
         let begun = state.log().truncate_fully_and_start_at(base);
         state.log_was_cut();
         begun.map_err(|fault| self.failed(&mut state, &fault))?;
-        state.high_watermark = base;
+        state.commit.reset_to(base);
         Ok(())
     }
 
@@ -183,17 +184,17 @@ impl Partition {
         state.log_was_cut();
         outcome.map_err(|fault| self.failed(&mut state, &fault))?;
         let (start, end) = (state.log().log_start_offset(), state.log().log_end_offset());
-        if end < state.high_watermark {
+        if end < state.commit.high_watermark() {
             tracing::warn!(
                 "Truncating {} to offset {end}, below its high watermark {}, to match the leader of epoch {epoch}: acknowledged records are lost",
                 self.name(),
-                state.high_watermark
+                state.commit.high_watermark()
             );
         }
-        state.high_watermark = state.high_watermark.clamp(start, end.max(start));
+        state.commit.clamp_to(start..end);
         let view = view(&mut state).map_err(|fault| self.failed(&mut state, &fault))?;
         // The leader may have nothing new to send, and waits for what is left to be durable.
-        let sync = self.settings.load().durability == Durability::Fsync && state.is_dirty();
+        let sync = state.log.needs_sync(self.settings.load().durability);
         self.unlock(state, sync);
         Ok(view)
     }
@@ -214,14 +215,14 @@ impl Partition {
     pub(super) fn fetch_state(&self, epoch: LeaderEpoch) -> Option<FetchState> {
         let mut state = self.lock();
         state.following(epoch).ok()?;
-        let is_validated = state.fits_in == epoch;
+        let is_validated = state.follower.is_validated_in(epoch);
         let log = state.log_if_any()?;
         Some(FetchState { log_start: log.log_start_offset(), synced: log.synced_end_offset(), is_validated })
     }
 
     /// Keeps a queued notice from being sent once the log may be truncated. See [`State::synced_end`].
     pub(in crate::replica) fn retract_sync_notice(&self, state: &State) {
-        if let Some(notices) = &state.sync_notices {
+        if let Some(notices) = state.follower.notices() {
             notices.retract((self.topic_id(), self.index()));
         }
     }
@@ -244,43 +245,8 @@ impl Partition {
 }
 
 impl State {
-    /// The leader epoch and the synced end offset for a notice. `None` if this broker does not follow, or may still have to truncate: a
-    /// notice about the truncated records could reach the leader after it has sent their replacements, and would count for those.
-    pub(in crate::replica) fn synced_end(&mut self) -> Option<(LeaderEpoch, Offset)> {
-        let epoch = self.fits_in;
-        self.following(epoch).ok()?;
-        Some((epoch, self.log_if_any()?.synced_end_offset()))
-    }
-
-    pub(in crate::replica) fn following(&self, wanted: LeaderEpoch) -> Result<(), FollowError> {
-        match self.role {
-            Role::NotLeader { epoch, .. } if epoch == wanted => Ok(()),
-            _ => Err(FollowError::NotFollowing),
-        }
-    }
-
-    /// The leader's high watermark, as far as the log has come, and its log start. A new leader may know less of the high
-    /// watermark than is known here; what was acknowledged stays so.
-    pub(in crate::replica) fn take_over(
-        &mut self,
-        high_watermark: Offset,
-        log_start: Offset,
-    ) -> Result<(), StorageError> {
-        let (start, end) = (self.log().log_start_offset(), self.log().log_end_offset());
-        let to = high_watermark.min(end);
-        self.follower_lag = u32::try_from(high_watermark - to).unwrap_or(u32::MAX);
-        // Consumers may be reading here (KIP-392).
-        self.advance_high_watermark(to, None);
-        let log_start = log_start.min(self.high_watermark);
-        if log_start > start {
-            self.fetches.report_change();
-            match self.log().advance_log_start_offset(log_start) {
-                // Bounded by the end of the log, so it is in range.
-                Ok(_) | Err(ReadError::OffsetOutOfRange { .. }) => {}
-                Err(ReadError::Fault(fault)) => return Err(fault),
-            }
-        }
-        Ok(())
+    pub(in crate::replica) fn following(&self, epoch: LeaderEpoch) -> Result<(), FollowError> {
+        if self.followed_epoch() == Some(epoch) { Ok(()) } else { Err(FollowError::NotFollowing) }
     }
 }
 
@@ -300,7 +266,7 @@ fn of_leader(epoch: LeaderEpoch, records: &[u8]) -> &[u8] {
 
 /// The epoch is that of the last record: a leader that never wrote in its epoch has nothing of it to compare.
 fn view(state: &mut State) -> Result<LogView, StorageError> {
-    let high_watermark = state.high_watermark;
+    let high_watermark = state.commit.high_watermark();
     let log = state.log();
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
     let last_epoch = if end > start { log.epoch_for_offset(end - 1)? } else { None };

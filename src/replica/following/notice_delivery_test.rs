@@ -251,7 +251,9 @@ async fn a_leader_keeps_the_highest_of_reordered_notices() {
 async fn synced_after_reordered_notices() -> Option<Offset> {
     let cluster = Cluster::with_partition(Durability::Replicated, 1);
     cluster.produce(1, "a").await.unwrap();
-    cluster.until("the first sync of the new log", |cluster| !cluster.partition(2).lock().is_dirty()).await;
+    cluster
+        .until("the first sync of the new log", |cluster| !cluster.partition(2).lock().log.is_dirty())
+        .await;
     cluster.produce_each(1, 1..3).await;
     let broker_epoch = cluster.state.lock().image.brokers().get(2).unwrap().epoch;
     for synced in [3, 2] {

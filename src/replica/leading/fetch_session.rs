@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::quiet::SessionNews;
+use crate::replica::state::SessionNews;
 use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset, PartitionIndex, Rng, TopicId};
 
 /// Epoch of a request that begins a session.

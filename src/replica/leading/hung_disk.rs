@@ -177,7 +177,7 @@ impl DiskWatchdog {
             !isr.is_empty()
         } else {
             // A follower is only in the way of acks=all, so it does not leave at the cost of the last redundant copy.
-            let is_behind = || partition.state.try_lock().is_none_or(|state| state.is_dirty());
+            let is_behind = || partition.state.try_lock().is_none_or(|state| state.log.is_dirty());
             isr.len() >= settings.min_insync_replicas.max(2) && (hang == Hang::ReadOrWrite || is_behind())
         };
         let (leader_epoch, partition_epoch) = (registration.leader_epoch, registration.partition_epoch);

@@ -2,8 +2,8 @@
 //!
 //! - `leader` (pure): what it knows of its followers, and what follows from it: the high watermark, and changes of in-sync sets,
 //!   which `alter_partition` asks the controller for.
-//! - `fetch_session` (pure), in `session_shards`: what those who fetch were told last. `quiet` keeps partitions without news out of a
-//!   follower's rounds, and `follower_waits` lets a follower end a wait of its own.
+//! - `fetch_session` (pure), in `session_shards`: what those who fetch were told last.
+//!   `follower_waits` lets a follower end a wait of its own.
 //! - `lease`: how long it may lead without hearing from the controller. `predecessors`: who led before, and has to give way first.
 //! - `probes` collects `confirmations` from other brokers, which stand in for an expired lease. `cut_off` handles having neither.
 //!   `probe_schedule` decides which brokers are probed.
@@ -20,6 +20,5 @@ pub(super) mod lease;
 pub(super) mod predecessors;
 mod probe_schedule;
 pub(super) mod probes;
-pub(super) mod quiet;
 pub(super) mod session_shards;
 mod taken_partitions;

@@ -60,7 +60,7 @@ impl ReplicaManager {
         let has_remote_retention = partition.has_remote_retention();
         let failures = self.cleaner.failures(&partition.name());
         let mut state = partition.lock();
-        let (high_watermark, is_corrupt) = (state.high_watermark, state.damage.is_known());
+        let (high_watermark, is_corrupt) = (state.commit.high_watermark(), state.damage.is_known());
         let log = state.log_if_any().ok_or(ErrorCode::NotLeaderOrFollower)?;
         if !has_remote_retention {
             holds.extend(log.retention_holds(high_watermark, now).map_err(storage_error)?);
@@ -84,7 +84,7 @@ impl Partition {
     fn describe(&self, state: &mut State, activity: &mut ReplicaActivity) -> Result<(), ErrorCode> {
         activity.is_corrupt = state.damage.is_known();
         activity.is_disk_full = self.has_no_room();
-        activity.high_watermark = state.high_watermark;
+        activity.high_watermark = state.commit.high_watermark();
         (activity.throttles_followers, activity.is_throttled) = self.throttles_in_effect();
         let log_end = state.log_if_any().map_or(0, |log| log.log_end_offset());
         match &state.role {

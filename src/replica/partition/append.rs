@@ -6,13 +6,12 @@ use parking_lot::MutexGuard;
 
 use super::{Partition, Role, State};
 use crate::config::topic::Durability;
-use crate::replica::leading::quiet::Stir;
 use crate::replica::purgatory::ProduceWaitSlot;
 use crate::replica::settings::PartitionSettings;
 use crate::replica::stats::Traffic;
 use crate::storage::producer_state::VerificationGuard;
 use crate::storage::validate::{AppendOrigin, AppendPlan, ValidateError, validate};
-use crate::storage::{self, AppendBy, AppendInfo};
+use crate::storage::{self, AppendBy, AppendInfo, WriteMode};
 use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId, Offset};
 
 /// How much of an append a client wants to be told: the `acks` of a produce.
@@ -150,8 +149,8 @@ impl Partition {
         }
         let Verification { is_required: verify, guard } = append.verification;
         let by = AppendBy { origin: append.origin, leader_epoch: epoch, guard, verify };
-        let info = match state.log_to_append(append.acks).append_as_leader(records, &mut plan, by, append.now)
-        {
+        let mode = if append.acks == Acks::All { WriteMode::Deferred } else { WriteMode::Immediate };
+        let info = match state.log.for_append(mode).append_as_leader(records, &mut plan, by, append.now) {
             Ok(info) => info,
             Err(e) => return Err(self.refused(&mut state, e)),
         };
@@ -175,20 +174,19 @@ impl Partition {
             self.traffic.add(Traffic::BytesIn, info.bytes);
             self.traffic.add(Traffic::MessagesIn, (end - info.first_offset).unsigned_abs());
         }
-        state.unread.came(info.bytes as i64);
-        state.stir(Stir::Records(info.bytes as i64));
-        state.follower_fetches.arrived(info.bytes as i64);
+        state.report_append(info.bytes as i64);
         if settings.durability == Durability::Replicated && state.is_alone() {
             self.advance(&mut state, &self.rules(settings));
         }
-        if acks == Acks::All && state.high_watermark < end {
-            state.produces.add(end, index, wait.get());
+        if acks == Acks::All {
+            state.commit.await_commit(end, index, wait);
         }
         let flush_is_due = settings.log.flush_messages < i64::MAX && state.log().sync_due(now);
         if flush_is_due && acks != Acks::None && state.log().synced_end_offset() < end {
-            state.flushes.add(end, index, wait.get());
+            state.commit.await_flush(end, index, wait);
         }
-        let sync = state.is_to_be_synced(settings.durability) || (flush_is_due && state.is_dirty());
+        let sync =
+            state.log.needs_sync_after_append(settings.durability) || (flush_is_due && state.log.is_dirty());
         self.unlock(state, sync);
         Appended {
             first_offset: info.first_offset,

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use super::offset_lookups::OffsetLookups;
 use super::read::{FollowerRead, PartitionRead, Read};
 use super::{AppendError, Partition, Role, State};
-use crate::config::topic::Durability;
 use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::leading::leader::{AfterAnswer, Altered, FollowerFetch, Leader, Proposal};
-use crate::replica::leading::quiet::Stir;
+use crate::replica::state::PartitionChange;
 use crate::telemetry::text::id_list;
 use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
 
@@ -44,7 +43,7 @@ impl Partition {
             state.another_leads();
             return;
         }
-        state.stir(Stir::Soon);
+        state.report_change(PartitionChange::Routine);
         match &mut state.role {
             Role::Leader(leader) if leader.epoch() == registration.leader_epoch => {
                 leader.update(registration)
@@ -63,19 +62,19 @@ impl Partition {
                 let leads_on = matches!(&state.role, Role::Leader(leader) if leader.epoch() + 1 == epoch);
                 if epoch > 0 && !leads_on {
                     state.offset_lookups = OffsetLookups::after_leader_change(self.shared.now());
-                    state.led_since = self.shared.predecessors.begin();
+                    state.leader.begin_handover(self.shared.predecessors.begin());
                 }
                 let end = state.log().log_end_offset();
                 let leader = Leader::begin(self.shared.node_id, registration, end, self.shared.now());
                 state.role = Role::Leader(leader);
-                state.sync_notices = None;
+                state.follower.stop_reporting();
             }
         }
         self.lead_no_longer_if_damaged(&mut state);
         let rules = self.rules(&self.settings.load());
         self.advance(&mut state, &rules);
         // What a crash of the process has left unsynced must be synced before it may be read.
-        let sync = rules.durability == Durability::Fsync && state.is_dirty();
+        let sync = state.log.needs_sync(rules.durability);
         self.unlock(state, sync);
     }
 
@@ -87,7 +86,7 @@ impl Partition {
 
     /// `NOT_LEADER_OR_FOLLOWER` while an earlier leader of this partition may still serve it.
     pub(super) fn check_handover(&self, state: &State) -> Result<(), ErrorCode> {
-        self.shared.predecessors.check_partition(state.led_since, (self.topic_id(), self.index()))
+        self.shared.predecessors.check_partition(state.leader.led_since(), (self.topic_id(), self.index()))
     }
 
     /// `NOT_LEADER_OR_FOLLOWER` unless the controller lease holds, or this broker leads and the other replicas confirm that.
@@ -124,15 +123,12 @@ impl Partition {
     /// The next leader may have their records. `REQUEST_TIMED_OUT` says so, and idempotent producers retry with the same sequence numbers.
     /// After `NOT_LEADER_OR_FOLLOWER` librdkafka takes the records as not written, and may resend them under a new producer epoch.
     pub(in crate::replica) fn time_out_produces(&self) -> usize {
-        let mut state = self.lock();
-        let waiting = state.produces.len();
-        state.produces.fail(ErrorCode::RequestTimedOut);
-        waiting
+        self.lock().commit.fail_uncommitted(ErrorCode::RequestTimedOut)
     }
 
     /// Waits until those who led before have given way.
     pub async fn until_alone(&self) {
-        let since = self.lock().led_since;
+        let since = self.lock().leader.led_since();
         self.shared.predecessors.until_settled(since, Some((self.topic_id(), self.index()))).await;
     }
 
@@ -159,7 +155,7 @@ impl Partition {
             return;
         }
         self.follower_moved(state, follower.node);
-        found.high_watermark = state.high_watermark;
+        found.high_watermark = state.commit.high_watermark();
         self.starts.notify_waiters();
     }
 
@@ -171,7 +167,7 @@ impl Partition {
         if self.check_handover(state).is_err() {
             return;
         }
-        let high_watermark = state.high_watermark;
+        let high_watermark = state.commit.high_watermark();
         let Role::Leader(leader) = &mut state.role else { return };
         let (brokers, own) = (self.shared.brokers.load(), self.shared.own_epoch());
         if let Some(proposal) = leader.propose_expand(node, high_watermark, &rules, &brokers, own) {
@@ -190,7 +186,8 @@ impl Partition {
         synced: Offset,
     ) {
         let mut state = self.state.lock();
-        let State { log: Some(log), role: Role::Leader(leader), .. } = &mut *state else { return };
+        let State { log, role: Role::Leader(leader), .. } = &mut *state else { return };
+        let Some(log) = log.get() else { return };
         let (log_end, now) = (log.log_end_offset(), self.shared.now());
         if leader.epoch() == leader_epoch && leader.on_synced(node, broker_epoch, synced, log_end, now) {
             self.follower_moved(&mut state, node);
@@ -201,7 +198,8 @@ impl Partition {
     pub(in crate::replica) fn check_followers(self: &Arc<Self>) {
         let mut state = self.state.lock();
         let rules = self.rules(&self.settings.load());
-        let State { log: Some(log), role: Role::Leader(leader), .. } = &mut *state else { return };
+        let State { log, role: Role::Leader(leader), .. } = &mut *state else { return };
+        let Some(log) = log.get() else { return };
         if leader.followers().is_empty() {
             return;
         }
@@ -238,7 +236,7 @@ impl Partition {
         match after {
             AfterAnswer::Settled => {
                 tracing::debug!("The ISR of {} is now {}", self.name(), id_list(leader.isr()));
-                state.stir(Stir::Soon);
+                state.report_change(PartitionChange::Routine);
                 let rules = self.rules(&self.settings.load());
                 self.advance(&mut state, &rules);
             }
@@ -278,6 +276,14 @@ impl State {
         }
         let epoch = self.leadership().map_err(|refused| refused.code)?;
         check_epoch(believed, epoch)
+    }
+
+    /// The current leader epoch, if this replica is online and does not lead.
+    pub(in crate::replica) fn followed_epoch(&self) -> Option<LeaderEpoch> {
+        match self.role {
+            Role::NotLeader { epoch, .. } => Some(epoch),
+            Role::Leader(_) | Role::Offline | Role::Gone(_) => None,
+        }
     }
 
     /// True if this broker leads and nobody else is or may be in sync.

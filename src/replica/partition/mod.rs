@@ -2,15 +2,13 @@
 //!
 //! Everything that must stay consistent is behind one short lock: no call under it waits, and syncs run outside of it.
 //!
-//! # Rooms
-//!
-//! One [`Partition`] and the [`State`] behind its lock; their methods are in `append`, `read`, `sync` (which has what is appended on the
-//! disk), `leading` (who leads, and who is in sync), `high_watermark` (what may be read), `transactions` and `queries` (what else one can
-//! ask). What else is done to a partition stands in the folders beside this one.
+//! [`State`] combines the role with the types in [`super::state`]. The modules here have the operations that span them: `append`, `sync`,
+//! `high_watermark`, `read`, `idle`, `leading` (roles and the ISR), `transactions` and `queries`.
 
 mod activity;
 mod append;
 mod high_watermark;
+mod idle;
 mod leading;
 mod offset_lookups;
 mod queries;
@@ -27,16 +25,14 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
-use super::following::sync_notices::SyncNotices;
 use super::leading::leader::Leader;
-use super::leading::quiet::{Quiet, Stir};
-use super::purgatory::{FetchWaiter, WaitingFetches, WaitingProduces};
+use super::purgatory::FetchWaiter;
 use super::settings::PartitionSettings;
 use super::shared::Shared;
+use super::state::{CommitState, FollowerState, LeaderState, LocalLog, PartitionChange};
 use super::stats::TopicTraffic;
-use super::sync_schedule::SyncSchedule;
 use super::tiering::RemoteLog;
 use super::upkeep::damage::Damage;
 use super::upkeep::moves::Move;
@@ -48,7 +44,6 @@ use crate::storage::{Log, ReadError, StorageError};
 use crate::types::{
     ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicName, TopicPartition,
 };
-use high_watermark::Unread;
 
 pub use append::{Acks, Append, AppendError, Appended, Verification};
 pub use queries::{Deleted, OffsetAsker, OffsetAt, OffsetQuery};
@@ -82,41 +77,23 @@ pub struct Partition {
 }
 
 pub(super) struct State {
-    /// `None` once it is given up: deleted, or closed at the node's stop.
-    log: Option<Log>,
+    pub(super) log: LocalLog,
+    pub(super) commit: CommitState,
+    leader: LeaderState,
+    pub(super) follower: FollowerState,
     pub(super) role: Role,
     /// What the metadata say of the partition, as far as its role follows them; `None` until they have given it one.
     pub(super) registration: Option<Arc<Registration>>,
-    /// What those who led before have to give way to until this broker serves clients as the leader; -1 where nobody did.
-    led_since: Offset,
     offset_lookups: offset_lookups::OffsetLookups,
-    pub(super) high_watermark: Offset,
-    /// What is appended and may not be read yet.
-    pub(super) unread: Unread,
-    pub(super) fetches: WaitingFetches,
-    /// Followers that wait for the end of the log to move.
-    follower_fetches: WaitingFetches,
-    /// Produces that wait for the high watermark.
-    produces: WaitingProduces,
-    /// Produces that wait for a sync which `flush.messages` made due.
-    flushes: WaitingProduces,
-    /// For those who follow the high watermark itself; made when first asked for.
-    watch: Option<watch::Sender<Offset>>,
     pub(super) damage: Damage,
     /// Lists of aborted transactions, without which committed records cannot be read.
     pub(super) lost_lists: Lost,
     /// Indexes of closed segments.
     lost_index: Lost,
-    pub(super) quiet: Quiet,
-    schedule: SyncSchedule,
-    /// Whom to tell of ended syncs, while another broker leads.
-    pub(super) sync_notices: Option<Arc<SyncNotices>>,
-    /// The epoch in which the leader last found this log to be the beginning of its own; -1 if the log was cut since.
-    pub(super) fits_in: LeaderEpoch,
-    /// How many offsets the log was behind the leader's high watermark at the last fetch.
-    pub(super) follower_lag: u32,
     /// The log's way to another log directory.
     pub(super) moving: Option<Arc<Move>>,
+    #[cfg(test)]
+    read_count: usize,
 }
 
 /// Where a partition stands with files of its log that can be made anew.
@@ -142,6 +119,15 @@ pub(super) enum Role {
     Gone(ErrorCode),
 }
 
+impl Role {
+    fn as_leader(&mut self) -> Option<&mut Leader> {
+        match self {
+            Role::Leader(leader) => Some(leader),
+            Role::NotLeader { .. } | Role::Offline | Role::Gone(_) => None,
+        }
+    }
+}
+
 impl Partition {
     /// A partition with its log, which nobody leads yet. `high_watermark` is what was written down of it.
     pub(super) fn new(
@@ -153,29 +139,20 @@ impl Partition {
     ) -> Arc<Partition> {
         let (start, end) = (log.log_start_offset(), log.log_end_offset());
         let log_dir = ArcSwap::new(Arc::clone(log.log_dir()));
-        let high_watermark = high_watermark.unwrap_or(start).clamp(start, end.max(start));
         let state = State {
-            high_watermark,
-            log: Some(log),
+            log: LocalLog::new(log),
+            commit: CommitState::new(high_watermark, start..end),
+            leader: LeaderState::new(topic_id, index),
+            follower: FollowerState::new(),
             role: Role::NotLeader { leader: -1, epoch: -1 },
             registration: None,
-            led_since: -1,
             offset_lookups: Default::default(),
-            unread: Unread::of_opened(high_watermark, end),
-            fetches: WaitingFetches::default(),
-            follower_fetches: WaitingFetches::default(),
-            produces: WaitingProduces::default(),
-            flushes: WaitingProduces::default(),
-            watch: None,
             damage: Damage::default(),
             lost_lists: Lost::Nothing,
             lost_index: Lost::Nothing,
-            quiet: Quiet::new(topic_id, index),
-            schedule: SyncSchedule::default(),
-            sync_notices: None,
-            fits_in: -1,
-            follower_lag: 0,
             moving: None,
+            #[cfg(test)]
+            read_count: 0,
         };
         let settings = ArcSwap::from_pointee(settings);
         let (starts, state) = (Notify::new(), Mutex::new(state));
@@ -198,14 +175,14 @@ impl Partition {
     /// A fetch gave up waiting here.
     pub fn forget_waiter(&self, waiter: &Arc<FetchWaiter>) {
         let mut state = self.lock();
-        state.fetches.forget(waiter);
-        state.follower_fetches.forget(waiter);
+        state.commit.consumers().forget(waiter);
+        state.leader.fetches().forget(waiter);
     }
 
     /// How many connections have fetches waiting here, or watch this partition for their session.
     pub fn waiting_fetches(&self) -> usize {
-        let state = self.lock();
-        state.fetches.len() + state.follower_fetches.len()
+        let mut state = self.lock();
+        state.commit.consumers().len() + state.leader.fetches().len()
     }
 
     /// Its settings, as they are now.
@@ -242,7 +219,7 @@ impl Partition {
     /// waited for. Blocks.
     pub(super) fn give_up_log_to_close(&self) -> Option<Log> {
         let mut state = self.refuse_all(ErrorCode::NotLeaderOrFollower);
-        self.sync_ended.wait_while_for(&mut state, |state| state.schedule.is_syncing(), SYNC_WAIT);
+        self.sync_ended.wait_while_for(&mut state, |state| state.log.is_syncing(), SYNC_WAIT);
         state.log.take()
     }
 
@@ -261,7 +238,7 @@ impl Partition {
     /// Takes new settings into use, from the next append on.
     pub(super) fn set_settings(self: &Arc<Self>, settings: PartitionSettings) {
         let mut state = self.state.lock();
-        if let Some(log) = &mut state.log {
+        if let Some(log) = state.log.get_mut() {
             log.set_config(Arc::clone(&settings.log));
             if settings.durability != Durability::Fsync
                 && let Err(fault) = log.stop_journaling()
@@ -274,7 +251,7 @@ impl Partition {
         // Fewer in-sync replicas may be enough now.
         self.advance(&mut state, &rules);
         // What was appended while the disk did not count may be waited for.
-        let sync = rules.durability == Durability::Fsync && state.is_dirty();
+        let sync = state.log.needs_sync(rules.durability);
         self.unlock(state, sync);
     }
 
@@ -316,20 +293,19 @@ impl State {
 
     /// The log of a partition that has a role: [`State::leadership`] was asked before.
     pub(super) fn log(&mut self) -> &mut Log {
-        self.log.as_mut().expect("only a partition that is gone has no log")
+        self.log.expect_open()
     }
 
     pub(super) fn log_if_any(&mut self) -> Option<&mut Log> {
-        self.log.as_mut()
+        self.log.get_mut()
     }
 
     /// To be called whenever records were cut off the end of the log, or all of them removed.
     pub(super) fn log_was_cut(&mut self) {
-        self.fits_in = -1;
-        self.fetches.report_change();
-        let Some(log) = &self.log else { return };
-        self.produces.cut(log.log_start_offset()..log.log_end_offset());
-        self.unread.cut(log.log_end_offset());
+        self.follower.invalidate();
+        self.commit.consumers().report_change();
+        let Some(log) = self.log.get() else { return };
+        self.commit.on_truncation(log.log_start_offset()..log.log_end_offset());
         if let Some(moving) = &self.moving {
             moving.log_was_cut(log.end_in_common());
         }
@@ -338,28 +314,25 @@ impl State {
     /// What is appended and waits for the replicas goes on to wait; that this broker syncs it says nothing any more.
     fn another_leads(&mut self) {
         self.leads_no_more();
-        self.fetches.wake_all();
+        self.commit.consumers().wake_all();
     }
 
     /// The same while it is not known who does. Consumers wait until it is, as with Kafka: told now, they would ask brokers that
     /// may not know it either, be sent here again, and take their time before they ask once more.
     fn leads_no_more(&mut self) {
-        self.produces.leave_undecided();
-        self.flushes.fail(ErrorCode::NotLeaderOrFollower);
+        self.commit.on_leadership_lost();
         self.wake_followers();
     }
 
     fn end_waits(&mut self, error: ErrorCode) {
-        self.produces.fail(error);
-        self.flushes.fail(error);
-        self.fetches.wake_all();
+        self.commit.fail_all(error);
         self.wake_followers();
     }
 
     fn wake_followers(&mut self) {
-        self.follower_fetches.wake_all();
-        self.stir(Stir::Now);
-        self.watch = None;
+        self.leader.fetches().wake_all();
+        self.report_change(PartitionChange::Urgent);
+        self.commit.close_subscriptions();
     }
 }
 

@@ -8,7 +8,6 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Role;
-use super::high_watermark::Unread;
 use crate::config::topic::Durability;
 use crate::env::Disk as _;
 use crate::metadata::MetadataDelta;
@@ -367,23 +366,6 @@ async fn consumers_are_woken_also_where_the_high_watermark_passes_appends_one_by
     partition.lock().advance_high_watermark(2, None);
     tokio::time::timeout(Duration::from_millis(100), woken).await.expect("the second can be read");
     cluster.stop().await;
-}
-
-#[test]
-fn never_fewer_bytes_are_told_of_than_can_be_read() {
-    let mut unread = Unread::of_opened(0, 0);
-    unread.came(10);
-    unread.came(5);
-    assert_eq!(unread.passed(1, 2), 15, "nobody knows where the first ends");
-    unread.came(1);
-    assert_eq!(unread.passed(2, 3), 15);
-    assert_eq!(unread.passed(3, 3), 1);
-    unread.came(100);
-    assert_eq!(unread.passed(4, 4), 100);
-    unread.cut(2);
-    unread.came(7);
-    assert_eq!(unread.passed(3, 3), 7);
-    assert!(Unread::of_opened(1, 3).passed(2, 3) > i64::from(i32::MAX), "what was appended before a start");
 }
 
 #[tokio::test(start_paused = true)]

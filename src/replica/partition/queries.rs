@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{Isolation, Partition, Role, State, fault_code, read_error_code};
 use crate::replica::decompression::INLINE_BYTES_MAX;
 use crate::replica::leading::leader::Local;
-use crate::replica::leading::quiet::Stir;
+use crate::replica::state::PartitionChange;
 use crate::storage::dir::LogDir;
 use crate::storage::producer_state::ProducerEntry;
 use crate::storage::{FileSlice, TimestampFound, TimestampLookup};
@@ -117,7 +117,7 @@ impl Partition {
         let (end, mut high_watermark) = {
             let mut state = self.lock();
             let end = state.log_if_any().map_or(0, |log| log.log_end_offset());
-            if end <= state.high_watermark || !self.waits_for_own_disk(&state, end) {
+            if end <= state.commit.high_watermark() || !self.waits_for_own_disk(&state, end) {
                 return;
             }
             (end, state.watch_high_watermark())
@@ -285,15 +285,15 @@ impl Partition {
         if cleanup.compact && !cleanup.delete {
             return Err(ErrorCode::PolicyViolation);
         }
-        let to = if before == -1 { state.high_watermark } else { before };
-        if to < 0 || to > state.high_watermark {
+        let to = if before == -1 { state.commit.high_watermark() } else { before };
+        if to < 0 || to > state.commit.high_watermark() {
             return Err(ErrorCode::OffsetOutOfRange);
         }
         state.log().advance_log_start_offset(to).map_err(read_error_code)?;
         state.log().make_room_for_start().map_err(fault_code)?;
         // Followers that wait take the start over now.
-        state.follower_fetches.wake_all();
-        state.stir(Stir::Now);
+        state.leader.fetches().wake_all();
+        state.report_change(PartitionChange::Urgent);
         let deleted = Deleted { to, low_watermark: self.low_watermark_in(&mut state)? };
         Ok((deleted, Arc::clone(state.log().log_dir())))
     }
@@ -354,7 +354,7 @@ impl Partition {
 
     /// The high watermark.
     pub fn high_watermark(&self) -> Offset {
-        self.lock().high_watermark
+        self.lock().commit.high_watermark()
     }
 
     /// True if this broker leads the partition.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::leading::check_epoch;
 use super::{Lost, Partition, Role, State, fault_code, read_error_code};
-use crate::replica::leading::quiet::SessionNews;
 use crate::replica::purgatory::FetchWaiter;
+use crate::replica::state::SessionNews;
 use crate::replica::tiering::{PendingRead, RemoteRead};
 use crate::replica::upkeep::damage::Reader;
 use crate::storage::{
@@ -190,7 +190,7 @@ impl Partition {
         let mut state = self.state.lock();
         #[cfg(test)]
         {
-            state.quiet.read_count += 1;
+            state.read_count += 1;
         }
         // Followers are answered without a lease: what they have makes nothing readable that could be lost.
         if read.follower.is_none()
@@ -238,14 +238,14 @@ impl Partition {
         if let (Some(news), Some(follower)) = (read.news, &read.follower)
             && !found.is_urgent()
         {
-            found.is_quiet = state.may_be_passed_by(follower.node, news);
+            found.is_quiet = state.try_mark_idle(follower.node, news);
         }
         if let Some((waiter, slot)) = watch
             && found.is_at_end(read)
             && unfinished.remote.is_none()
             && !read.rack.is_some_and(|rack| state.may_redirect(self, rack))
         {
-            state.fetches.watch(waiter, slot);
+            state.commit.consumers().watch(waiter, slot);
             found.is_quiet = true;
         }
         if let Some(waiter) = read.waiter
@@ -253,8 +253,8 @@ impl Partition {
             && !found.is_quiet
         {
             match read.follower {
-                None => state.fetches.add(waiter),
-                Some(_) => state.follower_fetches.add(waiter),
+                None => state.commit.consumers().add(waiter),
+                Some(_) => state.leader.fetches().add(waiter),
             }
         }
         if let Some(reader) = read.reader.filter(|_| found.records.is_some()) {
@@ -333,8 +333,7 @@ impl Partition {
             // Whoever reads on is told that the log is out of use.
             tracing::error!("Failed to rebuild an index of {}: {fault}", self.name());
         }
-        state.fetches.wake_all();
-        state.follower_fetches.wake_all();
+        state.wake_fetches();
     }
 
     /// The in-sync follower in `rack` to which a consumer at `offset` is to be sent, as Kafka's rack-aware selector chooses:
@@ -362,11 +361,6 @@ fn verified_read_error_code(error: ReadError) -> ErrorCode {
 }
 
 impl State {
-    /// Registers a follower's waiting fetch for the next append.
-    pub(in crate::replica) fn wake_on_append(&mut self, waiter: &Arc<FetchWaiter>) {
-        self.follower_fetches.add(waiter);
-    }
-
     /// Whether a follower's progress, which consumers are not notified of, could make it the preferred replica for `rack`.
     fn may_redirect(&self, partition: &Partition, rack: Rack<'_>) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
@@ -377,8 +371,8 @@ impl State {
 
     /// Wakes the waiting fetches of consumers and followers.
     pub(in crate::replica) fn wake_fetches(&mut self) {
-        self.fetches.wake_all();
-        self.follower_fetches.wake_all();
+        self.commit.consumers().wake_all();
+        self.leader.fetches().wake_all();
     }
 
     /// What a leader answers that sends a consumer to another replica: no records, and where its log is.
@@ -390,7 +384,7 @@ impl State {
     fn without_records(&mut self) -> Result<PartitionRead, ErrorCode> {
         Ok(PartitionRead {
             last_stable_offset: self.readable_end(Isolation::ReadCommitted)?,
-            high_watermark: self.high_watermark,
+            high_watermark: self.commit.high_watermark(),
             log_start_offset: self.log().log_start_offset(),
             ..PartitionRead::failed(ErrorCode::None)
         })
@@ -449,7 +443,7 @@ impl State {
             (None, Isolation::ReadUncommitted) if Bug::ReadsAboveHighWatermark.is_planted() => {
                 self.log().log_end_offset()
             }
-            (None, Isolation::ReadUncommitted) => self.high_watermark,
+            (None, Isolation::ReadUncommitted) => self.commit.high_watermark(),
             (None, Isolation::ReadCommitted) => found.last_stable_offset,
         };
         let mut from = read.offset;

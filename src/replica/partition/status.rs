@@ -42,7 +42,7 @@ impl Partition {
     /// Returns `None` if the replica is gone or its lock is stuck. Does not read the disk.
     pub(crate) fn status(&self) -> Option<ReplicaStatus> {
         let state = self.state.try_lock().or_else(|| self.state.try_lock_for(LOCK_WAIT))?;
-        let log = state.log.as_ref()?;
+        let log = state.log.get()?;
         let small = |count: usize| u16::try_from(count).unwrap_or(u16::MAX);
         let replicas =
             state.registration.as_ref().map_or(0, |it| it.replicas.len().saturating_sub(it.adding.len()));
@@ -51,13 +51,13 @@ impl Partition {
         Some(ReplicaStatus {
             log_start_offset: log.log_start_offset(),
             log_end_offset: log.log_end_offset(),
-            high_watermark: state.high_watermark,
+            high_watermark: state.commit.high_watermark(),
             bytes: log.size_if_known().or_else(unopened_bytes),
             is_leader: isr_size.is_some(),
             isr_size: small(isr_size.unwrap_or(0)),
             replication_factor: small(replicas),
             min_isr: small(self.settings.load().min_insync_replicas.min(replicas)),
-            follower_lag: if isr_size.is_some() { 0 } else { state.follower_lag },
+            follower_lag: if isr_size.is_some() { 0 } else { state.follower.lag() },
         })
     }
 
@@ -84,7 +84,7 @@ impl Partition {
             self.warm(offset, Isolation::ReadUncommitted);
             let slice = {
                 let mut state = self.lock();
-                let upto = state.high_watermark;
+                let upto = state.commit.high_watermark();
                 let log = state.log_if_any()?;
                 let from = Some(offset.max(log.log_start_offset())).filter(|from| *from < upto)?;
                 log.read_with(from, 1, upto, true, WaitsFor::Disk).ok()?.slice?

@@ -1,13 +1,15 @@
-//! Having the log synced: what is appended while a sync runs is covered by the next one.
+//! Queues the syncs and journal commits that the log requests, and completes the requests that waited for them.
 
 use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 
-use super::{Acks, Partition, State};
+use super::{Partition, State};
 use crate::config::topic::Durability;
+use crate::replica::state::{SyncOutcome, SyncRequest};
 use crate::storage::dir::LogDir;
-use crate::storage::{Log, Round, StorageError, SyncDone, SyncJob, WriteMode};
+use crate::storage::{Round, SyncDone, SyncJob};
+use crate::types::{LeaderEpoch, Offset};
 
 impl Partition {
     /// Syncs what is appended, and lets through what has waited for it. Blocks; the syncer calls it.
@@ -24,111 +26,89 @@ impl Partition {
     }
 
     pub(in crate::replica) fn begin_sync(&self) -> Option<SyncJob> {
-        let mut state = self.state.lock();
-        state.schedule.begin_sync();
-        state.log.as_mut().and_then(Log::sync_job)
+        self.lock().log.begin_sync()
     }
 
     /// Begins a sync for a checkpoint of the journal of `dir`, unless the lanes have one queued or running.
     /// [`Partition::end_sync`] has to follow a job.
     pub(in crate::replica) fn begin_checkpoint_sync(&self, dir: &Arc<LogDir>) -> Option<SyncJob> {
-        let mut state = self.state.lock();
-        if !state.schedule.is_idle() {
-            return None;
-        }
-        let job = state.log.as_mut().filter(|log| Arc::ptr_eq(log.log_dir(), dir))?.sync_job()?;
-        state.schedule.begin_checkpoint();
-        Some(job)
+        self.lock().log.begin_checkpoint_sync(dir)
     }
 
     pub(in crate::replica) fn end_sync(self: &Arc<Self>, done: Option<SyncDone>) {
         let mut state = self.state.lock();
-        let again = state.schedule.end_sync();
+        let outcome = state.log.end_sync(done);
         self.sync_ended.notify_all();
-        let Some(log) = &mut state.log else { return };
-        let outcome = done.map_or(Ok(()), |done| log.synced(done));
-        self.after_sync(&mut state, outcome);
-        self.unlock(state, again);
+        self.after_sync(state, outcome);
     }
 
     /// Lets through what has waited for a commit of the journal. Records that it did not cover are committed or synced next.
     pub(in crate::replica) fn journal_committed(self: &Arc<Self>, round: Round) {
         let mut state = self.state.lock();
-        state.schedule.end_commit(round);
-        let Some(log) = &mut state.log else { return };
-        let outcome = log.journal_committed();
-        let again = outcome.is_ok() && log.awaited_round().is_some();
-        self.after_sync(&mut state, outcome);
+        let outcome = state.log.end_commit(round);
+        self.after_sync(state, outcome);
+    }
+
+    fn after_sync(self: &Arc<Self>, mut state: MutexGuard<'_, State>, outcome: Option<SyncOutcome>) {
+        let Some(SyncOutcome { result, again }) = outcome else { return };
+        match result {
+            Ok(()) => self.report_synced(&mut state),
+            Err(error) => self.went_offline(&mut state, &error),
+        }
         self.unlock(state, again);
     }
 
-    fn after_sync(self: &Arc<Self>, state: &mut State, outcome: Result<(), StorageError>) {
-        if let Err(error) = outcome {
-            return self.went_offline(state, &error);
-        }
+    fn report_synced(&self, state: &mut State) {
         let synced = state.log().synced_end_offset();
-        state.flushes.passed(synced, None);
+        state.commit.on_sync(synced);
         let rules = self.rules(&self.settings.load());
         if rules.durability == Durability::Fsync || state.is_alone() {
             self.advance(state, &rules);
         }
-        if let (synced_end, Some(notices)) = (state.synced_end(), &state.sync_notices) {
-            notices.add((self.topic_id(), self.index()), synced_end);
+        if let Some(notices) = state.follower.notices() {
+            notices.add((self.topic_id(), self.index()), state.synced_end());
         }
     }
 
     /// Has the log's own files synced, as soon as the syncer can.
     pub(in crate::replica) fn request_sync(self: &Arc<Self>) {
-        let state = self.state.lock();
-        if state.log.is_some() {
-            self.unlock_and_sync_files(state);
+        let mut state = self.state.lock();
+        if state.log.get().is_some() {
+            let request = state.log.request_file_sync();
+            self.unlock_and_queue(state, request);
         }
     }
 
     /// Ends a use of the state. With `sync`, the log is made durable as soon as possible: through the journal if that takes it.
     pub(in crate::replica) fn unlock(self: &Arc<Self>, mut state: MutexGuard<'_, State>, sync: bool) {
-        if !sync {
-            return;
+        if sync {
+            let request = state.log.request_durability(self.settings.load().durability);
+            self.unlock_and_queue(state, request);
         }
-        let is_journaled = self.settings.load().durability == Durability::Fsync
-            && state.is_dirty()
-            && state.log().journal_tail();
-        let Some(round) = state.log.as_ref().and_then(Log::awaited_round).filter(|_| is_journaled) else {
-            return self.unlock_and_sync_files(state);
-        };
-        let is_new = state.schedule.request_commit(round);
-        drop(state);
-        self.shared.journal_syncer_of(self).request(is_new.then_some((round, self)));
     }
 
-    fn unlock_and_sync_files(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
-        if state.schedule.is_checkpointing() {
-            self.shared.journal_syncer_of(self).checkpoint_is_awaited();
-        }
-        let ask = state.schedule.request_sync();
-        drop(state);
-        if ask {
-            self.shared.request_sync(Arc::clone(self));
+    fn unlock_and_queue(self: &Arc<Self>, state: MutexGuard<'_, State>, request: SyncRequest) {
+        match request {
+            SyncRequest::Commit(round) => {
+                drop(state);
+                self.shared.journal_syncer_of(self).request(round.map(|round| (round, self)));
+            }
+            SyncRequest::Files => {
+                drop(state);
+                self.shared.request_sync(Arc::clone(self));
+            }
+            // The lock stays held, so the checkpoint cannot end first.
+            SyncRequest::AfterCheckpoint => self.shared.journal_syncer_of(self).checkpoint_is_awaited(),
+            SyncRequest::Pending => {}
         }
     }
 }
 
 impl State {
-    /// The log, set up for an append that is acknowledged as `acks` says. A follower's append counts as [`Acks::All`].
-    pub(in crate::replica) fn log_to_append(&mut self, acks: Acks) -> &mut Log {
-        // The log defers only while it is journaling, which a change to `replicated` durability ends under this lock.
-        self.log().set_write_mode(if acks == Acks::All { WriteMode::Deferred } else { WriteMode::Immediate });
-        self.log()
-    }
-
-    /// True if records are appended that are not synced yet.
-    pub(in crate::replica) fn is_dirty(&self) -> bool {
-        self.log.as_ref().is_some_and(|log| log.synced_end_offset() < log.log_end_offset())
-    }
-
-    /// True if what was just appended has to be synced, of itself: where only what is durable counts, and where the log's topic id
-    /// is not durable. Such a log is set aside after a power loss, with all that is in it: that is not to last.
-    pub(in crate::replica) fn is_to_be_synced(&mut self, durability: Durability) -> bool {
-        (durability == Durability::Fsync || self.log().is_new()) && self.is_dirty()
+    /// The leader epoch and the synced end offset for a notice. `None` if this broker does not follow, or may still have to truncate: a
+    /// notice about the truncated records could reach the leader after it has sent their replacements, and would count for those.
+    pub(in crate::replica) fn synced_end(&self) -> Option<(LeaderEpoch, Offset)> {
+        let epoch = self.followed_epoch().filter(|&epoch| self.follower.is_validated_in(epoch))?;
+        Some((epoch, self.log.get()?.synced_end_offset()))
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Acks, AppendError, Appended, Lost, Partition, Role, State, fault_code};
 use crate::replica::purgatory::ProduceWaitSlot;
 use crate::storage::producer_state::VerificationGuard;
-use crate::storage::{AppendInfo, ReadOutcome, StorageError, TxnIndexJob};
+use crate::storage::{AppendInfo, ReadOutcome, StorageError, TxnIndexJob, WriteMode};
 use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset, ProducerEpoch, ProducerId};
 use crate::wire::control::EndTxnMarker;
 
@@ -60,8 +60,13 @@ impl Partition {
             leader.check_before_append(&rules)?;
         }
         let producer = (end.producer_id, end.producer_epoch);
-        let appended =
-            state.log_to_append(Acks::All).append_marker(producer, end.marker, end.txn_version, epoch, now);
+        let appended = state.log.for_append(WriteMode::Deferred).append_marker(
+            producer,
+            end.marker,
+            end.txn_version,
+            epoch,
+            now,
+        );
         let info: AppendInfo = match appended {
             Ok(info) => info,
             Err(e) => return Err(self.refused(&mut state, e)),
@@ -123,7 +128,7 @@ impl Partition {
                 false
             }
         };
-        state.fetches.wake_all();
+        state.commit.consumers().wake_all();
         if may_be_more {
             drop(state);
             self.shared.aborted_finder.request(Arc::clone(self));

@@ -108,7 +108,7 @@ impl Partition {
                 remote.state.lock().is_covered = false;
             }
             // Only committed records are uploaded.
-            self.lock().high_watermark = offset;
+            self.lock().commit.reset_to(offset);
         }
         Ok(view)
     }

@@ -117,7 +117,8 @@ impl ReplicaManager {
             let state = partition.lock();
             let registration = state.registration.as_ref()?;
             // A replica reports only where its log starts. It ends above the gap if this log is a prefix of the leader's.
-            let is_prefix = registration.leader == self.node_id || state.fits_in == registration.leader_epoch;
+            let is_prefix = registration.leader == self.node_id
+                || state.follower.is_validated_in(registration.leader_epoch);
             is_prefix.then(|| registration.isr.to_vec())?
         };
         for node in isr {

@@ -40,7 +40,7 @@ use crate::metadata::{ConfigResource, MetadataImage};
 use crate::schema::messages::remote_log::{RemoteLogRequest, RemoteLogResponse};
 use crate::storage::StorageError;
 use crate::tiered::{Limit, PartitionKey, RemoteError, RemoteReader, RemoteStore};
-use crate::types::{ErrorCode, Ms};
+use crate::types::{ErrorCode, Ms, Offset};
 
 pub(crate) use lookup::TierOffset;
 pub(crate) use reads::PendingRead;
@@ -295,7 +295,7 @@ impl Partition {
         match log.set_tiered(config.is_enabled) {
             Ok(()) => {
                 let log_start = log.log_start_offset();
-                state.high_watermark = state.high_watermark.max(log_start);
+                state.commit.clamp_to(log_start..Offset::MAX);
                 state.wake_fetches();
             }
             Err(fault) => {

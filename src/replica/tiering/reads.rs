@@ -205,7 +205,7 @@ async fn prepare(
         entry.pending.done.cancel();
         entry.taken.clone()
     });
-    partition.lock().fetches.wake_all();
+    partition.lock().commit.consumers().wake_all();
     let (budget, taken) = (&tiering.read_budget, taken.unwrap_or_default());
     for _ in 0..KEPT_SECONDS {
         tokio::select! {

@@ -79,7 +79,7 @@ impl Partition {
     pub(super) fn local_state(&self) -> Result<LocalState, TieringError> {
         let mut state = self.lock();
         let leader_epoch = state.leadership().ok().filter(|_| self.check_lease(&state).is_ok());
-        let high_watermark = state.high_watermark;
+        let high_watermark = state.commit.high_watermark();
         let log = state.log_if_any().filter(|log| !log.is_offline()).ok_or(TieringError::Superseded)?;
         Ok(LocalState {
             leader_epoch,
@@ -97,7 +97,7 @@ impl Partition {
     ) -> Result<T, TieringError> {
         let mut state = self.lock();
         // Remote retention may advance the log start offset.
-        state.fetches.report_change();
+        state.commit.consumers().report_change();
         let log = state.log_if_any().filter(|log| log.is_tiered() && !log.is_offline());
         Ok(act(log.ok_or(TieringError::Superseded)?)?)
     }

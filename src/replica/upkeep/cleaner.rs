@@ -291,7 +291,7 @@ impl Partition {
         if matches!(state.role, Role::Offline | Role::Gone(_)) || state.damage.is_known() {
             return None;
         }
-        let high_watermark = state.high_watermark;
+        let high_watermark = state.commit.high_watermark();
         let log = state.log_to_clean()?;
         match log.dirty(high_watermark, now) {
             Ok(found) => found.filter(|dirty| dirty.is_due(&log.config().compaction)),
@@ -308,7 +308,7 @@ impl Partition {
         now: Ms,
     ) -> Result<Option<Box<Cleaning>>, StorageError> {
         let mut state = self.lock();
-        let high_watermark = state.high_watermark;
+        let high_watermark = state.commit.high_watermark();
         let Some(log) = state.log_to_clean() else { return Ok(None) };
         let begun = log.begin_cleaning(high_watermark, memory, now)?;
         if begun.is_none() && log.txn_index_job().is_some() && state.lost_lists == Lost::Nothing {

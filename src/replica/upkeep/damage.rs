@@ -111,7 +111,7 @@ impl Partition {
         state.damage.found(at);
         self.lead_no_longer_if_damaged(state);
         let me = self.shared.node_id;
-        if let Some(notices) = &state.sync_notices
+        if let Some(notices) = state.follower.notices()
             && state.registration.as_ref().is_some_and(|known| known.isr.contains(&me))
         {
             notices.found_damage(self);
@@ -137,7 +137,7 @@ impl Partition {
     pub(in crate::replica) fn leave_if_damaged(self: &Arc<Self>) {
         let mut state = self.lock();
         // Nor is the leader told of syncs that end from here on.
-        state.fits_in = -1;
+        state.follower.invalidate();
         self.retract_sync_notice(&state);
         let (Role::NotLeader { .. }, Some(registration)) = (&state.role, &state.registration) else { return };
         let me = self.shared.node_id;
@@ -191,7 +191,7 @@ impl Partition {
         if let Err(fault) = cut {
             if fault.is_transient() {
                 // What the leader has deleted goes here too, and may make some room. If the disk fails, the next attempt meets that.
-                let high_watermark = state.high_watermark;
+                let high_watermark = state.commit.high_watermark();
                 let _ = state.take_over(high_watermark, leader_start);
                 return Err(FollowError::NoRoom);
             }
@@ -205,7 +205,7 @@ impl Partition {
         );
         state.damage = Damage::default();
         let (start, end) = (state.log().log_start_offset(), state.log().log_end_offset());
-        state.high_watermark = state.high_watermark.clamp(start, end.max(start));
+        state.commit.clamp_to(start..end);
         Ok(())
     }
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::replica::leading::quiet::Stir;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
+use crate::replica::state::PartitionChange;
 use crate::storage::StorageError;
 use crate::storage::dir::LogDir;
 use crate::types::{Ms, Offset, TopicPartition};
@@ -146,7 +146,7 @@ impl Partition {
         state.release_saved();
         // While the node stops a checkpoint may come after the logs were closed. It must not forget what the last one said of them.
         let is_used = state.log_if_any().is_none_or(|log| log.log_end_offset() > 0);
-        is_used.then(|| (self.log_dir.load_full(), state.high_watermark))
+        is_used.then(|| (self.log_dir.load_full(), state.commit.high_watermark()))
     }
 
     fn with_log(&self, act: impl FnOnce(&mut crate::storage::Log) -> Result<(), StorageError>) {
@@ -157,10 +157,10 @@ impl Partition {
             tracing::error!("Log maintenance of {} failed: {fault}", self.name());
         }
         if log.log_start_offset() != start {
-            if let Some(notices) = &state.sync_notices {
+            if let Some(notices) = state.follower.notices() {
                 notices.log_start_moved(self);
             }
-            state.stir(Stir::Soon);
+            state.report_change(PartitionChange::Routine);
         }
     }
 }
@@ -182,7 +182,7 @@ mod tests {
         cluster.produce_each(1, 0..3).await;
         cluster.until_equal().await;
         let follower = cluster.partition(2);
-        let notices = follower.lock().sync_notices.clone().expect("it follows");
+        let notices = follower.lock().follower.notices().cloned().expect("it follows");
         notices.take_fetched();
         follower.with_log(|_| Ok(()));
         assert_eq!(notices.take_fetched(), []);

@@ -220,8 +220,9 @@ impl TailRecovery {
         // The marker must outlive a power loss for as long as the fetched records may not.
         self.partition.request_sync();
         let deadline = Instant::now() + REPLICA_WAIT;
-        let is_syncing =
-            |state: &mut State| state.log().was_truncated() && state.is_dirty() && !state.log().is_offline();
+        let is_syncing = |state: &mut State| {
+            state.log().was_truncated() && state.log.is_dirty() && !state.log().is_offline()
+        };
         while self.with_state(is_syncing) == Some(true) && Instant::now() < deadline {
             sleep(SYNC_POLL).await;
         }
@@ -236,7 +237,7 @@ impl TailRecovery {
             && let Some(registration) = pending.remove(&key)
         {
             self.with_state(|state| {
-                if !state.is_dirty() {
+                if !state.log.is_dirty() {
                     state.log().forget_truncation();
                 }
             });
@@ -302,7 +303,7 @@ impl TailRecovery {
                     tracing::warn!("Failed to restore the end of {}: {error}", self.partition.name())
                 });
                 let bytes = bytes.unwrap_or(0);
-                state.unread.came(bytes as i64);
+                state.commit.on_append(bytes as i64);
                 bytes > 0 && state.take_over(fetched.high_watermark, start).is_ok()
             };
             if self.with_state(append) != Some(true) {
@@ -365,7 +366,7 @@ impl TailRecovery {
 /// Lets a log whose records are all deleted start at `offset`.
 fn restart_empty_log(state: &mut State, offset: Offset) {
     match state.log().truncate_fully_and_start_at(offset) {
-        Ok(()) => state.high_watermark = offset,
+        Ok(()) => state.commit.reset_to(offset),
         Err(error) => {
             let name = state.log().partition().clone();
             tracing::warn!("Failed to start {name} at offset {offset}: {error}");

@@ -3,7 +3,7 @@
 use super::*;
 use crate::config::topic::Durability;
 use crate::replica::test_cluster::{Cluster, DEADLINE, consumer_read};
-use crate::replica::{FollowerRead, ProduceWaitSlot, Rack, Read};
+use crate::replica::{FetchWaiter, FollowerRead, ProduceWaitSlot, Rack, Read};
 use crate::schema::metadata::RegisterBrokerRecord;
 
 #[tokio::test(start_paused = true)]
