@@ -126,7 +126,7 @@ impl Partition {
     pub fn holds_back(&self, follower: NodeId) -> bool {
         let quota = &self.shared.throttles.leader;
         quota.limited().is_some()
-            && self.throttles_leader()
+            && throttles_leader(self)
             && self.isr().is_some_and(|isr| !isr.contains(&follower))
             && quota.holds_back_for(self.shared.now()).is_some()
     }
@@ -134,23 +134,9 @@ impl Partition {
     /// So many bytes of records go to a follower.
     pub fn sent_to_follower(&self, bytes: u32) {
         let quota = &self.shared.throttles.leader;
-        if bytes > 0 && quota.limited().is_some() && self.throttles_leader() {
+        if bytes > 0 && quota.limited().is_some() && throttles_leader(self) {
             quota.take(i64::from(bytes), self.shared.now());
         }
-    }
-
-    /// For how long nothing is to be fetched here; `None` if something is. Where there is no room nothing is: who goes on
-    /// asking passes for caught up while nobody writes, and holds up the first one who does.
-    pub(super) fn is_held_back_for(&self) -> Option<Ms> {
-        if self.has_no_room() {
-            return Some(LOOK_FOR_ROOM_MS);
-        }
-        let quota = &self.shared.throttles.follower;
-        quota.limited()?;
-        if !self.throttles_follower() || self.lock().may_elect(self.shared.node_id) {
-            return None;
-        }
-        quota.holds_back_for(self.shared.now())
     }
 
     /// True while its log directory is full.
@@ -158,30 +144,44 @@ impl Partition {
         self.log_dir.load().is_full()
     }
 
-    /// So many bytes of records have come from the leader.
-    pub(super) fn took_from_leader(&self, bytes: usize) {
-        let quota = &self.shared.throttles.follower;
-        if bytes > 0 && quota.limited().is_some() && self.throttles_follower() {
-            quota.take(bytes as i64, self.shared.now());
-        }
-    }
-
     /// Whether the leader rate and the follower rate are set and apply to this replica.
     pub(super) fn throttles_in_effect(&self) -> (bool, bool) {
         let Throttles { leader, follower, .. } = &self.shared.throttles;
         (
-            leader.limited().is_some() && self.throttles_leader(),
-            follower.limited().is_some() && self.throttles_follower(),
+            leader.limited().is_some() && throttles_leader(self),
+            follower.limited().is_some() && throttles_follower(self),
         )
     }
+}
 
-    fn throttles_leader(&self) -> bool {
-        holds(&self.settings.load().leader_throttled, self.index(), self.shared.node_id)
+/// How long the follower must not fetch the partition, if at all. A follower with a full disk does not fetch: it would count as
+/// caught up while the partition is idle, and then delay the first produce.
+pub(super) fn fetch_delay(partition: &Partition) -> Option<Ms> {
+    if partition.has_no_room() {
+        return Some(LOOK_FOR_ROOM_MS);
     }
+    let quota = &partition.shared.throttles.follower;
+    quota.limited()?;
+    if !throttles_follower(partition) || partition.lock().may_elect(partition.shared.node_id) {
+        return None;
+    }
+    quota.holds_back_for(partition.shared.now())
+}
 
-    fn throttles_follower(&self) -> bool {
-        holds(&self.settings.load().follower_throttled, self.index(), self.shared.node_id)
+/// Counts fetched bytes against the follower rate.
+pub(super) fn record_fetched(partition: &Partition, bytes: usize) {
+    let quota = &partition.shared.throttles.follower;
+    if bytes > 0 && quota.limited().is_some() && throttles_follower(partition) {
+        quota.take(bytes as i64, partition.shared.now());
     }
+}
+
+fn throttles_leader(partition: &Partition) -> bool {
+    holds(&partition.settings.load().leader_throttled, partition.index(), partition.shared.node_id)
+}
+
+fn throttles_follower(partition: &Partition) -> bool {
+    holds(&partition.settings.load().follower_throttled, partition.index(), partition.shared.node_id)
 }
 
 impl super::ReplicaManager {

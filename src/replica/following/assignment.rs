@@ -159,7 +159,7 @@ impl Fetchers {
         {
             state.inbox(self, old, held).tell(key, Change::Leave);
         }
-        if follows && partition.followed_epoch() == Some(epoch) {
+        if follows && partition.lock().followed_epoch() == Some(epoch) {
             let partition = Arc::clone(partition);
             state.inbox(self, leader, slot).tell(key, Change::Follow(Arc::clone(&partition), epoch));
             state.followed.insert(key, Assigned { partition, leader, epoch, slot });

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use super::Key;
 use super::assignment::Fetchers;
 use super::fetch_session_state::SessionState;
-use super::followed::{FetchState, FollowError, Took};
+use super::followed::{FetchState, FollowError, FollowerReplica, Took, own_end_of};
 use super::follower::{Fetched, Following, LogView, Next, Todo};
 use super::leader_endpoint::{
     EndpointError, FetchedFrom, FetchedPartition, FollowerFetchAnswer, FollowerFetchRequest, LeaderEndpoint,
@@ -24,6 +24,8 @@ use super::leader_endpoint::{
 use super::notice_delivery::send_notices;
 use super::sync_notices::SyncNotices;
 use crate::replica::partition::Partition;
+use crate::replica::throttle;
+use crate::replica::tiering::bootstrap;
 use crate::storage::AppendError;
 use crate::telemetry::Repeats;
 use crate::types::{ErrorCode, FastMap, LeaderEpoch, Ms, NodeId, Offset};
@@ -148,7 +150,7 @@ impl Fetcher {
         let due = unsettled.filter_map(|f| match f.following.next(now) {
             Next::WaitUntil(at) => Some(at),
             Next::AwaitMetadata => None,
-            Next::Fetch { .. } => Some(f.partition.is_held_back_for().map_or(Ms::MIN, |ms| now + ms)),
+            Next::Fetch { .. } => Some(throttle::fetch_delay(&f.partition).map_or(Ms::MIN, |ms| now + ms)),
             Next::Bounds => Some(Ms::MIN),
         });
         let due = due.chain((!self.without_room.is_empty()).then_some(self.room_due));
@@ -199,7 +201,7 @@ impl Fetcher {
         }
         let mut view = match partition.is_damaged() {
             true => Err(FollowError::NotFollowing),
-            false => partition.follow(epoch, &self.notices),
+            false => FollowerReplica::new(&partition, epoch).follow(&self.notices),
         };
         // Also if that has shown itself only now.
         if partition.is_damaged() {
@@ -207,7 +209,7 @@ impl Fetcher {
             partition.leave_if_damaged();
             let cut = Arc::clone(&partition);
             let may_go_on = self.blocking(move || cut.cut_damage(epoch, leader_start)).await;
-            view = may_go_on.and_then(|()| partition.follow(epoch, &self.notices));
+            view = may_go_on.and_then(|()| FollowerReplica::new(&partition, epoch).follow(&self.notices));
         }
         let view = match view {
             Ok(view) => view,
@@ -221,7 +223,7 @@ impl Fetcher {
             }
         };
         let (following, todo) = Following::begin(epoch, self.fetchers.settings.backoff_ms, view);
-        if partition.skips_uploaded() {
+        if bootstrap::skips_uploaded(&partition) {
             self.behind_local_start.insert(key);
         }
         self.followed.insert(key, Followed { partition, following });
@@ -257,12 +259,12 @@ impl Fetcher {
             let leader_epoch = following.leader_epoch();
             let from = match following.next(now) {
                 // Its time comes: too much has been fetched for replicas that are held back.
-                Next::Fetch { .. } if partition.is_held_back_for().is_some() => {
+                Next::Fetch { .. } if throttle::fetch_delay(partition).is_some() => {
                     still_unsettled.push(key);
                     None
                 }
                 Next::Fetch { offset, last_fetched_epoch } => {
-                    let state = partition.fetch_state(leader_epoch);
+                    let state = FollowerReplica::new(partition, leader_epoch).fetch_state();
                     is_new |= !state.as_ref().is_some_and(|state| state.is_validated);
                     state.map(|FetchState { log_start, synced, .. }| FetchedFrom {
                         topic_id: key.0,
@@ -416,7 +418,7 @@ impl Fetcher {
         if told.error == ErrorCode::OffsetMovedToTieredStorage && asked_at == log_end {
             self.behind_local_start.insert(key);
         }
-        let own_end_of = |epoch| partition.own_end_of(epoch);
+        let own_end_of = |epoch| own_end_of(partition, epoch);
         Some((key, following.on_fetched(asked_at, told, log_end, own_end_of, now)))
     }
 
@@ -433,12 +435,14 @@ impl Fetcher {
                     log_start: fetched.log_start,
                 };
                 let (partition, now) = (Arc::clone(partition), self.fetchers.env.clock.now());
-                partition.took_from_leader(fetched.records.len());
-                match partition.take(epoch, took, now) {
+                throttle::record_fetched(&partition, fetched.records.len());
+                match FollowerReplica::new(&partition, epoch).take(took, now) {
                     Err(FollowError::Refused(AppendError::UnexpectedOffset { .. })) => {
                         let (begins, records) = (Arc::clone(&partition), fetched.records.clone());
-                        let begun = self.blocking(move || begins.begin_with(epoch, &records)).await;
-                        begun.and_then(|()| partition.take(epoch, took, now))
+                        let begun = self
+                            .blocking(move || FollowerReplica::new(&begins, epoch).begin_with(&records))
+                            .await;
+                        begun.and_then(|()| FollowerReplica::new(&partition, epoch).take(took, now))
                     }
                     taken => taken,
                 }
@@ -489,7 +493,7 @@ impl Fetcher {
     /// Fetches from the end of the log as it is, after a while.
     fn try_again(&mut self, key: Key) {
         let Some(Followed { partition, following }) = self.followed.get_mut(&key) else { return };
-        match partition.followed_view(following.leader_epoch()) {
+        match FollowerReplica::new(partition, following.leader_epoch()).view() {
             Ok(view) => following.append_failed(view, self.fetchers.shared.now()),
             Err(_not_following) => self.drop_out(key),
         }

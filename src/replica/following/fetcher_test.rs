@@ -11,7 +11,7 @@ use crate::config::test_props::one_node;
 use crate::config::topic::Durability;
 use crate::config::{BrokerConfig, Layers};
 use crate::metadata::MetadataDelta;
-use crate::replica::following::followed::Took;
+use crate::replica::following::followed::{FollowerReplica, Took};
 use crate::replica::test_cluster::{Cluster, DEADLINE, LAG_MS, new_partition};
 use crate::replica::{Acks, Append, ProduceWaitSlot};
 use crate::telemetry::lines::Lines;
@@ -199,7 +199,7 @@ async fn records_of_a_later_epoch_than_that_which_is_followed_are_not_taken() {
     };
     let take = |records: &[u8]| {
         let took = Took { records, high_watermark: 0, log_start: 0 };
-        cluster.partition(2).take(0, took, 1_700_000_000_000).unwrap()
+        FollowerReplica::new(&cluster.partition(2), 0).take(took, 1_700_000_000_000).unwrap()
     };
     let view = take(&[batch(0, 0), batch(1, 1), batch(2, 1)].concat());
     assert_eq!((view.end, view.last_epoch), (1, Some(0)), "what follows is not the history of epoch 0");

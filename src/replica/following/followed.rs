@@ -1,14 +1,14 @@
-//! A partition that another broker leads: appended to, cut back, and told of the high watermark by its fetcher.
+//! The operations of a fetcher on a follower's log: appending, truncating, and adopting the leader's offsets.
 //!
-//! Every call names the leader epoch that the fetcher follows. A fetcher that has not heard yet of a newer one finds itself
-//! refused here, under the lock that the new role was taken under, so what an old leader has sent never gets into the log.
+//! Each checks the fetcher's leader epoch under the lock that role changes take, so a replaced leader's records never reach the log.
 
 use std::sync::Arc;
 
+use parking_lot::MutexGuard;
+
 use super::follower::LogView;
 use super::sync_notices::SyncNotices;
-use crate::config::topic::Durability;
-use crate::replica::partition::{Partition, Role, State};
+use crate::replica::partition::{Partition, State};
 use crate::storage::{self, Log, StorageError, WriteMode};
 use crate::types::{LeaderEpoch, Ms, Offset};
 use crate::wire::batch::{Batch, batches};
@@ -45,50 +45,57 @@ pub(super) struct FetchState {
     pub(super) is_validated: bool,
 }
 
-impl Partition {
-    /// Begins to follow in `epoch`. Ended syncs are told to `notices` from here on.
-    pub(super) fn follow(
-        self: &Arc<Self>,
-        epoch: LeaderEpoch,
-        notices: &Arc<SyncNotices>,
-    ) -> Result<LogView, FollowError> {
-        let mut state = self.lock();
-        state.following(epoch)?;
-        self.retract_sync_notice(&state);
+/// A partition as the follower of one leader epoch. Every operation fails once that epoch is over.
+pub(in crate::replica) struct FollowerReplica<'a> {
+    partition: &'a Arc<Partition>,
+    epoch: LeaderEpoch,
+}
+
+impl<'a> FollowerReplica<'a> {
+    pub(in crate::replica) fn new(partition: &'a Arc<Partition>, epoch: LeaderEpoch) -> Self {
+        FollowerReplica { partition, epoch }
+    }
+
+    /// Locks the partition, if it still follows in this epoch.
+    pub(in crate::replica) fn lock(&self) -> Result<MutexGuard<'a, State>, FollowError> {
+        let state = self.partition.lock();
+        if state.followed_epoch() == Some(self.epoch) { Ok(state) } else { Err(FollowError::NotFollowing) }
+    }
+
+    /// Starts following. Completed syncs are reported to `notices` from now on.
+    pub(super) fn follow(&self, notices: &Arc<SyncNotices>) -> Result<LogView, FollowError> {
+        let mut state = self.lock()?;
+        retract_sync_notice(self.partition, &state);
         state.follower.report_to(notices);
         let view = view(&mut state).map_err(|fault| {
-            // A log that was stopped in order shows only now that it has rotted. Whoever wants to follow has it cut at once.
-            if state.is_log_damaged() && !state.may_elect(self.shared.node_id) {
+            // A cleanly closed log is first read here. Marking it corrupt makes the fetcher truncate it at once.
+            if state.is_log_damaged() && !state.may_elect(self.partition.shared.node_id) {
                 state.damage.found(0);
             }
             self.failed(&mut state, &fault)
         })?;
-        // What was appended under another leader must be synced too before it counts.
-        let sync = state.log.needs_sync(self.settings.load().durability);
-        self.unlock(state, sync);
+        // Records from an earlier leader also count only once they are synced.
+        let sync = state.log.needs_sync(self.partition.settings.load().durability);
+        self.partition.unlock(state, sync);
         Ok(view)
     }
 
-    /// Appends what the leader sent, and takes over what it says of its log.
-    pub(in crate::replica) fn take(
-        self: &Arc<Self>,
-        epoch: LeaderEpoch,
-        took: Took<'_>,
-        now: Ms,
-    ) -> Result<LogView, FollowError> {
-        let mut state = self.lock();
-        state.following(epoch)?;
-        state.follower.validate(epoch);
-        let records = of_leader(epoch, took.records);
+    /// Appends the fetched records, and adopts the leader's high watermark and log start offset.
+    pub(in crate::replica) fn take(&self, took: Took<'_>, now: Ms) -> Result<LogView, FollowError> {
+        let mut state = self.lock()?;
+        state.follower.validate(self.epoch);
+        let records = of_leader(self.epoch, took.records);
         let mut has_room = true;
         if !records.is_empty() {
             match state.log.for_append(WriteMode::Deferred).append_as_follower(records, now) {
                 Ok(_appended) => {
                     state.commit.on_append(records.len() as i64);
-                    self.traffic().add(crate::replica::Traffic::ReplicationBytesIn, records.len() as u64);
+                    self.partition
+                        .traffic()
+                        .add(crate::replica::Traffic::ReplicationBytesIn, records.len() as u64);
                 }
                 Err(storage::AppendError::Fault(fault)) => match self.failed(&mut state, &fault) {
-                    // What the leader has deleted goes here too, and may make some.
+                    // Adopting the leader's log start offset may free disk space.
                     FollowError::NoRoom => has_room = false,
                     failed => return Err(failed),
                 },
@@ -102,50 +109,34 @@ impl Partition {
             return Err(FollowError::NoRoom);
         }
         let view = view(&mut state).map_err(|fault| self.failed(&mut state, &fault))?;
-        let sync = state.log.needs_sync_after_append(self.settings.load().durability);
-        self.unlock(state, sync);
+        let sync = state.log.needs_sync_after_append(self.partition.settings.load().durability);
+        self.partition.unlock(state, sync);
         Ok(view)
     }
 
-    /// Takes over that the leader has deleted what lies before `log_start`. For a log that gets no records now, since there is no room for
-    /// any: what goes may make some.
-    pub(super) fn take_start(
-        self: &Arc<Self>,
-        epoch: LeaderEpoch,
-        log_start: Offset,
-    ) -> Result<(), FollowError> {
-        let mut state = self.lock();
-        state.following(epoch)?;
-        // What a leader has deleted was below its high watermark, which says something of this log too where the two go together.
-        let high_watermark =
-            if state.follower.is_validated_in(epoch) { log_start } else { state.commit.high_watermark() };
+    /// Adopts the leader's log start offset without a fetch, which may free space on a full disk.
+    pub(super) fn take_start(&self, log_start: Offset) -> Result<(), FollowError> {
+        let mut state = self.lock()?;
+        // The leader deletes only committed records. That applies to this log only if it has been validated.
+        let high_watermark = if state.follower.is_validated_in(self.epoch) {
+            log_start
+        } else {
+            state.commit.high_watermark()
+        };
         state.take_over(high_watermark, log_start).map_err(|fault| self.failed(&mut state, &fault))
     }
 
-    /// True if the log has records, and ends before `log_start`.
-    pub(super) fn has_only_records_before(&self, log_start: Offset) -> bool {
-        let mut state = self.lock();
-        let Some(log) = state.log_if_any() else { return false };
-        log.log_end_offset() < log_start && log.size().is_ok_and(|bytes| bytes > 0)
-    }
-
-    /// Has an empty log begin where the first batch of `records` does, if that holds the offset that the log is to begin with: a
-    /// leader's log may begin inside of a batch, by DeleteRecords, and the batch comes whole. What lies below the leader's log
-    /// start is out of sight again once the batch is taken. Blocks for the disk.
-    pub(in crate::replica) fn begin_with(
-        &self,
-        epoch: LeaderEpoch,
-        records: &[u8],
-    ) -> Result<(), FollowError> {
-        let mut state = self.lock();
-        state.following(epoch)?;
+    /// Restarts an empty log at the first batch of `records`, if that batch spans the log start offset. DeleteRecords can leave the
+    /// leader's log start offset inside a batch, which is fetched whole. Appending it restores the log start offset. Blocks for the disk.
+    pub(in crate::replica) fn begin_with(&self, records: &[u8]) -> Result<(), FollowError> {
+        let mut state = self.lock()?;
         let Ok(first) = Batch::first_of(records) else { return Ok(()) };
         let (base, next) = (first.header().base_offset(), first.header().next_offset());
         let (start, end) = (state.log().log_start_offset(), state.log().log_end_offset());
         if start != end || !(0..end).contains(&base) || next <= end {
             return Ok(());
         }
-        self.retract_sync_notice(&state);
+        retract_sync_notice(self.partition, &state);
         let begun = state.log().truncate_fully_and_start_at(base);
         state.log_was_cut();
         begun.map_err(|fault| self.failed(&mut state, &fault))?;
@@ -154,99 +145,81 @@ impl Partition {
     }
 
     /// Removes every record from `to` on. Blocks for the disk.
-    pub(in crate::replica) fn truncate(
-        self: &Arc<Self>,
-        epoch: LeaderEpoch,
-        to: Offset,
-    ) -> Result<LogView, FollowError> {
-        let is_committed = to < self.high_watermark();
-        self.shorten(epoch, |log| if is_committed { log.truncate_committed(to) } else { log.truncate_to(to) })
+    pub(in crate::replica) fn truncate(&self, to: Offset) -> Result<LogView, FollowError> {
+        let is_committed = to < self.partition.high_watermark();
+        self.shorten(|log| if is_committed { log.truncate_committed(to) } else { log.truncate_to(to) })
     }
 
     /// Removes every record; the next one has the offset `at`. Blocks for the disk.
-    pub(in crate::replica) fn start_over(
-        self: &Arc<Self>,
-        epoch: LeaderEpoch,
-        at: Offset,
-    ) -> Result<LogView, FollowError> {
-        self.shorten(epoch, |log| log.truncate_fully_and_start_at(at))
+    pub(in crate::replica) fn start_over(&self, at: Offset) -> Result<LogView, FollowError> {
+        self.shorten(|log| log.truncate_fully_and_start_at(at))
     }
 
     pub(in crate::replica) fn shorten(
-        self: &Arc<Self>,
-        epoch: LeaderEpoch,
+        &self,
         cut: impl FnOnce(&mut Log) -> Result<(), StorageError>,
     ) -> Result<LogView, FollowError> {
-        let mut state = self.lock();
-        state.following(epoch)?;
-        self.retract_sync_notice(&state);
+        let mut state = self.lock()?;
+        retract_sync_notice(self.partition, &state);
         let outcome = cut(state.log());
         state.log_was_cut();
         outcome.map_err(|fault| self.failed(&mut state, &fault))?;
         let (start, end) = (state.log().log_start_offset(), state.log().log_end_offset());
         if end < state.commit.high_watermark() {
+            let epoch = self.epoch;
             tracing::warn!(
                 "Truncating {} to offset {end}, below its high watermark {}, to match the leader of epoch {epoch}: acknowledged records are lost",
-                self.name(),
+                self.partition.name(),
                 state.commit.high_watermark()
             );
         }
         state.commit.clamp_to(start..end);
         let view = view(&mut state).map_err(|fault| self.failed(&mut state, &fault))?;
         // The leader may have nothing new to send, and waits for what is left to be durable.
-        let sync = state.log.needs_sync(self.settings.load().durability);
-        self.unlock(state, sync);
+        let sync = state.log.needs_sync(self.partition.settings.load().durability);
+        self.partition.unlock(state, sync);
         Ok(view)
     }
 
     /// The log as its fetcher sees it.
-    pub(in crate::replica) fn followed_view(&self, epoch: LeaderEpoch) -> Result<LogView, FollowError> {
-        let mut state = self.lock();
-        state.following(epoch)?;
+    pub(in crate::replica) fn view(&self) -> Result<LogView, FollowError> {
+        let mut state = self.lock()?;
         view(&mut state).map_err(|fault| self.failed(&mut state, &fault))
     }
 
-    /// The largest epoch at or below `epoch` in this log, and its end.
-    pub(super) fn own_end_of(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
-        self.lock().log_if_any()?.end_offset_for_epoch(epoch).ok()?
-    }
-
-    /// Returns `None` if this broker does not follow in `epoch`.
-    pub(super) fn fetch_state(&self, epoch: LeaderEpoch) -> Option<FetchState> {
-        let mut state = self.lock();
-        state.following(epoch).ok()?;
-        let is_validated = state.follower.is_validated_in(epoch);
+    /// Returns `None` if this broker does not follow in this epoch.
+    pub(super) fn fetch_state(&self) -> Option<FetchState> {
+        let mut state = self.lock().ok()?;
+        let is_validated = state.follower.is_validated_in(self.epoch);
         let log = state.log_if_any()?;
         Some(FetchState { log_start: log.log_start_offset(), synced: log.synced_end_offset(), is_validated })
-    }
-
-    /// Keeps a queued notice from being sent once the log may be truncated. See [`State::synced_end`].
-    pub(in crate::replica) fn retract_sync_notice(&self, state: &State) {
-        if let Some(notices) = state.follower.notices() {
-            notices.retract((self.topic_id(), self.index()));
-        }
-    }
-
-    /// The epoch in which another broker leads, as far as is known here.
-    pub(in crate::replica) fn followed_epoch(&self) -> Option<LeaderEpoch> {
-        match self.lock().role {
-            Role::NotLeader { epoch, .. } => Some(epoch),
-            Role::Leader(_) | Role::Offline | Role::Gone(_) => None,
-        }
     }
 
     fn failed(&self, state: &mut State, fault: &StorageError) -> FollowError {
         if fault.is_transient() && !state.log().is_offline() {
             return FollowError::NoRoom;
         }
-        self.went_offline(state, fault);
+        self.partition.went_offline(state, fault);
         FollowError::Disk
     }
 }
 
-impl State {
-    pub(in crate::replica) fn following(&self, epoch: LeaderEpoch) -> Result<(), FollowError> {
-        if self.followed_epoch() == Some(epoch) { Ok(()) } else { Err(FollowError::NotFollowing) }
+/// True if the log has records, and ends before `log_start`.
+pub(super) fn has_only_records_before(partition: &Partition, log_start: Offset) -> bool {
+    let mut state = partition.lock();
+    let Some(log) = state.log_if_any() else { return false };
+    log.log_end_offset() < log_start && log.size().is_ok_and(|bytes| bytes > 0)
+}
+
+/// The largest epoch at or below `epoch` in this log, and its end.
+pub(super) fn own_end_of(partition: &Partition, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+    partition.lock().log_if_any()?.end_offset_for_epoch(epoch).ok()?
+}
+
+/// Keeps a queued notice from being sent once the log may be truncated. See [`State::synced_end`].
+pub(in crate::replica) fn retract_sync_notice(partition: &Partition, state: &State) {
+    if let Some(notices) = state.follower.notices() {
+        notices.retract((partition.topic_id(), partition.index()));
     }
 }
 

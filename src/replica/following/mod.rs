@@ -1,7 +1,7 @@
 //! The follower side of replication. See `docs/architecture/replication.md`.
 //!
 //! - `assignment` gives each partition to a `fetcher`, the loop that fetches and appends. `recovery` has that loop's slow paths.
-//! - `follower` (pure) decides a partition's next step, and `followed` applies it to the log.
+//! - `follower` (pure) decides a partition's next step, and the `FollowerReplica` in `followed` applies it to the log.
 //! - `leader_endpoint` is the interface to a leader. `remote_leader` implements it over the network, with `leader_messages`.
 //! - `fetch_session_state` and `sync_notices` track what the leader has yet to learn. `notice_delivery` sends the notices.
 

@@ -8,6 +8,7 @@ use super::*;
 use crate::config::topic::Durability;
 use crate::env::net::BoxFuture;
 use crate::replica::following::assignment::Fetchers;
+use crate::replica::following::followed::FollowerReplica;
 use crate::replica::following::sync_notices::REPEAT_AFTER;
 use crate::replica::test_cluster::{Cluster, DEADLINE, TOPIC};
 use crate::replica::{
@@ -171,7 +172,7 @@ async fn truncation_and_corruption_retract_a_queued_notice() {
         if is_corrupt {
             script.cluster.partition(2).leave_if_damaged();
         } else {
-            script.cluster.partition(2).truncate(0, 1).unwrap();
+            FollowerReplica::new(&script.cluster.partition(2), 0).truncate(1).unwrap();
         }
         script.cluster.partition(2).sync();
         in_flight.pop().unwrap().send(()).unwrap();

@@ -7,11 +7,12 @@ use futures_util::future::join_all;
 
 use super::Key;
 use super::fetcher::{Fetcher, Followed};
-use super::followed::FollowError;
+use super::followed::{FollowError, FollowerReplica, has_only_records_before};
 use super::follower::{Next, Todo};
 use super::leader_endpoint::Asked;
 use crate::replica::partition::Partition;
 use crate::replica::throttle::LOOK_FOR_ROOM_MS;
+use crate::replica::tiering::bootstrap;
 use crate::types::{ErrorCode, LeaderEpoch, Threshold};
 
 /// Logs that are cut side by side.
@@ -52,9 +53,9 @@ impl Fetcher {
                 let Some(Followed { partition, following }) = self.followed.get(&key) else { continue };
                 let (partition, epoch) = (Arc::clone(partition), following.leader_epoch());
                 let cut = self.blocking(move || match todo {
-                    Todo::Truncate(to) => partition.truncate(epoch, to),
-                    Todo::StartOver(at) => partition.start_over(epoch, at),
-                    Todo::Take | Todo::Nothing => partition.followed_view(epoch),
+                    Todo::Truncate(to) => FollowerReplica::new(&partition, epoch).truncate(to),
+                    Todo::StartOver(at) => FollowerReplica::new(&partition, epoch).start_over(at),
+                    Todo::Take | Todo::Nothing => FollowerReplica::new(&partition, epoch).view(),
                 });
                 under_way.push(async move { (key, cut.await) });
             }
@@ -94,7 +95,7 @@ impl Fetcher {
         for key in keys {
             let answer = answers.next().unwrap_or(Err(ErrorCode::RequestTimedOut));
             let Some(Followed { partition, following }) = self.followed.get_mut(&key) else { continue };
-            let todo = match partition.followed_view(following.leader_epoch()) {
+            let todo = match FollowerReplica::new(partition, following.leader_epoch()).view() {
                 Ok(view) => following.on_bounds(answer, view, now),
                 Err(_not_following) => {
                     self.drop_out(key);
@@ -116,12 +117,12 @@ impl Fetcher {
             let this = &*self;
             let restarts = some.iter().filter_map(|key| this.followed.get_key_value(key)).map(|(&key, followed)| async move {
                 let (partition, epoch) = (Arc::clone(&followed.partition), followed.following.leader_epoch());
-                let response = match partition.local_start_request(epoch) {
+                let response = match bootstrap::local_start_request(&partition, epoch) {
                     Ok(request) => this.endpoint.local_start(request).await.map_err(|error| error.to_string()),
                     Err(why) => Err(why),
                 };
                 match response {
-                    Ok(response) => Some((key, this.blocking(move || partition.restart_at(epoch, &response)).await)),
+                    Ok(response) => Some((key, this.blocking(move || bootstrap::restart_at(&partition, epoch, &response)).await)),
                     Err(why) => {
                         if this.repeats.is_due("tiered") {
                             tracing::warn!("Cannot start the replica of {} at its leader's local log start offset: {why}", partition.name());
@@ -155,13 +156,14 @@ impl Fetcher {
             if log_start <= followed.partition.log_offsets().0 {
                 continue;
             }
-            if followed.partition.has_only_records_before(log_start) {
+            if has_only_records_before(&followed.partition, log_start) {
                 // The answer to a fetch would have led there.
                 self.act(key, Todo::StartOver(log_start), None).await;
                 continue;
             }
             let (partition, epoch) = (Arc::clone(&followed.partition), followed.following.leader_epoch());
-            let taken = self.blocking(move || partition.take_start(epoch, log_start)).await;
+            let taken =
+                self.blocking(move || FollowerReplica::new(&partition, epoch).take_start(log_start)).await;
             if matches!(taken, Err(FollowError::NotFollowing | FollowError::Disk)) {
                 self.drop_out(key);
             }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::coverage::ANY_REPLICA;
-use crate::replica::following::followed::FollowError;
+use crate::replica::following::followed::{FollowError, FollowerReplica};
 use crate::replica::following::follower::LogView;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Partition, fault_code};
@@ -58,58 +58,56 @@ impl ReplicaManager {
     }
 }
 
-impl Partition {
-    /// Whether this replica is empty and `follower.fetch.last.tiered.offset.enable` lets it skip all uploaded records (KIP-1023).
-    pub(in crate::replica) fn skips_uploaded(&self) -> bool {
-        self.remote.get().is_some_and(|remote| {
-            let (start, end) = self.log_offsets();
-            remote.config().is_enabled && remote.tiering.settings().skips_uploaded && start == end
-        })
-    }
+/// Whether this replica is empty and `follower.fetch.last.tiered.offset.enable` lets it skip all uploaded records (KIP-1023).
+pub(in crate::replica) fn skips_uploaded(partition: &Partition) -> bool {
+    partition.remote.get().is_some_and(|remote| {
+        let (start, end) = partition.log_offsets();
+        remote.config().is_enabled && remote.tiering.settings().skips_uploaded && start == end
+    })
+}
 
-    /// The request to the leader of `epoch`. A broker without a usable store could not serve the records that it skips, so it sends none.
-    pub(in crate::replica) fn local_start_request(
-        &self,
-        leader_epoch: LeaderEpoch,
-    ) -> Result<LocalStartRequest, String> {
-        let remote =
-            self.remote.get().ok_or("this broker has not seen remote.storage.enable for the topic yet")?;
-        remote.tiering.backend.as_ref().map_err(String::clone)?;
-        let (topic_id, partition) = (self.topic_id().0, self.index());
-        Ok(LocalStartRequest { topic_id, partition, leader_epoch, skips_uploaded: self.skips_uploaded() })
-    }
+/// The request to the leader of `epoch`. A broker without a usable store could not serve the records that it skips, so it sends none.
+pub(in crate::replica) fn local_start_request(
+    partition: &Partition,
+    leader_epoch: LeaderEpoch,
+) -> Result<LocalStartRequest, String> {
+    let remote =
+        partition.remote.get().ok_or("this broker has not seen remote.storage.enable for the topic yet")?;
+    remote.tiering.backend.as_ref().map_err(String::clone)?;
+    let skips_uploaded = skips_uploaded(partition);
+    let (topic_id, partition) = (partition.topic_id().0, partition.index());
+    Ok(LocalStartRequest { topic_id, partition, leader_epoch, skips_uploaded })
+}
 
-    /// Empties the log and continues it where the leader of `epoch` says, unless it already reaches that far. Blocks.
-    pub(in crate::replica) fn restart_at(
-        self: &Arc<Self>,
-        epoch: LeaderEpoch,
-        response: &LocalStartResponse,
-    ) -> Result<LogView, FollowError> {
-        let (own_start, own_end) = self.log_offsets();
-        let (log_start, offset) = (response.log_start_offset.max(own_start), response.offset);
-        let producers = ProducerState::from_bytes(&response.producer_snapshot, offset);
-        let (Ok(mut producers), true) = (producers, offset > own_end && offset > log_start) else {
-            return self.followed_view(epoch);
-        };
-        EvictedBatches::from_bytes(&response.evicted_batches).unwrap_or_default().add_to(&mut producers);
-        let mut epochs = LeaderEpochs::new();
-        response.epochs.iter().for_each(|entry| _ = epochs.assign(entry.leader_epoch, entry.offset));
-        epochs.truncate_from_start(log_start);
-        let view = self.shorten(epoch, |log| {
-            log.restart_at(LocalStart { log_start, offset, epochs, producers }).map(drop)
-        })?;
-        if view.end == offset {
-            tracing::info!(
-                "Starting the replica of {} at offset {offset}; offsets from {log_start} on are in remote storage",
-                self.name()
-            );
-            // A leader of an older release does not check that.
-            if let Some(remote) = self.remote.get() {
-                remote.state.lock().is_covered = false;
-            }
-            // Only committed records are uploaded.
-            self.lock().commit.reset_to(offset);
+/// Empties the log and continues it where the leader of `epoch` says, unless it already reaches that far. Blocks.
+pub(in crate::replica) fn restart_at(
+    partition: &Arc<Partition>,
+    epoch: LeaderEpoch,
+    response: &LocalStartResponse,
+) -> Result<LogView, FollowError> {
+    let (own_start, own_end) = partition.log_offsets();
+    let (log_start, offset) = (response.log_start_offset.max(own_start), response.offset);
+    let producers = ProducerState::from_bytes(&response.producer_snapshot, offset);
+    let (Ok(mut producers), true) = (producers, offset > own_end && offset > log_start) else {
+        return FollowerReplica::new(partition, epoch).view();
+    };
+    EvictedBatches::from_bytes(&response.evicted_batches).unwrap_or_default().add_to(&mut producers);
+    let mut epochs = LeaderEpochs::new();
+    response.epochs.iter().for_each(|entry| _ = epochs.assign(entry.leader_epoch, entry.offset));
+    epochs.truncate_from_start(log_start);
+    let view = FollowerReplica::new(partition, epoch)
+        .shorten(|log| log.restart_at(LocalStart { log_start, offset, epochs, producers }).map(drop))?;
+    if view.end == offset {
+        tracing::info!(
+            "Starting the replica of {} at offset {offset}; offsets from {log_start} on are in remote storage",
+            partition.name()
+        );
+        // A leader of an older release does not check that.
+        if let Some(remote) = partition.remote.get() {
+            remote.state.lock().is_covered = false;
         }
-        Ok(view)
+        // Only committed records are uploaded.
+        partition.lock().commit.reset_to(offset);
     }
+    Ok(view)
 }

@@ -9,7 +9,7 @@
 //! No request to the object store or to `__remote_log_metadata` runs under a partition's lock or in a produce.
 
 mod adoption;
-mod bootstrap;
+pub(super) mod bootstrap;
 mod cleanup;
 mod copy;
 mod coverage;

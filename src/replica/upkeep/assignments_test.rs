@@ -6,7 +6,7 @@ use crate::env::disk::OpenMode;
 use crate::env::{Disk as _, Env, Seeds, Tasks};
 use crate::metadata::MetadataDelta;
 use crate::replica::PartitionSettings;
-use crate::replica::following::followed::{FollowError, Took};
+use crate::replica::following::followed::{FollowError, FollowerReplica, Took};
 use crate::schema::metadata::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord,
     RegisterBrokerRecord, TopicRecord,
@@ -238,23 +238,26 @@ async fn a_log_that_is_found_damaged_while_it_is_followed_is_lost_until_it_is_fe
     let mut broker = Broker::start(&disk);
     broker.publish(Broker::topic("a", D0, OTHER));
     let partition = broker.replicas.partition("a", 0).unwrap();
-    let epoch = partition.followed_epoch().unwrap();
+    let epoch = partition.lock().followed_epoch().unwrap();
     let batch = |offset| {
         let mut batch = BatchBuilder::new(offset);
         batch.append(0, None, Some(b"v"));
         batch.finish()
     };
     let records = [batch(0), batch(1)].concat();
-    partition.take(epoch, Took { records: &records, high_watermark: 0, log_start: 0 }, 0).unwrap();
+    FollowerReplica::new(&partition, epoch)
+        .take(Took { records: &records, high_watermark: 0, log_start: 0 }, 0)
+        .unwrap();
     let magic = records.len() / 2 + 16;
     assert!(disk.rot(Path::new("/d0/a-0/00000000000000000000.log"), magic as u64, 7));
-    assert!(matches!(partition.truncate(epoch, 1), Err(FollowError::Disk)));
+    assert!(matches!(FollowerReplica::new(&partition, epoch).truncate(1), Err(FollowError::Disk)));
     assert_eq!(broker.heard().await, [('a', directory::LOST)]);
 
     let directories = Some(vec![directory::LOST, D0]);
     broker.publish(vec![PartitionChangeRecord { directories, ..led_by("a", OTHER) }.into()]);
     assert_eq!(broker.heard().await, [('a', D0)]);
-    assert!(partition.followed_epoch().is_some() && partition.is_damaged(), "it is cut when it is followed");
+    assert!(partition.lock().followed_epoch().is_some());
+    assert!(partition.is_damaged(), "it is cut when it is followed");
 }
 
 #[tokio::test(start_paused = true)]

@@ -13,7 +13,7 @@
 use std::sync::Arc;
 
 use crate::metadata::{NO_LEADER, Partition as Registration};
-use crate::replica::following::followed::FollowError;
+use crate::replica::following::followed::{FollowError, FollowerReplica, retract_sync_notice};
 use crate::replica::leading::leader::Proposal;
 use crate::replica::partition::{Partition, Role, State};
 use crate::types::{LeaderEpoch, NodeId, Offset};
@@ -138,7 +138,7 @@ impl Partition {
         let mut state = self.lock();
         // Nor is the leader told of syncs that end from here on.
         state.follower.invalidate();
-        self.retract_sync_notice(&state);
+        retract_sync_notice(self, &state);
         let (Role::NotLeader { .. }, Some(registration)) = (&state.role, &state.registration) else { return };
         let me = self.shared.node_id;
         if !state.damage.is_known() || !registration.isr.contains(&me) {
@@ -161,12 +161,11 @@ impl Partition {
     /// Cuts a damaged log, for a follower in `epoch` that is not in sync. Its leader has deleted what lies before `leader_start`, as far as is
     /// known. Blocks for the disk.
     pub(in crate::replica) fn cut_damage(
-        &self,
+        self: &Arc<Self>,
         epoch: LeaderEpoch,
         leader_start: Offset,
     ) -> Result<(), FollowError> {
-        let mut state = self.lock();
-        state.following(epoch)?;
+        let mut state = FollowerReplica::new(self, epoch).lock()?;
         let Some(from) = state.damage.from else { return Ok(()) };
         if state.may_elect(self.shared.node_id) {
             return Err(FollowError::NotFollowing);
@@ -176,8 +175,7 @@ impl Partition {
         // The copy can be as large as a segment, so it is written without the lock.
         drop(state);
         let saved = tail.and_then(|tail| tail.map_or(Ok(()), |tail| tail.save()));
-        let mut state = self.lock();
-        state.following(epoch)?;
+        let mut state = FollowerReplica::new(self, epoch).lock()?;
         if state.may_elect(self.shared.node_id) {
             return Err(FollowError::NotFollowing);
         }

@@ -8,7 +8,7 @@ use crate::env::net::BoxFuture;
 use crate::env::{Disk as _, Seeds, Tasks};
 use crate::metadata::topics::directory;
 use crate::metadata::{MetadataDelta, MetadataImage};
-use crate::replica::following::followed::Took;
+use crate::replica::following::followed::{FollowerReplica, Took};
 use crate::replica::{
     Acks, Append, AssignReplicasToDirs, CleanerSettings, PartitionSettings, ProduceWaitSlot, UNLIMITED_RATE,
 };
@@ -522,9 +522,9 @@ async fn what_begins_anew_is_copied_anew() {
     };
     broker.publish(vec![led_by_another.into()]);
     let partition = broker.partition();
-    let epoch = partition.followed_epoch().unwrap();
+    let epoch = partition.lock().followed_epoch().unwrap();
     broker.copy_unheard(1 - from).await;
-    partition.start_over(epoch, 45).unwrap();
+    FollowerReplica::new(&partition, epoch).start_over(45).unwrap();
     let moving = partition.lock().moving.clone().unwrap();
     while partition.copy_on(&moving, 0).unwrap() != Came::ToTheEnd {}
     let mut batch = BatchBuilder::new(40);
@@ -532,9 +532,9 @@ async fn what_begins_anew_is_copied_anew() {
         batch.append(1_700_000_000_000, None, Some(b"value"));
     }
     let batch = batch.finish();
-    partition.begin_with(epoch, &batch).unwrap();
+    FollowerReplica::new(&partition, epoch).begin_with(&batch).unwrap();
     let took = Took { records: &batch, high_watermark: 50, log_start: 45 };
-    partition.take(epoch, took, 0).unwrap();
+    FollowerReplica::new(&partition, epoch).take(took, 0).unwrap();
     broker.controller.answers.store(true, Ordering::Relaxed);
     broker.until("it has moved", |broker| broker.dir() != from).await;
     assert_eq!(partition.log_offsets(), (45, 50));
