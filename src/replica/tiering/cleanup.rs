@@ -119,7 +119,7 @@ impl Cleanup {
         while let Some(segment) = self.due_for_eviction(forced_to).await? {
             let Some(pieces) = self.remote_copy(view, local, &segment) else { break };
             let begin = move |partition: &Arc<Partition>| {
-                partition.unless_moving(|log| log.begin_eviction(segment.base))
+                unless_moving(partition, |log| log.begin_eviction(segment.base))
             };
             let Some(eviction) = self.remote.blocking(&self.partition, begin).await? else {
                 self.partition.request_sync();
@@ -134,7 +134,7 @@ impl Cleanup {
             let now = self.now();
             let evict = move |partition: &Arc<Partition>| {
                 eviction.prepare()?;
-                if !partition.unless_moving(|log| log.evict(&eviction, now))? {
+                if !unless_moving(partition, |log| log.evict(&eviction, now))? {
                     return Err(TieringError::Superseded);
                 }
                 eviction.sync()?;
@@ -302,16 +302,14 @@ fn is_obsolete(segment: &RemoteSegment, local: &LocalState, retention_ms: Ms, no
     segment.end <= local.durable_log_start || (is_expired(segment, retention_ms, now) && is_unreadable)
 }
 
-impl Partition {
-    /// A log that is being copied to another log directory must keep its segments. The default result then means "not now".
-    fn unless_moving<T: Default>(
-        &self,
-        act: impl FnOnce(&mut Log) -> Result<T, StorageError>,
-    ) -> Result<T, TieringError> {
-        let mut state = self.lock();
-        if state.moving.is_some() {
-            return Ok(T::default());
-        }
-        Ok(act(state.log_if_any().ok_or(TieringError::Superseded)?)?)
+/// A log that is being copied to another log directory must keep its segments. The default result then means "not now".
+fn unless_moving<T: Default>(
+    partition: &Partition,
+    act: impl FnOnce(&mut Log) -> Result<T, StorageError>,
+) -> Result<T, TieringError> {
+    let mut state = partition.lock();
+    if state.moving.is_some() {
+        return Ok(T::default());
     }
+    Ok(act(state.log_if_any().ok_or(TieringError::Superseded)?)?)
 }

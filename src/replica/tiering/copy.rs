@@ -66,7 +66,7 @@ async fn copy_next(remote: &Arc<RemoteLog>, partition: &Arc<Partition>) -> Resul
             && segment.info.end <= local.last_stable_offset
             && has_reached_copy_lag(segment, &config, now)
     };
-    let Some(export) = remote.blocking(partition, move |it| it.export_segment(from, is_due)).await? else {
+    let Some(export) = remote.blocking(partition, move |it| export_segment(it, from, is_due)).await? else {
         return Ok(false);
     };
     let store = &remote.tiering.backend()?.store;
@@ -138,27 +138,25 @@ fn describe(
     }
 }
 
-impl Partition {
-    /// Verifies and indexes the segment that holds `offset`, if it is due. Corruption starts the replica's repair. Blocks.
-    fn export_segment(
-        self: &Arc<Self>,
-        offset: i64,
-        is_due: impl FnOnce(&LocalSegment) -> bool,
-    ) -> Result<Option<SegmentExport>, TieringError> {
-        let job = self.with_tiered_log(|log| match log.local_segment(offset)?.filter(is_due) {
-            Some(segment) => log.export_job(segment.info.base),
-            None => Ok(None),
-        })?;
-        let Some(job) = job else {
-            self.look_for_lost_index();
-            self.look_for_lost_txn_index();
-            return Ok(None);
-        };
-        job.run().map(Some).map_err(|fault| {
-            if matches!(fault, StorageError::Corrupt { .. }) {
-                self.verify_after(&fault);
-            }
-            fault.into()
-        })
-    }
+/// Verifies and indexes the segment that holds `offset`, if it is due. Corruption starts the replica's repair. Blocks.
+fn export_segment(
+    partition: &Arc<Partition>,
+    offset: i64,
+    is_due: impl FnOnce(&LocalSegment) -> bool,
+) -> Result<Option<SegmentExport>, TieringError> {
+    let job = partition.with_tiered_log(|log| match log.local_segment(offset)?.filter(is_due) {
+        Some(segment) => log.export_job(segment.info.base),
+        None => Ok(None),
+    })?;
+    let Some(job) = job else {
+        partition.look_for_lost_index();
+        partition.look_for_lost_txn_index();
+        return Ok(None);
+    };
+    job.run().map(Some).map_err(|fault| {
+        if matches!(fault, StorageError::Corrupt { .. }) {
+            partition.verify_after(&fault);
+        }
+        fault.into()
+    })
 }

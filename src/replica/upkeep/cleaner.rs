@@ -215,7 +215,7 @@ impl ReplicaManager {
         for topic in self.topics() {
             for partition in topic.iter().filter(|partition| partition.settings.load().log.cleanup.compact) {
                 if self.cleaner.is_free(&partition.name())
-                    && let Some(dirty) = partition.dirty(now)
+                    && let Some(dirty) = dirty(partition, now)
                     && found.as_ref().is_none_or(|(ratio, _)| dirty.ratio > *ratio)
                 {
                     found = Some((dirty.ratio, Arc::clone(partition)));
@@ -258,7 +258,7 @@ impl ReplicaManager {
     ) -> Result<End, StorageError> {
         let (tasks, clock) = (&self.env.tasks, &self.env.clock);
         let (begun_on, memory, now) = (Arc::clone(partition), settings().memory, clock.now());
-        let begun = tasks.run_blocking(move || begun_on.begin_cleaning(memory, now)).await;
+        let begun = tasks.run_blocking(move || begin_cleaning(&begun_on, memory, now)).await;
         let Some(begun) = begun else { return Ok(End::Stopped) };
         let Some(mut pass) = begun? else { return Ok(End::Void) };
         loop {
@@ -270,7 +270,7 @@ impl ReplicaManager {
                 if *is_stopped {
                     return Ok(Progress::Ended(End::Stopped));
                 }
-                partition.clean(pass, bytes, now)
+                clean(&partition, pass, bytes, now)
             };
             let Some(progress) = tasks.run_blocking(step).await else { return Ok(End::Stopped) };
             match progress? {
@@ -284,105 +284,108 @@ impl ReplicaManager {
     }
 }
 
-impl Partition {
-    /// What compaction has to do here, if it is time for it.
-    fn dirty(&self, now: Ms) -> Option<Dirty> {
-        let mut state = self.lock();
-        if matches!(state.role, Role::Offline | Role::Gone(_)) || state.damage.is_known() {
-            return None;
-        }
-        let high_watermark = state.commit.high_watermark();
-        let log = state.log_to_clean()?;
-        match log.dirty(high_watermark, now) {
-            Ok(found) => found.filter(|dirty| dirty.is_due(&log.config().compaction)),
-            Err(fault) => {
-                tracing::error!("Failed to complete the compaction of {}: {fault}", self.name());
-                None
-            }
+/// The uncompacted part of the log, if compaction is due.
+fn dirty(partition: &Partition, now: Ms) -> Option<Dirty> {
+    let mut state = partition.lock();
+    if matches!(state.role, Role::Offline | Role::Gone(_)) || state.damage.is_known() {
+        return None;
+    }
+    let high_watermark = state.commit.high_watermark();
+    let log = state.log_to_clean()?;
+    match log.dirty(high_watermark, now) {
+        Ok(found) => found.filter(|dirty| dirty.is_due(&log.config().compaction)),
+        Err(fault) => {
+            tracing::error!("Failed to complete the compaction of {}: {fault}", partition.name());
+            None
         }
     }
+}
 
-    fn begin_cleaning(
-        self: &Arc<Self>,
-        memory: CleanerMemory,
-        now: Ms,
-    ) -> Result<Option<Box<Cleaning>>, StorageError> {
-        let mut state = self.lock();
-        let high_watermark = state.commit.high_watermark();
-        let Some(log) = state.log_to_clean() else { return Ok(None) };
-        let begun = log.begin_cleaning(high_watermark, memory, now)?;
-        if begun.is_none() && log.txn_index_job().is_some() && state.lost_lists == Lost::Nothing {
-            state.lost_lists = Lost::Found;
-            self.have_aborted_found(&mut state);
-        }
-        Ok(begun.map(Box::new))
+fn begin_cleaning(
+    partition: &Arc<Partition>,
+    memory: CleanerMemory,
+    now: Ms,
+) -> Result<Option<Box<Cleaning>>, StorageError> {
+    let mut state = partition.lock();
+    let high_watermark = state.commit.high_watermark();
+    let Some(log) = state.log_to_clean() else { return Ok(None) };
+    let begun = log.begin_cleaning(high_watermark, memory, now)?;
+    if begun.is_none() && log.txn_index_job().is_some() && state.lost_lists == Lost::Nothing {
+        state.lost_lists = Lost::Found;
+        partition.have_aborted_found(&mut state);
     }
+    Ok(begun.map(Box::new))
+}
 
-    /// Does the next part of a pass. Blocks, while the partition is in use.
-    fn clean(&self, mut pass: Box<Cleaning>, bytes: u32, now: Ms) -> Result<Progress, StorageError> {
-        match self.clean_some(&mut pass, bytes, now) {
-            Ok(ControlFlow::Continue(moved)) => Ok(Progress::Going(pass, moved)),
-            Ok(ControlFlow::Break(end)) => {
-                pass.abandon();
-                Ok(Progress::Ended(end))
-            }
-            Err(fault) => {
-                let is_cut = self.on_log(|log| Ok(log.is_cut_since_begun(&pass)));
-                pass.abandon();
-                // What was cut off meanwhile is no fault.
-                if matches!(is_cut, Ok(Some(false))) { Err(fault) } else { Ok(Progress::Ended(End::Void)) }
-            }
+/// Does the next part of a pass. Blocks, while the partition is in use.
+fn clean(
+    partition: &Partition,
+    mut pass: Box<Cleaning>,
+    bytes: u32,
+    now: Ms,
+) -> Result<Progress, StorageError> {
+    match clean_some(partition, &mut pass, bytes, now) {
+        Ok(ControlFlow::Continue(moved)) => Ok(Progress::Going(pass, moved)),
+        Ok(ControlFlow::Break(end)) => {
+            pass.abandon();
+            Ok(Progress::Ended(end))
+        }
+        Err(fault) => {
+            let is_cut = on_log(partition, |log| Ok(log.is_cut_since_begun(&pass)));
+            pass.abandon();
+            // What was cut off meanwhile is no fault.
+            if matches!(is_cut, Ok(Some(false))) { Err(fault) } else { Ok(Progress::Ended(End::Void)) }
         }
     }
+}
 
-    fn clean_some(
-        &self,
-        pass: &mut Cleaning,
-        bytes: u32,
-        now: Ms,
-    ) -> Result<ControlFlow<End, u64>, StorageError> {
-        if self.lock().log_to_clean().is_none() {
-            return Ok(ControlFlow::Break(End::Void));
-        }
-        Ok(match pass.step(bytes)? {
-            CleanerStep::Going(moved) => ControlFlow::Continue(moved),
-            CleanerStep::Ready if self.swap(pass, now)? => ControlFlow::Continue(0),
-            CleanerStep::Ready => ControlFlow::Break(End::Void),
-            CleanerStep::Ended => {
-                let noted = self.on_log(|log| {
-                    log.note_cleaned(pass);
-                    Ok(Arc::clone(log.log_dir()))
-                })?;
-                let Some(dir) = noted else { return Ok(ControlFlow::Break(End::Void)) };
-                // If that fails the directory is offline and has said so, or full and tried again.
-                let _ = dir.write_cleaned();
-                let (before, after) = pass.bytes();
-                ControlFlow::Break(End::Done(before, after))
-            }
-        })
+fn clean_some(
+    partition: &Partition,
+    pass: &mut Cleaning,
+    bytes: u32,
+    now: Ms,
+) -> Result<ControlFlow<End, u64>, StorageError> {
+    if partition.lock().log_to_clean().is_none() {
+        return Ok(ControlFlow::Break(End::Void));
     }
+    Ok(match pass.step(bytes)? {
+        CleanerStep::Going(moved) => ControlFlow::Continue(moved),
+        CleanerStep::Ready if swap(partition, pass, now)? => ControlFlow::Continue(0),
+        CleanerStep::Ready => ControlFlow::Break(End::Void),
+        CleanerStep::Ended => {
+            let noted = on_log(partition, |log| {
+                log.note_cleaned(pass);
+                Ok(Arc::clone(log.log_dir()))
+            })?;
+            let Some(dir) = noted else { return Ok(ControlFlow::Break(End::Void)) };
+            // If that fails the directory is offline and has said so, or full and tried again.
+            let _ = dir.write_cleaned();
+            let (before, after) = pass.bytes();
+            ControlFlow::Break(End::Done(before, after))
+        }
+    })
+}
 
-    /// Has a segment that was written anew take the place of others. False if the log was cut meanwhile, or is gone.
-    fn swap(&self, pass: &mut Cleaning, now: Ms) -> Result<bool, StorageError> {
-        if self.on_log(|log| log.begin_swap(pass))? != Some(true) {
-            return Ok(false);
-        }
-        pass.sync_names()?;
-        if self.on_log(|log| log.swap_in(pass, now))? != Some(true) {
-            return Ok(false);
-        }
-        pass.sync_names()?;
-        self.on_log(|log| log.end_swap(now))?;
-        Ok(true)
+/// Replaces segments with their compacted copy. Returns false if the log was truncated meanwhile, or is gone.
+fn swap(partition: &Partition, pass: &mut Cleaning, now: Ms) -> Result<bool, StorageError> {
+    if on_log(partition, |log| log.begin_swap(pass))? != Some(true) {
+        return Ok(false);
     }
+    pass.sync_names()?;
+    if on_log(partition, |log| log.swap_in(pass, now))? != Some(true) {
+        return Ok(false);
+    }
+    pass.sync_names()?;
+    on_log(partition, |log| log.end_swap(now))?;
+    Ok(true)
+}
 
-    /// Does something under the lock; `None` if there is no log any more, or if it moves.
-    fn on_log<T>(
-        &self,
-        act: impl FnOnce(&mut Log) -> Result<T, StorageError>,
-    ) -> Result<Option<T>, StorageError> {
-        self.lock().log_to_clean().map(act).transpose()
-    }
+/// Runs `act` under the partition's lock. Returns `None` if the log is gone or is being moved.
+fn on_log<T>(
+    partition: &Partition,
+    act: impl FnOnce(&mut Log) -> Result<T, StorageError>,
+) -> Result<Option<T>, StorageError> {
+    partition.lock().log_to_clean().map(act).transpose()
 }
 
 #[cfg(test)]

@@ -23,22 +23,22 @@ impl ReplicaManager {
         let due = self.logs.tick(now);
         self.shared.journal_syncers.iter().for_each(|syncer| syncer.checkpoint_if_due());
         for name in &due.sync {
-            self.with(name, |partition| partition.sync_for_checkpoint());
+            self.with(name, sync_for_checkpoint);
         }
         for name in &due.unsynced {
-            self.with(name, |partition| partition.sync_if_due(now));
+            self.with(name, |partition| sync_if_due(partition, now));
         }
         for name in &due.retention {
-            self.with(name, |partition| partition.enforce_retention(now));
+            self.with(name, |partition| enforce_retention(partition, now));
         }
         let without_room = self.logs.starts_without_room();
         for name in &without_room {
-            self.with(name, |partition| partition.with_log(|log| log.make_room_for_start()));
+            self.with(name, |partition| with_log(partition, |log| log.make_room_for_start()));
         }
         let may_settle = !due.retention.is_empty() || !without_room.is_empty();
         let settled = if may_settle { self.logs.settle_starts() } else { Vec::new() };
         for name in due.reap.iter().chain(&settled) {
-            self.with(name, |partition| partition.reap(now));
+            self.with(name, |partition| reap(partition, now));
         }
     }
 
@@ -51,7 +51,7 @@ impl ReplicaManager {
             dirs.map(|dir| (dir.path().to_owned(), (Arc::clone(dir), BTreeMap::new()))).collect();
         for topic in self.topics() {
             for partition in topic.iter() {
-                let Some((dir, high_watermark)) = partition.checkpoint_entry() else { continue };
+                let Some((dir, high_watermark)) = checkpoint_entry(partition) else { continue };
                 let entry = by_dir.entry(dir.path().to_owned()).or_insert_with(|| (dir, BTreeMap::new()));
                 entry.1.insert(partition.name(), high_watermark);
             }
@@ -74,7 +74,7 @@ impl ReplicaManager {
     pub fn expire_producers(&self, now: Ms, expire_after: Ms) {
         for topic in self.topics() {
             for partition in topic.iter() {
-                partition.expire_producers(now, expire_after);
+                expire_producers(partition, now, expire_after);
             }
         }
         self.moves.expire_producers(now, expire_after);
@@ -107,61 +107,59 @@ impl ReplicaManager {
     }
 }
 
-impl Partition {
-    /// Brings on disk what recovery would have to read otherwise.
-    fn sync_for_checkpoint(self: &Arc<Self>) {
-        self.with_log(|log| log.write_out_indexes());
-        self.request_sync();
-    }
+/// Makes the log and its indexes durable, so that recovery need not read them.
+fn sync_for_checkpoint(partition: &Arc<Partition>) {
+    with_log(partition, |log| log.write_out_indexes());
+    partition.request_sync();
+}
 
-    fn sync_if_due(self: &Arc<Self>, now: Ms) {
-        let is_due = self.lock().log_if_any().is_some_and(|log| log.sync_due(now));
-        if is_due {
-            self.request_sync();
+fn sync_if_due(partition: &Arc<Partition>, now: Ms) {
+    let is_due = partition.lock().log_if_any().is_some_and(|log| log.sync_due(now));
+    if is_due {
+        partition.request_sync();
+    }
+}
+
+fn enforce_retention(partition: &Arc<Partition>, now: Ms) {
+    let high_watermark = partition.high_watermark();
+    if !partition.has_remote_retention() {
+        with_log(partition, |log| log.delete_old_segments(now, high_watermark).map(drop));
+    }
+    partition.look_for_lost_index();
+}
+
+fn reap(partition: &Partition, now: Ms) {
+    with_log(partition, |log| log.reap(now).map(drop));
+}
+
+fn expire_producers(partition: &Partition, now: Ms, expire_after: Ms) {
+    with_log(partition, |log| {
+        log.remove_expired_producers(now, expire_after);
+        Ok(())
+    });
+}
+
+fn checkpoint_entry(partition: &Partition) -> Option<(Arc<LogDir>, Offset)> {
+    let mut state = partition.lock();
+    // This is the only frequent task that visits every partition.
+    state.release_saved();
+    // While the node stops a checkpoint may come after the logs were closed. It must not forget what the last one said of them.
+    let is_used = state.log_if_any().is_none_or(|log| log.log_end_offset() > 0);
+    is_used.then(|| (partition.log_dir.load_full(), state.commit.high_watermark()))
+}
+
+fn with_log(partition: &Partition, act: impl FnOnce(&mut crate::storage::Log) -> Result<(), StorageError>) {
+    let mut state = partition.lock();
+    let Some(log) = state.log_if_any() else { return };
+    let start = log.log_start_offset();
+    if let Err(fault) = act(log) {
+        tracing::error!("Log maintenance of {} failed: {fault}", partition.name());
+    }
+    if log.log_start_offset() != start {
+        if let Some(notices) = state.follower.notices() {
+            notices.log_start_moved(partition);
         }
-    }
-
-    fn enforce_retention(self: &Arc<Self>, now: Ms) {
-        let high_watermark = self.high_watermark();
-        if !self.has_remote_retention() {
-            self.with_log(|log| log.delete_old_segments(now, high_watermark).map(drop));
-        }
-        self.look_for_lost_index();
-    }
-
-    fn reap(&self, now: Ms) {
-        self.with_log(|log| log.reap(now).map(drop));
-    }
-
-    fn expire_producers(&self, now: Ms, expire_after: Ms) {
-        self.with_log(|log| {
-            log.remove_expired_producers(now, expire_after);
-            Ok(())
-        });
-    }
-
-    fn checkpoint_entry(&self) -> Option<(Arc<LogDir>, Offset)> {
-        let mut state = self.lock();
-        // This is the only frequent task that visits every partition.
-        state.release_saved();
-        // While the node stops a checkpoint may come after the logs were closed. It must not forget what the last one said of them.
-        let is_used = state.log_if_any().is_none_or(|log| log.log_end_offset() > 0);
-        is_used.then(|| (self.log_dir.load_full(), state.commit.high_watermark()))
-    }
-
-    fn with_log(&self, act: impl FnOnce(&mut crate::storage::Log) -> Result<(), StorageError>) {
-        let mut state = self.lock();
-        let Some(log) = state.log_if_any() else { return };
-        let start = log.log_start_offset();
-        if let Err(fault) = act(log) {
-            tracing::error!("Log maintenance of {} failed: {fault}", self.name());
-        }
-        if log.log_start_offset() != start {
-            if let Some(notices) = state.follower.notices() {
-                notices.log_start_moved(self);
-            }
-            state.report_change(PartitionChange::Routine);
-        }
+        state.report_change(PartitionChange::Routine);
     }
 }
 
@@ -170,7 +168,7 @@ mod tests {
     use std::path::Path;
     use std::time::Duration;
 
-    use super::WRITTEN_AGAIN_MS;
+    use super::{WRITTEN_AGAIN_MS, enforce_retention, with_log};
     use crate::config::topic::Durability;
     use crate::env::Disk as _;
     use crate::replica::test_cluster::{Cluster, TOPIC};
@@ -184,9 +182,9 @@ mod tests {
         let follower = cluster.partition(2);
         let notices = follower.lock().follower.notices().cloned().expect("it follows");
         notices.take_fetched();
-        follower.with_log(|_| Ok(()));
+        with_log(&follower, |_| Ok(()));
         assert_eq!(notices.take_fetched(), []);
-        follower.with_log(|log| {
+        with_log(&follower, |log| {
             assert!(log.advance_log_start_offset(2).unwrap());
             Ok(())
         });
@@ -209,7 +207,7 @@ mod tests {
         cluster.disks[&3].remove_file(index).unwrap();
         cluster.start(3);
         cluster.until("it follows again", |cluster| cluster.partition(3).high_watermark() == 6).await;
-        cluster.partition(3).enforce_retention(1_700_000_000_000 + 8 * 24 * 3_600_000);
+        enforce_retention(&cluster.partition(3), 1_700_000_000_000 + 8 * 24 * 3_600_000);
         assert!(!cluster.disks[&3].exists(index), "nobody waits for it");
         cluster.until("the index", |cluster| cluster.disks[&3].exists(index)).await;
         cluster.stop().await;

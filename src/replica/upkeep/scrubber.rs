@@ -50,13 +50,13 @@ impl ReplicaManager {
     /// Looks for damage in one partition, and has it mended.
     pub async fn scrub_partition(&self, partition: &Arc<Partition>) {
         let mut from = 0;
-        while let Some(check) = partition.next_check(from) {
+        while let Some(check) = next_check(partition, from) {
             from = check.end();
             if let Some((check, Some(at))) = self.find_damage(check).await {
-                return partition.has_rotted(&check, at);
+                return report_corruption(partition, &check, at);
             }
             let partition = Arc::clone(partition);
-            self.env.tasks.run_blocking(move || partition.verify_segment_end(from - 1)).await;
+            self.env.tasks.run_blocking(move || verify_segment_end(&partition, from - 1)).await;
         }
     }
 
@@ -81,36 +81,34 @@ impl ReplicaManager {
     }
 }
 
-impl Partition {
-    /// The next segment that is worth checking: only what others have too can be mended.
-    fn next_check(&self, from: Offset) -> Option<SegmentCheck> {
-        let mut state = self.lock();
-        let has_others = match &state.role {
-            Role::Leader(leader) => !leader.followers().is_empty(),
-            Role::NotLeader { .. } => true,
-            Role::Offline | Role::Gone(_) => false,
-        };
-        if !has_others || state.damage.is_known() {
-            return None;
-        }
-        state.log_if_any()?.segment_check(from)
+/// The next segment to check. Only a partition with other replicas can be repaired.
+fn next_check(partition: &Partition, from: Offset) -> Option<SegmentCheck> {
+    let mut state = partition.lock();
+    let has_others = match &state.role {
+        Role::Leader(leader) => !leader.followers().is_empty(),
+        Role::NotLeader { .. } => true,
+        Role::Offline | Role::Gone(_) => false,
+    };
+    if !has_others || state.damage.is_known() {
+        return None;
     }
+    state.log_if_any()?.segment_check(from)
+}
 
-    /// Starts the repair if the segment that holds `offset` has lost its end. Blocks.
-    fn verify_segment_end(self: &Arc<Self>, offset: Offset) {
-        let mut state = self.lock();
-        if state.log_if_any().is_some_and(|log| log.verify_segment_end(offset).is_err()) {
-            self.start_repair_if_corrupt(&mut state);
-        }
+/// Starts the repair if the segment that holds `offset` has lost its end. Blocks.
+fn verify_segment_end(partition: &Arc<Partition>, offset: Offset) {
+    let mut state = partition.lock();
+    if state.log_if_any().is_some_and(|log| log.verify_segment_end(offset).is_err()) {
+        partition.start_repair_if_corrupt(&mut state);
     }
+}
 
-    /// Has damage mended that `check` has found.
-    fn has_rotted(self: &Arc<Self>, check: &SegmentCheck, at: Offset) {
-        let mut state = self.lock();
-        if state.log_if_any().is_none_or(|log| log.is_cut_since(check)) || state.damage.is_known() {
-            return;
-        }
-        state.log().distrust_segment_of(at);
-        self.note_damage(&mut state, at);
+/// Starts the repair of the corruption that `check` has found.
+fn report_corruption(partition: &Arc<Partition>, check: &SegmentCheck, at: Offset) {
+    let mut state = partition.lock();
+    if state.log_if_any().is_none_or(|log| log.is_cut_since(check)) || state.damage.is_known() {
+        return;
     }
+    state.log().distrust_segment_of(at);
+    partition.note_damage(&mut state, at);
 }
