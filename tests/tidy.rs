@@ -495,6 +495,18 @@ fn check_pure(source: &Source) -> Findings {
         .collect()
 }
 
+/// The types behind a partition's lock do not depend on the partition or on the broker around it.
+fn check_replica_state(source: &Source) -> Findings {
+    if !source.path.starts_with("src/replica/state/") {
+        return Findings::new();
+    }
+    ["Partition", "replica::partition", "ReplicaManager", "Shared"]
+        .iter()
+        .flat_map(|word| words(&source.product, word).into_iter().map(move |at| (word, at)))
+        .map(|(word, at)| format!("{}: `{word}` in replica/state: return what to do", source.at(at)))
+        .collect()
+}
+
 /// Banned words, each with its replacement.
 fn check_words(source: &Source) -> Findings {
     let mut out = Findings::new();
@@ -685,6 +697,11 @@ fn pure_folders_are_pure() {
 }
 
 #[test]
+fn replica_state_does_not_import_the_partition() {
+    clean(sources().iter().flat_map(check_replica_state).collect());
+}
+
+#[test]
 fn banned_words_are_absent() {
     clean(sources().iter().flat_map(check_words).collect());
 }
@@ -798,6 +815,13 @@ mod rules {
         fires(check_pure(&file("src/wire/x/y.rs", "use crate::env::Env;")), &["`crate::env`"]);
         fires(check_pure(&file("src/storage/log.rs", "async fn f() {}")), &[]);
         fires(check_pure(&file("src/types/ids.rs", "struct Asynchronous; fn tokio_free() {}")), &[]);
+    }
+
+    #[test]
+    fn the_partition_is_found_in_replica_state() {
+        let code = "fn f(p: &Partition, i: PartitionIndex) {}";
+        fires(check_replica_state(&file("src/replica/state/a.rs", code)), &["`Partition`"]);
+        fires(check_replica_state(&file("src/replica/roles.rs", code)), &[]);
     }
 
     #[test]
