@@ -186,7 +186,7 @@ async fn without_retraction_a_notice_reports_truncated_records() {
     let mut script = Script::start().await;
     let mut in_flight = script.fill_window().await;
     WriteBug::SendsRetractedNotice.plant();
-    script.cluster.partition(2).truncate(0, 1).unwrap();
+    FollowerReplica::new(&script.cluster.partition(2), 0).truncate(1).unwrap();
     script.cluster.partition(2).sync();
     in_flight.pop().unwrap().send(()).unwrap();
     assert_eq!(next(&mut script.notices).await.0, [QUEUED]);

@@ -12,7 +12,6 @@ use tokio::time::Instant;
 
 use super::Key;
 use super::leader_endpoint::{FetchedFrom, SyncedPartition};
-use crate::replica::partition::Partition;
 use crate::types::{FastMap, LeaderEpoch, Offset, WriteBug};
 
 /// The age at which a fetch repeats a notice. A response does not prove that the notice counts: a leader ignores or forgets notices when the
@@ -77,14 +76,14 @@ impl SyncNotices {
         news.sent.remove(&key);
     }
 
-    /// Records of `partition` were deleted here: the next fetch says where its log begins now.
-    pub(in crate::replica) fn log_start_moved(&self, partition: &Partition) {
-        self.news.lock().fetched.insert((partition.topic_id(), partition.index()));
+    /// Records of the partition were deleted here: the next fetch says where its log begins now.
+    pub(in crate::replica) fn log_start_moved(&self, key: Key) {
+        self.news.lock().fetched.insert(key);
     }
 
-    /// The log of `partition` is damaged, and nothing is to be fetched for it while it leaves the in-sync replicas.
-    pub(in crate::replica) fn found_damage(&self, partition: &Partition) {
-        self.news.lock().damaged.insert((partition.topic_id(), partition.index()));
+    /// The log of the partition is damaged, and nothing is to be fetched for it while it leaves the in-sync replicas.
+    pub(in crate::replica) fn found_damage(&self, key: Key) {
+        self.news.lock().damaged.insert(key);
         self.end_wait();
     }
 

@@ -114,7 +114,7 @@ impl Partition {
         if let Some(notices) = state.follower.notices()
             && state.registration.as_ref().is_some_and(|known| known.isr.contains(&me))
         {
-            notices.found_damage(self);
+            notices.found_damage((self.topic_id(), self.index()));
         }
     }
 

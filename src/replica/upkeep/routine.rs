@@ -157,7 +157,7 @@ fn with_log(partition: &Partition, act: impl FnOnce(&mut crate::storage::Log) ->
     }
     if log.log_start_offset() != start {
         if let Some(notices) = state.follower.notices() {
-            notices.log_start_moved(partition);
+            notices.log_start_moved((partition.topic_id(), partition.index()));
         }
         state.report_change(PartitionChange::Routine);
     }
