@@ -204,6 +204,12 @@ impl LogDir {
         self.watch(checkpoint::write_offsets(&*self.disk, &self.path.join(name), lines))
     }
 
+    /// A log that the next start would have to recover.
+    pub(in crate::storage) fn unclosed_log(&self) -> Option<crate::types::TopicPartition> {
+        let table = self.table.lock();
+        table.unsynced.keys().chain(&table.faulty).next().cloned()
+    }
+
     /// Ends an orderly stop: checkpoints, then the mark. Every log has been closed before; if one was not, or
     /// is corrupt, the mark is left out and the next start recovers. Blocks.
     pub fn close(&self, broker_epoch: BrokerEpoch) -> Result<(), StorageError> {
@@ -211,11 +217,7 @@ impl LogDir {
         self.write_starts()?;
         self.write_recovery_points()?;
         self.write_cleaned()?;
-        let unfinished = {
-            let table = self.table.lock();
-            table.unsynced.keys().chain(&table.faulty).next().cloned()
-        };
-        if let Some(tp) = unfinished {
+        if let Some(tp) = self.unclosed_log() {
             tracing::warn!(
                 "Not marking {} as cleanly shut down: {tp} is not synced, so the next start recovers it",
                 self.path.display()

@@ -588,3 +588,12 @@ fn the_memory_for_tails_bounds_the_buffers_and_an_idle_journal_frees_them() {
     let state = dir.journal().unwrap().state.lock();
     assert_eq!((state.buffer.capacity(), state.spare.len()), (0, 0));
 }
+
+#[test]
+fn a_shutdown_during_a_hung_sync_fails_verification_and_names_the_log() {
+    let (manager, mut log) = log_with_tail();
+    let _hung = log.sync_job().unwrap();
+    manager.close_logs([log]).unwrap();
+    manager.close(1).unwrap();
+    assert!(manager.verify_closed().unwrap_err().to_string().contains("/d/t-0"));
+}

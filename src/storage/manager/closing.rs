@@ -31,7 +31,10 @@ impl Manager {
                 Ok(()) => match log.sync_job() {
                     Some(job) => jobs.push((log, job)),
                     // It was out of use, or is since its files could not be opened to be synced.
-                    None if log.is_offline() => keep_first(&mut outcome, Err(log.log_dir().offline())),
+                    None if log.is_offline() => {
+                        let path = if log.log_dir().is_failed() { log.log_dir().path() } else { &log.path };
+                        keep_first(&mut outcome, Err(StorageError::Offline { path: path.to_path_buf() }));
+                    }
                     None => {}
                 },
                 Err(fault) => {
@@ -77,6 +80,10 @@ impl Manager {
         for dir in &self.dirs {
             if dir.is_failed() {
                 return Err(dir.offline());
+            }
+            if let Some(tp) = dir.unclosed_log() {
+                let cause = std::io::Error::other("the log is corrupt or its sync has not finished");
+                return Err(StorageError::io(&dir.path_of(&tp), cause));
             }
             // The removal of a journal leaves the guard if the disk is full.
             if has_journal_guard(&**dir.disk(), dir.path()).at(dir.path())? {
