@@ -48,14 +48,19 @@ impl AlignedBuf {
         self.len += zeros;
     }
 
-    /// The next `bytes` after the end.
-    fn spare(&mut self, bytes: usize) -> &mut [MaybeUninit<u8>] {
-        let end = self.len + bytes;
-        if end > self.capacity() {
-            let mut grown = AlignedBuf::with_capacity(end.max(2 * self.capacity()));
+    /// Ensures a capacity of `bytes`. The capacity doubles, but beyond `limit` it grows only as far as needed.
+    pub(crate) fn reserve(&mut self, bytes: usize, limit: usize) {
+        if bytes > self.capacity() {
+            let mut grown = AlignedBuf::with_capacity(bytes.max(limit.min(2 * self.capacity())));
             grown.extend_from_slice(self);
             *self = grown;
         }
+    }
+
+    /// The next `bytes` after the end.
+    fn spare(&mut self, bytes: usize) -> &mut [MaybeUninit<u8>] {
+        let end = self.len + bytes;
+        self.reserve(end, usize::MAX);
         // SAFETY: the pages are `capacity` consecutive bytes, which `self` borrows exclusively.
         let all = unsafe { std::slice::from_raw_parts_mut(self.pages.as_mut_ptr().cast(), self.capacity()) };
         &mut all[self.len..end]

@@ -577,10 +577,11 @@ fn the_memory_for_tails_bounds_the_buffers_and_an_idle_journal_frees_them() {
     append(&mut log, 10).unwrap();
     assert!(!log.journal_tail());
     log.sync_now().unwrap();
-    for fits in [true, true, false] {
-        append(&mut log, 250_000).unwrap();
+    for (bytes, fits) in [(400_000, true), (100_000, true), (100_000, false)] {
+        append(&mut log, bytes).unwrap();
         assert_eq!(log.journal_tail(), fits);
     }
+    assert!(dir.journal().unwrap().state.lock().buffer.capacity() * 6 <= 4 << 20);
     log.sync_now().unwrap();
     assert_eq!(log.synced_end_offset(), 4);
     dir.commit_journal().unwrap();

@@ -232,6 +232,7 @@ impl Journal {
         if !fits || buffered > self.config.buffer_bytes_max() || state.stalled_in.is_some() {
             return None;
         }
+        state.buffer.reserve(buffered, self.config.buffer_bytes_max());
         state.push_entry();
         parts.iter().for_each(|part| state.buffer.extend_from_slice(part));
         state.appends += 1;

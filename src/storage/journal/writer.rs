@@ -76,6 +76,7 @@ impl Writer {
         let (header, position, len) = (Header { generation, ..self.header }, target.position, bytes.len());
         let next = position + header.frame_bytes(len - FRAME_HEADER_BYTES);
         let padded_to = if next > target.len { next.next_multiple_of(self.growth_bytes) } else { next };
+        bytes.reserve((padded_to - position) as usize, 0);
         bytes.pad_to((padded_to - position) as usize);
         let needed = target.len.max(padded_to) + next + logs as u64 * BLOCK_BYTES + self.spare_bytes;
         if needed > target.allocated {
