@@ -39,3 +39,5 @@ pub(crate) use client::{AdminClient, Dialed, Dialer, Target};
 pub(crate) use error::{AdminError, KafkaError};
 pub(crate) use routing::CoordinatorKind;
 pub(crate) use settings::{Address, ClientSettings};
+
+pub(crate) use crate::config::units;

@@ -28,6 +28,7 @@ pub(crate) mod system_properties;
 pub(crate) mod test_props;
 pub mod topic;
 mod tracked_keys;
+pub(crate) mod units;
 pub mod values;
 
 pub use broker::view::{BrokerConfig, ListenerPrincipal, Voter};
