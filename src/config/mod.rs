@@ -19,6 +19,7 @@ pub mod group;
 pub(crate) mod http;
 pub(crate) mod internal_topics;
 pub mod layers;
+pub(crate) mod mistakes;
 pub mod property;
 mod providers;
 pub(crate) mod remote_storage;

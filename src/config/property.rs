@@ -468,7 +468,12 @@ impl Property {
 
     /// A text that does not parse, shown as it is.
     fn bad(&self, raw: &str, why: String) -> ConfigError {
-        self.not_allowed(self.invalid(raw, &why))
+        match (self.not_allowed(self.invalid(raw, &why)), super::mistakes::fix_for(self.name, raw)) {
+            (ConfigError::NotAllowed { text, allowed }, Some(fix)) => {
+                ConfigError::NotAllowed { text, allowed: format!("{allowed}; {fix}") }
+            }
+            (error, _) => error,
+        }
     }
 }
 
