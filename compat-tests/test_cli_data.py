@@ -74,6 +74,19 @@ def test_lines_keys_and_headers(broker, topic):
     assert out == b"0\ta:1,b:null\tk\tv:w\n1\ta:1,b:null\t\t\n2\ta:1,b:null\tlast\t\xff\n"
 
 
+def test_other_spellings_are_understood_or_named(broker, topic):
+    t = topic()
+    assert b"Warning" not in cli(broker, "produce", t, "-K", r"\t", stdin=b"k\ta\\tb\n\n").stderr
+    warned = cli(broker, "produce", t, "-K", r"\t", "-H", "h:v", stdin=b"k\\tc\rd\n").stderr
+    assert b"-H h=VALUE" in warned and b"Splitting at the text" in warned and b"CR without LF" in warned
+    cli(broker, "produce", t, "--json", stdin=b'{"value": {"b": 1.10, "a": 2}}\n')
+    assert values(broker, t, "-o", "start", "--api-timeout-ms", "1m") == [r"a\tb", "c\rd", '{"b": 1.10, "a": 2}']
+    assert b"2027-01-01" in cli(broker, "consume", t, "-e", "--since", 20270101).stderr
+    sizes = {it["name"]: it["size_bytes"] for it in result(broker, "topic", "list", "--sizes")["topics"]}
+    assert sizes[t] > 0
+    assert b"--sizes" in ottla("help", "topics", "list").stdout
+
+
 def test_keys_are_partitioned_as_by_other_clients(broker, topic):
     t, keys = topic(partitions=7), ["é" * (n % 3) + "k" * n for n in range(1, 30)]
     producer = Producer({"bootstrap.servers": broker.bootstrap, "partitioner": "murmur2"})

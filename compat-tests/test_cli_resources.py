@@ -79,15 +79,18 @@ def cli(broker):
 
 @pytest.fixture(scope="module")
 def secured(request):
-    """Clients of the PLAINTEXT listener are super users. Those of `tls_port` use TLS and SCRAM."""
+    """Clients of the PLAINTEXT listener are super users. Those of `tls_port` use TLS and SCRAM, and those of `mutual_port` certificates."""
     broker = Broker("cli-secured")
     broker.tls_port, broker.ca = free_port(), CertificateAuthority(broker.dir, "ca")
+    broker.mutual_port = free_port()
     for key in ("listeners", "advertised.listeners"):
-        broker.properties[key] += f",SECURE://{broker.host}:{broker.tls_port}"
-    broker.properties["listener.security.protocol.map"] += ",SECURE:SASL_SSL"
+        broker.properties[key] += f",SECURE://{broker.host}:{broker.tls_port},MUTUAL://{broker.host}:{broker.mutual_port}"
+    broker.properties["listener.security.protocol.map"] += ",SECURE:SASL_SSL,MUTUAL:SSL"
     broker.properties.update({
         "ssl.keystore.type": "PEM",
         "ssl.keystore.location": broker.ca.issue("broker.pem", "broker", "IP:127.0.0.1"),
+        "listener.name.mutual.ssl.client.auth": "required",
+        "listener.name.mutual.ssl.truststore.location": broker.ca.certificate,
         "sasl.enabled.mechanisms": "SCRAM-SHA-256,SCRAM-SHA-512",
         "listener.name.secure.scram-sha-256.sasl.jaas.config": f"{SCRAM_MODULE} required;",
         "listener.name.secure.scram-sha-512.sasl.jaas.config": f"{SCRAM_MODULE} required;",
@@ -138,6 +141,31 @@ def test_topic_lifecycle(cli, name):
     until("the topic is gone", lambda: not exists())
     assert cli.items("topics", "delete", name, "--if-exists") == []
     assert described().keys() == item.keys() and described()["error"]["code"] == "UNKNOWN_TOPIC_OR_PARTITION"
+
+
+def test_settings_are_understood_or_named(cli, name):
+    cli.run("topics", "create", name, "-c", "retention.ms=7d", "-c", "deletion.protection.enable=true")
+    until("the topic has a leader", lambda: cli.run("topics", "describe", name, status=None).returncode == 0)
+    assert cli.items("topics", "describe", name)[0]["configs"]["retention.ms"] == "604800000"
+    assert cli.errors("topics", "delete", name, "--dry-run") == ["TOPIC_DELETION_DISABLED"]
+    cli.run("groups", "reset-offsets", name, "-t", name, "--to-earliest", "-y")
+    for args, warning in [
+        ("topics delete __consumer_offsets --dry-run", "committed offsets"),
+        ("configs set --broker-defaults deletion.protection.enable=true --dry-run", "topic.deletion.protection.enable"),
+        (f"configs set -t {name} retention.ms=7 --dry-run", "only 7 ms"),
+        (f"groups reset-offsets {name} --by-duration 6M --dry-run", "6 min"),
+        ("topics list -X brokers=x", "bootstrap.servers"),
+        ("groups list --state stabel", "Unknown group state"),
+        ("acls add --allow-principal User:a --topic a* --dry-run", "not a wildcard"),
+    ]:
+        assert warning in cli.run(*args.split()).stderr, args
+
+
+def test_client_certificate_from_librdkafka_keys(secured):
+    pem = secured.ca.issue("client.pem", "client", "DNS:client")
+    settings = ["security.protocol=SSL", f"ssl.ca.location={secured.ca.certificate}", f"ssl.certificate.location={pem}", f"ssl.key.location={pem}"]
+    mutual = Cli("-b", f"{secured.host}:{secured.mutual_port}", *(word for setting in settings for word in ("-X", setting)))
+    assert mutual.run("topics", "list").stderr == ""
 
 
 def test_delete_records(cli, broker, topic):

@@ -21,6 +21,7 @@ pub(crate) mod groups;
 pub(crate) mod health;
 pub(crate) mod items;
 mod leaders;
+pub(crate) mod offsets_file;
 pub(crate) mod partition_states;
 pub(crate) mod producer;
 pub(crate) mod quotas;

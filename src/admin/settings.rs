@@ -1,9 +1,10 @@
 //! The settings of a Java or librdkafka client properties file, and the connector that follows from them.
 
+use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::AdminError;
+use super::{AdminError, units};
 use crate::client::connector::{Connector, SaslLogin};
 use crate::config::endpoint::{SecurityProtocol, split_host_port};
 use crate::config::property::split_list;
@@ -13,6 +14,7 @@ use crate::security::tls::{TlsContext, TlsUsage};
 use crate::security::{ListenerConfig, SecurityConfigError, sasl};
 
 const DEFAULT_SERVER: &str = "localhost:9092";
+const DEFAULT_PORT: u16 = 9092;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The listener name under which the node's TLS and SASL code reads client settings.
 const LISTENER: &str = "client";
@@ -31,6 +33,20 @@ impl std::fmt::Display for Address {
     }
 }
 
+/// Parses `[SCHEME://]HOST[:PORT]`.
+fn parse_address(entry: &str) -> Option<Address> {
+    let plain = entry.split_once("://").map_or(entry, |(_, address)| address).trim_end_matches('/');
+    let is_ipv6 = |text: &str| text.parse::<Ipv6Addr>().is_ok();
+    let lacks_port = match plain.rsplit_once(':') {
+        Some((host, _)) => plain.ends_with(']') || (is_ipv6(plain) && !is_ipv6(host)),
+        // The resolver would read a bare port as an IPv4 address.
+        None => !plain.bytes().all(|byte| byte.is_ascii_digit()),
+    };
+    let complete = if lacks_port { format!("{plain}:{DEFAULT_PORT}") } else { plain.to_owned() };
+    let (host, port) = split_host_port(&complete)?;
+    Some(Address { host: host.unwrap_or_else(|| "localhost".to_owned()), port: port.parse().ok()? })
+}
+
 /// Everything that an [`AdminClient`](super::AdminClient) is configured with.
 #[derive(Clone, Default)]
 pub(crate) struct ClientSettings {
@@ -47,15 +63,12 @@ impl ClientSettings {
 
     pub(super) fn bootstrap(&self) -> Result<Vec<Address>, AdminError> {
         let address = |entry: &String| {
-            let plain = entry.split_once("://").map_or(entry.as_str(), |(_, address)| address);
-            match split_host_port(plain).and_then(|(host, port)| Some((host, port.parse().ok()?))) {
-                Some((host, port)) => {
-                    Ok(Address { host: host.unwrap_or_else(|| "localhost".to_owned()), port })
-                }
-                None => Err(AdminError::Usage(format!("Invalid bootstrap server {entry}: use HOST:PORT"))),
-            }
+            parse_address(entry)
+                .ok_or_else(|| AdminError::Usage(format!("Invalid bootstrap server {entry}: use HOST:PORT")))
         };
-        split_list(self.get("bootstrap.servers").unwrap_or(DEFAULT_SERVER)).iter().map(address).collect()
+        let servers = self.get("bootstrap.servers").unwrap_or(DEFAULT_SERVER);
+        let servers = servers.strip_suffix(',').filter(|rest| !rest.is_empty()).unwrap_or(servers);
+        split_list(servers).iter().map(address).collect()
     }
 
     pub(super) fn timeout(&self) -> Result<Duration, AdminError> {
@@ -63,7 +76,11 @@ impl ClientSettings {
         let invalid = |value| {
             AdminError::Usage(format!("Invalid value {value} for {KEY}: use a number of milliseconds"))
         };
-        let parse = |value: &str| value.parse::<u32>().map_err(|_| invalid(value.to_owned()));
+        let parse = |value: &str| {
+            units::parse_millis(value)
+                .and_then(|ms| u32::try_from(ms).ok())
+                .ok_or_else(|| invalid(value.to_owned()))
+        };
         Ok(self
             .get(KEY)
             .map(parse)
@@ -95,7 +112,10 @@ impl ClientSettings {
         let layers = Layers::new(props).with_system_properties(self.system_properties.clone());
         let config = ListenerConfig::new(Arc::new(layers), LISTENER);
         let invalid = |error: SecurityConfigError| {
-            let text = error.to_string().replace(&jaas_key, "sasl.jaas.config");
+            let mut text = error.to_string().replace(&jaas_key, "sasl.jaas.config");
+            if self.get("ssl.key.location").is_some() {
+                text = text.replace("ssl.keystore.key", "ssl.key.location");
+            }
             AdminError::Usage(text.replace("sasl.mechanism.inter.broker.protocol", "sasl.mechanism"))
         };
         let protocol = self.protocol()?;
@@ -133,5 +153,27 @@ impl ClientSettings {
         };
         sasl::jaas::client_property(&*env.disk, path)
             .map_err(|why| AdminError::Usage(format!("{path}: {why}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_port_of_a_bootstrap_server_is_optional() {
+        for (entry, expected) in [
+            ("localhost", "localhost:9092"),
+            ("PLAINTEXT://a:1/", "a:1"),
+            (":1", "localhost:1"),
+            ("::1", "[::1]:9092"),
+            ("[::1]", "[::1]:9092"),
+            ("::1:9093", "[::1]:9093"),
+        ] {
+            assert_eq!(parse_address(entry).unwrap().to_string(), expected);
+        }
+        for entry in ["", "9092", "a:", "a:99999", "a b"] {
+            assert_eq!(parse_address(entry), None, "{entry}");
+        }
     }
 }

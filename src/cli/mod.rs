@@ -35,8 +35,8 @@ use crate::config::broker::{self, security_check, split_listener_prefix};
 use crate::config::encoding::find_directories;
 use crate::config::file::{self, FileError, Outside};
 use crate::config::property::one_line;
-use crate::config::remote_storage;
 use crate::config::{BrokerConfig, ConfigError, Layers, Props};
+use crate::config::{mistakes, remote_storage};
 use crate::env::{Env, IoBackend};
 use crate::types::uuid_to_base64;
 
@@ -44,7 +44,7 @@ use crate::types::uuid_to_base64;
 pub type Environment = BTreeMap<String, String>;
 
 #[derive(Parser)]
-#[command(name = "ottla", version, about = "A Kafka server", disable_help_subcommand = true)]
+#[command(name = "ottla", version, about = "A Kafka server")]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -67,18 +67,25 @@ enum Command {
     #[command(hide = true)]
     DockerConfigure { file: PathBuf },
     /// List, describe, create and delete topics
+    #[command(alias = "topic")]
     Topics(commands::topics::TopicsArgs),
     /// Inspect groups and their lag, and reset their offsets
+    #[command(alias = "group")]
     Groups(commands::groups::GroupsArgs),
     /// Show and change the configuration of topics, brokers and groups
+    #[command(alias = "config")]
     Configs(commands::configs::ConfigsArgs),
     /// List, add and remove ACLs
+    #[command(alias = "acl")]
     Acls(commands::acls::AclsArgs),
     /// Manage SCRAM users
+    #[command(alias = "user")]
     Users(commands::users::UsersArgs),
     /// List, set and delete client quotas
+    #[command(alias = "quota")]
     Quotas(commands::quotas::QuotasArgs),
     /// Inspect and abort transactions
+    #[command(alias = "transactions")]
     Txn(commands::txn::TxnArgs),
     /// Format storage directories, as kafka-storage does
     Format(format::FormatArgs),
@@ -338,6 +345,8 @@ pub(crate) fn warnings(props: &Props) -> Vec<String> {
             Some(p) => {
                 if let Some(why) = p.ignored.filter(|_| !security_check::is_built_in(p.name, value)) {
                     warnings.push(format!("Configuration {shown} has no effect: {why}."));
+                } else if let Some(mistake) = mistakes::in_value(value).filter(|_| !p.is_sensitive()) {
+                    warnings.push(format!("Check the configuration {shown}: {mistake}."));
                 }
             }
             None => {
@@ -345,6 +354,8 @@ pub(crate) fn warnings(props: &Props) -> Vec<String> {
                     if props.get("authorizer.class.name").is_none_or(|class| class.trim().is_empty()) {
                         let why = "authorizer.class.name is not set, so every client has full access";
                         warnings.push(format!("Configuration {shown} has no effect: {why}."));
+                    } else if let Some(mistake) = mistakes::in_value(value) {
+                        warnings.push(format!("Check the configuration {shown}: {mistake}."));
                     }
                 } else if let Some(why) = found(broker::REMOVED) {
                     warnings.push(format!(
@@ -357,7 +368,11 @@ pub(crate) fn warnings(props: &Props) -> Vec<String> {
                 } else if !key.starts_with("config.providers.")
                     && !remote_storage::is_prefixed_key(props, key)
                 {
-                    warnings.push(format!("Unknown configuration {shown} has no effect."));
+                    let hint = mistakes::intended_broker_key(key).map(|it| format!(" Did you mean {it}?"));
+                    warnings.push(format!(
+                        "Unknown configuration {shown} has no effect.{}",
+                        hint.unwrap_or_default()
+                    ));
                 }
             }
         }

@@ -489,3 +489,15 @@ fn start_and_the_storage_commands_find_the_directory_that_kafka_made_of_a_non_as
     assert_eq!(config.all_directories(), kafkas.config.all_directories());
     assert!(!machine.env.disk.exists(&machine.path("käse")));
 }
+
+#[test]
+fn a_value_with_quotes_or_a_comment_gets_a_warning() {
+    let props =
+        crate::config::file::parse(b"broker.rack='a'\nlog.dirs=/data # fast\nssl.key.password='x'").unwrap();
+    let found = crate::cli::warnings(&props);
+    assert_eq!(found.len(), 2, "{found:?}");
+    assert!(
+        found[0].contains("broker.rack: quotes") && found[1].contains("log.dirs: a comment"),
+        "{found:?}"
+    );
+}

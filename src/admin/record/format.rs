@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::{NewRecord, StoredRecord};
@@ -45,7 +46,12 @@ fn bytes_to_json(bytes: &[u8]) -> JsonBytes<'_> {
         .map_or_else(|_| JsonBytes::Binary { base64: STANDARD.encode(bytes) }, JsonBytes::Text)
 }
 
-fn bytes_from_json(field: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
+/// Any other JSON than a string, null or Base64 is stored as its `source` text. Serializing it again would sort keys and round numbers.
+fn bytes_from_json<'a>(
+    field: &str,
+    value: &Value,
+    source: &dyn Fn() -> Option<&'a [u8]>,
+) -> Result<Option<Vec<u8>>, String> {
     match (value, value["base64"].as_str()) {
         (Value::Null, _) => Ok(None),
         (Value::String(text), _) => Ok(Some(text.clone().into_bytes())),
@@ -53,8 +59,30 @@ fn bytes_from_json(field: &str, value: &Value) -> Result<Option<Vec<u8>>, String
             .decode(text)
             .map(Some)
             .map_err(|error| format!("\"{field}\" is not valid base64 ({error})")),
-        _ => Err(format!("\"{field}\" must be a string, null or {{\"base64\": \"...\"}}")),
+        _ => source().map(|text| Some(text.to_vec())).ok_or_else(|| format!("\"{field}\" is not valid JSON")),
     }
+}
+
+/// The source text of each element of a valid JSON array, or of each name and value of an object.
+fn children(json: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = json;
+    std::iter::from_fn(move || {
+        // One bracket, comma or colon precedes each child.
+        let text = rest.trim_ascii_start().get(1..)?.trim_ascii_start();
+        let mut stream = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
+        stream.next()?.ok()?;
+        let (child, after) = text.split_at_checked(stream.byte_offset())?;
+        rest = after;
+        Some(child)
+    })
+}
+
+/// The source text of a field of a valid JSON object. The last of two fields with one name counts, as in [`Value`].
+fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    let parts: Vec<&[u8]> = children(object).collect();
+    let pair =
+        parts.chunks(2).rfind(|pair| serde_json::from_slice::<String>(pair[0]).is_ok_and(|it| it == name))?;
+    pair.get(1).copied()
 }
 
 /// The fields of `record`, without its topic and partition.
@@ -112,15 +140,20 @@ pub(crate) fn from_json(line: &[u8]) -> Result<NewRecord, String> {
                         .ok_or_else(|| invalid("milliseconds since 1970"))?,
                 )
             }
-            "key" => record.key = bytes_from_json(field, value)?,
-            "value" => record.value = bytes_from_json(field, value)?,
+            "key" => record.key = bytes_from_json(field, value, &|| member(line, field))?,
+            "value" => record.value = bytes_from_json(field, value, &|| member(line, field))?,
             "headers" => {
                 let invalid = || invalid("an array of objects with a \"key\" and a \"value\"");
-                for header in value.as_array().ok_or_else(invalid)? {
-                    let key = bytes_from_json("key", &header["key"])?.ok_or_else(invalid)?;
-                    record
-                        .headers
-                        .push((key, bytes_from_json("value", header.get("value").ok_or_else(invalid)?)?));
+                let sources = std::cell::LazyCell::new(|| {
+                    children(member(line, field).unwrap_or_default()).collect::<Vec<_>>()
+                });
+                for (index, header) in value.as_array().ok_or_else(invalid)?.iter().enumerate() {
+                    let part = |name: &str| {
+                        bytes_from_json(name, header.get(name).ok_or_else(invalid)?, &|| {
+                            member(sources.get(index).copied()?, name)
+                        })
+                    };
+                    record.headers.push((part("key")?.ok_or_else(invalid)?, part("value")?));
                 }
             }
             _ => {
@@ -138,4 +171,19 @@ pub(crate) fn write_escaped(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()>
     bytes
         .utf8_chunks()
         .try_for_each(|chunk| write!(out, "{}{}", escaped(chunk.valid()), chunk.invalid().escape_ascii()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nested_json_is_stored_as_it_is_written() {
+        let value = r#"{"z": 1.10, "value": ["}\"", 123456789012345678901234567890]}"#;
+        let line = format!(r#" {{"key":7, "value" : {value} ,"headers":[{{"key":"h","value":true}}]}}"#);
+        let record = from_json(line.as_bytes()).unwrap();
+        assert_eq!(record.key.unwrap(), b"7");
+        assert_eq!(record.value.unwrap(), value.as_bytes());
+        assert_eq!(record.headers, [(b"h".to_vec(), Some(b"true".to_vec()))]);
+    }
 }

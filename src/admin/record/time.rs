@@ -12,6 +12,31 @@ pub(crate) fn parse_time(text: &str, now: Ms) -> Result<Ms, AdminError> {
     })
 }
 
+/// Warns of a number that looks like a date, or like a timestamp in another unit than milliseconds.
+pub(crate) fn unit_warning(text: &str) -> Option<String> {
+    let number = text.parse::<u64>().ok().filter(|number| *number > 0)?;
+    let digits = number.to_string();
+    let advice = match (compact_date(&digits), digits.len()) {
+        (Some(date), _) => format!("For the date, write {date}"),
+        (_, 9..=11) => format!("If it is in seconds, write {number}000"),
+        (_, 12..=13) => return None,
+        (_, 14..) => format!("If it is in a smaller unit, write {}", &digits[..13]),
+        _ => "An age needs a unit, as in 15m, and a date needs dashes".to_owned(),
+    };
+    Some(format!("{number} is read as milliseconds since 1970. {advice}"))
+}
+
+/// The ISO 8601 form of `20270101`, which may be followed by hours, minutes and seconds.
+fn compact_date(digits: &str) -> Option<String> {
+    if !digits.starts_with("20") || ![8, 10, 12, 14].contains(&digits.len()) {
+        return None;
+    }
+    let [month, day, hour, minute, second] =
+        [4_usize, 6, 8, 10, 12].map(|at| digits.get(at..at + 2).unwrap_or("00"));
+    let date = format!("{}-{month}-{day}T{hour}:{minute}:{second}Z", &digits[..4]);
+    TimeSpec::parse(&date).is_some().then_some(date)
+}
+
 fn parse(text: &str, now: Ms) -> Option<Ms> {
     match text.parse::<u64>() {
         Ok(ms) => ms.try_into().ok(),
@@ -22,6 +47,20 @@ fn parse(text: &str, now: Ms) -> Option<Ms> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_number_in_another_unit_gets_its_correct_spelling() {
+        for (text, advice) in [
+            ("1798761600", "1798761600000"),
+            ("1798761600000000", "1798761600000"),
+            ("20270101", "2027-01-01T00:00:00Z"),
+            ("202701010830", "2027-01-01T08:30:00Z"),
+            ("15", "dashes"),
+        ] {
+            assert!(unit_warning(text).unwrap().ends_with(advice), "{text}");
+        }
+        assert_eq!(["0", "1798761600000", "15m"].map(unit_warning), [None, None, None]);
+    }
 
     #[test]
     fn a_start_time_is_a_timestamp_a_date_or_an_age() {

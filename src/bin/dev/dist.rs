@@ -130,7 +130,11 @@ impl Staging {
         ottla.build();
         let mut commands = vec![&ottla];
         while let Some(command) = commands.pop() {
-            commands.extend(command.get_subcommands().filter(|command| !command.is_hide_set()));
+            commands.extend(
+                command
+                    .get_subcommands()
+                    .filter(|command| !command.is_hide_set() && command.get_name() != "help"),
+            );
             let (page, mut text) = (clap_mangen::Man::new(command.clone()), Vec::new());
             page.render(&mut text)?;
             self.write(&format!("{share}/man/man1/{}", page.get_filename()), &text, 0o644)?;

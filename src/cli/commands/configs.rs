@@ -6,6 +6,7 @@ use super::{CommonArgs, Context, json, values};
 use crate::admin::AdminError;
 use crate::admin::configs::{self, ConfigChange, ConfigKind, ConfigOperation};
 use crate::admin::items::item_error;
+use crate::config::{Props, broker, remote_storage};
 use crate::types::NodeId;
 
 #[derive(clap::Args)]
@@ -121,14 +122,14 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ConfigsArgs) -> Result<
                 (_, true) => ConfigOperation::Subtract,
                 _ => ConfigOperation::Set,
             };
-            let changes = values::key_values(settings)?.into_iter().map(|(key, value)| ConfigChange {
-                key,
-                operation,
-                value: Some(value),
-            });
+            let settings = values::settings(cx.out, settings)?;
+            warn_of_broker_keys(cx, resource, settings.iter().cloned().collect());
+            let changes =
+                settings.into_iter().map(|(key, value)| ConfigChange { key, operation, value: Some(value) });
             alter(cx, &resource.resource(), changes.collect(), *dry_run, ["set", "Set"]).await
         }
         Action::Delete { resource, keys, confirmation } => {
+            warn_of_broker_keys(cx, resource, keys.iter().map(|key| (key.clone(), String::new())).collect());
             let resource = resource.resource();
             cx.out.confirm(*confirmation, &format!("Delete {} of {resource}?", keys.join(", ")))?;
             let changes = keys.iter().map(|key| ConfigChange {
@@ -137,6 +138,24 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ConfigsArgs) -> Result<
                 value: None,
             });
             alter(cx, &resource, changes.collect(), confirmation.dry_run, ["delete", "Deleted"]).await
+        }
+    }
+}
+
+/// A broker stores any key, because in Kafka it may belong to a plugin. Other resources reject unknown keys.
+fn warn_of_broker_keys(cx: &Context<'_>, resource: &ResourceArgs, mut props: Props) {
+    if resource.resource().kind == ConfigKind::Broker {
+        props.retain(|key, _| {
+            // The warnings for these keys depend on the node's file, which is not known here.
+            let is_static = broker::PLUGIN_KEYS.iter().any(|it| it.0 == key.as_str())
+                || remote_storage::is_prefixed_key(&Props::new(), key);
+            if is_static {
+                cx.out.warn_once(&format!("Configuration {key} belongs in server.properties."));
+            }
+            !is_static && !broker::DYNAMIC_ONLY.contains(&key.as_str())
+        });
+        for warning in crate::cli::warnings(&props) {
+            cx.out.warn_once(&warning);
         }
     }
 }

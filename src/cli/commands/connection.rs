@@ -24,7 +24,7 @@ pub(in crate::cli) struct ConnectionArgs {
     #[arg(short = 'X', long, global = true, value_name = "KEY=VALUE")]
     pub(in crate::cli) command_property: Vec<String>,
     /// How long an operation may take [default: 30000]
-    #[arg(long, global = true, value_name = "MS")]
+    #[arg(long, global = true, value_name = "MS", value_parser = super::values::millis::<u32>)]
     pub(in crate::cli) api_timeout_ms: Option<u32>,
     /// Kafka's tools know neither profiles nor ottla's variables.
     #[arg(skip)]

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use super::interrupt::interrupted;
 use super::output::Output;
-use super::{CommonArgs, Context, record_format};
+use super::{CommonArgs, Context, record_format, values};
 use crate::admin::AdminError;
 use crate::admin::consumer::{Consumer, ConsumerOptions, RecordSink, Start};
 use crate::admin::record::StoredRecord;
-use crate::admin::record::time::parse_time;
+use crate::admin::record::time::{parse_time, unit_warning};
 use crate::cli::Environment;
 use crate::env::Env;
 use crate::types::{PartitionIndex, TopicPartition};
@@ -41,9 +41,9 @@ pub(in crate::cli) struct ConsumeArgs {
     /// Start at the first record instead of waiting for new ones
     #[arg(long, group = "start")]
     from_beginning: bool,
-    /// Start at this offset; -N starts N offsets before the end
-    #[arg(short, long, group = "start", conflicts_with = "group", allow_negative_numbers = true)]
-    offset: Option<i64>,
+    /// Start at this offset, or at `start` or `end`; -N starts N offsets before the end
+    #[arg(short, long, group = "start", conflicts_with = "group", allow_negative_numbers = true, value_parser = parse_offset)]
+    offset: Option<Start>,
     /// Start at this time: 2026-01-31T08:00:00Z, milliseconds since 1970, or an age such as 15m
     #[arg(long, group = "start", value_name = "TIME")]
     since: Option<String>,
@@ -54,7 +54,7 @@ pub(in crate::cli) struct ConsumeArgs {
     #[arg(short = 'e', long)]
     until_end: bool,
     /// Stop when no record has arrived for this long
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = values::millis::<u64>)]
     timeout_ms: Option<u64>,
     /// Skip the records of aborted and open transactions
     #[arg(long)]
@@ -72,14 +72,26 @@ pub(in crate::cli) struct ConsumeArgs {
     common: CommonArgs,
 }
 
+fn parse_offset(text: &str) -> Result<Start, &'static str> {
+    match (text.parse::<i64>(), text.to_ascii_lowercase().as_str()) {
+        (Ok(offset @ 0..), _) => Ok(Start::Offset(offset)),
+        (Ok(offset), _) => Ok(Start::BeforeEnd(offset.saturating_neg())),
+        (_, "start" | "beginning" | "earliest" | "oldest") => Ok(Start::Beginning),
+        (_, "end" | "latest" | "newest") => Ok(Start::End),
+        _ => Err("use an offset, -N, start or end; for a time, pass --since"),
+    }
+}
+
 pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &ConsumeArgs) -> ExitCode {
     super::run(env, environment, &args.common, async |context| consume(context, args).await)
 }
 
 async fn consume(context: &Context<'_>, args: &ConsumeArgs) -> Result<(), AdminError> {
+    if let Some(warning) = args.since.as_deref().and_then(unit_warning) {
+        context.out.warn_once(&warning);
+    }
     let start = match (args.offset, &args.since) {
-        (Some(offset @ 0..), _) => Start::Offset(offset),
-        (Some(offset), _) => Start::BeforeEnd(offset.saturating_neg()),
+        (Some(start), _) => start,
         (_, Some(time)) => Start::Time(parse_time(time, context.env.clock.now())?),
         _ if args.from_beginning || args.until_end => Start::Beginning,
         _ => Start::End,

@@ -141,10 +141,27 @@ impl ResetArgs {
     }
 }
 
+const STATES: [&str; 9] = [
+    "Stable",
+    "Empty",
+    "Paused",
+    "PreparingRebalance",
+    "CompletingRebalance",
+    "Assigning",
+    "Reconciling",
+    "NotReady",
+    "Dead",
+];
+
 pub(in crate::cli) async fn run(cx: &Context<'_>, args: &GroupsArgs) -> Result<(), AdminError> {
     let client = &cx.connect().await?;
     match &args.action {
         Action::List { group_type, state } => {
+            if let Some(state) = state
+                && !STATES.iter().any(|it| it.eq_ignore_ascii_case(state))
+            {
+                cx.out.warn_once(&format!("Unknown group state {state}: use one of {}", STATES.join(", ")));
+            }
             let matches = |wanted: &Option<String>, actual: &str| {
                 wanted.as_ref().is_none_or(|it| it.eq_ignore_ascii_case(actual))
             };

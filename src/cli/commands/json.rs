@@ -285,6 +285,14 @@ pub(crate) struct TopicSummary<'a> {
     pub(crate) error: Option<ErrorInfo>,
 }
 
+/// `topics list --sizes`.
+#[derive(Serialize)]
+pub(crate) struct TopicSize<'a> {
+    #[serde(flatten)]
+    pub(crate) summary: TopicSummary<'a>,
+    pub(crate) size_bytes: Option<u64>,
+}
+
 #[derive(Serialize)]
 pub(crate) struct Partition<'a> {
     pub(crate) topic: &'a str,

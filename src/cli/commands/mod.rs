@@ -2,6 +2,7 @@
 
 pub(super) mod acl_args;
 pub(super) mod acls;
+mod client_properties;
 pub(super) mod cluster;
 pub(super) mod configs;
 pub(super) mod connection;
@@ -10,6 +11,7 @@ pub(super) mod explain;
 pub(super) mod groups;
 mod interrupt;
 mod json;
+mod key_separator;
 pub(super) mod log;
 mod moves;
 pub(super) mod output;
@@ -54,7 +56,17 @@ pub(super) struct Context<'a> {
 
 impl Context<'_> {
     pub(super) fn settings(&self) -> Result<ClientSettings, AdminError> {
-        self.connection.settings(self.env, self.environment)
+        let mut settings = self.connection.settings(self.env, self.environment)?;
+        // Kafka's tools read further keys, and scripts compare their output.
+        if !self.connection.ignores_environment {
+            for warning in client_properties::warnings(&settings, &self.connection.command_property) {
+                self.out.warn_once(&warning);
+            }
+        }
+        if let Err(why) = client_properties::translate_tls(self.env, &mut settings) {
+            self.out.warn_once(&format!("Connecting without a client certificate: {why}"));
+        }
+        Ok(settings)
     }
 
     pub(super) async fn connect(&self) -> Result<AdminClient, AdminError> {

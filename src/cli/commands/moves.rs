@@ -30,9 +30,8 @@ pub(super) struct MoveOptions {
 
 /// Parses bytes per second, with an optional K, M or G.
 pub(super) fn parse_rate(text: &str) -> Result<u64, &'static str> {
-    let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let power = ["", "K", "M", "G"].iter().position(|known| known.eq_ignore_ascii_case(unit));
-    let rate = power.and_then(|power| digits.parse::<u64>().ok()?.checked_mul(1 << (10 * power)));
+    let rate =
+        text.parse::<u64>().ok().or_else(|| crate::admin::units::parse_bytes(text).map(i64::unsigned_abs));
     rate.ok_or("use bytes per second, such as 500K or 50M")
 }
 

@@ -2,7 +2,8 @@
 //!
 //! With `--json`, stdout carries one object, also after an error. Notes, prompts and progress go to stderr.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -34,11 +35,17 @@ pub(in crate::cli) struct Output {
     is_json: bool,
     has_printed_json: Cell<bool>,
     has_failed: Cell<bool>,
+    warnings: RefCell<BTreeSet<String>>,
 }
 
 impl Output {
     pub(in crate::cli) fn new(is_json: bool) -> Output {
-        Output { is_json, has_printed_json: Cell::new(false), has_failed: Cell::new(false) }
+        Output {
+            is_json,
+            has_printed_json: Cell::new(false),
+            has_failed: Cell::new(false),
+            warnings: RefCell::default(),
+        }
     }
 
     pub(in crate::cli) fn is_json(&self) -> bool {
@@ -77,6 +84,13 @@ impl Output {
     /// Prints a line on stderr.
     pub(in crate::cli) fn note(&self, text: &str) {
         write_line(io::stderr(), &escaped(text));
+    }
+
+    /// Prints a warning on stderr, unless the command has printed it already.
+    pub(in crate::cli) fn warn_once(&self, text: &str) {
+        if self.warnings.borrow_mut().insert(text.to_owned()) {
+            self.note(&format!("Warning: {text}"));
+        }
     }
 
     /// Makes the exit status 1 although the command goes on.

@@ -23,7 +23,14 @@ pub(super) fn read(env: &Env, file: Option<&Path>) -> Result<String, AdminError>
     let text = text.map_err(|error| AdminError::Usage(format!("Cannot read the password: {error}")))?;
     let empty =
         || AdminError::Usage("The password is empty. Pass it on stdin or with --password-file".to_owned());
-    text.lines().next().filter(|line| !line.is_empty()).map(str::to_owned).ok_or_else(empty)
+    // Editors add a byte order mark, which no client would send.
+    text.trim_start_matches('\u{feff}')
+        .lines()
+        .next()
+        .map(|line| line.trim_end_matches('\r'))
+        .filter(|line| !line.is_empty())
+        .map(str::to_owned)
+        .ok_or_else(empty)
 }
 
 fn read_line() -> io::Result<String> {

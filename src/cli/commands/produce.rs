@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
+use super::key_separator::KeySeparator;
 use super::{CommonArgs, Context, json, record_format};
 use crate::admin::AdminError;
 use crate::admin::producer::Producer;
@@ -20,6 +21,8 @@ const LINE_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 64 << 10;
 /// The number of reads that may wait while earlier records are sent.
 const READ_AHEAD: usize = 32;
+/// The years 2001 to 2286 in seconds since 1970.
+const EPOCH_SECONDS: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Format {
@@ -39,7 +42,7 @@ pub(in crate::cli) struct ProduceArgs {
     /// The key of records that have none
     #[arg(short, long)]
     key: Option<String>,
-    /// Split each line into a key and a value at the first SEPARATOR
+    /// Split each line into a key and a value at the first SEPARATOR; \t is a tab
     #[arg(short = 'K', long, value_name = "SEPARATOR", conflicts_with = "key", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     key_separator: Option<String>,
     /// Add a header to every record; without =VALUE its value is null
@@ -59,7 +62,8 @@ pub(in crate::cli) struct ProduceArgs {
 }
 
 pub(in crate::cli) fn parse_codec(name: &str) -> Result<Codec, String> {
-    let codec = if name == "none" { Some(Codec::None) } else { Codec::from_name(name) };
+    let lower = name.to_ascii_lowercase();
+    let codec = if lower == "none" { Some(Codec::None) } else { Codec::from_name(&lower) };
     codec.ok_or_else(|| format!("unknown codec {name}: use none, gzip, snappy, lz4 or zstd"))
 }
 
@@ -78,17 +82,28 @@ async fn produce(context: &Context<'_>, args: &ProduceArgs) -> Result<(), AdminE
         ));
     }
     let topic: Option<Arc<str>> = args.topic.as_deref().map(Arc::from);
+    let separator = args.key_separator.as_deref().map(KeySeparator::new);
+    for warning in args.header.iter().filter_map(|header| header_warning(header)) {
+        context.out.warn_once(&warning);
+    }
     let parse = |line: &[u8]| {
-        let mut record = match &args.key_separator {
+        let mut record = match &separator {
             _ if is_json && line.trim_ascii().is_empty() => return Ok(None),
             _ if is_json => record_format::from_json(line)?,
             Some(separator) => {
-                let (key, value) = split_once(line, separator)
-                    .ok_or_else(|| format!("the key separator {separator:?} is missing"))?;
+                let Some((key, value)) = separator.split(context.out, line)? else { return Ok(None) };
                 NewRecord { key: Some(key.to_vec()), value: Some(value.to_vec()), ..NewRecord::default() }
             }
             None => NewRecord { value: Some(line.to_vec()), ..NewRecord::default() },
         };
+        if line.is_empty() {
+            context.out.warn_once("An empty line is produced as a record with an empty value");
+        }
+        if record.timestamp.is_some_and(|ms| EPOCH_SECONDS.contains(&ms)) {
+            context.out.warn_once(
+                "A timestamp looks like seconds but is read as milliseconds, so its record dates from 1970",
+            );
+        }
         record.topic = topic.clone().unwrap_or(record.topic);
         if record.topic.is_empty() {
             return Err("the record has no \"topic\", and the command names none".to_owned());
@@ -117,6 +132,18 @@ async fn produce(context: &Context<'_>, args: &ProduceArgs) -> Result<(), AdminE
         out.note(&format!("Produced {}", counted(count as usize, "record")))
     });
     Ok(())
+}
+
+/// Other tools take `KEY:VALUE` or a list. Both are valid as one header here. The warning omits the value, which may be a token.
+fn header_warning(header: &str) -> Option<String> {
+    let (name, value) = header.split_once('=').unwrap_or((header, ""));
+    if let Some((key, _)) = name.split_once(':') {
+        return Some(format!(
+            "The colon in -H {key}:... is part of the header's name. For a value, write -H {key}=VALUE"
+        ));
+    }
+    let is_list = value.split_once(',').is_some_and(|(_, rest)| rest.contains('='));
+    is_list.then(|| format!("The comma in -H {name}=... is part of the value. Repeat -H for each header"))
 }
 
 pub(in crate::cli) fn split_once<'a>(bytes: &'a [u8], separator: &str) -> Option<(&'a [u8], &'a [u8])> {
@@ -165,6 +192,11 @@ pub(in crate::cli) async fn send_stdin(
                             );
                         }
                         text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+                        if text.contains(&b'\r') {
+                            context.out.warn_once(
+                                r"A CR without LF does not end a line. To split there, use `tr '\r' '\n'`",
+                            );
+                        }
                     }
                     if let Some(record) = parse(text)? {
                         producer.push(record).await.map_err(|error| error.to_string())?;

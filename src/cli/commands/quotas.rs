@@ -111,7 +111,7 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &QuotasArgs) -> Result<(
         }
         Action::Set { entity, quotas, dry_run } => {
             let mut changes = Vec::new();
-            for (key, value) in values::key_values(quotas)? {
+            for (key, value) in values::settings(cx.out, quotas)? {
                 changes.push((key.clone(), Some(quotas::parse_value(&key, &value)?)));
             }
             alter(cx, client, &entity.required()?, &changes, *dry_run, ["set", "Set"]).await;

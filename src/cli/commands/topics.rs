@@ -12,8 +12,12 @@ use super::values::{self, ReplicaAssignment, TopicSelection};
 use super::{CommonArgs, Context, json};
 use crate::admin::configs::{self, ConfigKind};
 use crate::admin::items::item_error;
+use crate::admin::partition_states::leader_sizes;
 use crate::admin::topics::{self, EARLIEST, LATEST, NewTopic, Topic};
-use crate::admin::{AdminClient, AdminError, KafkaError};
+use crate::admin::{AdminClient, AdminError, KafkaError, text};
+use crate::config::internal_topics::{
+    CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE,
+};
 use crate::telemetry::text::{counted, json_value};
 use crate::types::{ErrorCode, TimeSpec};
 
@@ -35,6 +39,9 @@ enum Action {
         /// List the deleted topics that can be restored instead
         #[arg(long, conflicts_with = "internal")]
         deleted: bool,
+        /// Show the size of each topic on its leaders' disks
+        #[arg(long, alias = "size", conflicts_with = "deleted")]
+        sizes: bool,
     },
     /// Show the partitions, offsets and configuration overrides of topics
     Describe {
@@ -124,6 +131,7 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &TopicsArgs) -> Result<(
     let client = &cx.connect().await?;
     match &args.action {
         Action::List { deleted: true, .. } => deleted::list(cx, client).await?,
+        Action::List { sizes: true, internal, .. } => list_sizes(cx, client, *internal).await?,
         Action::List { internal, .. } => {
             let topics = topics::describe(client, None).await?;
             let items: Vec<_> = topics
@@ -165,6 +173,32 @@ fn summary<'a>(cx: &Context<'_>, topic: &'a Topic) -> json::TopicSummary<'a> {
         replication_factor: topic.replication_factor(),
         error: cx.out.item_error(topic.error.as_ref()),
     }
+}
+
+async fn list_sizes(cx: &Context<'_>, client: &AdminClient, internal: bool) -> Result<(), AdminError> {
+    let mut topics = topics::describe(client, None).await?;
+    topics.retain(|it| internal || !it.is_internal);
+    let (sizes, failure) = leader_sizes(client, &topics).await;
+    if let Some(error) = failure {
+        cx.out.warn_once(&format!("Some sizes are unknown: {error}"));
+    }
+    let mut items = Vec::new();
+    for topic in &topics {
+        // A sum that leaves out a partition would pass for the size of the topic.
+        let size_bytes = topic
+            .partitions
+            .iter()
+            .try_fold(0_u64, |sum, it| sum.checked_add(*sizes.get(&(topic.name.clone(), it.index))?));
+        let mut item = json_value(&json::TopicSize { summary: summary(cx, topic), size_bytes });
+        if !cx.out.is_json()
+            && let Some(bytes) = item["size_bytes"].as_i64()
+        {
+            item["size"] = Value::String(text::bytes(bytes));
+        }
+        items.push(item);
+    }
+    cx.out.listing("topics", &items, &["name", "partition_count", "replication_factor", "size"]);
+    Ok(())
 }
 
 fn topic_name(item: &Value) -> String {
@@ -237,7 +271,7 @@ async fn create(cx: &Context<'_>, client: &AdminClient, args: &CreateArgs) -> Re
         partitions: args.partitions,
         replication_factor: args.replication_factor,
         assignment: args.replica_assignment.clone().unwrap_or_default().0,
-        configs: values::key_values(&args.config)?,
+        configs: values::settings(cx.out, &args.config)?,
     };
     let mut items = Vec::new();
     for name in &args.topics {
@@ -263,6 +297,11 @@ async fn delete(
             && it.error.as_ref().is_some_and(|error| error.code == ErrorCode::UnknownTopicOrPartition))
     });
     let existing: Vec<_> = topics.iter().filter(|it| it.error.is_none()).map(|it| it.name.as_str()).collect();
+    for name in &existing {
+        if let Some(loss) = loss_on_deletion(name) {
+            cx.out.warn_once(&format!("{name} is an internal topic. Deleting it loses {loss}"));
+        }
+    }
     if !existing.is_empty() {
         cx.out.confirm(
             confirmation,
@@ -278,7 +317,7 @@ async fn delete(
     for topic in topics {
         let result = match topic.error {
             Some(error) => Err(error),
-            None if confirmation.dry_run => Ok(()),
+            None if confirmation.dry_run => check_protection(cx, client, &topic.name).await,
             None => topics::delete(client, &topic.name).await.map_err(item_error),
         };
         items.push(json::TopicDeletion {
@@ -292,6 +331,33 @@ async fn delete(
     }
     let items: Vec<_> = items.iter().map(json_value).collect();
     cx.out.changes("topics", &items, confirmation.dry_run, ["delete", "Deleted"], &deleted::with_expiry);
+    Ok(())
+}
+
+fn loss_on_deletion(topic: &str) -> Option<&'static str> {
+    Some(match topic {
+        CONSUMER_OFFSETS => "the committed offsets of every group, so consumers skip or repeat records",
+        TRANSACTION_STATE => "all transaction state, so open transactions block read_committed consumers",
+        SHARE_GROUP_STATE => "the positions and acknowledgements of every share group",
+        REMOTE_LOG_METADATA => "the list of remote segments, so tiered records become unreadable",
+        _ => return None,
+    })
+}
+
+/// DeleteTopics cannot only validate, so a dry run applies the controller's rule to the topic's configuration.
+async fn check_protection(cx: &Context<'_>, client: &AdminClient, name: &str) -> Result<(), KafkaError> {
+    const KEY: &str = "deletion.protection.enable";
+    let described = configs::describe(client, ConfigKind::Topic, &[name.to_owned()]).await;
+    let entries = described.map_err(item_error).and_then(|mut all| all.remove(0)).unwrap_or_else(|error| {
+        cx.out.warn_once(&format!("Cannot check whether topic {name} is protected: {error}"));
+        Vec::new()
+    });
+    let Some(entry) = entries.iter().find(|it| it.key == KEY) else { return Ok(()) };
+    let is_enabled = entry.value.as_deref().is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    if is_enabled || (name == TRANSACTION_STATE && !entry.is_override) {
+        let why = format!("Topic '{name}' is protected. To delete it, first set {KEY}=false on the topic.");
+        return Err(KafkaError::new(ErrorCode::TopicDeletionDisabled, why));
+    }
     Ok(())
 }
 

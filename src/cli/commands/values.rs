@@ -1,7 +1,8 @@
 //! Parsers for the values of options that administrative commands and Kafka's tools share.
 
+use super::output::Output;
 use crate::admin::items::Partition;
-use crate::admin::{AdminClient, AdminError, topics};
+use crate::admin::{AdminClient, AdminError, topics, units};
 use crate::types::{Ms, NodeId, TimeSpec, parse_duration};
 
 /// Splits `KEY=VALUE` arguments. The error omits what may be a password.
@@ -14,6 +15,27 @@ pub(in crate::cli) fn key_values(texts: &[String]) -> Result<Vec<(String, String
         ))),
     };
     texts.iter().map(pair).collect()
+}
+
+/// Splits `KEY=VALUE` arguments, expands their units, and warns of values that are probably not meant as they are read.
+pub(super) fn settings(out: &Output, texts: &[String]) -> Result<Vec<(String, String)>, AdminError> {
+    const HOUR: Ms = 3_600_000;
+    let mut settings = key_values(texts)?;
+    for (key, value) in &mut settings {
+        if matches!(key.as_str(), "retention.ms" | "log.retention.ms")
+            && let Ok(ms @ 1..HOUR) = value.trim().parse::<Ms>()
+        {
+            let kept = crate::admin::text::duration(ms);
+            out.warn_once(&format!(
+                "{key}={ms} keeps records for only {kept}. A value can have a unit, as in 7d"
+            ));
+        }
+        if key.ends_with("_byte_rate") && units::may_group_thousands(value) {
+            out.warn_once(&format!("The dot in {key}={value} is a decimal point"));
+        }
+        *value = units::expand(key, value).map_err(AdminError::Usage)?;
+    }
+    Ok(settings)
 }
 
 /// The replicas of each partition.
@@ -62,5 +84,21 @@ pub(in crate::cli) fn datetime(text: &str) -> Result<TimeSpec, &'static str> {
 }
 
 pub(in crate::cli) fn duration(text: &str) -> Result<Ms, &'static str> {
-    parse_duration(text).ok_or("use a duration such as 90s, 15m, 2h, 7d or PT1H30M")
+    let ms = parse_duration(text).ok_or("use a duration such as 90s, 15m, 2h, 7d or PT1H30M")?;
+    if units::may_mean_months(text) || units::may_group_thousands(text) {
+        // Options are parsed before the command has its output.
+        Output::new(false).warn_once(&format!("{text} is read as {}", crate::admin::text::duration(ms)));
+    }
+    Ok(ms)
+}
+
+/// A number of milliseconds, or a duration with a unit.
+pub(super) fn millis<T: TryFrom<u64>>(text: &str) -> Result<T, &'static str> {
+    let ms = text.parse::<u64>().ok().or_else(|| units::parse_millis(text).map(Ms::unsigned_abs));
+    T::try_from(ms.ok_or("use milliseconds, or a duration such as 30s")?)
+        .map_err(|_| "the duration is too long")
+}
+
+pub(super) fn millis_or_unlimited(text: &str) -> Result<Ms, &'static str> {
+    if text == "-1" { Ok(-1) } else { millis(text) }
 }

@@ -360,7 +360,7 @@ async fn reset(
             group => consumer_group(group?)?,
         };
         let targets = match &args.from_file {
-            Some(path) => read_offsets(cx.env, path, id)?,
+            Some(path) => read_offsets(cx, path, id)?,
             None => {
                 let to = args.to.target(now)?;
                 partitions_to_reset(client, &group, &args.topic)
@@ -414,36 +414,24 @@ async fn reset(
 }
 
 /// The offsets for `group` in a file whose lines are `TOPIC,PARTITION,OFFSET`, optionally preceded by `GROUP,`.
-fn read_offsets(env: &Env, path: &Path, group: &str) -> Result<BTreeMap<Partition, ResetTo>, AdminError> {
+fn read_offsets(
+    cx: &Context<'_>,
+    path: &Path,
+    group: &str,
+) -> Result<BTreeMap<Partition, ResetTo>, AdminError> {
     const FILE_BYTES_MAX: u64 = 64 << 20;
-    let bytes = read_file(&*env.disk, path, FILE_BYTES_MAX)
+    let bytes = read_file(&*cx.env.disk, path, FILE_BYTES_MAX)
         .map_err(|error| AdminError::Usage(format!("Cannot read {}: {error}", path.display())))?;
-    let unquoted = |cell: &str| {
-        cell.strip_prefix('"')
-            .and_then(|it| it.strip_suffix('"'))
-            .map_or_else(|| cell.to_owned(), |it| it.replace("\"\"", "\""))
-    };
-    let mut offsets = BTreeMap::new();
-    for (line, number) in
-        String::from_utf8_lossy(&bytes).lines().zip(1..).filter(|(line, _)| !line.trim().is_empty())
-    {
-        // Only the group can contain commas, so the line is split from its end.
-        let mut cells = line.rsplitn(4, ',').map(unquoted);
-        let (offset, index) = (
-            cells.next().and_then(|it| it.trim().parse().ok()),
-            cells.next().and_then(|it| it.trim().parse().ok()),
-        );
-        let (Some(offset), Some(index), Some(topic)) = (offset, index, cells.next()) else {
-            return Err(AdminError::Usage(format!(
-                "Line {number} of {} is invalid: use [GROUP,]TOPIC,PARTITION,OFFSET",
-                path.display()
-            )));
-        };
-        if cells.next().is_none_or(|named| named == group) {
-            offsets.insert((topic, index), ResetTo::Offset(offset));
-        }
+    let file = crate::admin::offsets_file::parse(&bytes, group).map_err(|number| {
+        AdminError::Usage(format!(
+            "Line {number} of {} is invalid: use [GROUP,]TOPIC,PARTITION,OFFSET",
+            path.display()
+        ))
+    })?;
+    for warning in &file.warnings {
+        cx.out.warn_once(warning);
     }
-    Ok(offsets)
+    Ok(file.offsets.into_iter().map(|(partition, offset)| (partition, ResetTo::Offset(offset))).collect())
 }
 
 async fn delete_offsets(

@@ -8,7 +8,7 @@ use crate::admin::items::item_error;
 use crate::admin::{AdminClient, AdminError};
 use crate::cli::commands::output::Confirmation;
 use crate::cli::commands::report::cell;
-use crate::cli::commands::{Context, json};
+use crate::cli::commands::{Context, json, values};
 use crate::cli::logging::{Civil, civil};
 use crate::telemetry::text::{counted, json_value};
 use crate::types::{Ms, TopicId, uuid_from_base64};
@@ -31,7 +31,7 @@ pub(super) struct RestoreArgs {
     #[arg(long = "as", value_name = "NEW_NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     new_name: Option<String>,
     /// Set its retention.ms, so that old records are not deleted right after the restore; -1 for no limit
-    #[arg(long, value_name = "MS", allow_negative_numbers = true, value_parser = clap::value_parser!(i64).range(-1..))]
+    #[arg(long, value_name = "MS", allow_negative_numbers = true, value_parser = values::millis_or_unlimited)]
     retention_ms: Option<Ms>,
     /// Only validate the request
     #[arg(long)]
