@@ -21,6 +21,7 @@ pub(crate) mod groups;
 pub(crate) mod health;
 pub(crate) mod items;
 mod leaders;
+pub(crate) mod offsets_file;
 pub(crate) mod partition_states;
 pub(crate) mod producer;
 pub(crate) mod quotas;
@@ -39,3 +40,5 @@ pub(crate) use client::{AdminClient, Dialed, Dialer, Target};
 pub(crate) use error::{AdminError, KafkaError};
 pub(crate) use routing::CoordinatorKind;
 pub(crate) use settings::{Address, ClientSettings};
+
+pub(crate) use crate::config::units;

@@ -19,6 +19,7 @@ pub mod group;
 pub(crate) mod http;
 pub(crate) mod internal_topics;
 pub mod layers;
+pub(crate) mod mistakes;
 pub mod property;
 mod providers;
 pub(crate) mod remote_storage;
@@ -28,6 +29,7 @@ pub(crate) mod system_properties;
 pub(crate) mod test_props;
 pub mod topic;
 mod tracked_keys;
+pub(crate) mod units;
 pub mod values;
 
 pub use broker::view::{BrokerConfig, ListenerPrincipal, Voter};
