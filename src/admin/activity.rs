@@ -88,6 +88,8 @@ pub(crate) struct GroupRow {
     /// `None` if the group has no committed offsets, or a leader did not respond.
     pub(crate) lag_records: Option<i64>,
     pub(crate) lag_seconds: Option<f64>,
+    /// The partitions that `lag_records` leaves out because they have no committed offset.
+    pub(crate) uncommitted_partitions: usize,
 }
 
 impl AdminClient {
@@ -167,6 +169,7 @@ impl AdminClient {
             group_ids: query.id.as_deref().map(Arc::from).into_iter().collect(),
             order_by_lag: query.order == GroupOrder::Lag,
             with_details: query.skip == 0,
+            without_lag: false,
             limit: to_wire(query.skip.saturating_add(query.limit)),
         };
         let requests = self.broker_ids().await?.into_iter().map(|broker| (broker, request.clone())).collect();
@@ -189,6 +192,19 @@ impl AdminClient {
             page.failures.dedup_by_key(|(broker, _)| *broker);
         }
         Ok(page)
+    }
+
+    /// Whether each group of these coordinators is paused. A group is missing if that is unknown.
+    pub(crate) async fn pause_states(&self, coordinators: Vec<NodeId>) -> BTreeMap<String, bool> {
+        let request = ListGroupSummariesRequest {
+            with_details: true,
+            without_lag: true,
+            limit: i32::MAX,
+            ..Default::default()
+        };
+        let requests = coordinators.into_iter().map(|broker| (broker, request.clone())).collect();
+        let page = self.merge_summaries(requests, GroupOrder::Name).await;
+        page.groups.into_iter().filter(|it| !it.is_restricted).map(|it| (it.id, it.is_paused)).collect()
     }
 
     async fn merge_summaries(
@@ -230,6 +246,11 @@ impl GroupRow {
             topics: group.topics.iter().map(ToString::to_string).collect(),
             topic_count: from_wire(group.topic_count),
             lag_records: (group.lag_records >= 0).then_some(group.lag_records),
+            uncommitted_partitions: if group.lag_records < 0 {
+                0
+            } else {
+                from_wire(group.uncommitted_partitions)
+            },
             lag_seconds: (group.lag_ms >= 0).then(|| group.lag_ms as f64 / 1e3),
         }
     }

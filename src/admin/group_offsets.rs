@@ -119,6 +119,22 @@ pub(crate) async fn positions<'a>(
     Ok(positions)
 }
 
+/// Counts the partitions of the group's topics that have no committed offset. `positions` lacks those that are also unassigned.
+pub(crate) async fn count_uncommitted(
+    client: &AdminClient,
+    positions: &BTreeMap<Partition, Position<'_>>,
+) -> Result<usize, AdminError> {
+    let mut names: Vec<String> = positions.keys().map(|it| it.0.clone()).collect();
+    names.dedup();
+    let mut count = 0;
+    for topic in topics::describe(client, Some(&names)).await? {
+        let offsets =
+            topic.partitions.iter().map(|it| positions.get(&(topic.name.clone(), it.index))?.offset);
+        count += offsets.filter(Option::is_none).count();
+    }
+    Ok(count)
+}
+
 /// Describes a group whose offsets are to be reset. It must have no members. A group that does not exist is created by the reset.
 pub(crate) async fn inactive_group(client: &AdminClient, id: &str) -> Result<Group, AdminError> {
     let group = groups::describe(client, id).await;

@@ -13,6 +13,7 @@ use crate::schema::api::{
 };
 use crate::schema::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use crate::schema::text;
+use crate::telemetry::text::counted;
 use crate::types::{ErrorCode, NodeId};
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -132,6 +133,13 @@ pub(crate) async fn describe(client: &AdminClient, id: &str) -> Result<Group, Ad
         Err(KafkaError::new(ErrorCode::GroupIdNotFound, format!("Group {id} not found.")).into())
     });
     attempts.await
+}
+
+/// The sentence that accompanies a total lag if some partitions have no committed offset.
+pub(crate) fn lag_caveat(uncommitted: usize) -> Option<String> {
+    (uncommitted > 0).then(|| {
+        format!("The lag leaves out {} without a committed offset.", counted(uncommitted, "partition"))
+    })
 }
 
 fn partitions_of(topic: &str, indexes: &[i32]) -> Vec<Partition> {

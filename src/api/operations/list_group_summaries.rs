@@ -56,7 +56,7 @@ impl Api for ListGroupSummaries {
             rows.sort_by_key(|row| Reverse(row.group.lag_records));
         }
         rows.truncate(usize::try_from(request.limit).unwrap_or(0).min(GROUPS_MAX));
-        if request.with_details {
+        if request.with_details && !request.without_lag {
             measure_lag(broker, &mut rows, true).await;
         }
         let groups = rows.into_iter().map(|row| row.group).collect();
@@ -135,6 +135,10 @@ impl<'a> Filter<'a> {
             group.protocol_type = listed.protocol_type;
             group.members = if may_describe { summary.members as i32 } else { -1 };
             group.is_paused = is_paused && may_describe;
+            let counted = topics.iter().filter(|name| wanted_topic.is_empty() || name[..] == *wanted_topic);
+            let partitions: usize =
+                counted.filter_map(|name| self.image.topics().get(name)).map(|it| it.partitions.len()).sum();
+            group.uncommitted_partitions = partitions.saturating_sub(offsets.len()) as i32;
             group.topic_count = topics.len() as i32;
             group.topics = topics.into_iter().take(TOPICS_MAX).collect();
         }

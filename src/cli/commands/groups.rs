@@ -19,6 +19,8 @@ use crate::admin::{AdminClient, AdminError, KafkaError};
 use crate::telemetry::text::{counted, json_value};
 use crate::types::{ErrorCode, Ms, NodeId, TimeSpec};
 
+const PAUSED: &str = "Paused";
+
 #[derive(clap::Args)]
 pub(in crate::cli) struct GroupsArgs {
     #[command(subcommand)]
@@ -34,7 +36,7 @@ enum Action {
         /// Only groups of this type
         #[arg(long = "type", value_name = "TYPE", value_parser = ["classic", "consumer", "share", "streams"])]
         group_type: Option<String>,
-        /// Only groups in this state, such as Stable or Empty
+        /// Only groups in this state, such as Stable, Empty or Paused
         #[arg(long)]
         state: Option<String>,
     },
@@ -148,25 +150,29 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &GroupsArgs) -> Result<(
             let matches = |wanted: &Option<String>, actual: &str| {
                 wanted.as_ref().is_none_or(|it| it.eq_ignore_ascii_case(actual))
             };
-            let groups = groups::list(client)
-                .await?
-                .into_iter()
-                .filter(|it| matches(group_type, &it.group_type) && matches(state, &it.state));
+            let groups = groups::list(client).await?;
+            let paused = client.pause_states(groups.iter().map(|it| it.coordinator).collect()).await;
+            let groups = groups.into_iter().filter(|it| {
+                let is_paused = paused.get(&it.id) == Some(&true);
+                matches(group_type, &it.group_type)
+                    && (matches(state, &it.state) || (is_paused && matches(state, PAUSED)))
+            });
             let items = groups.map(|it| {
                 json_value(&json::GroupListing {
                     group: &it.id,
                     r#type: &it.group_type,
                     protocol: &it.protocol,
                     state: &it.state,
+                    paused: paused.get(&it.id).copied(),
                     coordinator: it.coordinator,
                     error: None,
                 })
             });
-            cx.out.listing(
-                "groups",
-                &items.collect::<Vec<_>>(),
-                &["group", "type", "protocol", "state", "coordinator"],
-            );
+            let items: Vec<_> = items.collect();
+            cx.out.result(&json::Listing::new("groups", &items), |out| {
+                let rows: Vec<_> = items.iter().map(table_row).collect();
+                out.item_table(&rows, &["group", "type", "protocol", "state", "coordinator"]);
+            });
             Ok(())
         }
         Action::Describe { groups } => describe(cx, client, groups).await,
@@ -182,6 +188,15 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &GroupsArgs) -> Result<(
             delete_offsets(cx, client, group, topic, *confirmation).await
         }
     }
+}
+
+/// A table shows a pause as the state. JSON keeps Kafka's state, and has `paused`.
+fn table_row(group: &Value) -> Value {
+    let mut row = group.clone();
+    if group["paused"] == true {
+        row["state"] = PAUSED.into();
+    }
+    row
 }
 
 async fn describe(cx: &Context<'_>, client: &AdminClient, ids: &[String]) -> Result<(), AdminError> {
@@ -200,6 +215,7 @@ async fn describe(cx: &Context<'_>, client: &AdminClient, ids: &[String]) -> Res
                 assignor: None,
                 coordinator: None,
                 lag: None,
+                uncommitted_partitions: None,
                 members: Vec::new(),
                 offsets: Vec::new(),
                 paused: None,
@@ -213,7 +229,16 @@ async fn describe(cx: &Context<'_>, client: &AdminClient, ids: &[String]) -> Res
             if n > 0 {
                 out.line("");
             }
-            out.field_table(vec![item], &["group", "type", "state", "assignor", "coordinator", "lag"]);
+            out.field_table(
+                vec![&table_row(item)],
+                &["group", "type", "state", "assignor", "coordinator", "lag"],
+            );
+            if let Some(caveat) =
+                groups::lag_caveat(item["uncommitted_partitions"].as_u64().unwrap_or(0) as usize)
+            {
+                out.line("");
+                out.line(&caveat);
+            }
             if let (Some(id), Some(principal)) = (item["group"].as_str(), item["pause"]["principal"].as_str())
             {
                 let state = if item["paused"] == true { "Paused" } else { "Being paused or moved" };
@@ -255,6 +280,7 @@ async fn group_item(
         without_activity.extend(activity.is_none().then_some(group.coordinator));
     }
     let positions = group_offsets::positions(client, &group).await?;
+    let uncommitted_partitions = group_offsets::count_uncommitted(client, &positions).await.ok();
     let members = group.members.iter().map(|it| json::GroupMember {
         member_id: &it.id,
         instance_id: it.instance_id.as_deref(),
@@ -279,6 +305,7 @@ async fn group_item(
         assignor: Some(&group.assignor),
         coordinator: Some(group.coordinator),
         lag: positions.values().filter_map(|it| it.lag).reduce(i64::saturating_add),
+        uncommitted_partitions,
         paused: Some(activity.as_ref().is_some_and(GroupActivity::is_paused)),
         pause: control::pause_field(activity.as_ref().and_then(|it| it.control.as_ref())),
         members: members.collect(),

@@ -177,6 +177,7 @@ pub(crate) struct GroupListing<'a> {
     pub(crate) r#type: &'a str,
     pub(crate) protocol: &'a str,
     pub(crate) state: &'a str,
+    pub(crate) paused: Option<bool>,
     pub(crate) coordinator: NodeId,
     pub(crate) error: Option<ErrorInfo>,
 }
@@ -190,6 +191,7 @@ pub(crate) struct Group<'a> {
     pub(crate) assignor: Option<&'a str>,
     pub(crate) coordinator: Option<NodeId>,
     pub(crate) lag: Option<i64>,
+    pub(crate) uncommitted_partitions: Option<usize>,
     pub(crate) members: Vec<GroupMember<'a>>,
     pub(crate) offsets: Vec<InPartition<'a, GroupOffset<'a>>>,
     pub(crate) paused: Option<bool>,

@@ -48,8 +48,8 @@ impl LoadedGroup {
             ("Rebalances", "/group/rebalances"),
             ("Explain", "/group/explain"),
         ];
-        let badges =
-            vec![group_list::state(&group.state), Span::badge(Tone::Neutral, group.group_type.name())];
+        let state = if self.is_paused() { "Paused" } else { group.state.as_str() };
+        let badges = vec![group_list::state(state), Span::badge(Tone::Neutral, group.group_type.name())];
         let mut page = Page {
             tabs: tabs.map(|(label, path)| (label, url(path))).into(),
             badges,
@@ -97,6 +97,10 @@ pub(super) async fn offsets(cx: &Context) -> Outcome<Reply> {
             group_offsets::committed(&cx.client, group).await?
         }
     };
+    let uncommitted = promptly(Box::pin(group_offsets::count_uncommitted(&cx.client, &positions))).await;
+    if let Some(caveat) = groups::lag_caveat(uncommitted.unwrap_or(0)) {
+        page.add(&Notice::new(Tone::Neutral, "The lag is partial", &caveat));
+    }
     let positions = Vec::from_iter(positions);
     let pager = cx.pager(positions.len());
     let shown = &positions[pager.rows()];

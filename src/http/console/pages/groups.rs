@@ -7,6 +7,7 @@ use super::text::Url;
 use super::view::{Card, Cell, Page, Pager, Span, Table, Tone, row};
 use super::{Reply, topic};
 use crate::admin::activity::{GroupOrder, GroupQuery, GroupRow};
+use crate::telemetry::text::counted;
 
 const TOPICS_SHOWN: usize = 2;
 
@@ -21,6 +22,15 @@ pub(super) fn state(state: &str) -> Span {
 
 pub(super) fn lag_time(row: &GroupRow) -> Span {
     Span::duration(row.lag_seconds.map(|seconds| (seconds * 1000.0) as i64))
+}
+
+fn lag(group: &GroupRow) -> Cell {
+    let (mut cell, count) = (vec![Span::number(group.lag_records)], group.uncommitted_partitions);
+    cell.extend(
+        (count > 0)
+            .then(|| Span::muted(&format!("excludes {} without a commit", counted(count, "partition")))),
+    );
+    cell
 }
 
 fn topics(group: &GroupRow) -> Cell {
@@ -78,7 +88,7 @@ async fn with_groups(cx: &Context, mut page: Page, topic: Option<&str>) -> Outco
             protocol,
             if it.is_restricted { Span::none() } else { Span::count(it.members) },
             topics(it),
-            Span::number(it.lag_records),
+            lag(it),
             lag_time(it),
         ]);
     }
