@@ -266,6 +266,30 @@ metrics! {
         /// Committed offsets without series, because of metrics.consumer.lag.max.series.
         OMITTED_OFFSETS: Gauge "ottla_consumergroup_omitted_offsets" [];
     }
+    "Transactions" "A transaction's coordinator counts it every `metrics.consumer.lag.interval.ms`." {
+        /// Transactional ids by the state of their last transaction.
+        TRANSACTIONS: Gauge "ottla_transactions" [state];
+        /// The age of the oldest transaction that is not complete, or 0.
+        TRANSACTION_AGE: Gauge "ottla_transaction_max_age_seconds" [];
+        /// Transactions that are ending and have a partition without a leader.
+        TRANSACTIONS_AWAITING_LEADER: Gauge "kafka_coordinator_transaction_transactionmarkerchannelmanager_unknowndestinationqueuesize" [];
+    }
+    "Quotas" "Moving averages over about 10 s, for up to 1,000 active clients with each quota. A label is empty if all users or all client ids share the quota." {
+        /// Bytes per second that count against producer_byte_rate.
+        QUOTA_PRODUCE_RATE: Gauge "kafka_server_produce_byte_rate" [user, client_id];
+        /// The average throttle time of a produce, in milliseconds.
+        QUOTA_PRODUCE_THROTTLE: Gauge "kafka_server_produce_throttle_time" [user, client_id];
+        /// Bytes per second that count against consumer_byte_rate.
+        QUOTA_FETCH_RATE: Gauge "kafka_server_fetch_byte_rate" [user, client_id];
+        /// The average throttle time of a fetch, in milliseconds.
+        QUOTA_FETCH_THROTTLE: Gauge "kafka_server_fetch_throttle_time" [user, client_id];
+        /// The percentage of one thread that counts against request_percentage.
+        QUOTA_REQUEST_TIME: Gauge "kafka_server_request_request_time" [user, client_id];
+        /// The average throttle time from request_percentage, in milliseconds.
+        QUOTA_REQUEST_THROTTLE: Gauge "kafka_server_request_throttle_time" [user, client_id];
+        /// The average throttle time of the requests that exceed controller_mutation_rate, in milliseconds.
+        QUOTA_MUTATION_THROTTLE: Gauge "kafka_server_controllermutation_throttle_time" [user, client_id];
+    }
     "kafka_exporter" "Each series comes from one node: the active controller, the partition leader or the group coordinator. `metrics.kafka.exporter.enable=false` omits them." {
         /// Brokers that are not fenced.
         BROKERS: Gauge "kafka_brokers" [];

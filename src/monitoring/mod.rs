@@ -10,6 +10,7 @@ mod exposition;
 pub(crate) mod health;
 mod lag;
 mod snapshot;
+mod transactions;
 mod window;
 
 use std::sync::{Arc, OnceLock};
@@ -20,6 +21,7 @@ use self::disks::Disks;
 pub(crate) use self::exposition::Encoding;
 use self::lag::Lag;
 use self::snapshot::Snapshot;
+use self::transactions::TransactionsReport;
 use self::window::Window;
 use crate::api::Broker;
 use crate::api::stats::RequestStats;
@@ -45,6 +47,7 @@ pub(crate) struct Monitor {
     broker: OnceLock<Arc<Broker>>,
     disks: Disks,
     lag: Lag,
+    transactions: Mutex<TransactionsReport>,
     window: Mutex<Window>,
     /// Held during a scrape, which takes a thread and memory in proportion to the partitions.
     scraping: Arc<tokio::sync::Mutex<()>>,
@@ -59,6 +62,7 @@ impl Monitor {
             broker: OnceLock::new(),
             disks: Disks::default(),
             lag: Lag::default(),
+            transactions: Mutex::default(),
             window: Mutex::new(Window::new()),
             scraping: Arc::default(),
         })
@@ -69,6 +73,10 @@ impl Monitor {
         let broker = self.broker.get_or_init(|| Arc::clone(broker));
         self.disks.start(env, broker);
         if broker.config.is_broker {
+            let (monitor, coordinator) = (Arc::clone(self), Arc::clone(broker));
+            env.tasks.spawn("transaction metrics", async move {
+                transactions::run(&coordinator, &monitor.transactions).await
+            });
             let (monitor, broker) = (Arc::clone(self), Arc::clone(broker));
             env.tasks.spawn("consumer lag", async move { monitor.lag.run(&broker, &monitor.requests).await });
         }

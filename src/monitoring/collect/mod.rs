@@ -3,9 +3,11 @@
 mod controller;
 mod groups;
 mod node;
+mod quotas;
 mod replicas;
 mod requests;
 mod tiering;
+mod transactions;
 
 use super::exposition::Exposition;
 use super::snapshot::Snapshot;
@@ -13,11 +15,13 @@ use super::snapshot::Snapshot;
 pub(super) fn all(snapshot: &Snapshot, out: &mut Exposition<'_>) -> std::fmt::Result {
     node::write(snapshot, out)?;
     requests::write(snapshot, out)?;
+    quotas::write(snapshot, out)?;
     controller::write(snapshot, out)?;
     if snapshot.broker.config.is_broker {
         replicas::write(snapshot, out)?;
         tiering::write(snapshot, out)?;
         groups::write(snapshot, out)?;
+        transactions::write(snapshot, out)?;
     }
     Ok(())
 }

@@ -74,6 +74,13 @@ impl<T: Default> Budgets<T> {
         update(shard.current.entry(key).or_insert(kept.unwrap_or_default()), now)
     }
 
+    pub(super) fn for_each(&self, mut visit: impl FnMut(&T)) {
+        for shard in &self.shards {
+            let shard = shard.lock();
+            shard.current.values().chain(shard.previous.values()).for_each(&mut visit);
+        }
+    }
+
     pub(super) fn clear(&self) {
         for shard in &self.shards {
             *shard.lock() = Shard::default();

@@ -4,6 +4,7 @@
 
 mod budgets;
 mod connections;
+mod meters;
 mod rate;
 mod resolve;
 #[cfg(test)]
@@ -20,8 +21,10 @@ use parking_lot::Mutex;
 use self::budgets::{BudgetKey, Budgets};
 use self::connections::ConnectionRates;
 pub(crate) use self::connections::ConnectionThrottle;
+use self::meters::QuotaMeter;
 use self::rate::{SampledRate, TokenBucket, Windows};
-use self::resolve::{BudgetOwner, QuotaKind, QuotaTable};
+pub(crate) use self::resolve::QuotaKind;
+use self::resolve::{BudgetOwner, QuotaTable};
 use crate::config::Layers;
 use crate::env::Env;
 use crate::metadata::MetadataImage;
@@ -48,6 +51,7 @@ pub(crate) struct ClientQuotas {
 struct Usage {
     rates: Budgets<SampledRate>,
     buckets: Budgets<TokenBucket>,
+    meters: Budgets<Option<QuotaMeter>>,
 }
 
 /// One quota of a client, and the budget that it draws on.
@@ -55,6 +59,7 @@ struct Usage {
 struct Limit {
     per_second: f64,
     key: BudgetKey,
+    has_user: bool,
     has_client_id: bool,
 }
 
@@ -63,6 +68,10 @@ struct Limit {
 pub(crate) struct ClientLimits([Option<Limit>; 4]);
 
 impl ClientLimits {
+    pub(crate) fn has(&self, kind: QuotaKind) -> bool {
+        self.get(kind).is_some()
+    }
+
     fn get(&self, kind: QuotaKind) -> Option<Limit> {
         self.0[kind as usize]
     }
@@ -101,6 +110,7 @@ impl ClientQuotas {
             for usage in [&self.of_users, &self.of_client_ids] {
                 usage.rates.clear();
                 usage.buckets.clear();
+                usage.meters.clear();
             }
         }
     }
@@ -116,8 +126,14 @@ impl ClientQuotas {
         let table = self.table.load();
         let limits = QuotaKind::ALL.map(|kind| {
             let (per_second, owner) = table.resolve(kind, user, client_id)?;
+            let has_user = !matches!(owner, BudgetOwner::ClientId(_));
             let has_client_id = !matches!(owner, BudgetOwner::User(_));
-            Some(Limit { per_second, key: BudgetKey::new(self.salt(), (kind, owner)), has_client_id })
+            Some(Limit {
+                per_second,
+                key: BudgetKey::new(self.salt(), (kind, owner)),
+                has_user,
+                has_client_id,
+            })
         });
         limits.iter().any(Option::is_some).then_some(ClientLimits(limits))
     }
