@@ -209,7 +209,7 @@ def test_a_corrupt_log_is_uncleanable(cluster, cli, name):
         segment.seek(200)
         segment.write(b"y")
     cli.run("configs", "set", "-t", name, "cleanup.policy=compact")
-    cli.expect(("topic", name), COMPACTION_FAILED="1 failure in a row, the log is corrupt", NO_DELETE_POLICY="")
+    cli.expect(("topic", name), COMPACTION_FAILED="1 failure in a row, the log is corrupt", NO_DELETE_POLICY="", REPLICA_CORRUPT="partition 0")
     cli.expect(("partition", f"{name}-0"), REPLICA_CORRUPT="problem.*on broker 1.*corrupt-only-replica.md")
 
 
@@ -293,10 +293,11 @@ def test_a_throttled_reassignment_and_an_offline_broker(cluster, cli, name):
         cli.expect(("partition", f"{spread}-0"), UNDER_REPLICATED=r"lacks the replicas \[3\]", REPLICA_OFFLINE="warning.*Broker 3 is offline")
         cli.expect(("partition", f"{pair}-0"), UNDER_MIN_ISR="size of 1.*min.insync.replicas=2", REPLICA_OFFLINE="problem.*Broker 3")
         write(node, pair, [2 * HOUR])
-        cli.expect(("topic", pair), HIGH_WATERMARK="high watermark 0, log end offset 1")
+        cli.expect(("topic", pair), HIGH_WATERMARK="high watermark 0, log end offset 1", UNDER_MIN_ISR=f"problem.*explain partition {pair}-0")
+        cli.expect(("topic", spread), UNDER_REPLICATED="1 of 1: partition 0")
         cli.expect(("partition", f"{moving}-0"), NO_LEADER=r"may be elected, \[3\]", REPLICA_OFFLINE="Broker 3",
                    UNCLEAN_ELECTION_DISABLED=r"replicas \[2\] are online.*unclean.leader.election.enable=false")
-        cli.expect(("topic", moving), INCOMPLETE="No leader for partition 0")
+        cli.expect(("topic", moving), INCOMPLETE="No leader for partition 0", NO_LEADER="problem")
         cli.expect(("partition", f"{local}-0"), TRANSACTION_COORDINATOR_OFFLINE="Do not abort it.*explain partition __transaction_state-")
     finally:
         cluster.start()
@@ -352,7 +353,9 @@ def test_a_hanging_transaction_and_what_each_permission_shows(secured, admin, al
     admin.run("acls", "add", "--allow-principal", "User:alice", "--operation", "Describe", "--topic", name)
     until("the ACL applies", lambda: alice.run("explain", *question, status=None).returncode != 1)
     assert "4242" not in alice.expect(question, INCOMPLETE="only with Read on the topic.*last stable offset 0, high watermark 1")["INCOMPLETE"]
-    assert "expires" not in alice.expect(("topic", name), RETENTION_NOT_REACHED="Not shown without DescribeConfigs")["RETENTION_NOT_REACHED"]
+    found = alice.expect(("topic", name), RETENTION_NOT_REACHED="Not shown without DescribeConfigs", REQUESTS_REJECTED="Metadata.*AUTHORIZATION_FAILED")
+    assert "expires" not in found["RETENTION_NOT_REACHED"] and "User:alice" not in found["REQUESTS_REJECTED"]
+    assert "(User:alice): the operation Describe is denied" in admin.findings("topic", name)["REQUESTS_REJECTED"]
     admin.run("acls", "add", "--allow-principal", "User:alice", "--operation", "Read", "--topic", name)
     alice.expect(question, UNIDENTIFIED_TRANSACTION="Producer id 4242.*find-hanging")
 

@@ -26,6 +26,7 @@ pub(crate) mod producer;
 pub(crate) mod quotas;
 pub(crate) mod reassignment;
 pub(crate) mod record;
+pub(crate) mod rejections;
 mod routing;
 pub(crate) mod segment_scan;
 mod settings;

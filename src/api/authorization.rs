@@ -25,7 +25,11 @@ impl RequestContext {
     /// For a check whose denial fails the request or a part of it. A denial is logged.
     pub(crate) fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.assert_listed(operation, resource.kind());
-        self.decide(operation, resource, Purpose::Enforce)
+        let is_allowed = self.decide(operation, resource, Purpose::Enforce);
+        if !is_allowed {
+            self.record_denial(operation, resource);
+        }
+        is_allowed
     }
 
     /// For a check that filters a list or tries a shortcut. A denial is not logged.

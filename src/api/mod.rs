@@ -26,6 +26,7 @@ pub(crate) mod operations;
 pub(crate) mod peer_kind;
 mod producer_ids;
 pub mod registry;
+pub(crate) mod rejections;
 mod request;
 mod response;
 pub(crate) mod session;

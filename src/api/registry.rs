@@ -197,6 +197,7 @@ pub static PRIVATE: &[Entry] = &[
     entry::<operations::describe_node_activity::DescribeNodeActivity>(),
     entry::<operations::list_group_summaries::ListGroupSummaries>(),
     entry::<operations::consumer_start::ConsumerStart>(),
+    entry::<operations::list_rejections::ListRejections>(),
 ];
 
 /// Every other API of Kafka, and why it is not served.
@@ -326,6 +327,10 @@ fn client(cx: &RequestContext) -> String {
 /// Logs that a connection was ended for what came through it; at most a few lines a second, since whoever sends
 /// nonsense can send much of it.
 pub fn log_refusal(broker: &Broker, connection: &ConnectionInfo, why: &str) {
+    // A failed produce is recorded under its topic, unless its error is routine.
+    if !why.starts_with(Produce::UNACKNOWLEDGED_FAILURE) {
+        super::rejections::record_connection(&connection.security, connection.peer, "CONNECTION_CLOSED", why);
+    }
     if broker.refusals.allow() {
         tracing::warn!(peer = %connection.peer, listener = %connection.listener.name, "Closing connection: {why}");
     }

@@ -260,6 +260,12 @@ pub(crate) async fn fail_authentication(
     why: &str,
 ) {
     record_authentication(connection, mechanism, Err(why));
+    super::rejections::record_connection(
+        &connection.security,
+        connection.peer,
+        "AUTHENTICATION_FAILED",
+        mechanism,
+    );
     if broker.refusals.allow() {
         tracing::info!(listener = %connection.listener.name, "Failed authentication with {} ({why})", connection.peer);
     }

@@ -11,9 +11,15 @@ use tokio::time::Instant;
 
 use super::completion::CompletedRequest;
 use super::data::{Fetch, Produce};
+use super::rejections::record_throttle;
 use super::share::ShareFetch;
 use super::{ConnectionInfo, RequestContext, Response, Served};
-use crate::security::quota::ClientLimits;
+use crate::security::acl::Resource;
+use crate::security::quota::{ClientLimits, QuotaKind};
+use crate::types::TopicName;
+
+/// The most topics under which one throttled request is recorded.
+const THROTTLED_TOPICS_MAX: usize = 8;
 
 /// Charged for reading a request and writing its response, which are not timed. Without it, a flood of trivial requests would be
 /// almost free.
@@ -34,6 +40,8 @@ pub(crate) struct Throttling {
     fetch: Mutex<Option<FetchCharge>>,
     /// What the handler of the request in progress has passed to [`RequestContext::throttle_for`].
     of_handler: Mutex<Duration>,
+    /// The topics of the request that is being throttled, if its handler has named them.
+    topics: Mutex<Vec<TopicName>>,
 }
 
 #[derive(Clone, Copy)]
@@ -53,6 +61,19 @@ impl Throttling {
         }
         self.has_mute.store(false, Ordering::Relaxed);
         self.muted_until.lock().take()
+    }
+
+    #[inline]
+    pub(super) fn is_muted(&self) -> bool {
+        self.has_mute.load(Ordering::Relaxed)
+    }
+
+    /// Records the throttle of the request in progress under `topic` instead of the cluster.
+    pub(super) fn attribute_to(&self, topic: &TopicName) {
+        let mut topics = self.topics.lock();
+        if topics.len() < THROTTLED_TOPICS_MAX && !topics.contains(topic) {
+            topics.push(topic.clone());
+        }
     }
 
     fn mute(&self, time: Duration) {
@@ -101,36 +122,75 @@ impl QuotaCharge {
         let (quotas, throttling) = (&request.connection.security.quotas, &request.connection.throttling);
         // As in Kafka, a Produce with acks=0 is exempt from the request quota.
         let (Some(response), Some(response_bytes)) = (response, request.response_bytes) else {
+            if request.api_key == Produce::KEY {
+                self.report(request, QuotaKind::Produce, request.request_bytes as f64, self.produce_throttle);
+            }
             return self.produce_throttle;
         };
-        let record_time = || quotas.record_request_time(&self.limits, request.handler_time + SOCKET_TIME);
-        let throttle = match request.api_key {
-            Produce::KEY => record_time().max(self.produce_throttle),
+        let mut is_deferred = false;
+        let (kind, bytes, mut of_kind) = match request.api_key {
+            Produce::KEY => (QuotaKind::Produce, request.request_bytes, self.produce_throttle),
             Fetch::KEY | ShareFetch::KEY => {
                 let Some(fetch) = throttling.fetch.lock().take() else { return Duration::ZERO };
                 let record_bytes = |bytes| quotas.record_fetch(&self.limits, bytes);
-                match fetch.admitted {
-                    None => record_time().max(record_bytes(response_bytes)),
-                    Some(Err(throttle)) => record_time().max(throttle),
+                let throttle = match fetch.admitted {
+                    None => record_bytes(response_bytes),
+                    Some(Err(throttle)) => throttle,
                     Some(Ok(recorded)) => {
-                        let throttle =
-                            record_time().max(record_bytes(response_bytes.saturating_sub(recorded)));
                         // Only an empty Fetch response is throttled, so the next one pays for this excess.
-                        if request.api_key == Fetch::KEY { Duration::ZERO } else { throttle }
+                        is_deferred = request.api_key == Fetch::KEY;
+                        record_bytes(response_bytes.saturating_sub(recorded))
                     }
-                }
+                };
+                (QuotaKind::Fetch, response_bytes, throttle)
             }
             _ => {
                 let of_handler = std::mem::take(&mut *throttling.of_handler.lock());
                 // The response to a forwarded request has the controller's throttle time.
-                record_time().max(of_handler).max(response.throttle_time(request.api_key, request.version))
+                let forwarded = response.throttle_time(request.api_key, request.version);
+                (QuotaKind::ControllerMutation, 0, of_handler.max(forwarded))
             }
         };
+        let time = request.handler_time + SOCKET_TIME;
+        let of_time = quotas.record_request_time(&self.limits, time);
+        let throttle = if is_deferred { Duration::ZERO } else { of_time.max(of_kind) };
+        // The whole throttle time is reported under the quota that demands the most.
+        if is_deferred || of_kind <= of_time || !self.limits.has(kind) {
+            of_kind = Duration::ZERO;
+        }
+        if bytes > 0 || !of_kind.is_zero() {
+            self.report(request, kind, bytes as f64, of_kind);
+        }
+        self.report(
+            request,
+            QuotaKind::Request,
+            time.as_secs_f64() * 100.0,
+            throttle.saturating_sub(of_kind),
+        );
         if !throttle.is_zero() {
             response.set_throttle_time(request.api_key, request.version, throttle);
             throttling.mute(throttle);
         }
         throttle
+    }
+
+    /// Updates the metrics of one quota, and records the request if that quota throttles it.
+    fn report(&self, request: &CompletedRequest<'_>, kind: QuotaKind, amount: f64, throttle: Duration) {
+        let connection = request.connection;
+        if connection.stats.is_some() && self.limits.has(kind) {
+            let user = connection.principal().name();
+            connection.security.quotas.meter(&self.limits, kind, user, request.client_id, amount, throttle);
+        }
+        if throttle.is_zero() {
+            return;
+        }
+        let topics = std::mem::take(&mut *connection.throttling.topics.lock());
+        if topics.is_empty() {
+            record_throttle(request, Resource::Cluster, kind.key(), throttle);
+        }
+        for topic in &topics {
+            record_throttle(request, Resource::Topic(topic), kind.key(), throttle);
+        }
     }
 }
 

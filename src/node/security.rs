@@ -53,7 +53,15 @@ pub(super) async fn start(env: &Env, setup: &Setup, publisher: &Publisher) -> Re
         Authorizer::from_config(&layers, audit.clone()).map_err(|e| invalid(&every_listener(), &e))?;
     let (quotas, token_key) = (ClientQuotas::new(env, &layers), TokenKey::from_config(&layers));
     let disk = Some(Arc::clone(&env.disk));
-    let security = Arc::new(NodeSecurity { disk, authorizer, audit, quotas, token_key, listeners });
+    let security = Arc::new(NodeSecurity {
+        disk,
+        authorizer,
+        audit,
+        quotas,
+        token_key,
+        listeners,
+        rejections: Default::default(),
+    });
 
     // Every client of a PLAINTEXT controller listener has the principal of the nodes, so waiting would protect nothing there. It
     // would keep a quorum whose nodes are not super users from ever electing a leader.

@@ -11,6 +11,7 @@ mod node_security;
 pub mod oauth;
 mod principal;
 pub(crate) mod quota;
+pub(crate) mod rejections;
 pub mod sasl;
 pub mod tls;
 pub(crate) mod token;

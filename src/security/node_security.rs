@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::audit::AuditLog;
 use super::authorizer::Authorizer;
 use super::quota::ClientQuotas;
+use super::rejections::RejectionLog;
 use super::sasl::SaslServer;
 use super::tls::TlsContext;
 use super::token::TokenKey;
@@ -18,6 +19,7 @@ pub(crate) struct NodeSecurity {
     pub(crate) authorizer: Option<Arc<Authorizer>>,
     pub(crate) audit: AuditLog,
     pub(crate) quotas: Arc<ClientQuotas>,
+    pub(crate) rejections: RejectionLog,
     /// `None` if delegation tokens are disabled.
     pub(crate) token_key: Option<TokenKey>,
     /// Where config providers find the files that dynamic settings refer to.

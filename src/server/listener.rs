@@ -110,14 +110,18 @@ impl Server {
                     Ok(ready) => ready,
                     Err(e) => {
                         if complaints.allow() {
-                            tracing::warn!("Failed to accept a connection on listener {}: {e}", self.info.name);
+                            tracing::warn!(
+                                "Failed to accept a connection on listener {}: {e}",
+                                self.info.name
+                            );
                         }
                         tokio::time::sleep(ACCEPT_BACKOFF).await;
                         continue;
                     }
                 };
                 let layers = broker.layers.load_full();
-                match security.quotas.record_connection(&layers, &entrance.listener, is_for_nodes, peer.ip()) {
+                match security.quotas.record_connection(&layers, &entrance.listener, is_for_nodes, peer.ip())
+                {
                     ConnectionThrottle::Delay(Duration::ZERO) => {}
                     ConnectionThrottle::Delay(delay) => {
                         if timeout(delay, stop.cancelled()).await.is_ok() {
@@ -125,9 +129,16 @@ impl Server {
                         }
                     }
                     ConnectionThrottle::Reject(hold) => {
+                        let why = "its address exceeds connection_creation_rate";
+                        crate::api::rejections::record_connection(
+                            &security,
+                            peer,
+                            "CONNECTION_RATE_EXCEEDED",
+                            why,
+                        );
                         if broker.refusals.allow() {
                             let listener = &self.info.name;
-                            tracing::warn!(%peer, %listener, "Closing connection: its address exceeds connection_creation_rate");
+                            tracing::warn!(%peer, %listener, "Closing connection: {why}");
                         }
                         if let Ok(permit) = Arc::clone(&held_rejects).try_acquire_owned() {
                             let stop = stop.clone();
@@ -146,7 +157,8 @@ impl Server {
                     admitted = limits.admit(&entrance, peer.ip()) => admitted,
                 };
                 let mut info = ConnectionInfo::secured(Arc::clone(&self.info), peer, Arc::clone(&security));
-                info.stats = stats.as_ref().map(|stats| Arc::new(ConnectionStats::new(stats, &self.info.name)));
+                info.stats =
+                    stats.as_ref().map(|stats| Arc::new(ConnectionStats::new(stats, &self.info.name)));
                 let info = Arc::new(info);
                 ConnectionStats::list(&info);
                 let Some(permit) = admitted else {

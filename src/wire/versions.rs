@@ -89,6 +89,7 @@ pub const PRIVATE_APIS: &[ApiVersion] = &[
     private(10_027, "DescribeNodeActivity"),
     private(10_028, "ListGroupSummaries"),
     private(10_029, "ConsumerStart"),
+    private(10_031, "ListRejections"),
 ];
 
 macro_rules! apis {

@@ -7,12 +7,14 @@ mod rebalances;
 
 use std::collections::BTreeSet;
 
-use super::{Explanation, Finding, Severity};
+use super::{Explanation, Finding, Severity, rejected};
 use crate::admin::group_control::{self, GroupActivity};
-use crate::admin::groups::{self, Group};
+use crate::admin::groups::{self, Group, GroupMember};
 use crate::admin::items::has_code;
+use crate::admin::rejections::{self, RecentRejections};
 use crate::admin::text::last_argument;
 use crate::admin::{AdminClient, AdminError};
+use crate::security::acl::Resource;
 use crate::telemetry::text::counted;
 use crate::types::{ErrorCode, Ms};
 
@@ -65,7 +67,13 @@ pub(crate) async fn explain_group(client: &AdminClient, group: &str) -> Result<E
     let subject = format!("Group {group}");
     let described = groups::describe(client, group).await;
     if has_code(&described, ErrorCode::GroupIdNotFound) {
-        return Ok(Explanation { subject, findings: vec![not_found()] });
+        let mut findings = rejected::findings(&recent_rejections(client, group, &[]).await.entries);
+        let mut missing = not_found();
+        if !findings.is_empty() {
+            missing.next_step = "Its clients were rejected. The next findings say why.".to_owned();
+        }
+        findings.push(missing);
+        return Ok(Explanation::new(subject, findings));
     }
     let (described, activity) = (described?, group_control::activity(client, group).await?);
     let now_ms = activity.as_ref().map_or_else(|| client.now(), |it| it.now_ms);
@@ -75,6 +83,9 @@ pub(crate) async fn explain_group(client: &AdminClient, group: &str) -> Result<E
     let mut findings = membership::findings(&facts, &offsets);
     findings.extend(partitions::findings(&facts, &offsets));
     findings.extend(progress::findings(client, &facts, &offsets).await?);
+    if facts.activity.is_some() {
+        add_rejections(&mut findings, recent_rejections(client, group, &facts.group.members).await);
+    }
     findings.extend(rebalances::findings(&facts));
     if findings.iter().all(|it| it.severity == Severity::Info) {
         findings.insert(0, no_problem(&facts, &offsets));
@@ -83,6 +94,32 @@ pub(crate) async fn explain_group(client: &AdminClient, group: &str) -> Result<E
         findings.push(limited_evidence(&facts));
     }
     Ok(Explanation::new(subject, findings))
+}
+
+async fn recent_rejections(client: &AdminClient, group: &str, members: &[GroupMember]) -> RecentRejections {
+    let mut recent = rejections::recent(client).await;
+    recent.entries.retain(|it| {
+        it.resource() == Resource::Group(group) || members.iter().any(|member| it.is_from(member))
+    });
+    recent
+}
+
+fn add_rejections(findings: &mut Vec<Finding>, recent: RecentRejections) {
+    // A member that the broker holds back looks stalled, and neither a thread dump nor skipping a record would help it.
+    let is_held_back = recent.entries.iter().any(|it| {
+        let is_current = it.listed.age_ms < it.listed.throttle_ms.saturating_add(STALL_MS);
+        is_current && (it.is_throttle() || ["Fetch", "OffsetCommit"].contains(&it.listed.request.as_str()))
+    });
+    for stall in findings.iter_mut().filter(|it| {
+        is_held_back && ["MEMBER_NOT_COMMITTING", "OFFSET_NOT_MOVING", "LAGGING"].contains(&it.code)
+    }) {
+        stall.next_step =
+            "Brokers throttle or reject members of this group. Resolve those findings first.".to_owned();
+    }
+    findings.extend(rejected::findings(&recent.entries));
+    if !recent.unchecked.is_empty() {
+        findings.push(Finding::incomplete(recent.unchecked.into_iter().map(rejected::gap).collect()));
+    }
 }
 
 fn not_found() -> Finding {
@@ -99,7 +136,7 @@ fn not_found() -> Finding {
 fn no_problem(facts: &Facts, offsets: &partitions::GroupOffsets) -> Finding {
     let group = &facts.group;
     let topics: BTreeSet<_> = offsets.partitions.keys().map(|it| &it.0).collect();
-    let evidence = vec![
+    let mut evidence = vec![
         format!(
             "The {} group is {} with {}.",
             group.group_type.name(),
@@ -113,6 +150,8 @@ fn no_problem(facts: &Facts, offsets: &partitions::GroupOffsets) -> Finding {
             counted(topics.len(), "topic")
         ),
     ];
+    let uncommitted = offsets.partitions.values().filter(|it| it.committed.is_none()).count();
+    evidence.extend(groups::lag_caveat(uncommitted));
     finding(
         "NO_PROBLEM_FOUND",
         Severity::Info,

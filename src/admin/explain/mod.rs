@@ -4,6 +4,7 @@ mod access;
 pub(crate) mod group;
 mod partition;
 mod probe;
+mod rejected;
 mod topic;
 
 pub(crate) use access::{AccessQuestion, explain_access};

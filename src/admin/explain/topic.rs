@@ -1,7 +1,8 @@
-//! Why retention, compaction or tiering has not freed a topic's disk space.
+//! Why requests for a topic fail, and why retention, compaction or tiering has not freed its disk space.
 //!
 //! Each leader reports the holds of its partitions. Partitions with the same reason share one finding.
 
+mod availability;
 mod causes;
 
 use std::cmp::Reverse;
@@ -10,11 +11,11 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 
 use super::probe::{self, ProbeError, QUICK, SLOW, Settings, replica_failure};
-use super::{Explanation, Finding, Severity};
+use super::{Explanation, Finding, Severity, rejected};
 use crate::admin::configs::ConfigKind;
 use crate::admin::partition_states::replica_sizes;
 use crate::admin::text::{bytes, last_argument, option};
-use crate::admin::{AdminClient, AdminError, Target, cluster};
+use crate::admin::{AdminClient, AdminError, Target, cluster, rejections};
 use crate::schema::messages::describe_partition_activity::{
     Hold, HoldReason, PARTITIONS_MAX, ReplicaActivity,
 };
@@ -46,14 +47,25 @@ struct HeldPartition<'a> {
 
 /// Needs Describe on the topic. Settings are shown with DescribeConfigs.
 pub(crate) async fn explain_topic(client: &AdminClient, topic: &str) -> Result<Explanation, AdminError> {
-    let (partitions, _) = probe::topic_metadata(client, topic).await?;
+    let (partitions, brokers) = probe::topic_metadata(client, topic).await?;
     let mut led = BTreeMap::<NodeId, Vec<PartitionIndex>>::new();
     for partition in &partitions {
         led.entry(partition.leader_id.0).or_default().push(partition.partition_index);
     }
-    let reports =
+    let mut reports =
         join_all(led.iter().map(|(broker, indexes)| ask_leader(client, topic, *broker, indexes))).await;
-    Ok(Explanation::new(format!("Topic {topic}"), findings(topic, partitions.len(), &reports)))
+    let recent = rejections::of_brokers(client, &brokers, Some(topic)).await;
+    let mut found = availability::findings(topic, &partitions, &reports);
+    found.extend(rejected::findings(&recent.entries));
+    for broker in recent.unchecked {
+        reports.push(LeaderReport { broker, gap: Some(rejected::gap(broker)), ..LeaderReport::default() });
+    }
+    // EMPTY says that there is nothing to do.
+    let is_serving = found.is_empty();
+    found.extend(
+        findings(topic, partitions.len(), &reports).into_iter().filter(|it| is_serving || it.code != "EMPTY"),
+    );
+    Ok(Explanation::new(format!("Topic {topic}"), found))
 }
 
 async fn ask_leader(

@@ -381,4 +381,14 @@ pub(super) const RULES: &[AccessRule] = &[
         &[check(Describe, Cluster, Next), check(Describe, Group, Omitted), check(Describe, Topic, Omitted)],
     ),
     nodes_only!(messages::consumer_start::ConsumerStartRequest),
+    rule(
+        messages::list_rejections::ListRejectionsRequest::KEY,
+        &[
+            check(Describe, Topic, Omitted),
+            check(Describe, Group, Omitted),
+            check(Describe, TransactionalId, Omitted),
+            check(Describe, Cluster, Omitted).when("other entries, and principals"),
+            check(DescribeConfigs, Topic, Omitted).when("error messages"),
+        ],
+    ),
 ];

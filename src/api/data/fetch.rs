@@ -367,6 +367,7 @@ fn synced_end_offset(tagged: &BTreeMap<i32, Bytes>) -> Option<Offset> {
 /// The answer, with what the plan leaves in it.
 fn answer(cx: &RequestContext, plan: &Plan, pass: &FetchPlan, reads: FetchReads) -> Response {
     if !cx.admit_fetch(reads.bytes as u64) {
+        fetch_outcome::attribute_throttle(cx, &pass.targets, &reads.reads);
         return throttled(cx, plan);
     }
     fetch_outcome::record(
@@ -383,6 +384,9 @@ fn answer(cx: &RequestContext, plan: &Plan, pass: &FetchPlan, reads: FetchReads)
     let mut sessions = (id != 0).then(|| cx.broker.fetch_sessions.of(id).lock());
     let mut session = sessions.as_mut().and_then(|sessions| sessions.get_mut(id));
     for (target, mut read) in pass.targets.iter().zip(reads.reads) {
+        if read.error.is_err() && pass.follower.is_none() {
+            fetch_outcome::record_failure(cx, target, read.error);
+        }
         if let Err(error) = target.found {
             read.current_leader = leader_elsewhere(cx, &target.key, error);
         }

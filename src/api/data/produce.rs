@@ -60,6 +60,9 @@ impl Served for Produce {
 }
 
 impl Produce {
+    /// Begins the reason for closing a connection whose client expects no response.
+    pub(in crate::api) const UNACKNOWLEDGED_FAILURE: &str = "a Produce request with acks=0 failed";
+
     /// [`Served::begin`] that tells the wait for the appends apart from the wait for their acknowledgement.
     pub(in crate::api) fn start(cx: RequestContext, mut body: Bytes) -> Begun {
         let request = match ProduceRequest::decode(&mut body, cx.version) {
@@ -70,6 +73,9 @@ impl Produce {
             Ok(rejected) => rejected,
             Err(denied) => return refuse(&cx, &request, denied).into(),
         };
+        if cx.connection.throttling.is_muted() {
+            produce_outcome::attribute_throttle(&cx, &request);
+        }
         match verify_produce(&cx, &request, &rejected) {
             Err(refused) => refuse(&cx, &request, refused).into(),
             Ok(Looked::Known(verified)) => Appending::begin(cx, request, rejected, verified),
@@ -375,7 +381,8 @@ fn unacknowledged(cx: &RequestContext, response: &ProduceResponse) -> Answer {
     match partitions.find(|partition| partition.error_code != 0) {
         None => Answer::Nothing,
         Some(failed) => Answer::Close(format!(
-            "a Produce request with acks=0 failed with {}",
+            "{} with {}",
+            Produce::UNACKNOWLEDGED_FAILURE,
             ErrorCode::from_answer(failed.error_code).name()
         )),
     }

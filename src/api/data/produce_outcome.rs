@@ -5,9 +5,10 @@ use std::sync::Arc;
 use crate::api::RequestContext;
 use crate::api::stats::RequestKind;
 use crate::replica::{Partition, Traffic};
-use crate::schema::api::ProduceResponse;
 use crate::schema::api::produce_response::{PartitionProduceResponse, TopicProduceResponse};
-use crate::telemetry::text::{id_list, shortened};
+use crate::schema::api::{ProduceRequest, ProduceResponse};
+use crate::security::acl::Resource;
+use crate::telemetry::text::id_list;
 use crate::types::{ErrorCode, TopicId};
 
 /// Records a final response. Successful appends have been counted by their partitions.
@@ -45,15 +46,26 @@ fn record_failure(cx: &RequestContext, topic: &TopicProduceResponse, response: &
     if !matches!(error, ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend) {
         partition.traffic().add(Traffic::ProduceRequests, 1);
     }
-    // The authorizer logs its own denials.
-    let is_logged = !error.name().ends_with("AUTHORIZATION_FAILED");
-    if is_logged && cx.broker.repeats.is_due(&format!("produce {} {}", partition.topic(), error.code())) {
-        let client = match &*cx.client_id {
-            "" => cx.connection.peer.to_string(),
-            id => format!("client {:?} at {}", shortened(id, 100), cx.connection.peer),
-        };
-        let (name, cause) = (partition.name(), cause(&partition, error, response));
-        tracing::warn!("Produce to {name} from {client} failed with {}{cause}", error.name());
+    // Producers get NOT_ENOUGH_REPLICAS when their transaction cannot be verified yet, which says nothing about the ISR.
+    let underlying =
+        response.error_message.as_ref().and_then(|it| it.as_str().rsplit_once("Underlying error: "));
+    let error = underlying
+        .and_then(|(_, name)| ErrorCode::ALL.iter().copied().find(|it| it.name() == name))
+        .unwrap_or(error);
+    let detail = || cause(&partition, error, response);
+    cx.record_rejection(Resource::Topic(partition.topic()), Some(response.index), error, &detail);
+}
+
+/// Names the topics of a produce that exceeds its quota.
+#[cold]
+pub(super) fn attribute_throttle(cx: &RequestContext, request: &ProduceRequest) {
+    let replicas = &cx.broker.replicas;
+    for topic in &request.topic_data {
+        if let Some(found) =
+            replicas.topic_by_id(TopicId(topic.topic_id)).or_else(|| replicas.topic(&topic.name))
+        {
+            cx.connection.throttling.attribute_to(&found.name);
+        }
     }
 }
 
@@ -62,20 +74,20 @@ fn cause(partition: &Arc<Partition>, error: ErrorCode, response: &PartitionProdu
     match (error, &response.error_message) {
         (ErrorCode::NotEnoughReplicas | ErrorCode::NotEnoughReplicasAfterAppend, _) => {
             format!(
-                ": the ISR is {} and min.insync.replicas is {}",
+                "the ISR is {} and min.insync.replicas is {}",
                 isr(),
                 partition.settings().min_insync_replicas
             )
         }
         (ErrorCode::RequestTimedOut, _) => match partition.isr() {
-            Some(isr) => format!(": the ISR {} did not acknowledge the records in time", id_list(&isr)),
-            None => ": this broker lost the leadership before the records were acknowledged".to_owned(),
+            Some(isr) => format!("the ISR {} did not acknowledge the records in time", id_list(&isr)),
+            None => "this broker lost the leadership before the records were acknowledged".to_owned(),
         },
         (ErrorCode::InvalidProducerEpoch | ErrorCode::ProducerFenced, message) => {
             let detail = message.as_ref().map(|message| format!(" ({})", &**message)).unwrap_or_default();
-            format!(": the producer is fenced by a newer instance, or its transaction timed out{detail}")
+            format!("the producer is fenced by a newer instance, or its transaction timed out{detail}")
         }
-        (_, Some(message)) => format!(": {}", shortened(message, 300)),
+        (_, Some(message)) => message.to_string(),
         (_, None) => String::new(),
     }
 }

@@ -10,7 +10,7 @@ use crate::coordinator::group::modern::Partitions;
 use crate::coordinator::group::{Command, Reply};
 use crate::schema::api::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use crate::schema::api::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-use crate::security::acl::Operation;
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, TopicId};
 
 /// From this version on clients make the members' ids (KIP-1082).
@@ -30,6 +30,7 @@ impl Api for ConsumerGroupHeartbeat {
         request: ConsumerGroupHeartbeatRequest,
     ) -> ConsumerGroupHeartbeatResponse {
         if !consumer_protocol_is_on(cx) {
+            cx.record_outcome(Resource::Group(&request.group_id), ErrorCode::UnsupportedVersion);
             return failed(ErrorCode::UnsupportedVersion, None);
         }
         let names = request.subscribed_topic_names.iter().flatten().map(|name| &***name);
@@ -69,6 +70,8 @@ impl Api for ConsumerGroupHeartbeat {
         match ask_as_member(cx, &request.group_id, Command::ConsumerHeartbeat(Box::new(beat))).await {
             Ok(Reply::ConsumerHeartbeat(Ok(beaten))) => answer(&beaten),
             Ok(Reply::ConsumerHeartbeat(Err(Refusal { error, message }))) => {
+                let detail = || message.as_deref().unwrap_or_default().to_owned();
+                cx.record_rejection(Resource::Group(&request.group_id), None, error, &detail);
                 failed(error, message.as_deref().map(text))
             }
             Ok(other) => failed(mismatched(&other), None),

@@ -7,7 +7,7 @@ use crate::coordinator::group::command::Heartbeat as Beat;
 use crate::coordinator::group::{Command, Reply};
 use crate::coordinator::runtime::Refused;
 use crate::schema::api::{HeartbeatRequest, HeartbeatResponse};
-use crate::security::acl::Operation;
+use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
 /// Key 12.
@@ -39,6 +39,7 @@ impl Api for Heartbeat {
                 }
             }
         };
+        cx.record_outcome(Resource::Group(&request.group_id), error);
         HeartbeatResponse::default().with_error_code(error.code())
     }
 }

@@ -11,7 +11,7 @@ use crate::coordinator::group::command::{Join, Joined, Protocol};
 use crate::coordinator::group::{Command, Reply};
 use crate::schema::api::join_group_response::JoinGroupResponseMember;
 use crate::schema::api::{JoinGroupRequest, JoinGroupResponse};
-use crate::security::acl::Operation;
+use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
 /// From this version on a new member is given its id first (KIP-394).
@@ -39,13 +39,22 @@ impl Api for JoinGroup {
         let config = &cx.broker.config;
         let session = request.session_timeout_ms;
         if let Some(error) = invalid_group(&request.group_id) {
+            cx.record_outcome(Resource::Group(&request.group_id), error);
             return answer(cx, Joined::error(error, member));
         }
         if session < config.group_min_session_timeout_ms || session > config.group_max_session_timeout_ms {
+            let (min, max) = (config.group_min_session_timeout_ms, config.group_max_session_timeout_ms);
+            let detail = || format!("session.timeout.ms is {session}, and must be from {min} to {max}");
+            cx.record_rejection(
+                Resource::Group(&request.group_id),
+                None,
+                ErrorCode::InvalidSessionTimeout,
+                &detail,
+            );
             return answer(cx, Joined::error(ErrorCode::InvalidSessionTimeout, member));
         }
         let group = kept(&request.group_id);
-        let command = Command::Join(Join {
+        let join = Join {
             group: Arc::clone(&group),
             member: member.clone(),
             instance_id: kept_option(request.group_instance_id.as_ref()),
@@ -61,15 +70,23 @@ impl Api for JoinGroup {
                 .collect(),
             requires_known_member_id: cx.version >= REQUIRES_MEMBER_ID_FROM,
             can_skip_assignment: cx.version >= SKIP_ASSIGNMENT_FROM,
-        });
+        };
+        let offered: [_; 3] = std::array::from_fn(|at| join.protocols.get(at).map(|it| it.name.clone()));
         let reason = reason_of(request.reason.as_ref());
         // Its memory is not kept while others are waited for.
         drop(request);
-        match ask_and_wait(cx, &group, command, reason).await {
-            Ok(Reply::Join(joined)) => answer(cx, joined),
-            Ok(other) => answer(cx, Joined::error(mismatched(&other), member)),
-            Err(refused) => answer(cx, Joined::error(refused.error_code(), member)),
+        let joined = match ask_and_wait(cx, &group, Command::Join(join), reason).await {
+            Ok(Reply::Join(joined)) => joined,
+            Ok(other) => Joined::error(mismatched(&other), member),
+            Err(refused) => Joined::error(refused.error_code(), member),
+        };
+        if joined.error == ErrorCode::InconsistentGroupProtocol {
+            let detail = || format!("the client offers {:?}", offered.iter().flatten().collect::<Vec<_>>());
+            cx.record_rejection(Resource::Group(&group), None, joined.error, &detail);
+        } else {
+            cx.record_outcome(Resource::Group(&group), joined.error);
         }
+        answer(cx, joined)
     }
 }
 

@@ -11,7 +11,7 @@ use crate::metadata::Topic;
 use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use crate::schema::api::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use crate::schema::api::{OffsetCommitRequest, OffsetCommitResponse};
-use crate::security::acl::Operation;
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, PartitionIndex, TopicId};
 
 /// From this version on members may be of consumer groups, and a group that is not there has an error of its own
@@ -56,7 +56,10 @@ impl Api for OffsetCommit {
                 }
             }
         };
-        answer(&request, &found, committed)
+        let response = answer(&request, &found, committed);
+        let codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
+        cx.record_first_error(Resource::Group(&request.group_id), codes);
+        response
     }
 }
 

@@ -53,7 +53,9 @@ impl Api for StreamsGroupHeartbeat {
         request: StreamsGroupHeartbeatRequest,
     ) -> StreamsGroupHeartbeatResponse {
         let member_id = request.member_id.clone();
-        match beat(cx, request).await {
+        let group = request.group_id.clone();
+        // The error message is not recorded, because it may name topics.
+        match beat(cx, request).await.inspect_err(|it| cx.record_outcome(Resource::Group(&group), it.error)) {
             Ok(beat) => told(member_id, *beat),
             Err(Refusal { error, message }) => StreamsGroupHeartbeatResponse {
                 error_code: error.code(),

@@ -11,7 +11,7 @@ use crate::coordinator::group::command::{Sync, Synced};
 use crate::coordinator::group::{Command, Reply};
 use crate::coordinator::runtime::Refused;
 use crate::schema::api::{SyncGroupRequest, SyncGroupResponse};
-use crate::security::acl::Operation;
+use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
 /// From this version on protocol type and name are required (KIP-559).
@@ -53,7 +53,10 @@ impl Api for SyncGroup {
         // Its memory is not kept while the leader is waited for.
         drop(request);
         match ask_and_wait(cx, &group, command, None).await {
-            Ok(Reply::Sync(synced)) => answer(synced),
+            Ok(Reply::Sync(synced)) => {
+                cx.record_outcome(Resource::Group(&group), synced.error);
+                answer(synced)
+            }
             Ok(other) => answer(Synced::error(mismatched(&other))),
             // The round that the member has joined is lost, and it has to join again. Java's consumers do not expect to hear of a load
             // here, for Kafka's coordinators go on where the leader epoch rises and the leader stays: `poll` would fail for good.

@@ -9,4 +9,5 @@ pub(crate) mod describe_partition_activity;
 pub(crate) mod explain_access;
 pub(crate) mod list_deleted_topics;
 pub(crate) mod list_group_summaries;
+pub(crate) mod list_rejections;
 pub(crate) mod restore_topic;

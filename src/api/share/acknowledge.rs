@@ -8,7 +8,7 @@ use crate::api::groups::access::check_group;
 use crate::api::{Api, On, RequestContext};
 use crate::schema::api::share_acknowledge_response as wire;
 use crate::schema::api::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
-use crate::security::acl::Operation;
+use crate::security::acl::{Operation, Resource};
 use crate::share_partition::session::FINAL_EPOCH;
 use crate::types::{ErrorCode, TopicId};
 
@@ -22,14 +22,18 @@ impl Api for ShareAcknowledge {
     const ON: On = On::Broker;
 
     async fn handle(cx: &RequestContext, request: ShareAcknowledgeRequest) -> ShareAcknowledgeResponse {
-        match acknowledge(cx, request).await {
+        let group = request.group_id.clone().unwrap_or_default();
+        let response = match acknowledge(cx, request).await {
             Ok(response) => response,
             Err(error) => ShareAcknowledgeResponse {
                 error_code: error.code(),
                 error_message: message(error),
                 ..ShareAcknowledgeResponse::default()
             },
-        }
+        };
+        let codes = response.responses.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
+        cx.record_first_error(Resource::Group(&group), codes.chain([response.error_code]));
+        response
     }
 }
 

@@ -20,7 +20,7 @@ use crate::api::groups::access::check_group;
 use crate::api::{Answer, On, RequestContext, Response, Served, Wait};
 use crate::replica::FetchWaiter;
 use crate::schema::api::ShareFetchRequest;
-use crate::security::acl::Operation;
+use crate::security::acl::{Operation, Resource};
 use crate::share_partition::session::{FINAL_EPOCH, INITIAL_EPOCH, SessionKey, TopicIdPartition};
 use crate::share_partition::state::Mode;
 use crate::share_partition::{Fetch, Found, SharePartition};
@@ -48,9 +48,17 @@ impl Served for ShareFetch {
 }
 
 async fn run(cx: &RequestContext, request: ShareFetchRequest) -> Response {
+    let group = Resource::Group(request.group_id.as_ref().map_or("", |id| id.as_str()));
     match answer(cx, &request).await {
-        Ok((top, partitions)) => fetch_response::encode(cx, &top, partitions),
+        Ok((top, partitions)) => {
+            cx.record_first_error(
+                group,
+                partitions.iter().flat_map(|it| [it.error.code(), it.acknowledge_error.code()]),
+            );
+            fetch_response::encode(cx, &top, partitions)
+        }
         Err(error) => {
+            cx.record_outcome(group, error);
             let top = TopAnswer { error, lock_ms: 0 };
             fetch_response::encode(cx, &top, Vec::new())
         }

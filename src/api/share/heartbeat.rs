@@ -16,7 +16,7 @@ use crate::coordinator::group::{Command, Reply};
 use crate::coordinator::share::command::{Initialize, Of};
 use crate::schema::api::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use crate::schema::api::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-use crate::security::acl::Operation;
+use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
 /// The longest that a member is kept waiting for positions to begin.
@@ -34,9 +34,13 @@ impl Api for ShareGroupHeartbeat {
     async fn handle(cx: &RequestContext, request: ShareGroupHeartbeatRequest) -> ShareGroupHeartbeatResponse {
         match beat(cx, &request).await {
             Ok(beat) => answer(&request.member_id, beat),
-            Err(Refusal { error, message }) => ShareGroupHeartbeatResponse::default()
-                .with_error_code(error.code())
-                .with_error_message(message.as_deref().map(text)),
+            Err(Refusal { error, message }) => {
+                let detail = || message.as_deref().unwrap_or_default().to_owned();
+                cx.record_rejection(Resource::Group(&request.group_id), None, error, &detail);
+                ShareGroupHeartbeatResponse::default()
+                    .with_error_code(error.code())
+                    .with_error_message(message.as_deref().map(text))
+            }
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::coordinator::txn::command::AddPartitions;
 use crate::coordinator::txn::state::Partitions;
 use crate::coordinator::txn::{Command, Reply};
 use crate::schema::api::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
-use crate::security::acl::Operation;
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, TransactionVersion};
 
 /// From this version on clients know PRODUCER_FENCED (KIP-588).
@@ -31,7 +31,10 @@ impl Api for AddOffsetsToTxn {
     async fn handle(cx: &RequestContext, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {
         let error = match add(cx, &request).await {
             Ok(()) => ErrorCode::None,
-            Err(error) => answerable(cx, error, FENCED_FROM),
+            Err(error) => {
+                cx.record_outcome(Resource::TransactionalId(&request.transactional_id), error);
+                answerable(cx, error, FENCED_FROM)
+            }
         };
         AddOffsetsToTxnResponse::default().with_error_code(error.code())
     }

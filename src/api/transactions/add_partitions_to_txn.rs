@@ -59,6 +59,12 @@ impl Api for AddPartitionsToTxn {
             return response.with_results_by_topic_v3_and_below(errors);
         }
         let mut result = add_partitions(&cx.broker, &transaction, TransactionVersion::V0).await;
+        let codes = result
+            .topic_results
+            .iter()
+            .flat_map(|topic| &topic.results_by_partition)
+            .map(|it| it.partition_error_code);
+        cx.record_first_error(Resource::TransactionalId(&transaction.transactional_id), codes);
         for partition in result.topic_results.iter_mut().flat_map(|topic| &mut topic.results_by_partition) {
             if let Some(error) = ErrorCode::from_code(partition.partition_error_code) {
                 partition.partition_error_code = answerable(cx, error, FENCED_FROM).code();

@@ -8,7 +8,7 @@ use crate::coordinator::shard::Producer;
 use crate::coordinator::txn::command::EndTxn as End;
 use crate::coordinator::txn::{Command, Reply};
 use crate::schema::api::{EndTxnRequest, EndTxnResponse};
-use crate::security::acl::Operation;
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, TransactionVersion};
 
 /// From this version on clients know PRODUCER_FENCED (KIP-588).
@@ -33,7 +33,10 @@ impl Api for EndTxn {
                 response.with_producer_id(ProducerId(producer.id)).with_producer_epoch(producer.epoch)
             }
             Ok(_) => response,
-            Err(error) => response.with_error_code(answerable(cx, error, FENCED_FROM).code()),
+            Err(error) => {
+                cx.record_outcome(Resource::TransactionalId(&request.transactional_id), error);
+                response.with_error_code(answerable(cx, error, FENCED_FROM).code())
+            }
         }
     }
 }

@@ -34,7 +34,14 @@ impl Api for InitProducerId {
             Ok(producer) => {
                 response.with_producer_id(ProducerId(producer.id)).with_producer_epoch(producer.epoch)
             }
-            Err(error) => response.with_error_code(answerable(cx, error, FENCED_FROM).code()),
+            Err(error) => {
+                let id = request.transactional_id.as_ref();
+                cx.record_outcome(
+                    id.map_or(Resource::Cluster, |id| Resource::TransactionalId(id.as_str())),
+                    error,
+                );
+                response.with_error_code(answerable(cx, error, FENCED_FROM).code())
+            }
         }
     }
 }

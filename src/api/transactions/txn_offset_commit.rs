@@ -20,7 +20,7 @@ use crate::schema::api::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use crate::schema::api::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
-use crate::security::acl::Operation;
+use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, PartitionIndex, TopicId, TopicName};
 
 /// From this version on topics go by id (KIP-1319).
@@ -86,6 +86,8 @@ impl Api for TxnOffsetCommit {
                 partitions: partitions.collect(),
             });
         }
+        let codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
+        cx.record_first_error(Resource::Group(&request.group_id), codes);
         response
     }
 }

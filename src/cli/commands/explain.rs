@@ -39,7 +39,7 @@ enum Subject {
         #[arg(value_name = "TOPIC-PARTITION")]
         partition: String,
     },
-    /// Why retention, compaction or tiering has not freed a topic's disk space
+    /// Why requests for a topic fail, or its disk space is not freed
     Topic {
         /// The topic
         topic: String,

@@ -129,6 +129,7 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10027 => &messages::describe_node_activity::DescribeNodeActivityRequest::LAYOUT,
         10028 => &messages::list_group_summaries::ListGroupSummariesRequest::LAYOUT,
         10029 => &messages::consumer_start::ConsumerStartRequest::LAYOUT,
+        10031 => &messages::list_rejections::ListRejectionsRequest::LAYOUT,
         _ => return None,
     })
 }

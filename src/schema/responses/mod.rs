@@ -128,6 +128,7 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10027 => &messages::describe_node_activity::DescribeNodeActivityResponse::LAYOUT,
         10028 => &messages::list_group_summaries::ListGroupSummariesResponse::LAYOUT,
         10029 => &messages::consumer_start::ConsumerStartResponse::LAYOUT,
+        10031 => &messages::list_rejections::ListRejectionsResponse::LAYOUT,
         _ => return None,
     })
 }
