@@ -174,7 +174,7 @@ def test_log_dump_and_verify(broker, topic, tmp_path):
     assert [(b["base_offset"], b["base_sequence"], b["compression"], [r["value"] for r in b["records"]]) for b in batches] == [
         (0, 0, "gzip", ["a", "b"]), (2, 0, "gzip", ["c"])]
     assert b'value="c"' in ottla("log", "dump", directory, "--records").stdout
-    assert json.loads(ottla("log", "verify", directory, "--json").stdout) == {"segments": 1, "batches": 2, "records": 3, "problems": []}
+    assert json.loads(ottla("log", "verify", directory, "--json").stdout) == {"segments": 1, "batches": 2, "records": 3, "problems": [], "status": "healthy", "findings": []}
     second, copy = batches[1]["position"], tmp_path / f"{0:020}.log"
     data = (directory / copy.name).read_bytes()[:second + batches[1]["size"]]
     for corrupt in [data[:-1], data[:-1] + bytes([data[-1] ^ 1]), data[:second] * 2, data[:second] + b"\xff" * 100]:

@@ -345,7 +345,7 @@ impl Node {
 
     /// Logs when the cluster becomes unhealthy and when it recovers. Never returns.
     pub(crate) async fn log_cluster_health(&self) {
-        crate::monitoring::health::log_changes(&self.broker).await;
+        crate::monitoring::diagnosis::log_changes(&self.broker).await;
     }
 
     async fn dirs_untold(&self) {

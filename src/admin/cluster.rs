@@ -10,7 +10,7 @@ use super::{Address, AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::describe_quorum_request::{PartitionData, TopicData};
 use crate::schema::api::describe_quorum_response::ReplicaState;
 use crate::schema::api::{DescribeClusterRequest, DescribeQuorumRequest, UnregisterBrokerRequest};
-use crate::schema::{REMOTE_STORAGE_PROBLEM_TAG, UNREADABLE_PARTITIONS_TAG, text};
+use crate::schema::{REMOTE_STORAGE_PROBLEM_TAG, text};
 use crate::types::{ErrorCode, Ms, NodeId, Offset};
 
 /// Without an active controller, a broker holds a forwarded request for much longer than a status command should take.
@@ -62,22 +62,7 @@ pub(crate) async fn remote_storage_problem(
     client: &AdminClient,
     broker: NodeId,
 ) -> Result<Option<String>, AdminError> {
-    tagged_problem(client, broker, REMOTE_STORAGE_PROBLEM_TAG).await
-}
-
-/// The partitions that a broker leads with a missing or corrupt log, if any. Kafka brokers report nothing.
-pub(crate) async fn unreadable_partitions(
-    client: &AdminClient,
-    broker: NodeId,
-) -> Result<Option<String>, AdminError> {
-    tagged_problem(client, broker, UNREADABLE_PARTITIONS_TAG).await
-}
-
-async fn tagged_problem(
-    client: &AdminClient,
-    broker: NodeId,
-    tag: i32,
-) -> Result<Option<String>, AdminError> {
+    let tag = REMOTE_STORAGE_PROBLEM_TAG;
     let request = DescribeClusterRequest::default().with_unknown_tagged_field(tag, Bytes::new());
     let response = client.call(Target::Broker(broker), 0..=2, &request).await?;
     KafkaError::check(response.error_code, response.error_message.as_deref())?;

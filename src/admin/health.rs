@@ -1,153 +1,207 @@
-//! Finds the reasons why a cluster is unhealthy.
+//! The diagnosis of a cluster, which `cluster health`, `explain`, `/health/cluster`, the console and the log all show.
+//!
+//! A client (`gather`) or a node (`monitoring::diagnosis`) collects [`Evidence`], and the pure [`Diagnosis::of`] turns it into findings.
+//! A check that could not run is evidence too, so that it is never taken for health.
+
+mod codes;
+mod gather;
+mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use super::cluster::{self, EndpointType, QuorumRole};
-use super::configs::ConfigKind;
-use super::partition_states::{PartitionState, log_dirs, partition_states};
-use super::{AdminClient, AdminError, KafkaError, Target};
-use crate::schema::api::DescribeConfigsRequest;
-use crate::schema::api::describe_configs_request::DescribeConfigsResource;
-use crate::schema::text;
-use crate::types::{ErrorCode, Ms};
+pub(crate) use self::codes::Code;
+pub(crate) use self::gather::{controller_state, describe_rejections, diagnose};
+pub(crate) use self::report::{Conditions, MetadataProblems, NodeReport, PRODUCERS_MAX, ReportQuery};
+use super::explain::{Finding, Severity};
+use crate::telemetry::text::counted;
+use crate::types::{Ms, NodeId};
 
+/// How long a broker may take over its report.
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// A voter that has not caught up for this long counts as lagging.
-const VOTER_LAG_MAX_MS: Ms = 5_000;
+pub(crate) const VOTER_LAG_MAX_MS: Ms = 5_000;
+/// The most items that a finding lists.
+const EVIDENCE_MAX: usize = 10;
+/// The most items that a one-line message lists.
+const EXAMPLES_MAX: usize = 5;
 
-pub(crate) struct Problem {
-    /// A stable name for scripts.
-    pub(crate) kind: &'static str,
-    pub(crate) summary: &'static str,
-    /// The affected brokers, partitions or directories.
-    pub(crate) items: Vec<String>,
+pub(crate) enum ControllerState {
+    Active { lagging: Vec<NodeId> },
+    Missing(String),
+    Unknown(String),
 }
 
-/// The problems of the cluster, the most severe first. A check that fails is a problem too.
-pub(crate) async fn problems(client: &AdminClient) -> Result<Vec<Problem>, AdminError> {
-    let (nodes, states) =
-        (cluster::describe(client, EndpointType::Broker).await?.nodes, partition_states(client).await?);
-    let online: BTreeSet<_> = nodes.iter().filter(|node| !node.is_fenced).map(|node| node.id).collect();
-    let known: BTreeSet<_> = nodes
-        .iter()
-        .map(|node| node.id)
-        .chain(states.values().flat_map(|state| state.replicas.iter().copied()))
-        .collect();
-    let [mut no_controller, mut lagging, mut unreachable, mut offline_dirs, mut remote_storage, mut failed] =
-        [const { Vec::new() }; 6];
-    let mut unreadable = Vec::new();
-    for &broker in &online {
-        match log_dirs(client, broker, false).await {
-            Ok(dirs) => offline_dirs.extend(
-                dirs.iter().filter(|dir| dir.error_code != 0).map(|dir| format!("{broker}:{}", dir.log_dir)),
-            ),
-            Err(error @ (AdminError::Unreachable(_) | AdminError::Disconnected(_))) => {
-                unreachable.push(error.to_string());
-                continue;
+/// A broker's report, or why there is none.
+pub(crate) type BrokerEvidence = Result<Conditions, (Code, String)>;
+
+pub(crate) struct Evidence {
+    pub(crate) controller: ControllerState,
+    pub(crate) metadata: MetadataProblems,
+    pub(crate) brokers: Vec<(NodeId, BrokerEvidence)>,
+    pub(crate) failed_checks: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Status {
+    Healthy,
+    Unknown,
+    Unhealthy,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Liveness {
+    Online,
+    Unreachable,
+    Unknown,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Diagnosis {
+    /// The affected brokers, partitions or directories of each finding. No list is empty.
+    pub(crate) items: BTreeMap<Code, Vec<String>>,
+    has_controller: bool,
+    responding: BTreeSet<NodeId>,
+    unreachable: BTreeSet<NodeId>,
+}
+
+impl Status {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Status::Healthy => "healthy",
+            Status::Unknown => "unknown",
+            Status::Unhealthy => "unhealthy",
+        }
+    }
+}
+
+impl Diagnosis {
+    pub(crate) fn of(evidence: Evidence) -> Diagnosis {
+        let Evidence { controller, metadata, brokers, failed_checks } = evidence;
+        let mut diagnosis = Diagnosis::of_controller(controller);
+        for (code, items) in [
+            (Code::BrokersDown, metadata.brokers_down.iter().map(NodeId::to_string).collect::<Vec<_>>()),
+            (Code::OfflinePartitions, metadata.offline),
+            (Code::UnderMinIsr, metadata.under_min_isr),
+            (Code::UnderReplicated, metadata.under_replicated),
+            (Code::Incomplete, failed_checks),
+        ] {
+            items.into_iter().for_each(|item| diagnosis.add(code, item));
+        }
+        for (id, evidence) in brokers {
+            match evidence {
+                Ok(conditions) => diagnosis.add_report(id, conditions),
+                Err((code, why)) => {
+                    diagnosis.unreachable.extend((code == Code::BrokersUnreachable).then_some(id));
+                    diagnosis.add(code, format!("broker {id}: {why}"));
+                }
             }
-            Err(error) => failed.push(format!("log directories of broker {broker}: {error}")),
         }
-        match cluster::unreadable_partitions(client, broker).await {
-            Ok(found) => unreadable.extend(found.map(|found| format!("broker {broker}: {found}"))),
-            Err(error) => failed.push(format!("logs of broker {broker}: {error}")),
-        }
-        match cluster::remote_storage_problem(client, broker).await {
-            Ok(problem) => {
-                remote_storage.extend(problem.map(|problem| format!("broker {broker}: {problem}")))
+        diagnosis
+    }
+
+    /// The part of the diagnosis that says whether the metadata is current.
+    pub(crate) fn of_controller(controller: ControllerState) -> Diagnosis {
+        let mut diagnosis = Diagnosis::default();
+        match controller {
+            ControllerState::Active { lagging } => {
+                diagnosis.has_controller = true;
+                lagging.iter().for_each(|id| diagnosis.add(Code::ControllersLagging, id.to_string()));
             }
-            Err(error) => failed.push(format!("remote storage of broker {broker}: {error}")),
+            ControllerState::Missing(why) => {
+                diagnosis.add(Code::NoActiveController, why);
+                let effect = "A broker that fails now stays in its ISRs, where it blocks acks=all writes";
+                diagnosis.add(Code::StaleMetadata, effect.to_owned());
+            }
+            ControllerState::Unknown(why) => {
+                diagnosis.add(Code::Incomplete, format!("metadata quorum: {why}"))
+            }
+        }
+        diagnosis
+    }
+
+    fn add_report(&mut self, id: NodeId, conditions: Conditions) {
+        self.responding.insert(id);
+        for (name, occurrences) in conditions.0 {
+            let known = Code::ALL.iter().copied().find(|code| code.info().name == name);
+            let more = (occurrences.omitted > 0).then(|| format!("{} more", occurrences.omitted));
+            for detail in occurrences.details.into_iter().chain(more) {
+                match known {
+                    Some(code @ Code::LogDirectoryFailed) => self.add(code, format!("{id}:{detail}")),
+                    Some(code) => self.add(code, format!("broker {id}: {detail}")),
+                    None => self.add(
+                        Code::LimitedEvidence,
+                        format!("broker {id} is newer and reports {name}: {detail}"),
+                    ),
+                }
+            }
         }
     }
-    let mut min_isr = BTreeMap::new();
-    let degraded = states.iter().filter(|(_, state)| state.isr.len() < state.replicas.len());
-    match min_isr_of(client, degraded.map(|(partition, _)| &*partition.topic).collect()).await {
-        Ok(found) => min_isr = found,
-        Err(error) => failed.push(format!("min.insync.replicas: {error}")),
+
+    pub(crate) fn add(&mut self, code: Code, item: String) {
+        self.items.entry(code).or_default().push(item);
     }
-    // This comes last: without a controller, the forwarded request blocks the connection.
-    match cluster::quorum(client).await {
-        Ok(quorum) => {
-            let followers = quorum.replicas.iter().filter(|replica| replica.role == QuorumRole::Follower);
-            let behind = followers
-                .filter(|voter| quorum.lag_ms(voter).map_or(voter.lag > 0, |ms| ms > VOTER_LAG_MAX_MS));
-            lagging.extend(behind.map(|voter| voter.id.to_string()));
+
+    pub(crate) fn has(&self, code: Code) -> bool {
+        self.items.contains_key(&code)
+    }
+
+    pub(crate) fn codes(&self, severity: Severity) -> Vec<Code> {
+        self.items.keys().copied().filter(|code| code.info().severity == severity).collect()
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        if !self.codes(Severity::Problem).is_empty() {
+            Status::Unhealthy
+        } else if self.responding.is_empty() || self.has(Code::Incomplete) || self.has(Code::LimitedEvidence)
+        {
+            Status::Unknown
+        } else {
+            Status::Healthy
         }
-        Err(error) if !error.is_retriable() => failed.push(format!("metadata quorum: {error}")),
-        Err(error) => no_controller.push(error.to_string()),
     }
-    let partitions = |is_affected: &dyn Fn(&PartitionState, usize) -> bool| {
-        let affected = states.iter().filter(|(partition, state)| {
-            is_affected(state, min_isr.get(&*partition.topic).copied().unwrap_or(1))
+
+    /// The state of an unfenced broker. Its registration counts as evidence only while a controller could fence it.
+    pub(crate) fn liveness(&self, broker: NodeId) -> Liveness {
+        if self.unreachable.contains(&broker) {
+            Liveness::Unreachable
+        } else if self.has_controller || self.responding.contains(&broker) {
+            Liveness::Online
+        } else {
+            Liveness::Unknown
+        }
+    }
+
+    /// The most severe first.
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        let findings = self.items.iter().map(|(code, items)| {
+            let info = code.info();
+            let more = (items.len() > EVIDENCE_MAX).then(|| format!("{} more", items.len() - EVIDENCE_MAX));
+            let evidence = items.iter().take(EVIDENCE_MAX).cloned().chain(more).collect();
+            let runbook =
+                info.runbook.map(|page| format!(" See docs/runbooks/{page}.md.")).unwrap_or_default();
+            let (cause, next_step) = (format!("{}.", info.cause), format!("{}{runbook}", info.next_step));
+            Finding::new(info.name, info.severity, cause, evidence, next_step)
         });
-        affected.map(|(partition, _)| partition.to_string()).collect()
-    };
-    let problems = [
-        ("no_active_controller", "No active controller; start a majority of the controllers", no_controller),
-        (
-            "offline_partitions",
-            "Offline partitions, which cannot be read or written",
-            partitions(&|it, _| it.leader < 0),
-        ),
-        (
-            "unreadable_partitions",
-            "Leaders with a missing, corrupt or outdated log; run `ottla explain partition`",
-            unreadable,
-        ),
-        (
-            "under_min_isr_partitions",
-            "Partitions under min.insync.replicas, which reject acks=all writes",
-            partitions(&|it, min| it.leader >= 0 && it.isr.len() < min.min(it.replicas.len())),
-        ),
-        (
-            "fenced_brokers",
-            "Fenced brokers; restart them, or run `ottla cluster drain`",
-            known.difference(&online).map(i32::to_string).collect(),
-        ),
-        ("unreachable_brokers", "Unreachable brokers", unreachable),
-        ("offline_log_directories", "Offline log directories; check the disks", offline_dirs),
-        (
-            "remote_storage",
-            "Remote storage problems; local disks fill until they are resolved",
-            remote_storage,
-        ),
-        ("lagging_voters", "Controllers that are behind the quorum leader", lagging),
-        (
-            "under_replicated_partitions",
-            "Under-replicated partitions",
-            partitions(&|it, _| it.leader >= 0 && it.isr.len() < it.replicas.len()),
-        ),
-        ("failed_checks", "Checks that could not run", failed),
-    ];
-    Ok(problems
-        .into_iter()
-        .filter(|(.., items)| !items.is_empty())
-        .map(|(kind, summary, items)| Problem { kind, summary, items })
-        .collect())
+        findings.collect()
+    }
+
+    /// One finding in one line, for alerts and the log.
+    pub(crate) fn message(&self, code: Code) -> String {
+        let items = self.items.get(&code).map(Vec::as_slice).unwrap_or_default();
+        let more = if items.len() > EXAMPLES_MAX { ", ..." } else { "" };
+        let examples = items[..items.len().min(EXAMPLES_MAX)].join(", ");
+        let label = match code {
+            Code::OfflinePartitions => "Offline",
+            Code::UnderMinIsr => "Below min.insync.replicas",
+            Code::UnderReplicated => "Under-replicated",
+            Code::BrokersDown => return format!("Brokers down: [{}]", items.join(",")),
+            _ => return format!("{}: {examples}{more}", code.info().cause),
+        };
+        format!("{label}: {} ({examples}{more})", counted(items.len(), "partition"))
+    }
 }
 
-async fn min_isr_of(
-    client: &AdminClient,
-    topics: BTreeSet<&str>,
-) -> Result<BTreeMap<String, usize>, AdminError> {
-    const KEY: &str = "min.insync.replicas";
-    let resource = |topic| {
-        DescribeConfigsResource::default()
-            .with_resource_type(ConfigKind::Topic as i8)
-            .with_resource_name(text(topic))
-            .with_configuration_keys(Some(vec![text(KEY)]))
-    };
-    let request =
-        DescribeConfigsRequest::default().with_resources(topics.into_iter().map(resource).collect());
-    let mut values = BTreeMap::new();
-    for result in client.call(Target::Any, 1..=4, &request).await?.results {
-        if result.error_code != ErrorCode::UnknownTopicOrPartition.code() {
-            KafkaError::check(result.error_code, result.error_message.as_deref())?;
-        }
-        let value = result
-            .configs
-            .iter()
-            .find(|config| &*config.name == KEY)
-            .and_then(|config| config.value.as_ref()?.parse().ok());
-        values.extend(value.map(|value| (result.resource_name.to_string(), value)));
-    }
-    Ok(values)
-}
+#[cfg(test)]
+#[path = "health_test.rs"]
+mod tests;

@@ -122,11 +122,11 @@ impl FileCache {
         let allowed = self.budget.open_files_max();
         let excess = self.index.lock().open.len().saturating_sub(allowed);
         if excess > 0 && self.warning.allow() {
-            tracing::warn!(
+            shortage::warn(format!(
                 "Too many open files: {} files share {allowed} descriptors, which slows reads and writes. Raise {}",
                 self.budget.files.load(Ordering::Relaxed),
                 describe_limit()
-            );
+            ));
         }
         for _ in 0..excess.min(EVICTIONS_MAX) {
             self.evict();

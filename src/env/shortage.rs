@@ -9,7 +9,9 @@ use std::cell::Cell;
 use std::io;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
+use tokio::time::Instant;
 
 use crate::telemetry::rate_limit::RateLimit;
 
@@ -18,6 +20,20 @@ const IMMEDIATE_RETRIES_MAX: u32 = 4;
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a warning about the whole process is logged.
 pub(super) const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
+static LAST_WARNING: Mutex<Option<(Instant, String)>> = Mutex::new(None);
+
+/// Logs that a limit of the process was reached, and keeps the message for [`recent_warning`].
+pub(super) fn warn(message: String) {
+    tracing::warn!("{message}");
+    *LAST_WARNING.lock() = Some((Instant::now(), message));
+}
+
+/// The last warning, unless a lasting shortage would have repeated it by now.
+pub(crate) fn recent_warning() -> Option<String> {
+    let (at, message) = LAST_WARNING.lock().clone()?;
+    (at.elapsed() < 2 * WARNING_INTERVAL).then_some(message)
+}
 
 /// The resource that has run out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,7 +71,7 @@ impl Shortage {
                 "Cannot create a thread: raise the limit on threads (TasksMax, ulimit -u) or vm.max_map_count"
             }
         };
-        tracing::warn!("{cause}. Work resumes without a restart when the shortage ends");
+        warn(format!("{cause}. Work resumes without a restart when the shortage ends"));
     }
 }
 

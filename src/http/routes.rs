@@ -16,6 +16,8 @@ use tokio::time::timeout;
 
 use super::access::require_describe_cluster;
 use super::{Authenticator, console};
+use crate::admin::explain::{Finding, FindingJson, Severity};
+use crate::admin::health::{Code, Diagnosis};
 use crate::monitoring::health::Verdict;
 use crate::monitoring::{Encoding, Monitor};
 use crate::telemetry::text::{json_line, json_value};
@@ -44,7 +46,7 @@ pub(super) fn router(
         .route("/metrics", get(metrics))
         .route(
             "/health/cluster",
-            get(async |State(it): State<Shared>| health(&it.monitor.cluster_health().await)),
+            get(async |State(it): State<Shared>| cluster_health(it.monitor.cluster_health().await.as_ref())),
         )
         .route(
             "/health/safe-to-stop",
@@ -93,9 +95,43 @@ fn health(verdict: &Verdict) -> Response {
         reasons.iter().map(|it| HealthReason { code: it.code, message: &it.message }).collect::<Vec<_>>()
     });
     let is_ok = verdict.reasons.is_empty();
-    let body = json_value(&HealthResponse { ok: is_ok, reasons, warnings });
+    health_response(is_ok, &json_value(&HealthResponse { ok: is_ok, reasons, warnings }))
+}
+
+/// The body of `/health/cluster`.
+#[derive(Serialize)]
+struct ClusterHealthResponse<'a> {
+    #[serde(flatten)]
+    health: HealthResponse<'a>,
+    status: &'a str,
+    findings: Vec<FindingJson<'a>>,
+}
+
+fn cluster_health(diagnosis: &Diagnosis) -> Response {
+    let [mut reasons, mut warnings] = [Severity::Problem, Severity::Warning].map(|it| diagnosis.codes(it));
+    // A node that is down is also a lagging voter 5 s later, which must not change the reasons of its alert.
+    if reasons.len() > 1 && diagnosis.has(Code::ControllersLagging) {
+        reasons.retain(|code| *code != Code::ControllersLagging);
+        warnings.push(Code::ControllersLagging);
+    }
+    let texts = [reasons, warnings].map(|codes| {
+        codes.into_iter().map(|it| (it.reason_code(), diagnosis.message(it))).collect::<Vec<_>>()
+    });
+    let [reasons, warnings] = texts
+        .each_ref()
+        .map(|texts| texts.iter().map(|(code, message)| HealthReason { code, message }).collect::<Vec<_>>());
+    let (is_ok, findings) = (reasons.is_empty(), diagnosis.findings());
+    let body = ClusterHealthResponse {
+        health: HealthResponse { ok: is_ok, reasons, warnings },
+        status: diagnosis.status().name(),
+        findings: findings.iter().map(Finding::json).collect(),
+    };
+    health_response(is_ok, &json_value(&body))
+}
+
+fn health_response(is_ok: bool, body: &serde_json::Value) -> Response {
     let status = if is_ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    (status, [(header::CONTENT_TYPE, "application/json")], json_line(&body) + "\n").into_response()
+    (status, [(header::CONTENT_TYPE, "application/json")], json_line(body) + "\n").into_response()
 }
 
 /// A response body that counts against [`UNSENT_BYTES_MAX`] until it is written.

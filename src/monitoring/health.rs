@@ -1,4 +1,4 @@
-//! The health checks: whether this node is ready, whether the cluster is healthy, and whether this node may stop.
+//! The health checks: whether this node is ready, and whether it may stop.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use super::{Monitor, NodeState};
 use crate::api::Broker;
 use crate::config::Layers;
 use crate::metadata::configs::ConfigResource;
-use crate::metadata::{MetadataImage, NO_LEADER, Partition};
+use crate::metadata::{MetadataImage, Partition};
 use crate::schema::api::DescribeQuorumRequest;
 use crate::schema::api::describe_quorum_request::{PartitionData, TopicData};
 use crate::schema::text;
 use crate::telemetry::text::{counted, id_list};
-use crate::types::{Ms, NodeId, Offset};
+use crate::types::{Ms, NodeId};
 
 /// The most partitions that a reason names.
 const EXAMPLES_MAX: usize = 5;
@@ -22,8 +22,6 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 /// A voter that has had the whole metadata log within this time is given until then to respond again.
 const CAUGHT_UP_MS_MAX: Ms = 2000;
 const VOTER_POLL_INTERVAL: Duration = Duration::from_millis(50);
-const WATCH_INTERVAL: Duration = Duration::from_secs(5);
-const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Why a check fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,24 +61,6 @@ impl Monitor {
             }
         };
         vec![reason].into()
-    }
-
-    pub(crate) async fn cluster_health(&self) -> Verdict {
-        match self.broker().filter(|_| self.state() != NodeState::Starting) {
-            Some(broker) => {
-                let mut reasons = cluster_problems(broker, &mut None).await;
-                // The periodic check omits this scan, so that an idle node stays idle.
-                if let Some(found) = broker.replicas.unreadable_partitions(&broker.image()) {
-                    let message =
-                        format!("Missing, corrupt or outdated on node {}: {found}", broker.config.node_id);
-                    reasons.push(reason("unreadable_partitions", message));
-                }
-                reasons.into()
-            }
-            None => {
-                vec![reason("starting", "This node has not caught up with the cluster metadata yet")].into()
-            }
-        }
     }
 
     pub(crate) async fn safe_to_stop(&self) -> Verdict {
@@ -147,58 +127,6 @@ fn classify<const N: usize>(
     classes
 }
 
-fn metadata_problems(image: &MetadataImage, layers: &Layers) -> Vec<Reason> {
-    let fenced: Vec<NodeId> =
-        image.brokers().iter().filter(|broker| broker.fenced).map(|broker| broker.id).collect();
-    let [offline, under_min_isr, under_replicated] = classify(image, layers, |partition, min_isr| {
-        let has_leader = partition.leader != NO_LEADER;
-        [
-            !has_leader,
-            has_leader && partition.isr.len() < min_isr,
-            has_leader && is_under_replicated(partition),
-        ]
-    });
-    let reasons = [
-        (!fenced.is_empty()).then(|| reason("brokers_down", format!("Brokers down: {}", id_list(&fenced)))),
-        offline.reason("offline_partitions", "Offline"),
-        under_min_isr.reason("under_min_isr_partitions", "Below min.insync.replicas"),
-        under_replicated.reason("under_replicated_partitions", "Under-replicated"),
-    ];
-    reasons.into_iter().flatten().collect()
-}
-
-/// The problems that this node sees without asking another. `healthy_at` is the metadata offset at which an earlier call found none in the
-/// metadata, so that an idle node does not scan all partitions of the cluster again.
-async fn cluster_problems(broker: &Broker, healthy_at: &mut Option<Offset>) -> Vec<Reason> {
-    let has_heartbeats = broker.config.is_controller || broker.replicas.lease().check().is_ok();
-    let has_controller = broker.quorum.status().leader.is_some() && has_heartbeats;
-    let mut reasons: Vec<Reason> = (!has_controller).then(no_controller).into_iter().collect();
-    let (image, layers) = (broker.image(), broker.layers.load_full());
-    let offset = image.offset();
-    if *healthy_at != Some(offset) {
-        let found = broker.tasks.run_blocking(move || metadata_problems(&image, &layers)).await;
-        *healthy_at = found.as_ref().is_some_and(Vec::is_empty).then_some(offset);
-        reasons.extend(found.unwrap_or_default());
-    }
-    for dir in broker.replicas.logs().dirs() {
-        let (path, node) = (dir.path().display(), broker.config.node_id);
-        if dir.is_failed() {
-            reasons.push(reason(
-                "log_directory_offline",
-                format!("Log directory {path} of node {node} is offline"),
-            ));
-        } else if dir.is_full() {
-            reasons
-                .push(reason("log_directory_full", format!("Log directory {path} of node {node} is full")));
-        }
-    }
-    let node = broker.config.node_id;
-    reasons.extend(
-        broker.replicas.tiering_problem().map(|why| reason("remote_storage", format!("Node {node}: {why}"))),
-    );
-    reasons
-}
-
 /// Checks what happens to the partitions if `me` leaves every ISR.
 fn partitions_without(image: &MetadataImage, layers: &Layers, me: NodeId) -> Verdict {
     let [avoidable, unavoidable] = classify(image, layers, |partition, min_isr| {
@@ -216,11 +144,11 @@ fn partitions_without(image: &MetadataImage, layers: &Layers, me: NodeId) -> Ver
 }
 
 /// The active controller's view of the quorum. The times are of its clock.
-struct QuorumSample {
-    leader: NodeId,
-    now: Ms,
+pub(super) struct QuorumSample {
+    pub(super) leader: NodeId,
+    pub(super) now: Ms,
     /// When each voter last had the whole metadata log.
-    voters: Vec<(NodeId, Ms)>,
+    pub(super) voters: Vec<(NodeId, Ms)>,
 }
 
 /// Returns each voter and whether it has been caught up since this call began. An earlier response does not count, because a script may have
@@ -244,7 +172,7 @@ where
     }
 }
 
-async fn sample_quorum(broker: &Broker) -> Option<QuorumSample> {
+pub(super) async fn sample_quorum(broker: &Broker) -> Option<QuorumSample> {
     let topic = TopicData::default().with_topic_name(text("__cluster_metadata").into());
     let request = DescribeQuorumRequest::default()
         .with_topics(vec![topic.with_partitions(vec![PartitionData::default()])]);
@@ -281,27 +209,6 @@ fn check_quorum_without(voters: &[(NodeId, bool)], me: NodeId, verdict: &mut Ver
         verdict.reasons.push(reason("controller_quorum", message));
     } else {
         verdict.warnings.push(reason("no_spare_controller", message));
-    }
-}
-
-/// Logs problems of the cluster that last for two checks, repeats them every minute, and logs their end. Never returns.
-pub(crate) async fn log_changes(broker: &Broker) {
-    let (mut was_unhealthy, mut logged) = (false, None::<(Vec<&str>, Instant)>);
-    let mut healthy_at = None;
-    loop {
-        tokio::time::sleep(WATCH_INTERVAL).await;
-        let reasons = cluster_problems(broker, &mut healthy_at).await;
-        let codes: Vec<&str> = reasons.iter().map(|reason| reason.code).collect();
-        let is_due =
-            logged.as_ref().is_none_or(|(last, at)| *last != codes || at.elapsed() >= REMINDER_INTERVAL);
-        if reasons.is_empty() && logged.take().is_some() {
-            tracing::info!("The cluster is healthy again");
-        } else if !reasons.is_empty() && was_unhealthy && is_due {
-            let messages: Vec<&str> = reasons.iter().map(|reason| reason.message.as_str()).collect();
-            tracing::warn!("The cluster is unhealthy. {}", messages.join(". "));
-            logged = Some((codes, Instant::now()));
-        }
-        was_unhealthy = !reasons.is_empty();
     }
 }
 

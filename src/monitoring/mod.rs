@@ -5,6 +5,7 @@
 
 mod catalog;
 mod collect;
+pub(crate) mod diagnosis;
 mod disks;
 mod exposition;
 pub(crate) mod health;
@@ -43,6 +44,7 @@ pub(crate) struct Monitor {
     state: Mutex<NodeState>,
     /// Set once the log directories are open.
     broker: OnceLock<Arc<Broker>>,
+    diagnosis: diagnosis::LastDiagnosis,
     disks: Disks,
     lag: Lag,
     window: Mutex<Window>,
@@ -57,6 +59,7 @@ impl Monitor {
             requests: Arc::new(RequestStats::new(env.seeds.rng())),
             state: Mutex::new(NodeState::Starting),
             broker: OnceLock::new(),
+            diagnosis: diagnosis::LastDiagnosis::default(),
             disks: Disks::default(),
             lag: Lag::default(),
             window: Mutex::new(Window::new()),

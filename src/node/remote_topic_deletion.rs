@@ -76,6 +76,7 @@ impl TopicDeleter {
                     // The probe reports an unavailable store.
                     let Ok(objects) = store.list(&key, "").await else { continue };
                     if !objects.is_empty() {
+                        self.tiering.report_strays(store.partition_url(&key));
                         tracing::warn!(
                             "Keeping the stray remote segments of {key} in {}: {why}. Delete them if they are not needed",
                             store.partition_url(&key)

@@ -55,11 +55,11 @@ pub use leading::quiet::SessionNews;
 pub use leading::session_shards::ShardedSessions;
 pub use leading::{fetch_session, leader};
 pub use manager::{ReplicaManager, TopicReplicas};
-pub(crate) use partition::ReplicaStatus;
 pub use partition::{
     Acks, Append, AppendError, Appended, Deleted, FollowerRead, Isolation, OffsetAsker, OffsetAt,
     OffsetQuery, Partition, PartitionRead, Rack, Read, TxnBegin, TxnEnd, Verification,
 };
+pub(crate) use partition::{IdleTransaction, ReplicaStatus};
 pub use purgatory::{FetchWaiter, ProduceWait, ProduceWaitSlot, WaitingFetches};
 pub use roles::SettingsOf;
 pub use settings::PartitionSettings;

@@ -14,6 +14,7 @@ use super::manager::{ReplicaManager, Slot, TopicReplicas};
 use super::partition::Partition;
 use super::settings::PartitionSettings;
 use super::upkeep::damage::may_be_fetched_again;
+use crate::admin::health::Code;
 use crate::metadata::topics::directory;
 use crate::metadata::{
     ConfigResource, MetadataDelta, MetadataImage, Partition as Registration, ResourceType, Topic,
@@ -155,6 +156,8 @@ impl ReplicaManager {
         is_restored: bool,
     ) -> Slot {
         let name = TopicPartition::new(Arc::clone(&topic.name), index);
+        let failures = &self.shared.conditions.open_failures;
+        failures.lock().remove(&name);
         if self.logs.is_unrestored(topic.id, index) {
             tracing::error!("Partition {name} is offline on this broker: its kept log could not be restored");
             return Slot::Offline;
@@ -176,6 +179,9 @@ impl ReplicaManager {
                 "Partition {name} is offline on this broker: it was being moved out of a log directory that is now missing. Restore that directory. To use the incomplete copy instead, stop the broker and rename {} to {name}",
                 copy.display()
             );
+            failures
+                .lock()
+                .insert(name, (Code::ReplicaMoveInterrupted, format!("the copy is {}", copy.display())));
             return Slot::Damaged;
         }
         if !is_new_here && let Some(loss) = self.logs.missing_log(&name, needed) {
@@ -184,6 +190,7 @@ impl ReplicaManager {
                     "Partition {name} is offline on this broker: {loss}. If no other replica can lead, stop the broker and restore the \
                      directory, or run `ottla repair`"
                 );
+                failures.lock().insert(name, (Code::LogFilesMissing, loss));
                 return Slot::Damaged;
             }
             tracing::warn!("Fetching {name} from the leader again: {loss}");
@@ -224,6 +231,10 @@ impl ReplicaManager {
             }
             Err(fault) => {
                 tracing::error!("Partition {name} is offline on this broker: {fault}");
+                // Storage reports a missing segment or topic id as corruption.
+                if matches!(&fault, StorageError::Corrupt { why, .. } if why.contains(" missing")) {
+                    failures.lock().insert(name.clone(), (Code::LogFilesMissing, fault.to_string()));
+                }
                 if matches!(fault, StorageError::Corrupt { .. }) { Slot::Damaged } else { Slot::Offline }
             }
         }

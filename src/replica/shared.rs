@@ -15,7 +15,7 @@ use super::leading::alter_partition::IsrChanges;
 use super::leading::lease::Lease;
 use super::leading::predecessors::Predecessors;
 use super::manager::ReplicaManager;
-use super::partition::Partition;
+use super::partition::{ConditionState, Partition};
 use super::stats::ReplicaStats;
 use super::throttle::Throttles;
 use super::tiering::Tiering;
@@ -62,6 +62,7 @@ pub(super) struct Shared {
     pub(super) verifier: Arc<Lanes>,
     /// Partitions that compare log ends before they lead.
     pub(super) tail_recoveries: TailRecoveries,
+    pub(super) conditions: ConditionState,
     pub(super) stats: ReplicaStats,
     pub(super) tiering: OnceLock<Arc<Tiering>>,
     pub(super) tasks: Tasks,
@@ -96,6 +97,7 @@ impl Shared {
             predecessors: Predecessors::default(),
             throttles: Throttles::default(),
             verifier: Lanes::new(tasks.clone(), "verifier", VERIFIER_LANES, Partition::verify_requested),
+            conditions: ConditionState::default(),
             tail_recoveries: TailRecoveries::default(),
             stats: ReplicaStats::new(dirs),
             tiering: OnceLock::new(),

@@ -42,6 +42,8 @@ use kafka_protocol::protocol::StrBytes;
 pub(crate) const REMOTE_STORAGE_PROBLEM_TAG: i32 = 10_000;
 /// The same for the partitions that the broker leads with a missing or corrupt log.
 pub(crate) const UNREADABLE_PARTITIONS_TAG: i32 = 10_001;
+/// The same for a query and the node's report, both in JSON.
+pub(crate) const NODE_REPORT_TAG: i32 = 10_002;
 
 /// A copy of `text`, as messages of the wire have it.
 pub fn text(text: &str) -> StrBytes {

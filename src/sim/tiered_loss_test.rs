@@ -11,6 +11,7 @@ use super::scenario::{BROKERS, ms, name};
 use super::store::{Effect, Method};
 use super::tiered_rig::{BATCH_BYTES, EVICT, LATEST_TIERED, Rig, with_tiering};
 use crate::admin::deleted_topics::{self, RestoreOptions};
+use crate::admin::health::{Code, diagnose};
 use crate::config::Durability;
 use crate::config::directories::MetaProperties;
 use crate::env::Disk as _;
@@ -523,9 +524,9 @@ fn the_health_check_names_an_only_replica_whose_directory_is_missing() {
         rig.hosts[&1].disk.remove_dir_all(rig.log_path(1)).unwrap();
         rig.start(1).await;
         rig.leader_of("t").await;
-        let problems = Box::pin(crate::admin::health::problems(&rig.admin(1).await)).await.unwrap();
-        let problem = problems.iter().find(|it| it.kind == "unreadable_partitions").unwrap();
-        assert_eq!(problem.items, ["broker 1: 1 partition (t-0)"]);
+        let found = Box::pin(diagnose(&rig.admin(1).await)).await.unwrap().items;
+        assert_eq!(found[&Code::UnreadablePartitions], ["broker 1: 1 partition (t-0)"]);
+        assert!(found[&Code::LogFilesMissing][0].starts_with("broker 1: t-0: "));
     });
 }
 

@@ -1,12 +1,14 @@
-//! Answers "why?" about a group, a partition, a topic or an access decision, for `ottla explain` and the console.
+//! Answers "why?" about the cluster, a group, a partition, a topic or an access decision, for `ottla explain` and the console.
 
 mod access;
+mod cluster;
 pub(crate) mod group;
 mod partition;
-mod probe;
+pub(super) mod probe;
 mod topic;
 
 pub(crate) use access::{AccessQuestion, explain_access};
+pub(crate) use cluster::{explain_cluster, with_controller_check};
 pub(crate) use partition::explain_partition;
 pub(crate) use topic::explain_topic;
 
@@ -30,6 +32,17 @@ pub(crate) struct Finding {
     /// The facts that show the cause, with their numbers.
     pub(crate) evidence: Vec<String>,
     pub(crate) next_step: String,
+}
+
+/// A finding in the output of the commands and of `/health/cluster`. A field may be added, but not renamed or removed.
+#[derive(serde::Serialize)]
+pub(crate) struct FindingJson<'a> {
+    code: &'a str,
+    severity: &'a str,
+    cause: &'a str,
+    evidence: &'a [String],
+    next_step: &'a str,
+    runbook: Option<&'a str>,
 }
 
 /// Whether the operator must act.
@@ -57,6 +70,17 @@ impl Finding {
         next_step: impl Into<String>,
     ) -> Finding {
         Finding { code, severity, cause: cause.into(), evidence, next_step: next_step.into() }
+    }
+
+    pub(crate) fn json(&self) -> FindingJson<'_> {
+        let Finding { code, severity, cause, evidence, next_step } = self;
+        FindingJson { code, severity: severity.name(), cause, evidence, next_step, runbook: self.runbook() }
+    }
+
+    /// The path of the runbook that the next step names.
+    pub(crate) fn runbook(&self) -> Option<&str> {
+        let path = &self.next_step[self.next_step.find("docs/runbooks/")?..];
+        path.split_inclusive(".md").next()
     }
 
     /// Says what could not be checked, so that the absence of other findings is not taken for health.

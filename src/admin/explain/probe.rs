@@ -23,7 +23,7 @@ use crate::types::{ErrorCode, NodeId, PartitionIndex};
 /// For a request that reads only memory. A broker that hangs is often the very cause that is being looked for.
 pub(super) const QUICK: Duration = Duration::from_secs(4);
 /// For a request that reads the disk, or that goes to several brokers.
-pub(super) const SLOW: Duration = Duration::from_secs(15);
+pub(in crate::admin) const SLOW: Duration = Duration::from_secs(15);
 const TOPIC_NAME_BYTES_MAX: usize = 249;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,7 +46,7 @@ impl From<AdminError> for ProbeError {
 }
 
 /// Gives up on `work` after `limit`, or after the client's timeout if that is shorter.
-pub(super) async fn within<T>(
+pub(in crate::admin) async fn within<T>(
     client: &AdminClient,
     limit: Duration,
     work: impl Future<Output = Result<T, AdminError>>,

@@ -244,6 +244,9 @@ pub(super) const RULES: &[AccessRule] = &[
         &[
             check(Alter, Cluster, Whole).when("on a controller listener"),
             check(Describe, Cluster, Other("the set is empty")).when("authorized operations"),
+            check(Describe, Cluster, Next).when("health report"),
+            check(ClusterAction, Cluster, Other("it says only whether a controller is active"))
+                .when("health report"),
         ],
     ),
     rule(api::DescribeProducersRequest::KEY, &[check(Read, Topic, Each)]),

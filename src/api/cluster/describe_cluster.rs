@@ -3,6 +3,8 @@
 use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
 
+use super::node_report;
+use crate::admin::health::ReportQuery;
 use crate::api::controller_gate::require_cluster;
 use crate::api::errors::message;
 use crate::api::{Api, On, RequestContext};
@@ -73,6 +75,11 @@ impl Api for DescribeCluster {
             .with_controller_id(BrokerId(if controller_is_told { controller } else { -1 }))
             .with_brokers(nodes)
             .with_cluster_authorized_operations(operations);
+        if let Some(query) = ReportQuery::of(&request).filter(|_| here == BROKERS) {
+            // The report includes what the other two tags ask for.
+            Box::pin(node_report::respond(cx, query)).await.add_to(&mut response);
+            return response;
+        }
         if request.unknown_tagged_fields.contains_key(&REMOTE_STORAGE_PROBLEM_TAG)
             && cx.authorize(Operation::Describe, Resource::Cluster)
             && let Some(problem) = cx.broker.replicas.tiering_problem()

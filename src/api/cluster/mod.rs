@@ -14,6 +14,8 @@ mod describe_log_dirs;
 mod describe_quorum;
 mod envelope;
 mod fetch_snapshot;
+mod hanging_transactions;
+pub(crate) mod node_report;
 mod raft;
 mod raft_voters;
 mod remove_raft_voter;

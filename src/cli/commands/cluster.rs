@@ -6,14 +6,12 @@ use super::moves::{self, MoveOptions, parse_rate};
 use super::output::{Confirmation, Output};
 use super::{CommonArgs, Context, json};
 use crate::admin::cluster::{self, ClusterNode, EndpointType, QuorumRole};
+use crate::admin::explain::{Finding, Severity};
 use crate::admin::partition_states::partition_states;
 use crate::admin::{AdminClient, AdminError, health, reassignment};
 use crate::cli::Environment;
 use crate::env::Env;
 use crate::types::NodeId;
-
-/// The number of affected items that `health` prints per problem without `--json`.
-const ITEMS_SHOWN: usize = 10;
 
 #[derive(clap::Args)]
 pub(in crate::cli) struct ClusterArgs {
@@ -64,10 +62,11 @@ pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &ClusterAr
 async fn describe(out: &Output, client: &AdminClient) -> Result<(), AdminError> {
     let (cluster, states) =
         (cluster::describe(client, EndpointType::Broker).await?, partition_states(client).await?);
-    let quorum = cluster::quorum(client)
-        .await
-        .inspect_err(|error| out.note(&format!("Cannot describe the controllers: {error}")))
-        .ok();
+    let quorum = cluster::quorum(client).await;
+    // Without a controller, a dead broker stays unfenced.
+    let unfenced = if quorum.as_ref().is_err_and(AdminError::is_retriable) { "unknown" } else { "online" };
+    let quorum =
+        quorum.inspect_err(|error| out.note(&format!("Cannot describe the controllers: {error}"))).ok();
     let voters: Vec<_> = quorum
         .iter()
         .flat_map(|quorum| &quorum.replicas)
@@ -98,7 +97,7 @@ async fn describe(out: &Output, client: &AdminClient) -> Result<(), AdminError> 
         out.line("");
         let rows = cluster.nodes.iter().map(|it| {
             let (rack, state) =
-                (it.rack.as_deref().unwrap_or("-"), if it.is_fenced { "fenced" } else { "online" });
+                (it.rack.as_deref().unwrap_or("-"), if it.is_fenced { "fenced" } else { unfenced });
             vec![
                 it.id.to_string(),
                 it.address.to_string(),
@@ -119,20 +118,37 @@ async fn describe(out: &Output, client: &AdminClient) -> Result<(), AdminError> 
 }
 
 async fn check_health(out: &Output, client: &AdminClient) -> Result<(), AdminError> {
-    let problems = health::problems(client).await?;
+    let diagnosis = health::diagnose(client).await?;
+    let (status, findings) = (diagnosis.status(), diagnosis.findings());
+    let problems: Vec<_> = (diagnosis.items.iter())
+        .filter(|(code, _)| code.info().severity == Severity::Problem || **code == health::Code::Incomplete)
+        .map(|(code, items)| json::HealthProblem {
+            kind: code.problem_kind(),
+            message: code.info().cause,
+            items,
+        })
+        .collect();
     if !problems.is_empty() {
         out.set_failed();
     }
-    let items: Vec<_> = problems
-        .iter()
-        .map(|it| json::HealthProblem { kind: it.kind, message: it.summary, items: &it.items })
-        .collect();
-    out.result(&json::ClusterHealth { healthy: problems.is_empty(), problems: items }, |out| {
-        out.line(if problems.is_empty() { "The cluster is healthy." } else { "The cluster is unhealthy." });
-        for problem in &problems {
-            let (shown, hidden) = problem.items.split_at(problem.items.len().min(ITEMS_SHOWN));
-            let more = if hidden.is_empty() { String::new() } else { format!(" and {} more", hidden.len()) };
-            out.line(&format!("- {}: {}{more}", problem.summary, shown.join(", ")));
+    let json = json::ClusterHealth {
+        healthy: problems.is_empty(),
+        problems,
+        status: status.name(),
+        findings: findings.iter().map(Finding::json).collect(),
+    };
+    out.result(&json, |out| {
+        out.line(match status {
+            health::Status::Healthy => "The cluster is healthy.",
+            health::Status::Unknown => {
+                "The cluster's health is unknown: the checks that could run found no problem."
+            }
+            health::Status::Unhealthy => "The cluster is unhealthy.",
+        });
+        for it in &findings {
+            let (cause, evidence) = (it.cause.trim_end_matches('.'), it.evidence.join(", "));
+            out.line(&format!("- [{}] {}: {cause}: {evidence}", it.severity.name(), it.code));
+            out.line(&format!("  Next: {}", it.next_step));
         }
     });
     Ok(())

@@ -8,7 +8,8 @@ use super::{CommonArgs, Context, json};
 use crate::admin::AdminError;
 use crate::admin::explain::group::explain_group;
 use crate::admin::explain::{
-    AccessQuestion, Explanation, Severity, explain_access, explain_partition, explain_topic,
+    AccessQuestion, Explanation, Finding, Severity, explain_access, explain_cluster, explain_partition,
+    explain_topic, with_controller_check,
 };
 use crate::cli::Environment;
 use crate::env::Env;
@@ -28,6 +29,8 @@ pub(in crate::cli) struct ExplainArgs {
 
 #[derive(clap::Subcommand)]
 enum Subject {
+    /// What is wrong with the cluster, and which runbook applies
+    Cluster,
     /// Why a group rebalanced, and why it is not advancing
     Group {
         /// The group id
@@ -71,12 +74,23 @@ pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &ExplainAr
 
 async fn explain(context: &Context<'_>, subject: &Subject) -> Result<Explanation, AdminError> {
     match subject {
-        Subject::Group { group } => explain_group(&context.connect().await?, group).await,
+        Subject::Cluster => explain_cluster(&context.connect().await?).await,
+        Subject::Group { group } => {
+            let client = context.connect().await?;
+            with_controller_check(&client, format!("Group {group}"), Box::pin(explain_group(&client, group)))
+                .await
+        }
         Subject::Partition { partition } => {
             let (topic, index) = split_partition(partition)?;
-            explain_partition(&context.connect().await?, topic, index).await
+            let client = context.connect().await?;
+            let explaining = Box::pin(explain_partition(&client, topic, index));
+            with_controller_check(&client, format!("Partition {topic}-{index}"), explaining).await
         }
-        Subject::Topic { topic } => explain_topic(&context.connect().await?, topic).await,
+        Subject::Topic { topic } => {
+            let client = context.connect().await?;
+            with_controller_check(&client, format!("Topic {topic}"), Box::pin(explain_topic(&client, topic)))
+                .await
+        }
         Subject::Access { principal, operation, resource, host } => {
             let question = AccessQuestion::parse(principal, operation, resource, host.as_deref())?;
             explain_access(&context.connect().await?, &question).await
@@ -93,13 +107,7 @@ fn split_partition(text: &str) -> Result<(&str, PartitionIndex), AdminError> {
 }
 
 fn print(out: &Output, explanation: &Explanation) {
-    let findings = explanation.findings.iter().map(|it| json::Finding {
-        code: it.code,
-        severity: it.severity.name(),
-        cause: &it.cause,
-        evidence: &it.evidence,
-        next_step: &it.next_step,
-    });
+    let findings = explanation.findings.iter().map(Finding::json);
     out.result(
         &json::Explanation { subject: &explanation.subject, findings: Vec::from_iter(findings) },
         |out| {

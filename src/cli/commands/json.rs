@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::admin::explain::FindingJson;
 use crate::admin::items::TopicPartitions;
 use crate::admin::quotas::QuotaEntity;
 use crate::types::{Ms, NodeId};
@@ -96,7 +97,7 @@ pub(crate) struct Cluster<'a> {
 
 #[derive(Serialize)]
 pub(crate) struct HealthProblem<'a> {
-    pub(crate) kind: &'a str,
+    pub(crate) kind: String,
     pub(crate) message: &'a str,
     pub(crate) items: &'a [String],
 }
@@ -106,6 +107,8 @@ pub(crate) struct HealthProblem<'a> {
 pub(crate) struct ClusterHealth<'a> {
     pub(crate) healthy: bool,
     pub(crate) problems: Vec<HealthProblem<'a>>,
+    pub(crate) status: &'a str,
+    pub(crate) findings: Vec<FindingJson<'a>>,
 }
 
 #[derive(Serialize)]
@@ -133,20 +136,11 @@ pub(crate) struct ConfigChange<'a> {
     pub(crate) keys: &'a [&'a str],
 }
 
-#[derive(Serialize)]
-pub(crate) struct Finding<'a> {
-    pub(crate) code: &'a str,
-    pub(crate) severity: &'a str,
-    pub(crate) cause: &'a str,
-    pub(crate) evidence: &'a [String],
-    pub(crate) next_step: &'a str,
-}
-
 /// `explain`.
 #[derive(Serialize)]
 pub(crate) struct Explanation<'a> {
     pub(crate) subject: &'a str,
-    pub(crate) findings: Vec<Finding<'a>>,
+    pub(crate) findings: Vec<FindingJson<'a>>,
 }
 
 /// `produce`.

@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use crate::env::open_files::{BUDGET, Budget, describe_limit};
-use crate::env::shortage::WARNING_INTERVAL;
+use crate::env::shortage::{self, WARNING_INTERVAL};
 use crate::telemetry::rate_limit::RateLimit;
 
 /// When a connection that has never sent a byte counts as idle.
@@ -123,7 +123,10 @@ impl Admission {
         if open >= allowed {
             let cause = || format!("{} leaves {allowed} for connections", describe_limit());
             if self.warning.allow() {
-                tracing::warn!("Too many open files: {}. Closing idle connections; raise the limit", cause());
+                shortage::warn(format!(
+                    "Too many open files: {}. Closing idle connections; raise the limit",
+                    cause()
+                ));
             }
             if !self.close_one_for(origin) && origin != Origin::Outgoing {
                 is_spare = self.free_spare_for(origin);

@@ -7,10 +7,10 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, oneshot};
 
 use super::dialer::{User, client_of};
 use super::{Backend, Console};
+use crate::admin::health::Diagnosis;
 use crate::admin::{AdminClient, AdminError, Target};
 use crate::env::Env;
 use crate::http::access::may_describe_cluster;
-use crate::monitoring::health::Verdict;
 use crate::security::authorizer::Purpose;
 use crate::types::{Ms, NodeId};
 
@@ -89,7 +89,7 @@ impl ConsoleSession {
     }
 
     /// The cluster's health as this node sees it. Returns `None` unless the user may describe the cluster.
-    pub(super) async fn health(&self) -> Option<Verdict> {
+    pub(super) async fn health(&self) -> Option<Arc<Diagnosis>> {
         let (monitor, User { principal, address, .. }) = (&self.console.monitor, &self.user);
         if !may_describe_cluster(&monitor.security, principal, *address, Purpose::Filter) {
             return None;

@@ -10,6 +10,7 @@
 
 mod activity;
 mod append;
+mod conditions;
 mod high_watermark;
 mod leading;
 mod offset_lookups;
@@ -51,6 +52,8 @@ use crate::types::{
 use high_watermark::Unread;
 
 pub use append::{Acks, Append, AppendError, Appended, Verification};
+pub(super) use conditions::ConditionState;
+pub(crate) use conditions::IdleTransaction;
 pub use queries::{Deleted, OffsetAsker, OffsetAt, OffsetQuery};
 pub(super) use read::Deferred;
 pub use read::{FollowerRead, Isolation, PartitionRead, Rack, Read};

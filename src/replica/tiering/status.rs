@@ -11,11 +11,16 @@ use tokio::time::Instant;
 
 use super::remote_log::{LocalState, RemoteLog};
 use super::{Tiering, TieringError};
+use crate::admin::health::{Code, Conditions};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
 use crate::telemetry::{Counter, Repeats};
 use crate::tiered::{PartitionKey, RemoteError, SegmentState, View};
 use crate::types::{Offset, TopicId, TopicName};
+
+/// How long stray segments are reported. Nothing tells the broker when an operator deletes them.
+const STRAY_MEMORY: Duration = Duration::from_secs(86_400);
+const STRAY_LOCATIONS_MAX: usize = 1000;
 
 /// What can fail, the most general first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -80,8 +85,10 @@ type ProblemKey = (Activity, Option<Arc<PartitionKey>>);
 #[derive(Default)]
 pub(super) struct Monitor {
     topics: Mutex<BTreeMap<TopicId, Arc<TopicCounters>>>,
-    /// The last failure of each activity that has not succeeded since.
-    problems: Mutex<BTreeMap<ProblemKey, (Instant, String)>>,
+    /// The last failure of each activity that has not succeeded since, with true if an object is missing or corrupt.
+    problems: Mutex<BTreeMap<ProblemKey, (Instant, String, bool)>>,
+    /// When stray segments were last found at each URL.
+    strays: Mutex<BTreeMap<String, Instant>>,
     repeats: Repeats,
 }
 
@@ -122,6 +129,7 @@ impl Tiering {
             TieringError::Gap(_) => Some(activity.failure(partition.map(Arc::as_ref))),
             _ => None,
         };
+        let is_corrupt = damaged.is_some();
         match damaged {
             Some(subject) if self.monitor.repeats.is_due(&subject) => tracing::error!("{message}"),
             None if self.monitor.repeats.is_due(&activity.failure(None)) => tracing::warn!("{message}"),
@@ -129,10 +137,19 @@ impl Tiering {
         }
         let memory = self.problem_memory();
         let mut problems = self.monitor.problems.lock();
-        problems.insert(key, (Instant::now(), message));
+        problems.insert(key, (Instant::now(), message, is_corrupt));
         // The partition of an old failure may be gone, and then never reports a success.
-        while problems.last_key_value().is_some_and(|(_, (at, _))| at.elapsed() > memory) {
+        while problems.last_key_value().is_some_and(|(_, (at, ..))| at.elapsed() > memory) {
             problems.pop_last();
+        }
+    }
+
+    /// Records stray segments at `url` for the diagnosis of the cluster.
+    pub(crate) fn report_strays(&self, url: String) {
+        let mut strays = self.monitor.strays.lock();
+        strays.retain(|_, at| at.elapsed() <= STRAY_MEMORY);
+        if strays.len() < STRAY_LOCATIONS_MAX {
+            strays.insert(url, Instant::now());
         }
     }
 
@@ -142,7 +159,7 @@ impl Tiering {
         let keys = [(Activity::Probe, None), of_partition(Activity::Copy), of_partition(Activity::Cleanup)];
         let (memory, problems) = (self.problem_memory(), self.monitor.problems.lock());
         self.backend.is_err()
-            || keys.iter().any(|key| problems.get(key).is_some_and(|(at, _)| at.elapsed() <= memory))
+            || keys.iter().any(|key| problems.get(key).is_some_and(|(at, ..)| at.elapsed() <= memory))
     }
 
     /// How long a failure counts if its activity does not run again. A retry can take that long to fail.
@@ -217,10 +234,25 @@ impl ReplicaManager {
             *activity == Activity::TopicDeletion || key.as_deref().is_none_or(exists)
         };
         let mut problems = tiering.monitor.problems.lock();
-        problems.retain(|key, (at, _)| at.elapsed() <= memory && is_current(key));
-        let first = problems.values().next().map(|(_, message)| message.clone());
+        problems.retain(|key, (at, ..)| at.elapsed() <= memory && is_current(key));
+        let first = problems.values().next().map(|(_, message, _)| message.clone());
         drop(problems);
         first.or_else(|| tiering.slow_requests())
+    }
+
+    pub(in crate::replica) fn add_tiering_conditions(&self, conditions: &mut Conditions) {
+        let Some(tiering) = self.tiering() else { return };
+        // This call also drops the failures that have expired.
+        if let Some(problem) = self.tiering_problem() {
+            conditions.add(Code::RemoteStorageFailed, &problem);
+        }
+        for (_, message, _) in tiering.monitor.problems.lock().values().filter(|(.., is_corrupt)| *is_corrupt)
+        {
+            conditions.add(Code::RemoteObjectCorrupt, message);
+        }
+        for (url, _) in tiering.monitor.strays.lock().iter().filter(|(_, at)| at.elapsed() <= STRAY_MEMORY) {
+            conditions.add(Code::StrayRemoteSegments, url);
+        }
     }
 
     /// `None` unless tiered storage is on, or a topic needs it.

@@ -69,6 +69,7 @@ impl RemoteLog {
                 "Keeping the stray remote segment with offsets {start} to {last} of {} in {url}: {why}",
                 self.key
             );
+            self.tiering.report_strays(url);
         }
         Ok(is_stray)
     }
@@ -143,6 +144,7 @@ impl RemoteLog {
             }
         }
         if kept > 0 {
+            self.tiering.report_strays(store.partition_url(&self.key));
             tracing::warn!(
                 "Keeping {kept} stray remote segments of {} in {}: __remote_log_metadata does not have them, and they may be the only \
                  copy of their records",

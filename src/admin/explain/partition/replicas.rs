@@ -159,7 +159,7 @@ impl PartitionFacts {
 
     pub(super) fn healthy(&self) -> Finding {
         let next_step = format!(
-            "Nothing to do. For its disk usage, run `ottla explain topic {}`.",
+            "For its disk usage, run `ottla explain topic {}`. For its brokers, run `ottla explain cluster`.",
             last_argument(&self.topic)
         );
         let cause = format!("{} has a leader and a complete ISR.", self.name());
@@ -256,7 +256,13 @@ impl PartitionFacts {
             let next_step = "Bring a replica back into the ISR. The next findings say why each is missing.";
             return Some(Finding::new("UNDER_MIN_ISR", Severity::Problem, cause, evidence, next_step));
         }
-        let is_serving = self.leader_activity().is_some_and(|it| !it.is_corrupt && !it.is_disk_full);
+        // An acks=all write waits for every ISR member, so each must have responded.
+        let mut members = self.replicas.iter().filter(|it| self.isr.contains(&it.broker));
+        let is_serving = self.leader_activity().is_some()
+            && members.all(|it| {
+                it.log().is_some_and(|log| !log.is_corrupt && !log.is_disk_full)
+                    && self.lag(it.broker).is_none()
+            });
         let effect = if is_serving { " Reads and writes still work." } else { "" };
         let cause = format!("The ISR of {name} lacks the replicas {}.{effect}", id_list(&missing));
         let next_step = "Bring these replicas back into the ISR. The next findings say why each is missing.";
@@ -313,7 +319,9 @@ impl PartitionFacts {
             (
                 "REPLICA_CORRUPT",
                 format!("The log of {name} on broker {broker} is corrupt."),
-                format!("Search the log of broker {broker} for \"corrupt\". See docs/runbooks/{runbook}.md."),
+                format!(
+                    "Run `ottla explain cluster`, which tells missing files from corrupt ones. See docs/runbooks/{runbook}.md."
+                ),
             )
         } else if replica.has_offline_log() {
             (
@@ -350,8 +358,8 @@ impl PartitionFacts {
                 "LEADER_UNREACHABLE",
                 format!("Broker {broker} leads {name}, but does not respond at its advertised address."),
                 format!(
-                    "Check that broker {broker} runs, and its advertised.listeners. If it has crashed, the controller elects another \
-                     leader within broker.session.timeout.ms."
+                    "Check that broker {broker} runs, and its advertised.listeners. If it has crashed, a new leader needs an active \
+                     controller and another ISR member."
                 ),
             )
         } else if !throttled_by.is_empty() {

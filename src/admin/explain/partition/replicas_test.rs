@@ -47,6 +47,14 @@ fn an_isr_member_is_reported_only_if_it_stalls_while_it_is_behind() {
 }
 
 #[test]
+fn writes_are_said_to_work_only_if_the_whole_isr_responds() {
+    let mut facts = facts(&[1, 2], 10);
+    assert!(facts.findings()[0].cause.contains("writes still work"));
+    facts.replicas[1].activity = Some(Err(ProbeError::Unreachable("connection refused".to_owned())));
+    assert!(!facts.findings()[0].cause.contains("writes still work"));
+}
+
+#[test]
 fn a_missing_replica_has_one_cause() {
     let mut facts = facts(&[1, 2], 10);
     let lagging = &facts.findings()[1];

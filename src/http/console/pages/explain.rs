@@ -9,32 +9,34 @@ use super::view::{Card, Notice, Page, Span, Tone};
 use super::{Reply, topic};
 use crate::admin::explain::group::explain_group;
 use crate::admin::explain::{
-    AccessQuestion, Explanation, Severity, explain_access, explain_partition, explain_topic,
+    AccessQuestion, Explanation, Finding, Severity, explain_access, explain_partition, explain_topic,
+    with_controller_check,
 };
+use crate::admin::health::Code;
 
 fn with_findings(cx: &Context, mut page: Page, explanation: Outcome<Explanation>) -> Reply {
     let findings = match explanation {
         Ok(explanation) => explanation.findings,
         Err(failure) => return page.with(&cx.lacking("an explanation", &failure)).into(),
     };
-    for finding in findings {
-        let tone = match finding.severity {
-            Severity::Problem => Tone::Bad,
-            Severity::Warning => Tone::Warning,
-            Severity::Info => Tone::Neutral,
-        };
-        let step = if finding.next_step.is_empty() {
-            String::new()
-        } else {
-            format!("Next step: {}", finding.next_step)
-        };
-        let notice = finding
-            .evidence
-            .iter()
-            .fold(Notice::new(tone, &finding.cause, &step), |notice, it| notice.item(it));
-        page.add(&notice.link(Span::code(finding.code).class("code muted")));
-    }
+    findings.iter().for_each(|finding| page.add(&notice(finding)));
     page.into()
+}
+
+pub(super) fn notice(finding: &Finding) -> Notice {
+    let tone = match finding.severity {
+        Severity::Problem => Tone::Bad,
+        Severity::Warning => Tone::Warning,
+        Severity::Info => Tone::Neutral,
+    };
+    let step = if finding.next_step.is_empty() {
+        String::new()
+    } else {
+        format!("Next step: {}", finding.next_step)
+    };
+    let notice =
+        finding.evidence.iter().fold(Notice::new(tone, &finding.cause, &step), |notice, it| notice.item(it));
+    notice.link(Span::code(finding.code).class("code muted"))
 }
 
 pub(super) async fn index(cx: &Context) -> Outcome<Reply> {
@@ -70,20 +72,32 @@ pub(super) async fn choose(cx: &Context) -> Outcome<Reply> {
 
 pub(super) async fn topic(cx: &Context) -> Outcome<Reply> {
     let topic = topic::load(cx).await?;
-    let explanation = explain_topic(&cx.client, &topic.name).await;
+    let explaining = Box::pin(explain_topic(&cx.client, &topic.name));
+    let explanation = with_controller_check(&cx.client, format!("Topic {}", topic.name), explaining).await;
     Ok(with_findings(cx, topic::frame(&topic), explanation.needs("Describe", Resource::Topic(&topic.name))))
 }
 
 pub(super) async fn partition(cx: &Context) -> Outcome<Reply> {
     let (name, index) = (topic::load(cx).await?.name, cx.required_number("partition")?);
+    let explaining = Box::pin(explain_partition(&cx.client, &name, index));
     let explanation =
-        explain_partition(&cx.client, &name, index).await.needs("Describe", Resource::Topic(&name));
+        with_controller_check(&cx.client, format!("Partition {name}-{index}"), explaining).await;
+    let explanation = explanation.needs("Describe", Resource::Topic(&name));
     Ok(with_findings(cx, topic::subpage(&format!("Partition {name}-{index}"), &name), explanation))
 }
 
 pub(super) async fn group(cx: &Context) -> Outcome<Reply> {
-    let (page, id) = (LoadedGroup::load(cx).await?.frame(), cx.text("group"));
-    Ok(with_findings(cx, page, explain_group(&cx.client, id).await.needs("Describe", Resource::Group(id))))
+    let id = cx.text("group");
+    let subject = format!("Group {id}");
+    let explanation =
+        with_controller_check(&cx.client, subject.clone(), Box::pin(explain_group(&cx.client, id))).await;
+    // The frame needs the coordinator, whose failure must not hide the cause of the outage.
+    let outage = Code::NoActiveController.info().name;
+    let page = match explanation.iter().flat_map(|it| &it.findings).any(|it| it.code == outage) {
+        true => Page::new(&subject),
+        false => LoadedGroup::load(cx).await?.frame(),
+    };
+    Ok(with_findings(cx, page, explanation.needs("Describe", Resource::Group(id))))
 }
 
 fn access_card(cx: &Context) -> Card {

@@ -10,13 +10,14 @@ use super::failure::{Needs as _, Outcome, Resource};
 use super::form::Form;
 use super::text::{self, Url};
 use super::view::{Card, Facts, Notice, Page, Span, Table, Tone, row};
-use super::{Reply, settings, topic};
+use super::{Reply, explain, settings, topic};
 use crate::admin::activity::GroupQuery;
 use crate::admin::cluster::{self, ClusterNode, EndpointType, Quorum, QuorumRole};
 use crate::admin::configs::ConfigKind;
+use crate::admin::explain::Severity;
+use crate::admin::health::{Code, Diagnosis, Liveness, Status, controller_state, describe_rejections};
 use crate::admin::partition_states::log_dirs;
 use crate::admin::topics::{self, Topic};
-use crate::monitoring::health::Verdict;
 use crate::types::{ErrorCode, NodeId};
 
 /// The label, the name in the script and the unit of a line.
@@ -41,14 +42,16 @@ struct Charts<'a> {
 
 impl askama::filters::HtmlSafe for Charts<'_> {}
 
-fn health(verdict: &Verdict, topics: &[Topic]) -> Notice {
-    let mut notice = match (verdict.reasons.is_empty(), verdict.warnings.is_empty()) {
-        (true, true) => Notice::new(Tone::Good, "The cluster is healthy", ""),
-        (true, false) => Notice::new(Tone::Warning, "The cluster is healthy, with warnings", ""),
-        (false, _) => Notice::new(Tone::Bad, "The cluster needs attention", ""),
+fn health(diagnosis: &Diagnosis, topics: &[Topic]) -> Notice {
+    let (tone, title) = match diagnosis.status() {
+        Status::Healthy if diagnosis.codes(Severity::Warning).is_empty() => {
+            (Tone::Good, "The cluster is healthy")
+        }
+        Status::Healthy => (Tone::Warning, "The cluster is healthy, with warnings"),
+        Status::Unknown => (Tone::Warning, "The cluster's health is unknown"),
+        Status::Unhealthy => (Tone::Bad, "The cluster needs attention"),
     };
-    notice =
-        verdict.reasons.iter().chain(&verdict.warnings).fold(notice, |notice, it| notice.item(&it.message));
+    let mut notice = Notice::new(tone, title, "");
     let partitions = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
     let degraded = partitions.filter(|(_, it)| it.leader.is_none() || it.isr.len() < it.replicas.len());
     if let Some((topic, worst)) = degraded.min_by_key(|(topic, it)| (it.leader.is_some(), topic.is_internal))
@@ -61,7 +64,7 @@ fn health(verdict: &Verdict, topics: &[Topic]) -> Notice {
     notice
 }
 
-fn broker_table(nodes: &[ClusterNode], topics: &[Topic]) -> Table {
+fn broker_table(nodes: &[ClusterNode], topics: &[Topic], diagnosis: &Diagnosis) -> Table {
     // The numbers of led partitions, of replicas, and of replicas outside the ISR.
     let mut counts: BTreeMap<NodeId, [usize; 3]> = nodes.iter().map(|node| (node.id, [0; 3])).collect();
     for partition in topics.iter().flat_map(|topic| &topic.partitions) {
@@ -79,9 +82,11 @@ fn broker_table(nodes: &[ClusterNode], topics: &[Topic]) -> Table {
         table.push(row![
             Span::link(&format!("Broker {id}"), Url::new("/broker").with("id", &id.to_string()))
                 .class("nowrap"),
-            match node.is_some_and(|node| !node.is_fenced) {
-                true => Span::badge(Tone::Good, "Online"),
-                false => Span::badge(Tone::Bad, "Fenced"),
+            match node.filter(|node| !node.is_fenced).map(|_| diagnosis.liveness(id)) {
+                Some(Liveness::Online) => Span::badge(Tone::Good, "Online"),
+                Some(Liveness::Unreachable) => Span::badge(Tone::Bad, "Unreachable"),
+                Some(Liveness::Unknown) => Span::badge(Tone::Warning, "Unknown"),
+                None => Span::badge(Tone::Bad, "Fenced"),
             },
             node.map_or_else(Span::none, |node| Span::code(&node.address.to_string())),
             node.and_then(|node| node.rack.as_deref()).map_or_else(Span::none, Span::text),
@@ -121,10 +126,23 @@ pub(super) async fn show(cx: &Context) -> Outcome<Reply> {
     let topics = topics::describe(&cx.client, None).await?;
     let query = GroupQuery { limit: 1, ..GroupQuery::default() };
     let groups = promptly(Box::pin(cx.client.group_summaries(&query))).await.ok();
-    let online = cluster.nodes.iter().filter(|node| !node.is_fenced).count();
+    let permitted = cx.session.health().await.ok_or(ErrorCode::ClusterAuthorizationFailed);
+    let permitted = permitted.needs("Describe", Resource::Cluster);
+    let mut diagnosis = match &permitted {
+        Ok(diagnosis) => Diagnosis::clone(diagnosis),
+        Err(_) => Diagnosis::of_controller(controller_state(&cx.client).await),
+    };
+    describe_rejections(&cx.client, &mut diagnosis).await;
+    let count = |state: Liveness| {
+        cluster.nodes.iter().filter(|it| !it.is_fenced && diagnosis.liveness(it.id) == state).count()
+    };
+    let online = match count(Liveness::Unknown) {
+        0 => format!("{} of {}", count(Liveness::Online), cluster.nodes.len()),
+        _ => "Unknown".to_owned(),
+    };
     let own = topics.iter().filter(|topic| !topic.is_internal);
     let tiles = Facts::tiles(vec![
-        ("Brokers online", Span::text(&format!("{online} of {}", cluster.nodes.len()))),
+        ("Brokers online", Span::text(&online)),
         ("Topics", Span::count(own.clone().count())),
         ("Partitions", Span::count(own.map(|topic| topic.partitions.len()).sum())),
         (
@@ -133,18 +151,21 @@ pub(super) async fn show(cx: &Context) -> Outcome<Reply> {
         ),
     ]);
     let brokers = Card::new("Brokers").note(&format!("The cluster id is `{}`.", cluster.id));
-    let brokers = brokers.with(&broker_table(&cluster.nodes, &topics));
-    let page = Page::new("Overview");
-    let verdict = cx.session.health().await.ok_or(ErrorCode::ClusterAuthorizationFailed);
-    let page = match verdict.needs("Describe", Resource::Cluster) {
-        Ok(verdict) => page.with(&health(&verdict, &topics)),
-        Err(failure) => {
-            let notice = cx.lacking("the health, the charts and the quorum", &failure);
-            return Ok(page.with(&notice).with(&tiles).with(&brokers).into());
-        }
+    let brokers = brokers.with(&broker_table(&cluster.nodes, &topics, &diagnosis));
+    let summary = match &permitted {
+        Ok(_) => health(&diagnosis, &topics),
+        Err(failure) => cx.lacking("the health, the charts and the quorum", failure),
     };
+    let mut page = Page::new("Overview").with(&summary);
+    diagnosis.findings().iter().for_each(|finding| page.add(&explain::notice(finding)));
+    if permitted.is_err() {
+        return Ok(page.with(&tiles).with(&brokers).into());
+    }
     let mut page =
         page.with(&tiles).with(&Charts { cluster: cx.session.cluster_id(), charts: &CHARTS }).with(&brokers);
+    if diagnosis.has(Code::NoActiveController) {
+        return Ok(page.into());
+    }
     match promptly(Box::pin(cluster::quorum(&cx.client))).await {
         Ok(quorum) => page.add(&quorum_card(&quorum)),
         Err(error) => page.add(&cx.lacking("the metadata quorum", &error.into())),

@@ -1,0 +1,154 @@
+//! The codes of cluster findings. Scripts depend on their names, and docs/reference/findings.md lists them.
+
+use crate::admin::explain::Severity;
+
+/// What all findings with one code have in common.
+pub(crate) struct CodeInfo {
+    pub(crate) name: &'static str,
+    pub(crate) severity: Severity,
+    /// The name of a page in docs/runbooks.
+    pub(crate) runbook: Option<&'static str>,
+    pub(crate) cause: &'static str,
+    pub(crate) next_step: &'static str,
+}
+
+macro_rules! codes {
+    ($($code:ident = $name:literal, $severity:ident, $runbook:expr, $cause:literal, $next_step:literal;)*) => {
+        /// Findings are shown in this order: by severity, and causes before their effects.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub(crate) enum Code {
+            $($code,)*
+        }
+
+        impl Code {
+            pub(super) const ALL: &[Code] = &[$(Code::$code,)*];
+
+            pub(crate) fn info(self) -> CodeInfo {
+                match self {
+                    $(Code::$code => CodeInfo {
+                        name: $name,
+                        severity: Severity::$severity,
+                        runbook: $runbook,
+                        cause: $cause,
+                        next_step: $next_step,
+                    },)*
+                }
+            }
+        }
+    };
+}
+
+codes! {
+    NodeStarting = "NODE_STARTING", Problem, None,
+        "This node has not caught up with the cluster metadata yet",
+        "Wait, or check another node.";
+    NoActiveController = "NO_ACTIVE_CONTROLLER", Problem, Some("no-active-controller"),
+        "No active controller responds, so no leader is elected and no ISR changes",
+        "Start a majority of the controllers, and check that they can reach each other.";
+    BrokersDown = "BROKERS_DOWN", Problem, None,
+        "Brokers are fenced or not registered",
+        "Start them. If one is gone for good, move its replicas with `ottla cluster drain`.";
+    LogDirectoryFailed = "LOG_DIRECTORY_FAILED", Problem, Some("disk-failed"),
+        "Log directories have failed and are offline",
+        "Repair or replace the disks.";
+    DiskFull = "DISK_FULL", Problem, Some("disk-full"),
+        "Log directories have no space left",
+        "Free disk space.";
+    DiskHung = "DISK_HUNG", Problem, Some("disk-hangs"),
+        "Disk operations do not finish",
+        "Check the devices and their file systems.";
+    ReplicaMoveInterrupted = "REPLICA_MOVE_INTERRUPTED", Problem, Some("replica-move-interrupted"),
+        "A disk was lost while replicas were moving off it",
+        "Restore the disk or use the copy before any unclean election.";
+    LogDirectoryMissing = "LOG_DIRECTORY_MISSING", Problem, Some("disk-replaced"),
+        "Partitions without a leader were stored on a disk that is missing",
+        "Start another former ISR member, or mount the disk again.";
+    LogFilesMissing = "LOG_FILES_MISSING", Problem, Some("files-missing"),
+        "Files of logs are missing",
+        "Restore the files, or let another replica lead.";
+    OnlyReplicaCorrupt = "ONLY_REPLICA_CORRUPT", Problem, Some("corrupt-only-replica"),
+        "Replicas are corrupt, and no other replica is in the ISR",
+        "Bring back another replica, or repair the log.";
+    ReplicaCorrupt = "REPLICA_CORRUPT", Problem, Some("corrupt-replica"),
+        "Replicas are corrupt, and wait for repair from another ISR member",
+        "Wait for the repair, and check the disks.";
+    LogOffline = "LOG_OFFLINE", Problem, Some("disk-failed"),
+        "Logs are offline after a storage error",
+        "Search the broker's log for the partition's name.";
+    OfflinePartitions = "OFFLINE_PARTITIONS", Problem, Some("partition-offline"),
+        "Partitions have no leader, and cannot be read or written",
+        "Run `ottla explain partition` for one of them.";
+    UnreadablePartitions = "UNREADABLE_PARTITIONS", Problem, None,
+        "Leaders have a missing, corrupt or outdated log",
+        "Run `ottla explain partition` for one of them.";
+    UnderMinIsr = "UNDER_MIN_ISR", Problem, None,
+        "Partitions are under min.insync.replicas, and reject acks=all writes",
+        "Run `ottla explain partition` for one of them.";
+    BrokersUnreachable = "BROKERS_UNREACHABLE", Problem, None,
+        "Brokers are registered, but do not respond",
+        "Check that they run, that their disks do not hang, and that their addresses are reachable.";
+    HangingTransaction = "HANGING_TRANSACTION", Problem, Some("hanging-transaction"),
+        "Transactions that no coordinator will end block read_committed consumers",
+        "Run `ottla explain partition`, which prints the command that aborts them.";
+    RemoteObjectCorrupt = "REMOTE_OBJECT_CORRUPT", Problem, Some("remote-object-corrupt"),
+        "Objects in remote storage are missing or corrupt",
+        "Restore the objects.";
+    RemoteStorageFailed = "REMOTE_STORAGE_FAILED", Problem, Some("remote-storage-unavailable"),
+        "Remote storage operations fail or are slow",
+        "Resolve the error before the local disks fill.";
+    UnderReplicated = "UNDER_REPLICATED", Problem, None,
+        "Partitions are under-replicated",
+        "Run `ottla explain partition` for one of them.";
+    ControllersLagging = "CONTROLLERS_LAGGING", Problem, Some("README"),
+        "Controllers are down, or more than 5 s behind the quorum leader",
+        "Start them. If one exits, look up its last log line.";
+    ResourceShortage = "RESOURCE_SHORTAGE", Warning, Some("too-many-open-files"),
+        "Nodes ran out of file descriptors, threads or memory in the last minute",
+        "Raise the limit.";
+    RequestsRejected = "REQUESTS_REJECTED", Warning, None,
+        "Brokers recently rejected or throttled requests",
+        "Unless that is intended, correct the clients or the limits. `ottla explain cluster` names the clients.";
+    StaleMetadata = "STALE_METADATA", Warning, None,
+        "Leaders, ISRs and broker states are the last known ones, and may be stale",
+        "Check again when a controller is active.";
+    Incomplete = "INCOMPLETE", Warning, None,
+        "Some checks could not run, so a cause may be missing",
+        "Resolve what the evidence names, then check again.";
+    LimitedEvidence = "LIMITED_EVIDENCE", Warning, None,
+        "The state of some brokers' disks, logs and transactions is unknown",
+        "Check the logs of these brokers.";
+    StrayLogs = "STRAY_LOGS", Info, Some("restore-stray-log"),
+        "Log directories hold stray logs, which no partition uses",
+        "Delete them unless their records are needed.";
+    StrayRemoteSegments = "STRAY_REMOTE_SEGMENTS", Info, Some("stray-remote-segments"),
+        "Remote segments that no log uses were found in the last day",
+        "Delete them unless their records are needed.";
+}
+
+impl Code {
+    /// The name in the `problems` of `ottla cluster health`.
+    pub(crate) fn problem_kind(self) -> String {
+        match self {
+            Code::BrokersDown => "fenced_brokers".to_owned(),
+            Code::LogDirectoryFailed => "offline_log_directories".to_owned(),
+            _ => self.reason_code(),
+        }
+    }
+
+    /// The name in the `reasons` and `warnings` of `/health/cluster`.
+    pub(crate) fn reason_code(self) -> String {
+        let name = match self {
+            Code::NodeStarting => "starting",
+            Code::LogDirectoryFailed => "log_directory_offline",
+            Code::DiskFull => "log_directory_full",
+            Code::UnderMinIsr => "under_min_isr_partitions",
+            Code::UnderReplicated => "under_replicated_partitions",
+            Code::BrokersUnreachable => "unreachable_brokers",
+            Code::RemoteStorageFailed => "remote_storage",
+            Code::ControllersLagging => "lagging_voters",
+            Code::Incomplete => "failed_checks",
+            _ => self.info().name,
+        };
+        name.to_ascii_lowercase()
+    }
+}

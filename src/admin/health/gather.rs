@@ -1,0 +1,171 @@
+//! Gathers the evidence about a cluster as a client. Every step has a time limit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::{
+    BrokerEvidence, CHECK_TIMEOUT, Code, Conditions, ControllerState, Diagnosis, Evidence, MetadataProblems,
+    NodeReport, ReportQuery, VOTER_LAG_MAX_MS,
+};
+use crate::admin::cluster::{self, ClusterNode, EndpointType, QuorumRole};
+use crate::admin::configs::ConfigKind;
+use crate::admin::explain::probe::{SLOW, within};
+use crate::admin::partition_states::{log_dirs, partition_states};
+use crate::admin::{AdminClient, AdminError, KafkaError, Target, rejections};
+use crate::schema::api::describe_configs_request::DescribeConfigsResource;
+use crate::schema::api::{DescribeClusterResponse, DescribeConfigsRequest};
+use crate::schema::text;
+use crate::types::{ErrorCode, NodeId};
+
+/// The wait for a controller that the bootstrap server has already lost contact with.
+const LOST_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Fails only if the bootstrap server does not return the metadata.
+pub(crate) async fn diagnose(client: &AdminClient) -> Result<Diagnosis, AdminError> {
+    let mut failed_checks = Vec::new();
+    let reading = async {
+        let nodes = cluster::describe(client, EndpointType::Broker).await?.nodes;
+        // This stores the brokers' addresses, which each check would otherwise request.
+        client.metadata(Some(&[])).await?;
+        let report = NodeReport::of(&query(client, Target::Any, &ReportQuery::Metadata).await?);
+        let metadata = match report.and_then(|report| report.metadata) {
+            Some(metadata) => metadata,
+            None => visible_metadata(client, &nodes, &mut failed_checks).await?,
+        };
+        Ok::<_, AdminError>((nodes, metadata))
+    };
+    let (nodes, metadata) = within(client, SLOW, Box::pin(reading)).await?;
+    let online = nodes.iter().filter(|node| !node.is_fenced && !metadata.brokers_down.contains(&node.id));
+    let brokers = join_all(online.map(|node| check_broker(client, node.id))).await;
+    let controller = controller_state(client).await;
+    let mut diagnosis = Diagnosis::of(Evidence { controller, metadata, brokers, failed_checks });
+    describe_rejections(client, &mut diagnosis).await;
+    Ok(diagnosis)
+}
+
+/// The brokers' reports have only the reasons of rejections. This adds the details that the user may see.
+pub(crate) async fn describe_rejections(client: &AdminClient, diagnosis: &mut Diagnosis) {
+    let Some(items) = diagnosis.items.get_mut(&Code::RequestsRejected) else { return };
+    let recent = rejections::recent(client).await;
+    let details = recent.entries.iter().map(|it| format!("{} {}", it.summary(), it.advice()));
+    *items = details.chain(std::mem::take(items)).collect();
+}
+
+/// Needs no permission, except against Kafka and older releases.
+pub(crate) async fn controller_state(client: &AdminClient) -> ControllerState {
+    let response = within(client, CHECK_TIMEOUT, query(client, Target::Any, &ReportQuery::Controller)).await;
+    let limit = match response.map(|response| NodeReport::of(&response)) {
+        Err(error) => return ControllerState::Unknown(error.to_string()),
+        Ok(Some(NodeReport { is_denied: true, has_controller: true, .. })) => {
+            return ControllerState::Active { lagging: Vec::new() };
+        }
+        Ok(Some(NodeReport { is_denied: true, .. })) => {
+            return ControllerState::Missing("The bootstrap server has no contact with one".to_owned());
+        }
+        Ok(Some(NodeReport { has_controller: false, .. })) => LOST_CONTROLLER_TIMEOUT,
+        Ok(_) => CHECK_TIMEOUT,
+    };
+    match within(client, limit, cluster::quorum(client)).await {
+        Ok(quorum) => {
+            let followers = quorum.replicas.iter().filter(|replica| replica.role == QuorumRole::Follower);
+            let behind = followers
+                .filter(|voter| quorum.lag_ms(voter).map_or(voter.lag > 0, |ms| ms > VOTER_LAG_MAX_MS));
+            ControllerState::Active { lagging: behind.map(|voter| voter.id).collect() }
+        }
+        Err(error) if error.is_retriable() => {
+            ControllerState::Missing(format!("DescribeQuorum failed: {error}"))
+        }
+        Err(error) => ControllerState::Unknown(error.to_string()),
+    }
+}
+
+async fn query(
+    client: &AdminClient,
+    target: Target,
+    query: &ReportQuery,
+) -> Result<DescribeClusterResponse, AdminError> {
+    let response = client.call(target, 0..=2, &query.request()).await?;
+    KafkaError::check(response.error_code, response.error_message.as_deref())?;
+    Ok(response)
+}
+
+async fn check_broker(client: &AdminClient, id: NodeId) -> (NodeId, BrokerEvidence) {
+    let response =
+        within(client, CHECK_TIMEOUT, query(client, Target::Broker(id), &ReportQuery::Conditions)).await;
+    let mut conditions = match response {
+        Ok(response) => Conditions::of(&response),
+        Err(AdminError::Unreachable(why) | AdminError::Disconnected(why)) => {
+            return (id, Err((Code::BrokersUnreachable, why)));
+        }
+        Err(error) => return (id, Err((Code::Incomplete, error.to_string()))),
+    };
+    if conditions.has(Code::LimitedEvidence) {
+        match within(client, CHECK_TIMEOUT, log_dirs(client, id, false)).await {
+            Ok(dirs) => {
+                for dir in dirs.iter().filter(|dir| dir.error_code != 0) {
+                    conditions.add(Code::LogDirectoryFailed, &dir.log_dir);
+                }
+            }
+            Err(error) => conditions.add(Code::Incomplete, &format!("log directories: {error}")),
+        }
+    }
+    (id, Ok(conditions))
+}
+
+/// Uses the public protocol, which shows only the topics that the user may describe.
+async fn visible_metadata(
+    client: &AdminClient,
+    nodes: &[ClusterNode],
+    failed_checks: &mut Vec<String>,
+) -> Result<MetadataProblems, AdminError> {
+    let states = partition_states(client).await?;
+    let mut problems = MetadataProblems::default();
+    problems.brokers_down.extend(nodes.iter().map(|node| node.id));
+    problems.brokers_down.extend(states.values().flat_map(|state| state.replicas.iter().copied()));
+    problems.brokers_down.retain(|id| !nodes.iter().any(|node| node.id == *id && !node.is_fenced));
+    let degraded: Vec<_> = states
+        .iter()
+        .filter(|(_, state)| state.leader < 0 || state.isr.len() < state.replicas.len())
+        .collect();
+    let topics = degraded.iter().map(|(partition, _)| &*partition.topic).collect();
+    let min_isrs = within(client, CHECK_TIMEOUT, min_isr_of(client, topics)).await.unwrap_or_else(|error| {
+        failed_checks.push(format!("min.insync.replicas: {error}"));
+        BTreeMap::new()
+    });
+    for (partition, state) in degraded {
+        let replicas = state.replicas.len();
+        let min_isr = min_isrs.get(&*partition.topic).copied().unwrap_or(1).min(replicas);
+        problems.classify(&partition.to_string(), state.leader >= 0, state.isr.len(), replicas, min_isr);
+    }
+    Ok(problems)
+}
+
+async fn min_isr_of(
+    client: &AdminClient,
+    topics: BTreeSet<&str>,
+) -> Result<BTreeMap<String, usize>, AdminError> {
+    const KEY: &str = "min.insync.replicas";
+    let resource = |topic| {
+        DescribeConfigsResource::default()
+            .with_resource_type(ConfigKind::Topic as i8)
+            .with_resource_name(text(topic))
+            .with_configuration_keys(Some(vec![text(KEY)]))
+    };
+    let request =
+        DescribeConfigsRequest::default().with_resources(topics.into_iter().map(resource).collect());
+    let mut values = BTreeMap::new();
+    for result in client.call(Target::Any, 1..=4, &request).await?.results {
+        if result.error_code != ErrorCode::UnknownTopicOrPartition.code() {
+            KafkaError::check(result.error_code, result.error_message.as_deref())?;
+        }
+        let value = result
+            .configs
+            .iter()
+            .find(|config| &*config.name == KEY)
+            .and_then(|config| config.value.as_ref()?.parse().ok());
+        values.extend(value.map(|value| (result.resource_name.to_string(), value)));
+    }
+    Ok(values)
+}

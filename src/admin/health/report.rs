@@ -1,0 +1,156 @@
+//! What a node reports about itself, as JSON in a tagged field of DescribeCluster.
+//!
+//! Kafka and older releases ignore the tag, where a private RPC would make them close the connection. Fields and codes may be added.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::Code;
+use crate::schema::api::{DescribeClusterRequest, DescribeClusterResponse};
+use crate::schema::{NODE_REPORT_TAG, REMOTE_STORAGE_PROBLEM_TAG, UNREADABLE_PARTITIONS_TAG};
+use crate::telemetry::text::shortened;
+use crate::types::{NodeId, PartitionIndex, ProducerId};
+
+/// The most producers in one query.
+pub(crate) const PRODUCERS_MAX: usize = 1000;
+const QUERY_BYTES_MAX: usize = 32 * PRODUCERS_MAX;
+const DETAILS_MAX: usize = 20;
+const DETAIL_BYTES_MAX: usize = 2000;
+
+/// The part of a [`NodeReport`] that is requested.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ReportQuery {
+    Controller,
+    Metadata,
+    Conditions,
+    Transactions(BTreeSet<ProducerId>),
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeReport {
+    pub(crate) has_controller: bool,
+    /// The caller lacks the permission for the fields below.
+    pub(crate) is_denied: bool,
+    pub(crate) metadata: Option<MetadataProblems>,
+    pub(crate) conditions: Conditions,
+    /// The partitions of `__transaction_state` that were searched for the producers.
+    pub(crate) searched: Vec<PartitionIndex>,
+    /// Each producer with each partition of its current transaction.
+    pub(crate) transactions: Vec<(ProducerId, String)>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct MetadataProblems {
+    pub(crate) brokers_down: BTreeSet<NodeId>,
+    pub(crate) offline: Vec<String>,
+    pub(crate) under_min_isr: Vec<String>,
+    pub(crate) under_replicated: Vec<String>,
+}
+
+/// What is wrong on one node, by the name of its code.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Conditions(pub(super) BTreeMap<String, Occurrences>);
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Occurrences {
+    pub(super) details: Vec<String>,
+    pub(super) omitted: usize,
+}
+
+impl ReportQuery {
+    pub(crate) fn request(&self) -> DescribeClusterRequest {
+        let mut request = DescribeClusterRequest::default();
+        let tags = &mut request.unknown_tagged_fields;
+        tags.insert(NODE_REPORT_TAG, serde_json::to_vec(self).unwrap_or_default().into());
+        if matches!(self, ReportQuery::Conditions) {
+            // An older release reports these two conditions.
+            tags.insert(REMOTE_STORAGE_PROBLEM_TAG, Bytes::new());
+            tags.insert(UNREADABLE_PARTITIONS_TAG, Bytes::new());
+        }
+        request
+    }
+
+    /// Returns `None` unless the request has a query that this release understands.
+    pub(crate) fn of(request: &DescribeClusterRequest) -> Option<ReportQuery> {
+        let json =
+            request.unknown_tagged_fields.get(&NODE_REPORT_TAG).filter(|it| it.len() <= QUERY_BYTES_MAX)?;
+        serde_json::from_slice(json).ok()
+    }
+}
+
+impl NodeReport {
+    pub(crate) fn of(response: &DescribeClusterResponse) -> Option<NodeReport> {
+        serde_json::from_slice(response.unknown_tagged_fields.get(&NODE_REPORT_TAG)?).ok()
+    }
+
+    pub(crate) fn add_to(&self, response: &mut DescribeClusterResponse) {
+        let json = serde_json::to_vec(self).unwrap_or_default();
+        response.unknown_tagged_fields.insert(NODE_REPORT_TAG, json.into());
+    }
+}
+
+impl MetadataProblems {
+    /// Records a partition's problems. `replicas` excludes those that a reassignment adds.
+    pub(crate) fn classify(
+        &mut self,
+        name: &str,
+        has_leader: bool,
+        isr: usize,
+        replicas: usize,
+        min_isr: usize,
+    ) {
+        if !has_leader {
+            self.offline.push(name.to_owned());
+            return;
+        }
+        if isr < min_isr {
+            self.under_min_isr.push(name.to_owned());
+        }
+        if isr < replicas {
+            self.under_replicated.push(name.to_owned());
+        }
+    }
+}
+
+impl Conditions {
+    pub(crate) fn add(&mut self, code: Code, detail: &str) {
+        let occurrences = self.0.entry(code.info().name.to_owned()).or_default();
+        if occurrences.details.len() < DETAILS_MAX {
+            occurrences.details.push(shortened(detail, DETAIL_BYTES_MAX).into_owned());
+        } else {
+            occurrences.omitted = occurrences.omitted.saturating_add(1);
+        }
+    }
+
+    pub(super) fn has(&self, code: Code) -> bool {
+        self.0.contains_key(code.info().name)
+    }
+
+    /// Reads the response to [`ReportQuery::Conditions`]. A missing report is a condition too.
+    pub(crate) fn of(response: &DescribeClusterResponse) -> Conditions {
+        let mut conditions = Conditions::default();
+        match NodeReport::of(response) {
+            Some(report) if report.is_denied => {
+                conditions.add(Code::Incomplete, "its report needs Describe on the cluster");
+            }
+            Some(report) => conditions = report.conditions,
+            None => {
+                conditions.add(Code::LimitedEvidence, "it is Apache Kafka or an older ottla release");
+                for (tag, code) in [
+                    (REMOTE_STORAGE_PROBLEM_TAG, Code::RemoteStorageFailed),
+                    (UNREADABLE_PARTITIONS_TAG, Code::UnreadablePartitions),
+                ] {
+                    if let Some(detail) = response.unknown_tagged_fields.get(&tag) {
+                        conditions.add(code, &String::from_utf8_lossy(detail));
+                    }
+                }
+            }
+        }
+        conditions
+    }
+}

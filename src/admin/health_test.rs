@@ -1,0 +1,73 @@
+#![allow(clippy::unwrap_used)]
+
+use bytes::Bytes;
+
+use super::*;
+use crate::schema::api::DescribeClusterResponse;
+use crate::schema::{NODE_REPORT_TAG, UNREADABLE_PARTITIONS_TAG};
+
+fn evidence(first: BrokerEvidence) -> Evidence {
+    Evidence {
+        controller: ControllerState::Active { lagging: Vec::new() },
+        metadata: MetadataProblems::default(),
+        brokers: vec![(1, first), (2, Ok(Conditions::default()))],
+        failed_checks: Vec::new(),
+    }
+}
+
+fn with_tag(tag: i32, text: &'static str) -> Diagnosis {
+    let response = DescribeClusterResponse::default().with_unknown_tagged_field(tag, Bytes::from(text));
+    Diagnosis::of(evidence(Ok(Conditions::of(&response))))
+}
+
+#[test]
+fn only_complete_evidence_is_healthy() {
+    assert_eq!(with_tag(NODE_REPORT_TAG, r#"{"has_controller":true}"#).status(), Status::Healthy);
+    for report in ["malformed", r#"{"is_denied":true}"#, r#"{"conditions":{"NEW":{"details":["x"]}}}"#] {
+        assert_eq!(with_tag(NODE_REPORT_TAG, report).status(), Status::Unknown, "{report}");
+    }
+    let controller = ControllerState::Unknown("denied".to_owned());
+    let diagnosis = Diagnosis::of(Evidence { controller, ..evidence(Ok(Conditions::default())) });
+    assert_eq!(diagnosis.status(), Status::Unknown);
+}
+
+#[test]
+fn an_older_release_still_reports_its_unreadable_partitions() {
+    let diagnosis = with_tag(UNREADABLE_PARTITIONS_TAG, "1 partition (t-0)");
+    assert_eq!(diagnosis.items[&Code::UnreadablePartitions], ["broker 1: 1 partition (t-0)"]);
+    assert!(diagnosis.has(Code::LimitedEvidence));
+}
+
+#[test]
+fn without_a_controller_only_a_broker_that_responds_is_online() {
+    let controller = ControllerState::Missing("timed out".to_owned());
+    let unreachable = Err((Code::BrokersUnreachable, "connection refused".to_owned()));
+    let diagnosis = Diagnosis::of(Evidence { controller, ..evidence(unreachable) });
+    let states = [1, 2, 3].map(|id| diagnosis.liveness(id));
+    assert_eq!(states, [Liveness::Unreachable, Liveness::Online, Liveness::Unknown]);
+    assert_eq!(diagnosis.findings()[0].runbook(), Some("docs/runbooks/no-active-controller.md"));
+    assert!(diagnosis.has(Code::StaleMetadata));
+}
+
+#[test]
+fn a_report_is_bounded_and_only_problems_make_the_cluster_unhealthy() {
+    for (code, status) in [(Code::DiskHung, Status::Unhealthy), (Code::RequestsRejected, Status::Healthy)] {
+        let (mut report, mut response) = (NodeReport::default(), DescribeClusterResponse::default());
+        (0..100).for_each(|_| report.conditions.add(code, "detail"));
+        report.add_to(&mut response);
+        let diagnosis = Diagnosis::of(evidence(Ok(Conditions::of(&response))));
+        assert_eq!(diagnosis.status(), status);
+        assert_eq!(diagnosis.items[&code].last().unwrap(), "broker 1: 80 more");
+    }
+}
+
+#[test]
+fn every_code_is_documented_with_its_severity_and_runbook() {
+    let page = include_str!("../../docs/reference/findings.md");
+    assert!(Code::ALL.is_sorted_by_key(|code| code.info().severity));
+    for info in Code::ALL.iter().map(|code| code.info()) {
+        let start = format!("| `{}` | {} |", info.name, info.severity.name());
+        let row = page.lines().find(|line| line.starts_with(&start));
+        assert!(row.is_some_and(|row| row.contains(info.runbook.unwrap_or_default())), "{start}");
+    }
+}

@@ -1,0 +1,82 @@
+//! Builds this node's report for the diagnosis of the cluster.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::hanging_transactions;
+use crate::admin::health::{Code, Conditions, MetadataProblems, NodeReport, ReportQuery};
+use crate::api::{Broker, RequestContext};
+use crate::config::Layers;
+use crate::metadata::{ConfigResource, MetadataImage, NO_LEADER};
+use crate::security::NodeSecurity;
+use crate::security::acl::{Operation, Resource};
+
+pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeReport {
+    let broker = &*cx.broker;
+    // The partitions of a transaction need more than Describe on the cluster, so only nodes get them.
+    let is_for_users = !matches!(query, ReportQuery::Transactions(_));
+    let is_allowed = (is_for_users && cx.is_allowed(Operation::Describe, Resource::Cluster))
+        || cx.is_allowed(Operation::ClusterAction, Resource::Cluster);
+    let mut report = NodeReport::default();
+    match query {
+        _ if !is_allowed => report.is_denied = true,
+        ReportQuery::Controller => {}
+        ReportQuery::Metadata => report.metadata = metadata_problems(broker).await,
+        ReportQuery::Conditions => report.conditions = conditions(broker, cx.security()).await,
+        ReportQuery::Transactions(producers) => {
+            report = hanging_transactions::search(broker, &producers).await
+        }
+    }
+    report.has_controller = has_controller(broker);
+    report
+}
+
+pub(crate) fn has_controller(broker: &Broker) -> bool {
+    let has_heartbeats = broker.config.is_controller || broker.replicas.lease().check().is_ok();
+    broker.quorum.status().leader.is_some() && has_heartbeats
+}
+
+/// Takes at most 4 s.
+pub(crate) async fn conditions(broker: &Broker, security: &NodeSecurity) -> Conditions {
+    let (mut conditions, idle) = broker.replicas.check_conditions(broker.image()).await;
+    hanging_transactions::check(broker, idle, &mut conditions).await;
+    // The clients and resources need further permissions, which ListRejections checks.
+    let reasons: BTreeSet<String> = security.rejections.recent().into_iter().map(|it| it.reason).collect();
+    if !reasons.is_empty() {
+        conditions.add(Code::RequestsRejected, &Vec::from_iter(reasons).join(", "));
+    }
+    conditions
+}
+
+/// Returns `None` if the node stops.
+pub(crate) async fn metadata_problems(broker: &Broker) -> Option<MetadataProblems> {
+    let (image, layers) = (broker.image(), broker.layers.load_full());
+    broker.tasks.run_blocking(move || scan_metadata(&image, &layers)).await
+}
+
+fn scan_metadata(image: &MetadataImage, layers: &Layers) -> MetadataProblems {
+    const KEY: &str = "min.insync.replicas";
+    let default = usize::try_from(layers.number(KEY)).unwrap_or(1);
+    let mut problems = MetadataProblems::default();
+    problems.brokers_down.extend(image.brokers().iter().filter(|it| it.fenced).map(|it| it.id));
+    let mut topics: Vec<_> = image.topics().iter().collect();
+    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    for topic in topics {
+        let own = image.configs().of(&ConfigResource::topic(Arc::clone(&topic.name))).get(KEY);
+        let min_isr: usize = own.and_then(|value| value.trim().parse().ok()).unwrap_or(default);
+        for (index, it) in
+            topic.iter().filter(|(_, it)| it.leader == NO_LEADER || it.isr.len() < it.replicas.len())
+        {
+            let unregistered = it.replicas.iter().copied().filter(|id| image.brokers().get(*id).is_none());
+            problems.brokers_down.extend(unregistered);
+            problems.classify(
+                &format!("{}-{index}", topic.name),
+                it.leader != NO_LEADER,
+                it.isr.len(),
+                it.replicas.len().saturating_sub(it.adding.len()),
+                min_isr.min(it.replicas.len()),
+            );
+        }
+    }
+    problems
+}

@@ -1,0 +1,152 @@
+//! Gathers the evidence about the cluster as a node, for `/health/cluster`, the console and the log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join_all, join3};
+use tokio::time::{Instant, timeout};
+
+use super::health::sample_quorum;
+use super::{Monitor, NodeState};
+use crate::admin::explain::Severity;
+use crate::admin::health::{
+    BrokerEvidence, CHECK_TIMEOUT, Code, Conditions, ControllerState, Diagnosis, Evidence, MetadataProblems,
+    ReportQuery, VOTER_LAG_MAX_MS,
+};
+use crate::api::Broker;
+use crate::api::cluster::node_report;
+use crate::config::endpoint::SecurityProtocol;
+use crate::security::NodeSecurity;
+use crate::types::{NodeId, Offset};
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(5);
+const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The last diagnosis and when it ended. It is locked while the next one runs.
+pub(super) type LastDiagnosis = tokio::sync::Mutex<Option<(Instant, Arc<Diagnosis>)>>;
+
+impl Monitor {
+    /// Concurrent callers share one diagnosis, which bounds both their wait and the load on the brokers.
+    pub(crate) async fn cluster_health(&self) -> Arc<Diagnosis> {
+        let Some(broker) = self.broker().filter(|_| self.state() != NodeState::Starting) else {
+            let without_leader = self.broker().filter(|broker| broker.quorum.status().leader.is_none());
+            let mut diagnosis = without_leader
+                .map(|broker| Diagnosis::of_controller(no_controller(broker)))
+                .unwrap_or_default();
+            diagnosis.add(Code::NodeStarting, "No broker or partition was checked".to_owned());
+            return Arc::new(diagnosis);
+        };
+        let called_at = Instant::now();
+        let mut last = self.diagnosis.lock().await;
+        if let Some((ended_at, diagnosis)) = &*last
+            && *ended_at > called_at
+        {
+            return Arc::clone(diagnosis);
+        }
+        let diagnosis = Arc::new(Diagnosis::of(Box::pin(gather(broker, &self.security)).await));
+        *last = Some((Instant::now(), Arc::clone(&diagnosis)));
+        diagnosis
+    }
+}
+
+async fn gather(broker: &Broker, security: &NodeSecurity) -> Evidence {
+    let (me, image) = (broker.config.node_id, broker.image());
+    let mut checks = vec![check_broker(broker, security, me)];
+    for other in image.brokers().unfenced().filter(|it| it.id != me) {
+        checks.push(check_broker(broker, security, other.id));
+    }
+    let metadata = timeout(CHECK_TIMEOUT, node_report::metadata_problems(broker));
+    let (controller, metadata, mut brokers) =
+        join3(controller_state(broker), metadata, join_all(checks)).await;
+    brokers.sort_by_key(|(id, _)| *id);
+    let metadata = metadata.ok().flatten();
+    let failed_checks =
+        Vec::from_iter(metadata.is_none().then(|| "the scan of the metadata did not finish".to_owned()));
+    Evidence { controller, metadata: metadata.unwrap_or_default(), brokers, failed_checks }
+}
+
+async fn check_broker(broker: &Broker, security: &NodeSecurity, id: NodeId) -> (NodeId, BrokerEvidence) {
+    if id == broker.config.node_id {
+        return (id, Ok(node_report::conditions(broker, security).await));
+    }
+    if !broker.config.is_broker && !is_plaintext(broker, id) {
+        let why = "this node is only a controller, and has no credentials for it";
+        return (id, Err((Code::LimitedEvidence, why.to_owned())));
+    }
+    // Controllers do not otherwise connect to brokers, so a firewall may prevent it in a healthy cluster.
+    let failure = if broker.config.is_broker { Code::BrokersUnreachable } else { Code::LimitedEvidence };
+    let request = ReportQuery::Conditions.request();
+    let response = broker.brokers.call(id, "health", 0, &request, Instant::now() + CHECK_TIMEOUT).await;
+    (id, response.map(|response| Conditions::of(&response)).map_err(|error| (failure, error.to_string())))
+}
+
+fn is_plaintext(broker: &Broker, id: NodeId) -> bool {
+    let image = broker.image();
+    let endpoint =
+        image.brokers().get(id).and_then(|it| it.endpoint(&broker.config.inter_broker_listener_name));
+    endpoint.is_some_and(|it| it.security_protocol == SecurityProtocol::Plaintext as i16)
+}
+
+async fn controller_state(broker: &Broker) -> ControllerState {
+    if !node_report::has_controller(broker) {
+        return no_controller(broker);
+    }
+    let Some(sample) = sample_quorum(broker).await else { return no_controller(broker) };
+    let lagging =
+        sample.voters.iter().filter(|(id, at)| *id != sample.leader && sample.now - *at > VOTER_LAG_MAX_MS);
+    ControllerState::Active { lagging: lagging.map(|(id, _)| *id).collect() }
+}
+
+/// Names the voters' addresses, which shows the operator if they are outdated.
+fn no_controller(broker: &Broker) -> ControllerState {
+    let mut voters = Vec::new();
+    for voter in broker.quorum.describe().voters {
+        voters.extend(voter.endpoints.first().map(|(_, host, port)| format!("{}@{host}:{port}", voter.id)));
+    }
+    let voters = if voters.is_empty() { String::new() } else { format!(" (voters {})", voters.join(",")) };
+    ControllerState::Missing(format!("Node {} has no contact with one{voters}", broker.config.node_id))
+}
+
+/// What this node knows without a request or a scan of its logs. `healthy_at` is the metadata offset at which an earlier call found no
+/// problem in the metadata, so that an idle node does not scan all partitions of the cluster again.
+async fn local_evidence(broker: &Broker, healthy_at: &mut Option<Offset>) -> Evidence {
+    let (offset, mut metadata) = (broker.image().offset(), MetadataProblems::default());
+    if *healthy_at != Some(offset) {
+        metadata = node_report::metadata_problems(broker).await.unwrap_or_default();
+        *healthy_at = (metadata == MetadataProblems::default()).then_some(offset);
+    }
+    let controller = match node_report::has_controller(broker) {
+        true => ControllerState::Active { lagging: Vec::new() },
+        false => no_controller(broker),
+    };
+    let mut conditions = Conditions::default();
+    broker.replicas.add_known_conditions(&mut conditions);
+    Evidence {
+        controller,
+        metadata,
+        brokers: vec![(broker.config.node_id, Ok(conditions))],
+        failed_checks: Vec::new(),
+    }
+}
+
+/// Logs problems of the cluster that last for two checks, repeats them every minute, and logs their end. Never returns.
+pub(crate) async fn log_changes(broker: &Broker) {
+    let (mut was_unhealthy, mut logged) = (false, None::<(Vec<Code>, Instant)>);
+    let mut healthy_at = None;
+    loop {
+        tokio::time::sleep(WATCH_INTERVAL).await;
+        let diagnosis = Diagnosis::of(local_evidence(broker, &mut healthy_at).await);
+        let codes = diagnosis.codes(Severity::Problem);
+        let is_unhealthy = !codes.is_empty();
+        let is_due =
+            logged.as_ref().is_none_or(|(last, at)| *last != codes || at.elapsed() >= REMINDER_INTERVAL);
+        if !is_unhealthy && logged.take().is_some() {
+            tracing::info!("The cluster is healthy again, as far as the metadata and this node's disks show");
+        } else if is_unhealthy && was_unhealthy && is_due {
+            let messages: Vec<String> = codes.iter().map(|code| diagnosis.message(*code)).collect();
+            tracing::warn!("The cluster is unhealthy. {}", messages.join(". "));
+            logged = Some((codes, Instant::now()));
+        }
+        was_unhealthy = is_unhealthy;
+    }
+}

@@ -1,0 +1,221 @@
+//! Checks this broker's disks and replicas for the diagnosis of the cluster. It opens no log, and ends in time if a disk hangs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join_all, join3};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Partition, Role, State};
+use crate::admin::health::{Code, Conditions};
+use crate::env::shortage;
+use crate::metadata::topics::directory;
+use crate::metadata::{MetadataImage, NO_LEADER, Partition as Registration};
+use crate::replica::manager::{ReplicaManager, Slot};
+use crate::storage::dir::LogDir;
+use crate::types::{Ms, Offset, ProducerId, TopicPartition};
+
+const HUNG_AFTER: Duration = Duration::from_millis(2500);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(3);
+const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const RECHECK_LOCK_WAIT: Duration = Duration::from_millis(100);
+/// The coordinators are not asked about a transaction with a more recent record.
+const TRANSACTION_IDLE_MS: u64 = 5000;
+
+/// What the checks keep between two reports.
+#[derive(Default)]
+pub(in crate::replica) struct ConditionState {
+    /// Why a log could not be opened, unless the cause is corruption or an I/O error.
+    pub(in crate::replica) open_failures: Mutex<BTreeMap<TopicPartition, (Code, String)>>,
+    /// Held while directories are listed, so that a hung disk blocks one thread instead of one for each report.
+    listing: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// An open transaction without recent records, in a partition that this broker leads.
+pub(crate) struct IdleTransaction {
+    pub(crate) partition: Arc<Partition>,
+    pub(crate) producer: ProducerId,
+    pub(crate) start_offset: Offset,
+}
+
+impl IdleTransaction {
+    /// Returns `None` if the partition stays locked. Blocks.
+    pub(crate) fn is_still_open(&self) -> Option<bool> {
+        let mut state = self.partition.state.try_lock_for(RECHECK_LOCK_WAIT)?;
+        let open = open_transactions(&mut state);
+        Some(open.iter().any(|&(producer, start, _)| producer == self.producer && start == self.start_offset))
+    }
+}
+
+/// The producer, the start offset and the last timestamp of each open transaction of a leader whose log is open.
+fn open_transactions(state: &mut State) -> Vec<(ProducerId, Offset, Ms)> {
+    let (is_leader, high_watermark) = (matches!(state.role, Role::Leader(_)), state.high_watermark);
+    let Some(log) = state.log_if_any() else { return Vec::new() };
+    let is_blocked = is_leader
+        && log.size_if_known().is_some_and(|bytes| bytes > 0)
+        && log.last_stable_offset(high_watermark).is_ok_and(|stable| stable < high_watermark);
+    if !is_blocked {
+        return Vec::new();
+    }
+    let producers = log.active_producers().unwrap_or_default();
+    producers
+        .into_iter()
+        .filter_map(|(id, it)| Some((id, it.current_txn_first_offset?, it.last_timestamp)))
+        .collect()
+}
+
+impl ReplicaManager {
+    /// Adds the conditions that need no scan.
+    pub(crate) fn add_known_conditions(&self, conditions: &mut Conditions) {
+        for dir in self.logs.dirs() {
+            if dir.is_failed() {
+                conditions.add(Code::LogDirectoryFailed, &dir.path().to_string_lossy());
+            } else if dir.is_full() {
+                conditions.add(Code::DiskFull, &dir.path().to_string_lossy());
+            }
+        }
+        self.add_tiering_conditions(conditions);
+        if let Some(warning) = shortage::recent_warning() {
+            conditions.add(Code::ResourceShortage, &warning);
+        }
+    }
+
+    pub(crate) async fn check_conditions(
+        self: &Arc<Self>,
+        image: Arc<MetadataImage>,
+    ) -> (Conditions, Vec<IdleTransaction>) {
+        let replicas = Arc::clone(self);
+        let scan = timeout(SCAN_TIMEOUT, self.env.tasks.run_blocking(move || replicas.scan_replicas(&image)));
+        let mut syncs = Vec::new();
+        for dir in self.logs.dirs() {
+            syncs.push(self.find_hung_sync(dir));
+        }
+        let (scan, strays, syncs) =
+            join3(scan, timeout(SCAN_TIMEOUT, self.list_stray_logs()), join_all(syncs)).await;
+        let (scan, strays) = (scan.ok().flatten(), strays.ok().flatten());
+        let is_complete = scan.is_some() && strays.is_some();
+        let (mut conditions, idle) = scan.unwrap_or_default();
+        if !is_complete {
+            conditions.add(Code::Incomplete, "the scan of its logs failed or timed out");
+        }
+        syncs.iter().flatten().for_each(|detail| conditions.add(Code::DiskHung, detail));
+        strays.iter().flatten().for_each(|path| conditions.add(Code::StrayLogs, path));
+        self.add_known_conditions(&mut conditions);
+        (conditions, idle)
+    }
+
+    /// The disk watchdog cannot serve here, because it does not run on a single broker.
+    async fn find_hung_sync(&self, dir: &LogDir) -> Option<String> {
+        let (first, steps, started) =
+            (self.shared.oldest_syncs(dir.path()), dir.sync_steps(), Instant::now());
+        loop {
+            let oldest = self.shared.oldest_syncs(dir.path());
+            let is_waiting = first.into_iter().zip(oldest).any(|(then, now)| then.is_some() && then == now);
+            if !is_waiting || dir.sync_steps() != steps || dir.is_failed() || dir.is_full() {
+                return None;
+            }
+            if started.elapsed() >= HUNG_AFTER {
+                return Some(hang("an fsync", dir));
+            }
+            sleep(SYNC_POLL_INTERVAL).await;
+        }
+    }
+
+    async fn list_stray_logs(&self) -> Option<Vec<String>> {
+        let turn = Arc::clone(&self.shared.conditions.listing).lock_owned().await;
+        let logs = Arc::clone(&self.logs);
+        let list = move || {
+            let (_turn, mut paths) = (turn, Vec::new());
+            for dir in logs.dirs().iter().filter(|dir| !dir.is_failed()) {
+                let entries = shortage::failing_fast(|| dir.disk().list(dir.path())).ok()?;
+                let strays = entries.into_iter().filter(|entry| entry.name.ends_with("-stray"));
+                paths.extend(strays.map(|entry| dir.path().join(entry.name).display().to_string()));
+            }
+            Some(paths)
+        };
+        self.env.tasks.run_blocking(list).await.flatten()
+    }
+
+    /// Blocks.
+    fn scan_replicas(&self, image: &MetadataImage) -> (Conditions, Vec<IdleTransaction>) {
+        let (mut conditions, mut idle) = (Conditions::default(), Vec::new());
+        let (now, mut lock_wait) = (self.env.clock.now(), HUNG_AFTER);
+        // A failed directory is the cause of its offline logs, and has its own condition.
+        let has_failed_dir = self.logs.dirs().iter().any(|dir| dir.is_failed());
+        for topic in self.topics() {
+            for (index, slot) in (0..).zip(&topic.partitions) {
+                let Some(registration) = image.topics().partition(&topic.name, index) else { continue };
+                let name = TopicPartition::new(Arc::clone(&topic.name), index);
+                let (is_corrupt, is_offline) = match slot {
+                    Slot::Elsewhere => continue,
+                    Slot::Offline => (false, true),
+                    Slot::Damaged => (true, true),
+                    Slot::Here(partition) => {
+                        let Some(mut state) = partition.state.try_lock_for(lock_wait) else {
+                            if !std::mem::take(&mut lock_wait).is_zero() {
+                                let dir = partition.log_dir.load_full();
+                                conditions.add(Code::DiskHung, &hang("a read or write", &dir));
+                            }
+                            continue;
+                        };
+                        for (producer, start_offset, written_at) in open_transactions(&mut state) {
+                            if now.abs_diff(written_at) >= TRANSACTION_IDLE_MS {
+                                idle.push(IdleTransaction {
+                                    partition: Arc::clone(partition),
+                                    producer,
+                                    start_offset,
+                                });
+                            }
+                        }
+                        (state.damage.is_known(), matches!(state.role, Role::Offline))
+                    }
+                };
+                if is_corrupt {
+                    let (code, detail) = self.cause_of_corruption(&name, registration);
+                    conditions.add(code, &detail);
+                } else if !has_failed_dir
+                    && let Some((code, detail)) = self.missing_directory(image, &name, registration)
+                {
+                    conditions.add(code, &detail);
+                } else if !has_failed_dir && is_offline {
+                    conditions.add(Code::LogOffline, &name.to_string());
+                }
+            }
+        }
+        if let Some(partitions) = self.unreadable_partitions(image) {
+            conditions.add(Code::UnreadablePartitions, &partitions);
+        }
+        (conditions, idle)
+    }
+
+    fn cause_of_corruption(&self, name: &TopicPartition, registration: &Registration) -> (Code, String) {
+        if let Some((code, why)) = self.shared.conditions.open_failures.lock().get(name) {
+            return (*code, format!("{name}: {why}"));
+        }
+        let has_source = registration.isr.iter().any(|id| *id != self.node_id);
+        (if has_source { Code::ReplicaCorrupt } else { Code::OnlyReplicaCorrupt }, name.to_string())
+    }
+
+    /// Reports a partition without a leader whose replica is registered in a directory that this broker lacks.
+    fn missing_directory(
+        &self,
+        image: &MetadataImage,
+        name: &TopicPartition,
+        registration: &Registration,
+    ) -> Option<(Code, String)> {
+        let dir = registration.directory_of(self.node_id).filter(|_| registration.leader == NO_LEADER)?;
+        if dir == directory::LOST || image.brokers().get(self.node_id)?.has_online_dir(dir) {
+            return None;
+        }
+        Some(match self.logs.copy_left(name) {
+            Some(copy) => (Code::ReplicaMoveInterrupted, format!("{name}: the copy is {}", copy.display())),
+            None => (Code::LogDirectoryMissing, format!("{name}: directory id {dir}")),
+        })
+    }
+}
+
+fn hang(operation: &str, dir: &LogDir) -> String {
+    format!("{operation} in {} has not finished in {} ms", dir.path().display(), HUNG_AFTER.as_millis())
+}
