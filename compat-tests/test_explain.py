@@ -319,6 +319,7 @@ def test_a_failed_log_directory(new_broker, name):
     producer.produce(name, b"rolls the segment", partition=int(lost[-1]))
     producer.list_topics(name, 30)
     Explain("-b", broker.bootstrap).expect(("partition", lost), NO_LEADER="its log is offline", LOG_DIRECTORY_FAILED="Broker 1 is online.*disk-failed.md")
+    assert str(second) in Explain("-b", broker.bootstrap).findings("cluster")["LOG_DIRECTORY_FAILED"]
     producer.purge()
 
 
@@ -357,6 +358,9 @@ def test_a_hanging_transaction_and_what_each_permission_shows(secured, admin, al
     alice.expect(question, UNIDENTIFIED_TRANSACTION="Producer id 4242.*find-hanging")
 
     found = admin.expect(question, HANGING_TRANSACTION="problem.*Producer id 4242.*No coordinator knows")
+    until("the cluster's diagnosis has it", lambda: f"{name}-0 at offset 0" in admin.findings("cluster").get("HANGING_TRANSACTION", ""))
+    limited = alice.findings("cluster")
+    assert limited.keys() == {"INCOMPLETE"} and "needs Describe on the cluster" in limited["INCOMPLETE"]
     admin.follow(found["HANGING_TRANSACTION"], "--yes")
     admin.expect(question, HEALTHY="")
 
