@@ -5,6 +5,7 @@
 
 mod catalog;
 mod collect;
+pub(crate) mod diagnosis;
 mod disks;
 mod exposition;
 pub(crate) mod health;
@@ -45,6 +46,7 @@ pub(crate) struct Monitor {
     state: Mutex<NodeState>,
     /// Set once the log directories are open.
     broker: OnceLock<Arc<Broker>>,
+    diagnosis: diagnosis::LastDiagnosis,
     disks: Disks,
     lag: Lag,
     transactions: Mutex<TransactionsReport>,
@@ -60,6 +62,7 @@ impl Monitor {
             requests: Arc::new(RequestStats::new(env.seeds.rng())),
             state: Mutex::new(NodeState::Starting),
             broker: OnceLock::new(),
+            diagnosis: diagnosis::LastDiagnosis::default(),
             disks: Disks::default(),
             lag: Lag::default(),
             transactions: Mutex::default(),

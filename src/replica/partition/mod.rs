@@ -7,6 +7,7 @@
 
 mod activity;
 mod append;
+mod conditions;
 mod high_watermark;
 mod idle;
 mod leading;
@@ -46,6 +47,8 @@ use crate::types::{
 };
 
 pub use append::{Acks, Append, AppendError, Appended, Verification};
+pub(super) use conditions::ConditionState;
+pub(crate) use conditions::IdleTransaction;
 pub use queries::{Deleted, OffsetAsker, OffsetAt, OffsetQuery};
 pub(super) use read::Deferred;
 pub use read::{FollowerRead, Isolation, PartitionRead, Rack, Read};
