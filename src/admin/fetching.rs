@@ -7,7 +7,7 @@ use futures_util::stream::FuturesUnordered;
 
 use super::group_member::Positions;
 use super::leaders::{Leaders, by_topic, check_partition};
-use super::record::{self, StoredRecord};
+use super::record::{self, StoredRecord, TxnStatus};
 use super::{AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::fetch_request::{FetchPartition, FetchTopic};
 use crate::schema::api::fetch_response::PartitionData;
@@ -136,7 +136,7 @@ pub(super) fn read(
     batch_bytes_max: usize,
     take: &mut dyn FnMut(&StoredRecord<'_>) -> bool,
 ) -> Result<(), String> {
-    let mut upcoming_aborts = data.aborted_transactions.filter(|_| read_committed).unwrap_or_default();
+    let mut upcoming_aborts = data.aborted_transactions.unwrap_or_default();
     upcoming_aborts.sort_by_key(|aborted| std::cmp::Reverse(aborted.first_offset));
     let mut aborted_producers = BTreeSet::new();
     for batch in batches(data.records.as_deref().unwrap_or_default()) {
@@ -154,13 +154,19 @@ pub(super) fn read(
             aborted_producers.insert(aborted.producer_id.0);
         }
         let is_aborted = header.is_transactional() && aborted_producers.contains(&header.producer_id());
+        let is_skipped = is_aborted && read_committed;
         for record in record::records_within(&batch, buffer, batch_bytes_max)? {
-            let record = record?;
+            let mut record = record?;
+            if is_aborted {
+                record.txn_status = TxnStatus::Aborted;
+            } else if header.is_transactional() && record.offset < data.last_stable_offset {
+                record.txn_status = TxnStatus::Stable;
+            }
             if header.is_control() {
                 if record.key == Some(&ControlType::Abort.key()) {
                     aborted_producers.remove(&header.producer_id());
                 }
-            } else if !is_aborted && (*position..end).contains(&record.offset) {
+            } else if !is_skipped && (*position..end).contains(&record.offset) {
                 if !take(&record) {
                     return Ok(());
                 }

@@ -36,11 +36,23 @@ impl NewRecord {
     }
 }
 
+/// What a Fetch response says about the transaction of a record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TxnStatus {
+    NotTransactional,
+    /// The record is not known to be below the last stable offset.
+    Unstable,
+    /// The transaction has ended. It was committed if the fetch was `read_committed`; other responses list no aborted transactions.
+    Stable,
+    Aborted,
+}
+
 /// A record of a log.
 pub(crate) struct StoredRecord<'a> {
     pub(crate) offset: Offset,
     pub(crate) timestamp: Ms,
     pub(crate) is_log_append_time: bool,
+    pub(crate) txn_status: TxnStatus,
     pub(crate) key: Option<&'a [u8]>,
     pub(crate) value: Option<&'a [u8]>,
     pub(crate) headers: Headers<'a>,
@@ -77,6 +89,8 @@ pub(super) fn records_within<'a>(
     let payload =
         compress::plain(codec, batch.payload(), bytes_max, buffer).map_err(|error| error.to_string())?;
     let is_log_append_time = header.is_log_append_time();
+    let txn_status =
+        if header.is_transactional() { TxnStatus::Unstable } else { TxnStatus::NotTransactional };
     Ok(Records::new(payload, header.records_count()).map(move |record| {
         let record = record.map_err(|error| error.to_string())?;
         Ok(StoredRecord {
@@ -87,6 +101,7 @@ pub(super) fn records_within<'a>(
                 record.timestamp(header.base_timestamp())
             },
             is_log_append_time,
+            txn_status,
             key: record.key,
             value: record.value,
             headers: record.headers,

@@ -5,9 +5,10 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
-use super::StoredRecord;
+use super::{StoredRecord, TxnStatus};
 use crate::admin::fetching::{self, FetchOptions};
 use crate::admin::items::{Partition, by_topic};
 use crate::admin::leaders::{Leaders, check_partition, missing_partition, missing_topic};
@@ -142,25 +143,29 @@ impl Scan<'_> {
         let mut budget = Budget { bytes_left: self.bytes_max, has_advanced: false };
         let (mut errors, mut buffer) = (Vec::new(), Vec::new());
         while !(budget.is_spent() || budget.has_advanced && started.elapsed() >= STEP_TIME) {
-            let active = readers.values().filter(|reader| reader.is_active(self));
-            let wanted: Vec<_> = active.map(|reader| (&reader.partition, &reader.position)).collect();
-            let Some(share) = ROUND_BYTES.checked_div(wanted.len()) else { break };
+            let active: Vec<&PartitionReader<T>> =
+                readers.values().filter(|reader| reader.is_active(self)).collect();
+            let Some(share) = ROUND_BYTES.checked_div(active.len()) else { break };
             let partition_bytes = fetching::PARTITION_BYTES.min(share.max(PARTITION_BYTES_MIN) as i32);
-            // The wait lets a leader bring records from remote storage.
-            let options =
-                FetchOptions { max_wait_ms: 500, partition_bytes, read_committed: self.read_committed };
+            let fetches = [false, true].map(|read_committed| {
+                let selected = active.iter().filter(|it| it.fetches_committed(self) == read_committed);
+                let wanted: Vec<_> = selected.map(|it| (&it.partition, &it.position)).collect();
+                // The wait lets a leader bring records from remote storage.
+                let options = FetchOptions { max_wait_ms: 500, partition_bytes, read_committed };
+                let (client, leaders) = (self.client, &leaders);
+                async move { fetching::fetch(client, leaders, &wanted, options).await }
+            });
             let late =
                 |_| AdminError::Unreachable(format!("A leader of {} did not respond in time", self.topic));
-            let results =
-                timeout(FETCH_TIMEOUT, fetching::fetch(self.client, &leaders, &wanted, options)).await;
-            let mut silent: BTreeSet<_> = wanted.iter().map(|(it, _)| it.partition).collect();
+            let results = timeout(FETCH_TIMEOUT, join_all(fetches)).await;
+            let mut silent: BTreeSet<_> = active.iter().map(|it| it.partition.partition).collect();
             let mut has_moved = false;
-            for result in results.map_err(late)? {
+            for result in results.map_err(late)?.into_iter().flatten() {
                 let read = result.and_then(|(partition, data)| {
                     let Some(reader) = readers.get_mut(&partition.partition) else { return Ok(()) };
-                    let before = (reader.position, reader.unread.clone());
+                    let before = (reader.position, reader.unread.clone(), reader.stable_end);
                     reader.read(self, data, select, &mut budget, &mut buffer)?;
-                    has_moved |= before != (reader.position, reader.unread.clone());
+                    has_moved |= before != (reader.position, reader.unread.clone(), reader.stable_end);
                     silent.remove(&partition.partition);
                     Ok(())
                 });
@@ -262,6 +267,8 @@ struct PartitionReader<T> {
     window_start: Offset,
     /// The next offset to fetch.
     position: Offset,
+    /// The last stable offset once a transactional record was found below it, and 0 before.
+    stable_end: Offset,
     /// The last records that were selected in the unfinished window, and its bytes so far.
     window: VecDeque<Found<T>>,
     window_bytes: usize,
@@ -286,6 +293,7 @@ impl<T> PartitionReader<T> {
             unread,
             window_start,
             position: window_start,
+            stable_end: 0,
             window: VecDeque::new(),
             window_bytes: 0,
             found: VecDeque::new(),
@@ -295,6 +303,11 @@ impl<T> PartitionReader<T> {
 
     fn is_active(&self, scan: &Scan<'_>) -> bool {
         !self.has_failed && !self.unread.is_empty() && self.found.len() < scan.records_max
+    }
+
+    /// Only a `read_committed` response tells which records are aborted, but it ends at the last stable offset.
+    fn fetches_committed(&self, scan: &Scan<'_>) -> bool {
+        scan.read_committed || self.position < self.stable_end
     }
 
     fn read(
@@ -307,8 +320,14 @@ impl<T> PartitionReader<T> {
     ) -> Result<(), AdminError> {
         check_partition(&self.partition, data.error_code, None)?;
         let wanted = scan.records_max - self.found.len();
+        let (lists_aborts, last_stable_offset) = (self.fetches_committed(scan), data.last_stable_offset);
         let mut take = |record: &StoredRecord<'_>| {
             if budget.is_spent() || !scan.is_backward && self.window.len() >= wanted {
+                return false;
+            }
+            if record.txn_status == TxnStatus::Stable && !lists_aborts {
+                // The next round fetches this record again, with its outcome.
+                self.stable_end = last_stable_offset;
                 return false;
             }
             let bytes = record.size();

@@ -16,6 +16,7 @@ mod layout;
 mod overview;
 mod produce;
 mod quotas;
+mod record_search;
 mod record_view;
 mod records;
 mod routes;

@@ -4,8 +4,10 @@ use std::fmt::Write as _;
 
 use askama::Template;
 
+use super::record_search::decode_escapes;
 use super::text::{self, Url, is_hidden};
-use crate::admin::record::StoredRecord;
+use super::view::{Span, Tone};
+use crate::admin::record::{StoredRecord, TxnStatus};
 use crate::types::{Ms, Offset, TopicPartition};
 
 /// The bytes of a key or a value in the summary line of a record.
@@ -86,7 +88,7 @@ impl Runs {
                 b'"' | b'{' | b'}' | b'[' | b']' | b',' | b':' => "",
                 _ => "json-literal",
             };
-            self.push(class, token, &[]);
+            self.push(class, &decode_escapes(token), &[]);
             previous = first;
         }
     }
@@ -175,6 +177,7 @@ impl Excerpt {
             _ if wanted.map_or_else(|| self.is_binary(), |it| it == Format::Hex) => {
                 out.run("").push_str(&hex(shown))
             }
+            _ if self.format(wanted) == Format::Json => out.push("", &decode_escapes(shown), &[]),
             _ => out.push("", shown, &[]),
         }
         if self.length > Some(shown.len()) {
@@ -218,6 +221,7 @@ pub(super) struct RecordView {
     partition: TopicPartition,
     offset: Offset,
     timestamp: Ms,
+    txn_status: TxnStatus,
     key: Excerpt,
     value: Excerpt,
     headers: Vec<[Excerpt; 2]>,
@@ -242,6 +246,7 @@ impl RecordView {
             partition: partition.clone(),
             offset: record.offset,
             timestamp: record.timestamp,
+            txn_status: record.txn_status,
             key: Excerpt::new(record.key, bytes_max / 4),
             value: Excerpt::new(record.value, bytes_max),
             headers: record.headers.take(headers_max).map(header).collect(),
@@ -253,6 +258,21 @@ impl RecordView {
 
     pub(super) fn time(&self) -> String {
         text::time(self.timestamp)
+    }
+
+    /// The badge and the explanation of a record that `read_committed` consumers do not receive.
+    fn mark(&self) -> Option<(Span, &'static str)> {
+        match self.txn_status {
+            TxnStatus::NotTransactional | TxnStatus::Stable => None,
+            TxnStatus::Aborted => Some((
+                Span::badge(Tone::Bad, "Aborted"),
+                "Its transaction was aborted, so read_committed consumers skip this record.",
+            )),
+            TxnStatus::Unstable => Some((
+                Span::badge(Tone::Warning, "Pending"),
+                "Its transaction or an earlier one was open when this record was read, so its outcome is unknown.",
+            )),
+        }
     }
 
     fn url(&self, path: &'static str) -> Url {

@@ -3,13 +3,13 @@
 use askama::Template;
 use axum::http::header;
 use axum::response::IntoResponse as _;
-use regex::bytes::{Regex, RegexBuilder};
 use serde_json::json;
 
 use super::Reply;
 use super::context::Context;
 use super::failure::{Needs as _, Outcome, Resource, invalid};
 use super::form::{Field, Form};
+use super::record_search::RecordSearch;
 use super::record_view::{Format, RecordView};
 use super::text::{self, Url};
 use super::topic;
@@ -31,7 +31,7 @@ const SEARCH_TEXT_BYTES_MAX: usize = 1000;
 struct Query<'a> {
     cx: &'a Context,
     scan: Scan<'a>,
-    pattern: Option<Regex>,
+    pattern: Option<RecordSearch>,
 }
 
 impl<'a> Query<'a> {
@@ -40,7 +40,7 @@ impl<'a> Query<'a> {
         if search.len() > SEARCH_TEXT_BYTES_MAX {
             return Err(invalid(format!("The search text may have at most {SEARCH_TEXT_BYTES_MAX} bytes")));
         }
-        let compile = || RegexBuilder::new(&regex::escape(search)).case_insensitive(true).build();
+        let compile = || RecordSearch::new(search);
         let pattern = (!search.is_empty()).then(compile).transpose().map_err(|it| invalid(it.to_string()))?;
         let scan = Scan {
             client: &cx.client,
