@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::failure::{Failure, Outcome, invalid};
+use super::sort::Sort;
 use super::text::Url;
 use super::view::{Notice, Pager};
 use crate::admin::{AdminClient, AdminError};
@@ -74,12 +75,8 @@ impl Context {
     }
 
     pub(super) fn pager(&self, total: usize) -> Pager {
-        self.named_pager("page", total)
-    }
-
-    /// The pager of a second list on the same page.
-    pub(super) fn named_pager(&self, parameter: &'static str, total: usize) -> Pager {
-        Pager::new(self.url.clone(), parameter, self.text(parameter).parse().unwrap_or(1), total)
+        let page = self.text("page").parse().unwrap_or(1);
+        Pager::new(self.url.clone(), page, total, Sort::parse(self.text("sort")))
     }
 
     /// Asks every online broker at once.

@@ -109,7 +109,9 @@ impl<'a> Form<'a> {
 
     /// The search box of a list. [`Context::matches`] applies it.
     pub(super) fn search(cx: &'a Context, placeholder: &'static str) -> Form<'a> {
-        Form::filter(cx, "Search").field(Field::new("search", "q", "Search").placeholder(placeholder))
+        let form =
+            Form::filter(cx, "Search").field(Field::new("search", "q", "Search").placeholder(placeholder));
+        if cx.is_set("sort") { form.hidden("sort", cx.text("sort")) } else { form }
     }
 
     pub(super) fn field(mut self, mut field: Field) -> Form<'a> {

@@ -97,8 +97,17 @@ pub(super) async fn offsets(cx: &Context) -> Outcome<Reply> {
             group_offsets::committed(&cx.client, group).await?
         }
     };
-    let positions = Vec::from_iter(positions);
-    let pager = cx.pager(positions.len());
+    let mut positions: Vec<(Partition, Position<'_>)> = Vec::from_iter(positions);
+    let mut pager = cx.pager(positions.len());
+    let items = positions.as_mut_slice();
+    pager.presort(items, "Topic", &|((topic, _), _)| Span::text(topic));
+    pager.presort(items, "Partition", &|((_, index), _)| Span::id(Some((*index).into())));
+    pager.presort(items, "Offset", &|(_, it)| Span::id(it.offset));
+    pager.presort(items, "End offset", &|(_, it)| Span::id(it.end_offset));
+    pager.presort(items, "Lag", &|(_, it)| Span::number(it.lag));
+    pager.presort(items, "Member", &|(_, it)| {
+        it.member.map_or_else(Span::none, |it| Span::text(&it.client_id))
+    });
     let shown = &positions[pager.rows()];
     let ages = lag_times(cx, shown).await;
     let columns = ["Topic", "#Partition", "#Offset", "#End offset", "#Lag", "#Lag time", "Member", ""];
@@ -196,7 +205,7 @@ pub(super) async fn rebalances(cx: &Context) -> Outcome<Reply> {
                 .map_or_else(|| Span::badge(Tone::Warning, "In progress"), |ms| Span::duration(Some(ms))),
         ]);
     }
-    Ok(loaded.frame().with(&Card::default().with(&table)).into())
+    Ok(loaded.frame().with(&Card::default().with(&table.sortable(cx))).into())
 }
 
 fn confirmation(cx: &Context, title: &str, consequence: &str, form: Form<'_>) -> Reply {

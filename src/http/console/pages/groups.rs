@@ -2,9 +2,9 @@
 
 use super::context::Context;
 use super::failure::Outcome;
-use super::form::{Field, Form};
+use super::form::Form;
 use super::text::Url;
-use super::view::{Card, Cell, Page, Pager, Span, Table, Tone, row};
+use super::view::{Card, Cell, Page, Span, Table, Tone, row};
 use super::{Reply, topic};
 use crate::admin::activity::{GroupOrder, GroupQuery, GroupRow};
 
@@ -43,16 +43,20 @@ pub(super) async fn of_topic(cx: &Context) -> Outcome<Reply> {
 }
 
 async fn with_groups(cx: &Context, mut page: Page, topic: Option<&str>) -> Outcome<Reply> {
+    // Coordinators page by name and by descending lag. Any other order needs all groups.
+    let is_by_lag = cx.text("sort") == "-lag" || !cx.is_set("sort") && cx.text("order") == "lag";
+    let pager_of = |total: usize| if is_by_lag { cx.pager(total).presorted() } else { cx.pager(total) };
+    let wanted = pager_of(i32::MAX as usize).rows();
     let mut query = GroupQuery {
         name_contains: cx.text("q").trim().to_owned(),
         topic: topic.map(str::to_owned),
-        order: if cx.text("order") == "lag" { GroupOrder::Lag } else { GroupOrder::Name },
-        skip: cx.pager(i32::MAX as usize).rows().start,
-        limit: Pager::ROWS,
+        order: if is_by_lag { GroupOrder::Lag } else { GroupOrder::Name },
+        skip: wanted.start,
+        limit: wanted.len(),
         id: None,
     };
     let mut found = cx.client.group_summaries(&query).await?;
-    let pager = cx.pager(found.total);
+    let pager = pager_of(found.total);
     if pager.rows().start != query.skip {
         query.skip = pager.rows().start;
         found = cx.client.group_summaries(&query).await?;
@@ -82,9 +86,6 @@ async fn with_groups(cx: &Context, mut page: Page, topic: Option<&str>) -> Outco
             lag_time(it),
         ]);
     }
-    let orders = Field::select("order", "Order", &[("", "By name"), ("lag", "Largest lag first")]);
-    let search = topic
-        .iter()
-        .fold(Form::search(cx, "Group name").field(orders), |form, name| form.hidden("topic", name));
+    let search = topic.iter().fold(Form::search(cx, "Group name"), |form, name| form.hidden("topic", name));
     Ok(page.with(&Card::default().with(&search).with(&table)).into())
 }

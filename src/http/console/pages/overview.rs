@@ -87,7 +87,11 @@ fn broker_table(nodes: &[ClusterNode], topics: &[Topic]) -> Table {
             node.and_then(|node| node.rack.as_deref()).map_or_else(Span::none, Span::text),
             Span::count(led),
             Span::count(replicas),
-            if behind > 0 { Span::badge(Tone::Warning, &text::count(behind)) } else { Span::count(0) },
+            if behind > 0 {
+                Span::badge(Tone::Warning, &text::count(behind)).sorted_as(behind as i64)
+            } else {
+                Span::count(0)
+            },
         ]);
     }
     table
@@ -133,7 +137,7 @@ pub(super) async fn show(cx: &Context) -> Outcome<Reply> {
         ),
     ]);
     let brokers = Card::new("Brokers").note(&format!("The cluster id is `{}`.", cluster.id));
-    let brokers = brokers.with(&broker_table(&cluster.nodes, &topics));
+    let brokers = brokers.with(&broker_table(&cluster.nodes, &topics).sortable(cx));
     let page = Page::new("Overview");
     let verdict = cx.session.health().await.ok_or(ErrorCode::ClusterAuthorizationFailed);
     let page = match verdict.needs("Describe", Resource::Cluster) {

@@ -85,10 +85,11 @@ pub(super) async fn list(cx: &Context) -> Outcome<Reply> {
         row.extend(QUOTAS.map(|(key, _)| match values.get(key) {
             None => vec![Span::none()],
             Some(rate) if key.ends_with("byte_rate") => {
-                vec![Span::text(&format!("{}/s", text::size(*rate as u64)))]
+                vec![Span::text(&format!("{}/s", text::size(*rate as u64))).sorted_as(*rate as i64)]
             }
             Some(value) => {
-                vec![Span::text(&format!("{value}{}", if key.ends_with("rate") { "/s" } else { "%" }))]
+                let unit = if key.ends_with("rate") { "/s" } else { "%" };
+                vec![Span::text(&format!("{value}{unit}")).sorted_as((*value * 1000.0) as i64)]
             }
         }));
         row.extend(row![Span::link("Edit", edit_url(entity))]);

@@ -3,8 +3,8 @@
 use super::context::{Context, Pending};
 use super::failure::Outcome;
 use super::{
-    Reply, acls, clients, deleted_topics, explain, group, group_reset, groups, overview, produce, quotas,
-    records, settings, topic, topics, transactions, users,
+    Reply, acls, clients, delete_records, deleted_topics, explain, group, group_reset, groups, overview,
+    produce, quotas, reassignments, records, setting_change, settings, topic, topics, transactions, users,
 };
 
 type Handler = fn(&Context) -> Pending<'_, Outcome<Reply>>;
@@ -35,6 +35,7 @@ pub(super) static ROUTES: &[Route] = &[
     route!("/topics", topics::list),
     route!("/topics/new", topics::new, topics::create),
     route!("/topics/deleted", deleted_topics::list),
+    route!("/topics/reassignments", reassignments::list),
     route!("/topics/restore", deleted_topics::restore_form, deleted_topics::restore),
     route!("/topics/purge", deleted_topics::purge_form, deleted_topics::purge),
     route!("/topic", topic::partitions),
@@ -42,9 +43,10 @@ pub(super) static ROUTES: &[Route] = &[
     route!("/topic/producers", transactions::producers),
     route!("/topic/explain", explain::topic),
     route!("/topic/settings", settings::list),
-    route!("/topic/setting", settings::edit, settings::save),
+    route!("/topic/setting", setting_change::edit, setting_change::save),
     route!("/topic/grow", topic::grow_form, topic::grow),
     route!("/topic/delete", topic::delete_form, topic::delete),
+    route!("/topic/delete-records", delete_records::form, delete_records::submit),
     route!("/topic/produce", produce::form, produce::submit),
     route!("/topic/records", records::browse, records::browse),
     Route { is_for_script: true, ..route!("/topic/records/more", records::more, records::more) },

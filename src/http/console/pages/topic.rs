@@ -9,7 +9,7 @@ use super::failure::{Failure, Needs as _, Outcome, Resource, invalid};
 use super::form::{Field, Form};
 use super::text::{self, Url};
 use super::view::{Card, Cell, Facts, Notice, Page, Span, Table, Tone, row};
-use super::{Done, Reply, settings};
+use super::{Done, Reply, delete_records, reassignments, settings};
 use crate::admin::items::{Partition, PartitionResults};
 use crate::admin::partition_states::leader_sizes;
 use crate::admin::topics::{self, EARLIEST, LATEST, PartitionState, Topic};
@@ -181,6 +181,9 @@ pub(super) async fn partitions(cx: &Context) -> Outcome<Reply> {
         ]);
     }
     let mut page = frame(&topic);
+    if let Some(notice) = reassignments::notice(cx, &topic).await {
+        page.add(&notice);
+    }
     details.gaps.iter().for_each(|(part, failure)| page.add(&cx.lacking(part, failure)));
     let tiles = Facts::tiles(vec![
         ("Partitions", Span::count(topic.partitions.len())),
@@ -191,7 +194,8 @@ pub(super) async fn partitions(cx: &Context) -> Outcome<Reply> {
     ]);
     let card = Card::new("Partitions")
         .note(&format!("Sizes are those of the leaders. The topic id is `{}`.", topic.id))
-        .action(Span::button("Add partitions", Url::topic("/topic/grow", &topic.name)));
+        .action(Span::button("Add partitions", Url::topic("/topic/grow", &topic.name)))
+        .action(Span::button("Delete records", delete_records::url(&topic.name)).class("button danger"));
     Ok(page.with(&tiles).with(&card.with(&table)).into())
 }
 
@@ -225,7 +229,7 @@ pub(super) fn confirmation(name: &str) -> Field {
 pub(super) fn check_confirmation(cx: &Context) -> Outcome<&str> {
     let name = cx.text("topic");
     if cx.text("confirm").trim() != name {
-        return Err(invalid(format!("The confirmation does not match. Type {name} to delete the topic")));
+        return Err(invalid(format!("The confirmation does not match. Type {name} to confirm")));
     }
     Ok(name)
 }

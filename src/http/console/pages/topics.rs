@@ -8,10 +8,15 @@ use super::topic::{self, LogDetails};
 use super::view::{Card, Page, Span, Table, Tone, row};
 use super::{Done, Reply};
 use crate::admin::topics::{self, NewTopic, Topic};
+use crate::admin::units;
 
-/// The frame of the lists of live and of deleted topics.
+/// The frame of the lists of live topics, deleted topics and reassignments.
 pub(super) fn frame() -> Page {
-    let tabs = vec![("Live", Url::new("/topics")), ("Deleted", Url::new("/topics/deleted"))];
+    let tabs = vec![
+        ("Live", Url::new("/topics")),
+        ("Deleted", Url::new("/topics/deleted")),
+        ("Reassignments", Url::new("/topics/reassignments")),
+    ];
     Page { tabs, ..Page::new("Topics") }.action(Span::primary("Create topic", Url::new("/topics/new")))
 }
 
@@ -23,7 +28,12 @@ pub(super) async fn list(cx: &Context) -> Outcome<Reply> {
         _ => !topic.is_internal,
     };
     topics.retain(|topic| is_shown(topic) && cx.matches(&[&topic.name]));
-    let pager = cx.pager(topics.len());
+    let mut pager = cx.pager(topics.len());
+    let items = topics.as_mut_slice();
+    pager.presort(items, "Name", &|it| Span::text(&it.name));
+    pager.presort(items, "Status", &|it| Span::text(&topic::status(it).1));
+    pager.presort(items, "Partitions", &|it| Span::count(it.partitions.len()));
+    pager.presort(items, "Replicas", &|it| Span::count(it.replication_factor()));
     let shown = &topics[pager.rows()];
     let details = LogDetails::load(cx, shown).await;
     let empty = match cx.text("show") {
@@ -72,7 +82,7 @@ pub(super) async fn new(cx: &Context) -> Outcome<Reply> {
         .field(Field::select("cleanup", "Cleanup policy", &policies))
         .field(
             Field::new("textarea", "settings", "Other settings")
-                .placeholder("retention.ms=86400000")
+                .placeholder("retention.ms=7d")
                 .hint("One `key=value` on each line."),
         )
         .cancel(Url::new("/topics"));
@@ -90,7 +100,7 @@ pub(super) async fn create(cx: &Context) -> Outcome<Reply> {
     for line in cx.text("settings").lines().filter(|line| !line.trim().is_empty()) {
         let (key, value) =
             line.split_once('=').ok_or_else(|| invalid(format!("Invalid setting {line}: use key=value")))?;
-        configs.push((key.trim().to_owned(), value.trim().to_owned()));
+        configs.push((key.trim().to_owned(), units::expand(key.trim(), value.trim()).map_err(invalid)?));
     }
     let (partitions, replication_factor) = (cx.number("partitions")?, cx.number("replicas")?);
     let new = NewTopic { partitions, replication_factor, assignment: Vec::new(), configs };

@@ -93,7 +93,7 @@ pub(super) async fn show(cx: &Context) -> Outcome<Reply> {
     let mut page = Page { badges: vec![state(&transaction.state)], ..Page::new(cx.text("id")) }
         .under("Transactions", Url::new("/transactions"))
         .with(&tiles)
-        .with(&Card::new("Partitions").with(&table));
+        .with(&Card::new("Partitions").with(&table.sortable(cx)));
     if is_open {
         let form = Form::post(cx, cx.url.clone(), "Abort the transaction")
             .hidden("shown", &identity(&transaction))

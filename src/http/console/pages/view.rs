@@ -5,6 +5,8 @@ use std::fmt;
 use askama::Template;
 use askama::filters::HtmlSafe;
 
+use super::context::Context;
+use super::sort::{Sort, SortKey};
 use super::text::{self, Url, named, visible};
 
 /// A rendered component. Only templates produce one, so it needs no further escaping.
@@ -45,11 +47,13 @@ pub(super) struct Span {
     text: String,
     href: Option<Url>,
     class: &'static str,
+    /// The quantity that the text stands for, by which lists are sorted.
+    quantity: Option<i64>,
 }
 
 impl Span {
     pub(super) fn text(text: &str) -> Span {
-        Span { text: visible(text), href: None, class: "" }
+        Span { text: visible(text), href: None, class: "", quantity: None }
     }
 
     pub(super) fn code(text: &str) -> Span {
@@ -66,24 +70,24 @@ impl Span {
     }
 
     pub(super) fn number(value: Option<i64>) -> Span {
-        value.map_or_else(Span::none, |value| Span::text(&text::number(value)))
+        value.map_or_else(Span::none, |value| Span::text(&text::number(value)).sorted_as(value))
     }
 
     /// An id or an offset, which has no separators so that it can be pasted.
     pub(super) fn id(value: Option<i64>) -> Span {
-        value.map_or_else(Span::none, |value| Span::text(&value.to_string()))
+        value.map_or_else(Span::none, |value| Span::text(&value.to_string()).sorted_as(value))
     }
 
     pub(super) fn count(value: usize) -> Span {
-        Span::text(&text::count(value))
+        Span::text(&text::count(value)).sorted_as(value as i64)
     }
 
     pub(super) fn size(bytes: Option<u64>) -> Span {
-        bytes.map_or_else(Span::none, |bytes| Span::text(&text::size(bytes)))
+        bytes.map_or_else(Span::none, |bytes| Span::text(&text::size(bytes)).sorted_as(bytes as i64))
     }
 
     pub(super) fn duration(ms: Option<i64>) -> Span {
-        ms.map_or_else(Span::none, |ms| Span::text(&text::duration(ms)).class("nowrap"))
+        ms.map_or_else(Span::none, |ms| Span::text(&text::duration(ms)).sorted_as(ms).class("nowrap"))
     }
 
     pub(super) fn time(ms: i64) -> Span {
@@ -119,6 +123,10 @@ impl Span {
         Span { class, ..self }
     }
 
+    pub(super) fn sorted_as(self, quantity: i64) -> Span {
+        Span { quantity: Some(quantity), ..self }
+    }
+
     /// A sentence in which commands stand between backticks.
     pub(super) fn sentence(text: &str) -> Vec<Span> {
         // A backtick in a foreign name would turn the rest into code.
@@ -142,6 +150,21 @@ impl From<Span> for Cell {
     fn from(span: Span) -> Cell {
         vec![span]
     }
+}
+
+/// `None` for a cell without a value.
+fn sort_key(cell: &[Span]) -> Option<SortKey> {
+    let first = cell.first().filter(|span| span.text != "–")?;
+    let by_text = || SortKey::text(&Vec::from_iter(cell.iter().map(|span| span.text.as_str())).join(" "));
+    Some(first.quantity.map_or_else(by_text, SortKey::Number))
+}
+
+/// The head of a column.
+struct ColumnHead {
+    label: Span,
+    class: &'static str,
+    /// The value of `aria-sort`, or an empty text.
+    order: &'static str,
 }
 
 #[derive(Template)]
@@ -169,34 +192,99 @@ impl Table {
         self.rows.push(row);
     }
 
+    /// Adds pages and sortable columns to a table that gets the rows in [`Pager::rows`].
     pub(super) fn paged(self, pager: Pager) -> Table {
-        Table { pager: Some(pager).filter(|it| it.total > Pager::ROWS), ..self }
+        Table { pager: Some(pager), ..self }
+    }
+
+    /// Adds pages and sortable columns to a table that already has all its rows.
+    pub(super) fn sortable(self, cx: &Context) -> Table {
+        let pager = Pager { needs_all_rows: true, ..cx.pager(self.rows.len()) };
+        self.paged(pager)
+    }
+
+    fn heads(&self) -> Vec<ColumnHead> {
+        let head = |&(heading, class): &(&'static str, &'static str)| match &self.pager {
+            _ if heading.is_empty() => {
+                ColumnHead { label: Span::text("Actions").class("unseen"), class, order: "" }
+            }
+            None => ColumnHead { label: Span::text(heading), class, order: "" },
+            Some(pager) => pager.head(heading, class),
+        };
+        self.columns.iter().map(head).collect()
+    }
+
+    fn shown_rows(&self) -> Vec<&Vec<Cell>> {
+        let mut rows = Vec::from_iter(&self.rows);
+        let Some(pager) = self.pager.as_ref().filter(|pager| pager.needs_all_rows) else { return rows };
+        if let Some(sort) = &pager.sort
+            && let Some(column) = self.columns.iter().position(|(heading, _)| sort.is_by(heading))
+        {
+            sort.apply(rows.as_mut_slice(), &|row| sort_key(row.get(column)?));
+        }
+        rows.into_iter().skip(pager.window().start).take(Pager::ROWS).collect()
     }
 }
 
-/// The part of a list that one page shows.
+/// The order of a list, and the part of it that one page shows.
 pub(super) struct Pager {
     url: Url,
-    parameter: &'static str,
     /// The first page has the number 1.
     page: usize,
     total: usize,
+    sort: Option<Sort>,
+    /// True if the table sorts the whole list and selects the page itself.
+    needs_all_rows: bool,
 }
 
 impl Pager {
     pub(super) const ROWS: usize = 50;
 
     /// A page beyond the end becomes the last one.
-    pub(super) fn new(url: Url, parameter: &'static str, page: usize, total: usize) -> Pager {
-        Pager { url, parameter, page: page.min(total.div_ceil(Pager::ROWS)).max(1), total }
+    pub(super) fn new(url: Url, page: usize, total: usize, sort: Option<Sort>) -> Pager {
+        let page = page.min(total.div_ceil(Pager::ROWS)).max(1);
+        Pager { url, page, total, needs_all_rows: sort.is_some(), sort }
     }
 
+    /// The items for which the table needs rows: those of the page, or all if it has to sort them.
     pub(super) fn rows(&self) -> std::ops::Range<usize> {
+        if self.needs_all_rows { 0..self.total } else { self.window() }
+    }
+
+    /// Sorts `items` if the order is by this column, so that expensive details are loaded for one page only.
+    pub(super) fn presort<T>(&mut self, items: &mut [T], heading: &str, cell: &dyn Fn(&T) -> Span) {
+        if let Some(sort) = self.sort.as_ref().filter(|sort| sort.is_by(heading)) {
+            sort.apply(items, &|item| sort_key(&[cell(item)]));
+            self.needs_all_rows = false;
+        }
+    }
+
+    /// For items that arrive in the requested order.
+    pub(super) fn presorted(self) -> Pager {
+        Pager { needs_all_rows: false, ..self }
+    }
+
+    fn window(&self) -> std::ops::Range<usize> {
         (self.page - 1) * Pager::ROWS..self.total.min(self.page * Pager::ROWS)
     }
 
+    fn has_pages(&self) -> bool {
+        self.total > Pager::ROWS
+    }
+
+    /// The link reverses the current order. A numeric column starts with its largest value.
+    fn head(&self, heading: &str, class: &'static str) -> ColumnHead {
+        let (order, descends_next) = match self.sort.as_ref().filter(|sort| sort.is_by(heading)) {
+            Some(sort) if sort.is_descending => ("descending", false),
+            Some(_) => ("ascending", true),
+            None => ("", class == "number"),
+        };
+        let url = self.url.clone().without("page").with("sort", &Sort::encode(heading, descends_next));
+        ColumnHead { label: Span::link(heading, url), class, order }
+    }
+
     fn summary(&self) -> String {
-        let rows = self.rows();
+        let rows = self.window();
         format!("{}–{} of {}", text::count(rows.start + 1), text::count(rows.end), text::count(self.total))
     }
 
@@ -204,7 +292,7 @@ impl Pager {
         let last = self.total.div_ceil(Pager::ROWS);
         let targets = [("First", 1), ("Previous", self.page - 1), ("Next", self.page + 1), ("Last", last)];
         let link = |(label, page): (&str, usize)| match page != self.page && (1..=last).contains(&page) {
-            true => Span::button(label, self.url.clone().with(self.parameter, &page.to_string())),
+            true => Span::button(label, self.url.clone().with("page", &page.to_string())),
             false => Span::text(label).class("button disabled"),
         };
         targets.into_iter().map(link).collect()
