@@ -1,5 +1,7 @@
 """The console in Chromium, on an open and on a secured cluster of three nodes under load, with markup in every foreign field."""
 import json
+import re
+import signal
 import subprocess
 import time
 
@@ -155,11 +157,12 @@ def test_a_topic_is_created_altered_protected_deleted_and_restored(console, clus
     console.click("Settings")
     console.click("Edit", row="segment.ms")
     assert "INVALID_CONFIG" in console.submit("Save", value=MARKUP)
-    console.submit("Save", value=3_600_000)
-    assert ["segment.ms", "3600000 (1 h)", "This topic", "Edit"] in console.rows()
+    console.submit("Save", value="1h")
+    assert ["segment.ms", "3600000 (1 h)", "This topic"] in [row[:3] for row in console.rows()]
+    assert "Age at which a segment is rolled" in console.text()
     console.click("Edit", row="segment.ms")
     console.click("Remove the override")
-    assert ["segment.ms", "604800000 (7 d)", "Default", "Edit"] in console.rows()
+    assert ["segment.ms", "604800000 (7 d)", "Default"] in [row[:3] for row in console.rows()]
 
     console.click("Change protection")
     assert "Protected" in console.submit("Save", value="true")
@@ -196,7 +199,68 @@ def test_a_tiered_topic_shows_its_remote_size_and_records(console, cluster):
     assert [offset for _, offset, *_ in console.records()] == [2, 1, 0]
 
 
-def test_lists_are_searched_and_paged(console, cluster):
+def test_a_setting_that_deletes_data_is_saved_only_with_a_confirmation(console, cluster, name):
+    def retention():
+        console.open("/topic/settings", topic=name, q="retention.ms")
+        return next(row[1] for row in console.rows() if row[0] == "retention.ms")
+
+    console.open("/topics/new")
+    console.submit("Create topic", name=name, settings="retention.ms=30d")
+    console.open("/topic/setting", topic=name, key="retention.ms", confirm=name)
+    assert "INVALID_CONFIG" in console.submit("Save", value=-7)
+    text = console.submit("Save", value=7)
+    assert "This change can delete data" in text and "7 (7 ms)" in text
+    assert "The confirmation does not match" in console.submit("Save and delete data", confirm="other")
+    assert retention() == "2592000000 (30 d)"
+
+    # The inherited value comes from log.retention.hours, which the topic's synonyms omit.
+    console.open("/topic/setting", topic=name, key="retention.ms")
+    assert "604800000 (7 d)" in console.click("Remove the override")
+    console.submit("Save and delete data", confirm=name)
+    assert retention() == "604800000 (7 d)"
+    console.open("/topic/setting", topic=name, key="retention.ms")
+    console.submit("Save", value="1h")
+    console.submit("Save and delete data", confirm=name)
+    assert retention() == "3600000 (1 h)"
+    console.open("/topic/setting", topic=name, key="retention.ms")
+    assert "The change is saved" in console.click("Remove the override")
+
+
+def test_only_the_previewed_records_are_deleted(console, cluster, name):
+    create_topics(cluster, name, assignment=[[1]], config={"retention.ms": "-1"})
+    fill(cluster, name, [b"x"] * 10, timestamps=[LONG_AGO + 1000 * n for n in range(10)])
+    console.open("/topic", topic=name)
+    console.click("Delete records")
+    assert "Invalid offset" in console.submit("Preview", value=-1)
+    assert "ends at offset 10" in console.submit("Preview", value=11)
+    console.submit("Preview", before="time", value="2023-11-14 22:13:24")
+    assert console.rows() == [["0", "0", "4", "4"]]
+    assert "The confirmation does not match" in console.submit("Delete these records", confirm="other")
+    console.submit("Preview", before="end")
+    assert console.rows() == [["0", "0", "10", "10"]]
+    fill(cluster, name, [b"after the preview"])
+    console.submit("Delete these records", confirm=name)
+    assert console.rows()[0][4:6] == ["10", "11"]
+
+
+def test_a_reassignment_shows_its_progress(console, cluster):
+    create_topics(cluster, "moving", assignment=[[1]])
+    fill(cluster, "moving", [b"x" * 100_000] * 120)
+    command = ["reassign", "start", "moving", "-p", "0", "-r", "2", "--throttle", "1", "--yes", "--bootstrap-server", cluster.bootstrap]
+    with subprocess.Popen([str(places.OTTLA), *command]) as mover:
+        try:
+            console.open("/topic", topic="moving")
+            console.reload_until("the move starts", lambda text: "Reassigning 1 partition" in text)
+            console.click("Show the progress")
+            console.reload_until("the new replica has a size", lambda _: re.fullmatch(r"\d\d?%", console.rows()[0][6]))
+            assert console.rows()[0][:4] == ["moving", "0", "2", "1"]
+        finally:
+            mover.send_signal(signal.SIGINT)
+    console.reload_until("the move is cancelled", lambda _: not console.rows())
+
+
+def test_lists_are_searched_sorted_and_paged(tab, cluster):
+    console = tab(cluster.node(1), java_script_enabled=False)
     names = [f"paged-{n:02}" for n in range(53)]
     create_topics(cluster, *names)
     console.open("/topics")
@@ -206,6 +270,16 @@ def test_lists_are_searched_and_paged(console, cluster):
     console.click("Next")
     assert [row[0] for row in console.rows()] == names[50:]
     assert "51–53 of 53" in console.open("/topics", q="paged-", page=99)
+    fill(cluster, names[52], [b"x" * 2000])
+    fill(cluster, names[51], [b"x" * 800])
+    console.click("Size")
+    console.reload_until("the largest topics come first", lambda _: [row[0] for row in console.rows()] == [names[52], names[51], *names[:48]])
+    console.click("Next")
+    assert [row[0] for row in console.rows()] == names[48:51]
+    console.click("Name")
+    console.click("Name")
+    console.submit("Search", q="paged")
+    assert [row[0] for row in console.rows()] == names[:2:-1]
     assert "Nothing matches" in console.submit("Search", q=MARKUP)
 
 
@@ -255,6 +329,8 @@ def test_a_search_finds_keys_values_and_headers(console, events):
     for scope, text, found in [("key", "KEY-11", [*range(119, 109, -1), 11]), ("headers", "t7.", [7]), ("key", "t7.", []), ("", '"n": 42,', [42])]:
         console.open("/topic/records", topic=events, q=text, **{"in": scope})
         assert numbers(console) == found
+    console.open("/topic/records", topic=events, q='  "n":42,"even"')
+    assert numbers(console) == [42]
     console.open("/topic/records", topic=events, q="true", **{"in": "value"})
     assert load_all(console) == list(range(118, -1, -2))
 
@@ -423,6 +499,23 @@ def test_an_open_transaction_is_listed_explained_and_aborted(console, cluster):
     console.reload_until("the abort marker is written", lambda text: "only transaction markers, or aborted" in text)
 
 
+def test_aborted_and_pending_records_are_marked(console, cluster, name):
+    create_topics(cluster, name, assignment=[[1]])
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": name, "log_level": 0})
+    producer.init_transactions(60)
+    for value, end in [("a", producer.abort_transaction), ("b", producer.commit_transaction), ("c", producer.flush)]:
+        producer.begin_transaction()
+        producer.produce(name, value)
+        assert producer.flush(60) == 0
+        end(60)
+    fill(cluster, name, [b"d"])
+    for start, step in [("oldest", 1), ("newest", -1)]:
+        console.open("/topic/records", topic=name, **{"from": start})
+        assert [value for *_, value in console.records()][::step] == ["Aborted a", "b", "Pending c", "d"]
+    assert "Its transaction was aborted" in console.open("/topic/record", topic=name, partition=0, offset=0)
+    producer.abort_transaction(60)
+
+
 def test_clients_quotas_and_explanations(console):
     console.open("/clients")
     console.submit("Search", q="onerror")
@@ -449,7 +542,7 @@ def test_clients_quotas_and_explanations(console):
 
 PAGES = [
     ("", {}), ("/broker", {"id": 1}), ("/topics", {}), ("/topics/deleted", {}), ("/topics/new", {}), ("/groups", {}), ("/transactions", {}),
-    ("/clients", {}), ("/acls", {}), ("/users", {}), ("/quotas", {}), ("/explain", {}),
+    ("/clients", {}), ("/acls", {}), ("/users", {}), ("/quotas", {}), ("/explain", {}), ("/topics/reassignments", {}),
     *[(f"/topic{view}", {"topic": "load"}) for view in ("", "/records", "/groups", "/producers", "/settings", "/explain")],
     *[(f"/group{view}", {"group": AWKWARD_GROUP}) for view in ("", "/members", "/rebalances", "/reset")],
 ]
@@ -551,6 +644,36 @@ def test_users_act_under_their_acls_and_learn_which_permission_is_missing(tab, s
     with admin.page.expect_navigation():
         admin.page.get_by_text("Log out").click()
     assert "load" not in admin.open("/topics") and admin.page.inner_text("h1") == "Log in"
+
+
+@pytest.mark.node
+def test_no_page_has_axe_findings(tab, secured):
+    create_topics(secured, "axe")
+    producer = Producer({"bootstrap.servers": secured.bootstrap, "transactional.id": "axe", "log_level": 0})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce("axe", b'{"n": 1}', bytes(range(32)), headers={"trace": "1"})
+    assert producer.flush(60) == 0
+    until("the group has committed", lambda: committed(secured, AWKWARD_GROUP))
+    console = tab(secured.node(1), viewport={"width": 480, "height": 740})
+    console.open()
+    findings = {"login": console.axe_findings()}
+    console.log_in("admin", "admin-secret")
+    console.shows("Peak")
+    findings["overview"] = console.axe_findings()
+    console.open("/topic/setting", topic="load", key="retention.ms")
+    console.submit("Save", value=7)
+    findings["confirmation"] = console.axe_findings()
+    console.open("/topic", topic="missing")
+    findings["failure"] = console.axe_findings()
+    routes = re.findall(r'^    route!\("(/.*?)"', (places.PACKAGE / "src/http/console/pages/routes.rs").read_text(), re.MULTILINE)
+    assert len(routes) > 40
+    common = {"topic": "axe", "partition": 0, "offset": 0, "key": "retention.ms", "group": AWKWARD_GROUP, "user": "axe", "mechanism": "SCRAM-SHA-512"}
+    acl = {"principal": "User:axe", "host": "*", "permission": "ALLOW", "operation": "READ", "type": "TOPIC", "pattern": "LITERAL", "name": "axe"}
+    special = {"/broker": {"id": 1}, "/transaction": {"id": "axe"}, "/acls/delete": acl}
+    findings |= {path: console.axe_findings(path, **special.get(path, common)) for path in routes if not path.endswith("/download")}
+    producer.abort_transaction(60)
+    assert not any(findings.values()), "\n".join(f"{page}: {finding}" for page, found in findings.items() for finding in found)
 
 
 def test_a_broker_that_is_down_degrades_pages_without_failing_them(console, cluster):

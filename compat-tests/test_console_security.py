@@ -221,6 +221,23 @@ def test_the_leader_on_another_broker_checks_the_user_and_the_browsers_address(s
           lambda: audit_events(secured.node(3), principal="User:bob", host="127.0.0.22", request="Fetch", result="denied"))
 
 
+def test_deleting_records_needs_the_acl_and_the_csrf_token_and_is_audited(secured):
+    alice, admin = (logged_in(secured.node(2), user) for user in ("alice", "admin"))
+    allow(secured.admin, "alice", AclOperation.DESCRIBE, ResourceType.TOPIC, "trimmed")
+    assert admin.post("/console/topics/new", name="trimmed", partitions=1, replicas=1).status == 303
+    assert admin.post("/console/topic/produce?topic=trimmed", value="written").status == 303
+    path, record = "/console/topic/delete-records?topic=trimmed", "/console/topic/record?topic=trimmed&partition=0&offset=0"
+    plan = dict(re.findall(r'name="(id|plan)" value="(.*?)"', alice.post(path, before="end").text))
+    assert "needs the Delete permission" in alice.post(path, confirm="trimmed", **plan).text
+    assert admin.post(path, confirm="trimmed", csrf="wrong", **plan).status == 403
+    assert admin.post(path, **plan).status == 400
+    assert admin.get(record).status == 200
+    assert admin.post(path, confirm="trimmed", **plan).status == 303
+    assert "has no record at offset 0" in admin.get(record).text
+    until("the leader has logged both requests", lambda: all(
+        any(audit_events(node, principal=f"User:{user}", request="DeleteRecords") for node in secured.nodes) for user in ("alice", "admin")))
+
+
 def internal_connection(node, user):
     connection = wire.Wire(node.internal)
     connection.ask(wire.header(SASL_HANDSHAKE, 1, 1) + wire.string("PLAIN"))
@@ -274,6 +291,9 @@ def test_the_groups_of_all_coordinators_are_merged_into_pages_by_name_and_by_lag
     for order, expected in (("", by_name), ("lag", sorted(by_name, key=lambda row: -int(row[1])))):
         pages = [group_lags(admin, f"/console/groups?q=paged&order={order}&page={page}") for page in (1, 2)]
         assert pages == [expected[:50], expected[50:]]
+    for sort, sign in (("lag", 1), ("-lag", -1)):
+        expected = sorted(by_name, key=lambda row, sign=sign: sign * int(row[1]))
+        assert group_lags(admin, f"/console/groups?q=paged&sort={sort}&page=2") == expected[50:]
 
 
 def act_as_user(principal, has_logged_in=True):

@@ -6,6 +6,7 @@ import urllib.parse
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from . import places
 from .broker import Broker
 from .wait import until
 
@@ -30,6 +31,28 @@ FILL_AND_CLICK = """([name, row, fields]) => {
   }
   const target = find(row ? find(main, 'tbody tr', it => it.textContent.includes(row)) : main, 'a, button', it => it.textContent === name);
   target.click();
+}"""
+# Loading axe-core takes longer than a check, so each page replaces the content of one document that has it.
+RUN_AXE = """async url => {
+  if (url) {
+    const response = await fetch(url);
+    if (!response.ok) return [`status ${response.status}`];
+    const page = new DOMParser().parseFromString(await response.text(), 'text/html');
+    [document.title, document.body] = [page.title, page.body];
+  }
+  document.querySelectorAll('tbody tr:nth-child(n+6), .record:nth-child(n+6)').forEach(it => it.remove());
+  document.querySelectorAll('details').forEach(it => it.open = true);
+  const [findings, themes, styles] = [[], [['light', {}]], window.checkedStyles ??= new Set()];
+  // The dark theme changes only colours, so it is checked where a page has a new kind of element.
+  const known = styles.size;
+  document.querySelectorAll('body *').forEach(it => styles.add(`${it.parentElement.classList} > ${it.tagName}.${it.classList}`));
+  if (styles.size > known) themes.push(['dark', {runOnly: ['color-contrast', 'link-in-text-block']}]);
+  for (const [theme, rules] of themes) {
+    document.documentElement.dataset.theme = theme;
+    const {violations} = await axe.run({...rules, resultTypes: ['violations'], preload: false});
+    findings.push(...violations.map(it => `${it.id} (${theme}): ${it.nodes[0].html} ${it.nodes[0].failureSummary}`));
+  }
+  return findings;
 }"""
 
 
@@ -105,6 +128,12 @@ class Console:
     def records(self) -> list[tuple[int, int, str, str]]:
         """The partition, offset, key and value in the summary of each listed record."""
         return [(int(partition.split()[1]), int(offset.split()[1]), key, value) for _, partition, offset, key, value in self.rows(".record summary")]
+
+    def axe_findings(self, path: str | None = None, **query: object) -> list[str]:
+        """The violations of axe-core's rules in both themes, on the current page or at `path`. Lists are checked up to their fifth row."""
+        if not self.page.evaluate("'axe' in window"):
+            self.page.evaluate(places.AXE.read_text() + ";0")
+        return list(self.page.evaluate(RUN_AXE, path and f"{self.base}{path}?{urllib.parse.urlencode(query)}"))
 
     def shows(self, text: str) -> None:
         """Waits until the script has put a text on the page."""
