@@ -92,7 +92,11 @@ fn broker_table(nodes: &[ClusterNode], topics: &[Topic], diagnosis: &Diagnosis) 
             node.and_then(|node| node.rack.as_deref()).map_or_else(Span::none, Span::text),
             Span::count(led),
             Span::count(replicas),
-            if behind > 0 { Span::badge(Tone::Warning, &text::count(behind)) } else { Span::count(0) },
+            if behind > 0 {
+                Span::badge(Tone::Warning, &text::count(behind)).sorted_as(behind as i64)
+            } else {
+                Span::count(0)
+            },
         ]);
     }
     table
@@ -151,10 +155,22 @@ pub(super) async fn show(cx: &Context) -> Outcome<Reply> {
         ),
     ]);
     let brokers = Card::new("Brokers").note(&format!("The cluster id is `{}`.", cluster.id));
+<<<<<<< HEAD
     let brokers = brokers.with(&broker_table(&cluster.nodes, &topics, &diagnosis));
     let summary = match &permitted {
         Ok(_) => health(&diagnosis, &topics),
         Err(failure) => cx.lacking("the health, the charts and the quorum", failure),
+=======
+    let brokers = brokers.with(&broker_table(&cluster.nodes, &topics).sortable(cx));
+    let page = Page::new("Overview");
+    let verdict = cx.session.health().await.ok_or(ErrorCode::ClusterAuthorizationFailed);
+    let page = match verdict.needs("Describe", Resource::Cluster) {
+        Ok(verdict) => page.with(&health(&verdict, &topics)),
+        Err(failure) => {
+            let notice = cx.lacking("the health, the charts and the quorum", &failure);
+            return Ok(page.with(&notice).with(&tiles).with(&brokers).into());
+        }
+>>>>>>> w-console34
     };
     let mut page = Page::new("Overview").with(&summary);
     diagnosis.findings().iter().for_each(|finding| page.add(&explain::notice(finding)));
