@@ -25,6 +25,9 @@ for package in bash-static busybox-static ca-certificates; do
     fi
 done
 
+for tool in usr/bin/kafka-*; do
+    [ "$(readlink "$tool")" != /usr/bin/ottla ] || ln -sfn ottla-tool "$tool"
+done
 # The paths at which apache/kafka and bitnami/kafka have their tools and entry points.
 for tool in usr/bin/kafka-*.sh; do
     ln -s "/$tool" opt/kafka/bin/
@@ -43,4 +46,4 @@ touch opt/bitnami/kafka/config/producer.properties opt/bitnami/kafka/config/cons
 chown -hR 1000:0 $writable
 chmod -R g+w $writable
 # Any user can write here, also in a volume or tmpfs that is mounted on one of these directories.
-mkdir -m 1777 tmp tmp/kafka-logs tmp/kraft-combined-logs
+mkdir -m 1777 run/ottla tmp tmp/kafka-logs tmp/kraft-combined-logs

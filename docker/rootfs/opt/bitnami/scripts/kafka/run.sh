@@ -1,3 +1,34 @@
 #!/bin/bash
-# The command of bitnami/kafka.
-exec /usr/bin/ottla docker-start "$@"
+# The command of bitnami/kafka, and the default command of this image.
+for setting in NODE_ID BROKER_ID CONTROLLER_QUORUM_VOTERS; do
+    name=KAFKA_${setting}_COMMAND
+    if [ -n "${!name-}" ]; then
+        value=$(bash -c "${!name}") || { echo "ottla: $name failed with status $?" >&2; exit 1; }
+        export "KAFKA_$setting=$value"
+    fi
+    unset "$name"
+done
+
+# Bitnami's image passes its arguments to kafka-server-start. Each `--override key=value` becomes a variable.
+set -f
+set -- ${KAFKA_EXTRA_FLAGS-} "$@"
+unset KAFKA_EXTRA_FLAGS
+variables=()
+while [ $# -gt 0 ]; do
+    [[ $1 != --override=* ]] || set -- --override "${1#*=}" "${@:2}"
+    if [[ $1 == --override && ${2-} == *=* ]]; then
+        key=${2%%=*} value=${2#*=}
+        key=${key//_/__} key=${key//-/___} key=${key//./_}
+        variables+=("KAFKA_${key^^}=${value//'\'/'\\'}")
+        shift
+    elif [[ $1 == [!-]*=* ]]; then
+        variables+=("$1")
+    else
+        # ottla prints its help, or names the invalid argument.
+        exec /usr/bin/ottla docker-start "$@"
+    fi
+    shift
+done
+
+/usr/bin/env "${variables[@]}" /opt/bitnami/scripts/kafka/setup.sh || exit
+exec -a kafka.Kafka/ottla /usr/bin/ottla docker-start "${variables[@]}"

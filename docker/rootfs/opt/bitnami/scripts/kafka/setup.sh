@@ -1,0 +1,36 @@
+#!/bin/bash
+# Handles the files that bitnami/kafka picks up by their location, before the node starts.
+
+# An init script may start a node of its own with run.sh.
+[ -z "${OTTLA_IN_SETUP-}" ] || exit 0
+export OTTLA_IN_SETUP=true KAFKA_HOME=/opt/bitnami/kafka
+export KAFKA_CONF_DIR=$KAFKA_HOME/config KAFKA_CONF_FILE=$KAFKA_HOME/config/server.properties
+info() { echo "ottla: $*" >&2; }
+
+# Settings and health checks refer to mounted files by their path in KAFKA_CONF_DIR.
+for file in "${KAFKA_MOUNTED_CONF_DIR:-/bitnami/kafka/config}"/*; do
+    link=$KAFKA_CONF_DIR/${file##*/}
+    if [[ -e $file && ! -s $link && ! -d $link && ! $file -ef $link ]]; then
+        ln -sf "$file" "$link" || info "$file is not available as $link"
+    fi
+done
+
+marker=/bitnami/kafka/.user_scripts_initialized
+directory=/docker-entrypoint-initdb.d
+[[ -d $directory && ! -e $marker ]] || exit 0
+[[ -r $directory && -x $directory ]] || { info "Cannot read $directory: permission denied"; exit 1; }
+compgen -G "$directory/*" >/dev/null || exit 0
+
+# Init scripts read and edit the node's properties.
+[ -e "$KAFKA_CONF_FILE" ] || /usr/bin/ottla docker-configure "$KAFKA_CONF_FILE" || info "Init scripts run without $KAFKA_CONF_FILE"
+trap '[ $? -eq 0 ] || info "Init script $init_script failed, so the node does not start"' EXIT
+set -e
+for init_script in "$directory"/*; do
+    if [[ $init_script != *.sh ]]; then
+        info "Skipping $init_script: the name of an init script must end in .sh"
+        continue
+    fi
+    info "Running $init_script"
+    if [ -x "$init_script" ]; then "$init_script"; else source "$init_script"; fi
+done
+{ mkdir -p "${marker%/*}" && touch "$marker"; } || info "Cannot create $marker, so the init scripts run again at the next start"
