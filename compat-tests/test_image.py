@@ -7,11 +7,12 @@ import tempfile
 from pathlib import Path
 
 import pytest
+import yaml
 
 from rig import places
 from rig.broker import against
 from rig.compose import Project
-from rig.container import Container, Image, Network
+from rig.container import DOCKER, Container, Image, Network
 from rig.identities import CertificateAuthority
 
 pytestmark = [pytest.mark.image, pytest.mark.skipif(against() == "kafka", reason="the image contains ottla")]
@@ -89,6 +90,94 @@ def test_a_compose_file_comes_up_healthy_and_keeps_its_data(network, name, clien
     project.kill()
     project.up()
     assert consume(project.containers["kafka"], "kafka:9092", 2, client_config) == "first\nsecond\n"
+
+
+def open_console(container, host):
+    """Requests the console as through a published port: with the Host header localhost, from an address other than loopback."""
+    return container.exec("wget", "-q", "-O", "-", "--header", "Host: localhost:9404", f"http://{network_address(container, host)}:9404/console")
+
+
+def network_address(container, host):
+    return container.output("awk", f'$2 == "{host}" {{ print $1 }}', "/etc/hosts").strip()
+
+
+def test_the_shipped_compose_file_has_a_working_console_and_commands(network):
+    services = {name: it for name, it in yaml.safe_load((DOCKER / "compose.yaml").read_text())["services"].items() if name.startswith("node-")}
+    for name in services:
+        network.host(name)
+    nodes = {name: Container(network, name, service["environment"]) for name, service in services.items()}
+    for name, node in nodes.items():
+        node.wait_for_log(READY)
+        page = open_console(nodes["node-1"], name)
+        assert page.returncode == 0, page.stderr
+    for name, node in nodes.items():
+        port = re.search(r"The console is at http://localhost:(\d+)/console", node.log())[1]
+        assert f"127.0.0.1:{port}:9404" in services[name]["ports"]
+        node.wait_until_healthy(["ottla", "cluster", "health"])
+        node.output("ottla", "topics", "list")
+
+
+def test_the_console_is_closed_to_the_network_by_default(network):
+    container = Container(network)
+    container.wait_for_log(READY)
+    assert "403" in open_console(container, "kafka").stderr
+    assert "http://localhost:9404/console inside the container" in container.log()
+
+
+def mounted_files(directory, files):
+    """Creates a directory to mount. Files with a shebang are executable."""
+    directory.mkdir()
+    directory.chmod(0o755)
+    for name, content in files.items():
+        (directory / name).write_text(content)
+        (directory / name).chmod(0o755 if content.startswith("#!") else 0o644)
+    return directory
+
+
+def test_bitnami_init_scripts_run_once(network):
+    scripts = mounted_files(network.directory / "scripts", {
+        "1.sh": 'echo num.partitions=3 >>"$KAFKA_CONF_FILE"\n',
+        "2.sh": "#!/bin/bash\nkafka-topics.sh --bootstrap-server localhost:9092 --create --topic orders &\n",
+    })
+    mounts = {"/docker-entrypoint-initdb.d": scripts, "/bitnami": network.image.create_volume(network.directory / "data", "/bitnami")}
+    environment = {"KAFKA_NODE_ID_COMMAND": "echo $((3 + 4))", "KAFKA_CFG_PROCESS_ROLES": "controller,broker"}
+    first = Container(network, environment=environment, mounts=mounts, command=["/run.sh", "--override", "log.retention.hours=5"])
+    first.wait_for_log("Created topic orders")
+    settings = first.output("kafka-configs", "--bootstrap-server", "kafka:9092", "--describe", "--all", "--broker", "7")
+    assert " num.partitions=3" in settings and " log.retention.hours=5" in settings
+    first.wait_until_healthy()
+    first.remove()
+    second = Container(network, environment=environment, mounts=mounts)
+    second.wait_for_log(READY)
+    assert "initdb" not in second.log()
+
+
+def test_an_init_script_delays_health_and_its_failure_stops_the_container(network):
+    scripts = mounted_files(network.directory / "scripts", {"1.sh": "#!/bin/bash\nuntil [ -e /tmp/go ]; do sleep 0.1; done\nexit 3\n"})
+    container = Container(network, mounts={"/docker-entrypoint-initdb.d": scripts})
+    container.wait_for_log("Running /docker-entrypoint-initdb.d/1.sh")
+    assert container.exec(*network.image.healthcheck).returncode == 1
+    container.copy_in("/tmp/go", "", 0o644)
+    assert container.wait() == 3 and "1.sh failed" in container.log(), container.log()
+
+
+def test_bitnami_uses_a_mounted_jaas_file(network):
+    login = f'{PLAIN} username="alice" password="secret"'
+    config = mounted_files(network.directory / "config", {
+        "kafka_jaas.conf": f'KafkaServer {{ {login} user_alice="secret"; }};',
+        "producer.properties": f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={login};\n",
+    })
+    container = Container(network, mounts={"/bitnami/kafka/config": config}, environment={
+        "KAFKA_CFG_NODE_ID": "0",
+        "KAFKA_CFG_PROCESS_ROLES": "controller,broker",
+        "KAFKA_CFG_LISTENERS": "CLIENT://:9095,\\\n  CONTROLLER://:9093\n",
+        "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "CLIENT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+        "KAFKA_CFG_INTER_BROKER_LISTENER_NAME": "CLIENT",
+        "KAFKA_CLIENT_PASSWORDS": "not-for-plain",
+    })
+    container.wait_for_log(READY)
+    container.output("ottla", "topics", "list", "--command-config", BITNAMI_CLIENT)
+    assert "sasl.jaas.config" in container.exec("ottla", "topics", "list").stderr
 
 
 # The variables, commands and start scripts of the Testcontainers Kafka modules. The scripts advertise the container's own port as the mapped one.
@@ -175,6 +264,9 @@ def test_the_entry_point_runs_ottla_commands_and_programs(network):
     container.wait_for_log(READY)
     container.wait_until_healthy()
     assert [container.exec("timeout", "30s", "nc", "-z", "localhost", port).returncode for port in ("9092", "1")] == [0, 1]
+    assert container.output("pgrep", "-f", "^kafka.Kafka") == container.pid_file.read_text()
+    assert container.exec("pgrep", "-f", "zookeeper").returncode == 1
+    container.output("bash", "/opt/kafka/bin/kafka-topics.sh", "--bootstrap-server", "localhost:9092", "--list")
     assert container.stop() == 0
 
 

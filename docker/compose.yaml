@@ -2,6 +2,7 @@
 #
 #   docker compose -f docker/compose.yaml up --build
 #
+# The console is at http://localhost:9404/console; the other nodes serve it on 9405 and 9406.
 # Clients in containers of the same network use node-1:19092, node-2:19092 and node-3:19092.
 # `--profile monitoring` adds Prometheus with alert rules on localhost:9090, and Grafana with a dashboard on localhost:3000.
 
@@ -24,6 +25,8 @@ x-environment: &environment
   KAFKA_LOG_DIRS: /var/lib/ottla/data
   KAFKA_DEFAULT_REPLICATION_FACTOR: 3
   KAFKA_MIN_INSYNC_REPLICAS: 2
+  # A request to a published port is not local to the container. The console has no login here, so keep the ports on 127.0.0.1.
+  KAFKA_HTTP_CONSOLE_ALLOW_REMOTE: "true"
 
 services:
   node-1:
@@ -33,31 +36,34 @@ services:
       context: ..
       dockerfile: docker/Dockerfile
     hostname: node-1
-    ports: ["127.0.0.1:9092:9092"]
+    ports: ["127.0.0.1:9092:9092", "127.0.0.1:9404:9404"]
     volumes: ["node-1:/var/lib/ottla"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 1
+      OTTLA_CONSOLE_URL: http://localhost:9404/console
       KAFKA_LISTENERS: INTERNAL://:19092,CONTROLLER://:19093,EXTERNAL://:9092
       KAFKA_ADVERTISED_LISTENERS: INTERNAL://node-1:19092,EXTERNAL://localhost:9092
   node-2:
     <<: *node
     hostname: node-2
-    ports: ["127.0.0.1:9094:9094"]
+    ports: ["127.0.0.1:9094:9094", "127.0.0.1:9405:9404"]
     volumes: ["node-2:/var/lib/ottla"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 2
+      OTTLA_CONSOLE_URL: http://localhost:9405/console
       KAFKA_LISTENERS: INTERNAL://:19092,CONTROLLER://:19093,EXTERNAL://:9094
       KAFKA_ADVERTISED_LISTENERS: INTERNAL://node-2:19092,EXTERNAL://localhost:9094
   node-3:
     <<: *node
     hostname: node-3
-    ports: ["127.0.0.1:9096:9096"]
+    ports: ["127.0.0.1:9096:9096", "127.0.0.1:9406:9404"]
     volumes: ["node-3:/var/lib/ottla"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 3
+      OTTLA_CONSOLE_URL: http://localhost:9406/console
       KAFKA_LISTENERS: INTERNAL://:19092,CONTROLLER://:19093,EXTERNAL://:9096
       KAFKA_ADVERTISED_LISTENERS: INTERNAL://node-3:19092,EXTERNAL://localhost:9096
   prometheus:

@@ -5,9 +5,9 @@
 use std::path::{Path, PathBuf};
 
 use super::docker_variables::non_blank;
-use super::{CliError, Environment};
+use super::{CliError, Environment, docker_values};
 use crate::config::property::split_list;
-use crate::config::{Props, encoding};
+use crate::config::{Props, encoding, file};
 use crate::env::Disk;
 use crate::env::disk::read_file;
 
@@ -18,7 +18,7 @@ const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginMod
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 
 /// Variables that the image's scripts read, each also with the suffix `_FILE`.
-const SCRIPT_VARIABLES: [&str; 12] = [
+pub(super) const SCRIPT_VARIABLES: [&str; 13] = [
     "KAFKA_CERTIFICATE_PASSWORD",
     "KAFKA_CLIENT_LISTENER_NAME",
     "KAFKA_CLIENT_PASSWORDS",
@@ -30,6 +30,7 @@ const SCRIPT_VARIABLES: [&str; 12] = [
     "KAFKA_INITIAL_CONTROLLERS",
     "KAFKA_INTER_BROKER_PASSWORD",
     "KAFKA_INTER_BROKER_USER",
+    "KAFKA_KRAFT_BOOTSTRAP_SCRAM_USERS",
     "KAFKA_SKIP_KRAFT_STORAGE_INIT",
 ];
 
@@ -55,6 +56,36 @@ pub(super) fn restore_listener_name(key: String) -> String {
     }
 }
 
+/// The mounted JAAS file, which takes the place of the entries that the variables generate.
+pub(super) fn jaas_file(disk: &dyn Disk) -> Option<PathBuf> {
+    CONFIG_DIRS.iter().map(|dir| Path::new(dir).join("kafka_jaas.conf")).find(|path| disk.exists(path))
+}
+
+/// Names the properties that `variables` change in a mounted file, because Bitnami's image would use the file alone.
+pub(super) fn override_warning(disk: &dyn Disk, mounted: &Path, variables: &Props) -> Option<String> {
+    if !CONFIG_DIRS.iter().any(|dir| mounted.starts_with(dir)) {
+        return None;
+    }
+    let in_file = file::read(disk, mounted).ok()?;
+    let keys: Vec<&str> =
+        variables.keys().map(String::as_str).filter(|key| in_file.get(*key) != variables.get(*key)).collect();
+    (!keys.is_empty()).then(|| {
+        format!(
+            "Variables override {} for {}. bitnami/kafka ignores them if that file exists; remove them to get its behavior.",
+            mounted.display(),
+            keys.join(", ")
+        )
+    })
+}
+
+/// Reads a file without its final line breaks. An error calls the file `what`.
+pub(super) fn read_text(disk: &dyn Disk, path: &Path, what: &str) -> Result<String, CliError> {
+    // The path is left out, because a common mistake is to put the password itself into the variable.
+    let content = read_file(disk, path, FILE_BYTES_MAX)
+        .map_err(|error| CliError::Other(format!("Cannot read {what}: {}", error.kind())))?;
+    Ok(encoding::decode(&content).trim_end_matches(['\r', '\n']).to_owned())
+}
+
 /// What the SASL and TLS variables stand for.
 #[derive(Default)]
 pub(super) struct Security {
@@ -65,6 +96,22 @@ pub(super) struct Security {
     /// The SCRAM users of a new cluster, as arguments of `--add-scram`.
     pub(super) scram_users: Vec<String>,
 }
+
+impl Security {
+    /// Does nothing for a mechanism other than SCRAM.
+    fn add_scram_user(&mut self, mechanism: &str, User { name, password }: &User) {
+        if login_module(mechanism) == Some(SCRAM_MODULE) {
+            let prefix = format!("{mechanism}=[name={name},");
+            self.scram_users.retain(|other| !other.starts_with(&prefix));
+            self.scram_users.push(format!("{prefix}password={password}]"));
+        }
+    }
+}
+
+/// The property with the mechanism, the prefix of the variables and the default user for connections between nodes.
+type NodeRole = (&'static str, &'static str, &'static str);
+const CONTROLLER: NodeRole = ("sasl.mechanism.controller.protocol", "KAFKA_CONTROLLER", "controller_user");
+const INTER_BROKER: NodeRole = ("sasl.mechanism.inter.broker.protocol", "KAFKA_INTER_BROKER", "user");
 
 #[derive(Clone, PartialEq)]
 struct User {
@@ -96,8 +143,15 @@ impl Inputs<'_> {
         let sets_password = |name: &String| {
             is_script_variable(name) && name.contains("_PASSWORD") && !name.contains("CERTIFICATE")
         };
-        if !sasl.is_empty() && self.environment.keys().any(sets_password) {
-            self.add_sasl(&sasl, &mut security)?;
+        let has_passwords = self.environment.keys().any(sets_password);
+        let wants_scram_users = non_blank(self.environment, "KAFKA_KRAFT_BOOTSTRAP_SCRAM_USERS")
+            .is_some_and(|value| matches!(value.to_lowercase().as_str(), "1" | "true" | "yes"));
+        if has_passwords && (wants_scram_users || !sasl.is_empty()) {
+            self.add_scram_users(&mut security)?;
+        }
+        if !sasl.is_empty() && (has_passwords || jaas_file(self.disk).is_some()) {
+            let clients = if has_passwords { self.client_users()? } else { Vec::new() };
+            self.add_sasl(&sasl, &clients, &mut security)?;
         }
         let name = non_blank(self.environment, "KAFKA_CLIENT_LISTENER_NAME").unwrap_or("CLIENT");
         if let Some(listener) = listeners.iter().find(|listener| listener.name.eq_ignore_ascii_case(name)) {
@@ -127,24 +181,23 @@ impl Inputs<'_> {
         names.into_iter().map(listener).collect()
     }
 
-    /// The value of a variable, or the content of the file that `NAME_FILE` names.
+    /// The value of a variable. Fails if there is none because the file of `NAME_FILE` is unreadable.
     fn secret(&self, name: &str) -> Result<Option<String>, CliError> {
-        match non_blank(self.environment, &format!("{name}_FILE")) {
-            Some(path) => self.read(Path::new(path), &format!("{name}_FILE")).map(Some),
-            None => Ok(self.environment.get(name).filter(|value| !value.is_empty()).cloned()),
+        if let Some(value) = self.environment.get(name).filter(|value| !value.is_empty()) {
+            return Ok(Some(value.clone()));
         }
-    }
-
-    fn read(&self, path: &Path, what: &str) -> Result<String, CliError> {
-        // The path is left out, because a common mistake is to put the password itself into the variable.
-        let content = read_file(self.disk, path, FILE_BYTES_MAX)
-            .map_err(|error| CliError::Other(format!("Cannot read {what}: {}", error.kind())))?;
-        Ok(encoding::decode(&content).trim_end_matches(['\r', '\n']).to_owned())
+        let variable = format!("{name}_FILE");
+        non_blank(self.environment, &variable)
+            .map(|path| read_text(self.disk, Path::new(path), &variable))
+            .transpose()
     }
 
     fn client_users(&self) -> Result<Vec<User>, CliError> {
         let split = |text: &str| -> Vec<String> {
-            text.split([',', ';', ' ', '\n']).filter(|word| !word.is_empty()).map(str::to_owned).collect()
+            text.split([',', ';', ' ', '\t', '\r', '\n'])
+                .filter(|word| !word.is_empty())
+                .map(str::to_owned)
+                .collect()
         };
         let passwords = split(&self.secret("KAFKA_CLIENT_PASSWORDS")?.unwrap_or_default());
         let default_name = if passwords.is_empty() { "" } else { "user" };
@@ -159,63 +212,94 @@ impl Inputs<'_> {
         Ok(names.into_iter().zip(passwords).map(|(name, password)| User { name, password }).collect())
     }
 
-    /// The mechanism and the user with which nodes authenticate to each other on `listener`, if they use it.
-    fn node_login(&self, listener: &Listener) -> Result<Option<(&'static str, String, User)>, CliError> {
-        let inter_broker =
-            [self.list("inter.broker.listener.name"), self.list("security.inter.broker.protocol")];
-        let (key, prefix, default_name) = if self.list("controller.listener.names").contains(&listener.name) {
-            ("sasl.mechanism.controller.protocol", "KAFKA_CONTROLLER", "controller_user")
-        } else if inter_broker.concat().contains(&listener.name) {
-            ("sasl.mechanism.inter.broker.protocol", "KAFKA_INTER_BROKER", "user")
-        } else {
-            return Ok(None);
-        };
-        let mechanism = self.list(key).pop().unwrap_or_else(|| "PLAIN".to_owned());
-        if login_module(&mechanism).is_none() || self.props.contains_key(&jaas_key(listener, &mechanism)) {
-            return Ok(None);
-        }
-        let name = self.secret(&format!("{prefix}_USER"))?.unwrap_or_else(|| default_name.to_owned());
-        let password = self.secret(&format!("{prefix}_PASSWORD"))?.ok_or_else(|| {
-            CliError::Other(format!(
-                "Listener {} uses SASL, but {prefix}_PASSWORD is not set. This image has no default password",
-                listener.name
-            ))
-        })?;
-        Ok(Some((key, mechanism, User { name, password })))
+    fn enabled_mechanisms(&self) -> Vec<String> {
+        let enabled = self.list("sasl.enabled.mechanisms");
+        if enabled.is_empty() { split_list("PLAIN,SCRAM-SHA-256,SCRAM-SHA-512") } else { enabled }
     }
 
-    fn add_sasl(&self, listeners: &[&Listener], security: &mut Security) -> Result<(), CliError> {
-        let mut enabled = self.list("sasl.enabled.mechanisms");
-        if enabled.is_empty() {
-            enabled = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"].map(str::to_owned).into();
-            security.server.insert("sasl.enabled.mechanisms".to_owned(), enabled.join(","));
+    fn node_user(&self, (_, prefix, default_name): NodeRole) -> Result<Option<User>, CliError> {
+        let name = self.secret(&format!("{prefix}_USER"))?.unwrap_or_else(|| default_name.to_owned());
+        Ok(self.secret(&format!("{prefix}_PASSWORD"))?.map(|password| User { name, password }))
+    }
+
+    /// The users do not depend on the node's listeners or JAAS entries, because a controller creates them for the whole cluster.
+    fn add_scram_users(&self, security: &mut Security) -> Result<(), CliError> {
+        for user in self.client_users()? {
+            for mechanism in self.enabled_mechanisms() {
+                security.add_scram_user(&mechanism, &user);
+            }
         }
-        let clients = self.client_users()?;
+        for role in [INTER_BROKER, CONTROLLER] {
+            if let Some(mechanism) = self.list(role.0).pop().filter(|name| name.starts_with("SCRAM"))
+                && let Some(user) = self.node_user(role)?
+            {
+                security.add_scram_user(&mechanism, &user);
+            }
+        }
+        Ok(())
+    }
+
+    /// The role and the mechanism with which nodes authenticate to each other on `listener`, if they use it with a password.
+    fn node_login(&self, listener: &Listener) -> Option<(NodeRole, String)> {
+        let inter_broker =
+            [self.list("inter.broker.listener.name"), self.list("security.inter.broker.protocol")];
+        let role = if self.list("controller.listener.names").contains(&listener.name) {
+            CONTROLLER
+        } else if inter_broker.concat().contains(&listener.name) {
+            INTER_BROKER
+        } else {
+            return None;
+        };
+        let mechanism = self.list(role.0).pop().unwrap_or_else(|| "PLAIN".to_owned());
+        login_module(&mechanism).is_some().then_some((role, mechanism))
+    }
+
+    fn add_sasl(
+        &self,
+        listeners: &[&Listener],
+        clients: &[User],
+        security: &mut Security,
+    ) -> Result<(), CliError> {
+        let enabled = self.enabled_mechanisms();
+        security.server.insert("sasl.enabled.mechanisms".to_owned(), enabled.join(","));
+        let has_jaas_file = jaas_file(self.disk).is_some();
         for listener in listeners {
-            let login = self.node_login(listener)?;
-            let (mut mechanisms, mut accepted) = (enabled.clone(), clients.clone());
-            if let Some((key, mechanism, user)) = &login {
-                security.server.insert((*key).to_owned(), mechanism.clone());
-                if self.list("controller.listener.names").contains(&listener.name) {
+            let (mut mechanisms, mut accepted, mut own) = (enabled.clone(), clients.to_vec(), None);
+            if let Some((role, mechanism)) = self.node_login(listener) {
+                let (key, prefix, _) = role;
+                security.server.insert(key.to_owned(), mechanism.clone());
+                if role == CONTROLLER {
                     let key =
                         format!("listener.name.{}.sasl.enabled.mechanisms", listener.name.to_lowercase());
                     security.server.insert(key, mechanism.clone());
                     (mechanisms, accepted) = (vec![mechanism.clone()], Vec::new());
                 }
-                accepted.retain(|client| client.name != user.name);
-                accepted.push(user.clone());
+                if !has_jaas_file && !self.props.contains_key(&jaas_key(listener, &mechanism)) {
+                    let user = self.node_user(role)?.ok_or_else(|| {
+                        CliError::Other(format!(
+                            "Listener {} uses SASL, but {prefix}_PASSWORD is not set. This image has no default password",
+                            listener.name
+                        ))
+                    })?;
+                    accepted.retain(|client| client.name != user.name);
+                    accepted.push(user.clone());
+                    own = Some(user);
+                }
+            }
+            if has_jaas_file {
+                continue;
             }
             for mechanism in &mechanisms {
                 let Some(module) = login_module(mechanism) else { continue };
-                let own = login.as_ref().map(|(_, _, user)| login_options(user)).unwrap_or_default();
-                let mut entry = format!("{module}{own}");
-                for User { name, password } in &accepted {
-                    if module == PLAIN_MODULE {
-                        entry.push_str(&format!(" {}={}", quoted(&format!("user_{name}")), quoted(password)));
-                    } else {
-                        let prefix = format!("{mechanism}=[name={name},");
-                        security.scram_users.retain(|other| !other.starts_with(&prefix));
-                        security.scram_users.push(format!("{prefix}password={password}]"));
+                let mut entry = module.to_owned();
+                if let Some(user) = &own {
+                    entry.push_str(&login_options(module, user)?);
+                    security.add_scram_user(mechanism, user);
+                }
+                if module == PLAIN_MODULE {
+                    for user in &accepted {
+                        let option = quoted(&format!("user_{}", user.name));
+                        entry.push_str(&format!(" {option}={}", plain_password(user)?));
                     }
                 }
                 security.server.insert(jaas_key(listener, mechanism), entry + ";");
@@ -226,7 +310,7 @@ impl Inputs<'_> {
             security.client.insert("sasl.mechanism".to_owned(), mechanism.to_owned());
             security
                 .client
-                .insert("sasl.jaas.config".to_owned(), format!("{module}{};", login_options(user)));
+                .insert("sasl.jaas.config".to_owned(), format!("{module}{};", login_options(module, user)?));
         }
         Ok(())
     }
@@ -251,7 +335,10 @@ impl Inputs<'_> {
         let truststore = non_blank(self.environment, "KAFKA_TLS_TRUSTSTORE_FILE")
             .map(PathBuf::from)
             .or_else(|| self.certificate_file(&format!("kafka.truststore.{extension}")));
-        let password = self.secret("KAFKA_CERTIFICATE_PASSWORD")?;
+        let password = self
+            .secret("KAFKA_CERTIFICATE_PASSWORD")?
+            .map(|raw| docker_values::password("KAFKA_CERTIFICATE_PASSWORD", &raw))
+            .transpose()?;
         let mut stores = Props::new();
         let mut set =
             |key: &str, value: Option<String>| stores.extend(value.map(|value| (key.to_owned(), value)));
@@ -260,7 +347,7 @@ impl Inputs<'_> {
         set("ssl.truststore.location", truststore.map(|path| path.display().to_string()));
         set("ssl.key.password", password.clone());
         if kind == "PEM" {
-            let read = |path: &Path| self.read(path, &path.display().to_string()).map(Some);
+            let read = |path: &Path| read_text(self.disk, path, &path.display().to_string()).map(Some);
             set("ssl.keystore.certificate.chain", read(&keystore)?);
             set("ssl.keystore.key", read(&keystore.with_extension("key"))?);
         } else {
@@ -294,8 +381,21 @@ fn jaas_key(listener: &Listener, mechanism: &str) -> String {
     format!("listener.name.{}.{mechanism}.sasl.jaas.config", listener.name).to_lowercase()
 }
 
-fn login_options(user: &User) -> String {
-    format!(" username={} password={}", quoted(&user.name), quoted(&user.password))
+fn login_options(module: &str, user: &User) -> Result<String, CliError> {
+    let password = if module == PLAIN_MODULE { plain_password(user)? } else { quoted(&user.password) };
+    Ok(format!(" username={} password={password}", quoted(&user.name)))
+}
+
+/// Bitnami's image puts a PLAIN password into a JAAS string in a properties file, so the escapes of both formats apply.
+fn plain_password(user: &User) -> Result<String, CliError> {
+    let source = format!("The password of user {}", user.name);
+    let raw = format!("\"{}\"", user.password.trim_end_matches(['\r', '\n']));
+    let text = docker_values::password(&source, &raw)?;
+    let unescaped = text.replace(r"\\", "").replace("\\\"", "");
+    let is_one_string =
+        unescaped.ends_with('"') && unescaped.matches('"').count() == 2 && !text.contains(['\r', '\n']);
+    // A password that would break the entry is taken literally.
+    Ok(if is_one_string { text } else { quoted(&user.password) })
 }
 
 fn quoted(text: &str) -> String {
@@ -316,6 +416,31 @@ mod tests {
         ]);
         let inputs = Inputs { disk: &*Env::os().disk, environment: &props(variables), props: &explicit };
         inputs.security().map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn plain_passwords_are_unescaped_unless_that_breaks_the_entry() {
+        for (raw, expected) in [(r"a\$b", r#""a$b""#), (r#"a\\"b"#, r#""a\"b""#), (r"a\\", r#""a\\\\""#)] {
+            let user = User { name: "alice".to_owned(), password: raw.to_owned() };
+            assert_eq!(plain_password(&user).expect("a password"), expected);
+        }
+    }
+
+    #[test]
+    fn the_inter_broker_scram_user_needs_no_generated_jaas_entry() {
+        let environment =
+            props(&[("KAFKA_KRAFT_BOOTSTRAP_SCRAM_USERS", "true"), ("KAFKA_INTER_BROKER_PASSWORD", "p")]);
+        for listeners in ["SASL_PLAINTEXT://:9092", "CONTROLLER://:9093"] {
+            let explicit = props(&[
+                ("listeners", listeners),
+                ("inter.broker.listener.name", "SASL_PLAINTEXT"),
+                ("sasl.mechanism.inter.broker.protocol", "SCRAM-SHA-512"),
+                ("listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config", "mounted"),
+            ]);
+            let inputs = Inputs { disk: &*Env::os().disk, environment: &environment, props: &explicit };
+            let users = inputs.security().expect("valid variables").scram_users;
+            assert_eq!(users, ["SCRAM-SHA-512=[name=user,password=p]"]);
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::CliError;
+use super::{CliError, docker_values};
 use crate::config::{Props, encoding};
 use crate::env::Disk;
 use crate::env::disk::read_file;
@@ -39,14 +39,14 @@ pub(super) fn expand(disk: &dyn Disk, directory: &Path, stated: &mut Props) -> R
     }
     for (key, setting) in PASSWORDS {
         let Some(path) = take(stated, key) else { continue };
+        let variable = format!("KAFKA_{}", key.replace('.', "_").to_ascii_uppercase());
         match read_file(disk, &path, PASSWORD_BYTES_MAX) {
             Ok(content) => {
-                let password = encoding::decode(&content).trim_end_matches(['\r', '\n']).to_owned();
+                let password = docker_values::password(&variable, &encoding::decode(&content))?;
                 stated.insert(setting.to_owned(), password);
             }
             // The name is left out: a common mistake is to put the password itself into the variable.
             Err(error) if uses_tls => {
-                let variable = format!("KAFKA_{}", key.replace('.', "_").to_ascii_uppercase());
                 return Err(CliError::Other(format!(
                     "{variable} must name a file in {} that holds the password: {}",
                     directory.display(),
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn file_names_become_locations_and_passwords() {
         let (disk, dir) = (Env::os().disk, tempfile::tempdir().expect("a directory"));
-        replace_file(&*disk, &dir.path().join("creds"), b"\xEF\xBB\xBFchangeit\r\n").expect("written");
+        replace_file(&*disk, &dir.path().join("creds"), b"\xEF\xBB\xBF change\\it\r\n").expect("written");
         let mut stated = props(&[("ssl.keystore.filename", "node.jks"), ("ssl.key.credentials", "creds")]);
         expand(&*disk, dir.path(), &mut stated).expect("expanded");
         let location = dir.path().join("node.jks").display().to_string();

@@ -9,11 +9,15 @@ use std::sync::Arc;
 
 use clap::Args;
 
+use super::docker_addresses::{self, ConsoleLocation};
 use super::docker_variables::non_blank;
 use super::docker_volumes::{Backing, Mounts, choose_log_dir, is_present};
 use super::format::java_date;
 use super::start::{self, Announcement, Bootstrap};
-use super::{CliError, Environment, docker_bitnami, docker_secrets, docker_variables, read_properties};
+use super::{
+    CliError, Environment, docker_bitnami, docker_environment, docker_secrets, docker_variables,
+    read_properties,
+};
 use crate::config::directories::MetaProperties;
 use crate::config::endpoint::split_host_port;
 use crate::config::property::split_list;
@@ -28,7 +32,7 @@ const MOUNTED: &str = "/mnt/shared/config/server.properties";
 /// The default cluster ID of `apache/kafka`.
 const CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 /// The image sets this variable to the default of `http.listener`. Outside the image, `docker-start` opens no HTTP port by default.
-const IMAGE_HTTP_LISTENER: &str = "OTTLA_IMAGE_HTTP_LISTENER";
+pub(super) const IMAGE_HTTP_LISTENER: &str = "OTTLA_IMAGE_HTTP_LISTENER";
 /// A node with none of these properties is a single node on localhost:9092.
 const IDENTITY_KEYS: [&str; 6] = [
     "process.roles",
@@ -78,7 +82,8 @@ pub(super) fn run(
     let config = ContainerConfig::new(env, &environment, &config_file(&*env.disk, &environment)?)?;
     config.write_client_files(env);
     let may_be_ephemeral = config.chose_log_dir || environment.contains_key(IMAGE_HTTP_LISTENER);
-    let setup = config.into_setup(env, &environment)?;
+    let setup = config.into_setup(env)?;
+    docker_addresses::record_listeners(&*env.disk, &environment, &setup.config);
     let mounts = Mounts::read(&*env.disk);
     let is_ephemeral = setup.log_directories.iter().any(|dir| mounts.backing(&dir.path) != Backing::Volume);
     let announcement = Announcement {
@@ -88,6 +93,7 @@ pub(super) fn run(
             "Kafka Server started".to_owned(),
             format!("[KafkaServer id={}] started", setup.config.node_id),
         ],
+        console: ConsoleLocation::new(&environment),
     };
     start::run_node(env, &setup, &announcement)
 }
@@ -99,13 +105,14 @@ pub(super) fn configure(env: &Env, path: &Path, environment: &Environment) -> Re
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
+    config.write_client_files(env);
     write_properties(env, path, &config.props)?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Prepares a node from the environment and from the configuration file at `mounted`, if that exists.
 pub fn prepare(env: &Env, environment: &Environment, mounted: &Path) -> Result<Setup, CliError> {
-    ContainerConfig::new(env, environment, mounted)?.into_setup(env, environment)
+    ContainerConfig::new(env, environment, mounted)?.into_setup(env)
 }
 
 fn with_arguments(args: &DockerStartArgs, environment: &Environment) -> Result<Environment, CliError> {
@@ -148,6 +155,8 @@ fn write_properties(env: &Env, path: &Path, props: &Props) -> Result<(), CliErro
 /// A container's configuration, with the image's defaults applied.
 struct ContainerConfig {
     props: Props,
+    /// The result of [`docker_environment::resolve`].
+    environment: Environment,
     security: docker_bitnami::Security,
     /// True if the configuration names no log directory.
     chose_log_dir: bool,
@@ -157,13 +166,19 @@ struct ContainerConfig {
 impl ContainerConfig {
     fn new(env: &Env, environment: &Environment, mounted: &Path) -> Result<ContainerConfig, CliError> {
         let disk = &*env.disk;
-        let mut variables = docker_variables::properties(environment)?;
+        let mut warnings = Vec::new();
+        let resolved = docker_environment::resolve(disk, environment, &mut warnings);
+        let environment = &resolved;
+        let mut variables = docker_variables::properties(environment, &mut warnings)?;
         docker_secrets::expand(disk, Path::new(docker_secrets::DIRECTORY), &mut variables)?;
-        let file = disk.exists(mounted).then_some(mounted);
+        warnings.extend(docker_bitnami::override_warning(disk, mounted, &variables));
+        // As in apache/kafka, an empty file leaves the defaults in place.
+        let is_empty = file::read(disk, mounted).is_ok_and(|props| props.is_empty());
+        let file = (disk.exists(mounted) && !is_empty).then_some(mounted);
         let is_single_node = file.is_none() && !IDENTITY_KEYS.iter().any(|key| variables.contains_key(*key));
         let is_bitnami = docker_bitnami::is_used(environment);
         let explicit = read_properties(env, file, variables, environment)?;
-        let (mut props, mut warnings) = (explicit.clone(), Vec::new());
+        let mut props = explicit.clone();
         if is_single_node {
             set_defaults(&mut props, SINGLE_NODE.into_iter().chain(PACKAGED));
             start::advertise_here(&mut props, &explicit);
@@ -187,7 +202,7 @@ impl ContainerConfig {
             let dir = choose_log_dir(disk, &Mounts::read(disk), fallback, &mut warnings)?;
             props.insert("log.dir".to_owned(), dir);
         }
-        Ok(ContainerConfig { props, security, chose_log_dir, warnings })
+        Ok(ContainerConfig { props, environment: resolved, security, chose_log_dir, warnings })
     }
 
     /// Writes the client properties that Bitnami's image provides, unless they are mounted.
@@ -203,12 +218,22 @@ impl ContainerConfig {
         }
     }
 
-    fn into_setup(self, env: &Env, environment: &Environment) -> Result<Setup, CliError> {
-        let variables = ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID", "KAFKA_CLUSTER_ID"];
-        let given = variables.iter().find_map(|name| non_blank(environment, name)).map(str::to_owned);
-        let cluster_id = given.or_else(|| self.stored_cluster_id(&*env.disk));
+    fn into_setup(mut self, env: &Env) -> Result<Setup, CliError> {
+        let environment = &self.environment;
+        let bitnami_id =
+            non_blank(environment, "KAFKA_CLUSTER_ID").or(non_blank(environment, "KAFKA_KRAFT_CLUSTER_ID"));
+        let stored = self.stored_cluster_id(&*env.disk);
+        // Bitnami's variables apply only to new directories.
+        if let Some((given, stored)) = bitnami_id.zip(stored.as_deref())
+            && given != stored
+        {
+            self.warnings.push(format!(
+                "The configured cluster ID {given} has no effect: the log directories belong to cluster {stored}."
+            ));
+        }
+        let cluster_id = non_blank(environment, "CLUSTER_ID").or(stored.as_deref()).or(bitnami_id);
         let bootstrap = Bootstrap {
-            cluster_id: Some(cluster_id.as_deref().unwrap_or(CLUSTER_ID)),
+            cluster_id: Some(cluster_id.unwrap_or(CLUSTER_ID)),
             scram_users: &self.security.scram_users,
             initial_controllers: non_blank(environment, "KAFKA_INITIAL_CONTROLLERS"),
         };

@@ -82,7 +82,10 @@ fn composed() -> Vec<Environment> {
             nodes.push(common.clone());
         }
         if key == "CLUSTER_ID" || key.starts_with("KAFKA_") {
-            nodes.last_mut().unwrap_or(&mut common).insert(key.to_owned(), value.to_owned());
+            nodes
+                .last_mut()
+                .unwrap_or(&mut common)
+                .insert(key.to_owned(), value.trim_matches('"').to_owned());
         }
     }
     nodes
@@ -151,6 +154,9 @@ fn a_bitnami_node_is_its_own_quorum_and_keeps_its_stored_cluster_id() {
     let setup = prepare(&env, &variables, &none).expect("a node");
     assert!(setup.config.is_alone() && setup.warnings.is_empty(), "{:?}", setup.warnings);
     assert_eq!(setup.config.offsets_topic_replication_factor, 1);
+    variables.insert("KAFKA_KRAFT_CLUSTER_ID".to_owned(), CLUSTER_ID.to_owned());
+    let again = prepare(&env, &variables, &none).expect("a node");
+    assert_eq!((again.cluster_id, again.warnings.len()), (setup.cluster_id, 1));
     variables.remove("KAFKA_KRAFT_CLUSTER_ID");
     assert_eq!(prepare(&env, &variables, &none).expect("a node").cluster_id, "AAAAAAAAQACAAAAAAAAAAQ");
 }

@@ -1,11 +1,13 @@
 //! Translates a container's `KAFKA_…` and `KAFKA_CFG_…` variables into configuration properties.
 
-use super::{CliError, Environment, docker_bitnami};
+use super::{CliError, Environment, docker_bitnami, docker_values};
 use crate::config::Props;
 
 /// Variables that configure the JVM or the scripts of other images.
-const IGNORED: [&str; 13] = [
+const IGNORED: [&str; 16] = [
     "KAFKA_CLUSTER_ID",
+    "KAFKA_CONF_DIR",
+    "KAFKA_CONF_FILE",
     "KAFKA_DATA_DIRS",
     "KAFKA_DEBUG",
     "KAFKA_GC_LOG_OPTS",
@@ -13,6 +15,7 @@ const IGNORED: [&str; 13] = [
     "KAFKA_HOME",
     "KAFKA_JVM_PERFORMANCE_OPTS",
     "KAFKA_KRAFT_CLUSTER_ID",
+    "KAFKA_MOUNTED_CONF_DIR",
     "KAFKA_OPTS",
     "KAFKA_PORT",
     "KAFKA_SERVICE_HOST",
@@ -24,24 +27,37 @@ const IGNORED_PREFIXES: [&str; 6] =
     ["KAFKA_CONFLUENT_", "KAFKA_JMX_", "KAFKA_LOG4J_", "KAFKA_PORT_", "KAFKA_REST_", "KAFKA_SERVICE_PORT"];
 
 /// Returns the properties that the environment sets. `KAFKA_X` overrides `KAFKA_CFG_X`.
-pub(super) fn properties(environment: &Environment) -> Result<Props, CliError> {
+pub(super) fn properties(environment: &Environment, warnings: &mut Vec<String>) -> Result<Props, CliError> {
     let (mut props, mut overrides) = (Props::new(), Props::new());
     for (name, value) in environment.iter().filter(|(name, _)| !is_ignored(name)) {
-        let (layer, key) = if let Some(rest) = name.strip_prefix("KAFKA_CFG_") {
-            (&mut props, docker_bitnami::restore_listener_name(key_of(rest)))
+        let (layer, key, raw) = if let Some(rest) = name.strip_prefix("KAFKA_CFG_") {
+            // Bitnami's image writes the value with sed, which halves the backslashes.
+            (&mut props, docker_bitnami::restore_listener_name(key_of(rest)), value.replace(r"\\", r"\"))
         } else if let Some(rest) = name.strip_prefix("KAFKA_") {
-            (&mut overrides, key_of(rest))
+            (&mut overrides, key_of(rest), value.clone())
         } else {
             continue;
         };
+        let value = docker_values::parse(name, &key, &raw)?;
+        if !value.following.is_empty() {
+            warnings.push(format!(
+                "The value of {name} ends at a line break, and the lines after it are read as separate properties. \
+                 To continue a value, end the line with a backslash."
+            ));
+        }
+        // Other lines may be parts of a secret, which the warning about an unknown property would print.
+        layer.extend(value.following.into_iter().filter(|(key, text)| key.contains('.') && !text.is_empty()));
         // The images treat an empty list of listeners as unset.
-        if !key.ends_with("listeners") || !value.trim().is_empty() {
-            layer.insert(key, value.clone());
+        if !key.ends_with("listeners") || !value.text.trim().is_empty() {
+            layer.insert(key, value.text);
         }
     }
     props.extend(overrides);
     let is_controller_only = props.get("process.roles").is_some_and(|roles| roles.trim() == "controller");
-    if is_controller_only && props.contains_key("advertised.listeners") {
+    if is_controller_only
+        && props.contains_key("advertised.listeners")
+        && !docker_bitnami::is_used(environment)
+    {
         return Err(CliError::Other(
             "KAFKA_ADVERTISED_LISTENERS is not supported on a controller-only node. Remove the variable"
                 .to_owned(),
@@ -71,6 +87,20 @@ fn key_of(name: &str) -> String {
 mod tests {
     use super::*;
     use crate::config::test_props::props;
+
+    fn properties(environment: &Environment) -> Result<Props, CliError> {
+        super::properties(environment, &mut Vec::new())
+    }
+
+    #[test]
+    fn values_are_unescaped_and_further_lines_are_properties() {
+        let environment =
+            props(&[("KAFKA_A", r"x\\ty"), ("KAFKA_CFG_B", r"x\\ty"), ("KAFKA_C", "1\nnode.id=2\nsecret")]);
+        let mut warnings = Vec::new();
+        let expected = props(&[("a", r"x\ty"), ("b", "x\ty"), ("c", "1"), ("node.id", "2")]);
+        assert_eq!(super::properties(&environment, &mut warnings).expect("properties"), expected);
+        assert!(warnings.len() == 1 && warnings[0].contains("KAFKA_C "), "{warnings:?}");
+    }
 
     #[test]
     fn variable_names_map_to_property_names() {
@@ -115,5 +145,8 @@ mod tests {
         };
         assert!(with("A://a:1").is_err());
         assert_eq!(with("").expect("properties").len(), 1);
+        let bitnami =
+            [("KAFKA_CFG_PROCESS_ROLES", "controller"), ("KAFKA_CFG_ADVERTISED_LISTENERS", "A://a:1")];
+        assert!(properties(&props(&bitnami)).is_ok());
     }
 }

@@ -5,9 +5,12 @@
 
 mod commands;
 mod dev_cluster;
+mod docker_addresses;
 mod docker_bitnami;
+mod docker_environment;
 mod docker_secrets;
 pub mod docker_start;
+mod docker_values;
 mod docker_variables;
 mod docker_volumes;
 pub mod format;

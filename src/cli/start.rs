@@ -16,6 +16,7 @@ use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use uuid::Uuid;
 
+use super::docker_addresses::{self, ConsoleLocation};
 use super::format::{FormatOptions, Voters, format, java_date, was_cut_short};
 use super::runtime::build_or_exit;
 use super::{CliError, Environment, overrides, read_properties, warnings};
@@ -78,7 +79,10 @@ pub struct StartArgs {
 pub(super) fn run(env: &Env, args: &StartArgs, environment: &Environment) -> Result<ExitCode, CliError> {
     super::logging::init(args.log.as_deref(), environment, Arc::clone(&env.clock))
         .map_err(CliError::Other)?;
-    run_node(env, &prepare(env, args, environment)?, &Announcement::default())
+    let setup = prepare(env, args, environment)?;
+    docker_addresses::record_listeners(&*env.disk, environment, &setup.config);
+    let console = ConsoleLocation::new(environment);
+    run_node(env, &setup, &Announcement { console, ..Announcement::default() })
 }
 
 /// What a node in a container prints in addition to, or in place of, the usual lines.
@@ -88,6 +92,7 @@ pub(super) struct Announcement {
     pub(super) is_ephemeral: bool,
     /// Lines that are logged when the node is ready.
     pub(super) ready_lines: Vec<String>,
+    pub(super) console: ConsoleLocation,
 }
 
 /// What new directories are formatted with.
@@ -161,7 +166,7 @@ async fn serve(env: &Env, setup: &Setup, announcement: &Announcement) -> Result<
         tracing::info!("Advertised listeners: {}", addresses.join(", "));
     }
     if let Some(url) = node.console_url() {
-        tracing::info!("{CONSOLE_LINE}{url}");
+        tracing::info!("{CONSOLE_LINE}{}", announcement.console.describe(url));
     }
     tracing::info!("{READY_LINE}");
     for line in &announcement.ready_lines {

@@ -65,6 +65,7 @@ impl ConnectionArgs {
         {
             props.insert("bootstrap.servers".to_owned(), servers.to_owned());
         }
+        crate::cli::docker_addresses::set_default_server(&*env.disk, environment, &mut props);
         let system_properties =
             system_properties::parse(environment.get("KAFKA_OPTS").map_or("", String::as_str));
         Ok(ClientSettings { props, system_properties })

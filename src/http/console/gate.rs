@@ -158,7 +158,8 @@ impl Visit<'_> {
         }
         let detail = "This cluster has no authentication, so its console serves only the machine that the node runs on. Connect through \
                       an SSH tunnel, secure the cluster, or set http.console.allow.remote=true (in a container, \
-                      KAFKA_HTTP_CONSOLE_ALLOW_REMOTE=true). With that setting, any client of this port can read and change everything.";
+                      KAFKA_HTTP_CONSOLE_ALLOW_REMOTE=true, with the port published on 127.0.0.1 only). With that setting, \
+                      any client of this port can read and change everything.";
         Err(Rejection::new(StatusCode::FORBIDDEN, "The console is local only", detail))
     }
 
