@@ -60,6 +60,15 @@ services:
       KAFKA_NODE_ID: 3
       KAFKA_LISTENERS: INTERNAL://:19092,CONTROLLER://:19093,EXTERNAL://:9096
       KAFKA_ADVERTISED_LISTENERS: INTERNAL://node-3:19092,EXTERNAL://localhost:9096
+  # Creates what resources.yaml lists, and exits.
+  apply:
+    image: ottla
+    pull_policy: never
+    depends_on: [node-1, node-2, node-3]
+    command: [apply, /resources.yaml, --wait, 5m, --bootstrap-server, "node-1:19092,node-2:19092,node-3:19092"]
+    volumes: ["./resources.yaml:/resources.yaml:ro"]
+    healthcheck:
+      disable: true
   prometheus:
     profiles: [monitoring]
     image: prom/prometheus:v3.5.0

@@ -5,6 +5,7 @@
 
 pub(crate) mod acls;
 pub(crate) mod activity;
+pub(crate) mod apply;
 mod balance_plan;
 mod client;
 pub(crate) mod cluster;

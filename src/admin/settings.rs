@@ -116,6 +116,21 @@ impl ClientSettings {
         Ok(Connector::new(Arc::clone(&env.net), LISTENER, tls, login))
     }
 
+    /// The mechanism that the settings name, if the security protocol uses SASL.
+    pub(super) fn sasl_mechanism(&self) -> Option<&str> {
+        let has_sasl =
+            matches!(self.protocol(), Ok(SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl));
+        self.get("sasl.mechanism").or(self.get("sasl.mechanisms")).filter(|_| has_sasl)
+    }
+
+    /// The user that logs in with PLAIN or SCRAM.
+    pub(super) fn username(&self, env: &Env) -> Result<Option<String>, AdminError> {
+        if self.sasl_mechanism().is_none() {
+            return Ok(None);
+        }
+        Ok(self.login_module(env)?.as_deref().and_then(sasl::jaas::username))
+    }
+
     /// The value of `sasl.jaas.config`, or its equivalent from librdkafka's keys or from the `KafkaClient` section of a JAAS file.
     fn login_module(&self, env: &Env) -> Result<Option<String>, AdminError> {
         if let Some(module) = self.get("sasl.jaas.config") {

@@ -78,6 +78,8 @@ enum Command {
     Users(commands::users::UsersArgs),
     /// List, set and delete client quotas
     Quotas(commands::quotas::QuotasArgs),
+    /// Create and update topics, users, ACLs and quotas from a YAML or JSON file
+    Apply(commands::apply::ApplyArgs),
     /// Inspect and abort transactions
     Txn(commands::txn::TxnArgs),
     /// Format storage directories, as kafka-storage does
@@ -215,6 +217,9 @@ fn run_command(args: Vec<OsString>) -> ExitCode {
         })),
         Command::Quotas(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
             commands::quotas::run(cx, &args).await
+        })),
+        Command::Apply(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::apply::run(cx, &args).await
         })),
         Command::Txn(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
             commands::txn::run(cx, &args).await

@@ -84,6 +84,11 @@ impl AccessQuestion {
         })
     }
 
+    /// True if the broker reports the principal as one of its `super.users`. Apache Kafka never does.
+    pub(crate) async fn is_about_super_user(&self, client: &AdminClient) -> Result<bool, AdminError> {
+        Ok(decide(client, self).await?.0 == Basis::SuperUser)
+    }
+
     fn query(&self) -> AccessQuery<'_> {
         AccessQuery {
             principal: &self.principal,

@@ -55,6 +55,24 @@ pub(crate) struct ErrorInfo {
     pub(crate) message: String,
 }
 
+/// `apply`.
+#[derive(Serialize)]
+pub(crate) struct AppliedChange<'a> {
+    pub(crate) action: &'a str,
+    #[serde(rename = "type")]
+    pub(crate) kind: &'a str,
+    pub(crate) name: &'a str,
+    pub(crate) line: Option<usize>,
+    pub(crate) differences: Vec<AppliedDifference<'a>>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct AppliedDifference<'a> {
+    pub(crate) key: &'a str,
+    pub(crate) from: Option<&'a str>,
+    pub(crate) to: Option<&'a str>,
+}
+
 /// `acls list`, `add` and `remove`.
 #[derive(Serialize)]
 pub(crate) struct Acl<'a> {

@@ -2,6 +2,7 @@
 
 pub(super) mod acl_args;
 pub(super) mod acls;
+pub(super) mod apply;
 pub(super) mod cluster;
 pub(super) mod configs;
 pub(super) mod connection;

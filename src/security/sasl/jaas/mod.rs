@@ -223,6 +223,14 @@ fn expanded(mut entry: ModuleEntry, layers: &Layers) -> Result<ModuleEntry, Stri
     Ok(entry)
 }
 
+/// The user of a PLAIN or SCRAM `sasl.jaas.config`. A login with a delegation token has none.
+pub(crate) fn username(text: &str) -> Option<String> {
+    let module = LoginModule::from_property(text).ok()?;
+    let is_token = module.options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let has_user = matches!(module.kind, ModuleKind::Plain | ModuleKind::Scram) && !is_token;
+    module.options.get("username").filter(|_| has_user).cloned()
+}
+
 /// Writes a login module as the value of `sasl.jaas.config`.
 pub(crate) fn property_text<'a>(
     class: &str,

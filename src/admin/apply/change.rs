@@ -1,0 +1,136 @@
+//! One change to the cluster: how it is shown, validated and carried out.
+
+use super::manifest::DEFAULT_ENTITY;
+use super::{ApplyError, Position};
+use crate::admin::acls::{self, Acl, Pattern};
+use crate::admin::configs::{self, ConfigChange, ConfigKind, ConfigOperation};
+use crate::admin::items::only;
+use crate::admin::quotas::{self, QuotaEntity};
+use crate::admin::topics::{self, NewTopic};
+use crate::admin::users::{self, ScramMechanism};
+use crate::admin::{AdminClient, AdminError};
+use crate::env::Env;
+
+pub(crate) struct Change {
+    /// `create`, `update`, `set` or `delete`.
+    pub(crate) action: &'static str,
+    /// The entry that causes the change, unless the cause is that the file has none.
+    pub(crate) at: Option<Position>,
+    pub(crate) differences: Vec<Difference>,
+    pub(super) request: Request,
+}
+
+/// A value that differs. `None` means that it is not set.
+pub(crate) struct Difference {
+    pub(crate) key: String,
+    pub(crate) from: Option<String>,
+    pub(crate) to: Option<String>,
+    pub(super) at: Option<Position>,
+}
+
+pub(super) enum Request {
+    CreateTopic(String, NewTopic),
+    AddPartitions(String, i32),
+    /// The settings are the change's differences.
+    AlterTopic(String),
+    DeleteTopic(String),
+    SetCredential {
+        user: String,
+        mechanism: ScramMechanism,
+        iterations: i32,
+        password: String,
+    },
+    DeleteCredential {
+        user: String,
+        mechanism: ScramMechanism,
+    },
+    CreateAcl(Acl),
+    DeleteAcl(Acl),
+    AlterQuota(QuotaEntity, Vec<(String, Option<f64>)>),
+}
+
+impl Change {
+    /// The type and the name of what changes.
+    pub(crate) fn subject(&self) -> (&'static str, String) {
+        match &self.request {
+            Request::CreateTopic(name, _)
+            | Request::AddPartitions(name, _)
+            | Request::AlterTopic(name)
+            | Request::DeleteTopic(name) => ("topic", name.clone()),
+            Request::SetCredential { user, mechanism, .. }
+            | Request::DeleteCredential { user, mechanism } => {
+                ("user", format!("{user} ({})", mechanism.name()))
+            }
+            Request::CreateAcl(acl) | Request::DeleteAcl(acl) => ("acl", acl_name(acl)),
+            Request::AlterQuota(entity, _) => {
+                let parts = entity
+                    .iter()
+                    .rev()
+                    .map(|(kind, name)| format!("{kind}={}", name.as_deref().unwrap_or(DEFAULT_ENTITY)));
+                ("quota", parts.collect::<Vec<_>>().join(","))
+            }
+        }
+    }
+
+    pub(crate) fn deletes(&self) -> bool {
+        self.action == "delete" || self.differences.iter().any(|it| it.to.is_none())
+    }
+
+    pub(crate) async fn execute(&self, client: &AdminClient, env: &Env) -> Result<(), AdminError> {
+        self.send(client, env, false).await
+    }
+
+    /// Asks the broker whether it would accept the change. An error points at the setting that the broker's message names.
+    pub(super) async fn validate(&self, client: &AdminClient, env: &Env) -> Result<(), ApplyError> {
+        let Err(cause) = self.send(client, env, true).await else { return Ok(()) };
+        if cause.is_retriable() {
+            return Err(cause.into());
+        }
+        let plain = |text: &str| text.to_ascii_lowercase().replace([' ', '_'], "");
+        let message = plain(&cause.to_string());
+        let named = self.differences.iter().filter(|it| message.contains(plain(&it.key).as_str()));
+        let at = named.max_by_key(|it| it.key.len()).and_then(|it| it.at).or(self.at);
+        Err(ApplyError { at, cause })
+    }
+
+    async fn send(&self, client: &AdminClient, env: &Env, validate_only: bool) -> Result<(), AdminError> {
+        match &self.request {
+            Request::CreateTopic(name, new) => topics::create(client, name, new, validate_only).await,
+            Request::AddPartitions(name, count) => {
+                topics::add_partitions(client, name, *count, &[], validate_only).await
+            }
+            Request::AlterTopic(name) => {
+                let changes = self.differences.iter().map(|it| ConfigChange {
+                    key: it.key.clone(),
+                    operation: if it.to.is_some() { ConfigOperation::Set } else { ConfigOperation::Delete },
+                    value: it.to.clone(),
+                });
+                let changes: Vec<_> = changes.collect();
+                configs::alter(client, ConfigKind::Topic, name, &changes, validate_only).await
+            }
+            Request::AlterQuota(entity, values) => quotas::alter(client, entity, values, validate_only).await,
+            // The remaining requests have no validate-only form.
+            _ if validate_only => Ok(()),
+            Request::DeleteTopic(name) => topics::delete(client, name).await,
+            Request::SetCredential { user, mechanism, iterations, password } => {
+                users::set(client, env, user, *mechanism, *iterations, password).await
+            }
+            Request::DeleteCredential { user, mechanism } => users::delete(client, user, *mechanism).await,
+            Request::CreateAcl(acl) => {
+                only(acls::create(client, std::slice::from_ref(acl)).await?)?.map_err(AdminError::Kafka)
+            }
+            Request::DeleteAcl(acl) => acls::delete(client, acl).await,
+        }
+    }
+}
+
+pub(super) fn acl_name(acl: &Acl) -> String {
+    let Acl {
+        pattern: Pattern { resource_type, name, pattern_type },
+        principal,
+        host,
+        operation,
+        permission,
+    } = acl;
+    format!("{permission} {principal} from {host} to {operation} on {pattern_type} {resource_type} {name}")
+}

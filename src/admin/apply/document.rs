@@ -1,0 +1,197 @@
+//! Parses YAML, and therefore JSON, into a bounded tree with positions.
+//!
+//! Scalars stay text, so `no` and `007` keep their spelling. Errors quote nothing from the file: one misplaced comma or space turns a
+//! password into a key.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use regex::{Captures, Regex};
+use saphyr_parser::{Event, Marker, Parser, ScalarStyle, StrInput};
+
+use super::{ApplyError, Position};
+
+const DEPTH_MAX: usize = 16;
+/// The longest string of the Kafka protocol.
+const SCALAR_BYTES_MAX: usize = i16::MAX as usize;
+const EXPANDED_BYTES_MAX: usize = 16 << 20;
+/// What each node counts towards the expanded size besides its text.
+const NODE_BYTES: usize = 16;
+
+#[derive(Clone)]
+pub(super) struct Node {
+    pub(super) at: Position,
+    value: Rc<Value>,
+    /// The levels of nesting below this node.
+    height: usize,
+}
+
+enum Value {
+    Null,
+    Text(String),
+    List(Vec<Node>),
+    Map(Entries),
+}
+
+/// The position and the value of each key.
+pub(super) type Entries = BTreeMap<String, (Position, Node)>;
+
+impl Node {
+    pub(super) fn is_null(&self) -> bool {
+        matches!(*self.value, Value::Null)
+    }
+
+    pub(super) fn text(&self) -> Result<&str, ApplyError> {
+        match &*self.value {
+            Value::Text(text) => Ok(text.as_str()),
+            _ => Err(self.at.error("Expected a single value")),
+        }
+    }
+
+    /// The items of a list. Any other value counts as a list of one.
+    pub(super) fn items(&self) -> &[Node] {
+        match &*self.value {
+            Value::List(items) => items.as_slice(),
+            _ => std::slice::from_ref(self),
+        }
+    }
+
+    pub(super) fn entries(&self) -> Result<&Entries, ApplyError> {
+        match &*self.value {
+            Value::Map(entries) => Ok(entries),
+            _ => Err(self.at.error("Expected `key: value` pairs")),
+        }
+    }
+
+    /// The value of a key, unless it is absent or null.
+    pub(super) fn get(&self, key: &str) -> Option<&Node> {
+        self.entries().ok()?.get(key).map(|(_, value)| value).filter(|value| !value.is_null())
+    }
+}
+
+/// The documents of a file, without the empty ones.
+pub(super) fn parse(content: &[u8]) -> Result<Vec<Node>, ApplyError> {
+    let text = crate::config::encoding::decode(content).replace("\r\n", "\n").replace('\r', "\n");
+    let text = join_surrogates(text);
+    let mut reader = Reader { parser: Parser::new_from_str(&text), anchors: BTreeMap::new(), bytes: 0 };
+    let mut documents = reader.nodes(0)?;
+    documents.retain(|it| !it.is_null());
+    Ok(documents)
+}
+
+/// JSON escapes characters above U+FFFF as surrogate pairs, which the YAML parser rejects.
+fn join_surrogates(text: String) -> String {
+    if !text.contains("\\u") || serde_json::from_str::<serde::de::IgnoredAny>(&text).is_err() {
+        return text;
+    }
+    let escapes = Regex::new(r"\\\\|(\\u[dD][89abAB]..\\u....)").expect("the pattern is valid");
+    let joined = escapes.replace_all(&text, |found: &Captures<'_>| {
+        let pair =
+            found.get(1).and_then(|it| serde_json::from_str::<String>(&format!("\"{}\"", it.as_str())).ok());
+        pair.unwrap_or_else(|| found[0].to_owned())
+    });
+    joined.into_owned()
+}
+
+fn position(marker: &Marker) -> Position {
+    Position { line: marker.line(), column: marker.col() + 1 }
+}
+
+struct Reader<'a> {
+    parser: Parser<'a, StrInput<'a>>,
+    /// Each anchored node that is complete, with its expanded size.
+    anchors: BTreeMap<usize, (Node, usize)>,
+    /// The expanded size so far.
+    bytes: usize,
+}
+
+impl Reader<'_> {
+    /// Reads up to the end of the current collection, or of the file.
+    fn nodes(&mut self, depth: usize) -> Result<Vec<Node>, ApplyError> {
+        let mut nodes = Vec::new();
+        while let Some(next) = self.parser.next_event() {
+            let (event, span) = next.map_err(|error| {
+                // One message ends with a character of the file.
+                let why = error.info().split(": `").next().unwrap_or_default();
+                let advice =
+                    if why.contains("anchor") { ". Quote a value that starts with * or &" } else { "" };
+                position(error.marker()).error(format!("Invalid YAML or JSON: {why}{advice}"))
+            })?;
+            let (at, bytes_before) = (position(&span.start), self.bytes);
+            self.count(at, depth, 0)?;
+            let (value, anchor, tag) = match event {
+                Event::Nothing | Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => {
+                    continue;
+                }
+                Event::SequenceEnd | Event::MappingEnd | Event::StreamEnd => break,
+                Event::Alias(anchor) => {
+                    let anchored = self.anchors.get(&anchor).cloned();
+                    let (node, bytes) =
+                        anchored.ok_or_else(|| at.error("An alias cannot be part of its own anchor"))?;
+                    self.count(at, depth + node.height, bytes)?;
+                    nodes.push(Node { at, ..node });
+                    continue;
+                }
+                Event::Scalar(text, style, anchor, tag) => {
+                    if text.len() > SCALAR_BYTES_MAX {
+                        return Err(at.error(format!("The value is longer than {SCALAR_BYTES_MAX} bytes")));
+                    }
+                    self.count(at, depth, text.len())?;
+                    let is_null = style == ScalarStyle::Plain
+                        && tag.is_none()
+                        && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
+                    (if is_null { Value::Null } else { Value::Text(text.into_owned()) }, anchor, tag)
+                }
+                Event::SequenceStart(anchor, tag) => (Value::List(self.nodes(depth + 1)?), anchor, tag),
+                Event::MappingStart(anchor, tag) => {
+                    (Value::Map(entries(&self.nodes(depth + 1)?)?), anchor, tag)
+                }
+            };
+            let harmless = ["str", "int", "float", "bool", "seq", "map"];
+            if tag.is_some_and(|tag| !tag.is_yaml_core_schema() || !harmless.contains(&tag.suffix.as_str())) {
+                return Err(at.error("This YAML tag is not supported. Quote a value that starts with !"));
+            }
+            self.count(at, depth, NODE_BYTES)?;
+            let height = match &value {
+                Value::List(items) => items.iter().map(|it| it.height + 1).max(),
+                Value::Map(pairs) => pairs.values().map(|(_, it)| it.height + 1).max(),
+                Value::Null | Value::Text(_) => None,
+            };
+            let node = Node { at, value: Rc::new(value), height: height.unwrap_or(0) };
+            if anchor != 0 {
+                self.anchors.insert(anchor, (node.clone(), self.bytes - bytes_before));
+            }
+            nodes.push(node);
+        }
+        Ok(nodes)
+    }
+
+    fn count(&mut self, at: Position, depth: usize, bytes: usize) -> Result<(), ApplyError> {
+        self.bytes += bytes;
+        if depth > DEPTH_MAX {
+            return Err(at.error(format!("The file is nested more than {DEPTH_MAX} levels deep")));
+        }
+        if self.bytes > EXPANDED_BYTES_MAX {
+            return Err(at.error(format!("The file expands to more than {} MiB", EXPANDED_BYTES_MAX >> 20)));
+        }
+        Ok(())
+    }
+}
+
+/// Pairs up alternating keys and values, and resolves the merge key.
+fn entries(nodes: &[Node]) -> Result<Entries, ApplyError> {
+    let mut pairs = Entries::new();
+    for [key, value] in nodes.as_chunks::<2>().0 {
+        if let Some((first, _)) = pairs.insert(key.text()?.to_owned(), (key.at, value.clone())) {
+            return Err(key.at.error(format!("This key is already set on line {}", first.line)));
+        }
+    }
+    if let Some((_, merged)) = pairs.remove("<<") {
+        for source in merged.items() {
+            for (key, value) in source.entries()? {
+                pairs.entry(key.clone()).or_insert_with(|| value.clone());
+            }
+        }
+    }
+    Ok(pairs)
+}

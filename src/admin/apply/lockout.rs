@@ -1,0 +1,92 @@
+//! Plans ACL changes so that the caller keeps Alter on the cluster, with which it can undo any of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::change::{Request, acl_name};
+use super::{ApplyError, Plan, Position};
+use crate::admin::AdminError;
+use crate::admin::acls::Acl;
+
+/// The principal that runs the command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Caller<'a> {
+    SuperUser,
+    Principal(&'a str),
+    Unknown,
+}
+
+impl Caller<'_> {
+    fn may_match(self, acl: &Acl) -> bool {
+        match self {
+            Caller::SuperUser => false,
+            Caller::Principal(name) => acl.principal == name || acl.principal == "User:*",
+            Caller::Unknown => true,
+        }
+    }
+
+    /// The address that the broker sees is unknown, so only an ACL for every host counts.
+    fn is_admitted_by(self, acl: &Acl) -> bool {
+        self != Caller::Unknown && self.may_match(acl) && allows_alter(acl) && acl.host == "*"
+    }
+
+    fn error(self, at: Option<Position>, verb: &str, acl: &Acl) -> ApplyError {
+        let advice = match self {
+            Caller::Principal(name) if acl.permission == "DENY" && self.may_match(acl) => {
+                format!("It runs as {name}")
+            }
+            Caller::Principal(name) => format!("Add an ACL that allows {name} to Alter the cluster"),
+            _ => "Name the principal that it runs as with --principal".to_owned(),
+        };
+        let why = format!("{verb} the ACL `{}` could lock this command out. {advice}", acl_name(acl));
+        ApplyError { at, cause: AdminError::Usage(why) }
+    }
+}
+
+fn is_on_cluster(acl: &Acl) -> bool {
+    acl.pattern.resource_type == "CLUSTER"
+}
+
+fn allows_alter(acl: &Acl) -> bool {
+    is_on_cluster(acl) && acl.permission == "ALLOW" && matches!(acl.operation, "ALL" | "ALTER")
+}
+
+pub(super) fn plan_acls(
+    plan: &mut Plan,
+    wanted: &BTreeMap<Acl, Position>,
+    existing: &BTreeSet<Acl>,
+    caller: Caller<'_>,
+    prune: bool,
+) -> Result<(), ApplyError> {
+    let is_admitted = caller == Caller::SuperUser || wanted.keys().any(|acl| caller.is_admitted_by(acl));
+    // Without an ACL on the cluster, the caller's access comes from allow.everyone.if.no.acl.found.
+    let needs_default = !is_admitted && !existing.iter().any(is_on_cluster);
+    let mut added: Vec<_> = wanted.iter().filter(|(acl, _)| !existing.contains(*acl)).collect();
+    // A DENY is added before an ALLOW and deleted after it, so that no access opens in between.
+    added.sort_by_key(|(acl, _)| (!caller.is_admitted_by(acl), acl.permission == "ALLOW"));
+    for (acl, at) in added {
+        let denies = acl.permission == "DENY"
+            && matches!(acl.operation, "ALL" | "ALTER" | "DESCRIBE")
+            && caller.may_match(acl);
+        if is_on_cluster(acl) && (denies || needs_default) {
+            return Err(caller.error(Some(*at), "Adding", acl));
+        }
+        plan.add("create", Some(*at), Request::CreateAcl(acl.clone()), Vec::new());
+    }
+    let mut omitted: Vec<_> = existing.iter().filter(|acl| prune && !wanted.contains_key(*acl)).collect();
+    omitted.sort_by_key(|acl| acl.permission == "DENY");
+    for acl in omitted {
+        let is_needed = !is_admitted && allows_alter(acl) && caller.may_match(acl);
+        if is_needed && caller == Caller::Unknown {
+            return Err(caller.error(None, "Deleting", acl));
+        }
+        if is_needed
+            || (acl.permission == "ALLOW"
+                && matches!(caller, Caller::Principal(name) if acl.principal == name))
+        {
+            plan.notes.push(format!("Keeping the ACL `{}`: it applies to this command", acl_name(acl)));
+        } else {
+            plan.add("delete", None, Request::DeleteAcl(acl.clone()), Vec::new());
+        }
+    }
+    Ok(())
+}
