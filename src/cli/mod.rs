@@ -87,6 +87,8 @@ enum Command {
     /// List, set and delete client quotas
     #[command(alias = "quota")]
     Quotas(commands::quotas::QuotasArgs),
+    /// Create and update topics, users, ACLs and quotas from a YAML or JSON file
+    Apply(commands::apply::ApplyArgs),
     /// Inspect and abort transactions
     #[command(alias = "transactions")]
     Txn(commands::txn::TxnArgs),
@@ -225,6 +227,9 @@ fn run_command(args: Vec<OsString>) -> ExitCode {
         })),
         Command::Quotas(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
             commands::quotas::run(cx, &args).await
+        })),
+        Command::Apply(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::apply::run(cx, &args).await
         })),
         Command::Txn(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
             commands::txn::run(cx, &args).await
