@@ -65,6 +65,7 @@ def test_a_broker_that_waits_for_its_controller_is_live_but_not_ready(new_broker
     one.launch()
     until("it serves HTTP", lambda: "Serving metrics" in one.since_start())
     assert (node_get(one, "/health/live").status, node_get(one, "/health/ready").codes()) == (200, ["starting"])
+    assert node_get(one, "/health/in-sync").codes() == ["starting"]
 
 
 def test_idle_and_malformed_connections_do_not_lock_a_probe_out(node):
@@ -175,8 +176,8 @@ def test_tls_passwords_tokens_and_acls_guard_the_metrics(new_broker, tmp_path):
     def bearer(expires_in_seconds):
         return "Bearer " + issuer.issue("token", "alice", expires_in_seconds).read_text()
 
-    routes = ("/health/live", "/health/ready", "/health/cluster", "/health/safe-to-stop", "/metrics")
-    assert [fetch(path).status for path in routes] == [200, 200, 401, 401, 401]
+    routes = ("/health/live", "/health/ready", "/health/in-sync", "/health/cluster", "/health/safe-to-stop", "/metrics")
+    assert [fetch(path).status for path in routes] == [200, 200, 200, 401, 401, 401]
     assert [fetch("/metrics", it).status for it in (basic("alice:a:1"), basic("carol:c"), bearer(3600))] == [200] * 3
     assert [fetch("/metrics", it).status for it in (basic("alice:marked"), basic("carol:marked"), bearer(-3600), "Basic !", "Digest x")] == [401] * 5
     assert fetch("/metrics", basic("bob:b")).status == 403

@@ -231,6 +231,9 @@ impl Node {
         if config.is_controller {
             let registration = quorum_part::controller_registration(env, setup, &features);
             let incarnation = registration.incarnation;
+            if let Some(monitor) = &monitoring.monitor {
+                monitor.set_controller_incarnation(incarnation);
+            }
             catch_up.complete_on_controller(env, &publisher, config.node_id, incarnation);
             let is_registered = config.is_alone() && {
                 let register = quorum_part::register_controller(&controller, &registration);

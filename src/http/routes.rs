@@ -20,7 +20,8 @@ use crate::monitoring::health::Verdict;
 use crate::monitoring::{Encoding, Monitor};
 use crate::telemetry::text::{json_line, json_value};
 
-const INDEX: &str = "/metrics\n/health/live\n/health/ready\n/health/cluster\n/health/safe-to-stop\n";
+const INDEX: &str =
+    "/metrics\n/health/live\n/health/ready\n/health/in-sync\n/health/cluster\n/health/safe-to-stop\n";
 /// The bytes of scrape responses that may wait for slow clients. One larger response may wait alone.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
 const SCRAPE_WAIT: Duration = Duration::from_secs(20);
@@ -54,6 +55,10 @@ pub(super) fn router(
         // Probes carry no credentials, and these routes reveal only the state of the process.
         .route("/health/live", get(async || health(&Verdict::default())))
         .route("/health/ready", get(async |State(it): State<Shared>| health(&it.monitor.readiness())))
+        .route(
+            "/health/in-sync",
+            get(async |State(it): State<Shared>| health(&it.monitor.check_in_sync().await)),
+        )
         .route("/", get(move |headers: HeaderMap| async move { index(&headers, has_console) }))
         .fallback(async || (StatusCode::NOT_FOUND, format!("Not found. The routes are:\n{INDEX}")))
         .layer(map_response(add_common_headers))

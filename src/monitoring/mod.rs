@@ -8,6 +8,7 @@ mod collect;
 mod disks;
 mod exposition;
 pub(crate) mod health;
+mod in_sync;
 mod lag;
 mod snapshot;
 mod window;
@@ -18,6 +19,7 @@ use parking_lot::Mutex;
 
 use self::disks::Disks;
 pub(crate) use self::exposition::Encoding;
+use self::in_sync::InSyncCheck;
 use self::lag::Lag;
 use self::snapshot::Snapshot;
 use self::window::Window;
@@ -44,6 +46,7 @@ pub(crate) struct Monitor {
     /// Set once the log directories are open.
     broker: OnceLock<Arc<Broker>>,
     disks: Disks,
+    in_sync: InSyncCheck,
     lag: Lag,
     window: Mutex<Window>,
     /// Held during a scrape, which takes a thread and memory in proportion to the partitions.
@@ -58,6 +61,7 @@ impl Monitor {
             state: Mutex::new(NodeState::Starting),
             broker: OnceLock::new(),
             disks: Disks::default(),
+            in_sync: InSyncCheck::default(),
             lag: Lag::default(),
             window: Mutex::new(Window::new()),
             scraping: Arc::default(),

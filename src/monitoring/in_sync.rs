@@ -1,0 +1,134 @@
+//! The check behind `/health/in-sync`: whether this node has rejoined the controller quorum and its ISRs since it started.
+//!
+//! A rollout stops the next node when this check passes. It then keeps passing until the shutdown, so that the failure of one node cannot
+//! make the others unready. The route needs no credentials, so the messages name no topic.
+
+use std::sync::{Arc, OnceLock};
+
+use uuid::Uuid;
+
+use super::Monitor;
+use super::health::{Reason, Verdict};
+use crate::api::Broker;
+use crate::metadata::versions::CONTROLLER_REGISTRATION;
+use crate::metadata::{MetadataImage, NO_LEADER, Partition};
+use crate::telemetry::text::counted;
+use crate::types::NodeId;
+
+/// The state of the check.
+#[derive(Default)]
+pub(super) struct InSyncCheck {
+    /// Set only on a controller.
+    controller_incarnation: OnceLock<Uuid>,
+    /// Locked during a scan of the partitions, so that anonymous requests occupy at most one thread.
+    has_passed: Arc<tokio::sync::Mutex<bool>>,
+}
+
+impl Monitor {
+    /// Records the incarnation with which this process registers as a controller.
+    pub(crate) fn set_controller_incarnation(&self, incarnation: Uuid) {
+        self.in_sync.controller_incarnation.get_or_init(|| incarnation);
+    }
+
+    pub(crate) async fn check_in_sync(&self) -> Verdict {
+        let mut has_passed = Arc::clone(&self.in_sync.has_passed).lock_owned().await;
+        let readiness = self.readiness();
+        let Some(broker) = self.broker().filter(|_| readiness.reasons.is_empty() && !*has_passed) else {
+            return readiness;
+        };
+        let (node, incarnation) = (Arc::clone(broker), self.in_sync.controller_incarnation.get().copied());
+        let check = move || {
+            let reasons = pending(&node, incarnation);
+            *has_passed = reasons.is_empty();
+            reasons
+        };
+        let stopping = || vec![Reason { code: "stopping", message: "The node is shutting down".to_owned() }];
+        broker.tasks.run_blocking(check).await.unwrap_or_else(stopping).into()
+    }
+}
+
+/// Returns what the node has yet to rejoin.
+fn pending(node: &Broker, controller_incarnation: Option<Uuid>) -> Vec<Reason> {
+    let (me, image) = (node.config.node_id, node.image());
+    let mut reasons = Vec::new();
+    if let Some(incarnation) = controller_incarnation {
+        let status = node.quorum.status();
+        // A voter that lost its disk is an observer until the leader has added it again.
+        let awaits_vote =
+            status.state == "observer" && node.config.controller_quorum_voters.iter().any(|it| it.id == me);
+        if status.leader.is_none() || awaits_vote || !has_replayed_registration(&image, me, incarnation) {
+            let message = "The controller has not caught up with the quorum yet".to_owned();
+            reasons.push(Reason { code: "joining_quorum", message });
+        }
+    }
+    if node.config.is_broker {
+        reasons.extend(pending_isrs(&image, me).map(|message| Reason { code: "joining_isr", message }));
+    }
+    reasons
+}
+
+/// The registration follows every record that was committed while the controller was down.
+fn has_replayed_registration(image: &MetadataImage, me: NodeId, incarnation: Uuid) -> bool {
+    let cannot_register =
+        !image.brokers().is_empty() && image.features().metadata_version() < CONTROLLER_REGISTRATION;
+    cannot_register || image.controllers().get(me).is_some_and(|it| it.incarnation == incarnation)
+}
+
+/// A running broker has replayed its own registration, so the ISRs in `image` are not those from before its restart.
+fn pending_isrs(image: &MetadataImage, me: NodeId) -> Option<String> {
+    if !image.brokers().get(me).is_some_and(|it| it.is_active()) {
+        return Some("The broker is fenced or not registered".to_owned());
+    }
+    let partitions = image.topics().iter().flat_map(|topic| topic.iter());
+    let count = partitions.filter(|(_, partition)| must_rejoin(partition, me)).count();
+    (count > 0).then(|| format!("The broker has not rejoined the ISR of {} yet", counted(count, "partition")))
+}
+
+/// A partition without a leader has no log to catch up with, and a replica that a reassignment adds was never in the ISR.
+fn must_rejoin(partition: &Partition, me: NodeId) -> bool {
+    partition.is_on(me)
+        && partition.leader != NO_LEADER
+        && !partition.isr.contains(&me)
+        && !partition.adding.contains(&me)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::test_image::image_of;
+    use crate::schema::metadata::{
+        PartitionRecord, RegisterBrokerRecord, RegisterControllerRecord, TopicRecord,
+    };
+
+    #[test]
+    fn a_broker_waits_only_for_the_isrs_that_it_can_rejoin() {
+        let topic_id = Uuid::from_u128(7);
+        let check = |fenced: bool, partition: PartitionRecord| {
+            let image = image_of(&[
+                RegisterBrokerRecord { broker_id: 1, fenced, ..Default::default() }.into(),
+                TopicRecord { name: "orders".into(), topic_id }.into(),
+                PartitionRecord { partition_id: 0, topic_id, ..partition }.into(),
+            ]);
+            pending_isrs(&image, 1)
+        };
+        let behind =
+            || PartitionRecord { replicas: vec![1, 2], isr: vec![2], leader: 2, ..Default::default() };
+        assert_eq!(check(false, behind()).unwrap(), "The broker has not rejoined the ISR of 1 partition yet");
+        assert_eq!(check(false, PartitionRecord { isr: vec![2, 1], ..behind() }), None);
+        assert_eq!(check(false, PartitionRecord { replicas: vec![2, 3], ..behind() }), None);
+        assert_eq!(check(false, PartitionRecord { adding_replicas: vec![1], ..behind() }), None);
+        assert_eq!(check(false, PartitionRecord { leader: NO_LEADER, ..behind() }), None);
+        assert!(check(true, PartitionRecord { leader: NO_LEADER, ..behind() }).is_some());
+    }
+
+    #[test]
+    fn a_registration_from_before_the_restart_does_not_count() {
+        let incarnation_id = Uuid::from_u128(7);
+        let image =
+            image_of(&[
+                RegisterControllerRecord { controller_id: 1, incarnation_id, ..Default::default() }.into()
+            ]);
+        assert!(has_replayed_registration(&image, 1, incarnation_id));
+        assert!(!has_replayed_registration(&image, 1, Uuid::from_u128(8)));
+    }
+}
