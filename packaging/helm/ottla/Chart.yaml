@@ -1,0 +1,8 @@
+apiVersion: v2
+name: ottla
+description: A Kafka server
+type: application
+version: 0.3.0
+appVersion: 0.3.0
+kubeVersion: ">=1.27.0-0"
+keywords: [kafka]

@@ -1,0 +1,57 @@
+# Derives the node's identity from its pod, and starts it.
+ordinal=${POD_NAME##*-}
+id=$((FIRST_NODE_ID + ordinal))
+host=$POD_NAME.$POD_DOMAIN
+roles= listeners= advertised= options=()
+
+if [[ $COMPONENT == broker ]]; then
+    roles+=,broker
+    listeners+=,CLIENT://:9092,INTERNAL://:9094
+    advertised+=,CLIENT://$host:9092,INTERNAL://$host:9094
+fi
+if ((ordinal < VOTERS)); then
+    roles+=,controller
+    listeners+=,CONTROLLER://:9093
+    advertised+=,CONTROLLER://$host:9093
+fi
+if [[ -v EXTERNAL_HOST ]]; then
+    external=${EXTERNAL_HOST//'{id}'/$id}
+    [[ $external != *:* ]] || external=[$external]
+    listeners+=,EXTERNAL://:9095
+    advertised+=,EXTERNAL://$external:${EXTERNAL_PORT:-$((FIRST_NODE_PORT + id))}
+fi
+if [[ -v RACK ]]; then
+    : "${RACK:?the pod lacks the label that racks.label names. Kubernetes 1.35 and later copy the zone label from the node}"
+    options+=(--override "broker.rack=$RACK")
+fi
+
+if [[ -v SUPER_USERS ]]; then
+    jaas='org.apache.kafka.common.security.plain.PlainLoginModule required'
+    index=0
+    for user in $SUPER_USERS; do
+        variable=SECRET_PASSWORD_$index
+        password=${!variable}
+        if [[ -z $password || $password == *[$'\r\n']* || $password == [[:space:]]* || $password == *[[:space:]] ]]; then
+            echo "The password of $user is empty, has a line break, or starts or ends with a space. Correct the Secret." >&2
+            exit 1
+        fi
+        password=$(sed 's/[\\"]/\\&/g' <<<"$password")
+        ((index++ > 0)) || jaas+=" username=\"$user\" password=\"$password\""
+        jaas+=" user_$user=\"$password\""
+    done
+    export SECRET_JAAS="$jaas;"
+fi
+
+# The node reloads a key store that is one file, but a TLS Secret has two. The loop passes renewals on.
+write_keystore() {
+    awk 1 /etc/ottla/tls/tls.key /etc/ottla/tls/tls.crt >/tmp/keystore.new || return
+    cmp -s /tmp/keystore.new /tmp/keystore.pem || mv /tmp/keystore.new /tmp/keystore.pem
+}
+if [[ -d /etc/ottla/tls ]]; then
+    write_keystore
+    while sleep 5; do write_keystore || true; done &
+fi
+
+exec ottla start --config /etc/ottla/config/server.properties "${options[@]}" \
+    --override "node.id=$id" --override "process.roles=${roles#,}" \
+    --override "listeners=${listeners#,}" --override "advertised.listeners=${advertised#,}"

@@ -1,0 +1,74 @@
+{{- define "ottla.providerProperties" -}}
+config.providers=env
+config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider
+config.providers.env.param.allowlist.pattern=SECRET_.*
+{{- end }}
+
+{{/* The settings that all nodes share. scripts/start.sh adds those of one node. */}}
+{{- define "ottla.serverProperties" -}}
+{{- $protocol := include "ottla.protocol" . }}
+{{- $factor := int .Values.replicationFactor }}
+{{- $minIsr := ternary 2 1 (ge $factor 3) -}}
+log.dirs=/var/lib/ottla/data
+controller.quorum.voters={{ include "ottla.voters" . }}
+controller.listener.names=CONTROLLER
+inter.broker.listener.name=INTERNAL
+listener.security.protocol.map=CLIENT:{{ $protocol }},CONTROLLER:{{ $protocol }},INTERNAL:{{ $protocol }},EXTERNAL:{{ $protocol }}
+http.listener=:9404
+http.security.protocol={{ $protocol }}
+default.replication.factor={{ $factor }}
+offsets.topic.replication.factor={{ $factor }}
+transaction.state.log.replication.factor={{ $factor }}
+share.coordinator.state.topic.replication.factor={{ $factor }}
+min.insync.replicas={{ $minIsr }}
+transaction.state.log.min.isr={{ $minIsr }}
+share.coordinator.state.topic.min.isr={{ $minIsr }}
+{{ include "ottla.providerProperties" . }}
+{{- if .Values.tls.secretName }}
+ssl.keystore.type=PEM
+ssl.keystore.location=/tmp/keystore.pem
+ssl.truststore.type=PEM
+ssl.truststore.location=/etc/ottla/tls/ca.crt
+{{- end }}
+{{- if .Values.sasl.secretName }}
+{{- /* The nodes use PLAIN, because a SCRAM user is stored at formatting and would not follow its Secret. */}}
+sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512
+sasl.mechanism.inter.broker.protocol=PLAIN
+sasl.mechanism.controller.protocol=PLAIN
+listener.name.internal.sasl.enabled.mechanisms=PLAIN
+listener.name.controller.sasl.enabled.mechanisms=PLAIN
+{{- range list "client" "controller" "internal" "external" "http" }}
+listener.name.{{ . }}.plain.sasl.jaas.config=${env:SECRET_JAAS}
+{{- end }}
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:{{ join ";User:" .Values.sasl.superUsers }}
+{{- end }}
+{{- if .Values.tieredStorage.url }}
+remote.log.storage.system.enable=true
+rlmm.config.remote.log.metadata.topic.replication.factor={{ $factor }}
+{{- range $key, $value := pick .Values.tieredStorage "url" "region" "endpoint" }}
+{{- if $value }}
+remote.storage.{{ $key }}={{ $value }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- /* JSON has the escapes of a properties file, and prints 604800000 where a template prints 6.048e+08. */}}
+{{- range $key, $value := .Values.config }}
+{{ $key }}={{ toRawJson $value | trimPrefix "\"" | trimSuffix "\"" }}
+{{- end }}
+{{- end }}
+
+{{- define "ottla.clientProperties" -}}
+bootstrap.servers={{ include "ottla.bootstrapServers" . }}
+security.protocol={{ include "ottla.protocol" . }}
+{{- if .Values.tls.secretName }}
+ssl.truststore.type=PEM
+ssl.truststore.location=/etc/ottla/tls/ca.crt
+{{- end }}
+{{- if .Values.sasl.secretName }}
+{{ include "ottla.providerProperties" . }}
+sasl.mechanism=PLAIN
+sasl.username={{ first .Values.sasl.superUsers }}
+sasl.password=${env:SECRET_PASSWORD_0}
+{{- end }}
+{{- end }}

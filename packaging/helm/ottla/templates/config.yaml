@@ -1,0 +1,25 @@
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "ottla.metadata" (list . "") | nindent 2 }}
+  {{- with .Values.serviceAccount.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "ottla.metadata" (list . "-config") | nindent 2 }}
+data:
+  server.properties: |
+    {{- include "ottla.serverProperties" . | nindent 4 }}
+{{- with .Values.apply.resources }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "ottla.metadata" (list $ "-apply") | nindent 2 }}
+data:
+  resources.json: |
+    {{- toPrettyJson . | nindent 4 }}
+{{- end }}

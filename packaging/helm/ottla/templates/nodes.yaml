@@ -1,0 +1,180 @@
+{{- /* All brokers are in one StatefulSet, controllers or not. Two would roll at the same time and stop two replicas of a partition. */}}
+{{- $pools := dict "broker" .Values.brokers }}
+{{- if .Values.controllers.dedicated }}
+{{- $_ := set $pools "controller" .Values.controllers }}
+{{- end }}
+{{- range $component, $pool := $pools }}
+{{- with $ }}
+{{- $name := include "ottla.name" . }}
+{{- $isBroker := eq $component "broker" }}
+{{- $hasVoters := ne $isBroker .Values.controllers.dedicated }}
+{{- $labels := set (include "ottla.selector" . | fromYaml) "app.kubernetes.io/component" $component }}
+{{- $selector := dict "matchLabels" $labels | toJson }}
+{{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secretName) }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  {{- include "ottla.metadata" (list . (print "-" $component)) | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  selector: {{ $selector }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "ottla.metadata" (list . (print "-" $component)) | nindent 2 }}
+  annotations:
+    ottla/identity: {{ include "ottla.identity" . | quote }}
+spec:
+  replicas: {{ $pool.replicas }}
+  serviceName: {{ $name }}-headless
+  # No pod is ready before a majority of the controllers runs.
+  podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate}
+  minReadySeconds: {{ .Values.rollout.minReadySeconds }}
+  persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
+  selector: {{ $selector }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with $pool.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ $pool.storage.size }}}
+  template:
+    metadata:
+      labels:
+        {{- merge (dict "ottla/node" "true") $labels .Values.podLabels (include "ottla.podLabels" . | fromYaml) | toYaml | nindent 8 }}
+      annotations:
+        {{- $checksum := dict "checksum/config" (include "ottla.serverProperties" . | sha256sum) }}
+        {{- merge $checksum .Values.podAnnotations (dict "linkerd.io/inject" "disabled") | toYaml | nindent 8 }}
+    spec:
+      {{- include "ottla.podSpec" . | nindent 6 }}
+      # The controlled shutdown can take a minute after the preStop hook.
+      terminationGracePeriodSeconds: {{ add 90 (ternary .Values.rollout.stopDelaySeconds 0 $isBroker) }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      {{- range $key, $value := pick $pool "nodeSelector" "tolerations" "affinity" }}
+      {{- if $value }}
+      {{ $key }}: {{ toJson $value }}
+      {{- end }}
+      {{- end }}
+      {{- if not $pool.affinity }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector: {{ $selector }}
+      {{- end }}
+      {{- if .Values.racks.enabled }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: {{ .Values.racks.label }}
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector: {{ $selector }}
+      {{- end }}
+      containers:
+        - name: ottla
+          {{- include "ottla.container" (list . "start") | nindent 10 }}
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - {name: POD_DOMAIN, value: {{ include "ottla.podDomain" . }}}
+            - {name: COMPONENT, value: {{ $component }}}
+            - {name: FIRST_NODE_ID, value: {{ ternary 0 (include "ottla.firstVoterId" .) $isBroker | quote }}}
+            - {name: VOTERS, value: {{ ternary .Values.controllers.replicas 0 $hasVoters | quote }}}
+            - {name: CLUSTER_ID, value: {{ include "ottla.clusterId" . | quote }}}
+            - {name: OTTLA_LOG_FORMAT, value: {{ .Values.logFormat }}}
+            - {name: STOP_DELAY_SECONDS, value: {{ int .Values.rollout.stopDelaySeconds | quote }}}
+            {{- if .Values.sasl.secretName }}
+            - {name: SUPER_USERS, value: {{ join " " .Values.sasl.superUsers | quote }}}
+            {{- end }}
+            {{- if and $isBroker .Values.racks.enabled }}
+            - name: RACK
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['{{ .Values.racks.label }}']"}
+            {{- end }}
+            {{- if and $isBroker .Values.external.enabled }}
+            - name: EXTERNAL_HOST
+              {{- with .Values.external.host }}
+              value: {{ quote . }}
+              {{- else }}
+              valueFrom:
+                fieldRef: {fieldPath: status.hostIP}
+              {{- end }}
+            {{- if eq .Values.external.type "NodePort" }}
+            - {name: FIRST_NODE_PORT, value: {{ quote .Values.external.firstNodePort }}}
+            {{- else }}
+            - {name: EXTERNAL_PORT, value: {{ quote .Values.external.port }}}
+            {{- end }}
+            {{- end }}
+            {{- range .Values.extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
+          {{- if and $isBroker .Values.tieredStorage.secretName }}
+          envFrom:
+            - secretRef: {name: {{ quote .Values.tieredStorage.secretName }}}
+          {{- end }}
+          ports:
+            - {name: http, containerPort: 9404}
+            {{- if $hasVoters }}
+            - {name: controller, containerPort: 9093}
+            {{- end }}
+            {{- if $isBroker }}
+            - {name: client, containerPort: 9092}
+            - {name: internal, containerPort: 9094}
+            {{- if .Values.external.enabled }}
+            - {name: external, containerPort: 9095}
+            {{- end }}
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - /bin/bash
+                  - -c
+                  - |
+                    {{- .Files.Get "scripts/pre-stop.sh" | trim | nindent 20 }}
+            {{- end }}
+          # This check also passes during log recovery, so no deadline interrupts a slow start.
+          livenessProbe:
+            httpGet: {path: /health/live, port: http, scheme: {{ $scheme }}}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 12
+          readinessProbe:
+            httpGet: {path: /health/in-sync, port: http, scheme: {{ $scheme }}}
+            periodSeconds: 2
+            timeoutSeconds: 5
+          resources: {{ toJson $pool.resources }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/ottla}
+            - {name: tmp, mountPath: /tmp}
+            - {name: config, mountPath: /etc/ottla/config, readOnly: true}
+            {{- if .Values.tls.secretName }}
+            - {name: tls, mountPath: /etc/ottla/tls, readOnly: true}
+            {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
+      volumes:
+        - name: tmp
+          emptyDir: {medium: Memory, sizeLimit: 64Mi}
+        - name: config
+          configMap: {name: {{ $name }}-config}
+        {{- with .Values.tls.secretName }}
+        - name: tls
+          secret: {secretName: {{ quote . }}}
+        {{- end }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,55 @@
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "ottla.metadata" (list . "") | nindent 2 }}
+spec:
+  selector:
+    {{- include "ottla.selector" . | nindent 4 }}
+    app.kubernetes.io/component: broker
+  ports:
+    - {name: client, port: 9092, targetPort: client}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "ottla.metadata" (list . "-headless") | nindent 2 }}
+    app.kubernetes.io/component: headless
+spec:
+  clusterIP: None
+  # A node must be reachable to become ready.
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "ottla.selector" . | nindent 4 }}
+    ottla/node: "true"
+  ports:
+    - {name: http, port: 9404, targetPort: http}
+{{- if .Values.external.enabled }}
+{{- range $id := until (int .Values.brokers.replicas) }}
+{{- with $.Values.external }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "ottla.metadata" (list $ (printf "-external-%d" $id)) | nindent 2 }}
+  {{- with .annotations }}
+  annotations: {{ toJson . | replace "{id}" (toString $id) }}
+  {{- end }}
+spec:
+  type: {{ .type }}
+  # A broker can lead partitions before it has rejoined every ISR.
+  publishNotReadyAddresses: true
+  {{- with .loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
+  selector:
+    statefulset.kubernetes.io/pod-name: {{ include "ottla.name" $ }}-broker-{{ $id }}
+  ports:
+    - name: external
+      port: {{ .port }}
+      targetPort: external
+      {{- if eq .type "NodePort" }}
+      nodePort: {{ add .firstNodePort $id }}
+      {{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
