@@ -1,6 +1,6 @@
 //! `cargo dev test`: everything that CI checks. Builds, installs what real clients need, and runs every functional test
-//! and the linters. `--all` adds the fuzz targets, both installs, the release checks, the instruction counts
-//! and a load test of the shipped build.
+//! and the linters. `--all` adds the fuzz targets, both installs, the release checks, the instruction counts,
+//! a load test of the shipped build, and the Helm chart.
 //!
 //! Clients and brokers wait for each other most of the time, so whatever has no deadline runs beside them at a low priority.
 //!
@@ -18,17 +18,20 @@ use crate::process::{
     passes_reading, target, unit_tests,
 };
 use crate::tally::{Outcome, Tally};
-use crate::{check_install, fuzz, lint, musl, release_checks};
+use crate::{check_install, conda, fuzz, lint, musl, release_checks};
 
 /// In the names of the tests on simulated time, and in no others.
 const SIMULATED: &str = "sim::";
 /// A worker runs up to three JVMs.
 const WORKERS_MAX: usize = 6;
+/// The conda-forge packages that the chart's tests need. `compat-tests/rig/kube_api.py` names the same versions.
+const KUBERNETES: [(&str, &str); 3] =
+    [("kubernetes-helm", "4.2.0"), ("kubernetes-server", "1.34.3"), ("etcd", "3.4.16")];
 
 /// Options of `cargo dev test`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Also the fuzz targets, both installs, the release checks, the instruction counts and the shipped build
+    /// Also the fuzz targets, both installs, the release checks, the instruction counts, the shipped build and the Helm chart
     #[arg(long, conflicts_with_all = ["rust_only", "compat_only"])]
     all: bool,
     /// Only the Rust tests
@@ -86,6 +89,7 @@ pub(crate) fn run(args: &Args) -> bool {
             }
             Err(why) => tally_of([("shipped build", Outcome::Failed(why))]),
         });
+        checks.merge(helm_chart());
     }
     println!("\n--- all of it, in {} s", began.elapsed().as_secs());
     let is_incomplete = compat.skipped + checks.skipped > 0 || !missing.is_empty();
@@ -98,7 +102,7 @@ pub(crate) fn run(args: &Args) -> bool {
     }
     if everything && !args.all {
         println!(
-            "not run without --all: fuzz targets, both installs, release checks, instruction counts, the shipped build"
+            "not run without --all: fuzz targets, both installs, release checks, instruction counts, the shipped build, the Helm chart"
         );
     }
     for Missing { what, why } in &missing {
@@ -131,6 +135,15 @@ fn pytest(binary: &Path, options: &[&str]) -> Tally {
         tally.record("pytest", Outcome::Failed("it exited with an error; see its output".to_owned()));
     }
     tally
+}
+
+/// Installs Helm, kube-apiserver and etcd, and tests the chart with them.
+fn helm_chart() -> Tally {
+    match KUBERNETES.into_iter().try_for_each(|(name, version)| conda::install(name, version, &[]).map(drop))
+    {
+        Ok(()) => pytest(&built_for_tests("ottla"), &["compat-tests/helm_chart.py"]),
+        Err(why) => tally_of([("Helm chart", Outcome::Skipped(why))]),
+    }
 }
 
 /// The Rust tests that are not simulated.

@@ -1,0 +1,278 @@
+"""The Helm chart against a real kube-apiserver, with its pods in the container rig. Only `cargo dev test --all` installs the tools and runs this file."""
+import copy
+import json
+import re
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import yaml
+
+from rig import places
+from rig.container import SUBNET, Container, Image, Network
+from rig.identities import CertificateAuthority
+from rig.kube_api import API_SERVER, CHART, ETCD, HELM, ControlPlane, Json
+from rig.kube_release import Pod, Release
+from rig.wait import until
+
+pytestmark = [
+    pytest.mark.image,
+    pytest.mark.skipif(not all(it.exists() for it in (HELM, API_SERVER, ETCD)), reason="Helm, kube-apiserver or etcd is missing; run `cargo dev test --all`"),
+]
+
+BROKERS = [f"kafka-broker-{ordinal}" for ordinal in range(3)]
+SECURED: Json = {
+    "controllers": {"dedicated": True},
+    "racks": {"enabled": True},
+    "external": {"enabled": True, "type": "LoadBalancer", "host": "kafka-external-{id}.secured.svc.cluster.local", "annotations": {"broker": "b{id}"}},
+    "tls": {"secretName": "tls"},
+    "sasl": {"secretName": "sasl", "superUsers": ["admin", "next-admin"]},
+    "tieredStorage": {"url": "file:///remote", "secretName": "store"},
+    "extraVolumes": [{"name": "remote", "persistentVolumeClaim": {"claimName": "remote"}}],
+    "extraVolumeMounts": [{"name": "remote", "mountPath": "/remote"}],
+    "networkPolicy": {"enabled": True, "clients": [{"podSelector": {}}]},
+    "apply": {"secretName": "users", "prune": True, "resources": {
+        "topics": [{"name": "orders", "partitions": 3, "config": {"remote.storage.enable": True, "retention.ms": 604800000}}],
+        "users": [{"name": "alice", "passwordEnv": "ALICE_PASSWORD"}],
+        "acls": [{"principal": "User:alice", "topic": "orders", "operations": ["Read", "Write"]}],
+    }},
+}
+
+
+@pytest.fixture(scope="module")
+def directory(request: pytest.FixtureRequest) -> Iterator[Path]:
+    places.RUN.mkdir(parents=True, exist_ok=True)
+    path = Path(tempfile.mkdtemp(prefix="helm-", dir=places.RUN))
+    yield path
+    if not request.session.testsfailed:
+        shutil.rmtree(path)
+
+
+@pytest.fixture(scope="module")
+def offline(directory: Path) -> Iterator[ControlPlane]:
+    created = ControlPlane(directory)
+    yield created
+    created.close()
+
+
+@pytest.fixture(scope="module")
+def api(offline: ControlPlane) -> ControlPlane:
+    offline.start()
+    return offline
+
+
+@pytest.fixture(scope="module")
+def image(directory: Path) -> Image:
+    created = Image(directory / "image")
+    # The pods do not run as root, so this has the effect of readOnlyRootFilesystem.
+    subprocess.run(["chmod", "-R", "a-w", created.root], check=True)
+    return created
+
+
+@pytest.fixture
+def network(image: Image, directory: Path) -> Iterator[Network]:
+    created = Network(image, Path(tempfile.mkdtemp(dir=directory)))
+    yield created
+    created.close()
+
+
+def render(offline: ControlPlane, values: Json, namespace: str = "one", status: int = 0) -> str:
+    assert offline.helm("template", "kafka", "--namespace", namespace, values=values).wait(60) == status, offline.log(HELM)
+    return offline.log(HELM)
+
+
+def start_client(release: Release, name: str, script: str) -> Pod:
+    """Runs a script in a pod that has the brokers' client profile."""
+    template = copy.deepcopy(release.pods[BROKERS[0]].template)
+    template["metadata"]["labels"] = {}
+    template["spec"]["volumes"][-1] = {"name": "data", "emptyDir": {}}
+    template["spec"]["containers"][0]["command"] = ["bash", "-c", f"{(CHART / 'scripts/profile.sh').read_text()}\necho started\n{script}"]
+    pod = release.run(name, template)
+    pod.container.wait_for_log("started")
+    return pod
+
+
+def ottla(container: Container, command: str, stdin: str = "") -> str:
+    return container.output("ottla", *command.split(), stdin=stdin)
+
+
+class Traffic:
+    """One acks=all producer that writes consecutive numbers to `orders`, and exits with an error if a write fails."""
+
+    def __init__(self, release: Release) -> None:
+        self.release = release
+        self.producer = start_client(release, "producer", "n=0; until [[ -e /tmp/stop ]]; do for _ in {1..6}; do echo $((++n)):$n; done; sleep 0.05; done"
+                                                          " | tee /tmp/sent | ottla produce orders -K :")
+
+    def check_isr(self, pod: str) -> None:
+        """Checks that a broker that has just become ready is in all of its ISRs."""
+        if "broker" in pod:
+            described = self.release.pods[pod].container.output(
+                "bash", "-c", "kafka-topics --bootstrap-server $POD_NAME.$POD_DOMAIN:9094 --command-config /tmp/ottla/default.properties --describe")
+            isrs = [isr for replicas, isr in re.findall(r"Replicas: (\S+)\s+Isr: (\S+)", described) if pod[-1] in replicas]
+            assert isrs and all(pod[-1] in isr for isr in isrs), described
+
+    def stop(self) -> None:
+        (self.producer.mounts["/tmp"] / "stop").touch()
+        assert self.producer.container.wait() == 0, self.producer.container.log()
+
+    def check_records(self) -> None:
+        sent = len((self.producer.mounts["/tmp"] / "sent").read_text().split())
+        stored = ottla(self.release.pods[BROKERS[0]].container, "consume orders --until-end").split()
+        assert sent and sorted(map(int, stored)) == list(range(1, sent + 1))
+
+
+def test_rendering_depends_only_on_the_values_and_the_names(offline: ControlPlane) -> None:
+    values = SECURED | {"monitoring": {"serviceMonitor": {"enabled": True, "secretName": "scraper", "labels": {"release": "prometheus"}}},
+                        "config": {"log.retention.ms": 604800000, "ssl.principal.mapping.rules": "RULE:^CN=(\\w+)$/$1/,\nDEFAULT"}}
+    text = render(offline, values)
+    assert text == render(offline, values)
+    assert "log.retention.ms=604800000\n" in text and r"=RULE:^CN=(\\w+)$/$1/,\nDEFAULT" in text
+    assert len(set(re.findall("CLUSTER_ID.*", text + render(offline, values, "two")))) == 2
+    objects = {(it["kind"], it["metadata"]["name"]): it for it in yaml.safe_load_all(text) if it}
+    monitor, service = objects["ServiceMonitor", "kafka"], objects["Service", "kafka-headless"]
+    assert monitor["spec"]["selector"]["matchLabels"].items() <= service["metadata"]["labels"].items()
+    assert (monitor["metadata"]["labels"]["release"], monitor["spec"]["endpoints"][0]["scheme"]) == ("prometheus", "https")
+    assert objects["Service", "kafka-external-2"]["metadata"]["annotations"] == {"broker": "b2"}
+    for name in ("kafka-broker", "kafka-controller"):
+        assert objects["PodDisruptionBudget", name]["spec"] == {"maxUnavailable": 1, "selector": objects["StatefulSet", name]["spec"]["selector"]}
+    assert f'\nversion = "{service["metadata"]["labels"]["app.kubernetes.io/version"]}"\n' in (places.PACKAGE / "Cargo.toml").read_text()
+    assert offline.helm("lint", "--strict", values=values).wait(60) == 0, offline.log(HELM)
+
+
+@pytest.mark.parametrize(("values", "message"), [
+    ({"image": {}}, "Set image.repository"),
+    ({"image": {"repository": "ottla:1"}}, "Move it to image.tag"),
+    ({"fullnameOverride": "a.b"}, "must start with a letter"),
+    ({"brokers": {"replica": 4}}, "'replica' not allowed"),
+    ({"brokers": {"replicas": 2}}, "less than replicationFactor (3)"),
+    ({"controllers": {"replicas": 5}}, "less than controllers.replicas (5)"),
+    ({"brokers": {"resources": {"limits": {"cpu": 1}}}}, "Remove brokers.resources.limits.cpu"),
+    ({"external": {"enabled": True, "type": "LoadBalancer", "host": "kafka.test"}}, "the same address"),
+    ({"config": {"advertised.listeners": "CLIENT://kafka:9092"}}, "Remove advertised.listeners"),
+    ({"tieredStorage": {"region": "north"}}, "Set tieredStorage.url"),
+    ({"sasl": {"secretName": "sasl"}, "monitoring": {"serviceMonitor": {"enabled": True}}}, "needs a login"),
+    ({"apply": {"resources": {"users": [{"name": "alice", "password": "secret"}]}}}, "Use passwordEnv"),
+])
+def test_unsafe_values_are_rejected(offline: ControlPlane, values: Json, message: str) -> None:
+    assert message in render(offline, values, status=1)
+
+
+def test_rollouts_and_scaling_lose_no_record_and_fail_no_write(api: ControlPlane, network: Network) -> None:
+    release = Release(api, network, "plain")
+    release.helm("install", values={})
+    release.roll_out()
+    assert list(release.pods) == BROKERS
+    release.helm("test")
+    client = start_client(release, "client", "sleep 3600").container
+    ottla(client, "topics create orders --partitions 8")
+    traffic, addresses = Traffic(release), {pod.address for pod in release.pods.values()}
+
+    release.helm("upgrade", values={"external": {"enabled": True}})
+    assert release.roll_out(traffic.check_isr) == BROKERS[::-1]
+    assert addresses.isdisjoint(pod.address for pod in release.pods.values())
+    address, port = release.pods[BROKERS[1]].address, release.get("services/kafka-external-1")["spec"]["ports"][0]["nodePort"]
+    assert f"EXTERNAL://{address}:{port}" in release.pods[BROKERS[1]].container.output("bash", "-c", "cat /proc/*/cmdline")
+    release.helm("rollback", "1")
+    assert release.roll_out(traffic.check_isr) == BROKERS[::-1]
+
+    assert "fixed at installation" in release.helm("upgrade", values={"controllers": {"replicas": 1}}, succeeds=False)
+    release.helm("upgrade", values={"brokers": {"replicas": 4}})
+    assert release.roll_out() == []
+    ottla(client, "cluster balance --yes")
+    release.helm("upgrade", values={}, succeeds=False)
+    assert "Broker 3 still has replicas" in release.job_logs.pop("kafka-guard")
+    release.helm("rollback", "1", succeeds=False)
+    assert "Broker 3 still has replicas" in release.job_logs.pop("kafka-guard")
+    assert release.get("statefulsets/kafka-broker")["spec"]["replicas"] == 4
+    # Helm leaves a rejected rollback pending, which blocks upgrades until a rollback to the deployed revision.
+    release.helm("rollback", "4")
+    ottla(client, "cluster decommission 3 --yes")
+    release.helm("upgrade", values={})
+    assert release.roll_out() == [] and sorted(release.pods) == BROKERS
+    ottla(client, "cluster decommission 3 --yes")
+    release.helm("test")
+    traffic.stop()
+    traffic.check_records()
+
+    release.helm("uninstall")
+    for name in BROKERS:
+        release.kill(name)
+    release.helm("install", values={})
+    release.roll_out()
+    until("the partitions have leaders", lambda: client.exec("ottla", "cluster", "health").returncode == 0)
+    traffic.check_records()
+
+
+def test_a_pod_is_ready_once_it_has_rejoined_and_then_stays_ready(api: ControlPlane, network: Network) -> None:
+    release = Release(api, network, "lagging")
+    release.helm("install", values={"controllers": {"dedicated": True, "replicas": 1}, "config": {"replica.lag.time.max.ms": 5000}})
+    release.roll_out()
+    first = release.pods[BROKERS[0]]
+    ottla(first.container, "topics create orders")
+    release.delete(BROKERS[2])
+    ottla(first.container, "produce orders", stdin="missed\n")
+
+    # The new pod reaches the controller, but not the partition's leader.
+    route = f"blackhole {SUBNET}.{len(network.hosts) + 1}"
+    for name in BROKERS[:2]:
+        network.host(name).ip(f"route add {route}")
+    release.start_missing_pods()
+    until("the probe names the cause", lambda: "has not rejoined the ISR of 1 partition" in release.probe(BROKERS[2])[1])
+    assert [release.probe(name)[0] for name in BROKERS] == [200, 200, 503]
+    shell, option, script = first.spec["lifecycle"]["preStop"]["exec"]["command"]
+    pre_stop = (shell, option, f"sleep() {{ echo waits; exit; }}\n{script}")
+    assert first.container.output(*pre_stop) == "waits\n"
+    for name in BROKERS[:2]:
+        network.host(name).ip(f"route del {route}")
+    release.wait_until_ready(BROKERS[2])
+    until("the hook lets the broker stop", lambda: first.container.output(*pre_stop) == "")
+
+    # A broker that drops out of the ISR later stays ready.
+    for name in BROKERS[:2]:
+        network.host(name).ip(f"route add {route}")
+    ottla(first.container, "produce orders", stdin="shrinks the ISR\n")
+    assert [release.probe(name)[0] for name in BROKERS] == [200, 200, 200]
+
+
+def test_a_secured_cluster_with_every_option_serves_a_declared_user(api: ControlPlane, network: Network) -> None:
+    release, authority = Release(api, network, "secured"), CertificateAuthority(network.directory, "ca")
+
+    def issue() -> dict[str, str]:
+        pem = authority.issue("node.pem", "kafka", "DNS:*.kafka-headless.secured.svc.cluster.local,DNS:*.secured.svc.cluster.local")
+        key, certificate = re.split("(?=-----BEGIN CERTIFICATE)", pem.read_text())
+        return {"tls.key": key.strip(), "tls.crt": certificate, "ca.crt": authority.certificate.read_text()}
+
+    release.create_secret("tls", issue())
+    release.create_secret("sasl", {"admin": "a \"b\" \\n $c & ';é", "next-admin": "next"})
+    release.create_secret("users", {"ALICE_PASSWORD": "alice-secret"})
+    release.create_secret("store", {"AWS_ACCESS_KEY_ID": "unused"})
+    release.helm("install", values=SECURED)
+    release.roll_out()
+    first = release.pods[BROKERS[0]]
+    cluster = json.loads(ottla(first.container, "cluster describe --json"))
+    assert [it["rack"] for it in cluster["brokers"]] == ["zone-0", "zone-1", "zone-2"]
+    assert [it["id"] for it in cluster["controllers"]] == [1000, 1001, 1002]
+    until("a broker marks the remote store", lambda: any(first.mounts["/remote"].rglob("ottla-cluster-id")))
+
+    for name, content in issue().items():
+        if name != "ca.crt":
+            (first.mounts["/etc/ottla/tls"] / name).write_text(content)
+    first.container.wait_for_log("(?i)reloaded")
+
+    traffic = Traffic(release)
+    release.helm("upgrade", values=SECURED | {"sasl": {"secretName": "sasl", "superUsers": ["next-admin", "admin"]}})
+    assert len(release.roll_out(traffic.check_isr)) == 6
+    release.helm("test")
+    traffic.stop()
+    traffic.check_records()
+
+    client = release.pods[BROKERS[0]].container
+    alice = ("--profile default -b kafka-external-1.secured.svc.cluster.local:9095 "
+             "-X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=alice -X sasl.password=alice-secret")
+    assert ottla(client, f"consume orders --from-beginning -n 1 {alice}")
+    assert "kafka-external-2.secured.svc.cluster.local:9095" in ottla(client, f"cluster describe {alice}")
+    assert client.exec("ottla", "topics", "create", "other", *alice.split()).returncode == 1
