@@ -257,6 +257,7 @@ def test_a_secured_cluster_with_every_option_serves_a_declared_user(api: Control
     assert [it["rack"] for it in cluster["brokers"]] == ["zone-0", "zone-1", "zone-2"]
     assert [it["id"] for it in cluster["controllers"]] == [1000, 1001, 1002]
     until("a broker marks the remote store", lambda: any(first.mounts["/remote"].rglob("ottla-cluster-id")))
+    controller = release.pods["kafka-controller-0"].container
 
     for name, content in issue().items():
         if name != "ca.crt":
@@ -266,6 +267,7 @@ def test_a_secured_cluster_with_every_option_serves_a_declared_user(api: Control
     traffic = Traffic(release)
     release.helm("upgrade", values=SECURED | {"sasl": {"secretName": "sasl", "superUsers": ["next-admin", "admin"]}})
     assert len(release.roll_out(traffic.check_isr)) == 6
+    assert "Tiered storage cannot run" not in controller.log()
     release.helm("test")
     traffic.stop()
     traffic.check_records()

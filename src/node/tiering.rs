@@ -23,8 +23,12 @@ use crate::tiered::{RemoteStore, StoreOwner, StoreSettings};
 pub(super) async fn attach(env: &Env, broker: &Broker, coordinator: &Arc<Coordinator<RemoteLogShard>>) {
     let image: Arc<ArcSwap<MetadataImage>> = Arc::clone(&broker.metadata);
     broker.replicas.logs().set_tiered_topics(move |topic| image.load().is_tiered(topic));
+    // A dedicated controller opens no store, and must not report that as a failure.
+    if !broker.config.is_broker {
+        return;
+    }
     let layers = broker.layers.load_full();
-    let store = if broker.config.is_broker && layers.boolean("remote.log.storage.system.enable") {
+    let store = if layers.boolean("remote.log.storage.system.enable") {
         let (env_for_store, config) = (env.clone(), Arc::clone(&broker.config));
         let owner = StoreOwner::new(Arc::clone(&broker.cluster_id), Arc::clone(&env.disk), &config.log_dirs);
         let opened =
