@@ -9,6 +9,7 @@ pub(crate) mod diagnosis;
 mod disks;
 mod exposition;
 pub(crate) mod health;
+mod in_sync;
 mod lag;
 mod snapshot;
 mod transactions;
@@ -20,6 +21,7 @@ use parking_lot::Mutex;
 
 use self::disks::Disks;
 pub(crate) use self::exposition::Encoding;
+use self::in_sync::InSyncCheck;
 use self::lag::Lag;
 use self::snapshot::Snapshot;
 use self::transactions::TransactionsReport;
@@ -48,6 +50,7 @@ pub(crate) struct Monitor {
     broker: OnceLock<Arc<Broker>>,
     diagnosis: diagnosis::LastDiagnosis,
     disks: Disks,
+    in_sync: InSyncCheck,
     lag: Lag,
     transactions: Mutex<TransactionsReport>,
     window: Mutex<Window>,
@@ -64,6 +67,7 @@ impl Monitor {
             broker: OnceLock::new(),
             diagnosis: diagnosis::LastDiagnosis::default(),
             disks: Disks::default(),
+            in_sync: InSyncCheck::default(),
             lag: Lag::default(),
             transactions: Mutex::default(),
             window: Mutex::new(Window::new()),
