@@ -4,12 +4,8 @@ mod access;
 mod cluster;
 pub(crate) mod group;
 mod partition;
-<<<<<<< HEAD
-mod probe;
-mod rejected;
-=======
 pub(super) mod probe;
->>>>>>> w-diag34
+mod rejected;
 mod topic;
 
 pub(crate) use access::{AccessQuestion, explain_access};

@@ -2,11 +2,8 @@
 
 pub(super) mod acl_args;
 pub(super) mod acls;
-<<<<<<< HEAD
-mod client_properties;
-=======
 pub(super) mod apply;
->>>>>>> w-apply34
+mod client_properties;
 pub(super) mod cluster;
 pub(super) mod configs;
 pub(super) mod connection;

@@ -97,14 +97,10 @@ pub(super) async fn offsets(cx: &Context) -> Outcome<Reply> {
             group_offsets::committed(&cx.client, group).await?
         }
     };
-<<<<<<< HEAD
     let uncommitted = promptly(Box::pin(group_offsets::count_uncommitted(&cx.client, &positions))).await;
     if let Some(caveat) = groups::lag_caveat(uncommitted.unwrap_or(0)) {
         page.add(&Notice::new(Tone::Neutral, "The lag is partial", &caveat));
     }
-    let positions = Vec::from_iter(positions);
-    let pager = cx.pager(positions.len());
-=======
     let mut positions: Vec<(Partition, Position<'_>)> = Vec::from_iter(positions);
     let mut pager = cx.pager(positions.len());
     let items = positions.as_mut_slice();
@@ -116,7 +112,6 @@ pub(super) async fn offsets(cx: &Context) -> Outcome<Reply> {
     pager.presort(items, "Member", &|(_, it)| {
         it.member.map_or_else(Span::none, |it| Span::text(&it.client_id))
     });
->>>>>>> w-console34
     let shown = &positions[pager.rows()];
     let ages = lag_times(cx, shown).await;
     let columns = ["Topic", "#Partition", "#Offset", "#End offset", "#Lag", "#Lag time", "Member", ""];

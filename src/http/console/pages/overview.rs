@@ -155,22 +155,10 @@ pub(super) async fn show(cx: &Context) -> Outcome<Reply> {
         ),
     ]);
     let brokers = Card::new("Brokers").note(&format!("The cluster id is `{}`.", cluster.id));
-<<<<<<< HEAD
-    let brokers = brokers.with(&broker_table(&cluster.nodes, &topics, &diagnosis));
+    let brokers = brokers.with(&broker_table(&cluster.nodes, &topics, &diagnosis).sortable(cx));
     let summary = match &permitted {
         Ok(_) => health(&diagnosis, &topics),
         Err(failure) => cx.lacking("the health, the charts and the quorum", failure),
-=======
-    let brokers = brokers.with(&broker_table(&cluster.nodes, &topics).sortable(cx));
-    let page = Page::new("Overview");
-    let verdict = cx.session.health().await.ok_or(ErrorCode::ClusterAuthorizationFailed);
-    let page = match verdict.needs("Describe", Resource::Cluster) {
-        Ok(verdict) => page.with(&health(&verdict, &topics)),
-        Err(failure) => {
-            let notice = cx.lacking("the health, the charts and the quorum", &failure);
-            return Ok(page.with(&notice).with(&tiles).with(&brokers).into());
-        }
->>>>>>> w-console34
     };
     let mut page = Page::new("Overview").with(&summary);
     diagnosis.findings().iter().for_each(|finding| page.add(&explain::notice(finding)));
