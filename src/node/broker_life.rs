@@ -352,6 +352,14 @@ impl Heart {
                     answered = true;
                     granted
                 }
+                // An unregistered broker leads nothing, and the controller would reject it until the shutdown times out.
+                Err(_)
+                    if wish == Wish::Away
+                        && self.around.publisher.image().brokers().get(self.id).is_none() =>
+                {
+                    self.says.send_replace(Word { is_fenced: true, may_stop: true });
+                    true
+                }
                 Err(e) => {
                     // One that was let go has nothing more to say, and may well have been the controller itself.
                     if answered && !self.says.borrow().may_stop {
