@@ -1,63 +1,82 @@
-//! Plans replica moves. The planner is a pure function of the current assignment.
+//! Plans replica moves. The planner is a pure function of the current assignment and the partition sizes.
 //!
-//! It balances replica counts, not bytes. Brokers are identified by their index.
+//! A replica weighs its size plus a quarter of the mean size, so that empty partitions are spread too. A broker's load is the weight of
+//! its replicas. Each step runs until it finds no improvement and undoes no earlier step, so a second plan is empty.
+//!
+//! Brokers are identified by their index. `benches/balance.rs` includes this file, so it imports nothing from the crate.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Balancing starts if a move gains more than this share of a broker's mean bytes.
+const START_PERCENT: u64 = 10;
+/// It then continues down to this share, so that ordinary growth does not start it again.
+const STOP_PERCENT: u64 = 5;
+/// Sizes come from brokers. This limit of 1 PiB keeps their sums from overflowing.
+const PARTITION_MIB_MAX: u64 = 1 << 30;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Placement {
+    Open,
+    /// The broker may keep its replicas, but gets no new ones.
+    Cordoned,
+    /// The broker must lose its replicas.
+    Drained,
+}
 
 pub(crate) struct PlanBroker {
     /// Brokers in the same rack have the same number.
     pub(crate) rack: usize,
-    /// False for a broker that must lose its replicas.
-    pub(crate) is_eligible: bool,
+    pub(crate) placement: Placement,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PlanPartition {
-    /// Partitions of the same topic have the same number.
-    pub(crate) topic: usize,
+    /// The size of one replica.
+    pub(crate) bytes: u64,
     /// The first replica is the preferred leader.
     pub(crate) replicas: Vec<usize>,
 }
 
+impl PlanPartition {
+    fn mib(&self) -> u64 {
+        PARTITION_MIB_MAX.min(self.bytes >> 20)
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Goal {
-    /// Only moves replicas off the brokers that are not eligible.
+    /// Only moves replicas off the drained brokers.
     Drain,
-    /// Also spreads each partition over the racks, and evens out replicas and preferred leaders.
+    /// Also spreads each partition over the racks, and evens out loads and preferred leaders.
     Balance,
 }
 
-/// Returns the new assignment, or the index of a partition that has more replicas than there are eligible brokers.
+/// Returns the new assignment, or the index of a partition with a replica that no broker can take. The partitions of a topic must be
+/// adjacent.
 pub(crate) fn plan(
     brokers: &[PlanBroker],
     partitions: &[PlanPartition],
     goal: Goal,
 ) -> Result<Vec<PlanPartition>, usize> {
-    let topics = partitions.iter().map(|partition| partition.topic + 1).max().unwrap_or(0);
-    let mut planner = Planner {
-        brokers,
-        partitions: partitions.to_vec(),
-        load: vec![0; brokers.len()],
-        topic_load: vec![vec![0; brokers.len()]; topics],
-    };
-    for partition in partitions {
-        for &broker in &partition.replicas {
-            planner.load[broker] += 1;
-            planner.topic_load[partition.topic][broker] += 1;
-        }
-    }
-    for (index, partition) in partitions.iter().enumerate() {
-        for &from in partition.replicas.iter().filter(|broker| !brokers[**broker].is_eligible) {
-            let to = planner.best_destination(index, from).ok_or(index)?;
-            planner.apply(index, from, to);
+    let mut planner = Planner::new(brokers, partitions);
+    let order = planner.visiting_order();
+    for &index in &order {
+        for &from in &partitions[index].replicas {
+            if brokers[from].placement == Placement::Drained {
+                let to = planner.best_destination(index, from).ok_or(index)?;
+                planner.apply(index, from, to);
+            }
         }
     }
     if goal == Goal::Balance {
-        (0..partitions.len()).for_each(|index| planner.spread_over_racks(index));
-        while let Some((index, from, to)) = planner.next_move() {
-            planner.apply(index, from, to);
+        for &index in &order {
+            while let Some((from, to)) = planner.rack_move(index) {
+                planner.apply(index, from, to);
+            }
         }
-        planner.balance_leaders();
+        planner.balance_loads(&order);
+        planner.balance_leaders(&order);
     }
     Ok(planner.partitions)
 }
@@ -65,18 +84,54 @@ pub(crate) fn plan(
 struct Planner<'a> {
     brokers: &'a [PlanBroker],
     partitions: Vec<PlanPartition>,
-    load: Vec<i64>,
-    topic_load: Vec<Vec<i64>>,
+    weights: Vec<u64>,
+    load: Vec<u64>,
+    /// The brokers that accept replicas, the least loaded first.
+    open: Vec<usize>,
+    mib_per_broker: u64,
 }
 
-impl Planner<'_> {
-    fn apply(&mut self, index: usize, from: usize, to: usize) {
-        let partition = &mut self.partitions[index];
-        partition.replicas.iter_mut().filter(|broker| **broker == from).for_each(|broker| *broker = to);
-        for load in [&mut self.load, &mut self.topic_load[partition.topic]] {
-            load[from] -= 1;
-            load[to] += 1;
+impl<'a> Planner<'a> {
+    fn new(brokers: &'a [PlanBroker], partitions: &[PlanPartition]) -> Planner<'a> {
+        let mean = partitions.iter().map(PlanPartition::mib).sum::<u64>() / partitions.len().max(1) as u64;
+        let weights: Vec<u64> = partitions.iter().map(|it| it.mib() + (mean / 4).max(1)).collect();
+        let (mut load, mut total_mib) = (vec![0_u64; brokers.len()], 0_u64);
+        for (partition, weight) in partitions.iter().zip(&weights) {
+            for &broker in &partition.replicas {
+                load[broker] += *weight;
+                total_mib += partition.mib();
+            }
         }
+        let mut open: Vec<usize> =
+            (0..brokers.len()).filter(|it| brokers[*it].placement == Placement::Open).collect();
+        open.sort_by_key(|broker| load[*broker]);
+        let mib_per_broker = total_mib / open.len().max(1) as u64;
+        Planner { brokers, partitions: partitions.to_vec(), weights, load, open, mib_per_broker }
+    }
+
+    /// Large partitions come first, because they fit only while the gaps are wide. The others are in the order of their Fibonacci
+    /// hashes, of which every prefix is an even sample: a new broker gets a share of each topic instead of a few whole topics.
+    fn visiting_order(&self) -> Vec<usize> {
+        let large = self.mib_per_broker * STOP_PERCENT / 100;
+        let mut order: Vec<usize> = (0..self.partitions.len()).collect();
+        order.sort_by_cached_key(|&index| {
+            (
+                Reverse(self.partitions[index].mib().max(large)),
+                (index as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15),
+            )
+        });
+        order
+    }
+
+    fn apply(&mut self, index: usize, from: usize, to: usize) {
+        self.partitions[index]
+            .replicas
+            .iter_mut()
+            .filter(|broker| **broker == from)
+            .for_each(|broker| *broker = to);
+        self.load[from] -= self.weights[index];
+        self.load[to] += self.weights[index];
+        self.open.sort_by_key(|broker| self.load[*broker]);
     }
 
     /// The number of the partition's replicas, other than `from`, in the rack of `broker`.
@@ -86,127 +141,144 @@ impl Planner<'_> {
         self.partitions[index].replicas.iter().filter(is_peer).count()
     }
 
+    /// The least loaded broker in the racks that have the fewest replicas of the partition.
     fn best_destination(&self, index: usize, from: usize) -> Option<usize> {
-        let PlanPartition { topic, replicas } = &self.partitions[index];
-        let candidates =
-            (0..self.brokers.len()).filter(|to| self.brokers[*to].is_eligible && !replicas.contains(to));
-        candidates
-            .min_by_key(|&to| (self.rack_peers(index, from, to), self.load[to], self.topic_load[*topic][to]))
+        let candidates = self.open.iter().copied().filter(|to| !self.partitions[index].replicas.contains(to));
+        candidates.min_by_key(|to| self.rack_peers(index, from, *to))
     }
 
-    fn spread_over_racks(&mut self, index: usize) {
-        let mut replicas = self.partitions[index].replicas.clone();
-        replicas.sort_by_key(|broker| Reverse(self.load[*broker]));
-        for from in replicas {
-            let peers = |broker| self.rack_peers(index, from, broker);
-            if let Some(to) = self.best_destination(index, from).filter(|to| peers(*to) < peers(from)) {
-                self.apply(index, from, to);
+    /// The source and destination of a move that improves the partition's rack spread.
+    fn rack_move(&self, index: usize) -> Option<(usize, usize)> {
+        let replicas = self.partitions[index].replicas.iter().copied();
+        let from = replicas.max_by_key(|&from| (self.rack_peers(index, from, from), self.load[from]))?;
+        let to = self.best_destination(index, from)?;
+        (self.rack_peers(index, from, to) < self.rack_peers(index, from, from)).then_some((from, to))
+    }
+
+    /// A move that keeps the rack spread, between open brokers whose loads differ by more than `gap`.
+    fn load_move(&self, index: usize, gap: u64) -> Option<(usize, usize)> {
+        let replicas = &self.partitions[index].replicas;
+        let sources =
+            replicas.iter().copied().filter(|from| self.brokers[*from].placement == Placement::Open);
+        let moves = sources.filter_map(|from| {
+            let peers = self.rack_peers(index, from, from);
+            let mut lighter =
+                self.open.iter().copied().take_while(|to| self.load[*to] + gap < self.load[from]);
+            let to =
+                lighter.find(|to| !replicas.contains(to) && self.rack_peers(index, from, *to) <= peers)?;
+            Some((from, to))
+        });
+        moves.max_by_key(|&(from, to)| self.load[from] - self.load[to])
+    }
+
+    fn balance_loads(&mut self, order: &[usize]) {
+        let [start, stop] = [START_PERCENT, STOP_PERCENT].map(|percent| self.mib_per_broker * percent / 100);
+        if order.iter().all(|&index| self.load_move(index, self.weights[index] + start).is_none()) {
+            return;
+        }
+        // The widest gaps close first, and without overshooting. Otherwise a broker would lose replicas only to get others.
+        let mut gap = self.load.iter().copied().max().unwrap_or(0);
+        while gap > stop {
+            gap = gap * 3 / 4;
+            self.close_gaps(order, &|weight| gap.max(weight + stop).max(2 * weight - 1));
+        }
+        self.close_gaps(order, &|weight| weight + stop);
+    }
+
+    /// Moves replicas until none can cross a gap wider than `gap(weight)`. That is at least the weight, so every move lowers the sum
+    /// of the squared loads, and the loop ends.
+    fn close_gaps(&mut self, order: &[usize], gap: &dyn Fn(u64) -> u64) {
+        let mut has_moved = true;
+        while std::mem::take(&mut has_moved) {
+            for &index in order {
+                if let Some((from, to)) = self.load_move(index, gap(self.weights[index])) {
+                    self.apply(index, from, to);
+                    has_moved = true;
+                }
             }
         }
-    }
-
-    /// A move from the fullest broker to the emptiest one that keeps the rack spread, in the topic where the two differ most.
-    fn next_move(&self) -> Option<(usize, usize, usize)> {
-        let mut order: Vec<_> =
-            (0..self.brokers.len()).filter(|broker| self.brokers[*broker].is_eligible).collect();
-        order.sort_by_key(|broker| self.load[*broker]);
-        let pairs = order.iter().rev().flat_map(|from| order.iter().map(|to| (*from, *to)));
-        pairs.filter(|(from, to)| self.load[*from] > self.load[*to] + 1).find_map(|(from, to)| {
-            let movable = self.partitions.iter().enumerate().filter(|(index, it)| {
-                it.replicas.contains(&from)
-                    && !it.replicas.contains(&to)
-                    && self.rack_peers(*index, from, to) <= self.rack_peers(*index, from, from)
-            });
-            let best =
-                movable.min_by_key(|(_, it)| self.topic_load[it.topic][to] - self.topic_load[it.topic][from]);
-            best.map(|(index, _)| (index, from, to))
-        })
     }
 
     /// Reorders replicas, which copies no data, until no broker can pass a leadership on to one that has two fewer.
-    fn balance_leaders(&mut self) {
-        let mut led = vec![Vec::new(); self.brokers.len()];
-        for (index, partition) in self.partitions.iter().enumerate() {
-            partition.replicas.first().into_iter().for_each(|leader| led[*leader].push(index));
+    fn balance_leaders(&mut self, order: &[usize]) {
+        let count = self.brokers.len();
+        let mut leaders = Leaders {
+            counts: vec![0; count],
+            followers: vec![BTreeMap::new(); count],
+            unsettled: (0..count).filter(|broker| self.load[*broker] > 0).collect(),
+        };
+        for (position, &index) in order.iter().enumerate() {
+            leaders.insert(position, &self.partitions[index].replicas);
         }
-        while let Some(chain) = (0..led.len()).find_map(|from| self.leader_chain(&led, from)) {
-            for (index, to) in chain {
-                let replicas = &mut self.partitions[index].replicas;
-                led[replicas[0]].retain(|other| *other != index);
-                led[to].push(index);
+        while let Some(chain) = leaders.next_chain() {
+            for (position, to) in chain {
+                let replicas = &mut self.partitions[order[position]].replicas;
+                leaders.remove(position, replicas);
                 replicas.sort_by_key(|broker| *broker != to);
+                leaders.insert(position, replicas);
             }
         }
     }
+}
 
-    /// The shortest chain of (partition, new leader) that takes one leadership from `from` to a broker that has at least two fewer.
-    fn leader_chain(&self, led: &[Vec<usize>], from: usize) -> Option<Vec<(usize, usize)>> {
-        let (mut chains, mut next) = (vec![(from, Vec::new())], 0);
-        while let Some((broker, chain)) = chains.get(next).cloned() {
-            if led[from].len() > led[broker].len() + 1 {
-                return Some(chain);
-            }
-            for &index in &led[broker] {
-                for &to in &self.partitions[index].replicas {
-                    if chains.iter().all(|(seen, _)| *seen != to) {
-                        chains.push((to, [chain.as_slice(), &[(index, to)]].concat()));
+/// The preferred leaders, indexed so that a search visits brokers instead of partitions.
+struct Leaders {
+    counts: Vec<usize>,
+    /// The partitions of each leader by follower, as positions in the visiting order.
+    followers: Vec<BTreeMap<usize, BTreeSet<usize>>>,
+    /// The brokers whose counts may still change.
+    unsettled: BTreeSet<usize>,
+}
+
+impl Leaders {
+    fn insert(&mut self, partition: usize, replicas: &[usize]) {
+        let Some((&leader, followers)) = replicas.split_first() else { return };
+        self.counts[leader] += 1;
+        for &follower in followers {
+            self.followers[leader].entry(follower).or_default().insert(partition);
+        }
+    }
+
+    fn remove(&mut self, partition: usize, replicas: &[usize]) {
+        let Some((&leader, followers)) = replicas.split_first() else { return };
+        self.counts[leader] -= 1;
+        for &follower in followers {
+            self.followers[leader].entry(follower).or_default().remove(&partition);
+        }
+    }
+
+    /// A chain of (partition, new leader) that takes one leadership from the busiest broker to the least busy one that it can reach.
+    /// If that gains nothing, the chain is empty and the reached brokers are settled. Returns `None` once all are settled.
+    fn next_chain(&mut self) -> Option<Vec<(usize, usize)>> {
+        let from = self.unsettled.iter().copied().max_by_key(|broker| self.counts[*broker])?;
+        let fewest = self.unsettled.iter().map(|broker| self.counts[*broker]).min()?;
+        let mut reached_by: Vec<Option<(usize, usize)>> = vec![None; self.counts.len()];
+        let (mut reached, mut next, mut best) = (vec![from], 0, from);
+        while next < reached.len() && self.counts[best] > fewest {
+            let leader = reached[next];
+            for (&to, partitions) in &self.followers[leader] {
+                if to != from
+                    && reached_by[to].is_none()
+                    && let Some(&partition) = partitions.first()
+                {
+                    reached_by[to] = Some((partition, leader));
+                    reached.push(to);
+                    if self.counts[to] < self.counts[best] {
+                        best = to;
                     }
                 }
             }
             next += 1;
         }
-        None
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn brokers(racks: &[usize]) -> Vec<PlanBroker> {
-        racks.iter().map(|&rack| PlanBroker { rack, is_eligible: true }).collect()
-    }
-
-    /// Twelve partitions, round-robin on brokers 0 to 2.
-    fn partitions(factor: usize) -> Vec<PlanPartition> {
-        (0..12)
-            .map(|n| PlanPartition { topic: n / 6, replicas: (n..n + factor).map(|it| it % 3).collect() })
-            .collect()
-    }
-
-    fn loads(partitions: &[PlanPartition], leaders_only: bool) -> [usize; 4] {
-        let holds = |it: &PlanPartition, broker| {
-            if leaders_only { it.replicas[0] == broker } else { it.replicas.contains(&broker) }
-        };
-        [0, 1, 2, 3].map(|broker| partitions.iter().filter(|it| holds(it, broker)).count())
-    }
-
-    #[test]
-    fn a_new_broker_gets_its_share_with_the_fewest_moves() {
-        let (brokers, before) = (brokers(&[0; 4]), partitions(3));
-        let after = plan(&brokers, &before, Goal::Balance).expect("a plan");
-        assert_eq!((loads(&after, false), loads(&after, true)), ([9; 4], [3; 4]));
-        let moves = before
-            .iter()
-            .zip(&after)
-            .flat_map(|(old, new)| new.replicas.iter().filter(|it| !old.replicas.contains(it)));
-        assert_eq!(moves.count(), 9);
-        assert_eq!(plan(&brokers, &after, Goal::Balance), Ok(after));
-    }
-
-    #[test]
-    fn racks_take_precedence_over_even_counts() {
-        let after = plan(&brokers(&[0, 0, 0, 1]), &partitions(2), Goal::Balance).expect("a plan");
-        assert_eq!(loads(&after, false), [4, 4, 4, 12]);
-    }
-
-    #[test]
-    fn a_drain_moves_only_the_replicas_of_the_drained_broker() {
-        let (mut brokers, before) = (brokers(&[0; 4]), partitions(2));
-        brokers[0].is_eligible = false;
-        let after = plan(&brokers, &before, Goal::Drain).expect("a plan");
-        assert_eq!(loads(&after, false), [0, 8, 8, 8]);
-        assert!(before.iter().zip(&after).all(|(old, new)| old == new || old.replicas.contains(&0)));
-        assert_eq!(plan(&brokers[..3], &partitions(3), Goal::Drain), Err(0));
+        let mut chain = Vec::new();
+        if self.counts[from] > self.counts[best] + 1 {
+            while let Some((partition, leader)) = reached_by[best] {
+                chain.push((partition, best));
+                best = leader;
+            }
+        } else {
+            self.unsettled.retain(|broker| !reached.contains(broker));
+        }
+        Some(chain)
     }
 }

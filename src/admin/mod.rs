@@ -6,13 +6,17 @@
 pub(crate) mod acls;
 pub(crate) mod activity;
 mod balance_plan;
+#[cfg(test)]
+mod balance_plan_test;
 mod client;
 pub(crate) mod cluster;
 pub(crate) mod configs;
 pub(crate) mod consumer;
 pub(crate) mod deleted_topics;
+pub(crate) mod elections;
 mod error;
 pub(crate) mod explain;
+pub(crate) mod features;
 mod fetching;
 pub(crate) mod group_control;
 mod group_member;
@@ -21,6 +25,7 @@ pub(crate) mod groups;
 pub(crate) mod health;
 pub(crate) mod items;
 mod leaders;
+pub(crate) mod log_dirs;
 pub(crate) mod partition_states;
 pub(crate) mod producer;
 pub(crate) mod quotas;
@@ -34,6 +39,7 @@ pub(crate) mod throttles;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod users;
+pub(crate) mod voters;
 
 pub(crate) use client::{AdminClient, Dialed, Dialer, Target};
 pub(crate) use error::{AdminError, KafkaError};

@@ -49,7 +49,7 @@ pub(crate) async fn log_dirs(
     with_partitions: bool,
 ) -> Result<Vec<DescribeLogDirsResult>, AdminError> {
     let request = DescribeLogDirsRequest { topics: (!with_partitions).then(Vec::new) };
-    let response = client.call(Target::Broker(broker), 1..=4, &request).await?;
+    let response = client.call(Target::Broker(broker), 1..=5, &request).await?;
     KafkaError::check(response.error_code, None)?;
     Ok(response.results)
 }

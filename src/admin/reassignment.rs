@@ -1,21 +1,18 @@
-//! Partition reassignments and preferred leader elections.
+//! Partition reassignments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::balance_plan::{self, Goal, PlanBroker, PlanPartition};
+use super::balance_plan::{self, Goal, Placement, PlanBroker, PlanPartition};
 use super::cluster::ClusterNode;
 use super::leaders::by_topic;
 use super::partition_states::{PartitionStates, node_ids};
 use super::{AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
-use crate::schema::api::elect_leaders_request::TopicPartitions;
-use crate::schema::api::{
-    AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
-};
-use crate::types::{ErrorCode, NodeId, TopicPartition};
+use crate::schema::api::{AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest};
+use crate::types::{NodeId, TopicPartition};
 
 /// A controller limits the number of records that one request may write.
-const PARTITIONS_PER_REQUEST: usize = 1_000;
+pub(super) const PARTITIONS_PER_REQUEST: usize = 1_000;
 
 /// A change of a partition's replicas.
 pub(crate) struct Move {
@@ -37,23 +34,35 @@ pub(crate) struct OngoingReassignment {
     pub(crate) removing: Vec<NodeId>,
 }
 
+impl OngoingReassignment {
+    pub(crate) fn to_move(&self, partition: &TopicPartition) -> Move {
+        let [from, to] = [&self.adding, &self.removing].map(|omitted| {
+            self.replicas.iter().copied().filter(|id| !omitted.contains(id)).collect::<Vec<_>>()
+        });
+        Move { partition: partition.clone(), from, to }
+    }
+}
+
+/// What a plan needs to know about the log directories.
+#[derive(Default)]
+pub(crate) struct ClusterStorage {
+    /// The local size of each partition's largest replica.
+    pub(crate) sizes: BTreeMap<TopicPartition, u64>,
+    /// The brokers that have no directory for new replicas.
+    pub(crate) cordoned: BTreeSet<NodeId>,
+}
+
 pub(crate) type PartitionErrors = BTreeMap<TopicPartition, KafkaError>;
 
 /// The moves that balance the cluster, or that empty the broker `drained`.
 pub(crate) fn plan(
     nodes: &[ClusterNode],
     states: &PartitionStates,
+    storage: &ClusterStorage,
     drained: Option<NodeId>,
 ) -> Result<Vec<Move>, AdminError> {
-    let online: BTreeMap<_, _> =
-        nodes.iter().filter(|node| !node.is_fenced).map(|node| (node.id, &node.rack)).collect();
-    let ids: BTreeSet<_> = nodes
-        .iter()
-        .map(|node| node.id)
-        .chain(states.values().flat_map(|state| state.replicas.iter().copied()))
-        .collect();
-    let ids = Vec::from_iter(ids);
-    if let Some(id) = drained.filter(|id| !ids.contains(id)) {
+    let online: BTreeSet<NodeId> = nodes.iter().filter(|node| !node.is_fenced).map(|node| node.id).collect();
+    if let Some(id) = drained.filter(|id| !known_brokers(nodes, states).contains(id)) {
         return Err(AdminError::Other(format!(
             "Broker {id} does not exist. List the brokers with `ottla cluster describe`"
         )));
@@ -61,42 +70,67 @@ pub(crate) fn plan(
     if let Some(id) = states
         .values()
         .flat_map(|state| &state.replicas)
-        .find(|id| !online.contains_key(id) && Some(**id) != drained)
+        .find(|id| !online.contains(*id) && Some(**id) != drained)
     {
         return Err(AdminError::Other(format!(
             "Broker {id} has replicas but is offline. Start it, or move its replicas with `ottla cluster drain {id}` or `ottla reassign start`"
         )));
     }
+    let mut moves = assign(nodes, states, storage, drained)?;
+    moves.retain(|it| it.from != it.to);
+    if let Some(it) = moves.iter().find(|it| states[&it.partition].leader < 0) {
+        return Err(AdminError::Other(format!(
+            "{} is offline, so it cannot be copied. Start one of its replicas first",
+            it.partition
+        )));
+    }
+    Ok(moves)
+}
+
+/// The brokers that are in `nodes` or have a replica, in order.
+fn known_brokers(nodes: &[ClusterNode], states: &PartitionStates) -> Vec<NodeId> {
+    let replicas = states.values().flat_map(|state| state.replicas.iter().copied());
+    Vec::from_iter(nodes.iter().map(|node| node.id).chain(replicas).collect::<BTreeSet<_>>())
+}
+
+/// Assigns every partition of `states` to the online `nodes`. Without `drained`, it also balances them.
+pub(crate) fn assign(
+    nodes: &[ClusterNode],
+    states: &PartitionStates,
+    storage: &ClusterStorage,
+    drained: Option<NodeId>,
+) -> Result<Vec<Move>, AdminError> {
+    let online: BTreeMap<_, _> =
+        nodes.iter().filter(|node| !node.is_fenced).map(|node| (node.id, &node.rack)).collect();
+    let ids = known_brokers(nodes, states);
     let racks = Vec::from_iter(nodes.iter().map(|node| &node.rack).collect::<BTreeSet<_>>());
     let brokers = ids.iter().map(|id| PlanBroker {
         rack: online.get(id).and_then(|rack| racks.binary_search(rack).ok()).unwrap_or(racks.len()),
-        is_eligible: online.contains_key(id) && Some(*id) != drained,
+        placement: if !online.contains_key(id) || Some(*id) == drained {
+            Placement::Drained
+        } else if storage.cordoned.contains(id) {
+            Placement::Cordoned
+        } else {
+            Placement::Open
+        },
     });
-    let topics = Vec::from_iter(states.keys().map(|partition| &partition.topic).collect::<BTreeSet<_>>());
     let partitions = states.iter().map(|(partition, state)| PlanPartition {
-        topic: topics.partition_point(|topic| **topic < partition.topic),
+        bytes: storage.sizes.get(partition).copied().unwrap_or(0),
         replicas: state.replicas.iter().map(|id| ids.partition_point(|other| other < id)).collect(),
     });
     let goal = if drained.is_some() { Goal::Drain } else { Goal::Balance };
     let planned = balance_plan::plan(&brokers.collect::<Vec<_>>(), &partitions.collect::<Vec<_>>(), goal).map_err(|index| {
         let partition = states.keys().nth(index).map_or_else(String::new, TopicPartition::to_string);
         AdminError::Other(format!(
-            "{partition} has more replicas than brokers would remain. Add a broker, or remove a replica with `ottla reassign start`"
+            "{partition} has more replicas than brokers would remain. Add or uncordon a broker, or remove a replica with `ottla reassign start`"
         ))
     })?;
-    let mut moves = Vec::new();
-    for ((partition, state), planned) in states.iter().zip(planned) {
-        let to: Vec<_> = planned.replicas.iter().map(|index| ids[*index]).collect();
-        if to != state.replicas {
-            if state.leader < 0 {
-                return Err(AdminError::Other(format!(
-                    "{partition} is offline, so it cannot be copied. Start one of its replicas first"
-                )));
-            }
-            moves.push(Move { partition: partition.clone(), from: state.replicas.clone(), to });
-        }
-    }
-    Ok(moves)
+    let moves = states.iter().zip(planned).map(|((partition, state), planned)| Move {
+        partition: partition.clone(),
+        from: state.replicas.clone(),
+        to: planned.replicas.iter().map(|index| ids[*index]).collect(),
+    });
+    Ok(moves.collect())
 }
 
 pub(crate) async fn list(
@@ -159,38 +193,4 @@ pub(crate) async fn alter(
         }
     }
     Ok(errors)
-}
-
-/// Makes the first replica of each partition its leader.
-pub(crate) async fn elect_preferred(
-    client: &AdminClient,
-    partitions: &[&TopicPartition],
-) -> Result<(), AdminError> {
-    for chunk in partitions.chunks(PARTITIONS_PER_REQUEST) {
-        let topics = by_topic(chunk.iter().map(|it| (*it, it.partition)));
-        let topics = topics
-            .map(|(name, indexes)| TopicPartitions::default().with_topic(name).with_partitions(indexes));
-        let request = ElectLeadersRequest::default()
-            .with_timeout_ms(client.timeout_ms())
-            .with_topic_partitions(Some(topics.collect()));
-        let response = client.call(Target::Any, 1..=2, &request).await?;
-        KafkaError::check(response.error_code, None)?;
-        for topic in &response.replica_election_results {
-            for it in topic
-                .partition_result
-                .iter()
-                .filter(|it| it.error_code != ErrorCode::ElectionNotNeeded.code())
-            {
-                KafkaError::check(
-                    it.error_code,
-                    Some(&format!(
-                        "Preferred leader election for {}-{}",
-                        topic.topic.as_str(),
-                        it.partition_id
-                    )),
-                )?;
-            }
-        }
-    }
-    Ok(())
 }

@@ -82,6 +82,16 @@ impl Resource {
     }
 }
 
+/// The first online broker that has a throttle rate of its own.
+pub(crate) async fn throttled_broker(client: &AdminClient) -> Result<Option<NodeId>, AdminError> {
+    for id in client.broker_ids().await? {
+        if Resource::Broker(id).read(client).await? != Values::default() {
+            return Ok(Some(id));
+        }
+    }
+    Ok(None)
+}
+
 /// The settings that [`Throttles::restore`] writes back.
 #[derive(Default)]
 pub(crate) struct Throttles(BTreeMap<Resource, Values>);
@@ -106,6 +116,15 @@ impl Throttles {
             }
         }
         Ok(throttles)
+    }
+
+    /// The throttles on the topics and online brokers of `moves`. Restoring them removes them.
+    pub(crate) async fn of_moves(client: &AdminClient, moves: &[Move]) -> Result<Throttles, AdminError> {
+        let mut brokers = client.broker_ids().await?;
+        brokers.retain(|id| moves.iter().any(|it| it.from.contains(id) || it.to.contains(id)));
+        let topics = moves.iter().map(|it| Resource::Topic(it.partition.topic.clone()));
+        let resources = topics.chain(brokers.into_iter().map(Resource::Broker));
+        Ok(Throttles(resources.map(|resource| (resource, Values::default())).collect()))
     }
 
     /// Limits the copying for `moves` to `rate` bytes per second on each broker. [`Throttles::restore`] must follow even after an error.

@@ -1,5 +1,11 @@
 //! `ottla cluster`.
 
+mod controllers;
+mod decommission;
+mod elect;
+mod features;
+mod log_dirs;
+
 use std::process::ExitCode;
 
 use super::moves::{self, MoveOptions, parse_rate};
@@ -29,7 +35,7 @@ enum Action {
     Describe,
     /// List the problems of the cluster; the exit status is 1 if there are any
     Health,
-    /// Spread replicas and leaders evenly over the brokers and racks
+    /// Spread data and leaders evenly over the brokers and racks
     Balance(MoveArgs),
     /// Move all replicas off a broker
     Drain {
@@ -38,6 +44,16 @@ enum Action {
         #[command(flatten)]
         args: MoveArgs,
     },
+    /// Cordon, drain and unregister a broker; run it again after an interruption
+    Decommission(decommission::DecommissionArgs),
+    /// Elect the preferred leaders, or with --unclean any leader for offline partitions
+    Elect(elect::ElectArgs),
+    /// List, add and remove the voters of the metadata quorum
+    Controllers(controllers::ControllersArgs),
+    /// List, upgrade and downgrade feature levels
+    Features(features::FeaturesArgs),
+    /// Show the log directories, and move replicas between them
+    LogDirs(log_dirs::LogDirsArgs),
 }
 
 #[derive(clap::Args)]
@@ -57,6 +73,11 @@ pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &ClusterAr
             Action::Health => check_health(context.out, &client).await,
             Action::Balance(args) => rearrange(context, &client, None, args).await,
             Action::Drain { broker, args } => rearrange(context, &client, Some(*broker), args).await,
+            Action::Decommission(args) => decommission::run(context.out, &client, args).await,
+            Action::Elect(args) => elect::run(context.out, &client, args).await,
+            Action::Controllers(args) => controllers::run(context, &client, args).await,
+            Action::Features(args) => features::run(context.out, &client, args).await,
+            Action::LogDirs(args) => log_dirs::run(context.out, &client, args).await,
         }
     })
 }
@@ -145,12 +166,11 @@ async fn rearrange(
     args: &MoveArgs,
 ) -> Result<(), AdminError> {
     if let Some(partition) = reassignment::list(client).await?.keys().next() {
-        return Err(AdminError::Other(format!(
-            "{partition} is being reassigned. Wait until `ottla reassign list` is empty, or run `ottla reassign cancel`"
-        )));
+        return Err(moves::in_progress(partition));
     }
     let nodes = cluster::describe(client, EndpointType::Broker).await?.nodes;
-    let moves = reassignment::plan(&nodes, &partition_states(client).await?, drained)?;
+    let storage = moves::storage(context.out, client, &nodes, drained).await;
+    let moves = reassignment::plan(&nodes, &partition_states(client).await?, &storage, drained)?;
     let options = MoveOptions {
         confirmation: args.confirmation,
         throttle: args.throttle,

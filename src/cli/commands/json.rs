@@ -433,6 +433,78 @@ pub(crate) struct Moves<'a> {
 }
 
 #[derive(Serialize)]
+pub(crate) struct Decommission<'a> {
+    pub(crate) broker: NodeId,
+    pub(crate) dry_run: bool,
+    pub(crate) moves: Vec<Move<'a>>,
+    pub(crate) unregistered: bool,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Election<'a> {
+    pub(crate) topic: &'a str,
+    pub(crate) partition: i32,
+}
+
+#[derive(Serialize)]
+pub(crate) struct QuorumMember<'a> {
+    pub(crate) id: NodeId,
+    pub(crate) role: String,
+    pub(crate) directory_id: String,
+    pub(crate) endpoints: &'a [String],
+    pub(crate) lag: i64,
+    pub(crate) lag_ms: Option<Ms>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct VoterChange<'a> {
+    pub(crate) id: NodeId,
+    pub(crate) directory_id: &'a str,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Feature<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) level: i16,
+    pub(crate) min: i16,
+    pub(crate) max: i16,
+}
+
+#[derive(Serialize)]
+pub(crate) struct FeatureChange<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) from: i16,
+    pub(crate) to: i16,
+}
+
+#[derive(Default, Serialize)]
+pub(crate) struct LogDir<'a> {
+    pub(crate) broker: NodeId,
+    pub(crate) path: Option<&'a str>,
+    pub(crate) cordoned: bool,
+    pub(crate) total_bytes: Option<u64>,
+    pub(crate) usable_bytes: Option<u64>,
+    pub(crate) replicas: Vec<LogDirReplica<'a>>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct LogDirReplica<'a> {
+    pub(crate) topic: &'a str,
+    pub(crate) partition: i32,
+    pub(crate) bytes: u64,
+    pub(crate) offset_lag: i64,
+    pub(crate) future: bool,
+}
+
+#[derive(Serialize)]
+pub(crate) struct LogDirMove<'a> {
+    pub(crate) topic: &'a str,
+    pub(crate) partition: i32,
+    pub(crate) broker: NodeId,
+    pub(crate) path: &'a str,
+}
+
+#[derive(Serialize)]
 pub(crate) struct Reassignment<'a> {
     pub(crate) topic: &'a str,
     pub(crate) partition: i32,

@@ -1,4 +1,4 @@
-//! Shows, confirms and carries out replica moves, for `cluster balance`, `cluster drain` and `reassign start`.
+//! Shows, confirms and carries out replica moves, for `cluster balance`, `drain`, `decommission` and `reassign start`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,12 +10,15 @@ use super::Context;
 use super::interrupt::interrupted;
 use super::json;
 use super::output::{Confirmation, Output};
+use super::partition_file::Assignments;
+use crate::admin::cluster::ClusterNode;
+use crate::admin::elections::{self, ElectionType};
 use crate::admin::partition_states::{partition_states, replica_sizes};
-use crate::admin::reassignment::{self, Move, PartitionErrors};
+use crate::admin::reassignment::{self, ClusterStorage, Move, PartitionErrors};
 use crate::admin::throttles::Throttles;
-use crate::admin::{AdminClient, AdminError, KafkaError};
+use crate::admin::{AdminClient, AdminError, KafkaError, log_dirs};
 use crate::telemetry::text::{counted, id_list};
-use crate::types::{ErrorCode, TopicPartition};
+use crate::types::{ErrorCode, NodeId, TopicPartition};
 
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
@@ -36,6 +39,82 @@ pub(super) fn parse_rate(text: &str) -> Result<u64, &'static str> {
     rate.ok_or("use bytes per second, such as 500K or 50M")
 }
 
+/// The error for a reassignment that prevents a plan.
+pub(super) fn in_progress(partition: &TopicPartition) -> AdminError {
+    AdminError::Other(format!(
+        "{partition} is being reassigned. Wait until `ottla reassign list` is empty, or run `ottla reassign cancel`"
+    ))
+}
+
+pub(super) fn uncordon_command(broker: NodeId) -> String {
+    format!("ottla configs delete --broker {broker} cordoned.log.dirs")
+}
+
+/// Reads the sizes and cordons of the online brokers, and notes what limits the plan.
+pub(in crate::cli) async fn storage(
+    out: &Output,
+    client: &AdminClient,
+    nodes: &[ClusterNode],
+    drained: Option<NodeId>,
+) -> ClusterStorage {
+    let mut storage = ClusterStorage::default();
+    for id in nodes.iter().filter(|node| !node.is_fenced).map(|node| node.id) {
+        let dirs = match log_dirs::describe(client, id, &[]).await {
+            Ok(dirs) => dirs,
+            Err(error) => {
+                out.note(&format!("The plan ignores the sizes and cordons of broker {id}: {error}"));
+                continue;
+            }
+        };
+        if Some(id) != drained
+            && !dirs.is_empty()
+            && dirs.iter().all(|dir| dir.is_cordoned || dir.status.is_err())
+        {
+            out.note(&format!(
+                "Broker {id} is cordoned and gets no replicas. To use it, run `{}`",
+                uncordon_command(id)
+            ));
+            storage.cordoned.insert(id);
+        }
+        for (partition, log) in dirs.into_iter().flat_map(|dir| dir.replicas) {
+            let size = storage.sizes.entry(partition).or_default();
+            *size = log.bytes.max(*size);
+        }
+    }
+    storage
+}
+
+/// A move for each of `targets`, if all of them name existing partitions and usable brokers.
+pub(in crate::cli) async fn validated(
+    client: &AdminClient,
+    targets: &Assignments,
+) -> Result<Vec<Move>, AdminError> {
+    let (states, online, mut moves) =
+        (partition_states(client).await?, client.broker_ids().await?, Vec::new());
+    for (partition, target) in targets {
+        let to = target.replicas.clone();
+        let invalid = |why: String| {
+            AdminError::Other(format!("Cannot reassign {partition}: {why}. Nothing was changed"))
+        };
+        let from = states
+            .get(partition)
+            .ok_or_else(|| invalid("the partition does not exist".to_owned()))?
+            .replicas
+            .clone();
+        if let Some(id) = to.iter().find(|id| !online.contains(id) && !from.contains(id)) {
+            return Err(invalid(format!("broker {id} is offline or does not exist")));
+        }
+        if to.is_empty() || BTreeSet::from_iter(&to).len() < to.len() {
+            return Err(invalid(format!(
+                "the replicas {} must be one or more distinct brokers",
+                id_list(&to)
+            )));
+        }
+        moves.push(Move { partition: partition.clone(), from, to });
+    }
+    Ok(moves)
+}
+
 pub(super) async fn execute(
     context: &Context<'_>,
     client: &AdminClient,
@@ -43,62 +122,12 @@ pub(super) async fn execute(
     options: MoveOptions,
 ) -> Result<(), AdminError> {
     let (out, dry_run) = (context.out, options.confirmation.dry_run);
-    let (_, bytes) = copied_bytes(client, moves).await?;
+    let (bytes, summary) = show_plan(out, client, moves).await?;
     if !moves.is_empty() {
-        let copies = counted(moves.iter().flat_map(Move::adding).count(), "replica");
-        let summary =
-            format!("{}, copying {copies} ({})", counted(moves.len(), "partition"), HumanBytes(bytes));
-        if !out.is_json() {
-            out.table(
-                &["PARTITION", "FROM", "TO"],
-                moves.iter().map(|it| vec![it.partition.to_string(), id_list(&it.from), id_list(&it.to)]),
-            );
-            out.line(&format!("The plan reassigns {summary}."));
-        }
         out.confirm(options.confirmation, &format!("Reassign {summary}?"))?;
     }
-    let (mut errors, mut elected) = (PartitionErrors::new(), 0);
-    if !dry_run {
-        let (interrupted, mut throttles) = (interrupted()?, Throttles::default());
-        let work = async {
-            if options.throttle > 0 {
-                throttles.apply(client, moves, options.throttle).await?;
-            }
-            errors = reassignment::alter(
-                client,
-                &moves.iter().map(|it| (&it.partition, Some(it.to.as_slice()))).collect::<Vec<_>>(),
-            )
-            .await?;
-            if options.waits { wait(out, client, moves, &errors).await } else { Ok(()) }
-        };
-        let mut result = tokio::select! {
-            biased;
-            () = interrupted => Err(AdminError::Other("Interrupted".to_owned())),
-            result = work => result,
-        };
-        if let Err(error) = result {
-            // Without their throttles, the remaining moves would run at full speed.
-            let state = match reassignment::alter(
-                client,
-                &moves.iter().map(|it| (&it.partition, None)).collect::<Vec<_>>(),
-            )
-            .await
-            {
-                Ok(_) => "Unfinished moves were cancelled; run the command again to continue",
-                Err(_) => "Moves may still be running; check `ottla reassign list`",
-            };
-            result = Err(AdminError::Other(format!("{error}. {state}")));
-        }
-        let restored = throttles.restore(client).await;
-        if let (Err(_), Err(error)) = (&result, &restored) {
-            out.note(&error.to_string());
-        }
-        result.and(restored)?;
-        if options.waits {
-            let started: Vec<_> = moves.iter().filter(|it| !errors.contains_key(&it.partition)).collect();
-            elected = elect_leaders(client, &started, options.elects_all).await?;
-        }
-    }
+    let (errors, elected) =
+        if dry_run { (PartitionErrors::new(), 0) } else { carry_out(out, client, moves, &options).await? };
     let items = moves.iter().map(|it| {
         let error = out.item_error(errors.get(&it.partition));
         json::Move {
@@ -122,6 +151,75 @@ pub(super) async fn execute(
         });
     });
     Ok(())
+}
+
+/// Prints the moves, and returns the bytes to copy and a summary for the confirmation.
+pub(super) async fn show_plan(
+    out: &Output,
+    client: &AdminClient,
+    moves: &[Move],
+) -> Result<(u64, String), AdminError> {
+    let (_, bytes) = copied_bytes(client, moves).await?;
+    let copies = counted(moves.iter().flat_map(Move::adding).count(), "replica");
+    let summary = format!("{}, copying {copies} ({})", counted(moves.len(), "partition"), HumanBytes(bytes));
+    if !moves.is_empty() && !out.is_json() {
+        out.table(
+            &["PARTITION", "FROM", "TO"],
+            moves.iter().map(|it| vec![it.partition.to_string(), id_list(&it.from), id_list(&it.to)]),
+        );
+        out.line(&format!("The plan reassigns {summary}."));
+    }
+    Ok((bytes, summary))
+}
+
+/// Returns the moves that the controller rejected, and the number of elections.
+pub(super) async fn carry_out(
+    out: &Output,
+    client: &AdminClient,
+    moves: &[Move],
+    options: &MoveOptions,
+) -> Result<(PartitionErrors, usize), AdminError> {
+    let (mut errors, mut elected) = (PartitionErrors::new(), 0);
+    let (interrupted, mut throttles) = (interrupted()?, Throttles::default());
+    let work = async {
+        if options.throttle > 0 {
+            throttles.apply(client, moves, options.throttle).await?;
+        }
+        errors = reassignment::alter(
+            client,
+            &moves.iter().map(|it| (&it.partition, Some(it.to.as_slice()))).collect::<Vec<_>>(),
+        )
+        .await?;
+        if options.waits { wait(out, client, moves, &errors).await } else { Ok(()) }
+    };
+    let mut result = tokio::select! {
+        biased;
+        () = interrupted => Err(AdminError::Other("Interrupted".to_owned())),
+        result = work => result,
+    };
+    if let Err(error) = result {
+        // Without their throttles, the remaining moves would run at full speed.
+        let state = match reassignment::alter(
+            client,
+            &moves.iter().map(|it| (&it.partition, None)).collect::<Vec<_>>(),
+        )
+        .await
+        {
+            Ok(_) => "Unfinished moves were cancelled; run the command again to continue",
+            Err(_) => "Moves may still be running; check `ottla reassign list`",
+        };
+        result = Err(AdminError::Other(format!("{error}. {state}")));
+    }
+    let restored = throttles.restore(client).await;
+    if let (Err(_), Err(error)) = (&result, &restored) {
+        out.note(&error.to_string());
+    }
+    result.and(restored)?;
+    if options.waits {
+        let started: Vec<_> = moves.iter().filter(|it| !errors.contains_key(&it.partition)).collect();
+        elected = elect_leaders(client, &started, options.elects_all).await?;
+    }
+    Ok((errors, elected))
 }
 
 /// The bytes that the new replicas have, and the bytes that they need.
@@ -182,7 +280,11 @@ async fn elect_leaders(client: &AdminClient, moves: &[&Move], elects_all: bool) 
         });
         let partitions: Vec<_> = misled.map(|(partition, _)| partition).collect();
         let Some(first) = partitions.first() else { return Ok(()) };
-        reassignment::elect_preferred(client, &partitions).await?;
+        for (partition, result) in elections::elect(client, ElectionType::Preferred, &partitions).await? {
+            result.map_err(|error| {
+                KafkaError::new(error.code, format!("Preferred leader election for {partition}"))
+            })?;
+        }
         elected.extend(partitions.iter().copied().cloned());
         pending(format!("The preferred replica of {first} did not become its leader"))
     });

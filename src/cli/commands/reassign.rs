@@ -1,25 +1,20 @@
 //! `ottla reassign`.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
-
-use serde_json::Value;
 
 use super::moves::{self, MoveOptions, parse_rate};
 use super::output::{Confirmation, Output};
+use super::partition_file::{self, Assignment, Assignments};
 use super::{CommonArgs, Context, json};
 use crate::admin::partition_states::partition_states;
-use crate::admin::reassignment::{self, Move, PartitionErrors};
+use crate::admin::reassignment::{self, PartitionErrors};
 use crate::admin::throttles::Throttles;
 use crate::admin::{AdminClient, AdminError};
 use crate::cli::Environment;
 use crate::env::Env;
-use crate::env::disk::OpenMode;
 use crate::telemetry::text::{counted, id_list};
 use crate::types::{NodeId, PartitionIndex, TopicPartition};
-
-const FILE_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(clap::Args)]
 pub(in crate::cli) struct ReassignArgs {
@@ -108,10 +103,10 @@ async fn list(out: &Output, client: &AdminClient) -> Result<(), AdminError> {
 
 async fn start(context: &Context<'_>, args: &StartArgs) -> Result<(), AdminError> {
     let targets = match (&args.file, &args.topic, args.partition) {
-        (Some(path), ..) => read_targets(context.env, path)
-            .map_err(|why| AdminError::Usage(format!("{}: {why}", path.display())))?,
+        (Some(path), ..) => partition_file::assignments(context.env, path)?,
         (None, Some(topic), Some(partition)) => {
-            BTreeMap::from([(TopicPartition::new(topic.as_str(), partition), args.replicas.clone())])
+            let assignment = Assignment { replicas: args.replicas.clone(), log_dirs: Vec::new() };
+            Assignments::from([(TopicPartition::new(topic.as_str(), partition), assignment)])
         }
         _ => {
             return Err(AdminError::Usage(
@@ -119,31 +114,14 @@ async fn start(context: &Context<'_>, args: &StartArgs) -> Result<(), AdminError
             ));
         }
     };
-    let client = context.connect().await?;
-    let (states, online, mut moves) =
-        (partition_states(&client).await?, client.broker_ids().await?, Vec::new());
-    for (partition, to) in targets {
-        let invalid = |why: String| {
-            AdminError::Other(format!("Cannot reassign {partition}: {why}. Nothing was changed"))
-        };
-        let from = states
-            .get(&partition)
-            .ok_or_else(|| invalid("the partition does not exist".to_owned()))?
-            .replicas
-            .clone();
-        if let Some(id) = to.iter().find(|id| !online.contains(id) && !from.contains(id)) {
-            return Err(invalid(format!("broker {id} is offline or does not exist")));
-        }
-        if to.is_empty() || BTreeSet::from_iter(&to).len() < to.len() {
-            return Err(invalid(format!(
-                "the replicas {} must be one or more distinct brokers",
-                id_list(&to)
-            )));
-        }
-        if from != to {
-            moves.push(Move { partition, from, to });
-        }
+    if let Some((partition, _)) = targets.iter().find(|(_, it)| !it.log_dirs.is_empty()) {
+        return Err(AdminError::Usage(format!(
+            "{partition} names log directories; only \"any\" is supported. Use `ottla cluster log-dirs move`"
+        )));
     }
+    let client = context.connect().await?;
+    let mut moves = moves::validated(&client, &targets).await?;
+    moves.retain(|it| it.from != it.to);
     let waits = args.wait || args.throttle.is_some();
     let options = MoveOptions {
         confirmation: args.confirmation,
@@ -152,37 +130,6 @@ async fn start(context: &Context<'_>, args: &StartArgs) -> Result<(), AdminError
         elects_all: false,
     };
     moves::execute(context, &client, &moves, options).await
-}
-
-fn read_targets(env: &Env, path: &Path) -> Result<BTreeMap<TopicPartition, Vec<NodeId>>, String> {
-    const SHAPE: &str =
-        r#"expected {"partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2]}]}"#;
-    let file = env.disk.open(path, OpenMode::Read).map_err(|error| error.to_string())?;
-    let len = file.len().map_err(|error| error.to_string())?;
-    if len > FILE_BYTES_MAX {
-        return Err(format!("the file is larger than {} MiB", FILE_BYTES_MAX >> 20));
-    }
-    let mut bytes = vec![0; len as usize];
-    file.read_at(0, &mut bytes).map_err(|error| error.to_string())?;
-    let json: Value = serde_json::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes))
-        .map_err(|error| format!("invalid JSON: {error}"))?;
-    let number = |value: &Value| i32::try_from(value.as_i64()?).ok();
-    let parse = |entry: &Value| {
-        let replicas: Option<Vec<_>> = entry["replicas"].as_array()?.iter().map(number).collect();
-        Some((TopicPartition::new(entry["topic"].as_str()?, number(&entry["partition"])?), replicas?))
-    };
-    let mut targets = BTreeMap::new();
-    for (index, entry) in json["partitions"].as_array().ok_or(SHAPE)?.iter().enumerate() {
-        let (partition, replicas) =
-            parse(entry).ok_or_else(|| format!("entry {} is invalid: {SHAPE}", index + 1))?;
-        if entry["log_dirs"].as_array().is_some_and(|dirs| dirs.iter().any(|dir| dir != "any")) {
-            return Err(format!("{partition} names log directories; only \"any\" is supported"));
-        }
-        if targets.insert(partition.clone(), replicas).is_some() {
-            return Err(format!("{partition} is listed twice"));
-        }
-    }
-    Ok(targets)
 }
 
 async fn cancel(out: &Output, client: &AdminClient, args: &CancelArgs) -> Result<(), AdminError> {

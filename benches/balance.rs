@@ -1,0 +1,42 @@
+//! The time to plan `ottla cluster balance` and `drain` for 100,000 partitions with three replicas. The budget is 5 s.
+
+#[path = "../src/admin/balance_plan.rs"]
+mod balance_plan;
+
+use balance_plan::{Goal, Placement, PlanBroker, PlanPartition, plan};
+use criterion::{Criterion, criterion_group, criterion_main};
+use ottla::types::Rng;
+
+const PARTITIONS: usize = 100_000;
+const RACKS: usize = 3;
+
+/// Partitions of up to `2^size_bits` bytes on the first `used` brokers. All leaders are in one rack.
+fn partitions(used: usize, size_bits: u64) -> Vec<PlanPartition> {
+    let mut rng = Rng::new(1);
+    let partitions = (0..PARTITIONS).map(|_| PlanPartition {
+        bytes: 1 << rng.below(size_bits + 1),
+        replicas: (0..RACKS).map(|rack| RACKS * rng.below((used / RACKS) as u64) as usize + rack).collect(),
+    });
+    partitions.collect()
+}
+
+fn benches(c: &mut Criterion) {
+    let mut group = c.benchmark_group("balance");
+    group.sample_size(10);
+    for (name, used, count, size_bits, first, goal) in [
+        ("3-to-6-brokers-empty", 3, 6, 0, Placement::Open, Goal::Balance),
+        ("30-to-40-brokers", 30, 40, 34, Placement::Cordoned, Goal::Balance),
+        ("90-to-100-brokers", 90, 100, 34, Placement::Open, Goal::Balance),
+        ("drain-1-of-6-brokers", 6, 6, 34, Placement::Drained, Goal::Drain),
+    ] {
+        let mut brokers: Vec<PlanBroker> =
+            (0..count).map(|id: usize| PlanBroker { rack: id % RACKS, placement: Placement::Open }).collect();
+        brokers[0].placement = first;
+        let before = partitions(used, size_bits);
+        group.bench_function(name, |b| b.iter(|| plan(&brokers, &before, goal).expect("a plan")));
+    }
+    group.finish();
+}
+
+criterion_group!(all, benches);
+criterion_main!(all);
