@@ -160,6 +160,7 @@ fn entities(args: &Args, words: Vec<OsString>) -> Result<Vec<Entity>, AdminError
         return Err(usage("An entity name cannot be empty. Use --entity-default for the default entity"));
     }
     // The position of --entity-name and --entity-default decides which --entity-type they belong to.
+    let (words, _) = super::arguments::normalize(Args::command(), words);
     let matches = Args::command().infer_long_args(true).try_get_matches_from(words).unwrap_or_default();
     let positions = |id| matches.indices_of(id).into_iter().flatten();
     let mut names: Vec<_> = positions("entity_name")

@@ -57,6 +57,15 @@ struct Args {
     /// Only the default formatter is supported
     #[arg(long = "formatter", value_name = "CLASS", value_parser = ["org.apache.kafka.tools.consumer.DefaultMessageFormatter", "kafka.tools.DefaultMessageFormatter"])]
     _formatter: Option<String>,
+    /// Only the deserializers for strings and byte arrays are supported
+    #[arg(long = "value-deserializer", visible_alias = "key-deserializer", value_name = "CLASS", value_parser = [
+        "org.apache.kafka.common.serialization.StringDeserializer",
+        "org.apache.kafka.common.serialization.ByteArrayDeserializer",
+    ])]
+    _deserializers: Vec<String>,
+    /// Has no effect: formatting a record cannot fail
+    #[arg(long = "skip-message-on-error")]
+    _skip_message_on_error: bool,
 }
 
 fn parse_offset(text: &str) -> Result<Start, &'static str> {

@@ -32,6 +32,15 @@ struct Args {
     /// Has no effect: every line is sent as soon as it is read, and in order
     #[arg(long = "sync")]
     _sync: bool,
+    /// Has no effect: these flags tune the Java producer
+    #[arg(long = "batch-size", value_name = "N", allow_negative_numbers = true, visible_aliases = [
+        "max-block-ms", "max-memory-bytes", "max-partition-memory-bytes", "message-send-max-retries", "metadata-expiry-ms",
+        "request-timeout-ms", "retry-backoff-ms", "socket-buffer-size", "timeout",
+    ])]
+    _tuning: Vec<i64>,
+    /// Only the default reader is supported
+    #[arg(long = "line-reader", value_name = "CLASS", value_parser = ["org.apache.kafka.tools.LineMessageReader", "kafka.tools.ConsoleProducer$LineMessageReader"])]
+    _line_reader: Option<String>,
     /// parse.key, key.separator, parse.headers, headers.delimiter, headers.separator, headers.key.separator, null.marker or ignore.error
     #[arg(long, alias = "property", value_name = "KEY=VALUE")]
     reader_property: Vec<String>,

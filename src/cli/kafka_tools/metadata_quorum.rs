@@ -3,14 +3,19 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use uuid::Uuid;
+
 use super::cluster::Bootstrap;
+use crate::admin::AdminError;
 use crate::admin::cluster::{self, Quorum, QuorumReplica, QuorumRole};
+use crate::admin::voters::{self, NewVoter};
 use crate::cli::Environment;
+use crate::cli::commands::Context;
 use crate::cli::commands::output::Output;
 use crate::env::Env;
-use crate::types::{Ms, uuid_to_base64};
+use crate::types::{Ms, NodeId, uuid_from_base64, uuid_to_base64};
 
-/// Describe the metadata quorum
+/// Describe the metadata quorum, and change its voters
 #[derive(clap::Parser)]
 #[command(name = "kafka-metadata-quorum")]
 struct Args {
@@ -34,28 +39,81 @@ enum Action {
         #[arg(long)]
         human_readable: bool,
     },
+    /// Add the controller whose configuration --command-config names
+    AddController {
+        /// Print the change, and do not make it
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Remove a controller from the voters
+    RemoveController {
+        /// The node id of the controller
+        #[arg(short = 'i', long, value_name = "ID")]
+        controller_id: NodeId,
+        /// The id of its metadata directory
+        #[arg(short = 'd', long, value_name = "ID", allow_hyphen_values = true, value_parser = parse_directory_id)]
+        controller_directory_id: Uuid,
+        /// Print the change, and do not make it
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+fn parse_directory_id(text: &str) -> Result<Uuid, &'static str> {
+    uuid_from_base64(text).ok_or("use the 22 characters that `describe --replication` prints")
 }
 
 pub(super) fn run(env: &Env, environment: &Environment, args: Vec<OsString>) -> ExitCode {
-    let Args { bootstrap, action: Action::Describe { replication, human_readable, .. } } =
-        match super::parse(args) {
-            Ok(args) => args,
-            Err(status) => return status,
-        };
-    super::run(env, environment, bootstrap.connection(), async |context| {
-        let client = bootstrap.connect_to_active(context).await?;
-        let quorum = client.retrying(async || cluster::quorum(&client).await).await?;
-        if replication {
-            print_replication(context.out, quorum, human_readable.then(|| env.clock.now()));
-        } else {
-            print_status(
-                context.out,
-                &cluster::describe(&client, bootstrap.endpoint_type()).await?.id,
-                &quorum,
-            );
+    match super::parse::<Args>(args) {
+        Ok(args) => super::run(env, environment, args.bootstrap.connection(), async |context| {
+            execute(context, &args).await
+        }),
+        Err(status) => status,
+    }
+}
+
+async fn execute(context: &Context<'_>, args: &Args) -> Result<(), AdminError> {
+    let (out, client) = (context.out, args.bootstrap.connect_to_active(context).await?);
+    match args.action {
+        Action::Describe { replication, human_readable, .. } => {
+            let quorum = client.retrying(async || cluster::quorum(&client).await).await?;
+            if replication {
+                print_replication(out, quorum, human_readable.then(|| client.now()));
+            } else {
+                print_status(
+                    out,
+                    &cluster::describe(&client, args.bootstrap.endpoint_type()).await?.id,
+                    &quorum,
+                );
+            }
         }
-        Ok(())
-    })
+        Action::AddController { dry_run } => {
+            let voter = NewVoter::read(context.env, &context.settings()?.props)
+                .map_err(|why| AdminError::Usage(format!("--command-config: {why}")))?;
+            if !dry_run {
+                voters::add(&client, &voter).await?;
+            }
+            out.line(&format!(
+                "{} controller {} with directory id {} and endpoints: {}",
+                if dry_run { "DRY RUN of adding" } else { "Added" },
+                voter.id,
+                uuid_to_base64(voter.directory_id),
+                voter.endpoints().join(", ")
+            ));
+        }
+        Action::RemoveController { controller_id, controller_directory_id, dry_run } => {
+            if !dry_run {
+                voters::remove(&client, controller_id, controller_directory_id).await?;
+            }
+            // Kafka prints two spaces here.
+            out.line(&format!(
+                "{}  KRaft controller {controller_id} with directory id {}",
+                if dry_run { "DRY RUN of removing" } else { "Removed" },
+                uuid_to_base64(controller_directory_id)
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn print_status(out: &Output, cluster_id: &str, quorum: &Quorum) {

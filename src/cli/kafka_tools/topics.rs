@@ -92,13 +92,7 @@ pub(super) fn run(env: &Env, environment: &Environment, args: Vec<OsString>) -> 
                 "Error while executing topic command : {}",
                 error.message.clone().unwrap_or_else(|| error.to_string())
             ));
-            // Scripts search the output for the name of this exception.
-            if error.code == ErrorCode::TopicAlreadyExists {
-                cx.out.note(&format!(
-                    "org.apache.kafka.common.errors.TopicExistsException: {}",
-                    error.message.unwrap_or_default()
-                ));
-            }
+            cx.out.note(&super::exceptions::text(&error));
             cx.out.set_failed();
             Ok(())
         }
