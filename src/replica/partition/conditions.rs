@@ -51,7 +51,7 @@ impl IdleTransaction {
 
 /// The producer, the start offset and the last timestamp of each open transaction of a leader whose log is open.
 fn open_transactions(state: &mut State) -> Vec<(ProducerId, Offset, Ms)> {
-    let (is_leader, high_watermark) = (matches!(state.role, Role::Leader(_)), state.high_watermark);
+    let (is_leader, high_watermark) = (matches!(state.role, Role::Leader(_)), state.commit.high_watermark());
     let Some(log) = state.log_if_any() else { return Vec::new() };
     let is_blocked = is_leader
         && log.size_if_known().is_some_and(|bytes| bytes > 0)
