@@ -67,6 +67,7 @@ pub(crate) mod explain_access;
 pub(crate) mod list_deleted_topics;
 #[allow(unreachable_pub, dead_code)]
 pub(crate) mod list_group_summaries;
+#[allow(unreachable_pub, dead_code)]
 pub(crate) mod list_rejections;
 #[allow(unreachable_pub, dead_code)]
 pub(crate) mod restore_topic;
