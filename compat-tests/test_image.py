@@ -115,6 +115,11 @@ def test_the_shipped_compose_file_has_a_working_console_and_commands(network):
         assert f"127.0.0.1:{port}:9404" in services[name]["ports"]
         node.wait_until_healthy(["ottla", "cluster", "health"])
         node.output("ottla", "topics", "list")
+    service = yaml.safe_load((DOCKER / "compose.yaml").read_text())["services"]["apply"]
+    applier = Container(network, "apply", mounts={"/resources.yaml": DOCKER / "resources.yaml"}, command=service["command"])
+    applier.wait_until_healthy(service["healthcheck"]["test"][1:])
+    assert "Created topic example" in applier.log()
+    applier.wait_until_healthy(["pgrep", "sleep"])
 
 
 def test_the_console_is_closed_to_the_network_by_default(network):
@@ -150,6 +155,58 @@ def test_bitnami_init_scripts_run_once(network):
     second = Container(network, environment=environment, mounts=mounts)
     second.wait_for_log(READY)
     assert "initdb" not in second.log()
+
+
+def test_init_scripts_edit_a_copy_of_a_mounted_file_for_one_start(network):
+    text = "node.id=0\nprocess.roles=controller,broker\ncontroller.listener.names=CONTROLLER\nlisteners=PLAINTEXT://:9092,CONTROLLER://:9093\n"
+    mounts = {
+        "/bitnami/kafka/config": mounted_files(network.directory / "mounted", {"server.properties": text}),
+        "/docker-entrypoint-initdb.d": mounted_files(network.directory / "scripts", {"1.sh": 'echo num.partitions=3 >>"$KAFKA_CONF_FILE"\n'}),
+        **{path: network.image.create_volume(network.directory / Path(path).name, path) for path in ("/opt/bitnami/kafka/config", "/var/lib/ottla")},
+    }
+    for count in (3, 1):
+        container = Container(network, mounts=mounts)
+        container.wait_for_log(READY)
+        assert f" num.partitions={count}" in container.output("kafka-configs", "--bootstrap-server", "kafka:9092", "--describe", "--all", "--broker", "0")
+        container.remove()
+
+
+@pytest.mark.parametrize("variables, target, warning", [
+    ({"KAFKA_LOGS_DIRS": "/bitnami/kafka/other"}, "/unused", "that KAFKA_LOGS_DIRS selects"),
+    ({"KAFKA_MOUNTED_CONF_DIR": "/config"}, "/config", "that KAFKA_MOUNTED_CONF_DIR selects"),
+    ({}, "/docker-entrypoint-initdb.d", "Skipping the scripts"),
+])
+def test_bitnami_settings_do_not_move_a_node_away_from_its_data(network, variables, target, warning):
+    environment = {
+        "KAFKA_CFG_NODE_ID": "0",
+        "KAFKA_CFG_PROCESS_ROLES": "controller,broker",
+        "KAFKA_CFG_LISTENERS": "PLAINTEXT://:9092,CONTROLLER://:9093",
+        "KAFKA_CFG_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
+    }
+    mounts = {"/bitnami": network.image.create_volume(network.directory / "data", "/bitnami")}
+    first = Container(network, environment=environment, mounts=mounts)
+    first.wait_for_log(READY)
+    first.output("ottla", "topics", "create", "orders")
+    first.remove()
+    line = "log.dirs=/bitnami/kafka/other"
+    mounts[target] = mounted_files(network.directory / "files", {"server.properties": line, "1.sh": f'echo {line} >>"$KAFKA_CONF_FILE"\n'})
+    second = Container(network, environment=environment | variables, mounts=mounts)
+    second.wait_for_log(READY)
+    assert "orders" in second.output("ottla", "topics", "list")
+    assert warning in second.log()
+
+
+def test_extra_flags_cannot_move_the_log_directories(network):
+    container = Container(network, environment={"KAFKA_EXTRA_FLAGS": "--override log.dirs=/tmp/other"})
+    container.wait_for_log(f"KAFKA_EXTRA_FLAGS cannot|{READY}")
+    assert READY not in container.log() and container.wait() == 1
+
+
+def test_a_backslash_is_reported_without_the_value(network):
+    environment = {"KAFKA_CLIENT_PASSWORDS": r"hunter\2", "KAFKA_SSL_KEY_PASSWORD": r"hunter\3", "KAFKA_BROKER_RACK": "a\\\n  b"}
+    container = Container(network, environment=environment, command=["docker-configure", "/tmp/server.properties"])
+    assert container.wait() == 0 and "hunter" not in container.log()
+    assert re.findall(r"(\w+) has a backslash", container.log()) == ["KAFKA_CLIENT_PASSWORDS", "KAFKA_SSL_KEY_PASSWORD"]
 
 
 def test_an_init_script_delays_health_and_its_failure_stops_the_container(network):

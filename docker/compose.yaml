@@ -66,15 +66,23 @@ services:
       OTTLA_CONSOLE_URL: http://localhost:9406/console
       KAFKA_LISTENERS: INTERNAL://:19092,CONTROLLER://:19093,EXTERNAL://:9096
       KAFKA_ADVERTISED_LISTENERS: INTERNAL://node-3:19092,EXTERNAL://localhost:9096
-  # Creates what resources.yaml lists, and exits.
+  # Creates what resources.yaml lists. It keeps running, because `up --wait` fails if a service exits, even with status 0.
   apply:
     image: ottla
     pull_policy: never
     depends_on: [node-1, node-2, node-3]
-    command: [apply, /resources.yaml, --wait, 5m, --bootstrap-server, "node-1:19092,node-2:19092,node-3:19092"]
+    command:
+      - sh
+      - -ec
+      - |
+        rm -f /tmp/applied
+        ottla apply /resources.yaml --wait 5m --bootstrap-server node-1:19092,node-2:19092,node-3:19092
+        touch /tmp/applied
+        exec sleep 3650d
+    init: true
     volumes: ["./resources.yaml:/resources.yaml:ro"]
     healthcheck:
-      disable: true
+      test: [CMD, test, -e, /tmp/applied]
   prometheus:
     profiles: [monitoring]
     image: prom/prometheus:v3.5.0

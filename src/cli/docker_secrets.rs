@@ -42,7 +42,9 @@ pub(super) fn expand(disk: &dyn Disk, directory: &Path, stated: &mut Props) -> R
         let variable = format!("KAFKA_{}", key.replace('.', "_").to_ascii_uppercase());
         match read_file(disk, &path, PASSWORD_BYTES_MAX) {
             Ok(content) => {
-                let password = docker_values::password(&variable, &encoding::decode(&content))?;
+                let raw = encoding::decode(&content);
+                docker_values::warn_of_escape(&variable, &raw);
+                let password = docker_values::password(&variable, &raw)?;
                 stated.insert(setting.to_owned(), password);
             }
             // The name is left out: a common mistake is to put the password itself into the variable.

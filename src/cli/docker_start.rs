@@ -11,7 +11,7 @@ use clap::Args;
 
 use super::docker_addresses::{self, ConsoleLocation};
 use super::docker_variables::non_blank;
-use super::docker_volumes::{Backing, Mounts, choose_log_dir, is_present};
+use super::docker_volumes::{Backing, Mounts, choose_log_dir, is_present, keep_data};
 use super::format::java_date;
 use super::start::{self, Announcement, Bootstrap};
 use super::{
@@ -164,11 +164,12 @@ struct ContainerConfig {
 }
 
 impl ContainerConfig {
-    fn new(env: &Env, environment: &Environment, mounted: &Path) -> Result<ContainerConfig, CliError> {
+    fn new(env: &Env, given: &Environment, mounted: &Path) -> Result<ContainerConfig, CliError> {
         let disk = &*env.disk;
         let mut warnings = Vec::new();
-        let resolved = docker_environment::resolve(disk, environment, &mut warnings);
+        let resolved = docker_environment::resolve(disk, given, &mut warnings);
         let environment = &resolved;
+        docker_variables::warn_of_escapes(environment);
         let mut variables = docker_variables::properties(environment, &mut warnings)?;
         docker_secrets::expand(disk, Path::new(docker_secrets::DIRECTORY), &mut variables)?;
         warnings.extend(docker_bitnami::override_warning(disk, mounted, &variables));
@@ -197,10 +198,20 @@ impl ContainerConfig {
             set_defaults(&mut props, [("http.listener", address), ("http.listener.fallback", "true")]);
         }
         let chose_log_dir = !props.contains_key("log.dirs") && !props.contains_key("log.dir");
+        let fallback = if is_single_node { "/tmp/kraft-combined-logs" } else { "/tmp/kafka-logs" };
         if chose_log_dir {
-            let fallback = if is_single_node { "/tmp/kraft-combined-logs" } else { "/tmp/kafka-logs" };
             let dir = choose_log_dir(disk, &Mounts::read(disk), fallback, &mut warnings)?;
             props.insert("log.dir".to_owned(), dir);
+        }
+        // Release 0.2.0 ignores these two variables, so a volume may have its data elsewhere.
+        let is_linked = given.contains_key("KAFKA_MOUNTED_CONF_DIR")
+            && !given.contains_key("OTTLA_CONFIG_FILE")
+            && mounted.starts_with(docker_bitnami::CONFIG_DIRS[1]);
+        if is_linked || given.contains_key("KAFKA_LOGS_DIRS") {
+            let variable = if is_linked { "KAFKA_MOUNTED_CONF_DIR" } else { "KAFKA_LOGS_DIRS" };
+            let plain = docker_variables::properties(given, &mut Vec::new())?;
+            let without = read_properties(env, file.filter(|_| !is_linked), plain, given)?;
+            keep_data(disk, variable, fallback, without, &mut props, &mut warnings)?;
         }
         Ok(ContainerConfig { props, environment: resolved, security, chose_log_dir, warnings })
     }

@@ -160,3 +160,17 @@ fn a_bitnami_node_is_its_own_quorum_and_keeps_its_stored_cluster_id() {
     variables.remove("KAFKA_KRAFT_CLUSTER_ID");
     assert_eq!(prepare(&env, &variables, &none).expect("a node").cluster_id, "AAAAAAAAQACAAAAAAAAAAQ");
 }
+
+#[test]
+fn an_alias_does_not_choose_between_two_directories_with_data() {
+    let (env, dir) = (Env::os(), tempfile::tempdir().expect("a directory"));
+    let [old, new] = ["old", "new"].map(|name| dir.path().join(name).display().to_string());
+    let none = dir.path().join("none");
+    let both = environment(&[("KAFKA_CFG_LOG_DIRS", old.as_str()), ("KAFKA_LOGS_DIRS", new.as_str())]);
+    for _ in 0..2 {
+        assert_eq!(prepare(&env, &both, &none).expect("a node").log_directories[0].path, Path::new(&new));
+    }
+    prepare(&env, &environment(&[("KAFKA_CFG_LOG_DIRS", old.as_str())]), &none).expect("a node");
+    let error = prepare(&env, &both, &none).map(|_| ()).expect_err("ambiguous");
+    assert!(error.to_string().contains("Set KAFKA_LOG_DIRS"), "{error}");
+}

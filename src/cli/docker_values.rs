@@ -45,6 +45,16 @@ pub(super) fn password(variable: &str, raw: &str) -> Result<String, CliError> {
     Ok(parse(variable, "password", raw)?.text)
 }
 
+/// Logs at once, because a misread password can stop the start. A backslash that continues a line needs no warning.
+pub(super) fn warn_of_escape(variable: &str, raw: &str) {
+    if raw.trim_end().replace("\\\n", "").replace("\\\r", "").contains('\\') {
+        tracing::warn!(
+            "The value of {variable} has a backslash, which starts an escape as in a properties file. \
+             To write a literal backslash, see docs/guides/containers.md."
+        );
+    }
+}
+
 /// True for a value that is of no use if it ends here. It continues on the next line, even without a backslash.
 fn is_incomplete(key: &str, text: &str) -> bool {
     const PEM_KEYS: [&str; 3] =

@@ -66,6 +66,16 @@ pub(super) fn properties(environment: &Environment, warnings: &mut Vec<String>) 
     Ok(props)
 }
 
+/// Names each variable with a property or a password in which a backslash may be meant literally.
+pub(super) fn warn_of_escapes(environment: &Environment) {
+    for (name, value) in environment {
+        let is_password = docker_bitnami::is_script_variable(name) && name.contains("_PASSWORD");
+        if is_password || (name.starts_with("KAFKA_") && !is_ignored(name)) {
+            docker_values::warn_of_escape(name, value);
+        }
+    }
+}
+
 /// Returns the trimmed value of a variable, unless it is unset or blank.
 pub(super) fn non_blank<'a>(environment: &'a Environment, name: &str) -> Option<&'a str> {
     environment.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())

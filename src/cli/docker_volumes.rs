@@ -4,7 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::CliError;
+use crate::config::Props;
 use crate::config::directories::META_PROPERTIES;
+use crate::config::property::split_list;
 use crate::env::Disk;
 use crate::env::disk::OpenMode;
 use crate::quorum::METADATA_LOG_DIR;
@@ -144,6 +146,53 @@ pub(super) fn choose_log_dir(
          /var/lib/ottla, or set KAFKA_LOG_DIRS to a directory on a volume."
     ));
     Ok(chosen.to_owned())
+}
+
+/// The directories that `props` names, starting with the one for the metadata log.
+fn directories(props: &Props) -> Vec<PathBuf> {
+    let lists = [props.get("metadata.log.dir"), props.get("log.dirs").or(props.get("log.dir"))];
+    lists.into_iter().flatten().flat_map(|list| split_list(list)).map(PathBuf::from).collect()
+}
+
+/// Keeps a node in the directories that hold its data if `variable` would move it. `without` is the configuration without that variable.
+pub(super) fn keep_data(
+    disk: &dyn Disk,
+    variable: &str,
+    fallback: &str,
+    mut without: Props,
+    props: &mut Props,
+    warnings: &mut Vec<String>,
+) -> Result<(), CliError> {
+    let has_data =
+        |dir: &Path| disk.exists(&dir.join(META_PROPERTIES)) || disk.exists(&dir.join(METADATA_LOG_DIR));
+    let mut defaults = vec![fallback];
+    defaults.extend(VOLUME_DIRS);
+    defaults.extend(TMP_DIRS);
+    if let Some(dir) = defaults.into_iter().find(|dir| has_data(Path::new(dir))) {
+        without.entry("log.dir".to_owned()).or_insert_with(|| dir.to_owned());
+    }
+    let (old, new) = (directories(&without), directories(props));
+    let Some(used) = old.iter().find(|dir| has_data(dir.as_path())) else { return Ok(()) };
+    let keeps_metadata = new.first().is_some_and(|dir| has_data(dir.as_path()));
+    if old == new || (keeps_metadata && old.iter().all(|dir| new.contains(dir))) {
+        return Ok(());
+    }
+    if let Some(other) = new.iter().find(|dir| !old.contains(*dir) && has_data(dir.as_path())) {
+        return Err(CliError::Other(format!(
+            "Both {} and {}, which {variable} selects, contain data. Set KAFKA_LOG_DIRS to the directories to use.",
+            used.display(),
+            other.display()
+        )));
+    }
+    warnings.push(format!(
+        "Not using the log directories that {variable} selects, because the data is in {}. Set KAFKA_LOG_DIRS to change them.",
+        used.display()
+    ));
+    for key in ["log.dirs", "log.dir", "metadata.log.dir"] {
+        props.remove(key);
+        props.extend(without.remove_entry(key));
+    }
+    Ok(())
 }
 
 fn first_volume<'a>(

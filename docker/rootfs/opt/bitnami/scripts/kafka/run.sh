@@ -9,6 +9,12 @@ for setting in NODE_ID BROKER_ID CONTROLLER_QUORUM_VOTERS; do
     unset "$name"
 done
 
+# Release 0.2.0 ignores this variable, so a volume may have its data elsewhere.
+if [[ ${KAFKA_EXTRA_FLAGS-} =~ log\.dirs?= ]]; then
+    echo "ottla: KAFKA_EXTRA_FLAGS cannot set log directories. Set KAFKA_LOG_DIRS to the directories that hold the data" >&2
+    exit 1
+fi
+
 # Bitnami's image passes its arguments to kafka-server-start. Each `--override key=value` becomes a variable.
 set -f
 set -- ${KAFKA_EXTRA_FLAGS-} "$@"
@@ -31,4 +37,6 @@ while [ $# -gt 0 ]; do
 done
 
 /usr/bin/env "${variables[@]}" /opt/bitnami/scripts/kafka/setup.sh || exit
+config=/opt/bitnami/kafka/config
+[ ! -e $config/.server.properties.generated ] || export OTTLA_CONFIG_FILE=$config/server.properties
 exec -a kafka.Kafka/ottla /usr/bin/ottla docker-start "${variables[@]}"

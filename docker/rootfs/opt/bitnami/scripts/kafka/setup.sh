@@ -7,6 +7,10 @@ export OTTLA_IN_SETUP=true KAFKA_HOME=/opt/bitnami/kafka
 export KAFKA_CONF_DIR=$KAFKA_HOME/config KAFKA_CONF_FILE=$KAFKA_HOME/config/server.properties
 info() { echo "ottla: $*" >&2; }
 
+# The properties for init scripts last for one start. On a volume, they would otherwise keep replaced passwords valid.
+generated=$KAFKA_CONF_DIR/.server.properties.generated
+[ ! -e "$generated" ] || rm -f "$KAFKA_CONF_FILE" "$generated" || exit
+
 # Settings and health checks refer to mounted files by their path in KAFKA_CONF_DIR.
 for file in "${KAFKA_MOUNTED_CONF_DIR:-/bitnami/kafka/config}"/*; do
     link=$KAFKA_CONF_DIR/${file##*/}
@@ -21,8 +25,24 @@ directory=/docker-entrypoint-initdb.d
 [[ -r $directory && -x $directory ]] || { info "Cannot read $directory: permission denied"; exit 1; }
 compgen -G "$directory/*" >/dev/null || exit 0
 
-# Init scripts read and edit the node's properties.
-[ -e "$KAFKA_CONF_FILE" ] || /usr/bin/ottla docker-configure "$KAFKA_CONF_FILE" || info "Init scripts run without $KAFKA_CONF_FILE"
+properties=$(mktemp 2>/dev/null || mktemp -p /dev/shm) || exit
+/usr/bin/ottla docker-configure "$properties" || info "Init scripts run without generated properties"
+# A script that is written for a new node could delete or move the data of an existing one.
+IFS=, read -ra log_dirs <<<"$(sed -nE 's/^(metadata\.)?log\.dirs?=//p' "$properties" | tr '\n' ,)"
+for log_dir in "${log_dirs[@]}"; do
+    if [ -e "${log_dir# }/meta.properties" ]; then
+        info "Skipping the scripts in $directory: $log_dir already has data"
+        rm -f "$properties"
+        exit 0
+    fi
+done
+
+# Init scripts read and edit the node's properties. They must not write through a link into a mounted file.
+mounted=${KAFKA_MOUNTED_CONF_DIR:-/bitnami/kafka/config}/server.properties
+if [[ -s $properties && (! -e $KAFKA_CONF_FILE || $(readlink "$KAFKA_CONF_FILE") == "$mounted") ]]; then
+    { touch "$generated" && mv -f "$properties" "$KAFKA_CONF_FILE"; } || info "Init scripts run without $KAFKA_CONF_FILE"
+fi
+rm -f "$properties"
 trap '[ $? -eq 0 ] || info "Init script $init_script failed, so the node does not start"' EXIT
 set -e
 for init_script in "$directory"/*; do
@@ -33,4 +53,4 @@ for init_script in "$directory"/*; do
     info "Running $init_script"
     if [ -x "$init_script" ]; then "$init_script"; else source "$init_script"; fi
 done
-{ mkdir -p "${marker%/*}" && touch "$marker"; } || info "Cannot create $marker, so the init scripts run again at the next start"
+{ mkdir -p "${marker%/*}" && touch "$marker"; } || info "Cannot create $marker"
