@@ -35,6 +35,7 @@ def node(request):
         broker.properties[key] += f",SECURE://{broker.sasl_address}"
     broker.properties["listener.security.protocol.map"] += ",SECURE:SASL_PLAINTEXT"
     broker.properties.update({
+        "sasl.mechanism.inter.broker.protocol": "SCRAM-SHA-512",
         "sasl.enabled.mechanisms": "SCRAM-SHA-512",
         "listener.name.secure.scram-sha-512.sasl.jaas.config": f"{SCRAM_MODULE} required;",
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -86,6 +87,20 @@ def test_create_update_and_prune(node, tmp_path):
         ("delete", "ALLOW User:app from * to READ on LITERAL TOPIC orders"),
     ]
     assert deploy.items("apply", "-", "--prune", stdin=nothing) == []
+
+
+def test_pruning_keeps_what_nodes_and_connect_need(node):
+    admin = Cli("-b", node.bootstrap)
+    admin.run("apply", "-", stdin="""
+        topics: [{name: kept-offsets, config: {cleanup.policy: compact}}, {name: pruned-status}]
+        users: [{name: kept-1, password: a}, {name: kept-2, password: b}, {name: pruned, password: c}]
+        acls:
+          - {principal: "User:kept-1", cluster: true, operations: All}
+          - {principal: "User:kept-2", cluster: true, operations: ClusterAction, host: 127.0.0.1}
+    """)
+    until("the last ACL exists", lambda: "kept-2" in admin.run("acls", "list").stdout)
+    done = admin.run("apply", "-", "--prune", "--dry-run", stdin="{topics: [], users: [], acls: []}")
+    assert (done.stdout.count("pruned"), done.stdout.count("kept-"), done.stderr.count("kept-")) == (2, 0, 5), done
 
 
 @pytest.mark.parametrize("rest, line", [

@@ -50,6 +50,11 @@ fn allows_alter(acl: &Acl) -> bool {
     is_on_cluster(acl) && acl.permission == "ALLOW" && matches!(acl.operation, "ALL" | "ALTER")
 }
 
+/// A node that is no super user cannot replicate or send heartbeats without such an ACL.
+pub(super) fn admits_node(acl: &Acl) -> bool {
+    is_on_cluster(acl) && acl.permission == "ALLOW" && matches!(acl.operation, "ALL" | "CLUSTER_ACTION")
+}
+
 pub(super) fn plan_acls(
     plan: &mut Plan,
     wanted: &BTreeMap<Acl, Position>,
@@ -84,6 +89,11 @@ pub(super) fn plan_acls(
                 && matches!(caller, Caller::Principal(name) if acl.principal == name))
         {
             plan.notes.push(format!("Keeping the ACL `{}`: it applies to this command", acl_name(acl)));
+        } else if admits_node(acl)
+            && !wanted.keys().any(|it| admits_node(it) && it.principal == acl.principal)
+        {
+            let why = "nodes may need it. If none does, use `ottla acls remove`";
+            plan.notes.push(format!("Keeping the ACL `{}`: {why}", acl_name(acl)));
         } else {
             plan.add("delete", None, Request::DeleteAcl(acl.clone()), Vec::new());
         }

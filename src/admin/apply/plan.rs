@@ -114,9 +114,57 @@ impl Planner<'_> {
             plan.add("create", Some(*at), Request::CreateTopic(name.clone(), new), shown);
         }
         for topic in omitted.into_iter().filter(|it| self.prune && !is_internal(it)) {
-            plan.add("delete", None, Request::DeleteTopic(topic.name), Vec::new());
+            if self.may_belong_to_connect(&topic.name).await? {
+                let why = "it may hold Kafka Connect's state. If it does not, use `ottla topics delete`";
+                plan.notes.push(format!("Keeping topic {}: {why}", topic.name));
+            } else {
+                plan.add("delete", None, Request::DeleteTopic(topic.name), Vec::new());
+            }
         }
         Ok(())
+    }
+
+    /// Connect's topics have no fixed names, but they are always compacted.
+    async fn may_belong_to_connect(&self, topic: &str) -> Result<bool, AdminError> {
+        let is_typical = topic.to_ascii_lowercase().split(['-', '_', '.']).any(|word| {
+            matches!(
+                word,
+                "connect" | "config" | "configs" | "offset" | "offsets" | "status" | "statuses" | "internal"
+            )
+        });
+        Ok(is_typical && self.may_have_setting(ConfigKind::Topic, topic, "cleanup.policy", "compact").await?)
+    }
+
+    /// Brokers do not reveal the user that they log in as, so every user with their mechanism and permission counts.
+    async fn may_be_node(&self, principal: &str, mechanism: ScramMechanism) -> Result<bool, AdminError> {
+        let question = AccessQuestion::parse(principal, "ClusterAction", "cluster", None)?;
+        if !question.is_allowed(self.client).await? {
+            // The question does not match an ACL that is limited to the nodes' hosts.
+            let existing = acls::list(self.client, &[]).await?;
+            if !existing.iter().any(|acl| lockout::admits_node(acl) && acl.principal == principal) {
+                return Ok(false);
+            }
+        }
+        for broker in self.client.broker_ids().await? {
+            let id = broker.to_string();
+            if self.may_have_setting(ConfigKind::Broker, &id, "sasl.mechanism.", mechanism.name()).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// True if a key that starts with `prefix` has `value`, or if the settings cannot be described.
+    async fn may_have_setting(
+        &self,
+        kind: ConfigKind,
+        name: &str,
+        prefix: &str,
+        value: &str,
+    ) -> Result<bool, AdminError> {
+        let mut described = configs::describe(self.client, kind, &[name.to_owned()]).await?;
+        let Some(Ok(entries)) = described.pop() else { return Ok(true) };
+        Ok(entries.iter().any(|it| it.key.starts_with(prefix) && it.value.as_deref() == Some(value)))
     }
 
     async fn partitions(&self, plan: &mut Plan, topic: &Topic, spec: &TopicSpec) -> Result<(), ApplyError> {
@@ -216,6 +264,8 @@ impl Planner<'_> {
                     "this command runs as that user"
                 } else if self.is_super_user(&principal).await? {
                     "it is a super user"
+                } else if self.may_be_node(&principal, mechanism).await? {
+                    "nodes may log in as that user. If none does, use `ottla users delete`"
                 } else {
                     plan.add(
                         "delete",

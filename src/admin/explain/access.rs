@@ -89,6 +89,11 @@ impl AccessQuestion {
         Ok(decide(client, self).await?.0 == Basis::SuperUser)
     }
 
+    /// True if the broker allows the access, as it always does without an authorizer.
+    pub(crate) async fn is_allowed(&self, client: &AdminClient) -> Result<bool, AdminError> {
+        Ok(decide(client, self).await?.0.allows())
+    }
+
     fn query(&self) -> AccessQuery<'_> {
         AccessQuery {
             principal: &self.principal,
