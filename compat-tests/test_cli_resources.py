@@ -376,6 +376,19 @@ def test_acls(admin):
     until("two ACLs remain", lambda: listed() == [("ALLOW", "TOPIC", "READ"), ("DENY", "CLUSTER", "ALTER_CONFIGS")])
 
 
+def test_a_named_server_does_not_get_the_default_profile(secured, tmp_path):
+    (tmp_path / "ottla").mkdir()
+    (tmp_path / "ottla/default.properties").write_text("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=a\nsasl.password=b\n")
+    for connection in (("-b", secured.bootstrap), ("-X", f"bootstrap.servers={secured.bootstrap}")):
+        Cli(*connection, env={"XDG_CONFIG_HOME": str(tmp_path)}).run("topics", "list")
+
+
+def test_a_reassignment_file_may_be_utf16(admin, tmp_path):
+    file = tmp_path / "plan.json"
+    file.write_text(json.dumps({"partitions": [{"topic": "absent", "partition": 0, "replicas": [1]}]}), encoding="utf-16")
+    assert "Cannot reassign absent-0" in admin.run("reassign", "start", "--file", file, "--yes", status=1).stderr
+
+
 def test_users_log_in_with_tls_and_sasl(admin, secured, tmp_path):
     common = f"bootstrap.servers={secured.host}:{secured.tls_port}\nsecurity.protocol=SASL_SSL\n"
     java = tmp_path / "client.properties"

@@ -96,6 +96,10 @@ impl ConnectionArgs {
             // The credentials of the default profile must not be sent to another cluster.
             (None, _)
                 if self.bootstrap_server.is_some()
+                    || self
+                        .command_property
+                        .iter()
+                        .any(|it| it.trim_start().starts_with("bootstrap.servers"))
                     || self.variable(environment, "OTTLA_BOOTSTRAP_SERVER").is_some() =>
             {
                 Ok(None)

@@ -6,6 +6,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::admin::AdminError;
+use crate::config::encoding;
 use crate::env::Env;
 use crate::env::disk::OpenMode;
 use crate::types::{NodeId, TopicPartition};
@@ -95,6 +96,5 @@ fn read_json(env: &Env, path: &Path) -> Result<Value, String> {
     }
     let mut bytes = vec![0; len as usize];
     file.read_at(0, &mut bytes).map_err(|error| error.to_string())?;
-    serde_json::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes))
-        .map_err(|error| format!("invalid JSON: {error}"))
+    serde_json::from_str(&encoding::decode(&bytes)).map_err(|error| format!("invalid JSON: {error}"))
 }
