@@ -173,3 +173,17 @@ async fn a_peer_that_is_not_there_is_not_asked_all_the_time() {
     let deadline = Instant::now() + Duration::from_secs(3);
     assert_eq!(pool.call(&peer(9), 0, &request(3), deadline).await.unwrap().vote.term, 3);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_handshake_completes_between_the_turns_of_its_caller() {
+    let net = SimNet::new(Rng::new(7), 3);
+    let (broker, controller) = (net.host("broker"), net.host("controller"));
+    broker.set_round_trip(&controller, 700);
+    let _listener = crate::env::Net::listen(&controller, "", 1).await.unwrap();
+    let pool = Pool::new(&Env { net: Arc::new(broker), ..env() }, ConnectionSettings::default());
+    let peer = Peer { host: "controller".into(), port: 1, lane: "metadata" };
+    let turn = || pool.connection_in_turn(None, &peer, Instant::now() + Duration::from_millis(500));
+    assert!(turn().await.is_err());
+    tokio::time::sleep(crate::client::path::CONNECT_MAX).await;
+    assert!(turn().await.is_ok());
+}

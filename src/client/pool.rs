@@ -208,6 +208,21 @@ impl Pool {
         self.checked_connection(peer, Check::Identity(node), deadline).await
     }
 
+    /// [`Pool::connection_by`] for a caller that tries several peers in turn. A handshake that misses the deadline continues in the
+    /// background: on a slow link it would otherwise advance only during that caller's turns, and expire before it is complete.
+    pub(crate) async fn connection_in_turn(
+        &self,
+        node: Option<NodeId>,
+        peer: &Peer,
+        deadline: Instant,
+    ) -> Result<Connection, CallError> {
+        let connected = self.connection_by(node, peer, deadline).await;
+        if connected.is_err() && Instant::now() >= deadline {
+            self.connect_in_background(node, peer);
+        }
+        connected
+    }
+
     /// Opens the connection of [`Pool::connection_by`] for a later call, unless a caller is opening it already.
     pub(super) fn connect_in_background(&self, node: Option<NodeId>, peer: &Peer) {
         if self.slot(peer, Check::Identity(node)).link.try_lock().is_err() {

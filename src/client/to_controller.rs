@@ -191,7 +191,7 @@ impl Shared {
     ) -> Result<R::Response, CallError> {
         let node = (self.node_at)(&(Arc::clone(&peer.host), peer.port));
         let connection =
-            self.pool.connection_by(node, peer, deadline.min(Instant::now() + CONNECT_MAX)).await?;
+            self.pool.connection_in_turn(node, peer, deadline.min(Instant::now() + CONNECT_MAX)).await?;
         let mut times = self.response_times.lock().get(peer).copied().unwrap_or_default();
         let sent = Instant::now();
         let limit =

@@ -272,7 +272,7 @@ impl Observer {
     async fn connection(&self, peer: &Peer, deadline: Instant) -> Result<Connection, CallError> {
         let leader =
             self.part.leader_endpoint().filter(|(_, host, port)| (host, *port) == (&peer.host, peer.port));
-        self.pool.connection_by(leader.map(|(id, ..)| id), peer, deadline).await
+        self.pool.connection_in_turn(leader.map(|(id, ..)| id), peer, deadline).await
     }
 
     /// One fetch and what follows from it.
