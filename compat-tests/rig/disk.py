@@ -61,6 +61,8 @@ class Disk:
     def come_back(self):
         """After `shut_down`, once nobody uses it: with what had reached it."""
         self.unmount()
+        # Another test's container has a copy of every mount. Until it exits, `mount` would return the file system that was shut down.
+        until(f"{self.image} is detached", lambda: not subprocess.check_output(["losetup", "--associated", self.image]), 300)
         self.mount()
 
     def fill(self, leave=0):
