@@ -76,6 +76,9 @@ impl ReplicaManager {
                 conditions.add(Code::DiskFull, &dir.path().to_string_lossy());
             }
         }
+        for (path, _) in self.logs.unusable() {
+            conditions.add(Code::LogDirectoryFailed, &path.to_string_lossy());
+        }
         self.add_tiering_conditions(conditions);
         if let Some(warning) = shortage::recent_warning() {
             conditions.add(Code::ResourceShortage, &warning);
@@ -143,7 +146,8 @@ impl ReplicaManager {
         let (mut conditions, mut idle) = (Conditions::default(), Vec::new());
         let (now, mut lock_wait) = (self.env.clock.now(), HUNG_AFTER);
         // A failed directory is the cause of its offline logs, and has its own condition.
-        let has_failed_dir = self.logs.dirs().iter().any(|dir| dir.is_failed());
+        let has_failed_dir =
+            !self.logs.unusable().is_empty() || self.logs.dirs().iter().any(|dir| dir.is_failed());
         for topic in self.topics() {
             for (index, slot) in (0..).zip(&topic.partitions) {
                 let Some(registration) = image.topics().partition(&topic.name, index) else { continue };
