@@ -152,7 +152,7 @@ impl VoterLife {
             // Somebody else adds it, with the listeners that it has then.
             _ if self.joins == Joins::Never => {
                 tracing::info!(
-                    "This controller is an observer until `kafka-metadata-quorum add-controller` makes it a voter"
+                    "This controller is an observer until `ottla cluster controllers add` makes it a voter"
                 );
             }
             lost => {
