@@ -12,6 +12,7 @@ from rig.admin import admin_at, create_coordinator_topics, create_topics  # noqa
 from rig.broker import OPEN, Broker, against, share_ports  # noqa: E402
 from rig.cluster import Cluster  # noqa: E402
 from rig.java import Tools  # noqa: E402
+from rig.runbook import Runbook  # noqa: E402
 
 NEEDS = ("java", "kcat", "kerberos", "prometheus", "minio", "azurite", "browser", "go", "node", "network", "disks", "image")
 
@@ -105,6 +106,12 @@ def new_cluster(ends):
         return made
 
     return make
+
+
+@pytest.fixture
+def book(request, tmp_path, ends):
+    """The runbook that the test is named after: test_disk_full follows disk-full.md."""
+    return Runbook(request.node.originalname.removeprefix("test_").replace("_", "-"), tmp_path, ends)
 
 
 _count = itertools.count(1)

@@ -1,6 +1,6 @@
 //! `cargo dev test`: everything that CI checks. Builds, installs what real clients need, and runs every functional test
 //! and the linters. `--all` adds the fuzz targets, both installs, the release checks, the instruction counts,
-//! a load test of the shipped build, and the Helm chart.
+//! a load test of the shipped build, the runbooks and the Helm chart.
 //!
 //! Clients and brokers wait for each other most of the time, so whatever has no deadline runs beside them at a low priority.
 //!
@@ -27,11 +27,13 @@ const WORKERS_MAX: usize = 6;
 /// The conda-forge packages that the chart's tests need. `compat-tests/rig/kube_api.py` names the same versions.
 const KUBERNETES: [(&str, &str); 3] =
     [("kubernetes-helm", "4.2.0"), ("kubernetes-server", "1.34.3"), ("etcd", "3.4.16")];
+/// The pytest options for the runbooks' tests. They mostly wait, so the number of workers does not depend on the cores.
+const RUNBOOKS: [&str; 5] = ["compat-tests", "-o", "python_files=runbooks_*.py", "-n", "4"];
 
 /// Options of `cargo dev test`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Also the fuzz targets, both installs, the release checks, the instruction counts, the shipped build and the Helm chart
+    /// Also the fuzz targets, both installs, the release checks, the instruction counts, the shipped build, the runbooks and the Helm chart
     #[arg(long, conflicts_with_all = ["rust_only", "compat_only"])]
     all: bool,
     /// Only the Rust tests
@@ -89,6 +91,7 @@ pub(crate) fn run(args: &Args) -> bool {
             }
             Err(why) => tally_of([("shipped build", Outcome::Failed(why))]),
         });
+        checks.merge(pytest(&built_for_tests("ottla"), &RUNBOOKS));
         checks.merge(helm_chart());
     }
     println!("\n--- all of it, in {} s", began.elapsed().as_secs());
@@ -102,7 +105,7 @@ pub(crate) fn run(args: &Args) -> bool {
     }
     if everything && !args.all {
         println!(
-            "not run without --all: fuzz targets, both installs, release checks, instruction counts, the shipped build, the Helm chart"
+            "not run without --all: fuzz targets, both installs, release checks, instruction counts, the shipped build, the runbooks, the Helm chart"
         );
     }
     for Missing { what, why } in &missing {

@@ -1,0 +1,218 @@
+"""The runbooks for controllers. A node that starts without a quorum serves no clients, so broker 4 keeps running and provides the views."""
+import json
+import re
+import shlex
+import shutil
+from functools import partial
+
+from rig import faults, places
+from rig.broker import CLUSTER_ID, READY, Broker, free_port
+from rig.faults import METADATA_LOG
+from rig.runbook import Runbook, corrupt, reconfigure, segment
+from rig.wait import until
+
+DISK_LOST, MAJORITY_LOST = "controller-disk-lost", "controller-majority-lost"
+
+
+def addresses(nodes: list[Broker]) -> list[str]:
+    return [f"{node.host}:{node.controller_port}" for node in nodes[:3]]
+
+
+def format_dynamic_quorum(book: Runbook, nodes: list[Broker]) -> None:
+    voters = ",".join(f"{number}@{address}:{str(number) * 21}A" for number, address in enumerate(addresses(nodes), 1))
+    for node in nodes:
+        reconfigure(node, {"controller.quorum.voters": "", "controller.quorum.bootstrap.servers": ",".join(addresses(nodes))})
+    for node in nodes[:3]:
+        book.ottla(f"format -t {CLUSTER_ID} -c {node.config} --initial-controllers {voters}")
+
+
+def cluster_id(node: Broker) -> str:
+    return str(re.findall(r"cluster\.id=(\S+)", (node.data / "meta.properties").read_text())[0])
+
+
+def is_ready(node: Broker) -> bool:
+    return READY in node.since_start()
+
+
+def start_empty(book: Runbook, node: Broker, cluster: str) -> None:
+    _, *arguments = shlex.split(book.command("ottla start", {"ID": cluster}, DISK_LOST))
+    node.launch([str(places.OTTLA), *arguments])
+    until(f"{node.name} has formatted its directory", lambda: "Serving metrics" in node.since_start())
+
+
+def until_voter(book: Runbook, node: Broker, page: str | None = None) -> None:
+    def is_voter() -> bool:
+        members = json.loads(book.run("controllers list", append="--json", page=page))["controllers"]
+        meta = (node.data / "meta.properties").read_text()
+        return any(it["directory_id"] in meta and it["role"] != "observer" and it["lag"] == 0 for it in members)
+
+    until(f"{node.name} is a voter without lag", is_voter, every=0.2)
+
+
+def recover_majority(book: Runbook, survivor: Broker, lost: list[Broker]) -> None:
+    assert re.search(r"offset \d+ of epoch \d+", book.run("--sole-controller", survivor, page=MAJORITY_LOST))
+    book.run("--write", survivor, page=MAJORITY_LOST)
+    survivor.start()
+    if lost:
+        until("the lost brokers are fenced", lambda: len(book.cluster.metadata(nodes=[survivor]).brokers) == 1)
+        book.run("cluster health", status=1, page=MAJORITY_LOST)
+        book.elect_unclean()
+    for node in lost:
+        if (node.data / METADATA_LOG).exists():
+            book.move_away(node.data / METADATA_LOG)
+        start_empty(book, node, cluster_id(survivor))
+        until(f"{node.name} is ready", partial(is_ready, node))
+        until_voter(book, node, DISK_LOST)
+
+
+def test_no_active_controller(book: Runbook) -> None:
+    first, second, _, broker = book.configure(4, 3)
+    book.start("3:4")
+    first.kill()
+    second.kill()
+    book.until_logged(broker, "Heartbeat to")
+    book.until_diagnosed("NO_ACTIVE_CONTROLLER", "STALE_METADATA")
+    book.write()
+    first.start()
+    until_voter(book, first)
+    second.start()
+    book.finish()
+
+
+def test_controller_addresses_changed(book: Runbook) -> None:
+    *controllers, broker = nodes = book.configure(4, 3)
+    format_dynamic_quorum(book, nodes)
+    book.start("1:2:3")
+    for node in controllers:
+        node.kill()
+        node.controller_port = free_port()
+    bootstrap = {"controller.quorum.bootstrap.servers": ",".join(addresses(nodes))}
+    for node, address in zip(controllers, addresses(nodes), strict=True):
+        reconfigure(node, {"listeners": f"PLAINTEXT://{node.bootstrap},CONTROLLER://{address}", **bootstrap})
+        node.launch()
+    book.until_logged(controllers[0], "no active controller")
+    book.until_diagnosed("NO_ACTIVE_CONTROLLER", on=broker)
+    voters = ",".join(f"{number}@{address}" for number, address in enumerate(addresses(nodes), 1))
+    for node in controllers:
+        node.stop()
+        reconfigure(node, {"controller.quorum.voters": voters})
+    book.cluster.start()
+    book.until_diagnosed("BROKERS_DOWN", on=controllers[0])
+    broker.kill()
+    reconfigure(broker, bootstrap)
+    broker.start()
+    until_voter(book, controllers[0])
+    book.finish()
+
+
+def test_controller_disk_lost(book: Runbook) -> None:
+    *_, lost = nodes = book.configure(3, 3)
+    format_dynamic_quorum(book, nodes)
+    book.start("3:1:2")
+    lost.kill()
+    faults.wipe_directories(lost)
+    book.until_diagnosed("CONTROLLERS_LAGGING", "BROKERS_DOWN")
+    assert CLUSTER_ID in book.run("cluster describe")
+    start_empty(book, lost, CLUSTER_ID)
+    book.run("controllers remove", values={"N": 3}, append="--yes")
+    book.run("controllers add", lost)
+    until("the node is ready", lambda: is_ready(lost))
+    until_voter(book, lost)
+    book.finish()
+
+
+def test_controller_log_corrupt(book: Runbook) -> None:
+    book.configure(3, 3)
+    book.start("1:2:3")
+    leader = book.cluster.active_controller()
+    node = book.cluster.others(leader)[0]
+    log = segment(node, log=METADATA_LOG)
+    node.stop()
+    corrupt(log, log.stat().st_size - 10)
+    node.start()
+    book.until_logged(node, "Truncating the metadata log")
+    until_voter(book, node)
+    book.check_recovered()
+
+    node.stop()
+    corrupt(log)
+    node.launch()
+    book.until_exited(node, "Restore the metadata log")
+    book.until_diagnosed("CONTROLLERS_LAGGING", "BROKERS_DOWN")
+    assert "leader" in book.run("controllers list")
+    book.move_away(log.parent)
+    node.start()
+    until_voter(book, node)
+    book.finish()
+
+
+def test_controller_majority_lost(book: Runbook) -> None:
+    *lost, survivor = book.configure(3, 3)
+    book.start("1:2:3")
+    for node in lost:
+        node.pause()
+    for node in lost:
+        node.kill()
+        faults.wipe_directories(node)
+    book.until_diagnosed("NO_ACTIVE_CONTROLLER", "STALE_METADATA")
+    survivor.stop()
+    recover_majority(book, survivor, lost)
+    book.finish()
+
+
+def test_controllers_started_empty(book: Runbook) -> None:
+    *empty, survivor = nodes = book.configure(3, 3)
+    for node in nodes:
+        node.format("4.3")
+    book.start("1:2:3")
+    for node in empty:
+        node.kill()
+    for node in empty:
+        reconfigure(node, {"log.dirs": node.dir / "wrong"})
+        node.launch()
+    for node in empty:
+        book.until_logged(node, "Not forming")
+    book.until_diagnosed("NO_ACTIVE_CONTROLLER", on=survivor)
+    for node in empty:
+        node.stop()
+        reconfigure(node, {"log.dirs": node.data})
+    book.cluster.start()
+    book.finish()
+
+
+def test_two_quorums(book: Runbook) -> None:
+    *empty, survivor = nodes = book.configure(3, 3)
+    book.start("1:2:3")
+    book.cluster.kill()
+    for node in empty:
+        faults.wipe_directories(node)
+        node.launch()
+    until("the empty controllers form a quorum", lambda: all(map(is_ready, empty)))
+    survivor.launch()
+    book.until_exited(survivor, "two quorums")
+    book.until_diagnosed("CONTROLLERS_LAGGING")
+    book.cluster.stop()
+    assert [re.findall(r"with (\d+) topic", book.run("--sole-controller", node)) for node in nodes] == [["0"], ["0"], ["1"]]
+    recover_majority(book, survivor, empty)
+    book.finish()
+
+
+def test_metadata_log_diverged(book: Runbook) -> None:
+    controller, broker = book.configure()
+    book.start("2")
+    controller.stop()
+    older = shutil.copytree(controller.data, book.scratch / "older")
+    controller.start()
+    book.ottla("topics create later --partitions 50")
+    book.cluster.until_in_sync("later")
+    broker.stop()
+    controller.stop()
+    book.move_away(controller.data)
+    shutil.move(older, controller.data)
+    recover_majority(book, controller, [])
+    broker.launch()
+    book.until_exited(broker, "differs from")
+    book.until_diagnosed("BROKERS_DOWN", "OFFLINE_PARTITIONS")
+    book.move_away(broker.data / METADATA_LOG)
+    broker.start()
+    book.finish()

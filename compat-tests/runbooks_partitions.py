@@ -1,0 +1,176 @@
+"""The runbooks for offline partitions, corrupt or missing logs, and transactions. Node 1 is the controller."""
+import json
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from rig import faults, segments
+from rig.faults import METADATA_LOG
+from rig.runbook import LARGE, PARTITION, TOPIC, Runbook, corrupt, reconfigure, segment
+from rig.wait import until
+from test_cli_resources import produce_without_coordinator
+
+
+def test_partition_offline(book: Runbook) -> None:
+    controller, leader, follower = book.configure(3)
+    book.start("2:3")
+    follower.stop()
+    book.write()
+    leader.kill()
+    follower.start()
+    book.until_logged(controller, "No leader")
+    book.until_diagnosed("OFFLINE_PARTITIONS", "BROKERS_DOWN")
+    assert PARTITION in book.run("cluster health", status=1)
+    assert "partition-offline.md" in book.run("explain partition", status=3)
+    book.elect_unclean()
+    book.records.pop()
+    faults.wipe_directories(leader)
+    leader.start()
+    book.finish()
+
+
+def test_hanging_transaction(book: Runbook) -> None:
+    _, broker = book.configure(properties={"transaction.partition.verification.enable": "false"})
+    book.start("2:1")
+    produce_without_coordinator(broker, TOPIC, 4242)
+    book.write()
+    book.until_diagnosed("HANGING_TRANSACTION")
+    assert "4242" in book.run("explain partition", status=3)
+    [[found]] = json.loads(book.run("find-hanging", append="--json")).values()
+    book.run("txn abort", values={"4711": found["start_offset"]}, append="--yes")
+    book.finish()
+
+
+@pytest.mark.disks
+def test_corrupt_replica(book: Runbook) -> None:
+    _, broker = book.configure(disks=1, properties={"log.segment.bytes": 64 << 20})
+    disk = book.cluster.node(2).disks[0]
+    book.start("2:1", records=20, size=LARGE)
+    broker.stop()
+    intact = segment(broker).read_bytes()
+    corrupt(segment(broker), LARGE + 1000)
+    # The repair needs space for a copy of the truncated records. Otherwise it would end before the views could show it.
+    disk.fill(leave=16 << 20)
+    broker.start()
+    book.until_logged(broker, "Found a corrupt")
+    book.until_diagnosed("REPLICA_CORRUPT", "UNDER_REPLICATED")
+    assert "corrupt-replica.md" in book.run("explain partition")
+    assert re.search(r'"leader": ?1', book.run("topics describe", append="--json"))
+    disk.empty()
+    book.until_logged(broker, "Truncated the corrupt")
+    book.finish()
+    broker.stop()
+    is_repaired = segment(broker).read_bytes().startswith(intact)
+    assert is_repaired
+
+
+def test_corrupt_only_replica(book: Runbook) -> None:
+    _, broker = book.configure()
+    book.start("2", size=LARGE)
+    broker.stop()
+    corrupt(segment(broker, 1))
+    broker.start()
+    book.fetch(broker, 1)
+    book.until_logged(broker, "at or after offset")
+    book.until_diagnosed("ONLY_REPLICA_CORRUPT")
+    broker.stop()
+    assert "1 of 1 logs are corrupt" in book.run("ottla repair", broker, status=1)
+    book.run("--write", broker)
+    del book.records[1]
+    assert list(broker.data.glob("*-stray"))
+    broker.start()
+    book.elect_unclean()
+    book.finish()
+
+
+def test_corrupt_in_different_places(book: Runbook) -> None:
+    _, leader, follower = book.configure(3)
+    book.start("2:3", records=5, size=LARGE)
+    follower.stop()
+    corrupt(segment(follower, 1))
+    target = segment(leader, 3)
+    corrupt(target)
+    follower.start()
+    book.until_logged(follower, "Truncated the corrupt")
+    book.until_logged(leader, "at or after offset")
+    book.until_diagnosed("ONLY_REPLICA_CORRUPT", "UNDER_REPLICATED")
+    for saved in (follower.data / PARTITION).glob("saved-*"):
+        shutil.copy(saved, book.scratch)
+    leader.stop()
+    assert target.name in book.run("ottla repair", leader, status=1)
+    name = {"00000000000000003000.log": target.name}
+    book.run("cp ", values={"saved-3000-4000": "saved-3-4", **name})
+    [(position, size)] = re.findall(r"position\W+(\d+).*?size\W+(\d+)", book.run("log dump", values=name, append="--json"))
+    book.run("tail ", values={"POSITION": position, "FILE": target.name, "BYTES": size}, append=f"> {target}")
+    for suffix in (".index", ".timeindex"):
+        target.with_suffix(suffix).unlink()
+    book.run("log verify", append=str(target.parent))
+    leader.start()
+    until("the saved files are deleted", lambda: not list((follower.data / PARTITION).glob("saved-*")))
+    # The page names this command only in its warning.
+    book.page.commands.remove("ottla repair --write")
+    book.finish()
+
+
+def test_files_missing(book: Runbook) -> None:
+    controller, broker = book.configure(properties={"log.cleaner.enable": "false"})
+    book.start("2", "cleanup.policy=compact", size=LARGE)
+    for path, line in [(broker.data / PARTITION, "missing or empty"), (segment(broker), "the segment is missing")]:
+        broker.stop()
+        backup = book.move_away(path)
+        broker.start()
+        book.until_logged(broker, line)
+        book.until_diagnosed("LOG_FILES_MISSING")
+        assert PARTITION in book.run("cluster health", status=1)
+        broker.stop()
+        if backup.is_dir():
+            shutil.move(backup, path)
+        else:
+            book.run("-p orders-0 --write", broker)
+            del book.records[0]
+        broker.start()
+        book.elect_unclean()
+        book.check_recovered()
+
+    controller.stop()
+    log = segment(controller, log=METADATA_LOG)
+    log.write_bytes(b"".join(segments.batches(log.read_bytes())[:-1]))
+    controller.launch()
+    book.until_exited(controller, "was synced up to")
+    book.until_diagnosed("NO_ACTIVE_CONTROLLER")
+    book.run("--sole-controller", controller)
+    broker.kill()
+    book.move_away(broker.data / METADATA_LOG)
+    book.cluster.start()
+    book.finish()
+
+
+def test_restore_stray_log(book: Runbook) -> None:
+    _, broker = book.configure()
+    old, new = broker.dir / "old", broker.dir / "new"
+    reconfigure(broker, {"metadata.log.dir": broker.data, "log.dirs": old})
+    book.start("2")
+
+    def restart(*directories: Path) -> None:
+        broker.stop()
+        reconfigure(broker, {"log.dirs": ",".join(map(str, directories))})
+        broker.start()
+
+    # The partition continues on a new disk, the old disk returns, and then the new one is lost.
+    restart(new)
+    book.elect_unclean()
+    book.ottla(f"produce {TOPIC}", stdin="lost\n")
+    restart(old, new)
+    [stray] = until("the old log is a stray", lambda: list(old.glob("*-stray")))
+    restart(old)
+    book.until_diagnosed("LOG_DIRECTORY_MISSING", "OFFLINE_PARTITIONS", "STRAY_LOGS")
+    assert book.run("log dump", values={"DIRECTORY": stray})
+    broker.stop()
+    if (old / PARTITION).exists():
+        book.move_away(old / PARTITION)
+    stray.rename(old / PARTITION)
+    broker.start()
+    book.elect_unclean()
+    book.finish()
