@@ -187,7 +187,7 @@ def test_log_dump_and_verify(broker, topic, tmp_path):
     assert [(b["base_offset"], b["base_sequence"], b["compression"], [r["value"] for r in b["records"]]) for b in batches] == [
         (0, 0, "gzip", ["a", "b"]), (2, 0, "gzip", ["c"])]
     assert b'value="c"' in ottla("log", "dump", directory, "--records").stdout
-    assert json.loads(ottla("log", "verify", directory, "--json").stdout) == {"segments": 1, "batches": 2, "records": 3, "problems": [], "status": "healthy", "findings": []}
+    assert json.loads(ottla("log", "verify", directory, "--json").stdout) == {"segments": 1, "batches": 2, "records": 3, "problems": []}
     second, copy = batches[1]["position"], tmp_path / f"{0:020}.log"
     data = (directory / copy.name).read_bytes()[:second + batches[1]["size"]]
     for corrupt in [data[:-1], data[:-1] + bytes([data[-1] ^ 1]), data[:second] * 2, data[:second] + b"\xff" * 100]:
@@ -233,7 +233,7 @@ def test_balance_drain_reassign_and_health(new_cluster, tmp_path):
         configs = [config for resource in resources for config in admin.describe_configs([resource])[resource].result(30).values()]
         return [config.value for config in configs if ".replication.throttled." in config.name and config.source in (1, 2)]
 
-    assert result(node, "cluster", "health") == {"healthy": True, "problems": []}
+    assert result(node, "cluster", "health") == {"healthy": True, "problems": [], "status": "healthy", "findings": []}
     assert b"--yes" in cli(node, "cluster", "balance", status=2).stderr
     assert sum(3 in move["to"] for move in result(node, "cluster", "balance", "--dry-run")["moves"]) == 4
     assert loads() == [(6, 6), (6, 0), (0, 0)]
