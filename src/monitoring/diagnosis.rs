@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::{join_all, join3};
 use tokio::time::{Instant, timeout};
 
-use super::health::sample_quorum;
+use super::health::sample_quorum_within;
 use super::{Monitor, NodeState};
 use crate::admin::explain::Severity;
 use crate::admin::health::{
@@ -91,7 +91,9 @@ async fn controller_state(broker: &Broker) -> ControllerState {
     if !node_report::has_controller(broker) {
         return no_controller(broker);
     }
-    let Some(sample) = sample_quorum(broker).await else { return no_controller(broker) };
+    let Some(sample) = sample_quorum_within(broker, CHECK_TIMEOUT).await else {
+        return no_controller(broker);
+    };
     let lagging =
         sample.voters.iter().filter(|(id, at)| *id != sample.leader && sample.now - *at > VOTER_LAG_MAX_MS);
     ControllerState::Active { lagging: lagging.map(|(id, _)| *id).collect() }

@@ -173,10 +173,14 @@ where
 }
 
 pub(super) async fn sample_quorum(broker: &Broker) -> Option<QuorumSample> {
+    sample_quorum_within(broker, QUORUM_TIMEOUT).await
+}
+
+pub(super) async fn sample_quorum_within(broker: &Broker, limit: Duration) -> Option<QuorumSample> {
     let topic = TopicData::default().with_topic_name(text("__cluster_metadata").into());
     let request = DescribeQuorumRequest::default()
         .with_topics(vec![topic.with_partitions(vec![PartitionData::default()])]);
-    let response = broker.controller.call_as_node(1, &request, Instant::now() + QUORUM_TIMEOUT).await.ok()?;
+    let response = broker.controller.call_as_node(1, &request, Instant::now() + limit).await.ok()?;
     let (leader, now, voters): (_, _, Vec<_>) = match response {
         None => {
             let voters =

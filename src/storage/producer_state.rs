@@ -90,6 +90,11 @@ impl ProducerEntry {
         }
     }
 
+    /// When the producer last wrote. Its own timestamps may be event times, so they count only if the time of the append is unknown.
+    pub(crate) fn last_write_time(&self) -> Ms {
+        if self.appended_at == Ms::MIN { self.last_timestamp } else { self.appended_at }
+    }
+
     /// The retained batches of the latest epoch, oldest first.
     pub fn batches(&self) -> &[BatchMetadata] {
         &self.batches[..usize::from(self.batch_count)]

@@ -34,7 +34,7 @@ pub(super) async fn check(broker: &Broker, mut idle: Vec<IdleTransaction>, condi
         Ok(Some(hanging)) => hanging.iter().for_each(|it| conditions.add(Code::HangingTransaction, it)),
         _ => conditions.add(
             Code::LimitedEvidence,
-            "its open transactions were not checked: a coordinator is unavailable, or runs an older release",
+            "its open transactions were not checked: the controller or a coordinator is unavailable, or runs an older release",
         ),
     }
 }
@@ -59,7 +59,8 @@ async fn find(
         coordinated.extend(report.transactions);
     }
     idle.retain(|it| !coordinated.contains(&(it.producer, it.partition.name().to_string())));
-    if !idle.is_empty() && !unsearched.is_empty() {
+    // Without its lease this broker may have been replaced as the leader, and then never receives the markers.
+    if !idle.is_empty() && (!unsearched.is_empty() || broker.replicas.lease().check().is_err()) {
         return None;
     }
     let confirm = move || {
@@ -92,8 +93,14 @@ async fn search_at(
 /// Reports the transactions of `producers` that this broker coordinates.
 pub(super) async fn search(broker: &Broker, producers: &BTreeSet<ProducerId>) -> NodeReport {
     let mut report = NodeReport::default();
-    for shard in broker.transactions.partitions() {
-        if let Some(found) = search_shard(broker, shard, producers).await {
+    // A busy shard replies only once its earlier records are replicated, so the shards are asked at the same time.
+    let (shards, mut searches) = (broker.transactions.partitions(), Vec::new());
+    for &shard in &shards {
+        searches.push(search_shard(broker, shard, producers));
+    }
+    let results = join_all(searches).await;
+    for (shard, found) in shards.into_iter().zip(results) {
+        if let Some(found) = found {
             report.searched.push(shard);
             report.transactions.extend(found);
         }

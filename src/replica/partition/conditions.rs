@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Partition, Role, State};
 use crate::admin::health::{Code, Conditions};
+use crate::config::topic::Durability;
 use crate::env::shortage;
 use crate::metadata::topics::directory;
 use crate::metadata::{MetadataImage, NO_LEADER, Partition as Registration};
@@ -49,7 +50,7 @@ impl IdleTransaction {
     }
 }
 
-/// The producer, the start offset and the last timestamp of each open transaction of a leader whose log is open.
+/// The producer, the start offset and the time of the last write of each open transaction of a leader whose log is open.
 fn open_transactions(state: &mut State) -> Vec<(ProducerId, Offset, Ms)> {
     let (is_leader, high_watermark) = (matches!(state.role, Role::Leader(_)), state.commit.high_watermark());
     let Some(log) = state.log_if_any() else { return Vec::new() };
@@ -62,7 +63,7 @@ fn open_transactions(state: &mut State) -> Vec<(ProducerId, Offset, Ms)> {
     let producers = log.active_producers().unwrap_or_default();
     producers
         .into_iter()
-        .filter_map(|(id, it)| Some((id, it.current_txn_first_offset?, it.last_timestamp)))
+        .filter_map(|(id, it)| Some((id, it.current_txn_first_offset?, it.last_write_time())))
         .collect()
 }
 
@@ -100,14 +101,14 @@ impl ReplicaManager {
         if !is_complete {
             conditions.add(Code::Incomplete, "the scan of its logs failed or timed out");
         }
-        syncs.iter().flatten().for_each(|detail| conditions.add(Code::DiskHung, detail));
+        syncs.iter().flatten().for_each(|(code, detail)| conditions.add(*code, detail));
         strays.iter().flatten().for_each(|path| conditions.add(Code::StrayLogs, path));
         self.add_known_conditions(&mut conditions);
         (conditions, idle)
     }
 
     /// The disk watchdog cannot serve here, because it does not run on a single broker.
-    async fn find_hung_sync(&self, dir: &LogDir) -> Option<String> {
+    async fn find_hung_sync(&self, dir: &LogDir) -> Option<(Code, String)> {
         let (first, steps, started) =
             (self.shared.oldest_syncs(dir.path()), dir.sync_steps(), Instant::now());
         loop {
@@ -117,10 +118,19 @@ impl ReplicaManager {
                 return None;
             }
             if started.elapsed() >= HUNG_AFTER {
-                return Some(hang("an fsync", dir));
+                return Some((self.code_of_slow_sync(dir), hang("an fsync", dir)));
             }
             sleep(SYNC_POLL_INTERVAL).await;
         }
+    }
+
+    /// With `replicated` durability no produce waits for an fsync, and a healthy disk may take long over a whole segment.
+    fn code_of_slow_sync(&self, dir: &LogDir) -> Code {
+        let topics = self.topics();
+        let is_awaited = topics.iter().flat_map(|topic| topic.iter()).any(|it| {
+            it.settings().durability == Durability::Fsync && it.log_dir.load().path() == dir.path()
+        });
+        if is_awaited { Code::DiskHung } else { Code::LimitedEvidence }
     }
 
     async fn list_stray_logs(&self) -> Option<Vec<String>> {
@@ -153,10 +163,14 @@ impl ReplicaManager {
                     Slot::Offline => (false, true),
                     Slot::Damaged => (true, true),
                     Slot::Here(partition) => {
+                        let dir = partition.log_dir.load_full();
+                        let creations = dir.creation_steps();
                         let Some(mut state) = partition.state.try_lock_for(lock_wait) else {
                             if !std::mem::take(&mut lock_wait).is_zero() {
-                                let dir = partition.log_dir.load_full();
-                                conditions.add(Code::DiskHung, &hang("a read or write", &dir));
+                                // A disk on which logs are being created is only busy.
+                                let is_busy = dir.creation_steps() != creations;
+                                let code = if is_busy { Code::LimitedEvidence } else { Code::DiskHung };
+                                conditions.add(code, &hang("a read or write", &dir));
                             }
                             continue;
                         };
@@ -218,4 +232,21 @@ impl ReplicaManager {
 
 fn hang(operation: &str, dir: &LogDir) -> String {
     format!("{operation} in {} has not finished in {} ms", dir.path().display(), HUNG_AFTER.as_millis())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::test_cluster::Cluster;
+
+    #[tokio::test]
+    async fn a_slow_fsync_is_a_hang_only_if_writes_wait_for_it() {
+        for (durability, code) in
+            [(Durability::Fsync, Code::DiskHung), (Durability::Replicated, Code::LimitedEvidence)]
+        {
+            let cluster = Cluster::with_partition(durability, 2);
+            assert_eq!(cluster.manager(1).code_of_slow_sync(&cluster.manager(1).logs().dirs()[0]), code);
+            cluster.stop().await;
+        }
+    }
 }
