@@ -191,7 +191,26 @@ impl Diagnosis {
         let items = self.items.get(&code).map(Vec::as_slice).unwrap_or_default();
         let more = if items.len() > EXAMPLES_MAX { ", ..." } else { "" };
         let examples = items[..items.len().min(EXAMPLES_MAX)].join(", ");
+        // Alerts match the wording of the messages that are spelled out here.
+        let of_nodes = |sentence: fn(&str, &str) -> String| {
+            let mut sentences = Vec::new();
+            for item in items.iter().take(EXAMPLES_MAX) {
+                let (node, detail) = item.trim_start_matches("broker ").split_once(':').unwrap_or_default();
+                sentences.push(sentence(node, detail.trim_start()));
+            }
+            sentences.join(". ") + more
+        };
         let label = match code {
+            Code::NoActiveController => {
+                return format!("No active controller responds to this node. {examples}");
+            }
+            Code::LogDirectoryFailed => {
+                return of_nodes(|node, path| format!("Log directory {path} of node {node} is offline"));
+            }
+            Code::DiskFull => {
+                return of_nodes(|node, path| format!("Log directory {path} of node {node} is full"));
+            }
+            Code::RemoteStorageFailed => return of_nodes(|node, why| format!("Node {node}: {why}")),
             Code::OfflinePartitions => "Offline",
             Code::UnderMinIsr => "Below min.insync.replicas",
             Code::UnderReplicated => "Under-replicated",

@@ -62,6 +62,21 @@ fn a_report_is_bounded_and_only_problems_make_the_cluster_unhealthy() {
 }
 
 #[test]
+fn messages_keep_the_wording_that_alerts_match() {
+    for (code, message) in [
+        (Code::LogDirectoryFailed, "Log directory /a:b of node 1 is offline"),
+        (Code::DiskFull, "Log directory /a:b of node 1 is full"),
+        (Code::RemoteStorageFailed, "Node 1: /a:b"),
+    ] {
+        let mut conditions = Conditions::default();
+        conditions.add(code, "/a:b");
+        assert_eq!(Diagnosis::of(evidence(Ok(conditions))).message(code), message);
+    }
+    let lost = Diagnosis::of_controller(ControllerState::Missing("why".to_owned()));
+    assert_eq!(lost.message(Code::NoActiveController), "No active controller responds to this node. why");
+}
+
+#[test]
 fn every_code_is_documented_with_its_severity_and_runbook() {
     let page = include_str!("../../docs/reference/findings.md");
     assert!(Code::ALL.is_sorted_by_key(|code| code.info().severity));
