@@ -88,6 +88,18 @@ def test_transactions(node, name):
     until("no transaction is open", lambda: scraped(node, "ottla_transaction_max_age_seconds") == [0])
 
 
+def test_an_open_transaction_with_old_event_times_has_a_lag_and_is_not_late(node, name):
+    def lag():
+        return scraped(node, "kafka_cluster_partition_laststableoffsetlag", topic=name)
+
+    producer = open_transaction(node, name, [create(node, name)])
+    write(node, name, [3_600_000], producer=producer)
+    assert lag() == [2]
+    assert scraped(node, "kafka_server_replicamanager_partitionswithlatetransactionscount") == [0]
+    producer.commit_transaction(60)
+    until("the records are stable", lambda: lag() == [0])
+
+
 def test_a_partial_lag_and_a_pause_are_shown(node, cli, name):
     with consumer(node, create(node, name, partitions=3), {}) as client:
         join(client, name)

@@ -93,6 +93,8 @@ metrics! {
         UNDER_MIN_ISR: Gauge "kafka_server_replicamanager_underminisrpartitioncount" [];
         /// Partitions led here whose ISR has exactly min.insync.replicas members.
         AT_MIN_ISR: Gauge "kafka_server_replicamanager_atminisrpartitioncount" [];
+        /// Partitions led here whose first open transaction has had no write for transaction.max.timeout.ms plus 5 minutes. A log that is unused since the start is not counted.
+        LATE_TRANSACTIONS: Gauge "kafka_server_replicamanager_partitionswithlatetransactionscount" [];
         /// ISR shrinks of partitions led here.
         ISR_SHRINKS: Counter "kafka_server_replicamanager_isrshrinks_total" [];
         /// ISR expansions of partitions led here.
@@ -111,6 +113,8 @@ metrics! {
         PARTITION_UNDER_REPLICATED: Gauge "kafka_cluster_partition_underreplicated" [topic, partition];
         /// The replication factor.
         PARTITION_REPLICAS: Gauge "kafka_cluster_partition_replicascount" [topic, partition];
+        /// The offsets between the last stable offset and the high watermark. A leader omits a log that is unused since the start.
+        PARTITION_STABLE_LAG: Gauge "kafka_cluster_partition_laststableoffsetlag" [topic, partition];
         /// Bytes in the replica's segments.
         LOG_SIZE: Gauge "kafka_log_log_size" [topic, partition];
         /// The log start offset.

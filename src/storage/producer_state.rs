@@ -490,6 +490,13 @@ impl ProducerState {
         self.ongoing.first().copied()
     }
 
+    /// When the producer of the first open transaction last wrote.
+    pub(crate) fn first_open_txn_write_time(&self) -> Option<Ms> {
+        let first = self.first_undecided_offset()?;
+        let entry = self.producers.values().find(|entry| entry.current_txn_first_offset == Some(first))?;
+        Some(entry.last_write_time())
+    }
+
     /// Forgets ended transactions whose marker is below the high watermark. True if there were any.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) -> bool {
         let before = self.unreplicated.len();

@@ -7,6 +7,10 @@ use crate::monitoring::exposition::Exposition;
 use crate::monitoring::exposition::Label::{Number, Text};
 use crate::monitoring::snapshot::Snapshot;
 use crate::replica::{ReplicaStatus, Traffic};
+use crate::types::Ms;
+
+/// As in Kafka, a coordinator gets this long to abort a transaction that has timed out.
+const LATE_TRANSACTION_MARGIN_MS: Ms = 300_000;
 
 pub(super) fn write(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Result {
     write_traffic(snapshot, out)?;
@@ -57,6 +61,10 @@ fn write_totals(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Result {
     out.single(metric::UNDER_REPLICATED, count(is_under_replicated))?;
     out.single(metric::UNDER_MIN_ISR, count(is_under_min_isr))?;
     out.single(metric::AT_MIN_ISR, count(is_at_min_isr))?;
+    let timeout_ms = Ms::from(snapshot.broker.config.transaction_max_timeout_ms);
+    let late_before = snapshot.broker.clock.now() - timeout_ms - LATE_TRANSACTION_MARGIN_MS;
+    let late = replicas().filter_map(|it| it.open_txn_write_time).filter(|at| (0..late_before).contains(at));
+    out.single(metric::LATE_TRANSACTIONS, late.count())?;
     out.single(metric::ISR_SHRINKS, manager.stats().isr_shrinks.get())?;
     out.single(metric::ISR_EXPANDS, manager.stats().isr_expands.get())?;
     let max_lag = replicas().map(|replica| replica.follower_lag).max().unwrap_or(0);
@@ -91,6 +99,7 @@ fn write_partitions(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Resul
     each(metric::PARTITION_AT_MIN_ISR, |it| Some(is_at_min_isr(it).into()))?;
     each(metric::PARTITION_UNDER_REPLICATED, |it| Some(is_under_replicated(it).into()))?;
     each(metric::PARTITION_REPLICAS, |it| Some(if it.is_leader { it.replication_factor.into() } else { 0 }))?;
+    each(metric::PARTITION_STABLE_LAG, |it| if it.is_leader { it.stable_lag } else { Some(0) })?;
     each(metric::LOG_SIZE, |it| it.bytes?.try_into().ok())?;
     each(metric::LOG_START_OFFSET, |it| Some(it.log_start_offset))?;
     each(metric::LOG_END_OFFSET, |it| Some(it.log_end_offset))?;

@@ -32,6 +32,10 @@ pub(crate) struct ReplicaStatus {
     pub(crate) min_isr: u16,
     /// How far a follower is behind the leader's high watermark.
     pub(crate) follower_lag: u32,
+    /// How far the last stable offset is behind the high watermark. `None` for a log that is not open.
+    pub(crate) stable_lag: Option<Offset>,
+    /// On the leader, when the producer of the first open transaction last wrote.
+    pub(crate) open_txn_write_time: Option<Ms>,
 }
 
 impl Partition {
@@ -58,6 +62,8 @@ impl Partition {
             replication_factor: small(replicas),
             min_isr: small(self.settings.load().min_insync_replicas.min(replicas)),
             follower_lag: if isr_size.is_some() { 0 } else { state.follower.lag() },
+            stable_lag: log.stable_lag_if_known(state.commit.high_watermark()),
+            open_txn_write_time: isr_size.and_then(|_| log.first_open_txn_write_time()),
         })
     }
 

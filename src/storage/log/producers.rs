@@ -25,6 +25,18 @@ impl Log {
         Ok(self.producers.producers())
     }
 
+    /// How far the last stable offset is behind the high watermark. `None` if the log would have to be opened.
+    pub(crate) fn stable_lag_if_known(&self, high_watermark: Offset) -> Option<Offset> {
+        self.size_if_known()?;
+        let stable = self.producers.stable_below(high_watermark).max(self.log_start_offset());
+        Some((high_watermark - stable).max(0))
+    }
+
+    /// When the producer of the first open transaction last wrote. Does not open the log.
+    pub(crate) fn first_open_txn_write_time(&self) -> Option<Ms> {
+        self.producers.first_open_txn_write_time()
+    }
+
     /// True if the log remembers the producer.
     pub fn knows_producer(&mut self, id: ProducerId) -> Result<bool, StorageError> {
         self.ready()?;
