@@ -71,6 +71,17 @@ fn retries_are_answered_with_their_offsets_and_gaps_refused() {
 }
 
 #[test]
+fn the_first_open_transaction_is_timed_by_its_last_append_if_that_is_known() {
+    let mut state = ProducerState::default();
+    assert_eq!(state.first_open_txn_write_time(), None);
+    replay(&mut state, &txn_batch(0, 1, 0, 0, 1));
+    assert!(state.apply(header(&txn_batch(1, 2, 0, 0, 1)), None, DAY).is_none());
+    assert_eq!(state.first_open_txn_write_time(), Some(1000));
+    replay(&mut state, &marker(2, 1, 0, true));
+    assert_eq!(state.first_open_txn_write_time(), Some(DAY));
+}
+
+#[test]
 fn epochs_fence_and_begin_at_zero() {
     let mut state = ProducerState::default();
     // Unknown producers may begin anywhere.
