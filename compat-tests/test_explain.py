@@ -9,7 +9,7 @@ import threading
 import time
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import KafkaException, Producer
 from rig import places
 from rig.admin import admin_at, create_topics
 from rig.broker import Broker, free_port
@@ -366,6 +366,32 @@ def test_a_hanging_transaction_and_what_each_permission_shows(secured, admin, al
     assert limited.keys() == {"INCOMPLETE"} and "needs Describe on the cluster" in limited["INCOMPLETE"]
     admin.follow(found["HANGING_TRANSACTION"], "--yes")
     admin.expect(question, HEALTHY="")
+
+
+def listed_to_alice(node):
+    """The bytes of an unfiltered ListRejections response, after SaslHandshake and SaslAuthenticate."""
+    with socket.create_connection(("127.0.0.1", node.users_port), timeout=60) as connection, connection.makefile("rb") as stream:
+        for key, version, body in [(17, 1, b"\0\5PLAIN"), (36, 0, b"\0\0\0\x0d\0alice\0secret"), (10031, 0, b"\0\1\0")]:
+            connection.sendall(struct.pack(">ihhih", 10 + len(body), key, version, 1, 0) + body)
+            response = stream.read(struct.unpack(">i", stream.read(4))[0])
+    return response
+
+
+def test_rejections_omit_what_the_user_may_not_describe(secured, admin, alice):
+    create(secured, "hidden-topic", config={"max.message.bytes": 1000})
+    producer = producer_at(secured, **{"client.id": "hidden-client"})
+    producer.produce("hidden-topic", bytes(2000))
+    assert producer.flush(60) == 0
+    with pytest.raises(KafkaException):
+        producer_at(secured, **{"transactional.id": "hidden-transactional-id", "transaction.timeout.ms": 24 * HOUR}).init_transactions(60)
+    alice.run("groups", "delete", "hidden-group", "--yes", status=1)
+    assert "hidden-client" in admin.findings("topic", "hidden-topic")["REQUESTS_REJECTED"]
+    for kind in ("topic", "group", "transactional-id"):
+        resource = f"hidden-{kind}"
+        assert resource.encode() not in listed_to_alice(secured)
+        admin.run("acls", "add", "--allow-principal", "User:alice", "--operation", "Describe", f"--{kind}", resource)
+        until(f"{resource} is listed", lambda resource=resource: resource.encode() in listed_to_alice(secured))
+    assert re.findall(rb"User:|max.message.bytes|hidden-client", listed_to_alice(secured)) == []
 
 
 def test_which_acl_decides(admin, alice, name):

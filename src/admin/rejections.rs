@@ -101,7 +101,7 @@ impl Rejection {
             duration(it.age_ms),
             if it.partition < 0 { String::new() } else { format!(" for partition {}", it.partition) },
             optional("client ", &it.client_id, " at "),
-            it.host,
+            if it.host.is_empty() { "another user" } else { it.host.as_str() },
             optional(" (", &it.principal, ")")
         );
         let (target, reason) = (target_text(it, None), &it.reason);

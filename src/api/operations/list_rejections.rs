@@ -25,13 +25,19 @@ impl Api for ListRejections {
         });
         let shows_principals = cx.is_allowed(Operation::Describe, Resource::Cluster);
         for it in &mut rejections {
-            // The details of a topic quote its settings.
             let resource = resource_of(it);
+            // `explain group` needs the clients of a group and of its fetches.
+            let is_consumer = resource.kind() == ResourceType::Group || it.request.ends_with("Fetch");
+            // The details of a topic quote its settings.
             if resource.kind() == ResourceType::Topic && !cx.is_allowed(Operation::DescribeConfigs, resource)
             {
                 it.detail.clear();
             }
             if !shows_principals {
+                if !is_consumer && *it.principal != **cx.principal().text() {
+                    it.client_id.clear();
+                    it.host.clear();
+                }
                 it.principal.clear();
             }
         }
