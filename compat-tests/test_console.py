@@ -649,7 +649,7 @@ def test_users_act_under_their_acls_and_learn_which_permission_is_missing(tab, s
 @pytest.mark.node
 def test_no_page_has_axe_findings(tab, secured):
     create_topics(secured, "axe")
-    producer = Producer({"bootstrap.servers": secured.bootstrap, "transactional.id": "axe", "log_level": 0})
+    producer = Producer({"bootstrap.servers": secured.bootstrap, "transactional.id": "axe", "transaction.timeout.ms": 600_000, "log_level": 0})
     producer.init_transactions(60)
     producer.begin_transaction()
     producer.produce("axe", b'{"n": 1}', bytes(range(32)), headers={"trace": "1"})
