@@ -90,6 +90,11 @@ impl ProducerEntry {
         }
     }
 
+    /// When the producer last wrote. Its own timestamps may be event times, so they count only if the time of the append is unknown.
+    pub(crate) fn last_write_time(&self) -> Ms {
+        if self.appended_at == Ms::MIN { self.last_timestamp } else { self.appended_at }
+    }
+
     /// The retained batches of the latest epoch, oldest first.
     pub fn batches(&self) -> &[BatchMetadata] {
         &self.batches[..usize::from(self.batch_count)]
@@ -483,6 +488,13 @@ impl ProducerState {
     /// Offset of the first record whose transaction is open.
     pub fn first_undecided_offset(&self) -> Option<Offset> {
         self.ongoing.first().copied()
+    }
+
+    /// When the producer of the first open transaction last wrote.
+    pub(crate) fn first_open_txn_write_time(&self) -> Option<Ms> {
+        let first = self.first_undecided_offset()?;
+        let entry = self.producers.values().find(|entry| entry.current_txn_first_offset == Some(first))?;
+        Some(entry.last_write_time())
     }
 
     /// Forgets ended transactions whose marker is below the high watermark. True if there were any.
