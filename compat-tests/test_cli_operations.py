@@ -113,6 +113,13 @@ def test_voters(ends):
     until("the controller is a voter again", lambda: number in voters())
     assert "DuplicateVoterException" in tool(node, f"metadata-quorum --command-config {other.config} add-controller", status=1)
 
+    # A voter that has just failed has no lag yet.
+    node = cluster.active_controller()
+    alive, dead = cluster.others(node)
+    dead.kill()
+    assert "would lack a majority" in cli(node, f"cluster controllers remove {cluster.number(alive)} --yes", status=1)
+    cli(node, f"cluster controllers remove {cluster.number(dead)} --yes")
+
 
 def test_the_last_replica_is_lost_only_by_an_unclean_election(new_cluster):
     cluster = new_cluster("cli-elect", nodes=2, controllers=1)
@@ -157,11 +164,15 @@ def test_decommission_resumes_after_a_kill(new_cluster, tmp_path):
     assert "t-0: replicas: 1,2. adding: 1. removing: 2." in tool(node, "reassign-partitions --list")
     assert "Successfully cancelled partition reassignment for: t-0" in tool(node, f"reassign-partitions --cancel {plan}")
 
-    with subprocess.Popen([places.OTTLA, "cluster", "decommission", "2", "--yes", "--throttle", "1", "-b", node.bootstrap]) as first:
+    log, command = tmp_path / "stderr", [places.OTTLA, "cluster", "decommission", "2", "--yes", "--throttle", "1", "-b", node.bootstrap]
+    with log.open("w") as stderr, subprocess.Popen(command, stderr=stderr) as first:
         try:
             until("the moves start", lambda: result(node, "reassign list")["reassignments"])
+            leaving.stop()
+            until("the command names the broker that it waits for", lambda: "Broker 2 is offline, and moves" in log.read_text())
         finally:
             first.kill()
+    cluster.start()
     assert result(node, "cluster decommission 2 --yes")["unregistered"]
     assert cli(node, "consume t -p 0 --until-end") == records
     assert "throttled" not in cli(node, "configs describe --broker 1") + cli(node, "configs describe --topic t")
@@ -172,3 +183,15 @@ def test_decommission_resumes_after_a_kill(new_cluster, tmp_path):
     cluster.start()
     until("the broker is still cordoned", lambda: result(node, "cluster log-dirs --broker 2")["log_dirs"][0]["cordoned"])
     assert result(node, "cluster balance --dry-run")["moves"] == []
+
+
+def test_decommission_does_not_take_hidden_topics_for_an_empty_broker(new_cluster):
+    properties = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}
+    cluster = new_cluster("cli-hidden", nodes=2, controllers=1, properties=properties)
+    node, leaving = cluster.nodes
+    create_topics(cluster, "t", assignment=[[2]])
+    tool(node, "acls --add --allow-principal User:other --operation All --topic *")
+    until("the topic is hidden", lambda: not result(node, "topics list")["topics"])
+    leaving.stop()
+    assert "needs Describe on all topics" in cli(node, "cluster decommission 2 --yes", status=1)
+    assert [it["id"] for it in result(node, "cluster describe")["brokers"]] == [1, 2]

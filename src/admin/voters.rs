@@ -1,10 +1,12 @@
 //! Adds controllers to the metadata quorum and removes them (KIP-853).
 
 use std::path::Path;
+use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::cluster::{Quorum, QuorumRole};
+use super::cluster::{self, Quorum, QuorumRole};
 use super::{Address, AdminClient, AdminError, KafkaError, Target};
 use crate::config::Props;
 use crate::config::directories::MetaProperties;
@@ -16,8 +18,9 @@ use crate::schema::api::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 use crate::schema::text;
 use crate::types::{Ms, NodeId};
 
-/// A follower that is further behind does not count towards a majority.
-const LAG_MAX_MS: Ms = 5_000;
+/// How long the remaining voters have to respond to the leader before a removal.
+const RESPONSE_WAIT_MS: Ms = 5_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A controller that is to become a voter.
 pub(crate) struct NewVoter {
@@ -115,10 +118,27 @@ pub(crate) async fn remove(client: &AdminClient, id: NodeId, directory_id: Uuid)
     Ok(KafkaError::check(response.error_code, response.error_message.as_deref())?)
 }
 
-/// True if a majority of the voters other than `removed` is caught up.
-pub(crate) fn has_majority_without(quorum: &Quorum, removed: NodeId) -> bool {
+/// Fails unless a majority of the voters other than `removed` catches up during this call. A voter that has just failed has no lag yet,
+/// and counting it would leave the quorum without a leader.
+pub(crate) async fn check_majority_without(client: &AdminClient, removed: NodeId) -> Result<(), AdminError> {
+    let started = Instant::now();
+    let mut waited_ms: Ms = 0;
+    while waited_ms < RESPONSE_WAIT_MS {
+        sleep(POLL_INTERVAL).await;
+        waited_ms = Ms::try_from(started.elapsed().as_millis()).unwrap_or(Ms::MAX);
+        if has_majority_without(&cluster::quorum(client).await?, removed, waited_ms) {
+            return Ok(());
+        }
+    }
+    Err(AdminError::Other(format!(
+        "Without controller {removed}, the quorum would lack a majority of caught-up voters. Check `ottla cluster controllers list`"
+    )))
+}
+
+/// True if a majority of the voters other than `removed` was caught up within the last `lag_max_ms`.
+fn has_majority_without(quorum: &Quorum, removed: NodeId, lag_max_ms: Ms) -> bool {
     let others = quorum.replicas.iter().filter(|it| it.role != QuorumRole::Observer && it.id != removed);
-    let caught_up = others.clone().filter(|it| quorum.lag_ms(it).map_or(it.lag == 0, |ms| ms <= LAG_MAX_MS));
+    let caught_up = others.clone().filter(|it| quorum.lag_ms(it).map_or(it.lag == 0, |ms| ms <= lag_max_ms));
     2 * caught_up.count() > others.count()
 }
 
@@ -145,7 +165,7 @@ mod tests {
             endpoints: Vec::new(),
         });
         let quorum = Quorum { leader: 1, epoch: 1, high_watermark: 0, replicas: replicas.into() };
-        assert_eq!([1, 2, 3].map(|id| has_majority_without(&quorum, id)), [false, false, true]);
+        assert_eq!([1, 2, 3].map(|id| has_majority_without(&quorum, id, 200)), [false, false, true]);
     }
 
     #[test]

@@ -247,10 +247,25 @@ async fn wait(
         if moves.iter().all(|it| errors.contains_key(&it.partition) || !ongoing.contains_key(&it.partition)) {
             return Ok(());
         }
+        let online = client.retrying(async || client.broker_ids().await).await?;
+        for it in moves.iter().filter(|it| ongoing.contains_key(&it.partition)) {
+            warn_if_stalled(out, it, &online);
+        }
         let (done, total) = copied_bytes(client, moves).await?;
         progress.set(done, total);
         sleep(interval).await;
         interval = POLL_INTERVAL_MAX.min(interval * 3 / 2);
+    }
+}
+
+/// Names the offline brokers that a move needs. The wait continues, because they may only be restarting.
+fn warn_if_stalled(out: &Output, it: &Move, online: &[NodeId]) {
+    let has_source = it.from.iter().any(|id| online.contains(id));
+    let needed = if has_source { &it.to } else { &it.from };
+    for id in needed.iter().copied().filter(|id| !online.contains(id)) {
+        out.warn_once(&format!(
+            "Broker {id} is offline, and moves may not finish without it. Start it, or press Ctrl-C to cancel them"
+        ));
     }
 }
 

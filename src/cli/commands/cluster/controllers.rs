@@ -96,17 +96,13 @@ async fn remove(
             "Node {id} is not a voter. List the voters with `ottla cluster controllers list`"
         )));
     };
-    if !voters::has_majority_without(&quorum, id) {
-        return Err(AdminError::Other(format!(
-            "Without controller {id}, the quorum would lack a majority of caught-up voters. Check `ottla cluster controllers list`"
-        )));
-    }
     if voter.directory_id.is_nil() {
         return Err(AdminError::Other(format!(
             "Controller {id} cannot be removed: the quorum has not recorded its directory id"
         )));
     }
     out.confirm(confirmation, &format!("Remove controller {id} from the voters?"))?;
+    voters::check_majority_without(client, id).await?;
     if !confirmation.dry_run {
         voters::remove(client, id, voter.directory_id).await?;
     }

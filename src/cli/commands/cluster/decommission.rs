@@ -16,6 +16,8 @@ use crate::types::{ErrorCode, NodeId, TopicPartition};
 
 /// Topics that are created before the cordon takes effect need another round of moves.
 const ROUNDS_MAX: usize = 5;
+/// A name that only an ACL for all topics is expected to match.
+const PROBE_TOPIC: &str = ".ottla-decommission";
 
 #[derive(clap::Args)]
 pub(super) struct DecommissionArgs {
@@ -46,6 +48,7 @@ pub(super) async fn run(
     args: &DecommissionArgs,
 ) -> Result<(), AdminError> {
     let (broker, dry_run) = (args.broker, args.confirmation.dry_run);
+    check_topic_access(client, broker).await?;
     let Plan { is_registered, is_online, moves: mut moved, .. } = plan(out, client, broker).await?;
     let has_work = is_registered || !moved.is_empty();
     if has_work {
@@ -89,6 +92,17 @@ pub(super) async fn run(
             });
         },
     );
+    Ok(())
+}
+
+/// Listings omit the topics that the user may not describe, so a broker with their last replicas would appear to be empty.
+async fn check_topic_access(client: &AdminClient, broker: NodeId) -> Result<(), AdminError> {
+    let (names, denied) = ([PROBE_TOPIC.to_owned()], ErrorCode::TopicAuthorizationFailed);
+    let response = client.metadata(Some(names.as_slice())).await?;
+    if response.topics.iter().any(|topic| topic.error_code == denied.code()) {
+        let why = format!("Finding the replicas of broker {broker} needs Describe on all topics");
+        return Err(KafkaError::new(denied, why).into());
+    }
     Ok(())
 }
 
