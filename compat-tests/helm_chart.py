@@ -195,13 +195,22 @@ def test_rollouts_and_scaling_lose_no_record_and_fail_no_write(api: ControlPlane
     assert release.roll_out() == [] and sorted(release.pods) == BROKERS
     ottla(client, "cluster decommission 3 --yes")
     release.helm("test")
+
+    shutil.rmtree(network.directory / "data-kafka-broker-3")
+    release.helm("upgrade", values={"brokers": {"replicas": 4}})
+    assert release.roll_out() == []
+    uncordon = "configs delete --broker 3 cordoned.log.dirs"
+    assert uncordon in client.output("bash", "-c", "ottla cluster balance --dry-run 2>&1")
+    ottla(client, f"{uncordon} --yes")
+    until("the cordon is lifted", lambda: "cordoned" not in ottla(client, "cluster log-dirs"))
+    assert any(3 in it["to"] for it in json.loads(ottla(client, "cluster balance --yes --json"))["moves"])
     traffic.stop()
     traffic.check_records()
 
     release.helm("uninstall")
-    for name in BROKERS:
+    for name in list(release.pods):
         release.kill(name)
-    release.helm("install", values={})
+    release.helm("install", values={"brokers": {"replicas": 4}})
     release.roll_out()
     until("the partitions have leaders", lambda: client.exec("ottla", "cluster", "health").returncode == 0)
     traffic.check_records()
