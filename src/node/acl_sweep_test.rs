@@ -57,8 +57,8 @@ impl Call {
     fn reports_denial(self) -> bool {
         match self.key {
             16..=18 | 36 | 38..=41 | 66 => false,
-            // ListDeletedTopics and ListGroupSummaries.
-            10_024 | 10_028 => false,
+            // ListDeletedTopics, ListGroupSummaries and ListRejections.
+            10_024 | 10_028 | 10_031 => false,
             // DescribeLogDirs had no error code of its own.
             35 => self.version >= 3,
             // DescribeCluster.
