@@ -179,11 +179,14 @@ async fn a_slow_handshake_completes_between_the_turns_of_its_caller() {
     let net = SimNet::new(Rng::new(7), 3);
     let (broker, controller) = (net.host("broker"), net.host("controller"));
     broker.set_round_trip(&controller, 700);
-    let _listener = crate::env::Net::listen(&controller, "", 1).await.unwrap();
     let pool = Pool::new(&Env { net: Arc::new(broker), ..env() }, ConnectionSettings::default());
     let peer = Peer { host: "controller".into(), port: 1, lane: "metadata" };
     let turn = || pool.connection_in_turn(None, &peer, Instant::now() + Duration::from_millis(500));
+    let expiry = || tokio::time::sleep(crate::client::path::CONNECT_MAX);
     assert!(turn().await.is_err());
-    tokio::time::sleep(crate::client::path::CONNECT_MAX).await;
+    expiry().await;
+    let _listener = crate::env::Net::listen(&controller, "", 1).await.unwrap();
+    assert!(turn().await.is_err_and(|error| error.to_string().contains("refused")));
+    expiry().await;
     assert!(turn().await.is_ok());
 }

@@ -72,6 +72,8 @@ struct Shared {
 struct Slot {
     /// Held while a connection is made, so that callers who come together share it.
     link: tokio::sync::Mutex<Link>,
+    /// Why the last attempt in the background failed. Callers that time out would otherwise never report a slow rejection.
+    background_failure: Mutex<Option<String>>,
 }
 
 struct Link {
@@ -219,6 +221,8 @@ impl Pool {
         let connected = self.connection_by(node, peer, deadline).await;
         if connected.is_err() && Instant::now() >= deadline {
             self.connect_in_background(node, peer);
+            let failure = self.slot(peer, Check::Identity(node)).background_failure.lock().clone();
+            return failure.map_or(connected, |why| Err(CallError::Unreachable(why)));
         }
         connected
     }
@@ -230,8 +234,10 @@ impl Pool {
         }
         let (pool, peer) = (self.clone(), peer.clone());
         self.shared.tasks.spawn("reconnection", async move {
-            // The next call reports a failure.
-            let _ = pool.connection_by(node, &peer, Instant::now() + CONNECT_MAX).await;
+            let connected = pool.connection_by(node, &peer, Instant::now() + CONNECT_MAX).await;
+            if let Err(CallError::Unreachable(why)) = connected {
+                *pool.slot(&peer, Check::Identity(node)).background_failure.lock() = Some(why);
+            }
         });
     }
 
@@ -290,7 +296,7 @@ impl Pool {
                 next_attempt: Instant::now(),
                 last_failure: String::new(),
             };
-            Arc::new(Slot { link: tokio::sync::Mutex::new(link) })
+            Arc::new(Slot { link: tokio::sync::Mutex::new(link), background_failure: Mutex::default() })
         });
         Arc::clone(slot)
     }
@@ -328,7 +334,10 @@ impl Pool {
         let outcome = attempt.await;
         link.connecting = None;
         let why = match outcome {
-            Ok(opened) => return Ok(link.install(opened, began)),
+            Ok(opened) => {
+                *slot.background_failure.lock() = None;
+                return Ok(link.install(opened, began));
+            }
             Err(e) => e.to_string(),
         };
         link.last_failure = format!("{}:{}: {why}", peer.host, peer.port);
