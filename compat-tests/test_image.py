@@ -196,6 +196,12 @@ def test_bitnami_settings_do_not_move_a_node_away_from_its_data(network, variabl
     assert warning in second.log()
 
 
+def test_an_init_script_cannot_move_the_log_directories(network):
+    scripts = mounted_files(network.directory / "scripts", {"1.sh": 'echo log.dirs=/tmp/other >>"$KAFKA_CONF_FILE"\n'})
+    container = Container(network, mounts={"/docker-entrypoint-initdb.d": scripts})
+    assert container.wait() == 1 and "Set KAFKA_LOG_DIRS" in container.log(), container.log()
+
+
 def test_extra_flags_cannot_move_the_log_directories(network):
     container = Container(network, environment={"KAFKA_EXTRA_FLAGS": "--override log.dirs=/tmp/other"})
     container.wait_for_log(f"KAFKA_EXTRA_FLAGS cannot|{READY}")

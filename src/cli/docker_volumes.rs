@@ -174,7 +174,7 @@ pub(super) fn keep_data(
     let (old, new) = (directories(&without), directories(props));
     let Some(used) = old.iter().find(|dir| has_data(dir.as_path())) else { return Ok(()) };
     let keeps_metadata = new.first().is_some_and(|dir| has_data(dir.as_path()));
-    if old == new || (keeps_metadata && old.iter().all(|dir| new.contains(dir))) {
+    if old == new || (keeps_metadata && old.iter().all(|dir| new.contains(dir) || !has_data(dir.as_path()))) {
         return Ok(());
     }
     if let Some(other) = new.iter().find(|dir| !old.contains(*dir) && has_data(dir.as_path())) {

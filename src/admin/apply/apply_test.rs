@@ -110,6 +110,7 @@ fn settings_are_compared_by_value_and_removed_only_by_pruning() {
         ("min.cleanable.dirty.ratio", "0.5"),
         ("preallocate", "true"),
         ("retention.ms", "1"),
+        ("cleanup.policy", "compact"),
         ("leader.replication.throttled.replicas", "*"),
     ];
     let current = BTreeMap::from(current.map(|(key, value)| (key.to_owned(), value.to_owned())));
@@ -156,4 +157,11 @@ fn the_caller_keeps_its_access() {
         pruned(Caller::SuperUser, &["allow me"], &["deny *"]).unwrap(),
         ["create User:*", "delete User:me"]
     );
+}
+
+#[test]
+fn a_deny_stays_while_an_allow_that_it_limits_is_kept() {
+    let me = Caller::Principal("User:me");
+    assert!(pruned(me, &["allow *", "deny a"], &[]).unwrap().is_empty());
+    assert_eq!(pruned(me, &["allow me", "deny a"], &[]).unwrap(), ["delete User:a"]);
 }

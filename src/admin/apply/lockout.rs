@@ -79,24 +79,37 @@ pub(super) fn plan_acls(
     }
     let mut omitted: Vec<_> = existing.iter().filter(|acl| prune && !wanted.contains_key(*acl)).collect();
     omitted.sort_by_key(|acl| acl.permission == "DENY");
+    let mut kept: Vec<&Acl> = Vec::new();
     for acl in omitted {
         let is_needed = !is_admitted && allows_alter(acl) && caller.may_match(acl);
         if is_needed && caller == Caller::Unknown {
             return Err(caller.error(None, "Deleting", acl));
         }
-        if is_needed
+        let replaces = |it: &Acl| {
+            admits_node(it) && it.principal == acl.principal && (it.host == "*" || it.host == acl.host)
+        };
+        let why = if is_needed
             || (acl.permission == "ALLOW"
                 && matches!(caller, Caller::Principal(name) if acl.principal == name))
         {
-            plan.notes.push(format!("Keeping the ACL `{}`: it applies to this command", acl_name(acl)));
-        } else if admits_node(acl)
-            && !wanted.keys().any(|it| admits_node(it) && it.principal == acl.principal)
-        {
-            let why = "nodes may need it. If none does, use `ottla acls remove`";
-            plan.notes.push(format!("Keeping the ACL `{}`: {why}", acl_name(acl)));
+            "it applies to this command"
+        } else if admits_node(acl) && !wanted.keys().any(replaces) {
+            "nodes may need it. If none does, use `ottla acls remove`"
+        } else if kept.iter().any(|allow| may_limit(acl, allow)) {
+            "it limits an ACL that is kept"
         } else {
             plan.add("delete", None, Request::DeleteAcl(acl.clone()), Vec::new());
-        }
+            continue;
+        };
+        plan.notes.push(format!("Keeping the ACL `{}`: {why}", acl_name(acl)));
+        kept.push(acl);
     }
     Ok(())
+}
+
+/// True if deleting `deny` could widen the access that `allow` grants.
+fn may_limit(deny: &Acl, allow: &Acl) -> bool {
+    (deny.permission, allow.permission) == ("DENY", "ALLOW")
+        && deny.pattern.resource_type == allow.pattern.resource_type
+        && (deny.principal == allow.principal || deny.principal == "User:*" || allow.principal == "User:*")
 }

@@ -384,8 +384,9 @@ pub(super) fn differences<T: ToString>(
         }
     }
     for (key, value) in current {
-        // A reassignment sets and removes its own throttles.
-        if prune && !wanted.contains_key(key) && !key.ends_with(".replication.throttled.replicas") {
+        // A reassignment sets and removes its own throttles. With the default policy, retention would empty a compacted topic.
+        let is_kept = key.ends_with(".replication.throttled.replicas") || key == "cleanup.policy";
+        if prune && !wanted.contains_key(key) && !is_kept {
             found.push(Difference { key: key.clone(), from: Some(value.to_string()), to: None, at: None });
         }
     }

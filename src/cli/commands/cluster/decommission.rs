@@ -50,6 +50,11 @@ pub(super) async fn run(
     let (broker, dry_run) = (args.broker, args.confirmation.dry_run);
     check_topic_access(client, broker).await?;
     let Plan { is_registered, is_online, moves: mut moved, .. } = plan(out, client, broker).await?;
+    if is_registered && !is_online {
+        out.warn_once(&format!(
+            "Broker {broker} is offline, so its replicas of topics that an ACL hides from this user cannot be found"
+        ));
+    }
     let has_work = is_registered || !moved.is_empty();
     if has_work {
         check_deleted_topics(out, client, args).await?;

@@ -26,9 +26,11 @@ directory=/docker-entrypoint-initdb.d
 compgen -G "$directory/*" >/dev/null || exit 0
 
 properties=$(mktemp 2>/dev/null || mktemp -p /dev/shm) || exit
-/usr/bin/ottla docker-configure "$properties" || info "Init scripts run without generated properties"
+/usr/bin/ottla docker-configure "$properties" || exit
 # A script that is written for a new node could delete or move the data of an existing one.
-IFS=, read -ra log_dirs <<<"$(sed -nE 's/^(metadata\.)?log\.dirs?=//p' "$properties" | tr '\n' ,)"
+log_dirs_in() { sed -nE 's/^ *(metadata\.)?log\.dirs? *[=:] *//p' "$1" | sort -u | tr '\n' ,; }
+configured_dirs=$(log_dirs_in "$properties")
+IFS=, read -ra log_dirs <<<"$configured_dirs"
 for log_dir in "${log_dirs[@]}"; do
     if [ -e "${log_dir# }/meta.properties" ]; then
         info "Skipping the scripts in $directory: $log_dir already has data"
@@ -52,5 +54,9 @@ for init_script in "$directory"/*; do
     fi
     info "Running $init_script"
     if [ -x "$init_script" ]; then "$init_script"; else source "$init_script"; fi
+    if [[ -e $generated && $(log_dirs_in "$KAFKA_CONF_FILE") != "$configured_dirs" ]]; then
+        info "An init script cannot change the log directories, because the next start would not find the data. Set KAFKA_LOG_DIRS"
+        exit 1
+    fi
 done
 { mkdir -p "${marker%/*}" && touch "$marker"; } || info "Cannot create $marker"
