@@ -429,7 +429,9 @@ def test_the_previewed_offsets_of_a_stopped_group_are_applied(console, cluster, 
 
     console.click("Reset offsets")
     console.submit("Preview", to="shift", value=-8)
-    [deleted] = admin_at(cluster.bootstrap).delete_records([TopicPartition(name, 0, 5)]).values()
+    # librdkafka skips its leader query while it has no connection, so the client first waits for the metadata.
+    admin_at(cluster.bootstrap).list_topics(name, timeout=30)
+    [deleted] = admin_at(cluster.bootstrap).delete_records([TopicPartition(name, 0, 5)], request_timeout=30).values()
     deleted.result(60)
     assert "no longer has the previewed offset" in console.click("Apply these offsets")
     assert committed(cluster, "..") == {0: 10}

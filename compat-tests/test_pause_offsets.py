@@ -93,7 +93,9 @@ def test_records_that_are_deleted_during_a_pause_are_reported_and_the_rest_is_co
     application = start(CONSUMER)
     application.steer("pause")
     fill(cluster.bootstrap, name, 1, 3)
-    for deletion in admin_at(cluster.bootstrap).delete_records([TopicPartition(name, 0, 7)]).values():
+    # librdkafka skips its leader query while it has no connection, so the client first waits for the metadata.
+    admin_at(cluster.bootstrap).list_topics(name, timeout=30)
+    for deletion in admin_at(cluster.bootstrap).delete_records([TopicPartition(name, 0, 7)], request_timeout=30).values():
         deletion.result(60)
     [warning] = application.steer("resume")
     assert f"Offsets 5 to 6 of {name}-0 were deleted" in warning
