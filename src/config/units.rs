@@ -31,6 +31,13 @@ pub(crate) fn expand(key: &str, value: &str) -> Result<String, String> {
     })
 }
 
+/// The plain value of a setting with a unit of time, in milliseconds. A negative value is a marker, and is returned unchanged.
+pub(crate) fn milliseconds(key: &str, value: &str) -> Option<Ms> {
+    let Unit::Time(length, _) = unit_of(key)? else { return None };
+    let number: Ms = value.parse().ok()?;
+    Some(if number < 0 { number } else { number.saturating_mul(length) })
+}
+
 /// A key that is not known to be a whole number has no unit, because a plugin may define its own syntax.
 fn unit_of(key: &str) -> Option<Unit> {
     if broker::DYNAMIC_ONLY.contains(&key) || matches!(key, "producer_byte_rate" | "consumer_byte_rate") {
@@ -119,6 +126,13 @@ mod tests {
         ] {
             assert_eq!(expand(key, value).unwrap(), expected, "{key}={value}");
         }
+    }
+
+    #[test]
+    fn only_a_duration_converts_to_milliseconds() {
+        assert_eq!(milliseconds("log.retention.hours", "2"), Some(7_200_000));
+        assert_eq!(milliseconds("log.retention.hours", "-1"), Some(-1));
+        assert_eq!(milliseconds("retention.bytes", "2"), None);
     }
 
     #[test]

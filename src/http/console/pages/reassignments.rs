@@ -8,9 +8,9 @@ use super::form::Form;
 use super::text::{self, Url};
 use super::view::{Card, Notice, Page, Span, Table, Tone, row};
 use super::{Reply, topic, topics as topic_list};
-use crate::admin::partition_states::{log_dirs, partition_states};
-use crate::admin::reassignment;
+use crate::admin::partition_states::partition_states;
 use crate::admin::topics::Topic;
+use crate::admin::{log_dirs, reassignment};
 use crate::telemetry::text::counted;
 use crate::types::{NodeId, TopicPartition};
 
@@ -29,17 +29,15 @@ pub(super) async fn notice(cx: &Context, topic: &Topic) -> Option<Notice> {
 /// The size of each replica. A broker that fails adds a notice to `page`.
 async fn replica_sizes(cx: &Context, page: &mut Page) -> Outcome<BTreeMap<(TopicPartition, NodeId), u64>> {
     let mut sizes = BTreeMap::new();
-    for (broker, dirs) in cx.at_brokers(&|broker| Box::pin(log_dirs(&cx.client, broker, true))).await? {
+    for (broker, dirs) in
+        cx.at_brokers(&|broker| Box::pin(log_dirs::describe(&cx.client, broker, &[]))).await?
+    {
         let dirs = dirs.unwrap_or_else(|error| {
             page.add(&cx.lacking(&format!("the sizes on broker {broker}"), &error.into()));
             Vec::new()
         });
-        for topic in dirs.iter().flat_map(|dir| &dir.topics) {
-            for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
-                let partition = TopicPartition::new(topic.name.as_str(), it.partition_index);
-                sizes.insert((partition, broker), it.partition_size.max(0) as u64);
-            }
-        }
+        let replicas = dirs.into_iter().flat_map(|dir| dir.replicas).filter(|(_, log)| !log.is_future);
+        sizes.extend(replicas.map(|(partition, log)| ((partition, broker), log.bytes)));
     }
     Ok(sizes)
 }

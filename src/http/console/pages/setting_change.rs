@@ -31,7 +31,7 @@ fn broker_default(key: &str, entries: &[ConfigEntry]) -> Option<String> {
     let (synonym, value) = broker_synonyms(key)
         .iter()
         .find_map(|synonym| Some((*synonym, settings::value(entries, synonym)?)))?;
-    Some(settings::milliseconds(synonym, value).map_or_else(|| value.to_owned(), |ms| ms.to_string()))
+    Some(units::milliseconds(synonym, value).map_or_else(|| value.to_owned(), |ms| ms.to_string()))
 }
 
 /// What a topic without an override inherits. Its own synonyms do not tell, because they omit keys such as `log.retention.hours`.

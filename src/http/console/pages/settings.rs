@@ -8,7 +8,7 @@ use super::view::{Card, Cell, Facts, Span, Table, Tone, row};
 use super::{Reply, topic};
 use crate::admin::AdminError;
 use crate::admin::configs::{self, ConfigEntry, ConfigKind};
-use crate::config::{self, Property};
+use crate::config::{self, Property, units};
 
 pub(super) const PROTECTION_KEY: &str = "deletion.protection.enable";
 pub(super) const GRACE_KEY: &str = "deletion.grace.ms";
@@ -35,19 +35,6 @@ pub(super) fn is_protected(entries: &[ConfigEntry]) -> bool {
     value(entries, PROTECTION_KEY).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
-/// The value of a setting whose key ends in a unit of time.
-pub(super) fn milliseconds(key: &str, value: &str) -> Option<i64> {
-    let factor = match key.rsplit('.').next()? {
-        "ms" => 1,
-        "seconds" => 1000,
-        "minutes" => 60_000,
-        "hours" => 3_600_000,
-        _ => return None,
-    };
-    let number: i64 = value.parse().ok()?;
-    Some(if number < 0 { number } else { number.saturating_mul(factor) })
-}
-
 /// A duration or a size with its unit.
 pub(super) fn amount(key: &str, value: &str) -> Option<String> {
     match value.parse::<i64>().ok()? {
@@ -55,7 +42,7 @@ pub(super) fn amount(key: &str, value: &str) -> Option<String> {
         -1 if key.contains("retention.") => Some("no limit".to_owned()),
         ..0 => None,
         bytes if key.ends_with(".bytes") => Some(text::size(bytes as u64)),
-        _ => milliseconds(key, value).map(text::duration),
+        _ => units::milliseconds(key, value).map(text::duration),
     }
 }
 
