@@ -153,6 +153,8 @@ def test_settings_are_understood_or_named(cli, name):
         ("topics delete __consumer_offsets --dry-run", "committed offsets"),
         ("configs set --broker-defaults deletion.protection.enable=true --dry-run", "topic.deletion.protection.enable"),
         (f"configs set -t {name} retention.ms=7 --dry-run", "only 7 ms"),
+        (f"configs set -t {name} retention.ms=1d --dry-run", "can delete data"),
+        ("configs set --broker-defaults log.retention.bytes=1GiB --dry-run", "can delete data"),
         (f"groups reset-offsets {name} --by-duration 6M --dry-run", "6 min"),
         ("topics list -X brokers=x", "bootstrap.servers"),
         ("groups list --state stabel", "Unknown group state"),

@@ -13,6 +13,7 @@ mod client;
 pub(crate) mod cluster;
 pub(crate) mod configs;
 pub(crate) mod consumer;
+pub(crate) mod data_loss;
 pub(crate) mod deleted_topics;
 pub(crate) mod elections;
 mod error;

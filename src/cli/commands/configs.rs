@@ -3,9 +3,10 @@
 use super::output::Confirmation;
 use super::report::elements;
 use super::{CommonArgs, Context, json, values};
-use crate::admin::AdminError;
 use crate::admin::configs::{self, ConfigChange, ConfigKind, ConfigOperation};
+use crate::admin::data_loss::LossCheck;
 use crate::admin::items::item_error;
+use crate::admin::{AdminClient, AdminError};
 use crate::config::{Props, broker, remote_storage};
 use crate::types::NodeId;
 
@@ -126,18 +127,40 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ConfigsArgs) -> Result<
             warn_of_broker_keys(cx, resource, settings.iter().cloned().collect());
             let changes =
                 settings.into_iter().map(|(key, value)| ConfigChange { key, operation, value: Some(value) });
-            alter(cx, &resource.resource(), changes.collect(), *dry_run, ["set", "Set"]).await
+            let changes: Vec<_> = changes.collect();
+            let (client, resource) = (cx.connect().await?, resource.resource());
+            warn_of_data_loss(cx, &client, &resource, &changes).await;
+            alter(cx, &client, &resource, changes, *dry_run, ["set", "Set"]).await
         }
         Action::Delete { resource, keys, confirmation } => {
             warn_of_broker_keys(cx, resource, keys.iter().map(|key| (key.clone(), String::new())).collect());
-            let resource = resource.resource();
-            cx.out.confirm(*confirmation, &format!("Delete {} of {resource}?", keys.join(", ")))?;
             let changes = keys.iter().map(|key| ConfigChange {
                 key: key.clone(),
                 operation: ConfigOperation::Delete,
                 value: None,
             });
-            alter(cx, &resource, changes.collect(), confirmation.dry_run, ["delete", "Deleted"]).await
+            let changes: Vec<_> = changes.collect();
+            let (client, resource) = (cx.connect().await?, resource.resource());
+            warn_of_data_loss(cx, &client, &resource, &changes).await;
+            cx.out.confirm(*confirmation, &format!("Delete {} of {resource}?", keys.join(", ")))?;
+            alter(cx, &client, &resource, changes, confirmation.dry_run, ["delete", "Deleted"]).await
+        }
+    }
+}
+
+async fn warn_of_data_loss(
+    cx: &Context<'_>,
+    client: &AdminClient,
+    resource: &Resource,
+    changes: &[ConfigChange],
+) {
+    let losses = LossCheck::new(client).resource(resource.kind, &resource.name, changes).await;
+    // A change that the broker rejects deletes nothing.
+    if !losses.is_empty()
+        && configs::alter(client, resource.kind, &resource.name, changes, true).await.is_ok()
+    {
+        for (key, loss) in losses {
+            cx.out.warn_once(&format!("Changing {key} of {resource} can delete data. {loss}"));
         }
     }
 }
@@ -202,12 +225,13 @@ async fn describe(
 /// The output has no values, because they may be passwords.
 async fn alter(
     cx: &Context<'_>,
+    client: &AdminClient,
     resource: &Resource,
     changes: Vec<ConfigChange>,
     dry_run: bool,
     verbs: [&str; 2],
 ) -> Result<(), AdminError> {
-    let result = configs::alter(&cx.connect().await?, resource.kind, &resource.name, &changes, dry_run).await;
+    let result = configs::alter(client, resource.kind, &resource.name, &changes, dry_run).await;
     let keys: Vec<_> = changes.iter().map(|it| it.key.as_str()).collect();
     let item = cx.out.item(
         json::ConfigChange { r#type: resource.type_name, name: &resource.name, keys: &keys },

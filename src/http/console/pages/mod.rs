@@ -5,7 +5,6 @@ mod acls;
 mod assets;
 mod clients;
 mod context;
-mod data_loss;
 mod delete_records;
 mod deleted_topics;
 mod explain;

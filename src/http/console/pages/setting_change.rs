@@ -1,19 +1,15 @@
 //! Changes one setting of a topic. A change that can delete records is saved only with a confirmation.
 
-use std::collections::BTreeSet;
-
 use super::context::{Context, propagated};
 use super::failure::{Needs as _, Outcome, Resource, invalid};
 use super::form::{Field, Form};
 use super::text::Url;
 use super::view::{Card, Facts, Notice, Span, Tone};
-use super::{Done, Reply, data_loss, settings, topic};
+use super::{Done, Reply, settings, topic};
 use crate::admin::configs::{self, ConfigChange, ConfigEntry, ConfigKind, ConfigOperation};
+use crate::admin::data_loss::{self, BrokerValues};
 use crate::admin::units;
 use crate::config::topic::{broker_synonyms, property};
-
-/// The values that a setting has on the brokers, which may differ. `None` is a value that is unknown.
-type BrokerValues = BTreeSet<Option<String>>;
 
 async fn entry(cx: &Context) -> Outcome<ConfigEntry> {
     let key = cx.text("key");
@@ -26,26 +22,16 @@ fn action(cx: &Context) -> Url {
     Url::topic("/topic/setting", cx.text("topic")).with("key", cx.text("key"))
 }
 
-/// The value of the topic key `key` on a broker with these settings, in the unit of the topic key.
-fn broker_default(key: &str, entries: &[ConfigEntry]) -> Option<String> {
-    let (synonym, value) = broker_synonyms(key)
-        .iter()
-        .find_map(|synonym| Some((*synonym, settings::value(entries, synonym)?)))?;
-    Some(units::milliseconds(synonym, value).map_or_else(|| value.to_owned(), |ms| ms.to_string()))
-}
-
-/// What a topic without an override inherits. Its own synonyms do not tell, because they omit keys such as `log.retention.hours`.
+/// What a topic without an override inherits.
 async fn inherited(cx: &Context, key: &str) -> BrokerValues {
     if broker_synonyms(key).is_empty() {
-        return BrokerValues::from([property(key).and_then(|it| it.default_text()).map(str::to_owned)]);
+        return data_loss::inherited(key, &[]);
     }
     let describe =
         |broker: i32| async move { settings::describe(cx, ConfigKind::Broker, &broker.to_string()).await };
     let brokers = cx.at_brokers(&|broker| Box::pin(describe(broker))).await.unwrap_or_default();
-    if brokers.is_empty() {
-        return BrokerValues::from([None]);
-    }
-    brokers.into_iter().map(|(_, entries)| broker_default(key, &entries.ok()?)).collect()
+    let brokers: Vec<_> = brokers.into_iter().map(|(_, entries)| entries.unwrap_or_default()).collect();
+    data_loss::inherited(key, &brokers)
 }
 
 fn shown(key: &str, values: &BrokerValues) -> Span {
@@ -104,9 +90,7 @@ async fn confirmation_page(cx: &Context, value: Option<&str>) -> Option<Reply> {
         None => (inherited(cx, key).await, form.hidden("remove", "1")),
     };
     let policy = settings::value(&entries, "cleanup.policy");
-    let consequence = old.iter().find_map(|old| {
-        new.iter().find_map(|new| data_loss::consequence(key, old.as_deref(), new.as_deref(), policy))
-    })?;
+    let consequence = data_loss::on_any_broker(key, &old, &new, policy)?;
     let mut page = topic::subpage(key, name);
     if cx.is_set("confirm")
         && let Err(failure) = topic::check_confirmation(cx)
