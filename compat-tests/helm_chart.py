@@ -161,6 +161,13 @@ def test_unsafe_values_are_rejected(offline: ControlPlane, values: Json, message
     assert message in render(offline, values, status=1)
 
 
+@pytest.mark.parametrize(("consent", "args"), [({}, None), ({"allowDataLoss": True}, ["--yes"]), ({"prune": True}, ["--prune", "--yes"])])
+def test_the_apply_job_deletes_only_with_consent(offline: ControlPlane, consent: Json, args: list[str] | None) -> None:
+    text = render(offline, {"apply": {"resources": {"topics": [{"name": "orders"}]}, **consent}})
+    (job,) = (it for it in yaml.safe_load_all(text) if it and (it["kind"], it["metadata"]["name"]) == ("Job", "kafka-apply"))
+    assert job["spec"]["template"]["spec"]["containers"][0].get("args") == args
+
+
 def test_rollouts_and_scaling_lose_no_record_and_fail_no_write(api: ControlPlane, network: Network) -> None:
     release = Release(api, network, "plain")
     release.helm("install", values={})

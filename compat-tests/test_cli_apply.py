@@ -67,10 +67,14 @@ def test_create_update_and_prune(node, tmp_path):
 
     file.write_text(FILE.replace("partitions: 2", "partitions: 3").replace("7d", "1d"))
     (tmp_path / "password").write_text("hunter3")
-    assert deploy.run("apply", file).stdout.splitlines() == [
+    loss = "    Can delete data: Records that are older than the new limit are deleted."
+    rejected = deploy.run("apply", file, status=2).stderr
+    assert loss in rejected and "--yes" in rejected
+    assert loss in deploy.run("apply", file, "--dry-run").stdout
+    assert deploy.run("apply", file, "--yes").stdout.splitlines() == [
         "Updated topic orders", "  partitions: 2 -> 3",
-        "Updated topic orders", "  retention.ms: 604800000 -> 86400000",
         "Set the password of user app (SCRAM-SHA-512)",
+        "Updated topic orders", "  retention.ms: 604800000 -> 86400000", loss,
     ]
     login(node, "app", "hunter3")
     for setting, why in (("partitions: 1", "cannot be reduced"), ("replicationFactor: 2", "ottla reassign")):
@@ -87,6 +91,23 @@ def test_create_update_and_prune(node, tmp_path):
         ("delete", "ALLOW User:app from * to READ on LITERAL TOPIC orders"),
     ]
     assert deploy.items("apply", "-", "--prune", stdin=nothing) == []
+
+
+def test_only_settings_that_keep_less_need_consent(node):
+    admin = Cli("-b", node.bootstrap)
+
+    def apply(config, *flags, status=0):
+        return admin.run("apply", "-", *flags, stdin=json.dumps({"topics": [{"name": "_consent", "config": config}]}), status=status)
+
+    def settle(config):
+        assert "Can delete data" not in apply(config).stdout
+        until("the change is visible", lambda: apply(config, "--dry-run", status=None).stdout == "Nothing to change\n")
+
+    settle({"retention.bytes": "1GiB"})
+    for config in ({"retention.ms": "1h"}, {"cleanup.policy": "compact"}):
+        assert "Can delete data" in apply(config, status=2).stderr
+    settle({"retention.ms": -1})
+    assert "-> (not set)\n  retention.ms: -1 -> (not set)\n    Can delete data" in apply({}, "--prune", "--dry-run").stdout
 
 
 def test_pruning_keeps_what_nodes_and_connect_need(node):

@@ -101,8 +101,10 @@ apply:
   resources: {}
   # A Secret with the variables that the users' passwordEnv fields name.
   secretName: ""
-  # Passes --prune, which deletes what the file does not list.
+  # Passes --prune, which deletes what the file does not list. It implies allowDataLoss.
   prune: false
+  # Confirms changes that can delete records of an existing topic, such as a lower retention.ms. Otherwise they fail the Job.
+  allowDataLoss: false
 
 # Rejects an upgrade or rollback that removes a broker with replicas. It needs a cluster that responds.
 scaleDownGuard:

@@ -25,7 +25,16 @@ pub(crate) struct Difference {
     pub(crate) key: String,
     pub(crate) from: Option<String>,
     pub(crate) to: Option<String>,
+    /// The consequence, if the new value can delete records of an existing topic.
+    pub(crate) data_loss: Option<&'static str>,
     pub(super) at: Option<Position>,
+}
+
+impl Difference {
+    pub(super) fn config_change(&self) -> ConfigChange {
+        let operation = if self.to.is_some() { ConfigOperation::Set } else { ConfigOperation::Delete };
+        ConfigChange { key: self.key.clone(), operation, value: self.to.clone() }
+    }
 }
 
 pub(super) enum Request {
@@ -72,8 +81,14 @@ impl Change {
         }
     }
 
+    /// True if the change needs a confirmation.
     pub(crate) fn deletes(&self) -> bool {
-        self.action == "delete" || self.differences.iter().any(|it| it.to.is_none())
+        self.is_destructive() || self.differences.iter().any(|it| it.to.is_none())
+    }
+
+    /// True if the change deletes its subject, or can delete records.
+    pub(super) fn is_destructive(&self) -> bool {
+        self.action == "delete" || self.differences.iter().any(|it| it.data_loss.is_some())
     }
 
     pub(crate) async fn execute(&self, client: &AdminClient, env: &Env) -> Result<(), AdminError> {
@@ -100,12 +115,7 @@ impl Change {
                 topics::add_partitions(client, name, *count, &[], validate_only).await
             }
             Request::AlterTopic(name) => {
-                let changes = self.differences.iter().map(|it| ConfigChange {
-                    key: it.key.clone(),
-                    operation: if it.to.is_some() { ConfigOperation::Set } else { ConfigOperation::Delete },
-                    value: it.to.clone(),
-                });
-                let changes: Vec<_> = changes.collect();
+                let changes: Vec<_> = self.differences.iter().map(Difference::config_change).collect();
                 configs::alter(client, ConfigKind::Topic, name, &changes, validate_only).await
             }
             Request::AlterQuota(entity, values) => quotas::alter(client, entity, values, validate_only).await,

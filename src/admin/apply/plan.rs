@@ -8,6 +8,7 @@ use super::manifest::{Section, TopicSpec, UserSpec};
 use super::{ApplyError, Change, Difference, Manifest, Position};
 use crate::admin::acls::{self, Acl};
 use crate::admin::configs::{self, ConfigKind};
+use crate::admin::data_loss::LossCheck;
 use crate::admin::explain::AccessQuestion;
 use crate::admin::items::has_code;
 use crate::admin::quotas::{self, QuotaEntity};
@@ -69,7 +70,7 @@ impl Planner<'_> {
         // A failure must come before any deletion if it can. After its own password has changed, the client cannot reconnect.
         plan.changes.sort_by_key(|change| match &change.request {
             Request::SetCredential { user, .. } if Some(user) == login.as_ref() => 2,
-            _ => u8::from(change.action == "delete"),
+            _ => u8::from(change.is_destructive()),
         });
         for change in &plan.changes {
             change.validate(self.client, self.env).await?;
@@ -84,15 +85,21 @@ impl Planner<'_> {
             all.into_iter().partition(|it| wanted.contains_key(&it.name));
         let names: Vec<String> = listed.iter().map(|it| it.name.clone()).collect();
         let described = configs::describe(self.client, ConfigKind::Topic, &names).await?;
+        let mut check = LossCheck::new(self.client);
         for (topic, entries) in listed.iter().zip(described) {
             let (at, spec) = &wanted[&topic.name];
             self.partitions(plan, topic, spec).await?;
             let entries =
                 entries.map_err(|error| ApplyError { at: Some(*at), cause: AdminError::Kafka(error) })?;
-            let overrides = entries.into_iter().filter(|it| it.is_override);
+            let overrides = entries.iter().filter(|it| it.is_override);
             let current: BTreeMap<String, String> =
-                overrides.map(|it| (it.key, it.value.unwrap_or_default())).collect();
-            let changed = differences(&spec.config, &current, self.prune);
+                overrides.map(|it| (it.key.clone(), it.value.clone().unwrap_or_default())).collect();
+            let mut changed = differences(&spec.config, &current, self.prune);
+            let changes: Vec<_> = changed.iter().map(Difference::config_change).collect();
+            let losses = check.topic(&entries, &changes).await;
+            for difference in &mut changed {
+                difference.data_loss = losses.get(&difference.key).copied();
+            }
             if !changed.is_empty() {
                 plan.add("update", Some(*at), Request::AlterTopic(topic.name.clone()), changed);
             }
@@ -191,7 +198,7 @@ impl Planner<'_> {
             );
         }
         let (from, to) = (Some(count.to_string()), Some(wanted.to_string()));
-        let difference = Difference { key: "partitions".to_owned(), from, to, at: Some(at) };
+        let difference = Difference { key: "partitions".to_owned(), from, to, data_loss: None, at: Some(at) };
         plan.add("update", Some(at), Request::AddPartitions(name.clone(), wanted), vec![difference]);
         Ok(())
     }
@@ -380,14 +387,20 @@ pub(super) fn differences<T: ToString>(
     for (key, (at, value)) in wanted {
         let (from, to) = (current.get(key).map(T::to_string), value.to_string());
         if from.as_deref().is_none_or(|from| !is_same_value(key, from, &to)) {
-            found.push(Difference { key: key.clone(), from, to: Some(to), at: Some(*at) });
+            found.push(Difference { key: key.clone(), from, to: Some(to), data_loss: None, at: Some(*at) });
         }
     }
     for (key, value) in current {
         // A reassignment sets and removes its own throttles. With the default policy, retention would empty a compacted topic.
         let is_kept = key.ends_with(".replication.throttled.replicas") || key == "cleanup.policy";
         if prune && !wanted.contains_key(key) && !is_kept {
-            found.push(Difference { key: key.clone(), from: Some(value.to_string()), to: None, at: None });
+            found.push(Difference {
+                key: key.clone(),
+                from: Some(value.to_string()),
+                to: None,
+                data_loss: None,
+                at: None,
+            });
         }
     }
     found

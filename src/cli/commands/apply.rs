@@ -186,13 +186,14 @@ fn lines(change: &Change, dry_run: bool) -> Vec<String> {
     };
     let (kind, name) = change.subject();
     let mut text = vec![format!("{} {kind} {name}", if dry_run { planned } else { done })];
-    for Difference { key, from, to, .. } in &change.differences {
+    for Difference { key, from, to, data_loss, .. } in &change.differences {
         let to = to.as_deref().unwrap_or("(not set)");
         text.push(if change.action == "create" {
             format!("  {key}: {to}")
         } else {
             format!("  {key}: {} -> {to}", from.as_deref().unwrap_or("(not set)"))
         });
+        text.extend(data_loss.map(|loss| format!("    Can delete data: {loss}")));
     }
     text
 }

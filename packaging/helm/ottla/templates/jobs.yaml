@@ -48,6 +48,8 @@ spec:
           {{- end }}
           {{- if and $isApply .Values.apply.prune }}
           args: [--prune, --yes]
+          {{- else if and $isApply .Values.apply.allowDataLoss }}
+          args: [--yes]
           {{- end }}
           resources:
             requests: {cpu: 50m, memory: 64Mi}
