@@ -106,6 +106,7 @@ def test_only_settings_that_keep_less_need_consent(node):
     settle({"retention.bytes": "1GiB"})
     for config in ({"retention.ms": "1h"}, {"cleanup.policy": "compact"}):
         assert "Can delete data" in apply(config, status=2).stderr
+        assert json.loads(apply(config, "--dry-run", "--json").stdout)["changes"][0]["differences"][0]["data_loss"]
     settle({"retention.ms": -1})
     assert "-> (not set)\n  retention.ms: -1 -> (not set)\n    Can delete data" in apply({}, "--prune", "--dry-run").stdout
 

@@ -101,6 +101,7 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ApplyArgs) -> Result<()
             key: &it.key,
             from: it.from.as_deref(),
             to: it.to.as_deref(),
+            data_loss: it.data_loss,
         });
         let fields = json::AppliedChange {
             action: change.action,

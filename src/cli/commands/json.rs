@@ -72,6 +72,7 @@ pub(crate) struct AppliedDifference<'a> {
     pub(crate) key: &'a str,
     pub(crate) from: Option<&'a str>,
     pub(crate) to: Option<&'a str>,
+    pub(crate) data_loss: Option<&'a str>,
 }
 
 /// `acls list`, `add` and `remove`.
