@@ -24,7 +24,7 @@ const PASSWORDS: [(&str, &str); 3] = [
 ];
 
 /// Replaces the image's keys in `stated` with the settings that they stand for. A node without a TLS listener ignores a missing file, as
-/// the image does.
+/// the image does. So does a node that has the setting itself, because the image skips these keys unless a listener's name ends in `SSL`.
 pub(super) fn expand(disk: &dyn Disk, directory: &Path, stated: &mut Props) -> Result<(), CliError> {
     let uses_tls = uses_tls(stated);
     // The image appends the name to the directory, also if it starts with a slash.
@@ -33,7 +33,9 @@ pub(super) fn expand(disk: &dyn Disk, directory: &Path, stated: &mut Props) -> R
         Some(directory.join(name.trim().trim_start_matches('/')))
     };
     for (key, setting) in STORES {
-        if let Some(path) = take(stated, key) {
+        if let Some(path) = take(stated, key)
+            && (disk.exists(&path) || !stated.contains_key(setting))
+        {
             stated.insert(setting.to_owned(), path.display().to_string());
         }
     }
@@ -48,7 +50,7 @@ pub(super) fn expand(disk: &dyn Disk, directory: &Path, stated: &mut Props) -> R
                 stated.insert(setting.to_owned(), password);
             }
             // The name is left out: a common mistake is to put the password itself into the variable.
-            Err(error) if uses_tls => {
+            Err(error) if uses_tls && !stated.contains_key(setting) => {
                 return Err(CliError::Other(format!(
                     "{variable} must name a file in {} that holds the password: {}",
                     directory.display(),
@@ -86,6 +88,21 @@ mod tests {
         expand(&*disk, dir.path(), &mut stated).expect("expanded");
         let location = dir.path().join("node.jks").display().to_string();
         assert_eq!(stated, props(&[("ssl.keystore.location", &location), ("ssl.key.password", "changeit")]));
+    }
+
+    #[test]
+    fn a_missing_file_leaves_an_explicit_setting_in_place() {
+        let (disk, dir) = (Env::os().disk, tempfile::tempdir().expect("a directory"));
+        let explicit = props(&[
+            ("listeners", "OUT://:9092"),
+            ("listener.security.protocol.map", "OUT:SSL"),
+            ("ssl.keystore.location", "/certs/node.jks"),
+            ("ssl.key.password", "secret"),
+        ]);
+        let mut stated = props(&[("ssl.keystore.filename", "node.jks"), ("ssl.key.credentials", "creds")]);
+        stated.extend(explicit.clone());
+        expand(&*disk, dir.path(), &mut stated).expect("expanded");
+        assert_eq!(stated, explicit);
     }
 
     #[test]
