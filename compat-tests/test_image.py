@@ -165,8 +165,9 @@ def test_init_scripts_edit_a_copy_of_a_mounted_file_for_one_start(network):
         **{path: network.image.create_volume(network.directory / Path(path).name, path) for path in ("/opt/bitnami/kafka/config", "/var/lib/ottla")},
     }
     for count in (3, 1):
-        container = Container(network, mounts=mounts)
+        container = Container(network, mounts=mounts, environment={"KAFKA_CFG_NUM_PARTITIONS": "5"}, command=["/run.sh", "--override", "broker.rack=a"])
         container.wait_for_log(READY)
+        assert set(re.findall("Ignoring (KAFKA.*?):", container.log())) == {"KAFKA_CFG_NUM_PARTITIONS"}
         assert f" num.partitions={count}" in container.output("kafka-configs", "--bootstrap-server", "kafka:9092", "--describe", "--all", "--broker", "0")
         container.remove()
 
@@ -401,13 +402,15 @@ def test_bitnami_tls_variables_require_a_client_certificate(network, kind):
     describe = ["kafka-configs.sh", "--bootstrap-server", "kafka:9092", "--command-config", BITNAMI_CLIENT, "--describe", "--all", "--broker", "0"]
     assert " ssl.client.auth=required" in container.output(*describe)
 
-def test_bitnami_initial_controllers_form_a_dynamic_quorum(network):
+
+@pytest.mark.parametrize("prefix, suffix, command", [("KAFKA_CFG", "", ""), ("KAFKA", "_COMMAND", "echo ")])
+def test_bitnami_initial_controllers_form_a_dynamic_quorum(network, prefix, suffix, command):
     directory_id = "JEXY6aqzQY-32P5TStzaFg"
     container = Container(network, environment={
         "KAFKA_CFG_NODE_ID": "0",
         "KAFKA_CFG_PROCESS_ROLES": "controller,broker",
-        "KAFKA_CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "kafka:9093",
-        "KAFKA_INITIAL_CONTROLLERS": f"0@kafka:9093:{directory_id}",
+        f"{prefix}_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS{suffix}": f"{command}kafka:9093",
+        f"KAFKA_INITIAL_CONTROLLERS{suffix}": f"{command}0@kafka:9093:{directory_id}",
     })
     container.wait_for_log(READY)
     assert directory_id in container.output("kafka-metadata-quorum.sh", "--bootstrap-server", "kafka:9092", "describe", "--status")

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::docker_variables::non_blank;
 use super::{CliError, Environment, docker_values};
 use crate::config::property::split_list;
-use crate::config::{Props, encoding, file};
+use crate::config::{Props, encoding};
 use crate::env::Disk;
 use crate::env::disk::read_file;
 
@@ -59,23 +59,6 @@ pub(super) fn restore_listener_name(key: String) -> String {
 /// The mounted JAAS file, which takes the place of the entries that the variables generate.
 pub(super) fn jaas_file(disk: &dyn Disk) -> Option<PathBuf> {
     CONFIG_DIRS.iter().map(|dir| Path::new(dir).join("kafka_jaas.conf")).find(|path| disk.exists(path))
-}
-
-/// Names the properties that `variables` change in a mounted file, because Bitnami's image would use the file alone.
-pub(super) fn override_warning(disk: &dyn Disk, mounted: &Path, variables: &Props) -> Option<String> {
-    if !CONFIG_DIRS.iter().any(|dir| mounted.starts_with(dir)) {
-        return None;
-    }
-    let in_file = file::read(disk, mounted).ok()?;
-    let keys: Vec<&str> =
-        variables.keys().map(String::as_str).filter(|key| in_file.get(*key) != variables.get(*key)).collect();
-    (!keys.is_empty()).then(|| {
-        format!(
-            "Variables override {} for {}. bitnami/kafka ignores them if that file exists; remove them to get its behavior.",
-            mounted.display(),
-            keys.join(", ")
-        )
-    })
 }
 
 /// Reads a file without its final line breaks. An error calls the file `what`.
@@ -158,6 +141,13 @@ impl Inputs<'_> {
             security.client.insert("security.protocol".to_owned(), listener.protocol.clone());
         }
         Ok(security)
+    }
+
+    /// True if a listener uses TLS or SASL.
+    pub(super) fn has_secured_listener(&self) -> bool {
+        self.listeners()
+            .iter()
+            .any(|listener| listener.protocol == "SSL" || listener.protocol.starts_with("SASL_"))
     }
 
     fn list(&self, key: &str) -> Vec<String> {

@@ -78,6 +78,16 @@ pub(super) fn resolve(disk: &dyn Disk, given: &Environment, warnings: &mut Vec<S
     environment
 }
 
+/// The names in `given` of the variables in `resolved`, which is a part of the result of [`resolve`].
+pub(super) fn given_names(given: &Environment, resolved: &Environment) -> Vec<String> {
+    let is_source = |name: &str| {
+        resolved.contains_key(name)
+            || name.strip_suffix("_FILE").is_some_and(|main| resolved.contains_key(main))
+            || ALIASES.into_iter().any(|(alias, main)| alias == name && resolved.contains_key(main))
+    };
+    given.keys().filter(|name| is_source(name.as_str())).cloned().collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,7 +1,7 @@
 //! `ottla docker-start`: runs a node that is configured like `apache/kafka`, `confluentinc/cp-kafka` or `bitnami/kafka`.
 //!
 //! Properties come from the image's defaults, a mounted `server.properties`, `KAFKA_…` variables and `KEY=VALUE` arguments. Later
-//! sources override earlier ones. New directories are formatted at the first start.
+//! sources override earlier ones, except as `docker_precedence` decides. New directories are formatted at the first start.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -11,12 +11,12 @@ use clap::Args;
 
 use super::docker_addresses::{self, ConsoleLocation};
 use super::docker_variables::non_blank;
-use super::docker_volumes::{Backing, Mounts, choose_log_dir, is_present, keep_data};
+use super::docker_volumes::{Backing, Mounts, choose_log_dir, is_present, keep_data, may_have_data};
 use super::format::java_date;
 use super::start::{self, Announcement, Bootstrap};
 use super::{
-    CliError, Environment, docker_bitnami, docker_environment, docker_secrets, docker_variables,
-    read_properties,
+    CliError, Environment, docker_bitnami, docker_environment, docker_precedence, docker_secrets,
+    docker_variables, read_properties,
 };
 use crate::config::directories::MetaProperties;
 use crate::config::endpoint::split_host_port;
@@ -42,6 +42,7 @@ const IDENTITY_KEYS: [&str; 6] = [
     "controller.quorum.bootstrap.servers",
     "zookeeper.connect",
 ];
+const GENERATED_COMMENT: &str = "Generated from the container's environment";
 const SINGLE_NODE: [(&str, &str); 7] = [
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
@@ -106,7 +107,8 @@ pub(super) fn configure(env: &Env, path: &Path, environment: &Environment) -> Re
         tracing::warn!("{warning}");
     }
     config.write_client_files(env);
-    write_properties(env, path, &config.props)?;
+    let comment = if config.is_file_only { docker_precedence::FILE_ONLY_COMMENT } else { GENERATED_COMMENT };
+    write_properties(env, path, &config.props, comment)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -122,6 +124,7 @@ fn with_arguments(args: &DockerStartArgs, environment: &Environment) -> Result<E
             CliError::Other(format!("Invalid argument {}: expected KEY=VALUE", super::without_value(text)))
         })?;
         environment.insert(key.to_owned(), value.to_owned());
+        environment.entry(docker_precedence::ARGUMENT_NAMES.to_owned()).or_default().extend([" ", key]);
     }
     Ok(environment)
 }
@@ -146,8 +149,8 @@ fn config_file(disk: &dyn Disk, environment: &Environment) -> Result<PathBuf, Cl
     Ok(MOUNTED.into())
 }
 
-fn write_properties(env: &Env, path: &Path, props: &Props) -> Result<(), CliError> {
-    let text = file::write(props, "Generated from the container's environment", &java_date(env.clock.now()));
+fn write_properties(env: &Env, path: &Path, props: &Props, comment: &str) -> Result<(), CliError> {
+    let text = file::write(props, comment, &java_date(env.clock.now()));
     replace_secret_file(&*env.disk, path, text.as_bytes())
         .map_err(|error| CliError::Other(format!("Cannot write {}: {error}", path.display())))
 }
@@ -160,6 +163,8 @@ struct ContainerConfig {
     security: docker_bitnami::Security,
     /// True if the configuration names no log directory.
     chose_log_dir: bool,
+    /// True if the mounted file replaces the variables, as in Bitnami's image.
+    is_file_only: bool,
     warnings: Vec<String>,
 }
 
@@ -167,12 +172,75 @@ impl ContainerConfig {
     fn new(env: &Env, given: &Environment, mounted: &Path) -> Result<ContainerConfig, CliError> {
         let disk = &*env.disk;
         let mut warnings = Vec::new();
-        let resolved = docker_environment::resolve(disk, given, &mut warnings);
-        let environment = &resolved;
-        docker_variables::warn_of_escapes(environment);
-        let mut variables = docker_variables::properties(environment, &mut warnings)?;
+        let environment = docker_environment::resolve(disk, given, &mut warnings);
+        docker_variables::warn_of_escapes(&environment);
+        let (replaced, rest) = docker_precedence::split(&environment);
+        let names = docker_environment::given_names(given, &replaced).join(", ");
+        let build = |only: Option<&Environment>| {
+            ContainerConfig::build(env, given, &environment, only, mounted, warnings.clone())
+        };
+        let path = mounted.display();
+        let ignoring = |mut alone: ContainerConfig| {
+            if !names.is_empty() {
+                alone.warnings.push(format!(
+                    "Ignoring {names}: as in bitnami/kafka, the mounted {path} replaces these variables. Set the properties in the file."
+                ));
+            }
+            alone
+        };
+        if docker_precedence::is_file_only_copy(disk, mounted) {
+            return build(Some(&rest)).map(ignoring);
+        }
+        let in_file = file::read(disk, mounted).unwrap_or_default();
+        if in_file.is_empty() || !docker_precedence::is_bitnami_file(given, mounted) {
+            return build(None);
+        }
+        // A file that fails without the variables is no error for a node that keeps them.
+        let alone = build(Some(&rest));
+        let merged = build(None);
+        let is_marked = |config: &ContainerConfig| docker_precedence::is_marked(disk, &config.props);
+        // On a shared volume, the marker in the file's directories may be that of another node.
+        let has_unmarked_data =
+            merged.as_ref().is_ok_and(|merged| may_have_data(disk, &merged.props) && !is_marked(merged));
+        if !has_unmarked_data && alone.as_ref().is_ok_and(is_marked) {
+            return alone.map(ignoring);
+        }
+        let mut merged = merged?;
+        let variables = docker_variables::properties(&replaced, &mut Vec::new()).unwrap_or_default();
+        let is_same = alone.as_ref().is_ok_and(|alone| alone.props == merged.props);
+        let reason = if docker_precedence::complete_the_file(&variables, &in_file) {
+            "the file alone does not describe a node"
+        } else if !is_same && may_have_data(disk, &merged.props) {
+            "the existing data may depend on them"
+        } else {
+            let alone = alone?;
+            if !docker_precedence::changes_security(disk, &merged.props, &alone.props) {
+                return Ok(ignoring(alone));
+            }
+            "they configure TLS, SASL or the authorizer"
+        };
+        if !names.is_empty() {
+            merged.warnings.push(format!(
+                "Unlike in bitnami/kafka, variables override {path}, because {reason}: {names}. Move the settings that you need \
+                 into the file, and remove the variables."
+            ));
+        }
+        Ok(merged)
+    }
+
+    /// `environment` is the resolved form of `given`. If `only` is set, no other variables set properties.
+    fn build(
+        env: &Env,
+        given: &Environment,
+        environment: &Environment,
+        only: Option<&Environment>,
+        mounted: &Path,
+        mut warnings: Vec<String>,
+    ) -> Result<ContainerConfig, CliError> {
+        let disk = &*env.disk;
+        let is_file_only = only.is_some();
+        let mut variables = docker_variables::properties(only.unwrap_or(environment), &mut warnings)?;
         docker_secrets::expand(disk, Path::new(docker_secrets::DIRECTORY), &mut variables)?;
-        warnings.extend(docker_bitnami::override_warning(disk, mounted, &variables));
         // As in apache/kafka, an empty file leaves the defaults in place.
         let is_empty = file::read(disk, mounted).is_ok_and(|props| props.is_empty());
         let file = (disk.exists(mounted) && !is_empty).then_some(mounted);
@@ -207,13 +275,20 @@ impl ContainerConfig {
         let is_linked = given.contains_key("KAFKA_MOUNTED_CONF_DIR")
             && !given.contains_key("OTTLA_CONFIG_FILE")
             && mounted.starts_with(docker_bitnami::CONFIG_DIRS[1]);
-        if is_linked || given.contains_key("KAFKA_LOGS_DIRS") {
+        if !is_file_only && (is_linked || given.contains_key("KAFKA_LOGS_DIRS")) {
             let variable = if is_linked { "KAFKA_MOUNTED_CONF_DIR" } else { "KAFKA_LOGS_DIRS" };
             let plain = docker_variables::properties(given, &mut Vec::new())?;
             let without = read_properties(env, file.filter(|_| !is_linked), plain, given)?;
             keep_data(disk, variable, fallback, without, &mut props, &mut warnings)?;
         }
-        Ok(ContainerConfig { props, environment: resolved, security, chose_log_dir, warnings })
+        Ok(ContainerConfig {
+            props,
+            environment: environment.clone(),
+            security,
+            chose_log_dir,
+            is_file_only,
+            warnings,
+        })
     }
 
     /// Writes the client properties that Bitnami's image provides, unless they are mounted.
@@ -223,7 +298,7 @@ impl ContainerConfig {
         let paths = ["producer.properties", "consumer.properties"].map(|name| dir.join(name));
         for path in paths.into_iter().filter(|path| !self.security.client.is_empty() && is_placeholder(path))
         {
-            if let Err(error) = write_properties(env, &path, &self.security.client) {
+            if let Err(error) = write_properties(env, &path, &self.security.client, GENERATED_COMMENT) {
                 tracing::warn!("{error}");
             }
         }
@@ -250,6 +325,9 @@ impl ContainerConfig {
         };
         let mut setup = start::assemble(env, self.props.clone(), &self.props, &bootstrap, environment)?;
         setup.warnings.extend(self.warnings);
+        if self.is_file_only {
+            docker_precedence::mark(&*env.disk, &mut setup);
+        }
         Ok(setup)
     }
 

@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::config::test_props::props as environment;
+use crate::env::disk::replace_file;
+use crate::sim::disk::SimDisk;
 
 #[test]
 fn a_container_is_what_its_environment_says() {
@@ -24,7 +26,7 @@ fn a_container_is_what_its_environment_says() {
     // Started again, and with a file beside the environment, which wins.
     let mounted = dir.path().join("server.properties");
     let text = b"num.partitions=5\nnode.id=9\n";
-    crate::env::disk::replace_file(&*env.disk, &mounted, text).expect("written");
+    replace_file(&*env.disk, &mounted, text).expect("written");
     let again = prepare(&env, &environment(&pairs), &mounted).expect("the same node");
     assert_eq!((again.config.num_partitions, again.config.node_id), (5, 2));
     assert_eq!(again.log_directories, setup.log_directories);
@@ -173,4 +175,67 @@ fn an_alias_does_not_choose_between_two_directories_with_data() {
     prepare(&env, &environment(&[("KAFKA_CFG_LOG_DIRS", old.as_str())]), &none).expect("a node");
     let error = prepare(&env, &both, &none).map(|_| ()).expect_err("ambiguous");
     assert!(error.to_string().contains("Set KAFKA_LOG_DIRS"), "{error}");
+}
+
+/// A simulated disk with a complete `server.properties` in `dir`.
+fn with_mounted_file(dir: &str) -> (Env, PathBuf) {
+    let env = Env { disk: Arc::new(SimDisk::new()), ..Env::os() };
+    let path = Path::new(dir).join("server.properties");
+    let text = b"node.id=1\nprocess.roles=broker,controller\ncontroller.listener.names=CONTROLLER\n\
+                 listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\nlog.dirs=/data\n";
+    env.disk.create_dir_all(Path::new(dir)).expect("a directory");
+    replace_file(&*env.disk, &path, text).expect("written");
+    (env, path)
+}
+
+#[test]
+fn a_bitnami_file_replaces_variables_but_not_arguments_at_every_start() {
+    let variables = environment(&[
+        ("KAFKA_CFG_NUM_PARTITIONS", "5"),
+        ("KAFKA_NODE_ID", "2"),
+        ("KAFKA_SEGMENT_BYTES", "9999999"),
+    ]);
+    let args = DockerStartArgs { variables: vec!["KAFKA_MIN_INSYNC_REPLICAS=2".to_owned()] };
+    let variables = with_arguments(&args, &variables).expect("variables");
+    for dir in docker_bitnami::CONFIG_DIRS {
+        let (env, path) = with_mounted_file(dir);
+        for _ in 0..2 {
+            let setup = prepare(&env, &variables, &path).expect("a node");
+            let config = &setup.config;
+            assert_eq!((config.node_id, config.num_partitions, config.min_insync_replicas), (1, 1, 2));
+            let expected = "Ignoring KAFKA_CFG_NUM_PARTITIONS, KAFKA_NODE_ID, KAFKA_SEGMENT_BYTES:";
+            assert!(setup.warnings.concat().contains(expected), "{:?}", setup.warnings);
+        }
+    }
+}
+
+#[test]
+fn a_node_that_was_formatted_with_variables_keeps_them() {
+    let (env, path) = with_mounted_file(docker_bitnami::CONFIG_DIRS[0]);
+    let mut variables = environment(&[("KAFKA_CFG_NODE_ID", "2"), ("KAFKA_CFG_LOG_DIRS", "/other")]);
+    // This variable gives the precedence of release 0.2.0.
+    variables.insert("OTTLA_CONFIG_FILE".to_owned(), path.display().to_string());
+    let old = prepare(&env, &variables, &path).expect("a node");
+    variables.remove("OTTLA_CONFIG_FILE");
+    prepare(&env, &Environment::new(), &path).expect("another node on the same volume");
+    let new = prepare(&env, &variables, &path).expect("a node");
+    assert!(new.warnings.concat().contains("existing data"), "{:?}", new.warnings);
+    assert_eq!((new.config.node_id, new.log_directories), (2, old.log_directories));
+}
+
+#[test]
+fn a_bitnami_file_does_not_drop_security_the_quorum_or_http_settings() {
+    let (env, path) = with_mounted_file(docker_bitnami::CONFIG_DIRS[0]);
+    for (key, value, applies) in [
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer", true),
+        ("listener.security.protocol.map", "PLAINTEXT:SSL,CONTROLLER:PLAINTEXT", true),
+        ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL", false),
+        ("controller.quorum.voters", "1@localhost:9093,2@localhost:9094", true),
+        ("http.listener", "", true),
+    ] {
+        let name = format!("KAFKA_CFG_{}", key.replace('.', "_").to_uppercase());
+        let config =
+            ContainerConfig::new(&env, &environment(&[(name.as_str(), value)]), &path).expect("properties");
+        assert_eq!(config.props.get(key).map(String::as_str), applies.then_some(value), "{key}");
+    }
 }

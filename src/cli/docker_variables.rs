@@ -70,7 +70,7 @@ pub(super) fn properties(environment: &Environment, warnings: &mut Vec<String>) 
 pub(super) fn warn_of_escapes(environment: &Environment) {
     for (name, value) in environment {
         let is_password = docker_bitnami::is_script_variable(name) && name.contains("_PASSWORD");
-        if is_password || (name.starts_with("KAFKA_") && !is_ignored(name)) {
+        if is_password || is_property(name) {
             docker_values::warn_of_escape(name, value);
         }
     }
@@ -79,6 +79,11 @@ pub(super) fn warn_of_escapes(environment: &Environment) {
 /// Returns the trimmed value of a variable, unless it is unset or blank.
 pub(super) fn non_blank<'a>(environment: &'a Environment, name: &str) -> Option<&'a str> {
     environment.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
+}
+
+/// True for a variable that sets a property.
+pub(super) fn is_property(name: &str) -> bool {
+    name.starts_with("KAFKA_") && !is_ignored(name)
 }
 
 fn is_ignored(name: &str) -> bool {

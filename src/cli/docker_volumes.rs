@@ -149,9 +149,17 @@ pub(super) fn choose_log_dir(
 }
 
 /// The directories that `props` names, starting with the one for the metadata log.
-fn directories(props: &Props) -> Vec<PathBuf> {
+pub(super) fn directories(props: &Props) -> Vec<PathBuf> {
     let lists = [props.get("metadata.log.dir"), props.get("log.dirs").or(props.get("log.dir"))];
     lists.into_iter().flatten().flat_map(|list| split_list(list)).map(PathBuf::from).collect()
+}
+
+/// True if one of the directories that `props` names holds data. A directory that cannot be checked may hold some.
+pub(super) fn may_have_data(disk: &dyn Disk, props: &Props) -> bool {
+    directories(props)
+        .iter()
+        .flat_map(|dir| [dir.join(META_PROPERTIES), dir.join(METADATA_LOG_DIR)])
+        .any(|path| is_present(disk, &path).unwrap_or(true))
 }
 
 /// Keeps a node in the directories that hold its data if `variable` would move it. `without` is the configuration without that variable.

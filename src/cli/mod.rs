@@ -8,6 +8,7 @@ mod dev_cluster;
 mod docker_addresses;
 mod docker_bitnami;
 mod docker_environment;
+mod docker_precedence;
 mod docker_secrets;
 pub mod docker_start;
 mod docker_values;

@@ -1,6 +1,6 @@
 #!/bin/bash
 # The command of bitnami/kafka, and the default command of this image.
-for setting in NODE_ID BROKER_ID CONTROLLER_QUORUM_VOTERS; do
+for setting in NODE_ID BROKER_ID CONTROLLER_QUORUM_VOTERS CONTROLLER_QUORUM_BOOTSTRAP_SERVERS INITIAL_CONTROLLERS; do
     name=KAFKA_${setting}_COMMAND
     if [ -n "${!name-}" ]; then
         value=$(bash -c "${!name}") || { echo "ottla: $name failed with status $?" >&2; exit 1; }
@@ -36,7 +36,8 @@ while [ $# -gt 0 ]; do
     shift
 done
 
-/usr/bin/env "${variables[@]}" /opt/bitnami/scripts/kafka/setup.sh || exit
+# Unlike other variables, the arguments override a mounted server.properties.
+/usr/bin/env OTTLA_ARGUMENT_NAMES="${variables[*]%%=*}" "${variables[@]}" /opt/bitnami/scripts/kafka/setup.sh || exit
 config=/opt/bitnami/kafka/config
 [ ! -e $config/.server.properties.generated ] || export OTTLA_CONFIG_FILE=$config/server.properties
 exec -a kafka.Kafka/ottla /usr/bin/ottla docker-start "${variables[@]}"
