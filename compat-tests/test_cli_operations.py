@@ -2,6 +2,7 @@
 import json
 import shutil
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 from rig import places
 from rig.admin import create_topics
@@ -116,8 +117,13 @@ def test_voters(ends):
     # A voter that has just failed has no lag yet.
     node = cluster.active_controller()
     alive, dead = cluster.others(node)
+    number = cluster.number(alive)
+    remove = f"metadata-quorum remove-controller -i {number} -d {voters()[number]}"
     dead.kill()
-    assert "would lack a majority" in cli(node, f"cluster controllers remove {cluster.number(alive)} --yes", status=1)
+    with ThreadPoolExecutor() as pool:
+        from_tool = pool.submit(tool, node, remove, status=1)
+        assert "would lack a majority" in cli(node, f"cluster controllers remove {number} --yes", status=1)
+    assert "would lack a majority" in from_tool.result()
     cli(node, f"cluster controllers remove {cluster.number(dead)} --yes")
 
 

@@ -102,6 +102,14 @@ async fn execute(context: &Context<'_>, args: &Args) -> Result<(), AdminError> {
             ));
         }
         Action::RemoveController { controller_id, controller_directory_id, dry_run } => {
+            let mut current = client.retrying(async || cluster::quorum(&client).await).await?.replicas;
+            current.retain(|it| it.role != QuorumRole::Observer);
+            let is_voter =
+                current.iter().any(|it| it.id == controller_id && it.directory_id == controller_directory_id);
+            // The controller rejects the removal of an unknown voter or of the last one, with the error that Kafka's tool prints.
+            if is_voter && current.len() > 1 {
+                voters::check_majority_without(&client, controller_id).await?;
+            }
             if !dry_run {
                 voters::remove(&client, controller_id, controller_directory_id).await?;
             }
