@@ -1,7 +1,8 @@
 //! The check behind `/health/in-sync`: whether this node has rejoined the controller quorum and its ISRs since it started.
 //!
 //! A rollout stops the next node when this check passes. It then keeps passing until the shutdown, so that the failure of one node cannot
-//! make the others unready. The route needs no credentials, so the messages name no topic.
+//! make the others unready. The exception is a broker that is unregistered while it has replicas.
+//! The route needs no credentials, so the messages name no topic.
 
 use std::sync::{Arc, OnceLock};
 
@@ -33,18 +34,39 @@ impl Monitor {
     pub(crate) async fn check_in_sync(&self) -> Verdict {
         let mut has_passed = Arc::clone(&self.in_sync.has_passed).lock_owned().await;
         let readiness = self.readiness();
-        let Some(broker) = self.broker().filter(|_| readiness.reasons.is_empty() && !*has_passed) else {
+        let Some(broker) = self.broker().filter(|_| readiness.reasons.is_empty()) else {
             return readiness;
         };
+        let (me, image) = (broker.config.node_id, broker.image());
+        let is_unregistered = broker.config.is_broker && image.brokers().get(me).is_none();
+        if *has_passed && !is_unregistered {
+            return readiness;
+        }
         let (node, incarnation) = (Arc::clone(broker), self.in_sync.controller_incarnation.get().copied());
         let check = move || {
+            if *has_passed {
+                return check_unregistered(&image, me);
+            }
             let reasons = pending(&node, incarnation);
             *has_passed = reasons.is_empty();
-            reasons
+            Verdict::from(reasons)
         };
         let stopping = || vec![Reason { code: "stopping", message: "The node is shutting down".to_owned() }];
-        broker.tasks.run_blocking(check).await.unwrap_or_else(stopping).into()
+        broker.tasks.run_blocking(check).await.unwrap_or_else(|| stopping().into())
     }
+}
+
+/// An unregistered broker cannot rejoin an ISR until it restarts, so no other broker may be evicted while it has replicas. A decommissioned
+/// broker has none and passes: an unready pod would use up the disruption budget and stall rollouts.
+fn check_unregistered(image: &MetadataImage, me: NodeId) -> Verdict {
+    let partitions = image.topics().iter().flat_map(|topic| topic.iter());
+    let count = partitions.filter(|(_, partition)| partition.is_on(me)).count();
+    let message = format!(
+        "The broker was unregistered and has {}. It registers again if it restarts",
+        counted(count, "replica")
+    );
+    let found = vec![Reason { code: "unregistered", message }];
+    if count == 0 { Verdict { reasons: Vec::new(), warnings: found } } else { found.into() }
 }
 
 /// Returns what the node has yet to rejoin.
@@ -119,6 +141,25 @@ mod tests {
         assert_eq!(check(false, PartitionRecord { adding_replicas: vec![1], ..behind() }), None);
         assert_eq!(check(false, PartitionRecord { leader: NO_LEADER, ..behind() }), None);
         assert!(check(true, PartitionRecord { leader: NO_LEADER, ..behind() }).is_some());
+    }
+
+    #[test]
+    fn an_unregistered_broker_passes_only_without_replicas() {
+        let topic_id = Uuid::from_u128(7);
+        let image = image_of(&[
+            TopicRecord { name: "orders".into(), topic_id }.into(),
+            PartitionRecord {
+                partition_id: 0,
+                topic_id,
+                replicas: vec![1, 2],
+                isr: vec![2],
+                leader: 2,
+                ..Default::default()
+            }
+            .into(),
+        ]);
+        let verdicts = [1, 3].map(|id| check_unregistered(&image, id));
+        assert_eq!(verdicts.map(|it| (it.reasons.len(), it.warnings.len())), [(1, 0), (0, 1)]);
     }
 
     #[test]
