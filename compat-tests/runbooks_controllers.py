@@ -7,7 +7,9 @@ from functools import partial
 
 from rig import faults, places
 from rig.broker import CLUSTER_ID, READY, Broker, free_port
+from rig.diagnosis import until_shown
 from rig.faults import METADATA_LOG
+from rig.prometheus import node_get
 from rig.runbook import Runbook, corrupt, reconfigure, segment
 from rig.wait import until
 
@@ -16,6 +18,10 @@ DISK_LOST, MAJORITY_LOST = "controller-disk-lost", "controller-majority-lost"
 
 def addresses(nodes: list[Broker]) -> list[str]:
     return [f"{node.host}:{node.controller_port}" for node in nodes[:3]]
+
+
+def evidence(number: int, detail: str) -> str:
+    return rf"controller {number} \(\S+\): {detail}"
 
 
 def format_dynamic_quorum(book: Runbook, nodes: list[Broker]) -> None:
@@ -71,7 +77,9 @@ def test_no_active_controller(book: Runbook) -> None:
     first.kill()
     second.kill()
     book.until_logged(broker, "Heartbeat to")
-    book.until_diagnosed("NO_ACTIVE_CONTROLLER", "STALE_METADATA")
+    book.until_diagnosed("NO_ACTIVE_CONTROLLER", "CONTROLLERS_UNREACHABLE", "STALE_METADATA")
+    until_shown(broker, evidence(1, "Connection refused"), evidence(2, "Connection refused"), evidence(3, "it responds"))
+    book.run("explain cluster", status=3)
     book.write()
     first.start()
     until_voter(book, first)
@@ -83,15 +91,19 @@ def test_controller_addresses_changed(book: Runbook) -> None:
     *controllers, broker = nodes = book.configure(4, 3)
     format_dynamic_quorum(book, nodes)
     book.start("1:2:3")
-    for node in controllers:
+    # Controller 3 takes the old address of controller 2. Only a reused address tells a broker that controllers have moved.
+    for node, port in zip(controllers, [free_port(), free_port(), controllers[1].controller_port], strict=True):
         node.kill()
-        node.controller_port = free_port()
+        node.controller_port = port
     bootstrap = {"controller.quorum.bootstrap.servers": ",".join(addresses(nodes))}
     for node, address in zip(controllers, addresses(nodes), strict=True):
         reconfigure(node, {"listeners": f"PLAINTEXT://{node.bootstrap},CONTROLLER://{address}", **bootstrap})
         node.launch()
     book.until_logged(controllers[0], "no active controller")
-    book.until_diagnosed("NO_ACTIVE_CONTROLLER", on=broker)
+    book.until_diagnosed("NO_ACTIVE_CONTROLLER", "CONTROLLER_ADDRESS_WRONG", "CONTROLLERS_UNREACHABLE", on=broker)
+    until_shown(broker, evidence(1, "Connection refused"), evidence(2, "another node responds"))
+    moved = evidence(1, f"it now listens at {addresses(nodes)[0]}")
+    until("controller 1 reports its move", lambda: re.search(moved, node_get(controllers[0], "/health/cluster").body.decode()))
     voters = ",".join(f"{number}@{address}" for number, address in enumerate(addresses(nodes), 1))
     for node in controllers:
         node.stop()
@@ -114,6 +126,8 @@ def test_controller_disk_lost(book: Runbook) -> None:
     book.until_diagnosed("CONTROLLERS_LAGGING", "BROKERS_DOWN")
     assert CLUSTER_ID in book.run("cluster describe")
     start_empty(book, lost, CLUSTER_ID)
+    book.until_diagnosed("CONTROLLER_DISK_LOST", on=nodes[0])
+    until_shown(nodes[0], evidence(3, "it has directory id"))
     book.run("controllers remove", values={"N": 3}, append="--yes")
     book.run("controllers add", lost)
     until("the node is ready", lambda: is_ready(lost))
@@ -154,7 +168,11 @@ def test_controller_majority_lost(book: Runbook) -> None:
     for node in lost:
         node.kill()
         faults.wipe_directories(node)
-    book.until_diagnosed("NO_ACTIVE_CONTROLLER", "STALE_METADATA")
+    book.until_diagnosed("NO_ACTIVE_CONTROLLER", "CONTROLLERS_UNREACHABLE", "STALE_METADATA")
+    start_empty(book, lost[0], cluster_id(survivor))
+    book.until_diagnosed("NO_ACTIVE_CONTROLLER", "CONTROLLERS_EMPTY", "CONTROLLERS_UNREACHABLE", on=survivor)
+    lost[0].kill()
+    faults.wipe_directories(lost[0])
     survivor.stop()
     recover_majority(book, survivor, lost)
     book.finish()
@@ -172,7 +190,8 @@ def test_controllers_started_empty(book: Runbook) -> None:
         node.launch()
     for node in empty:
         book.until_logged(node, "Not forming")
-    book.until_diagnosed("NO_ACTIVE_CONTROLLER", on=survivor)
+    book.until_diagnosed("NO_ACTIVE_CONTROLLER", "CONTROLLERS_EMPTY", on=survivor)
+    until_shown(survivor, evidence(1, "its metadata log is empty"), evidence(2, "its metadata log is empty"))
     for node in empty:
         node.stop()
         reconfigure(node, {"log.dirs": node.data})

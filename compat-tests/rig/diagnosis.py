@@ -4,6 +4,7 @@ import re
 import subprocess
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 from . import places
 from .broker import Broker
@@ -63,3 +64,17 @@ def until_diagnosed(node: Broker, *codes: str, without: Iterable[str] = ()) -> s
     except AssertionError as error:
         raise AssertionError(f"{error}\nlast codes: {last}") from None
     return last["health"]
+
+
+def until_shown(node: Broker, *patterns: str) -> None:
+    """Waits until the text of each view matches all patterns."""
+    def shows(view: str) -> bool:
+        if view.startswith("/"):
+            text = node_get(node, view, {"Accept": "text/html"}).body.decode()
+        else:
+            command = [str(places.OTTLA), *view.split(), "--json", "-b", node.bootstrap]
+            text = subprocess.run(command, capture_output=True, text=True, timeout=90).stdout
+        return all(re.search(pattern, text) for pattern in patterns)
+
+    for view in ("cluster health", "explain cluster", "/health/cluster", "/console"):
+        until(f"{view} shows {patterns}", partial(shows, view), every=0.2)

@@ -12,7 +12,9 @@ use std::time::Duration;
 
 pub(crate) use self::codes::Code;
 pub(crate) use self::gather::{controller_state, describe_rejections, diagnose};
-pub(crate) use self::report::{Conditions, MetadataProblems, NodeReport, PRODUCERS_MAX, ReportQuery};
+pub(crate) use self::report::{
+    Conditions, MetadataProblems, NodeReport, PRODUCERS_MAX, QuorumProblem, ReportQuery,
+};
 use super::explain::{Finding, Severity};
 use crate::telemetry::text::counted;
 use crate::types::{Ms, NodeId};
@@ -30,6 +32,18 @@ pub(crate) enum ControllerState {
     Active { lagging: Vec<NodeId> },
     Missing(String),
     Unknown(String),
+}
+
+impl ControllerState {
+    pub(crate) fn problem(&self) -> Option<QuorumProblem> {
+        match self {
+            ControllerState::Missing(_) => Some(QuorumProblem::NoLeader),
+            ControllerState::Active { lagging } if !lagging.is_empty() => {
+                Some(QuorumProblem::Lagging(lagging.clone()))
+            }
+            ControllerState::Active { .. } | ControllerState::Unknown(_) => None,
+        }
+    }
 }
 
 /// A broker's report, or why there is none.
@@ -120,10 +134,22 @@ impl Diagnosis {
         diagnosis
     }
 
+    /// Adds the response to [`ReportQuery::Quorum`], whose details name their controllers.
+    pub(crate) fn add_quorum_causes(&mut self, causes: Conditions) {
+        for (name, occurrences) in causes.0 {
+            for detail in occurrences.details {
+                match Code::named(&name) {
+                    Some(code) => self.add(code, detail),
+                    None => self.add(Code::Incomplete, format!("a newer node reports {name}: {detail}")),
+                }
+            }
+        }
+    }
+
     fn add_report(&mut self, id: NodeId, conditions: Conditions) {
         self.responding.insert(id);
         for (name, occurrences) in conditions.0 {
-            let known = Code::ALL.iter().copied().find(|code| code.info().name == name);
+            let known = Code::named(&name);
             let more = (occurrences.omitted > 0).then(|| format!("{} more", occurrences.omitted));
             for detail in occurrences.details.into_iter().chain(more) {
                 match known {

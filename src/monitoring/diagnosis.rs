@@ -11,10 +11,10 @@ use super::{Monitor, NodeState};
 use crate::admin::explain::Severity;
 use crate::admin::health::{
     BrokerEvidence, CHECK_TIMEOUT, Code, Conditions, ControllerState, Diagnosis, Evidence, MetadataProblems,
-    ReportQuery, VOTER_LAG_MAX_MS,
+    QuorumProblem, ReportQuery, VOTER_LAG_MAX_MS,
 };
 use crate::api::Broker;
-use crate::api::cluster::node_report;
+use crate::api::cluster::{controller_report, node_report};
 use crate::config::endpoint::SecurityProtocol;
 use crate::security::NodeSecurity;
 use crate::types::{NodeId, Offset};
@@ -33,6 +33,10 @@ impl Monitor {
             let mut diagnosis = without_leader
                 .map(|broker| Diagnosis::of_controller(no_controller(broker)))
                 .unwrap_or_default();
+            if let Some(broker) = without_leader {
+                let causes = Box::pin(controller_report::check(broker, &QuorumProblem::NoLeader)).await;
+                diagnosis.add_quorum_causes(causes);
+            }
             diagnosis.add(Code::NodeStarting, "No broker or partition was checked".to_owned());
             return Arc::new(diagnosis);
         };
@@ -43,26 +47,39 @@ impl Monitor {
         {
             return Arc::clone(diagnosis);
         }
-        let diagnosis = Arc::new(Diagnosis::of(Box::pin(gather(broker, &self.security)).await));
+        let diagnosis = Arc::new(Box::pin(diagnose(broker, &self.security)).await);
         *last = Some((Instant::now(), Arc::clone(&diagnosis)));
         diagnosis
     }
 }
 
-async fn gather(broker: &Broker, security: &NodeSecurity) -> Evidence {
+async fn diagnose(broker: &Broker, security: &NodeSecurity) -> Diagnosis {
     let (me, image) = (broker.config.node_id, broker.image());
     let mut checks = vec![check_broker(broker, security, me)];
     for other in image.brokers().unfenced().filter(|it| it.id != me) {
         checks.push(check_broker(broker, security, other.id));
     }
     let metadata = timeout(CHECK_TIMEOUT, node_report::metadata_problems(broker));
-    let (controller, metadata, mut brokers) =
-        join3(controller_state(broker), metadata, join_all(checks)).await;
+    let ((controller, causes), metadata, mut brokers) =
+        join3(check_quorum(broker), metadata, join_all(checks)).await;
     brokers.sort_by_key(|(id, _)| *id);
     let metadata = metadata.ok().flatten();
     let failed_checks =
         Vec::from_iter(metadata.is_none().then(|| "the scan of the metadata did not finish".to_owned()));
-    Evidence { controller, metadata: metadata.unwrap_or_default(), brokers, failed_checks }
+    let mut diagnosis = Diagnosis::of(Evidence {
+        controller,
+        metadata: metadata.unwrap_or_default(),
+        brokers,
+        failed_checks,
+    });
+    diagnosis.add_quorum_causes(causes);
+    diagnosis
+}
+
+async fn check_quorum(broker: &Broker) -> (ControllerState, Conditions) {
+    let state = controller_state(broker).await;
+    let Some(problem) = state.problem() else { return (state, Conditions::default()) };
+    (state, controller_report::check(broker, &problem).await)
 }
 
 async fn check_broker(broker: &Broker, security: &NodeSecurity, id: NodeId) -> (NodeId, BrokerEvidence) {

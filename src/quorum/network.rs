@@ -233,6 +233,15 @@ fn unreachable(why: impl ToString) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::from_string(why))
 }
 
+/// Recognises the errors with which a node rejects a request that is meant for another one.
+pub(super) fn mismatch_of(error_code: i16) -> Option<Mismatch> {
+    match ErrorCode::from_answer(error_code) {
+        ErrorCode::InconsistentClusterId => Some(Mismatch::Cluster),
+        ErrorCode::InvalidVoterKey => Some(Mismatch::Voter),
+        _ => None,
+    }
+}
+
 fn no_sense(error: BadMessage) -> RPCError<TypeConfig> {
     unreachable(error)
 }
@@ -283,11 +292,7 @@ impl Peer {
         // openraft drops a heartbeat or vote that is late. In a task of its own the request keeps its connection and still measures the latency.
         self.links.tasks.spawn("raft-request", async move {
             let sent = Instant::now();
-            let mismatch = move |response: &R::Response| match ErrorCode::from_answer(error_code(response)) {
-                ErrorCode::InconsistentClusterId => Some(Mismatch::Cluster),
-                ErrorCode::InvalidVoterKey => Some(Mismatch::Voter),
-                _ => None,
-            };
+            let mismatch = move |response: &R::Response| mismatch_of(error_code(response));
             let answer =
                 links.pool.call_addressed(target, &place, VERSION, &request, mismatch, sent + patience).await;
             match &answer {

@@ -63,7 +63,7 @@ const CONNECT_MAX: Duration = Duration::from_millis(500);
 pub(super) struct ObserverPart {
     leader: Mutex<Option<(NodeId, Arc<str>, u16)>>,
     stop: CancellationToken,
-    pub(super) calls: Arc<crate::client::CallTotals>,
+    pub(super) pool: Pool,
 }
 
 impl ObserverPart {
@@ -191,17 +191,16 @@ impl Observer {
         let mut applier = Applier::new(publisher, config.features.clone());
         let bytes_since_snapshot = apply_stored(&*env.disk, &dir, &log, &mut applier)?;
         applier.publish();
-        let calls = pool.totals();
         Ok(Observer {
             env: env.clone(),
             dir,
-            pool,
+            pool: pool.clone(),
             rng: env.seeds.rng(),
             log: Arc::new(Mutex::new(log)),
             applier,
             bootstrap,
             next_bootstrap: 0,
-            part: Arc::new(ObserverPart { leader: Mutex::new(None), stop: CancellationToken::new(), calls }),
+            part: Arc::new(ObserverPart { leader: Mutex::new(None), stop: CancellationToken::new(), pool }),
             leadership,
             failure,
             bytes_since_snapshot,

@@ -594,3 +594,29 @@ fn a_voter_that_lost_its_vote_or_synced_records_abstains_until_every_voter_respo
         });
     }
 }
+
+#[test]
+fn a_probe_tells_stopped_empty_and_misaddressed_controllers_apart() {
+    simulate(200..201, async |rng| {
+        let mut cluster = Cluster::started(3, rng).await;
+        let leader = cluster.leader().await;
+        cluster.propose(leader, 1).await;
+        cluster.observe(4, 4).await;
+        let followers = cluster.followers(leader);
+        let (stopped, empty) = (followers[0], followers[1]);
+        cluster.stop(stopped).await;
+        cluster.stop(empty).await;
+        cluster.machines.insert(empty, Machine::new(Uuid::from_u128(9999)));
+        let config = QuorumConfig { cluster_id: "other".to_owned(), ..cluster.config(empty) };
+        cluster.start_with(empty, config).await;
+        let addresses = cluster.quorum(leader).controller_addresses("CONTROLLER");
+        for from in [leader, 4] {
+            let quorum = cluster.quorum(from);
+            let probe = |id: NodeId, at: NodeId| quorum.probe_controller(id, addresses[&at].clone());
+            assert_eq!(probe(leader, leader).await, ControllerProbe::HasLog);
+            assert_eq!(probe(empty, empty).await, ControllerProbe::EmptyLog);
+            assert_eq!(probe(stopped, leader).await, ControllerProbe::OtherNode);
+            assert!(matches!(probe(stopped, stopped).await, ControllerProbe::Unreachable(_)));
+        }
+    });
+}

@@ -42,7 +42,7 @@ impl Quorum {
         };
         let part = match &self.part {
             Part::Voter(part) => part,
-            Part::Observer(part) => return observer(Arc::clone(&part.calls)),
+            Part::Observer(part) => return observer(part.pool.totals()),
         };
         let (state, vote) = {
             let metrics = part.raft.metrics();

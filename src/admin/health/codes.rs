@@ -45,6 +45,18 @@ codes! {
     NoActiveController = "NO_ACTIVE_CONTROLLER", Problem, Some("no-active-controller"),
         "No active controller responds, so no leader is elected and no ISR changes",
         "Start a majority of the controllers, and check that they can reach each other.";
+    ControllerAddressWrong = "CONTROLLER_ADDRESS_WRONG", Problem, Some("controller-addresses-changed"),
+        "Controllers have moved, or their addresses lead to other nodes",
+        "Correct the addresses or their DNS records.";
+    ControllersEmpty = "CONTROLLERS_EMPTY", Problem, Some("controllers-started-empty"),
+        "Controllers run without their metadata, so they cannot elect a leader",
+        "Restore their directories, and start any stopped controller. Do not empty a directory that has metadata.";
+    ControllerDiskLost = "CONTROLLER_DISK_LOST", Problem, Some("controller-disk-lost"),
+        "The quorum has a leader, but voters run with an empty or replaced metadata directory",
+        "Unless they rejoin by themselves, remove them from the voters and add them again.";
+    ControllersUnreachable = "CONTROLLERS_UNREACHABLE", Problem, Some("no-active-controller"),
+        "Controllers cannot be reached at their known addresses",
+        "Whether they have stopped or moved is unknown from here. If one has exited, its last log line has the cause. If it runs, request its /health/cluster.";
     BrokersDown = "BROKERS_DOWN", Problem, None,
         "Brokers are fenced or not registered",
         "Start them. If one is gone for good, move its replicas with `ottla cluster drain`.";
@@ -126,6 +138,10 @@ codes! {
 }
 
 impl Code {
+    pub(super) fn named(name: &str) -> Option<Code> {
+        Code::ALL.iter().copied().find(|code| code.info().name == name)
+    }
+
     /// The name in the `problems` of `ottla cluster health`.
     pub(crate) fn problem_kind(self) -> String {
         match self {

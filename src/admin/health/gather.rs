@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 
 use super::{
     BrokerEvidence, CHECK_TIMEOUT, Code, Conditions, ControllerState, Diagnosis, Evidence, MetadataProblems,
-    NodeReport, ReportQuery, VOTER_LAG_MAX_MS,
+    NodeReport, QuorumProblem, ReportQuery, VOTER_LAG_MAX_MS,
 };
 use crate::admin::cluster::{self, ClusterNode, EndpointType, QuorumRole};
 use crate::admin::configs::ConfigKind;
@@ -40,9 +40,21 @@ pub(crate) async fn diagnose(client: &AdminClient) -> Result<Diagnosis, AdminErr
     let online = nodes.iter().filter(|node| !node.is_fenced && !metadata.brokers_down.contains(&node.id));
     let brokers = join_all(online.map(|node| check_broker(client, node.id))).await;
     let controller = controller_state(client).await;
+    let problem = controller.problem();
     let mut diagnosis = Diagnosis::of(Evidence { controller, metadata, brokers, failed_checks });
+    if let Some(problem) = problem {
+        Box::pin(probe_controllers(client, problem, &mut diagnosis)).await;
+    }
     describe_rejections(client, &mut diagnosis).await;
     Ok(diagnosis)
+}
+
+/// A broker runs the probes, because clients usually cannot reach the controller listeners. Kafka and older releases return no report.
+async fn probe_controllers(client: &AdminClient, problem: QuorumProblem, diagnosis: &mut Diagnosis) {
+    match within(client, CHECK_TIMEOUT, query(client, Target::Any, &ReportQuery::Quorum(problem))).await {
+        Ok(response) => diagnosis.add_quorum_causes(NodeReport::of(&response).unwrap_or_default().conditions),
+        Err(error) => diagnosis.add(Code::Incomplete, format!("probe of the controllers: {error}")),
+    }
 }
 
 /// The brokers' reports have only the reasons of rejections. This adds the details that the user may see.

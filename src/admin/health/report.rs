@@ -26,6 +26,14 @@ pub(crate) enum ReportQuery {
     Metadata,
     Conditions,
     Transactions(BTreeSet<ProducerId>),
+    /// The node probes the controllers, and returns the causes as conditions.
+    Quorum(QuorumProblem),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum QuorumProblem {
+    NoLeader,
+    Lagging(Vec<NodeId>),
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -9,6 +9,7 @@ mod assign_replicas_to_dirs;
 mod broker_heartbeat;
 mod broker_registration;
 mod controller_registration;
+pub(crate) mod controller_report;
 mod describe_cluster;
 mod describe_log_dirs;
 mod describe_quorum;

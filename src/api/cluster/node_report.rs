@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::hanging_transactions;
+use super::{controller_report, hanging_transactions};
 use crate::admin::health::{Code, Conditions, MetadataProblems, NodeReport, ReportQuery};
 use crate::api::{Broker, RequestContext};
 use crate::config::Layers;
@@ -21,6 +21,7 @@ pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeRepo
     match query {
         _ if !is_allowed => report.is_denied = true,
         ReportQuery::Controller => {}
+        ReportQuery::Quorum(problem) => report.conditions = controller_report::check(broker, &problem).await,
         ReportQuery::Metadata => report.metadata = metadata_problems(broker).await,
         ReportQuery::Conditions => report.conditions = conditions(broker, cx.security()).await,
         ReportQuery::Transactions(producers) => {
