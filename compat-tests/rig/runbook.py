@@ -11,7 +11,7 @@ from pathlib import Path
 from . import faults, places, wire
 from .broker import READY, Broker
 from .cluster import Cluster
-from .diagnosis import until_diagnosed
+from .diagnosis import until_diagnosed, until_shown
 from .prometheus import enable_http
 from .wait import until
 
@@ -129,8 +129,11 @@ class Runbook:
         until(f"{node.name} logs {pattern}", lambda: re.search(pattern, node.since_start()))
 
     def until_exited(self, node: Broker, fragment: str) -> None:
+        """The node's last log line names the cause and this page, and the views of another node send the operator to that line."""
         until(f"{node.name} exits", lambda: not node.alive())
         assert node.process.returncode > 0 and re.search(self.page.log_pattern(fragment), node.tail(1)), node.tail(3)
+        assert f"docs/runbooks/{self.page.name}.md" in node.tail(1), node.tail(1)
+        until_shown(self.running()[0], "unknown from here", "its last log line")
 
     def until_diagnosed(self, *codes: str, on: Broker | None = None) -> None:
         """Waits until the four views of every running node, or of one, have these codes and name no other cause."""

@@ -73,7 +73,7 @@ impl VoterPart {
         self.fails.send_replace(Some(format!(
             "the metadata log in {} has committed records that active controller {leader} lacks: two quorums share this cluster id, \
              because controllers were started with empty or restored directories. This log is unchanged. Stop all controllers and \
-             keep the log that has the metadata you need",
+             keep the log that has the metadata you need. See docs/runbooks/two-quorums.md",
             self.dir.display()
         )));
     }

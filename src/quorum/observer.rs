@@ -330,7 +330,7 @@ impl Observer {
         }
         if partition.diverging_epoch.epoch >= 0 {
             return Err(Setback::Fatal(format!(
-                "the metadata log in {} differs from the controllers', which have epoch {} up to offset {}",
+                "the metadata log in {} differs from the controllers', which have epoch {} up to offset {}. See docs/runbooks/metadata-log-diverged.md",
                 self.dir.display(),
                 partition.diverging_epoch.epoch,
                 partition.diverging_epoch.end_offset

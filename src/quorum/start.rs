@@ -261,7 +261,7 @@ async fn may_lead_alone(links: &Links, bootstrap: &[(String, u16)]) -> Result<bo
         Some(_) if links.recovery.is_registered(links.directory) => links.recovery.distrust_log(),
         Some(missing) => {
             return Err(QuorumError::Stopped(format!(
-                "{missing}. Restore the file, or run `ottla repair --sole-controller` to continue without those records"
+                "{missing}. Restore the file, or run `ottla repair --sole-controller` to continue without those records. See docs/runbooks/files-missing.md"
             )));
         }
     }

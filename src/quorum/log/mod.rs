@@ -63,7 +63,9 @@ pub enum MetadataLogError {
         source: io::Error,
     },
     /// Bytes that are not what was written.
-    #[error("{path} is corrupt at byte {position}: {what}. Restore the metadata log from another controller")]
+    #[error(
+        "{path} is corrupt at byte {position}: {what}. Restore the metadata log from another controller. See docs/runbooks/controller-log-corrupt.md"
+    )]
     Damaged {
         /// The file.
         path: PathBuf,
