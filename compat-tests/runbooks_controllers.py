@@ -32,6 +32,18 @@ def format_dynamic_quorum(book: Runbook, nodes: list[Broker]) -> None:
         book.ottla(f"format -t {CLUSTER_ID} -c {node.config} --initial-controllers {voters}")
 
 
+def move_controllers(controllers: list[Broker], ports: list[int]) -> dict[str, str]:
+    """Restarts the controllers on these ports, and returns the new bootstrap setting."""
+    for node, port in zip(controllers, ports, strict=True):
+        node.kill()
+        node.controller_port = port
+    bootstrap = {"controller.quorum.bootstrap.servers": ",".join(addresses(controllers))}
+    for node, address in zip(controllers, addresses(controllers), strict=True):
+        reconfigure(node, {"listeners": f"PLAINTEXT://{node.bootstrap},CONTROLLER://{address}", **bootstrap})
+        node.launch()
+    return bootstrap
+
+
 def cluster_id(node: Broker) -> str:
     return str(re.findall(r"cluster\.id=(\S+)", (node.data / "meta.properties").read_text())[0])
 
@@ -92,16 +104,12 @@ def test_controller_addresses_changed(book: Runbook) -> None:
     format_dynamic_quorum(book, nodes)
     book.start("1:2:3")
     # Controller 3 takes the old address of controller 2. Only a reused address tells a broker that controllers have moved.
-    for node, port in zip(controllers, [free_port(), free_port(), controllers[1].controller_port], strict=True):
-        node.kill()
-        node.controller_port = port
-    bootstrap = {"controller.quorum.bootstrap.servers": ",".join(addresses(nodes))}
-    for node, address in zip(controllers, addresses(nodes), strict=True):
-        reconfigure(node, {"listeners": f"PLAINTEXT://{node.bootstrap},CONTROLLER://{address}", **bootstrap})
-        node.launch()
-    book.until_logged(controllers[0], "no active controller")
+    move_controllers(controllers, [free_port(), free_port(), controllers[1].controller_port])
     book.until_diagnosed("NO_ACTIVE_CONTROLLER", "CONTROLLER_ADDRESS_WRONG", "CONTROLLERS_UNREACHABLE", on=broker)
     until_shown(broker, evidence(1, "Connection refused"), evidence(2, "another node responds"))
+    bootstrap = move_controllers(controllers, [free_port() for _ in controllers])
+    book.until_logged(controllers[0], "no active controller")
+    book.until_diagnosed("NO_ACTIVE_CONTROLLER", "CONTROLLERS_UNREACHABLE", on=broker)
     moved = evidence(1, f"it now listens at {addresses(nodes)[0]}")
     until("controller 1 reports its move", lambda: re.search(moved, node_get(controllers[0], "/health/cluster").body.decode()))
     voters = ",".join(f"{number}@{address}" for number, address in enumerate(addresses(nodes), 1))
