@@ -47,7 +47,7 @@ pub enum StorageError {
     },
     /// Two log directories have a log of the same partition, and it is not known which one counts.
     #[error(
-        "{one} and {other} are logs of the same partition, and the cluster metadata does not identify the current one. Move the older log, on the disk that was offline, out of its log directory"
+        "{one} and {other} are logs of the same partition, and the cluster metadata does not identify the current one. Move the older log, on the disk that was offline, out of its log directory. See docs/runbooks/duplicate-log.md"
     )]
     Twice {
         /// One of them.
