@@ -170,10 +170,10 @@ pub trait File: Send + Sync + fmt::Debug {
     /// Reserves room on the disk without changing the length. [`File::set_len`] gives back what lies behind the length that it sets, also if
     /// that is the one that the file has.
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()>;
-    /// Frees what [`File::allocate`] has reserved beyond the end. Keeps the modification time where possible, because retention uses it.
+    /// [`File::set_len`] for removing padding or reserved space. Keeps the modification time where possible, because retention uses it.
     #[doc(hidden)]
-    fn free_reserved(&self) -> io::Result<()> {
-        self.set_len(self.len()?)
+    fn trim_to(&self, len: u64) -> io::Result<()> {
+        self.set_len(len)
     }
     /// True if the bytes of the range can be read without waiting for the disk, as far as one can tell.
     fn is_resident(&self, offset: u64, len: u64) -> bool;

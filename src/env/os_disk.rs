@@ -379,10 +379,10 @@ impl<P: Platform> File for OsFile<P> {
         self.cached.modify(|file| P::allocate(file, offset, len))
     }
 
-    fn free_reserved(&self) -> io::Result<()> {
+    fn trim_to(&self, len: u64) -> io::Result<()> {
         self.cached.modify(|file| {
             let before = file.metadata()?;
-            file.set_len(before.len())?;
+            file.set_len(len)?;
             // Only the file's owner may set its times.
             let _best_effort = file.set_modified(before.modified()?);
             Ok(())

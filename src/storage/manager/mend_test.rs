@@ -359,3 +359,15 @@ fn padding_is_not_corruption_unless_it_replaces_durable_records() {
     let expected = Damage { segment: 0, bytes: places[9]..4096, offsets: 18..20 };
     assert_eq!(stopped(&disk).examine(&tp()).unwrap().damage, [expected]);
 }
+
+#[test]
+fn recovery_keeps_the_modification_time_when_it_removes_padding() {
+    let (disk, path) = (disk_with(10, true), Path::new(FIRST_SEGMENT));
+    let len = disk.metadata(path).unwrap().len;
+    disk.set_now(NOW);
+    disk.open(path, OpenMode::Write).unwrap().set_len(4096).unwrap();
+    disk.set_now(NOW + 60_000);
+    let (_manager, _log) = open(&disk);
+    let recovered = disk.metadata(path).unwrap();
+    assert_eq!((recovered.len, recovered.modified), (len, NOW));
+}

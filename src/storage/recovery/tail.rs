@@ -281,7 +281,7 @@ fn recover_segment(
         if is_padding(&*file, position.into(), size.into()).at(&files.path(base, LOG))?
             && end >= recovery_point
         {
-            file.set_len(u64::from(position)).at(&files.path(base, LOG))?;
+            file.trim_to(u64::from(position)).at(&files.path(base, LOG))?;
             padding = size - position;
             break Recovered { end, cut: false, is_intact };
         }
@@ -367,7 +367,7 @@ fn recover_segment(
     unless_full(segment.write_out_indexes(files))?;
     if position == size && size > 0 && !log.config.preallocate && file.supports_direct() {
         // This frees the disk space that a tail has reserved.
-        unless_full(file.free_reserved().at(&files.path(base, LOG)))?;
+        unless_full(file.trim_to(u64::from(size)).at(&files.path(base, LOG)))?;
     }
     Ok((outcome, padding))
 }
