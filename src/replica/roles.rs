@@ -231,8 +231,7 @@ impl ReplicaManager {
             }
             Err(fault) => {
                 tracing::error!("Partition {name} is offline on this broker: {fault}");
-                // Storage reports a missing segment or topic id as corruption.
-                if matches!(&fault, StorageError::Corrupt { why, .. } if why.contains(" missing")) {
+                if fault.is_missing_file(&*self.env.disk) {
                     failures.lock().insert(name.clone(), (Code::LogFilesMissing, fault.to_string()));
                 }
                 if matches!(fault, StorageError::Corrupt { .. }) { Slot::Damaged } else { Slot::Offline }

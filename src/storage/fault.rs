@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::checkpoint::PARTITION_METADATA;
+use crate::env::Disk;
 use crate::env::shortage::Shortage;
 use crate::types::Offset;
 
@@ -94,6 +96,13 @@ impl StorageError {
     /// True if a file could not be opened for lack of descriptors or memory.
     pub(crate) fn is_shortage(&self) -> bool {
         matches!(self, StorageError::Io { source, .. } if Shortage::of(source).is_some())
+    }
+
+    /// True if the corruption is the loss of a whole file or of the topic id. Blocks.
+    pub(crate) fn is_missing_file(&self, disk: &dyn Disk) -> bool {
+        let StorageError::Corrupt { path, .. } = self else { return false };
+        path.ends_with(PARTITION_METADATA)
+            || disk.metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
     }
 
     /// True if the log stays online, and the same call may succeed later.

@@ -759,6 +759,9 @@ fn a_compacted_log_without_its_first_segment_is_not_opened() {
         compacted.cleanup.compact = true;
         let fault = manager.log(&tp, id_of("a"), Arc::new(compacted), None).unwrap_err();
         assert!(fault.to_string().contains("a-0/00000000000000000000.log"), "{fault}");
+        assert!(fault.is_missing_file(&disk));
+        let (path, why) = (dir.join("00000000000000000001.log"), "a field is missing".to_owned());
+        assert!(!StorageError::Corrupt { path, position: 0, why }.is_missing_file(&disk));
         manager.cut_at_damage(&tp, fault, Uuid::nil()).unwrap();
         assert_eq!(log(&manager, "a", id_of("a")).log_end_offset(), 0);
         assert!(names(&disk)[0].ends_with("-stray"));
