@@ -134,6 +134,20 @@ def test_files_missing(book: Runbook) -> None:
         book.elect_unclean()
         book.check_recovered()
 
+    # Without compaction the partition stays online. The second start finds the empty file that the first has left.
+    book.ottla(f"configs set --topic {TOPIC} cleanup.policy=delete")
+    book.write(2, LARGE)
+    broker.stop()
+    path = min((broker.data / PARTITION).glob("*.log"))
+    backup = book.move_away(path)
+    for _ in range(2):
+        broker.start()
+        book.until_diagnosed("LOG_FILES_MISSING")
+        broker.stop()
+    shutil.move(backup, path)
+    broker.start()
+    book.check_recovered()
+
     controller.stop()
     log = segment(controller, log=METADATA_LOG)
     log.write_bytes(b"".join(segments.batches(log.read_bytes())[:-1]))

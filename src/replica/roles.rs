@@ -217,6 +217,7 @@ impl ReplicaManager {
         });
         match opened {
             Ok(mut log) => {
+                log.verify_first_segment();
                 let identity = (Arc::clone(&topic.name), topic.id, index);
                 // Where there is one replica, what is readable follows from what is there.
                 let known = (registration.replicas.len() > 1)

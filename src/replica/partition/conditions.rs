@@ -187,6 +187,13 @@ impl ReplicaManager {
                                 });
                             }
                         }
+                        if let Some(lost) = state.log.get().and_then(|log| log.lost_first_segment()) {
+                            let (first, last) = (lost.start, lost.end - 1);
+                            let detail =
+                                format!("{name}: the segment with offsets {first} to {last} is missing");
+                            conditions.add(Code::LogFilesMissing, &detail);
+                            continue;
+                        }
                         (state.damage.is_known(), matches!(state.role, Role::Offline))
                     }
                 };

@@ -1,5 +1,7 @@
 //! Checks that a closed segment has all its records before anything passes over its end: see [`crate::storage::gaps`].
 
+use std::ops::Range;
+
 use super::{Log, files};
 use crate::storage::fault::StorageError;
 use crate::storage::files::Files;
@@ -28,6 +30,29 @@ impl Log {
     pub(crate) fn verify_segment_end(&mut self, offset: Offset) -> Result<(), StorageError> {
         let checked = self.check_complete(self.segments.floor(offset.max(self.start)));
         self.after_read(checked)
+    }
+
+    /// True if this kind of log gets an empty file in the place of a missing first segment.
+    pub(in crate::storage) fn may_have_placeholder(&self) -> bool {
+        !self.is_tiered && !self.config.cleanup.compact
+    }
+
+    /// Reports corruption through [`Log::corrupt_from`] if the first segment has lost all its records. Does not open the log.
+    pub(crate) fn verify_first_segment(&mut self) {
+        if let Some(offsets) = self.empty_first_segment() {
+            let _logged = self.verify_segment_end(offsets.start);
+        }
+    }
+
+    /// The offsets that are known to be lost with the first segment. Does not read the disk.
+    pub(crate) fn lost_first_segment(&self) -> Option<Range<Offset>> {
+        self.empty_first_segment().filter(|offsets| self.corrupt_from.is_some_and(|from| from < offsets.end))
+    }
+
+    fn empty_first_segment(&self) -> Option<Range<Offset>> {
+        let (first, next) = (self.segments.get(0)?, self.segments.get(1)?);
+        (self.may_have_placeholder() && first.size == 0 && self.start < next.base)
+            .then_some(self.start..next.base)
     }
 
     /// Fails with [`StorageError::Corrupt`] if records are lost between segment `i` and the next one.

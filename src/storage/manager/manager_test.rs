@@ -747,6 +747,26 @@ fn a_missing_log_is_reported_at_every_start_and_a_deleted_one_is_not() {
 }
 
 #[test]
+fn a_missing_first_segment_is_found_at_every_start_and_intact_logs_stay_closed() {
+    for is_lost in [false, true] {
+        let disk = disk_with_segments();
+        if is_lost {
+            disk.remove_file(Path::new("/data/a-0/00000000000000000000.log")).unwrap();
+        }
+        for _ in 0..2 {
+            let mut manager = open(&disk);
+            manager.set_local_only();
+            let mut logs = ["a", "b", "c"].map(|topic| log(&manager, topic, id_of(topic)));
+            logs[0].verify_first_segment();
+            assert_eq!(logs[0].lost_first_segment(), is_lost.then_some(0..1));
+            assert_eq!(logs[0].loaded, is_lost);
+            manager.close_logs(logs).unwrap();
+            manager.close(1).unwrap();
+        }
+    }
+}
+
+#[test]
 fn a_compacted_log_without_its_first_segment_is_not_opened() {
     for prefix in ["00000000000000000000.log", "00000000000000000000."] {
         let (disk, dir, tp) = (disk_with_segments(), Path::new("/data/a-0"), TopicPartition::new("a", 0));

@@ -120,6 +120,14 @@ impl<'a> Listing<'a> {
         self.offsets(&[LOG, SNAPSHOT]).any(|offset| offset > end)
     }
 
+    /// True if the first of several segments is empty, as the placeholder of a missing one is. Blocks for one `stat` if there are several.
+    pub(super) fn starts_with_empty_segment(&self) -> bool {
+        let first = self.offsets(&[LOG]).nth(1).and_then(|_| self.offsets(&[LOG]).min());
+        first.is_some_and(|base| {
+            self.files.disk.metadata(&self.files.path(base, LOG)).is_ok_and(|it| it.len == 0)
+        })
+    }
+
     /// The base offset of a missing first segment, and that of the first segment that is left.
     ///
     /// The checkpointed `start` alone is no proof, because the checkpoint may be the outdated file. An index of the segment must confirm it,

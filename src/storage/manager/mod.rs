@@ -347,9 +347,13 @@ fn open_log(
     let path = entry.dir.path_of(tp);
     let files = Files::new(&**entry.dir.disk(), &path);
     let listing = entry.dir.watch(missing::Listing::read(files))?;
-    if let Some(start) = entry.start.filter(|_| !is_tiered)
-        && let Some((base, first)) =
+    let missing_head = match entry.start.filter(|_| !is_tiered) {
+        Some(start) => {
             entry.dir.watch(listing.missing_head(start, entry.recovery_point, manager.is_local_only))?
+        }
+        None => None,
+    };
+    if let Some((start, (base, first))) = entry.start.zip(missing_head)
         // In a compacted log, an empty segment would pass for the work of compaction.
         && (config.cleanup.compact || entry.dir.watch(super::gaps::keep_place_of_first_segment(files, base)).is_err())
     {
@@ -380,6 +384,9 @@ fn open_log(
     log.is_tiered = is_tiered;
     if !entry.clean || listing.reaches_beyond(point) {
         log.load(false)?;
+    } else if log.may_have_placeholder() && (missing_head.is_some() || listing.starts_with_empty_segment()) {
+        // `Log::verify_first_segment` skips a log that is not open.
+        log.load(true)?;
     }
     Ok(log)
 }
