@@ -75,26 +75,29 @@ def test_disk_full(book: Runbook) -> None:
 
 
 @pytest.mark.disks
-def test_disk_hangs(book: Runbook, request: pytest.FixtureRequest) -> None:
+@pytest.mark.parametrize("stalled", ["device", "file-system"])
+def test_disk_hangs(book: Runbook, request: pytest.FixtureRequest, stalled: str) -> None:
     other, broker = book.configure(disks=1)
     # Freezing the file system that stores a volume's image stalls the device, as a network volume does.
     disk = book.cluster.node(2).disks[0]
     volume = Disk(disk.root / "volume", 100)
     request.addfinalizer(volume.end)
-    reconfigure(broker, {"log.dirs": volume.path, "metadata.log.dir": broker.dir / "metadata", "log.tail.bytes": 0})
+    reconfigure(broker, {"log.dirs": volume.path, "metadata.log.dir": broker.dir / "metadata"})
     book.start("2:1")
-    # A write that waits for earlier writeback would get the broker fenced, and a fenced broker sends no report.
-    run("sync", "--file-system", volume.root)
-    run("fsfreeze", "--freeze", disk.root)
+    frozen = disk.root if stalled == "device" else volume.root
+    run("fsfreeze", "--freeze", frozen)
     try:
         wire.ask_any([broker], wire.produce(1, TOPIC, wire.values_batch([b"unacknowledged"])))
         book.until_logged(broker, "hangs")
+        book.until_logged(broker, "Left the ISR")
         if until("the other replica leads", lambda: faults.log_end(other, TOPIC)) > len(book.records):
             book.records.append("unacknowledged")
-        book.until_diagnosed("DISK_HUNG", "UNDER_REPLICATED")
-        assert str(volume.path) in book.run("cluster health", status=1)
+        # The hung broker may be unable to apply metadata or to serve requests.
+        effects = ["UNDER_REPLICATED"] if stalled == "device" else ["UNDER_REPLICATED", "BROKERS_DOWN"]
+        book.until_diagnosed("DISK_HUNG", *effects, on=other)
+        assert str(volume.path) in book.run("cluster health", append=f"-b {other.bootstrap}", status=1)
     finally:
-        run("fsfreeze", "--unfreeze", disk.root)
+        run("fsfreeze", "--unfreeze", frozen)
     book.until_healthy()
     book.run("cluster elect")
     until("broker 2 leads again", lambda: book.cluster.leader(TOPIC) is broker)

@@ -21,16 +21,19 @@ pub(super) fn start(env: &Env, broker: &Broker, epoch: BrokerEpoch) {
         tasks: vital.tasks.clone(),
     };
     vital.tasks.spawn("disk watchdog", watchdog.run());
+    let settings = ConnectionSettings::for_controllers(format!("node-{}", config.node_id));
+    let pool = Pool::in_cluster(&vital, settings, &broker.cluster_id);
+    let brokers = ToBrokers::new(pool, publisher.shared(), config.inter_broker_listener_name.as_str().into());
+    let notices = Arc::clone(replicas).send_hang_notices(brokers.clone(), publisher.clone());
+    vital.tasks.spawn("hung disk notices", notices);
     if config.is_alone() {
         // The only controller is in this process, so the lease never expires.
         return;
     }
-    let settings = ConnectionSettings::for_controllers(format!("node-{}", config.node_id));
-    let pool = Pool::in_cluster(&vital, settings, &broker.cluster_id);
     let prober = Prober {
         replicas: Arc::clone(replicas),
         publisher: publisher.clone(),
-        brokers: ToBrokers::new(pool, publisher.shared(), config.inter_broker_listener_name.as_str().into()),
+        brokers,
         me: FollowerIdentity {
             node_id: config.node_id,
             broker_epoch: Arc::new(epoch.into()),

@@ -44,6 +44,8 @@ pub(crate) const REMOTE_STORAGE_PROBLEM_TAG: i32 = 10_000;
 pub(crate) const UNREADABLE_PARTITIONS_TAG: i32 = 10_001;
 /// The same for a query and the node's report, both in JSON.
 pub(crate) const NODE_REPORT_TAG: i32 = 10_002;
+/// Only in a request: the id of the sending broker and a description of its hung disk, as a JSON array.
+pub(crate) const HUNG_DISK_TAG: i32 = 10_003;
 
 /// A copy of `text`, as messages of the wire have it.
 pub fn text(text: &str) -> StrBytes {

@@ -12,7 +12,7 @@ use crate::metadata::versions::CONTROLLER_REGISTRATION;
 use crate::metadata::{Endpoint, MetadataImage};
 use crate::schema::api::describe_cluster_response::DescribeClusterBroker;
 use crate::schema::api::{DescribeClusterRequest, DescribeClusterResponse};
-use crate::schema::{REMOTE_STORAGE_PROBLEM_TAG, UNREADABLE_PARTITIONS_TAG, text};
+use crate::schema::{HUNG_DISK_TAG, REMOTE_STORAGE_PROBLEM_TAG, UNREADABLE_PARTITIONS_TAG, text};
 use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
@@ -75,6 +75,11 @@ impl Api for DescribeCluster {
             .with_controller_id(BrokerId(if controller_is_told { controller } else { -1 }))
             .with_brokers(nodes)
             .with_cluster_authorized_operations(operations);
+        if let Some(notice) = request.unknown_tagged_fields.get(&HUNG_DISK_TAG)
+            && cx.authorize(Operation::ClusterAction, Resource::Cluster)
+        {
+            cx.broker.replicas.on_hang_notice(notice, &image);
+        }
         if let Some(query) = ReportQuery::of(&request).filter(|_| here == BROKERS) {
             // The report includes what the other two tags ask for.
             Box::pin(node_report::respond(cx, query)).await.add_to(&mut response);

@@ -12,6 +12,7 @@ use tokio::task::JoinHandle;
 
 use super::alter_partition::{AlterPartition, CHANGES_MAX, IsrChange};
 use super::leader::Proposal;
+use crate::admin::health::Code;
 use crate::config::topic::Durability;
 use crate::env::Tasks;
 use crate::metadata::MetadataImage;
@@ -22,6 +23,8 @@ use crate::types::{Allowance, ErrorCode, LeaderEpoch, Ms, PartitionIndex, TopicI
 
 /// The time between two checks. Waits are counted in checks, so a pause of the whole process is not blamed on the disk.
 const CHECK_EVERY_MS: Ms = 500;
+/// An only broker has no partitions to hand over, so it pauses for this long after a check that found no operation in progress.
+const ONLY_BROKER_PAUSE: Duration = Duration::from_secs(5);
 /// A disk hangs if one operation takes this long.
 const HUNG_AFTER_MS_MIN: Ms = 2500;
 /// The limit grows up to this value on a disk whose operations are slow but finish, so that leadership does not flap.
@@ -52,6 +55,8 @@ struct DirWatch {
     locks: Option<(JoinHandle<()>, Ms)>,
     /// The ISRs that this broker has left during the present hang. An idle replica rejoins at once, and must not leave again and again.
     left: BTreeSet<(TopicId, PartitionIndex, LeaderEpoch)>,
+    /// The description of the present hang, once it has been logged.
+    reported: Option<String>,
 }
 
 /// A count of completed disk calls, and for how long it has not changed.
@@ -76,14 +81,19 @@ enum Hang {
     ReadOrWrite,
 }
 
+impl Hang {
+    fn operation(self) -> &'static str {
+        if self == Hang::Fsync { "an fsync" } else { "a read or write" }
+    }
+}
+
 impl DiskWatchdog {
     pub(crate) async fn run(self) {
         let mut watches: Vec<DirWatch> = self.replicas.logs().dirs().iter().map(DirWatch::new).collect();
         loop {
-            let image = self.publisher.image();
-            if image.brokers().len() < 2 {
-                self.publisher.wait_for(image.offset() + 1).await;
-                continue;
+            if watches.iter().all(DirWatch::is_idle) {
+                let _still_alone =
+                    tokio::time::timeout(ONLY_BROKER_PAUSE, self.wait_for_second_broker()).await;
             }
             let due = self.replicas.now() + CHECK_EVERY_MS;
             tokio::time::sleep(Duration::from_millis(CHECK_EVERY_MS.unsigned_abs())).await;
@@ -91,12 +101,49 @@ impl DiskWatchdog {
             let locked = self.partitions(|partition| partition.state.is_locked());
             let hangs: Vec<_> = watches.iter_mut().map(|watch| self.check(watch, &locked)).collect();
             self.replicas.lease().set_requests_blocked(hangs.contains(&Some(Hang::ReadOrWrite)));
+            self.report(&mut watches, &hangs);
             for (watch, hang) in watches.iter_mut().zip(hangs) {
                 match hang {
                     Some(hang) => self.leave_isrs(watch, hang).await,
                     None => watch.left.clear(),
                 }
             }
+        }
+    }
+
+    async fn wait_for_second_broker(&self) {
+        let mut image = self.publisher.image();
+        while image.brokers().len() < 2 {
+            image = self.publisher.wait_for(image.offset() + 1).await;
+        }
+    }
+
+    /// Logs the start and the end of each hang that blocks clients, and has other brokers notified of the first.
+    fn report(&self, watches: &mut [DirWatch], hangs: &[Option<Hang>]) {
+        for (watch, hang) in watches.iter_mut().zip(hangs) {
+            let blocking = hang.filter(|hang| {
+                *hang == Hang::ReadOrWrite || self.replicas.code_of_slow_sync(&watch.dir) == Code::DiskHung
+            });
+            let (path, limit) = (watch.dir.path().display(), watch.limit(self.replicas.now()));
+            match (blocking.map(Hang::operation), watch.reported.is_some()) {
+                (Some(operation), false) => {
+                    tracing::warn!(
+                        "Log directory {path} hangs: {operation} has not finished in {limit} ms. Check the disk"
+                    );
+                    watch.reported = Some(format!("{operation} in {path} has not finished in {limit} ms"));
+                }
+                // A limit that has widened during the hang does not end it.
+                (None, true) if watch.longest_wait() < HUNG_AFTER_MS_MIN => {
+                    tracing::info!("Log directory {path} responds again");
+                    watch.reported = None;
+                }
+                _ => {}
+            }
+        }
+        let first = watches.iter().find_map(|watch| watch.reported.clone());
+        let own = &self.replicas.shared.conditions.hangs.own;
+        if *own.borrow() != first {
+            own.send_replace(first);
         }
     }
 
@@ -159,7 +206,7 @@ impl DiskWatchdog {
                 "Log directory {} hangs: {} has not finished in {} ms. Left the ISR of {} partitions, which other \
                  replicas now lead. Check the disk",
                 watch.dir.path().display(),
-                if hang == Hang::Fsync { "an fsync" } else { "a read or write" },
+                hang.operation(),
                 watch.limit(self.replicas.now()),
                 watch.left.len() - left_before,
             );
@@ -204,7 +251,17 @@ impl DirWatch {
             },
             locks: None,
             left: BTreeSet::new(),
+            reported: None,
         }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.locks.is_none() && self.syncs.iter().all(Option::is_none)
+    }
+
+    fn longest_wait(&self) -> Ms {
+        let for_locks = self.locks.as_ref().map_or(0, |(_, waited)| *waited);
+        self.syncs.iter().flatten().map(|(_, waited)| *waited).fold(for_locks, Ms::max)
     }
 
     fn note_wake_up(&mut self, due: Ms, now: Ms) {
@@ -304,6 +361,11 @@ mod tests {
         let image = cluster.state.lock().image.clone();
         let (publisher, controller) = (Publisher::new(), Arc::new(NoController));
         let watchdog = DiskWatchdog { replicas, publisher, controller, tasks: Tasks::os() };
+        let report = |watch: &mut DirWatch, hang: Option<Hang>| {
+            watchdog.report(std::slice::from_mut(watch), &[hang]);
+            watchdog.replicas.shared.conditions.hangs.own.borrow().clone()
+        };
+        assert_eq!(report(&mut watch, Some(Hang::Fsync)), None, "no produce waits for one");
         {
             let _write = partition.lock();
             let locked = watchdog.partitions(|partition| partition.state.is_locked());
@@ -311,6 +373,9 @@ mod tests {
                 assert_eq!(watchdog.check(&mut watch, &locked), None);
             }
             assert_eq!(watchdog.check(&mut watch, &locked), Some(Hang::ReadOrWrite));
+            let notice = report(&mut watch, Some(Hang::ReadOrWrite));
+            assert_eq!(notice.as_deref(), Some("a read or write in /d has not finished in 2500 ms"));
+            assert_eq!(report(&mut watch, None), notice, "the lock is still held");
             let change = watchdog.leave_isr(&partition, &image, Hang::ReadOrWrite).unwrap();
             assert_eq!(change.proposal.isr, [(2, -1), (3, -1)]);
             assert!(
@@ -320,6 +385,7 @@ mod tests {
         }
         (&mut watch.locks.as_mut().unwrap().0).await.unwrap();
         assert_eq!(watchdog.check(&mut watch, &[]), None);
+        assert_eq!(report(&mut watch, None), None);
         cluster.stop().await;
     }
 }

@@ -8,12 +8,14 @@
 //! - `probes` collects `confirmations` from other brokers, which stand in for an expired lease. `cut_off` handles having neither.
 //!   `probe_schedule` decides which brokers are probed.
 //! - `hung_disk`: hands partitions over when their log directory hangs.
+//! - `hang_notices`: notifies other brokers of such a hang, for the diagnosis.
 
 pub(super) mod alter_partition;
 mod confirmations;
 mod cut_off;
 pub mod fetch_session;
 pub(super) mod follower_waits;
+pub(super) mod hang_notices;
 pub(super) mod hung_disk;
 pub mod leader;
 pub(super) mod lease;

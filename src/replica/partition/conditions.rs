@@ -14,6 +14,7 @@ use crate::config::topic::Durability;
 use crate::env::shortage;
 use crate::metadata::topics::directory;
 use crate::metadata::{MetadataImage, NO_LEADER, Partition as Registration};
+use crate::replica::leading::hang_notices::HangNotices;
 use crate::replica::manager::{ReplicaManager, Slot};
 use crate::storage::dir::LogDir;
 use crate::types::{Ms, Offset, ProducerId, TopicPartition};
@@ -30,6 +31,7 @@ const TRANSACTION_IDLE_MS: u64 = 5000;
 pub(in crate::replica) struct ConditionState {
     /// Why a log could not be opened, unless the cause is corruption or an I/O error.
     pub(in crate::replica) open_failures: Mutex<BTreeMap<TopicPartition, (Code, String)>>,
+    pub(in crate::replica) hangs: HangNotices,
     /// Held while directories are listed, so that a hung disk blocks one thread instead of one for each report.
     listing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -80,6 +82,9 @@ impl ReplicaManager {
         for (path, _) in self.logs.unusable() {
             conditions.add(Code::LogDirectoryFailed, &path.to_string_lossy());
         }
+        for detail in self.shared.conditions.hangs.of_other_brokers() {
+            conditions.add(Code::DiskHung, &detail);
+        }
         self.add_tiering_conditions(conditions);
         if let Some(warning) = shortage::recent_warning() {
             conditions.add(Code::ResourceShortage, &warning);
@@ -110,7 +115,7 @@ impl ReplicaManager {
         (conditions, idle)
     }
 
-    /// The disk watchdog cannot serve here, because it does not run on a single broker.
+    /// The disk watchdog cannot serve here, because it can take much longer to notice a hang.
     async fn find_hung_sync(&self, dir: &LogDir) -> Option<(Code, String)> {
         let (first, steps, started) =
             (self.shared.oldest_syncs(dir.path()), dir.sync_steps(), Instant::now());
@@ -128,7 +133,7 @@ impl ReplicaManager {
     }
 
     /// With `replicated` durability no produce waits for an fsync, and a healthy disk may take long over a whole segment.
-    fn code_of_slow_sync(&self, dir: &LogDir) -> Code {
+    pub(in crate::replica) fn code_of_slow_sync(&self, dir: &LogDir) -> Code {
         let topics = self.topics();
         let is_awaited = topics.iter().flat_map(|topic| topic.iter()).any(|it| {
             it.settings().durability == Durability::Fsync && it.log_dir.load().path() == dir.path()
