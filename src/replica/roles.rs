@@ -217,6 +217,7 @@ impl ReplicaManager {
         });
         match opened {
             Ok(mut log) => {
+                log.verify_first_segment();
                 let identity = (Arc::clone(&topic.name), topic.id, index);
                 // Where there is one replica, what is readable follows from what is there.
                 let known = (registration.replicas.len() > 1)
@@ -231,8 +232,7 @@ impl ReplicaManager {
             }
             Err(fault) => {
                 tracing::error!("Partition {name} is offline on this broker: {fault}");
-                // Storage reports a missing segment or topic id as corruption.
-                if matches!(&fault, StorageError::Corrupt { why, .. } if why.contains(" missing")) {
+                if fault.is_missing_file(&*self.env.disk) {
                     failures.lock().insert(name.clone(), (Code::LogFilesMissing, fault.to_string()));
                 }
                 if matches!(fault, StorageError::Corrupt { .. }) { Slot::Damaged } else { Slot::Offline }

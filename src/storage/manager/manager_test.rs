@@ -747,6 +747,26 @@ fn a_missing_log_is_reported_at_every_start_and_a_deleted_one_is_not() {
 }
 
 #[test]
+fn a_missing_first_segment_is_found_at_every_start_and_intact_logs_stay_closed() {
+    for is_lost in [false, true] {
+        let disk = disk_with_segments();
+        if is_lost {
+            disk.remove_file(Path::new("/data/a-0/00000000000000000000.log")).unwrap();
+        }
+        for _ in 0..2 {
+            let mut manager = open(&disk);
+            manager.set_local_only();
+            let mut logs = ["a", "b", "c"].map(|topic| log(&manager, topic, id_of(topic)));
+            logs[0].verify_first_segment();
+            assert_eq!(logs[0].lost_first_segment(), is_lost.then_some(0..1));
+            assert_eq!(logs[0].loaded, is_lost);
+            manager.close_logs(logs).unwrap();
+            manager.close(1).unwrap();
+        }
+    }
+}
+
+#[test]
 fn a_compacted_log_without_its_first_segment_is_not_opened() {
     for prefix in ["00000000000000000000.log", "00000000000000000000."] {
         let (disk, dir, tp) = (disk_with_segments(), Path::new("/data/a-0"), TopicPartition::new("a", 0));
@@ -759,6 +779,9 @@ fn a_compacted_log_without_its_first_segment_is_not_opened() {
         compacted.cleanup.compact = true;
         let fault = manager.log(&tp, id_of("a"), Arc::new(compacted), None).unwrap_err();
         assert!(fault.to_string().contains("a-0/00000000000000000000.log"), "{fault}");
+        assert!(fault.is_missing_file(&disk));
+        let (path, why) = (dir.join("00000000000000000001.log"), "a field is missing".to_owned());
+        assert!(!StorageError::Corrupt { path, position: 0, why }.is_missing_file(&disk));
         manager.cut_at_damage(&tp, fault, Uuid::nil()).unwrap();
         assert_eq!(log(&manager, "a", id_of("a")).log_end_offset(), 0);
         assert!(names(&disk)[0].ends_with("-stray"));
