@@ -1248,12 +1248,13 @@ impl File for SimFile {
         })
     }
 
-    fn free_reserved(&self) -> io::Result<()> {
+    fn trim_to(&self, len: u64) -> io::Result<()> {
         let modified = match self.disk.state.lock().nodes.get(&self.ino) {
             Some(Node::File(file)) => file.modified,
             _ => 0,
         };
         self.with(Call::Write, |file, _, _| {
+            file.content.resize(len as usize, 0);
             (file.room, file.modified) = (file.room.min(file.content.len()), modified);
             file.pending.push(FileOp::SetLen(file.content.len()));
             Ok(())
