@@ -87,6 +87,14 @@ impl Rejection {
             && host.is_ok_and(|host| self.listed.host.parse::<IpAddr>() == Ok(host.to_canonical()))
     }
 
+    /// True for a fetch of one of the member's topics whose client the user may not see.
+    pub(super) fn may_be_from(&self, member: &GroupMember) -> bool {
+        let Resource::Topic(topic) = self.resource() else { return false };
+        self.listed.host.is_empty()
+            && self.listed.request.ends_with("Fetch")
+            && member.assignment.iter().any(|it| it.0 == topic)
+    }
+
     /// What happened, how often, and to which client.
     pub(crate) fn summary(&self) -> String {
         let (broker, it) = (self.broker, &self.listed);

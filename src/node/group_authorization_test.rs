@@ -20,8 +20,9 @@ use crate::schema::api::{
     IncrementalAlterConfigsRequest, InitProducerIdRequest, OffsetFetchRequest, ShareFetchRequest,
     ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest, TxnOffsetCommitRequest,
 };
+use crate::schema::messages::list_rejections::{ListRejectionsRequest, ListedRejection};
 use crate::schema::text;
-use crate::security::acl::Operation::{AlterConfigs, Create, Describe, Read, Write};
+use crate::security::acl::Operation::{AlterConfigs, Create, Describe, DescribeConfigs, Read, Write};
 use crate::security::acl::ResourceType::{Group, Topic, TransactionalId};
 use crate::security::acl::{Operation, PatternType, Permission, ResourceType};
 use crate::sim::client::Client;
@@ -403,5 +404,44 @@ fn a_client_without_acls_cannot_end_a_transaction_or_create_the_coordinators_top
         let find = FindCoordinatorRequest::default().with_key_type(1).with_key(text("x"));
         assert_eq!(call(&mut bob, 2, &find).await.error_code, denied);
         assert!(!exists(&machine, "__consumer_offsets") && !exists(&machine, "__transaction_state"));
+    });
+}
+
+#[test]
+fn rejections_hide_the_clients_of_other_users() {
+    on_a_node_with(SECURED, |machine, mut admin| async move {
+        let acls = [(Describe, Topic, "t"), (DescribeConfigs, Topic, "t"), (Describe, Group, "g")];
+        allow(&mut admin, "alice", &acls).await;
+        allow(&mut admin, "bob", &acls).await;
+        for (kind, resource, api) in [
+            (Topic, "t", "Fetch"),
+            (Topic, "t", "Produce"),
+            (Group, "g", "JoinGroup"),
+            (Group, "hidden", "JoinGroup"),
+        ] {
+            let rejection = ListedRejection {
+                resource_type: kind as i8,
+                resource_name: resource.to_owned(),
+                request: api.to_owned(),
+                principal: "User:bob".to_owned(),
+                client_id: "shop".to_owned(),
+                host: "127.0.0.7".to_owned(),
+                detail: "why".to_owned(),
+                ..ListedRejection::default()
+            };
+            machine.node().expect("the node runs").reception.security.rejections.record(rejection, false);
+        }
+        for (port, count, client_texts, [topic_detail, group_detail]) in [
+            (ALICE, 3, ["", "", ""], ["", ""]),
+            (BOB, 3, ["", "shop", "127.0.0.7"], ["why", ""]),
+            (PORT, 4, ["User:bob", "shop", "127.0.0.7"], ["why", "why"]),
+        ] {
+            let (mut client, request) = (connect(&machine, port).await, ListRejectionsRequest::default());
+            let response = call_until(&mut client, 0, &request, |it| it.rejections.len() == count).await;
+            for it in response.rejections {
+                assert_eq!(it.detail, if it.resource_name == "t" { topic_detail } else { group_detail });
+                assert_eq!([it.principal, it.client_id, it.host], client_texts);
+            }
+        }
     });
 }

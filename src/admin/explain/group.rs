@@ -11,7 +11,7 @@ use super::{Explanation, Finding, Severity, rejected};
 use crate::admin::group_control::{self, GroupActivity};
 use crate::admin::groups::{self, Group, GroupMember};
 use crate::admin::items::has_code;
-use crate::admin::rejections::{self, RecentRejections};
+use crate::admin::rejections::{self, RecentRejections, Rejection};
 use crate::admin::text::last_argument;
 use crate::admin::{AdminClient, AdminError};
 use crate::security::acl::Resource;
@@ -67,7 +67,8 @@ pub(crate) async fn explain_group(client: &AdminClient, group: &str) -> Result<E
     let subject = format!("Group {group}");
     let described = groups::describe(client, group).await;
     if has_code(&described, ErrorCode::GroupIdNotFound) {
-        let mut findings = rejected::findings(&recent_rejections(client, group, &[]).await.entries);
+        let (entries, _) = recent_rejections(client, group, &[]).await;
+        let mut findings = rejected::findings(&entries);
         let mut missing = not_found();
         if !findings.is_empty() {
             missing.next_step = "Its clients were rejected. The next findings say why.".to_owned();
@@ -84,7 +85,8 @@ pub(crate) async fn explain_group(client: &AdminClient, group: &str) -> Result<E
     findings.extend(partitions::findings(&facts, &offsets));
     findings.extend(progress::findings(client, &facts, &offsets).await?);
     if facts.activity.is_some() {
-        add_rejections(&mut findings, recent_rejections(client, group, &facts.group.members).await);
+        let (entries, gaps) = recent_rejections(client, group, &facts.group.members).await;
+        add_rejections(&mut findings, &entries, gaps);
     }
     findings.extend(rebalances::findings(&facts));
     if findings.iter().all(|it| it.severity == Severity::Info) {
@@ -96,17 +98,29 @@ pub(crate) async fn explain_group(client: &AdminClient, group: &str) -> Result<E
     Ok(Explanation::new(subject, findings))
 }
 
-async fn recent_rejections(client: &AdminClient, group: &str, members: &[GroupMember]) -> RecentRejections {
-    let mut recent = rejections::recent(client).await;
-    recent.entries.retain(|it| {
+/// The rejections of the group and its members, and what could not be checked.
+async fn recent_rejections(
+    client: &AdminClient,
+    group: &str,
+    members: &[GroupMember],
+) -> (Vec<Rejection>, Vec<String>) {
+    let RecentRejections { mut entries, unchecked } = rejections::recent(client).await;
+    let mut gaps: Vec<String> = unchecked.into_iter().map(rejected::gap).collect();
+    if entries.iter().any(|it| members.iter().any(|member| it.may_be_from(member))) {
+        gaps.push(
+            "Brokers rejected or throttled another user's fetches of this group's topics. Matching them with members needs \
+             Describe on the cluster".to_owned(),
+        );
+    }
+    entries.retain(|it| {
         it.resource() == Resource::Group(group) || members.iter().any(|member| it.is_from(member))
     });
-    recent
+    (entries, gaps)
 }
 
-fn add_rejections(findings: &mut Vec<Finding>, recent: RecentRejections) {
+fn add_rejections(findings: &mut Vec<Finding>, entries: &[Rejection], gaps: Vec<String>) {
     // A member that the broker holds back looks stalled, and neither a thread dump nor skipping a record would help it.
-    let is_held_back = recent.entries.iter().any(|it| {
+    let is_held_back = entries.iter().any(|it| {
         let is_current = it.listed.age_ms < it.listed.throttle_ms.saturating_add(STALL_MS);
         is_current && (it.is_throttle() || ["Fetch", "OffsetCommit"].contains(&it.listed.request.as_str()))
     });
@@ -116,9 +130,9 @@ fn add_rejections(findings: &mut Vec<Finding>, recent: RecentRejections) {
         stall.next_step =
             "Brokers throttle or reject members of this group. Resolve those findings first.".to_owned();
     }
-    findings.extend(rejected::findings(&recent.entries));
-    if !recent.unchecked.is_empty() {
-        findings.push(Finding::incomplete(recent.unchecked.into_iter().map(rejected::gap).collect()));
+    findings.extend(rejected::findings(entries));
+    if !gaps.is_empty() {
+        findings.push(Finding::incomplete(gaps));
     }
 }
 

@@ -390,8 +390,9 @@ pub(super) const RULES: &[AccessRule] = &[
             check(Describe, Topic, Omitted),
             check(Describe, Group, Omitted),
             check(Describe, TransactionalId, Omitted),
-            check(Describe, Cluster, Omitted).when("other entries, and principals"),
-            check(DescribeConfigs, Topic, Omitted).when("error messages"),
+            check(Describe, Cluster, Omitted).when("other entries, principals, and clients of other users"),
+            check(DescribeConfigs, Topic, Omitted).when("error messages of a topic"),
+            check(DescribeConfigs, Cluster, Omitted).when("error messages of a group"),
         ],
     ),
 ];

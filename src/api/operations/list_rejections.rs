@@ -23,20 +23,26 @@ impl Api for ListRejections {
             (request.topic.is_empty() || resource == Resource::Topic(&request.topic))
                 && cx.is_allowed(Operation::Describe, resource)
         });
-        let shows_principals = cx.is_allowed(Operation::Describe, Resource::Cluster);
+        // DescribeNodeActivity needs the same right to list clients. Describe on a group covers only its members, and a rejected
+        // client need not be one.
+        let shows_clients = cx.is_allowed(Operation::Describe, Resource::Cluster);
         for it in &mut rejections {
             let resource = resource_of(it);
-            // `explain group` needs the clients of a group and of its fetches.
-            let is_consumer = resource.kind() == ResourceType::Group || it.request.ends_with("Fetch");
-            // The details of a topic quote its settings.
-            if resource.kind() == ResourceType::Topic && !cx.is_allowed(Operation::DescribeConfigs, resource)
-            {
+            // The details of a topic quote its settings, and those of a group quote the broker's.
+            let shows_detail = match resource.kind() {
+                ResourceType::Topic => cx.is_allowed(Operation::DescribeConfigs, resource),
+                ResourceType::Group => cx.is_allowed(Operation::DescribeConfigs, Resource::Cluster),
+                _ => true,
+            };
+            if !shows_detail {
                 it.detail.clear();
             }
-            if !shows_principals {
-                if !is_consumer && *it.principal != **cx.principal().text() {
+            if !shows_clients {
+                if *it.principal != **cx.principal().text() {
                     it.client_id.clear();
                     it.host.clear();
+                    // It can quote the request: a fetch offset, a producer id or a group instance id.
+                    it.detail.clear();
                 }
                 it.principal.clear();
             }
