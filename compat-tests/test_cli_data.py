@@ -305,3 +305,24 @@ def test_balance_spreads_over_racks_and_health_reports_an_outage(ends):
     until("the partition is offline", lambda: problems().get("offline_partitions") == ["alone-0"])
     cluster.node(1).kill()
     until("the controller is missed", lambda: "no_active_controller" in problems())
+
+
+def test_produce_and_consume_leave_a_frozen_broker(new_cluster, tmp_path):
+    """The frozen broker is the leader, the group's coordinator and the only bootstrap server."""
+    cluster = new_cluster("cli-frozen", controllers=1, properties={"offsets.topic.num.partitions": 1, "group.initial.rebalance.delay.ms": 0})
+    create_topics(cluster, "t", "__consumer_offsets", assignment=[[2, 3, 1]])
+    cluster.until_in_sync("t", "__consumer_offsets")
+    frozen, healthy, output = cluster.node(2), cluster.node(1), tmp_path / "output"
+    patient = ("--api-timeout-ms", 600_000)
+    with (output.open("wb") as sink, running(frozen, "produce", "t", *patient) as producer,
+          running(frozen, "consume", "t", "-g", "g", "--from-beginning", "-n", 200, *patient, stdout=sink) as consumer):
+        producer.stdin.write(lines(range(100)))
+        producer.stdin.flush()
+        until("the first records are consumed", lambda: output.read_bytes() == lines(range(100)))
+        frozen.pause()
+        for process, stdin in ((producer, lines(range(100, 200))), (consumer, None)):
+            _, errors = process.communicate(stdin, timeout=60)
+            assert process.returncode == 0, errors
+    frozen.resume()
+    assert output.read_bytes() == lines(range(200))
+    assert values(healthy, "t") == [str(n) for n in range(200)]

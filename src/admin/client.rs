@@ -262,6 +262,22 @@ impl AdminClient {
         )))
     }
 
+    /// Connects [`Target::Any`] to the broker that responds first. False if none responds, or if there is no choice.
+    pub(super) async fn replace_bootstrap_link(&self) -> bool {
+        let known: Vec<Address> = self.brokers.lock().values().cloned().collect();
+        if self.dialer.is_some() || (known.len() == 1 && known == self.bootstrap) {
+            return false;
+        }
+        let mut attempts: FuturesUnordered<_> = known.iter().map(|it| self.open(it)).collect();
+        while let Some(opened) = attempts.next().await {
+            if let Ok(link) = opened {
+                self.links.lock().insert(Target::Any, Arc::new(link));
+                return true;
+            }
+        }
+        false
+    }
+
     async fn open_broker(&self, id: NodeId) -> Result<Link, AdminError> {
         if !self.brokers.lock().contains_key(&id) {
             Box::pin(self.metadata(Some(&[]))).await?;

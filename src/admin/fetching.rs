@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
+use super::failover::while_leader;
 use super::group_member::Positions;
-use super::leaders::{Leaders, by_topic, check_partition};
+use super::leaders::{Leaders, by_topic, check_partition, partitions_of};
 use super::record::{self, StoredRecord, TxnStatus};
 use super::{AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::fetch_request::{FetchPartition, FetchTopic};
@@ -46,6 +47,7 @@ pub(super) async fn list_offsets(
             by_leader.entry(leaders.of(partition)?).or_default().push((partition, item));
         }
         for (leader, items) in by_leader {
+            let led = partitions_of(&items);
             let request = ListOffsetsRequest {
                 replica_id: (-1).into(),
                 isolation_level: read_committed.into(),
@@ -54,7 +56,8 @@ pub(super) async fn list_offsets(
                     .collect(),
                 ..Default::default()
             };
-            for topic in client.call(Target::Broker(leader), 2..=7, &request).await?.topics {
+            let call = client.call(Target::Broker(leader), 2..=7, &request);
+            for topic in while_leader(client, leader, &led, call).await?.topics {
                 for result in topic.partitions {
                     let partition = TopicPartition::new(topic.name.as_str(), result.partition_index);
                     check_partition(&partition, result.error_code, None)?;
@@ -95,6 +98,7 @@ pub(super) async fn fetch(
     }
     let mut calls = FuturesUnordered::new();
     for (leader, items) in by_leader {
+        let led = partitions_of(&items);
         let request = FetchRequest::default()
             .with_max_wait_ms(max_wait_ms)
             .with_min_bytes(1)
@@ -106,7 +110,8 @@ pub(super) async fn fetch(
                     .collect(),
             );
         calls.push(async move {
-            let response = client.call(Target::Broker(leader), 10..=12, &request).await?;
+            let call = client.call(Target::Broker(leader), 10..=12, &request);
+            let response = while_leader(client, leader, &led, call).await?;
             KafkaError::check(response.error_code, None)?;
             Ok(response.responses)
         });

@@ -7,8 +7,9 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::Instant;
 
+use super::failover::{find_coordinator, while_coordinator};
 use super::leaders::{Leaders, awaiting_failover, by_topic, check_partition};
-use super::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
+use super::{AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::join_group_request::JoinGroupRequestProtocol;
 use crate::schema::api::join_group_response::JoinGroupResponseMember;
 use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -53,9 +54,9 @@ impl<'a> GroupMember<'a> {
         let attempts = client.retrying(async || {
             let node = match self.coordinator.take() {
                 Some(node) => node,
-                None => client.coordinator(CoordinatorKind::Group, self.group).await?,
+                None => find_coordinator(client, self.group).await?,
             };
-            let result = attempt(Target::Broker(node)).await;
+            let result = while_coordinator(client, node, self.group, attempt(Target::Broker(node))).await;
             self.coordinator = result.is_ok().then_some(node);
             if has_joined { result.map_err(awaiting_failover) } else { result }
         });

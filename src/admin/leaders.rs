@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::failover::at_any_broker;
 use super::{AdminClient, AdminError, KafkaError};
 use crate::types::{ErrorCode, NodeId, PartitionIndex, TopicPartition};
 
@@ -17,7 +18,8 @@ impl Leaders {
         may_create: bool,
     ) -> Result<Leaders, AdminError> {
         let mut leaders = Leaders::default();
-        for mut topic in client.request_metadata(topics, may_create).await?.topics {
+        let response = at_any_broker(client, || client.request_metadata(topics, may_create)).await?;
+        for mut topic in response.topics {
             let name = topic.name.as_ref().map_or_else(String::new, |name| name.to_string());
             if topic.error_code != ErrorCode::UnknownTopicOrPartition.code() {
                 KafkaError::check(topic.error_code, Some(&format!("Topic {name}")))?;
@@ -85,6 +87,10 @@ pub(super) fn awaiting_failover(error: AdminError) -> AdminError {
         }
         other => other,
     }
+}
+
+pub(super) fn partitions_of<T>(items: &[(&TopicPartition, T)]) -> Vec<TopicPartition> {
+    items.iter().map(|it| it.0.clone()).collect()
 }
 
 /// Groups the items of a request by topic.

@@ -17,6 +17,7 @@ pub(crate) mod deleted_topics;
 pub(crate) mod elections;
 mod error;
 pub(crate) mod explain;
+mod failover;
 pub(crate) mod features;
 mod fetching;
 pub(crate) mod group_control;

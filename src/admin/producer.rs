@@ -8,8 +8,9 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
+use super::failover::while_leader;
 use super::leaders::{
-    Leaders, awaiting_failover, by_topic, check_partition, missing_partition, missing_topic,
+    Leaders, awaiting_failover, by_topic, check_partition, missing_partition, missing_topic, partitions_of,
 };
 use super::record::NewRecord;
 use super::{AdminClient, AdminError, KafkaError, Target};
@@ -81,6 +82,8 @@ impl<'a> Producer<'a> {
             });
             identity = Some(init.await?);
         }
+        // The bootstrap server may fail before the first record arrives, so the client learns the other brokers now.
+        client.retrying(async || client.broker_ids().await).await?;
         Ok(Producer {
             env,
             client,
@@ -190,13 +193,17 @@ impl<'a> Producer<'a> {
         }
         let mut calls = FuturesUnordered::new();
         for (leader, batches) in by_leader {
+            let led = partitions_of(&batches);
             let topics = by_topic(batches)
                 .map(|(name, data)| TopicProduceData::default().with_name(name).with_partition_data(data));
             let request = ProduceRequest::default()
                 .with_acks(acks)
                 .with_timeout_ms(client.timeout_ms())
                 .with_topic_data(topics.collect());
-            calls.push(async move { client.call(Target::Broker(leader), 7..=11, &request).await });
+            calls.push(async move {
+                while_leader(client, leader, &led, client.call(Target::Broker(leader), 7..=11, &request))
+                    .await
+            });
         }
         while let Some(response) = calls.next().await {
             for topic in
