@@ -15,7 +15,7 @@ use kafka_protocol::protocol::{Decodable, StrBytes};
 use tokio::time::{Instant, timeout_at};
 
 use super::access::{RejectedTopics, authorize_produce};
-use super::produce_outcome;
+use super::produce_outcome::{self, MaskedErrors};
 use super::refused_batches::Turn;
 use crate::api::internal_topics::is_internal;
 use crate::api::transactions::{Looked, Verified, verify_produce};
@@ -250,17 +250,18 @@ impl Appending {
     }
 
     fn answer(self) -> Answer {
-        let Appending { mut cx, request, mut response, wait, .. } = self;
+        let Appending { mut cx, request, mut response, wait, verified, .. } = self;
+        let masked = verified.masked_errors;
         let acks = request.acks;
         let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).max(ACKS_WAIT_MIN);
         if acks == 0 {
-            return unacknowledged(&cx, &response);
+            return unacknowledged(&cx, &response, &masked);
         }
         let wait = wait.into_wait();
         if wait.is_none() {
             withhold_without_lease(&cx, acks, &mut response);
             if !has_other_leaders(&cx, &response) {
-                return ready(&cx, &response);
+                return ready(&cx, &response, &masked);
             }
         }
         let begun = Instant::now();
@@ -276,7 +277,7 @@ impl Appending {
             if has_other_leaders(&cx, &response) {
                 tell_leaders(&cx, &mut response, begun + NEXT_LEADER_MAX).await;
             }
-            produce_outcome::record(&cx, &response);
+            produce_outcome::record(&cx, &response, &masked);
             Response::encode(&cx, &response)
         });
         Answer::Later { answer, wait: Wait::Overlaps }
@@ -322,8 +323,8 @@ fn let_go_of_request(cx: &mut RequestContext, response: &mut ProduceResponse) {
     }
 }
 
-fn ready(cx: &RequestContext, response: &ProduceResponse) -> Answer {
-    produce_outcome::record(cx, response);
+fn ready(cx: &RequestContext, response: &ProduceResponse, masked: &MaskedErrors) -> Answer {
+    produce_outcome::record(cx, response, masked);
     match Response::encode(cx, response) {
         Some(response) => Answer::Ready(response),
         None => Answer::Close("cannot encode the Produce response".to_owned()),
@@ -347,7 +348,7 @@ fn refuse(cx: &RequestContext, request: &ProduceRequest, error: ErrorCode) -> An
         answers.partition_responses = topic.partition_data.iter().map(|data| failed(data.index)).collect();
         response.responses.push(answers);
     }
-    if request.acks == 0 { unacknowledged(cx, &response) } else { ready(cx, &response) }
+    if request.acks == 0 { unacknowledged(cx, &response, &[]) } else { ready(cx, &response, &[]) }
 }
 
 /// Acknowledges nothing of acks=1 if this broker may have been stopped since it appended for longer than it may act as a leader:
@@ -375,8 +376,8 @@ fn withhold_without_lease(cx: &RequestContext, acks: i16, response: &mut Produce
 }
 
 /// A client that wants no answer learns of errors by the end of its connection, as Kafka does it.
-fn unacknowledged(cx: &RequestContext, response: &ProduceResponse) -> Answer {
-    produce_outcome::record(cx, response);
+fn unacknowledged(cx: &RequestContext, response: &ProduceResponse, masked: &MaskedErrors) -> Answer {
+    produce_outcome::record(cx, response, masked);
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     match partitions.find(|partition| partition.error_code != 0) {
         None => Answer::Nothing,

@@ -11,24 +11,37 @@ use crate::security::acl::Resource;
 use crate::telemetry::text::id_list;
 use crate::types::{ErrorCode, TopicId};
 
+/// The causes that a response hides behind another error code, sorted by the place of their partition in the produce.
+pub(super) type MaskedErrors = [(usize, ErrorCode)];
+
 /// Records a final response. Successful appends have been counted by their partitions.
 #[inline]
-pub(super) fn record(cx: &RequestContext, response: &ProduceResponse) {
+pub(super) fn record(cx: &RequestContext, response: &ProduceResponse, masked: &MaskedErrors) {
     if let (Some(stats), Some(kind)) = (&cx.connection.stats, RequestKind::of_key(cx.api_key)) {
         let mut stripe = stats.stripe();
         let (counts, partitions) =
             (stripe.of(kind), response.responses.iter().flat_map(|it| &it.partition_responses));
         partitions.for_each(|partition| counts.count_error_code(partition.error_code));
     }
+    let mut first = 0;
     for topic in &response.responses {
-        for partition in topic.partition_responses.iter().filter(|partition| partition.error_code != 0) {
-            record_failure(cx, topic, partition);
+        for (at, partition) in topic.partition_responses.iter().enumerate() {
+            if partition.error_code != 0 {
+                record_failure(cx, topic, partition, first + at, masked);
+            }
         }
+        first += topic.partition_responses.len();
     }
 }
 
 #[cold]
-fn record_failure(cx: &RequestContext, topic: &TopicProduceResponse, response: &PartitionProduceResponse) {
+fn record_failure(
+    cx: &RequestContext,
+    topic: &TopicProduceResponse,
+    response: &PartitionProduceResponse,
+    place: usize,
+    masked: &MaskedErrors,
+) {
     let (replicas, error) = (&cx.broker.replicas, ErrorCode::from_answer(response.error_code));
     // As in Kafka, stale client metadata is no failure of the broker.
     if matches!(
@@ -47,11 +60,8 @@ fn record_failure(cx: &RequestContext, topic: &TopicProduceResponse, response: &
         partition.traffic().add(Traffic::ProduceRequests, 1);
     }
     // Producers get NOT_ENOUGH_REPLICAS when their transaction cannot be verified yet, which says nothing about the ISR.
-    let underlying =
-        response.error_message.as_ref().and_then(|it| it.as_str().rsplit_once("Underlying error: "));
-    let error = underlying
-        .and_then(|(_, name)| ErrorCode::ALL.iter().copied().find(|it| it.name() == name))
-        .unwrap_or(error);
+    let masked_at = masked.binary_search_by_key(&place, |it| it.0);
+    let error = masked_at.map_or(error, |at| masked[at].1);
     let detail = || cause(&partition, error, response);
     cx.record_rejection(Resource::Topic(partition.topic()), Some(response.index), error, &detail);
 }

@@ -26,6 +26,8 @@ pub(in crate::api) struct Verified {
     is_required: bool,
     /// Partitions of which there is more to say, by their place in the produce.
     partitions: BTreeMap<usize, Result<VerificationGuard, Refusal>>,
+    /// The cause of each error that [`Verified::of`] has returned as NOT_ENOUGH_REPLICAS, with its place in the produce, in order.
+    pub(in crate::api) masked_errors: Vec<(usize, ErrorCode)>,
 }
 
 /// Why a partition is not written to.
@@ -33,6 +35,8 @@ pub(in crate::api) struct Verified {
 struct Refusal {
     code: ErrorCode,
     message: Option<String>,
+    /// The error that `code` stands in for.
+    masked: Option<ErrorCode>,
 }
 
 impl Verified {
@@ -42,7 +46,10 @@ impl Verified {
         match self.partitions.remove(&index) {
             None => Ok(Verification { is_required, guard: None }),
             Some(Ok(guard)) => Ok(Verification { is_required, guard: Some(guard) }),
-            Some(Err(Refusal { code, message })) => Err(AppendError { message, ..AppendError::from(code) }),
+            Some(Err(Refusal { code, message, masked })) => {
+                self.masked_errors.extend(masked.map(|error| (index, error)));
+                Err(AppendError { message, ..AppendError::from(code) })
+            }
         }
     }
 }
@@ -209,7 +216,7 @@ impl ToVerify {
     }
 
     fn conclude(&self, refusals: &Refusals) -> Verified {
-        let mut verified = Verified { is_required: self.is_required, partitions: BTreeMap::new() };
+        let mut verified = Verified { is_required: self.is_required, ..Verified::default() };
         for batch in &self.batches {
             let refused = refusals.get(&batch.place).or_else(|| self.begun.errors.get(&batch.index));
             let outcome = match (refused, self.begun.guards.get(&batch.index)) {
@@ -241,16 +248,27 @@ fn to_producer(error: ErrorCode, support: ClientSupport) -> Refusal {
             "Unable to verify the partition has been added to the transaction. Underlying error: {}",
             error.name()
         );
-        return Refusal { code: ErrorCode::NotEnoughReplicas, message: Some(message) };
+        return Refusal { code: ErrorCode::NotEnoughReplicas, message: Some(message), masked: Some(error) };
     }
     let message = (error == ErrorCode::InvalidTxnState)
         .then(|| "Partition was not added to the transaction".to_owned());
-    Refusal { code: error, message }
+    Refusal { code: error, message, masked: None }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_cause_of_a_masked_error_is_kept() {
+        let mut verified = Verified::default();
+        for (index, error) in [(0, ErrorCode::InvalidTxnState), (2, ErrorCode::NotCoordinator)] {
+            verified.partitions.insert(index, Err(to_producer(error, ClientSupport::Abortable)));
+        }
+        let codes = [0, 1, 2].map(|index| verified.of(index).err().map(|it| it.code));
+        assert_eq!(codes, [Some(ErrorCode::InvalidTxnState), None, Some(ErrorCode::NotEnoughReplicas)]);
+        assert_eq!(verified.masked_errors, [(2, ErrorCode::NotCoordinator)]);
+    }
 
     #[test]
     fn errors_are_those_that_the_producers_version_can_take() {
