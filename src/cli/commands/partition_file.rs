@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::admin::AdminError;
 use crate::config::encoding;
 use crate::env::Env;
-use crate::env::disk::OpenMode;
+use crate::env::disk::read_file;
 use crate::types::{NodeId, TopicPartition};
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -89,12 +89,6 @@ fn entries<T>(
 }
 
 fn read_json(env: &Env, path: &Path) -> Result<Value, String> {
-    let file = env.disk.open(path, OpenMode::Read).map_err(|error| error.to_string())?;
-    let len = file.len().map_err(|error| error.to_string())?;
-    if len > FILE_BYTES_MAX {
-        return Err(format!("the file is larger than {} MiB", FILE_BYTES_MAX >> 20));
-    }
-    let mut bytes = vec![0; len as usize];
-    file.read_at(0, &mut bytes).map_err(|error| error.to_string())?;
+    let bytes = read_file(&*env.disk, path, FILE_BYTES_MAX).map_err(|error| error.to_string())?;
     serde_json::from_str(&encoding::decode(&bytes)).map_err(|error| format!("invalid JSON: {error}"))
 }
