@@ -52,6 +52,14 @@ pub(crate) struct ClusterStorage {
     pub(crate) cordoned: BTreeSet<NodeId>,
 }
 
+impl ClusterStorage {
+    /// The bytes that the new replicas of `moves` need.
+    pub(crate) fn bytes_to_copy(&self, moves: &[Move]) -> u64 {
+        let copies = moves.iter().flat_map(|it| it.adding().map(move |_| &it.partition));
+        copies.filter_map(|partition| self.sizes.get(partition)).copied().fold(0, u64::saturating_add)
+    }
+}
+
 pub(crate) type PartitionErrors = BTreeMap<TopicPartition, KafkaError>;
 
 /// The moves that balance the cluster, or that empty the broker `drained`.

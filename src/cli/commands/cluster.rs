@@ -193,5 +193,5 @@ async fn rearrange(
         waits: true,
         elects_all: drained.is_none(),
     };
-    moves::execute(context, client, &moves, options).await
+    moves::execute(context, client, &moves, storage.bytes_to_copy(&moves), options).await
 }

@@ -118,10 +118,11 @@ pub(super) async fn execute(
     context: &Context<'_>,
     client: &AdminClient,
     moves: &[Move],
+    bytes: u64,
     options: MoveOptions,
 ) -> Result<(), AdminError> {
     let (out, dry_run) = (context.out, options.confirmation.dry_run);
-    let (bytes, summary) = show_plan(out, client, moves).await?;
+    let summary = show_plan(out, moves, bytes);
     if !moves.is_empty() {
         out.confirm(options.confirmation, &format!("Reassign {summary}?"))?;
     }
@@ -152,13 +153,8 @@ pub(super) async fn execute(
     Ok(())
 }
 
-/// Prints the moves, and returns the bytes to copy and a summary for the confirmation.
-pub(super) async fn show_plan(
-    out: &Output,
-    client: &AdminClient,
-    moves: &[Move],
-) -> Result<(u64, String), AdminError> {
-    let (_, bytes) = copied_bytes(client, moves).await?;
+/// Prints the moves, which copy `bytes`, and returns a summary for the confirmation.
+pub(super) fn show_plan(out: &Output, moves: &[Move], bytes: u64) -> String {
     let copies = counted(moves.iter().flat_map(Move::adding).count(), "replica");
     let summary = format!("{}, copying {copies} ({})", counted(moves.len(), "partition"), HumanBytes(bytes));
     if !moves.is_empty() && !out.is_json() {
@@ -168,7 +164,7 @@ pub(super) async fn show_plan(
         );
         out.line(&format!("The plan reassigns {summary}."));
     }
-    Ok((bytes, summary))
+    summary
 }
 
 /// Returns the moves that the controller rejected, and the number of elections.
@@ -222,7 +218,7 @@ pub(super) async fn carry_out(
 }
 
 /// The bytes that the new replicas have, and the bytes that they need.
-async fn copied_bytes(client: &AdminClient, moves: &[Move]) -> Result<(u64, u64), AdminError> {
+pub(super) async fn copied_bytes(client: &AdminClient, moves: &[Move]) -> Result<(u64, u64), AdminError> {
     let involved: BTreeSet<_> = moves.iter().flat_map(|it| it.from.iter().chain(&it.to)).collect();
     let mut brokers = client.retrying(async || client.broker_ids().await).await?;
     brokers.retain(|broker| involved.contains(broker));

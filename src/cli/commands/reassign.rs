@@ -129,7 +129,8 @@ async fn start(context: &Context<'_>, args: &StartArgs) -> Result<(), AdminError
         waits,
         elects_all: false,
     };
-    moves::execute(context, &client, &moves, options).await
+    let (_, bytes) = moves::copied_bytes(&client, &moves).await?;
+    moves::execute(context, &client, &moves, bytes, options).await
 }
 
 async fn cancel(out: &Output, client: &AdminClient, args: &CancelArgs) -> Result<(), AdminError> {

@@ -40,6 +40,7 @@ struct Plan {
     moves: Vec<Move>,
     /// The number of moves, at the start of `moves`, that are already in progress.
     resumed: usize,
+    bytes_to_copy: u64,
 }
 
 pub(super) async fn run(
@@ -49,7 +50,8 @@ pub(super) async fn run(
 ) -> Result<(), AdminError> {
     let (broker, dry_run) = (args.broker, args.confirmation.dry_run);
     check_topic_access(client, broker).await?;
-    let Plan { is_registered, is_online, moves: mut moved, .. } = plan(out, client, broker).await?;
+    let Plan { is_registered, is_online, moves: mut moved, bytes_to_copy, .. } =
+        plan(out, client, broker).await?;
     if is_registered && !is_online {
         out.warn_once(&format!(
             "Broker {broker} is offline, so its replicas of topics that an ACL hides from this user cannot be found"
@@ -58,7 +60,7 @@ pub(super) async fn run(
     let has_work = is_registered || !moved.is_empty();
     if has_work {
         check_deleted_topics(out, client, args).await?;
-        let (_, summary) = moves::show_plan(out, client, &moved).await?;
+        let summary = moves::show_plan(out, &moved, bytes_to_copy);
         out.confirm(
             args.confirmation,
             &format!("Cordon broker {broker}, reassign {summary}, and unregister the broker?"),
@@ -126,16 +128,20 @@ async fn plan(out: &Output, client: &AdminClient, broker: NodeId) -> Result<Plan
         }
         planned.push(it);
     }
-    if states.values().any(|state| state.replicas.contains(&broker)) {
+    let bytes_to_copy = if states.values().any(|state| state.replicas.contains(&broker)) {
         let storage = moves::storage(out, client, &nodes, Some(broker)).await;
         planned.extend(reassignment::plan(&nodes, &states, &storage, Some(broker))?);
-    }
+        storage.bytes_to_copy(&planned)
+    } else {
+        moves::copied_bytes(client, &planned).await?.1
+    };
     let node = nodes.iter().find(|node| node.id == broker);
     Ok(Plan {
         is_registered: node.is_some(),
         is_online: node.is_some_and(|node| !node.is_fenced),
         moves: planned,
         resumed: ongoing.len(),
+        bytes_to_copy,
     })
 }
 
