@@ -111,6 +111,8 @@ def new_cluster(ends):
 @pytest.fixture
 def book(request, tmp_path, ends):
     """The runbook that the test is named after: test_disk_full follows disk-full.md."""
+    if against() == "kafka":
+        pytest.skip("the runbooks are for ottla")
     return Runbook(request.node.originalname.removeprefix("test_").replace("_", "-"), tmp_path, ends)
 
 

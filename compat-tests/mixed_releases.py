@@ -15,6 +15,8 @@ from rig.admin import create_topics
 from rig.cluster import Cluster
 from rig.load import Load, check, fill
 
+pytestmark = pytest.mark.ottla_only("the nodes are releases of ottla")
+
 RELEASE = "163ea1b"
 
 

@@ -3,10 +3,14 @@ import json
 import shutil
 import subprocess
 
+import pytest
+
 from rig import places
 from rig.admin import create_topics
 from rig.cluster import Cluster
 from rig.wait import until
+
+pytestmark = pytest.mark.ottla_only("this is ottla's command line")
 
 
 def run(words, stdin="", status=0):
