@@ -4,10 +4,14 @@ import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from rig import places
 from rig.admin import create_topics
 from rig.cluster import Cluster
 from rig.wait import until
+
+pytestmark = pytest.mark.ottla_only("this is ottla's command line")
 
 
 def run(words, stdin="", status=0):
