@@ -132,6 +132,8 @@ impl Predecessors {
             false => delta.leaders_replaced.iter().copied().collect(),
         };
         let is_unfenced = |id: NodeId| image.brokers().get(id).is_some_and(|broker| !broker.fenced);
+        // An expired entry must not pass its partitions on to the next one: after a snapshot, those are all partitions.
+        self.forget_expired(&mut replaced, *lease_max);
         let mut taken = self.taken.lock();
         taken.retain(|id| replaced.contains_key(&id));
         taken.add(&ids, image, delta);
@@ -153,16 +155,20 @@ impl Predecessors {
                 promises.replaced_at.insert(id, image.offset());
             }
         }
+        replaced.remove(&me);
+        replaced.iter_mut().for_each(|(id, it)| it.may_have_lease &= is_unfenced(*id));
+        self.forget_expired(&mut replaced, *lease_max);
+        let newest = replaced.values().map(|it| it.at).max();
+        self.newest.store(newest.unwrap_or(-1), Ordering::Release);
+    }
+
+    /// Removes the brokers that can no longer lead, and wakes the partitions that wait for them.
+    fn forget_expired(&self, replaced: &mut BTreeMap<NodeId, Replaced>, lease_max: Duration) {
         let count_before = replaced.len();
-        replaced.retain(|id, it| {
-            it.may_have_lease &= is_unfenced(*id);
-            *id != me && it.may_lead(it.since, *lease_max)
-        });
+        replaced.retain(|_, it| it.may_lead(it.since, lease_max));
         if replaced.len() < count_before {
             self.answered.notify_waiters();
         }
-        let newest = replaced.values().map(|it| it.at).max();
-        self.newest.store(newest.unwrap_or(-1), Ordering::Release);
     }
 
     /// Has all give way that were replaced lately, since a leadership begins here that one of them may have had. -> what it has to wait

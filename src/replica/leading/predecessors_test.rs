@@ -262,3 +262,19 @@ async fn a_partition_stops_waiting_when_its_predecessor_is_fenced() {
     view.change(&[fences(3)]);
     assert!(timeout(SOON, wait).await.is_ok(), "broker 1 is still silent, but has not led this partition");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_makes_all_partitions_wait_only_until_its_leases_expire() {
+    for (pause, serves_second) in [(LEASE_MAX / 2, false), (LEASE_MAX, true)] {
+        let mut view = View::new(&[1]);
+        view.change(&[elects(0, 1), elects(1, 3)]);
+        view.predecessors.note(ME, &view.image, &MetadataDelta::of_snapshot(&view.image, &view.image));
+        sleep(pause).await;
+        view.change(&[elects(0, ME), elects(1, ME)]);
+        let at = view.predecessors.begin();
+        sleep(SOON).await;
+        let served =
+            [0, 1].map(|index| view.predecessors.check_partition(at, (TopicId(TOPIC), index)).is_ok());
+        assert_eq!(served, [false, serves_second]);
+    }
+}
