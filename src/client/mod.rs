@@ -26,6 +26,7 @@ pub use conn::{ANSWER_BYTES_MAX, Connection, ConnectionSettings};
 pub(crate) use identity::{ExpectedNode, Mismatch};
 pub use pool::{Peer, Pool};
 pub use probe::is_gone;
+pub(crate) use response_times::RESPONSE_SLOWDOWN_MAX;
 pub use to_brokers::ToBrokers;
 pub use to_controller::{Named, Place, Terms, ToController};
 

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::log_dirs::LogDirsWatch;
+use crate::client::RESPONSE_SLOWDOWN_MAX;
 use crate::config::BrokerConfig;
 use crate::controller::command::{
     ApiError, BrokerHeartbeat, BrokerRegistration, Command, LogDirsState, Reply,
@@ -325,7 +326,7 @@ impl Heart {
             self.around.leadership.mark_unchanged();
             let mut leadership = self.around.leadership.clone();
             // The limit grows with latency and with failures, so that a slow controller's response is awaited eventually.
-            let limit = self.lease.max(self.round_trip * 3) * (1 << failures);
+            let limit = self.lease.max(self.round_trip * RESPONSE_SLOWDOWN_MAX) * (1 << failures);
             let deadline = sent + limit.min(self.session_timeout.max(self.lease));
             self.around.replicas.lease().heartbeat_sent((self.lease / 8).max(self.round_trip * 2));
             let told = tokio::select! {
