@@ -121,6 +121,7 @@ pub struct Quorum {
     leadership: watch::Receiver<Leadership>,
     failure: watch::Receiver<Option<String>>,
     config: Arc<QuorumConfig>,
+    probe_locks: Arc<probe::ProbeLocks>,
 }
 
 #[derive(Clone)]

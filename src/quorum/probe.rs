@@ -3,8 +3,10 @@
 //! The probe is a pre-vote for epoch 0. It changes nothing on the receiver, needs no leader, and older releases respond to it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -19,6 +21,10 @@ use crate::schema::text;
 use crate::types::{ErrorCode, NodeId};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Allows one probe of each controller at a time. A response from the wrong node closes the connection, so another probe on it would
+/// report the controller as unreachable.
+pub(super) type ProbeLocks = Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<()>>>>;
 
 /// What a probe found at a controller's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +68,10 @@ impl Quorum {
 
     /// Takes at most [`PROBE_TIMEOUT`].
     pub(crate) async fn probe_controller(&self, id: NodeId, address: Place) -> ControllerProbe {
+        let deadline = Instant::now() + PROBE_TIMEOUT;
+        let lock = Arc::clone(self.probe_locks.lock().entry(id).or_default());
+        // The lock is fair, and the probes ahead have earlier deadlines.
+        let _turn = lock.lock().await;
         let (pool, recorded) = match &self.part {
             Part::Voter(part) => (&part.links.pool, part.member(id).map(|voter| voter.directory)),
             Part::Observer(part) => (&part.pool, None),
@@ -78,7 +88,7 @@ impl Quorum {
         let request = RaftVoteRequest { head, pre_vote: true, vote, ..Default::default() };
         let peer = Peer { host: address.0, port: address.1, lane: "health" };
         let mismatch = |response: &RaftVoteResponse| mismatch_of(response.error_code);
-        match pool.call_addressed(id, &peer, 0, &request, mismatch, Instant::now() + PROBE_TIMEOUT).await {
+        match pool.call_addressed(id, &peer, 0, &request, mismatch, deadline).await {
             Ok(response) => classify(&response, recorded.unwrap_or_default()),
             Err(CallError::Unreachable(why)) => {
                 let prefix = format!("{}:{}: ", peer.host, peer.port);

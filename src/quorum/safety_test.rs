@@ -610,11 +610,13 @@ fn a_probe_tells_stopped_empty_and_misaddressed_controllers_apart() {
         let config = QuorumConfig { cluster_id: "other".to_owned(), ..cluster.config(empty) };
         cluster.start_with(empty, config).await;
         let addresses = cluster.quorum(leader).controller_addresses("CONTROLLER");
+        *cluster.round_trip.lock() = Duration::from_millis(10);
         for from in [leader, 4] {
             let quorum = cluster.quorum(from);
             let probe = |id: NodeId, at: NodeId| quorum.probe_controller(id, addresses[&at].clone());
             assert_eq!(probe(leader, leader).await, ControllerProbe::HasLog);
-            assert_eq!(probe(empty, empty).await, ControllerProbe::EmptyLog);
+            let concurrent = tokio::join!(probe(empty, empty), probe(empty, empty));
+            assert_eq!(concurrent, (ControllerProbe::EmptyLog, ControllerProbe::EmptyLog));
             assert_eq!(probe(stopped, leader).await, ControllerProbe::OtherNode);
             assert!(matches!(probe(stopped, stopped).await, ControllerProbe::Unreachable(_)));
         }

@@ -164,6 +164,7 @@ impl Quorum {
             leadership,
             failure,
             config: Arc::new(config),
+            probe_locks: Arc::default(),
         };
         if leads_alone {
             let mut leadership = quorum.leadership.clone();
@@ -216,7 +217,7 @@ impl Quorum {
             opened.ok_or_else(|| QuorumError::Stopped("the node is shutting down".to_owned()))??;
         let part = Part::Observer(observer.part());
         env.tasks.spawn(OBSERVER_TASK, observer.run());
-        Ok(Quorum { part, publisher, leadership, failure, config })
+        Ok(Quorum { part, publisher, leadership, failure, config, probe_locks: Arc::default() })
     }
 
     /// Has snapshots written by size and by time, and only when there is something new.
