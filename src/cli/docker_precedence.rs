@@ -71,6 +71,27 @@ pub(super) fn changes_security(disk: &dyn Disk, merged: &Props, alone: &Props) -
         || (has_authorizer && changes(&["authorizer.", "super.users", "allow.everyone.", "principal."]))
 }
 
+/// True if `merged` differs from `alone` in the node's identity, or in where and how long it keeps records. A node on a replaced volume
+/// becomes a leader again, and its followers then delete what its retention deletes.
+pub(super) fn changes_durability(merged: &Props, alone: &Props) -> bool {
+    let parts = [
+        "node.id",
+        "broker.id",
+        "process.roles",
+        "quorum.voters",
+        "quorum.bootstrap.",
+        "log.dir",
+        "retention.",
+        "log.clean",
+        "remote.log.",
+        "min.insync.",
+        "unclean.",
+    ];
+    merged
+        .iter()
+        .any(|(key, value)| alone.get(key) != Some(value) && parts.iter().any(|part| key.contains(*part)))
+}
+
 /// True if the node in the directories of `props` has started with the file alone.
 pub(super) fn is_marked(disk: &dyn Disk, props: &Props) -> bool {
     docker_volumes::directories(props).iter().any(|dir| disk.exists(&dir.join(MARKER)))

@@ -208,16 +208,20 @@ impl ContainerConfig {
         let mut merged = merged?;
         let variables = docker_variables::properties(&replaced, &mut Vec::new()).unwrap_or_default();
         let is_same = alone.as_ref().is_ok_and(|alone| alone.props == merged.props);
+        let alone_props = alone.as_ref().map_or(&in_file, |alone| &alone.props);
         let reason = if docker_precedence::complete_the_file(&variables, &in_file) {
             "the file alone does not describe a node"
         } else if !is_same && may_have_data(disk, &merged.props) {
             "the existing data may depend on them"
-        } else {
-            let alone = alone?;
-            if !docker_precedence::changes_security(disk, &merged.props, &alone.props) {
-                return Ok(ignoring(alone));
-            }
+        } else if docker_precedence::changes_security(disk, &merged.props, alone_props) {
             "they configure TLS, SASL or the authorizer"
+        } else if may_join_cluster(&merged.props)
+            && !may_have_data(disk, alone_props)
+            && docker_precedence::changes_durability(&merged.props, alone_props)
+        {
+            "the data of the cluster that this node joins may depend on them"
+        } else {
+            return alone.map(ignoring);
         };
         if !names.is_empty() {
             merged.warnings.push(format!(
@@ -354,6 +358,11 @@ fn list(props: &Props, key: &str) -> Vec<String> {
 
 fn has_role(props: &Props, role: &str) -> bool {
     list(props, "process.roles").iter().any(|own| own == role)
+}
+
+/// False for the only voter of a static quorum, which creates a new cluster if it starts empty.
+fn may_join_cluster(props: &Props) -> bool {
+    !has_role(props, "controller") || list(props, "controller.quorum.voters").len() != 1
 }
 
 fn set_bitnami_defaults(props: &mut Props, warnings: &mut Vec<String>) {

@@ -239,3 +239,27 @@ fn a_bitnami_file_does_not_drop_security_the_quorum_or_http_settings() {
         assert_eq!(config.props.get(key).map(String::as_str), applies.then_some(value), "{key}");
     }
 }
+
+#[test]
+fn a_broker_on_a_replaced_volume_keeps_its_identity_retention_and_login() {
+    let (env, path) = with_mounted_file(docker_bitnami::CONFIG_DIRS[0]);
+    let plain = "node.id=1\nprocess.roles=broker\ncontroller.listener.names=CONTROLLER\n\
+                 controller.quorum.voters=9@localhost:9093\nlisteners=IN://localhost:9092\nlog.dirs=/data\n";
+    // This file fails without the variable, because the broker has no password for the other brokers.
+    let sasl =
+        format!("{plain}inter.broker.listener.name=IN\nlistener.security.protocol.map=IN:SASL_PLAINTEXT\n");
+    for (text, key, value, applies) in [
+        (plain, "node.id", "2", true),
+        (plain, "log.dirs", "/volume", true),
+        (plain, "log.retention.hours", "-1", true),
+        (plain, "log.cleanup.policy", "compact", true),
+        (plain, "num.partitions", "5", false),
+        (sasl.as_str(), "listener.name.in.plain.sasl.jaas.config", "Module required;", true),
+    ] {
+        replace_file(&*env.disk, &path, text.as_bytes()).expect("written");
+        let name = format!("KAFKA_CFG_{}", key.replace('.', "_").to_uppercase());
+        let variables = environment(&[(name.as_str(), value), ("KAFKA_CLIENT_PASSWORDS", "secret")]);
+        let config = ContainerConfig::new(&env, &variables, &path).expect("properties");
+        assert_eq!(config.props.get(key).map(String::as_str), applies.then_some(value), "{key}");
+    }
+}
