@@ -99,7 +99,7 @@ pub(super) fn is_marked(disk: &dyn Disk, props: &Props) -> bool {
 
 /// Records that the node uses the file alone. A full disk must not stop the start, so a failure is a warning.
 pub(super) fn mark(disk: &dyn Disk, setup: &mut Setup) {
-    for dir in &setup.log_directories {
+    for dir in setup.log_directories.iter().chain([&setup.metadata_directory]) {
         let path = dir.path.join(MARKER);
         if !disk.exists(&path)
             && let Err(error) =

@@ -263,3 +263,19 @@ fn a_broker_on_a_replaced_volume_keeps_its_identity_retention_and_login() {
         assert_eq!(config.props.get(key).map(String::as_str), applies.then_some(value), "{key}");
     }
 }
+
+#[test]
+fn a_new_log_directory_does_not_activate_ignored_variables() {
+    let (env, path) = with_mounted_file(docker_bitnami::CONFIG_DIRS[0]);
+    let with_log_dir = |dir: &str| {
+        let variables = vec!["KAFKA_METADATA_LOG_DIR=/metadata".to_owned(), format!("KAFKA_LOG_DIRS={dir}")];
+        with_arguments(
+            &DockerStartArgs { variables },
+            &environment(&[("KAFKA_CFG_LOG_RETENTION_HOURS", "1")]),
+        )
+        .expect("variables")
+    };
+    prepare(&env, &with_log_dir("/data"), &path).expect("a node");
+    let config = ContainerConfig::new(&env, &with_log_dir("/replaced"), &path).expect("properties");
+    assert!(!config.props.contains_key("log.retention.hours"));
+}
