@@ -148,6 +148,15 @@ def test_files_missing(book: Runbook) -> None:
     broker.start()
     book.check_recovered()
 
+    # The finding also ends when the lost offsets are deleted.
+    broker.stop()
+    path.unlink()
+    broker.start()
+    book.until_diagnosed("LOG_FILES_MISSING")
+    book.ottla(f"topics delete-records {TOPIC} --all --yes")
+    book.records.clear()
+    book.check_recovered()
+
     controller.stop()
     log = segment(controller, log=METADATA_LOG)
     log.write_bytes(b"".join(segments.batches(log.read_bytes())[:-1]))

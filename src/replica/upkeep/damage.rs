@@ -209,7 +209,7 @@ impl Partition {
 }
 
 impl State {
-    /// Ends the repair of a leader that has evicted its corrupt segments.
+    /// Ends the repair of a leader that has evicted or deleted its corrupt segments.
     pub(in crate::replica) fn forget_evicted_damage(&mut self) {
         let Some(from) = self.damage.from.filter(|_| self.is_alone()) else { return };
         if self.log().local_start_offset().is_ok_and(|start| from < start) {

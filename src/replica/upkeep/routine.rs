@@ -130,6 +130,11 @@ fn enforce_retention(partition: &Arc<Partition>, now: Ms) {
 
 fn reap(partition: &Partition, now: Ms) {
     with_log(partition, |log| log.reap(now).map(drop));
+    let mut state = partition.lock();
+    // No repair ends the corruption of an only replica.
+    if state.registration.as_ref().is_some_and(|known| known.replicas.len() == 1) && !state.is_log_damaged() {
+        state.forget_evicted_damage();
+    }
 }
 
 fn expire_producers(partition: &Partition, now: Ms, expire_after: Ms) {

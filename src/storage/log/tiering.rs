@@ -241,10 +241,7 @@ impl Log {
         self.remote_from = Some(self.log_start_offset());
         self.start = self.segments.end_of(0, self.end);
         self.segments.take_front(1);
-        if self.corrupt_from.is_some_and(|from| from < self.start) {
-            let next = self.segments.iter().find(|it| it.verified.first_corrupt(0..it.size).is_some());
-            self.corrupt_from = next.map(|segment| segment.base);
-        }
+        self.forget_removed_corruption();
         Ok(true)
     }
 

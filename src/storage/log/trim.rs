@@ -209,6 +209,7 @@ impl Log {
             return Ok(0);
         }
         let gone = self.segments.take_front(count);
+        self.forget_removed_corruption();
         for segment in &gone {
             let due = now.saturating_add(self.config.file_delete_delay_ms);
             let removed = self.remove_files(segment.base, due, true);

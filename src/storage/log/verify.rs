@@ -196,6 +196,18 @@ impl Log {
         self.dir.note_corrupt(&self.tp);
     }
 
+    /// Moves [`Log::corrupt_from`] to the next segment with known corruption, if its own has been removed from the start of the log.
+    pub(super) fn forget_removed_corruption(&mut self) {
+        if self.corrupt_from.zip(self.segments.get(0)).is_some_and(|(from, first)| from < first.base) {
+            let next = self.segments.iter().find(|it| {
+                let end_check = it.end_check.filter(|check| check.generation == self.generation);
+                it.verified.first_corrupt(0..it.size).is_some()
+                    || end_check.is_some_and(|check| check.lost_from.is_some())
+            });
+            self.corrupt_from = next.map(|segment| segment.base);
+        }
+    }
+
     /// The index of the segment whose records are stored at `path`.
     fn segment_at(&self, path: &Path) -> Option<usize> {
         let (base, _) = parse(path.file_name()?.to_str()?).filter(|&(_, suffix)| suffix == LOG)?;
