@@ -44,12 +44,14 @@ impl Monitor {
         }
         let (node, incarnation) = (Arc::clone(broker), self.in_sync.controller_incarnation.get().copied());
         let check = move || {
-            if *has_passed {
-                return check_unregistered(&image, me);
+            let mut verdict =
+                if is_unregistered { check_unregistered(&image, me) } else { Vec::new().into() };
+            if !*has_passed {
+                let reasons = pending(&node, incarnation, is_unregistered);
+                *has_passed = reasons.is_empty() && !is_unregistered;
+                verdict.reasons.extend(reasons);
             }
-            let reasons = pending(&node, incarnation);
-            *has_passed = reasons.is_empty();
-            Verdict::from(reasons)
+            verdict
         };
         let stopping = || vec![Reason { code: "stopping", message: "The node is shutting down".to_owned() }];
         broker.tasks.run_blocking(check).await.unwrap_or_else(|| stopping().into())
@@ -70,7 +72,7 @@ fn check_unregistered(image: &MetadataImage, me: NodeId) -> Verdict {
 }
 
 /// Returns what the node has yet to rejoin.
-fn pending(node: &Broker, controller_incarnation: Option<Uuid>) -> Vec<Reason> {
+fn pending(node: &Broker, controller_incarnation: Option<Uuid>, is_unregistered: bool) -> Vec<Reason> {
     let (me, image) = (node.config.node_id, node.image());
     let mut reasons = Vec::new();
     if let Some(incarnation) = controller_incarnation {
@@ -83,7 +85,7 @@ fn pending(node: &Broker, controller_incarnation: Option<Uuid>) -> Vec<Reason> {
             reasons.push(Reason { code: "joining_quorum", message });
         }
     }
-    if node.config.is_broker {
+    if node.config.is_broker && !is_unregistered {
         reasons.extend(pending_isrs(&image, me).map(|message| Reason { code: "joining_isr", message }));
     }
     reasons
