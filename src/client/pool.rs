@@ -25,6 +25,7 @@ use crate::types::{NodeId, Rng};
 const RECONNECT_FIRST: Duration = Duration::from_millis(20);
 /// Places that are remembered; beyond, those without a connection are forgotten.
 const PEERS_MAX: usize = 1024;
+const CONNECT_TIMED_OUT: &str = "the connection attempt timed out";
 
 /// Where a call goes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -248,8 +249,7 @@ impl Pool {
         deadline: Instant,
     ) -> Result<Connection, CallError> {
         let connected = timeout_at(deadline, self.connection(peer, check, deadline)).await;
-        connected
-            .unwrap_or_else(|_| Err(CallError::Unreachable("the connection attempt timed out".to_owned())))
+        connected.unwrap_or_else(|_| Err(CallError::Unreachable(CONNECT_TIMED_OUT.to_owned())))
     }
 
     /// Makes a call on a connection to `peer`. The call fails early if a network partition has left the connection in TCP backoff.
@@ -294,7 +294,7 @@ impl Pool {
                 renew_at: None,
                 backoff: Backoff::new(RECONNECT_FIRST, self.shared.settings.reconnect_max),
                 next_attempt: Instant::now(),
-                last_failure: String::new(),
+                last_failure: CONNECT_TIMED_OUT.to_owned(),
             };
             Arc::new(Slot { link: tokio::sync::Mutex::new(link), background_failure: Mutex::default() })
         });
@@ -318,6 +318,9 @@ impl Pool {
             }
             // It was good once; if it is lost over and over, the waits below hold that up.
             link.connection = None;
+            if connection.is_closed() {
+                link.last_failure = connection.close("the connection was closed").to_string();
+            }
         }
         link.connecting.take_if(|(_, began)| began.elapsed() >= CONNECT_MAX);
         if link.connecting.is_none() {

@@ -166,3 +166,15 @@ async fn a_timeout_reopens_the_connection_before_the_next_call() {
     assert_eq!(outcome, Err(CallError::TimedOut));
     assert!(tokio::time::timeout(LONG, listener.accept()).await.is_ok());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_call_during_the_reconnect_backoff_names_why_the_connection_ended() {
+    let env = env();
+    node(&env, 1, ACTIVE).await;
+    let pool = Pool::new(&env, ConnectionSettings::default());
+    let peer = Peer { host: "node".into(), port: 1, lane: "test" };
+    let connection = pool.connection_by(None, &peer, Instant::now() + LONG).await.unwrap();
+    let cause = connection.close("a request timed out").to_string();
+    let failure = pool.connection_by(None, &peer, Instant::now()).await.err();
+    assert_eq!(failure, Some(CallError::Unreachable(cause)));
+}
