@@ -85,7 +85,14 @@ pub(super) fn changes_durability(merged: &Props, alone: &Props) -> bool {
         "log.clean",
         "remote.log.",
         "min.insync.",
+        "min.isr",
         "unclean.",
+        "replication.factor",
+        "durability",
+        "log.flush.",
+        "topic.deletion.",
+        "delete.topic.",
+        "timestamp.type",
     ];
     merged
         .iter()

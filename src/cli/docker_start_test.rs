@@ -253,6 +253,8 @@ fn a_broker_on_a_replaced_volume_keeps_its_identity_retention_and_login() {
         (plain, "log.dirs", "/volume", true),
         (plain, "log.retention.hours", "-1", true),
         (plain, "log.cleanup.policy", "compact", true),
+        (plain, "default.replication.factor", "3", true),
+        (plain, "topic.deletion.protection.enable", "true", true),
         (plain, "num.partitions", "5", false),
         (sasl.as_str(), "listener.name.in.plain.sasl.jaas.config", "Module required;", true),
     ] {
