@@ -61,6 +61,7 @@ use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::env::{Disk, Net};
@@ -145,6 +146,8 @@ struct VoterPart {
     /// For how long voters that have heard a leader elect no other; a leader that has not heard from a majority for so
     /// long gives out nothing.
     leader_lease: Duration,
+    /// For a leader, the time of its election.
+    leadership_changed_at: Arc<Mutex<Instant>>,
     /// Held while the set of voters is changed on request.
     changing: tokio::sync::Mutex<()>,
     /// This node is about to stop, and has asked another to lead in its place.

@@ -622,3 +622,22 @@ fn a_probe_tells_stopped_empty_and_misaddressed_controllers_apart() {
         }
     });
 }
+
+#[test]
+fn a_leader_that_is_cut_off_before_its_first_acknowledgement_stops_leading() {
+    simulate(270..272, async |rng| {
+        let mut cluster = Cluster::started(3, rng).await;
+        let old = cluster.leader().await;
+        let offset = cluster.propose(old, 1).await;
+        let followers = cluster.followers(old);
+        cluster.wait_for(&followers, offset).await;
+        *cluster.round_trip.lock() = Duration::from_millis(20);
+        cluster.crash(old).await;
+        let leader = || followers.iter().copied().find(|id| cluster.quorum(*id).leads_for_certain());
+        until("a follower is elected", || leader().is_some()).await;
+        let new = leader().unwrap();
+        assert_eq!(cluster.quorum(new).word_holds(QUIET), Duration::ZERO, "nothing is acknowledged yet");
+        cluster.cut.lock().insert(new);
+        until("its votes expire", || leader().is_none()).await;
+    });
+}

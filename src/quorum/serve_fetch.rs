@@ -159,7 +159,9 @@ impl Quorum {
         let metrics = part.raft.metrics();
         let seen = metrics.borrow_watched();
         let is_alone = seen.membership_config.membership().voter_ids().nth(1).is_none();
-        let heard = seen.last_quorum_acked.as_ref().is_none_or(|at| at.elapsed() <= part.leader_lease);
+        // A leader can lose its majority before the first acknowledgement, so its votes expire too.
+        let acked = seen.last_quorum_acked.as_ref().map(|at| at.elapsed());
+        let heard = acked.unwrap_or_else(|| part.leadership_changed_at.lock().elapsed()) <= part.leader_lease;
         // `leadership` lags behind the metrics, and a follower's metrics have no acknowledgement that could expire.
         if is_leader(&seen) && (is_alone || heard) { Ok(part) } else { Err(ErrorCode::NotLeaderOrFollower) }
     }

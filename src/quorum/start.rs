@@ -12,6 +12,7 @@ use openraft::{Config, Raft, RaftMetrics, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::answer::Reception;
@@ -140,7 +141,8 @@ impl Quorum {
             raft.trigger().elect(false).await.map_err(|e| stopped(&e))?;
         }
         let (fails, failure) = watch::channel(None);
-        let leadership = watch_raft(env, &raft, fails.clone());
+        let leadership_changed_at = Arc::new(Mutex::new(Instant::now()));
+        let leadership = watch_raft(env, &raft, fails.clone(), Arc::clone(&leadership_changed_at));
         let part = VoterPart {
             raft,
             log,
@@ -150,6 +152,7 @@ impl Quorum {
             observers: Mutex::default(),
             silence: Silence::new(),
             leader_lease,
+            leadership_changed_at,
             changing: tokio::sync::Mutex::default(),
             has_handed_over: AtomicBool::new(false),
             fails,
@@ -403,6 +406,7 @@ fn watch_raft(
     env: &Env,
     raft: &Raft<TypeConfig, StateMachine>,
     fails: watch::Sender<Option<String>>,
+    changed_at: Arc<Mutex<Instant>>,
 ) -> watch::Receiver<Leadership> {
     let mut metrics = raft.metrics();
     let (leads, leadership) = watch::channel(Leadership::default());
@@ -422,6 +426,9 @@ fn watch_raft(
             };
             leads.send_if_modified(|before| {
                 let changed = *before != now;
+                if changed {
+                    *changed_at.lock() = Instant::now();
+                }
                 *before = now;
                 changed
             });
