@@ -13,6 +13,7 @@ from confluent_kafka.admin import AdminClient, ScramCredentialInfo, ScramMechani
 from rig import places
 from rig.admin import answered, create_topics
 from rig.broker import Broker, free_port, kafka_command
+from rig.cluster import Cluster
 from rig.identities import CertificateAuthority, TokenIssuer
 from rig.java import MAINS
 from rig.load import fill
@@ -188,3 +189,14 @@ def test_tls_passwords_tokens_and_acls_guard_the_metrics(new_broker, tmp_path):
     expired, valid = [bearer(-3600 - 100 * i) for i in range(40)], bearer(7200)
     assert any(fetch("/metrics", token).status == 429 for token in expired)
     assert fetch("/metrics", valid).status == 200
+
+
+def test_the_first_in_sync_check_names_an_unregistered_broker(ends):
+    cluster = ends(Cluster("unregistered", nodes=2, controllers=1))
+    controller, broker = cluster.nodes
+    enable_http(broker)
+    cluster.start()
+    create_topics(cluster, "t", assignment=[[1, 2]])
+    subprocess.run(["kafka-cluster", "unregister", "--bootstrap-server", controller.bootstrap, "--id", "2"], executable=places.OTTLA, check=True)
+    until("the broker has applied it", lambda: "brokers_down" in node_get(broker, "/health/cluster").codes())
+    assert node_get(broker, "/health/in-sync").codes() == ["unregistered"]
