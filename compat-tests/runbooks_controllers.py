@@ -10,7 +10,7 @@ from rig.broker import CLUSTER_ID, READY, Broker, free_port
 from rig.diagnosis import until_shown
 from rig.faults import METADATA_LOG
 from rig.prometheus import node_get
-from rig.runbook import Runbook, corrupt, reconfigure, segment
+from rig.runbook import TOPIC, Runbook, corrupt, reconfigure, segment
 from rig.wait import until
 
 DISK_LOST, MAJORITY_LOST = "controller-disk-lost", "controller-majority-lost"
@@ -84,8 +84,12 @@ def recover_majority(book: Runbook, survivor: Broker, lost: list[Broker]) -> Non
 
 
 def test_no_active_controller(book: Runbook) -> None:
-    first, second, _, broker = book.configure(4, 3)
+    first, second, third, broker = book.configure(4, 3)
     book.start("3:4")
+    # A broker gets its first producer ids from the controller, and either survivor may serve the write during the outage.
+    for node in (third, broker):
+        book.ottla(f"produce {TOPIC} -b {node.bootstrap}", stdin="before\n")
+        book.records.append("before")
     first.kill()
     second.kill()
     book.until_logged(broker, "Heartbeat to")
