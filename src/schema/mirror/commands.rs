@@ -1,0 +1,148 @@
+//! The body of AlterMirror, which the active controller decides.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{AbortedTransaction, Failure, GroupLocation, MirrorOptions, SourceConfig};
+use crate::types::{LeaderEpoch, Ms, Offset, TopicId};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct MirrorCommand {
+    pub(crate) mirror: String,
+    pub(crate) validate_only: bool,
+    pub(crate) change: MirrorChange,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum MirrorChange {
+    Create {
+        source: SourceAccess,
+        source_cluster_id: String,
+        options: MirrorOptions,
+    },
+    Update {
+        source: Option<SourceAccess>,
+        options: Option<MirrorOptions>,
+    },
+    /// Deletes a mirror whose topics are all stopped or deleted.
+    Delete,
+    /// Applies to the named topics, or else to the whole mirror.
+    Topics {
+        names: Option<Vec<String>>,
+        action: TopicAction,
+    },
+    /// Puts existing local topics under the mirror, as `Fenced`. Each pair is a local topic id and the source's.
+    Fence(Vec<(TopicId, TopicId)>),
+    /// Makes `Fenced` topics ordinary topics again.
+    Unfence(Vec<TopicId>),
+    /// Moves `Fenced` topics to `Truncating`, with an offset for each partition.
+    Truncate(Vec<(TopicVersion, Vec<Offset>)>),
+    /// The changes that brokers request. They need `ClusterAction`.
+    Broker(BrokerChange),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SourceAccess {
+    pub(crate) bootstrap_servers: String,
+    pub(crate) config: SourceConfig,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum TopicAction {
+    Pause,
+    /// Resumes a paused topic, or tries a failed one again.
+    Resume {
+        accept_gap: bool,
+    },
+    Forward {
+        enabled: bool,
+    },
+    /// Starts `Draining`, which is abandoned after `timeout_ms`.
+    Promote {
+        timeout_ms: Ms,
+    },
+    Failover,
+}
+
+/// A local topic in the generation on which a change is based.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct TopicVersion {
+    pub(crate) id: TopicId,
+    pub(crate) generation: i64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum BrokerChange {
+    AddTopics(Vec<SourceTopic>),
+    Topics(Vec<(TopicVersion, TopicChange)>),
+    /// Only ACLs that this mirror has added are removed.
+    Acls {
+        add: Vec<SourceAcl>,
+        remove: Vec<SourceAcl>,
+    },
+    Groups(Vec<GroupChange>),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct SourceTopic {
+    pub(crate) name: String,
+    pub(crate) source_id: Option<TopicId>,
+    pub(crate) partition_count: i32,
+    pub(crate) replication_factor: i16,
+    /// The highest leader epoch of its partitions.
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) configs: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum TopicChange {
+    /// Increases the partition count to this.
+    Grow(i32),
+    /// `None` removes a setting.
+    Configure(BTreeMap<String, Option<String>>),
+    /// Raises the leader epoch of each partition that is not above this source epoch.
+    RaiseEpochs(LeaderEpoch),
+    Fail(Failure),
+    /// From `Draining` to the previous state.
+    AbandonPromotion,
+    /// From `Draining` to `Sealing`.
+    Seal,
+    /// From `Sealing` to `Stopped`.
+    Stop {
+        offsets: Vec<Offset>,
+        aborted: Vec<AbortedTransaction>,
+    },
+    /// From `Truncating` to `Mirroring`.
+    Truncated,
+}
+
+/// An ACL binding, with the codes of Kafka's protocol.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct SourceAcl {
+    pub(crate) resource_type: i8,
+    pub(crate) resource_name: String,
+    pub(crate) pattern_type: i8,
+    pub(crate) principal: String,
+    pub(crate) host: String,
+    pub(crate) operation: i8,
+    pub(crate) permission_type: i8,
+}
+
+/// Applies only if the stored location is `from`. `None` stands for a group that the mirror does not track.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct GroupChange {
+    pub(crate) group: String,
+    pub(crate) from: Option<GroupLocation>,
+    pub(crate) to: Option<GroupLocation>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct MirrorCommandResult {
+    /// The names of the topics or groups that changed. One that already was as requested is in neither list.
+    pub(crate) changed: Vec<String>,
+    /// The reason, by name, for each item that could not change. The others are applied regardless.
+    pub(crate) rejected: BTreeMap<String, String>,
+    /// The change did not fit into one metadata batch. Sending the command again continues it.
+    pub(crate) has_more: bool,
+}

@@ -1,0 +1,150 @@
+//! What the cluster metadata stores about mirrors.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::{LeaderEpoch, Ms, Offset, ProducerId, TopicId};
+
+/// A link to a source cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Mirror {
+    pub(crate) name: String,
+    pub(crate) bootstrap_servers: String,
+    pub(crate) source_cluster_id: String,
+    pub(crate) options: MirrorOptions,
+    /// The state in which new source topics start: mirroring, paused or forwarding. `None` after a switch of the whole mirror, which ends
+    /// discovery and the ACL sync.
+    pub(crate) new_topics: Option<TopicState>,
+    pub(crate) created_at: Ms,
+}
+
+/// The client properties for the source. They are secret: no response or log line contains a value.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SourceConfig(pub(crate) BTreeMap<String, String>);
+
+impl std::fmt::Debug for SourceConfig {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+/// What a mirror copies, and how.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MirrorOptions {
+    pub(crate) topics: NameFilter,
+    pub(crate) groups: NameFilter,
+    pub(crate) copy_acls: bool,
+    /// Bytes per second for the whole mirror.
+    pub(crate) throttle: Option<u64>,
+    /// Keeps records that the source deletes, until the local retention expires.
+    pub(crate) keep_deleted: bool,
+    /// The timestamp of the first record to copy. `None` copies from the log start offset.
+    pub(crate) start_at: Option<Ms>,
+}
+
+/// Regular expressions that must match a whole name. An empty `include` matches every name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NameFilter {
+    pub(crate) include: Vec<String>,
+    pub(crate) exclude: Vec<String>,
+}
+
+/// The state of a mirrored topic. Only `Stopped` accepts local appends from clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub(crate) enum TopicState {
+    /// Leaders copy from the source.
+    Mirroring,
+    /// Leaders do not copy.
+    Paused,
+    /// Leaders copy, and send produced batches to the source.
+    Forwarding,
+    /// A promotion is pending: leaders hold produces and copy the remaining records.
+    Draining,
+    /// Copying has ended for good: leaders hold produces and abort open transactions.
+    Sealing,
+    /// The topic is writable.
+    Stopped,
+    /// Copying stopped for a cause that needs an operator.
+    Failed,
+    /// A failback has stopped the writes to a local topic, so that its diverged records can be saved.
+    Fenced,
+    /// Leaders truncate the diverged records of a failback.
+    Truncating,
+}
+
+/// The mirroring state of a local topic, which has the source topic's name and an id of its own.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MirroredTopic {
+    pub(crate) id: TopicId,
+    pub(crate) mirror: String,
+    pub(crate) source_cluster_id: String,
+    /// `None` if the source has no topic ids.
+    pub(crate) source_id: Option<TopicId>,
+    pub(crate) state: TopicState,
+    /// Increases with each change of `state`. A broker's command or report for another generation is void.
+    pub(crate) generation: i64,
+    pub(crate) changed_at: Ms,
+    /// In `Draining`, `Paused` and `Failed`: the state to return to.
+    pub(crate) previous: Option<TopicState>,
+    /// In `Draining`: when the promotion is abandoned.
+    pub(crate) deadline: Option<Ms>,
+    pub(crate) failure: Option<Failure>,
+    /// The operator has accepted that the copy skips the records which the source deleted before this generation.
+    pub(crate) accepts_gap: bool,
+    /// In `Sealing` and `Stopped`.
+    pub(crate) switch: Option<Switch>,
+    /// By partition. In `Stopped`, the end of the copied records. In `Truncating`, the offset to truncate to. Otherwise empty.
+    pub(crate) offsets: Vec<Offset>,
+}
+
+/// How a topic stopped being a copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Switch {
+    pub(crate) is_failover: bool,
+    /// Every copied batch has a lower leader epoch, and no local batch has.
+    pub(crate) first_local_epoch: LeaderEpoch,
+    /// In `Stopped`: the transactions that a failover aborted.
+    pub(crate) aborted: Vec<AbortedTransaction>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AbortedTransaction {
+    pub(crate) partition: i32,
+    pub(crate) producer_id: ProducerId,
+    pub(crate) first_offset: Offset,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Failure {
+    pub(crate) cause: FailureCause,
+    /// Names the partition and the offsets.
+    pub(crate) message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub(crate) enum FailureCause {
+    SourceTruncated,
+    SourceDeleted,
+    SourceRecreated,
+    /// Another cluster responds at the source's address.
+    SourceReplaced,
+    /// The source deleted records before they were copied.
+    RecordsMissed,
+    /// The copy of a compacted topic fell behind by more than `delete.retention.ms`.
+    TombstonesMissed,
+    /// The source returned a batch that is corrupt or has an unsupported format.
+    InvalidBatch,
+}
+
+/// Which cluster a consumer group reads from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub(crate) enum GroupLocation {
+    /// Its offsets are copied from the source, and its local members wait.
+    Source,
+    /// It has moved. Its offsets are not overwritten.
+    Local,
+}
