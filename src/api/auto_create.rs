@@ -16,6 +16,7 @@ use crate::controller::command::{ApiError, Command, NewTopic, Reply};
 use crate::controller::decide::topics::invalid_name;
 use crate::controller::remote::topics::{create_reply, create_request};
 use crate::coordinator::routing::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
+use crate::metadata::MetadataImage;
 use crate::schema::api::CreateTopicsRequest;
 use crate::tiered::METADATA_TOPIC;
 use crate::types::{ErrorCode, Ms};
@@ -41,7 +42,8 @@ pub(super) async fn auto_create_for_client<'a>(cx: &RequestContext, names: impl 
 async fn create_missing<'a>(cx: &RequestContext, is_for_client: bool, names: impl Iterator<Item = &'a str>) {
     let missing: BTreeSet<&str> = {
         let image = cx.broker.image();
-        names.filter(|name| image.topics().get(name).is_none() && invalid_name(name).is_none()).collect()
+        let missing = names.filter(|name| image.topics().get(name).is_none() && invalid_name(name).is_none());
+        missing.filter(|name| !is_left_to_mirror(cx, &image, name)).collect()
     };
     if missing.is_empty() {
         return;
@@ -82,6 +84,18 @@ async fn create_missing<'a>(cx: &RequestContext, is_for_client: bool, names: imp
         }
         Err(_said_a_moment_ago) => {}
     }
+}
+
+/// A client may ask for a source topic before its mirror has found it. A local topic of that name would prevent the copy.
+fn is_left_to_mirror(cx: &RequestContext, image: &MetadataImage, name: &str) -> bool {
+    let Some(mirror) = image.mirrors().find(|it| image.mirror_selects(&it.name, name)) else { return false };
+    if cx.broker.repeats.is_due("auto-creation of a mirrored name") {
+        tracing::info!(
+            "Topic {name} is not auto-created, because mirror {} selects its name. Create it in the source, or explicitly here",
+            mirror.name
+        );
+    }
+    true
 }
 
 async fn create_as_node(cx: &RequestContext, topics: Vec<NewTopic>) -> Result<Reply, ApiError> {

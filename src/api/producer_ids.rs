@@ -3,11 +3,14 @@
 //! The controller hands ids out in blocks, so that a producer that starts rarely waits for the metadata log. Ids of a
 //! block that is not used up when the broker stops are never used.
 
+use std::sync::{Arc, OnceLock};
+
 use tokio::sync::Mutex;
 use tokio::time::{Duration, Instant, timeout_at};
 
 use super::Broker;
 use crate::controller::command::{Command, Reply};
+use crate::mirror::Mirroring;
 use crate::types::{ErrorCode, ProducerId};
 
 /// How long the controller may take, and how long anybody waits for an id.
@@ -17,7 +20,12 @@ const WAIT: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub struct ProducerIdStock {
     block: Mutex<std::ops::Range<ProducerId>>,
+    /// See [`Broker::mirroring`]. It is stored here because a new field of [`Broker`] would break the programs that construct one.
+    pub(super) mirroring: OnceLock<Arc<Mirroring>>,
 }
+
+// The stock never uses `mirroring`.
+impl std::panic::UnwindSafe for ProducerIdStock {}
 
 impl ProducerIdStock {
     /// An id that nobody has. `COORDINATOR_LOAD_IN_PROGRESS`, which clients repeat, if the controller gives none now.
@@ -28,7 +36,8 @@ impl ProducerIdStock {
         let Ok(mut block) = timeout_at(deadline, self.block.lock()).await else {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         };
-        if let Some(id) = block.next() {
+        // A block from before the first mirror is discarded, because the source may have issued the same ids.
+        if let Some(id) = block.next().filter(|id| *id >= broker.image().producer_ids_before_mirroring()) {
             return Ok(id);
         }
         let id = broker.config.node_id;

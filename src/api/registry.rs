@@ -198,6 +198,10 @@ pub static PRIVATE: &[Entry] = &[
     entry::<operations::list_group_summaries::ListGroupSummaries>(),
     entry::<operations::consumer_start::ConsumerStart>(),
     entry::<operations::list_rejections::ListRejections>(),
+    entry::<operations::alter_mirror::AlterMirror>(),
+    entry::<operations::describe_mirrors::DescribeMirrors>(),
+    entry::<operations::check_mirror_source::CheckMirrorSource>(),
+    entry::<super::groups::mirror_groups::MirrorGroups>(),
 ];
 
 /// Every other API of Kafka, and why it is not served.
@@ -365,9 +369,11 @@ mod tests {
                 ..ReplicaSynced::KEY => On::Controller,
                 ReplicaSynced::KEY..=LocalStart::KEY
                 | operations::act_as_user::ActAsUser::KEY
-                | operations::consumer_start::ConsumerStart::KEY => On::InterBroker,
+                | operations::consumer_start::ConsumerStart::KEY
+                | crate::api::groups::mirror_groups::MirrorGroups::KEY => On::InterBroker,
                 operations::list_deleted_topics::ListDeletedTopics::KEY
-                | operations::restore_topic::RestoreTopic::KEY => On::Both,
+                | operations::restore_topic::RestoreTopic::KEY
+                | operations::alter_mirror::AlterMirror::KEY => On::Both,
                 _ => On::Broker,
             };
             assert_eq!(entry.on, on, "{}", entry.key);

@@ -33,6 +33,7 @@ use crate::coordinator::share::ShareShard;
 use crate::coordinator::txn::TxnShard;
 use crate::env::{Clock, Tasks};
 use crate::metadata::{FeatureRange, MetadataImage};
+use crate::mirror::Mirroring;
 use crate::quorum::Quorum;
 use crate::replica::{FetchWaiter, ReplicaManager, ShardedSessions};
 use crate::security::{NodeSecurity, Principal};
@@ -282,6 +283,16 @@ impl Broker {
     /// The cluster as it is known now.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.metadata.load_full()
+    }
+
+    /// The mirroring service. A node without the broker role has none.
+    pub(crate) fn mirroring(&self) -> Option<&Arc<Mirroring>> {
+        self.producer_ids.mirroring.get()
+    }
+
+    /// Only the first call has an effect.
+    pub(crate) fn set_mirroring(&self, mirroring: Arc<Mirroring>) {
+        self.producer_ids.mirroring.get_or_init(|| mirroring);
     }
 
     /// A broker that clients can be sent to: this one if it is up, or any other.

@@ -51,6 +51,12 @@ pub fn go_on_alone(
             topic.name, topic.id
         ));
     }
+    for mirror in image.mirrors() {
+        say(format!(
+            "The topics of mirror {} may have been promoted since. The recovery pauses them until you resume them or fail over.",
+            mirror.name
+        ));
+    }
     for topic in topics_with_tiering_off(image) {
         say(format!(
             "Topic {topic} has tiering turned off, but may have been tiered since. The recovery sets \

@@ -59,13 +59,13 @@ impl ActiveController {
     }
 
     /// Commits a restore or a purge on the controller of this process.
-    pub(crate) async fn submit_for_deleted_topic(
+    pub(crate) async fn submit_bound(
         &self,
-        command: super::DeletedTopicCommand,
+        command: super::BoundCommand,
         deadline: Instant,
     ) -> Result<(), ControllerError> {
         match &self.local {
-            Some(local) => local.submit_for_deleted_topic(command, deadline).await,
+            Some(local) => local.submit_bound(command, deadline).await,
             None => Err(ControllerError::NotController(self.leadership.borrow().leader)),
         }
     }

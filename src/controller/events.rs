@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use crate::config::{broker, client_metrics, group, topic};
 use crate::env::Clock;
 use crate::metadata::configs::{ConfigResource, ResourceType};
-use crate::metadata::deleted_topics;
 use crate::metadata::{MetadataDelta, MetadataImage, NO_LEADER};
+use crate::metadata::{deleted_topics, mirrors};
 use crate::quorum::Publisher;
 use crate::telemetry::text::{counted, id_list, shortened};
 use crate::telemetry::{Counter, Histogram};
@@ -43,6 +43,7 @@ pub(super) fn follow(publisher: &Publisher, stats: Arc<ControllerStats>, clock: 
             log_topics(delta, image);
             log_purges(delta, image, &*clock);
             log_configs(delta, image);
+            super::mirror_events::log(delta, image);
             log_partitions(delta, image, &stats);
         }
     }));
@@ -120,7 +121,7 @@ fn log_purges(delta: &MetadataDelta, image: &MetadataImage, clock: &dyn Clock) {
 fn log_configs(delta: &MetadataDelta, image: &MetadataImage) {
     let exists = |it: &&ConfigResource| match it.kind {
         ResourceType::Topic => image.topics().get(&it.name).is_some(),
-        kind => kind != deleted_topics::RESOURCE_TYPE,
+        kind => kind != deleted_topics::RESOURCE_TYPE && kind != mirrors::RESOURCE_TYPE,
     };
     for resource in delta.configs.iter().filter(exists).take(LINES_MAX) {
         let (old, new) = (delta.before.configs().of(resource), image.configs().of(resource));

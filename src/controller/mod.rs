@@ -6,12 +6,13 @@
 
 mod access_command;
 pub mod active;
+mod bound_command;
 pub mod command;
 pub mod decide;
-mod deleted_topic_command;
 mod events;
 pub mod gone;
 pub mod liveness;
+mod mirror_events;
 mod outage;
 pub mod placement;
 #[cfg(test)]
@@ -25,8 +26,8 @@ mod waits;
 
 pub(crate) use access_command::AccessCommand;
 pub use active::{ActiveController, Asker};
+pub(crate) use bound_command::BoundCommand;
 pub use command::{ApiError, Command, Reply};
 pub use decide::Rules;
-pub(crate) use deleted_topic_command::DeletedTopicCommand;
 pub(crate) use events::ControllerStats;
 pub use service::{ControllerConfig, ControllerError, ControllerHandle, start};

@@ -35,7 +35,7 @@ use super::liveness::{LEASE_ALONE_MS, Liveness};
 use super::outage::Outage;
 use super::stalls::Stalls;
 use super::taken::Taken;
-use super::{AccessCommand, DeletedTopicCommand};
+use super::{AccessCommand, BoundCommand};
 
 /// Commands that may wait; more are refused at once.
 const QUEUE_MAX: usize = 4096;
@@ -78,7 +78,7 @@ enum Queued {
     /// Its reply has a channel of its own. [`Reply::Done`] confirms the commit.
     Access(AccessCommand),
     /// Like [`Queued::Access`].
-    DeletedTopic(DeletedTopicCommand),
+    Bound(BoundCommand),
 }
 
 /// What the controller goes by.
@@ -513,7 +513,7 @@ impl Controller {
             let result = match command {
                 Queued::Cluster(command) => self.decide_one(active, &command, &mut pending),
                 Queued::Access(command) => self.decide_access(active, command, &mut pending),
-                Queued::DeletedTopic(command) => self.decide_deleted_topic(active, command, &mut pending),
+                Queued::Bound(command) => self.decide_bound(active, command, &mut pending),
             };
             self.stats.queue_time.lock().record(started - queued_at);
             self.stats.processing_time.lock().record(started.elapsed());
@@ -548,15 +548,15 @@ impl Controller {
         Ok(decision.reply)
     }
 
-    /// [`Controller::decide_one`] for a restore, a purge or an expiry.
-    fn decide_deleted_topic(
-        &self,
+    /// [`Controller::decide_one`] for deleted topics and mirrors.
+    fn decide_bound(
+        &mut self,
         active: &mut Active,
-        command: DeletedTopicCommand,
+        command: BoundCommand,
         pending: &mut Vec<MetadataRecord>,
     ) -> Result<Reply, ControllerError> {
         let facts = facts(active, &self.config.rules, self.monotonic_ms());
-        let records = command.decide(&facts, self.env.clock.now())?;
+        let records = command.decide(&facts, self.env.clock.now(), &mut self.rng)?;
         active.stage(records, pending, &self.stats)?;
         Ok(Reply::Done)
     }

@@ -38,6 +38,10 @@ impl Acls {
         self.by_id.iter()
     }
 
+    pub(crate) fn get(&self, id: Uuid) -> Option<&Arc<Acl>> {
+        self.by_id.get(&id)
+    }
+
     /// All entries, sorted by resource type, resource name and pattern type.
     pub(crate) fn by_resource(&self) -> impl Iterator<Item = &(Arc<Acl>, Uuid)> {
         self.by_resource.iter()

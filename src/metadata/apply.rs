@@ -17,6 +17,7 @@ use super::brokers::{Broker, Controller, Endpoint, FeatureRange};
 use super::configs::{ConfigResource, ResourceType};
 use super::delta::MetadataDelta;
 use super::image::MetadataImage;
+use super::mirrors;
 use super::producer_ids::LastBlock;
 use super::quotas::QuotaEntity;
 use super::scram::ScramCredential;
@@ -158,6 +159,13 @@ impl MetadataImage {
             MetadataRecord::Config(r) => {
                 let kind = ResourceType::of_record(r.resource_type);
                 let resource = ConfigResource::new(kind, &*r.resource_name);
+                if kind == mirrors::RESOURCE_TYPE {
+                    // Skipping an unreadable entry would make a mirrored topic writable.
+                    self.mirrors.apply(r, self.configs.of(&resource)).map_err(|why| {
+                        let what = format!("a format of {} ({why})", r.resource_name.escape_debug());
+                        ApplyError::Unknown { record: "ConfigRecord", what }
+                    })?;
+                }
                 self.configs.set(&resource, &r.name, r.value.as_deref());
                 delta.configs.insert(resource);
             }

@@ -101,13 +101,13 @@ pub struct Configs {
     pub(super) by_resource: OrdMap<ConfigResource, Arc<ConfigMap>>,
 }
 
-/// Lists only the keys of brokers, because their values may be secrets.
+/// Lists only the keys of brokers and mirrors, because their values may be secrets.
 impl std::fmt::Debug for Configs {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut map = f.debug_map();
         for (resource, values) in &self.by_resource {
             match resource.kind {
-                ResourceType::Broker => map.entry(resource, &values.keys()),
+                ResourceType::Broker | super::mirrors::RESOURCE_TYPE => map.entry(resource, &values.keys()),
                 _ => map.entry(resource, values),
             };
         }

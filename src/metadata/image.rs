@@ -6,6 +6,7 @@ use super::acls::Acls;
 use super::brokers::{Brokers, Controllers};
 use super::configs::Configs;
 use super::features::Features;
+use super::mirrors::Mirrors;
 use super::producer_ids::ProducerIds;
 use super::quotas::Quotas;
 use super::scram::ScramCredentials;
@@ -28,6 +29,7 @@ pub struct MetadataImage {
     pub(super) acls: Acls,
     pub(super) quotas: Quotas,
     pub(super) tokens: Tokens,
+    pub(super) mirrors: Mirrors,
     pub(super) offset: Offset,
     pub(super) epoch: LeaderEpoch,
 }
@@ -52,6 +54,7 @@ impl MetadataImage {
             acls: Acls::default(),
             quotas: Quotas::default(),
             tokens: Tokens::default(),
+            mirrors: Mirrors::default(),
             offset: -1,
             epoch: -1,
         }

@@ -16,6 +16,7 @@ pub(crate) mod deleted_topics;
 pub mod delta;
 pub mod features;
 pub mod image;
+pub(crate) mod mirrors;
 pub(crate) mod pending_deletions;
 pub mod producer_ids;
 pub mod quotas;

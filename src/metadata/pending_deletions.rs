@@ -6,6 +6,7 @@
 use super::configs::ConfigResource;
 use super::deleted_topics::{DeletedTopic, config_record};
 use super::image::MetadataImage;
+use super::mirrors::topic_records;
 use crate::config::Props;
 use crate::config::remote_storage::is_true;
 use crate::schema::codec::EncodeError;
@@ -48,6 +49,10 @@ pub(crate) fn suspend(
             records.extend(topic.replace_state(image, state)?);
         }
         records.push(DeletedTopic { expires_at: NEVER, ..topic }.header_record());
+    }
+    // The lost records may have promoted a mirrored topic, or completed the truncation of a failback.
+    for entry in image.mirrored_topics().filter(|entry| entry.state.is_copy()) {
+        records.extend(topic_records(image, &entry.suspended(entry.changed_at)));
     }
     Ok(records)
 }

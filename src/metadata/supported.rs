@@ -3,12 +3,15 @@
 //! A level says what may be written and spoken in the cluster; whether an API is served is `api::registry`'s to say.
 
 use super::brokers::FeatureRange;
-use super::deleted_topics;
 use super::features::METADATA_VERSION;
 use super::versions::{METADATA_VERSION_MAX, METADATA_VERSION_MIN};
+use super::{deleted_topics, mirrors};
 
 /// The feature that gates dynamic voters. Kept in the Raft log's control records, not in feature level records.
 pub const KRAFT_VERSION: &str = "kraft.version";
+
+/// The features whose level the controller sets by itself. Clients do not see them.
+pub(crate) const PRIVATE_FEATURES: [&str; 2] = [mirrors::FEATURE, deleted_topics::FEATURE];
 
 /// A feature and its levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +47,7 @@ pub fn supported(name: &str) -> Option<&'static SupportedFeature> {
 /// What this release can do, as its nodes say it of themselves.
 pub fn features() -> Vec<FeatureRange> {
     let kafkas = SUPPORTED.iter().map(|feature| FeatureRange::new(feature.name, feature.min, feature.max));
-    kafkas.chain([FeatureRange::new(deleted_topics::FEATURE, 0, 1)]).collect()
+    kafkas.chain(PRIVATE_FEATURES.map(|name| FeatureRange::new(name, 0, 1))).collect()
 }
 
 /// Why a node that can do `features` cannot go on where the metadata have a feature at `level`; `None` if it can. It would take what

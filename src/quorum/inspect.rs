@@ -9,7 +9,7 @@ use super::types::Payload;
 use super::{METADATA_LOG_DIR, QuorumError, quorum_state, snapshot};
 use crate::env::Disk;
 use crate::metadata::supported::features;
-use crate::metadata::{MetadataImage, deleted_topics};
+use crate::metadata::{MetadataImage, deleted_topics, mirrors};
 use crate::schema::metadata::MetadataRecord;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 
@@ -29,16 +29,18 @@ pub(crate) struct StoredMetadata {
     pub(crate) is_in_transaction: bool,
     /// True if a deleted topic was kept for a restore in the newest snapshot or at any point after it.
     pub(crate) has_kept_deleted_topics: bool,
+    /// The same for the state of mirroring.
+    pub(crate) has_mirrored: bool,
     pub(crate) has_torn_tail: bool,
     pub(crate) has_quorum_state: bool,
 }
 
-/// True if an entry sets the feature level of deleted topics. The same entry may lower it again.
-fn keeps_deleted_topics(payload: &Payload) -> bool {
+/// True if an entry sets the level of `feature`. The same entry may lower it again.
+fn sets_level(payload: &Payload, feature: &str) -> bool {
     let Payload::Normal(records) = payload else { return false };
     records.0.iter().any(|value| {
         let record = MetadataRecord::decode(value.clone());
-        matches!(record, Ok(MetadataRecord::FeatureLevel(level)) if level.name == deleted_topics::FEATURE)
+        matches!(record, Ok(MetadataRecord::FeatureLevel(level)) if level.name == feature)
     })
 }
 
@@ -57,8 +59,10 @@ impl StoredMetadata {
             applier.restore(snapshot::read(disk, &dir, id)?);
         }
         let mut has_kept_deleted_topics = applier.image().has_deleted_topics();
+        let mut has_mirrored = applier.image().has_mirroring_state();
         let found = scan(disk, &dir, newest, |payload, epoch| {
-            has_kept_deleted_topics |= keeps_deleted_topics(payload);
+            has_kept_deleted_topics |= sets_level(payload, deleted_topics::FEATURE);
+            has_mirrored |= sets_level(payload, mirrors::FEATURE);
             applier.apply(payload, epoch).map(drop)
         })?;
         let voters = applier.voters();
@@ -71,6 +75,7 @@ impl StoredMetadata {
             voters: voters.map(|set| set.voter_ids().map(|id| id.0).collect()),
             is_in_transaction: applier.in_transaction(),
             has_kept_deleted_topics,
+            has_mirrored,
             has_torn_tail: found.has_torn_tail,
             has_quorum_state: disk.exists(&dir.join(quorum_state::FILE_NAME)),
         }))

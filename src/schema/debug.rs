@@ -3,7 +3,9 @@
 use std::fmt;
 
 /// The fields that hold a secret or may hold one, by record.
-const SECRETS: [(&str, &str); 4] = [
+const SECRETS: [(&str, &str); 6] = [
+    ("AlterMirrorRequest", "json"),
+    ("CheckMirrorSourceRequest", "json"),
     ("ConfigRecord", "value"),
     ("UserScramCredentialRecord", "salt"),
     ("UserScramCredentialRecord", "server_key"),

@@ -28,6 +28,7 @@ pub mod groups;
 pub mod layout;
 pub mod messages;
 pub mod metadata;
+pub(crate) mod mirror;
 pub mod quorum;
 pub mod remote_log;
 pub mod requests;

@@ -54,6 +54,19 @@ impl fmt::Debug for TopicId {
     }
 }
 
+impl serde::Serialize for TopicId {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&uuid_to_base64(self.0))
+    }
+}
+
+impl<'de> serde::Deserialize<'de> for TopicId {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<TopicId, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        uuid_from_base64(&text).map(TopicId).ok_or_else(|| serde::de::Error::custom("invalid topic id"))
+    }
+}
+
 /// Kafka's text form of a UUID: URL-safe base64 without padding, 22 characters.
 pub fn uuid_to_base64(id: Uuid) -> String {
     URL_SAFE_NO_PAD.encode(id.as_bytes())

@@ -126,6 +126,12 @@ pub(crate) enum WriteBug {
     TakesOvertakenNotice,
     /// A coordinator handles a request before it appends the lingering `CompleteCommit`.
     OvertakesLingeringRecord,
+    /// A forwarded batch is acknowledged before it is copied back from the source.
+    MirrorAcksBeforeCopy,
+    /// A failover does not abort the open transactions.
+    MirrorKeepsOpenTransactions,
+    /// A promotion does not wait for the last records of the source.
+    MirrorDrainsEarly,
 }
 
 impl WriteBug {

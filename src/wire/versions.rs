@@ -90,6 +90,10 @@ pub const PRIVATE_APIS: &[ApiVersion] = &[
     private(10_028, "ListGroupSummaries"),
     private(10_029, "ConsumerStart"),
     private(10_031, "ListRejections"),
+    private(10_040, "AlterMirror"),
+    private(10_041, "DescribeMirrors"),
+    private(10_042, "CheckMirrorSource"),
+    private(10_043, "MirrorGroups"),
 ];
 
 macro_rules! apis {

@@ -395,4 +395,23 @@ pub(super) const RULES: &[AccessRule] = &[
             check(DescribeConfigs, Cluster, Omitted).when("error messages of a group"),
         ],
     ),
+    rule(
+        messages::mirror::AlterMirrorRequest::KEY,
+        &[
+            check(Alter, Cluster, Whole).when("an operator's changes"),
+            check(ClusterAction, Cluster, Whole).when("a broker's changes"),
+            check(Delete, Topic, Whole).when("for each topic that a failback truncates"),
+        ],
+    ),
+    rule(
+        messages::mirror::DescribeMirrorsRequest::KEY,
+        &[
+            check(ClusterAction, Cluster, Other("the other checks decide")),
+            check(Describe, Cluster, Whole),
+            check(Describe, Topic, Omitted),
+            check(Describe, Group, Omitted),
+        ],
+    ),
+    rule(messages::mirror::CheckMirrorSourceRequest::KEY, &[check(Alter, Cluster, Whole)]),
+    nodes_only!(messages::mirror::MirrorGroupsRequest),
 ];

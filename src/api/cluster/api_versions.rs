@@ -3,8 +3,7 @@
 use crate::api::session;
 use crate::api::{Answer, Api, On, RequestContext, Response, registry};
 use crate::controller::decide::features::kraft_version;
-use crate::metadata::deleted_topics;
-use crate::metadata::supported::KRAFT_VERSION;
+use crate::metadata::supported::{KRAFT_VERSION, PRIVATE_FEATURES};
 use crate::schema::api::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use crate::schema::api::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::schema::layout::Versions;
@@ -56,7 +55,7 @@ impl Api for ApiVersions {
             .broker
             .features
             .iter()
-            .filter(|feature| &*feature.name != deleted_topics::FEATURE)
+            .filter(|feature| !PRIVATE_FEATURES.contains(&&*feature.name))
             .filter(|feature| feature.min > 0 || cx.version >= LEVEL_ZERO_FROM)
             .map(|feature| SupportedFeatureKey {
                 name: text(&feature.name),
@@ -68,7 +67,7 @@ impl Api for ApiVersions {
         let voters = (KRAFT_VERSION, kraft_version(&image, &cx.broker.layers.load()));
         let others = image.features().iter().map(|(name, level)| (&**name, level));
         response.finalized_features = others
-            .filter(|(name, _)| *name != KRAFT_VERSION && *name != deleted_topics::FEATURE)
+            .filter(|(name, _)| *name != KRAFT_VERSION && !PRIVATE_FEATURES.contains(name))
             .chain(Some(voters).filter(|(_, level)| *level > 0))
             .map(|(name, level)| FinalizedFeatureKey {
                 name: text(name),

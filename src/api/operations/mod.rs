@@ -1,9 +1,12 @@
 //! The private RPCs behind the console, `ottla explain`, and the commands that go beyond Kafka.
 
 pub(crate) mod act_as_user;
+pub(super) mod alter_mirror;
+pub(super) mod check_mirror_source;
 pub(super) mod consumer_start;
 pub(crate) mod control_group;
 pub(crate) mod describe_group_activity;
+pub(super) mod describe_mirrors;
 pub(crate) mod describe_node_activity;
 pub(crate) mod describe_partition_activity;
 pub(crate) mod explain_access;

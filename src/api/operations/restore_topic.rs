@@ -11,7 +11,7 @@ use crate::api::{Api, On, RequestContext};
 use crate::controller::decide::deletion::{self, DeletedTopicRef};
 use crate::controller::decide::restore::{self, Restore, Restored};
 use crate::controller::decide::topics::invalid_name;
-use crate::controller::{ApiError, ControllerError, DeletedTopicCommand};
+use crate::controller::{ApiError, BoundCommand, ControllerError};
 use crate::schema::messages::restore_topic::{
     RETENTION_UNCHANGED, RestoreTopicRequest, RestoreTopicResponse,
 };
@@ -85,7 +85,7 @@ async fn run(cx: &RequestContext, request: &RestoreTopicRequest) -> Result<Resto
     let kept = wanted.topic.find(&cx.broker.image()).ok().filter(|_| !purge && !validate_only);
     let partitions = kept.map_or(0, |it| it.partition_count);
     charge_restore(cx, partitions)?;
-    let (command, reply) = DeletedTopicCommand::new(move |facts, now| {
+    let (command, reply) = BoundCommand::new(move |facts, now| {
         let (records, reply) = if purge {
             let (records, deleted) = deletion::purge(facts, &wanted.topic)?;
             (records, Restored { deleted, retention_ms: -1 })
@@ -95,7 +95,7 @@ async fn run(cx: &RequestContext, request: &RestoreTopicRequest) -> Result<Resto
         Ok((if validate_only { Vec::new() } else { records }, reply))
     });
     let deadline = deadline_of(cx, request.timeout());
-    if let Err(error) = cx.broker.controller.submit_for_deleted_topic(command, deadline).await {
+    if let Err(error) = cx.broker.controller.submit_bound(command, deadline).await {
         if matches!(error, ControllerError::NotController(_)) {
             cx.connection.meets_no_controller();
         }

@@ -6,8 +6,8 @@ use super::json::{CarriedOver, DynamicConfigs, MetadataLog};
 use super::report::Report;
 use crate::config::BrokerConfig;
 use crate::env::Disk;
-use crate::metadata::supported::KRAFT_VERSION;
-use crate::metadata::{MetadataImage, ResourceType, deleted_topics};
+use crate::metadata::supported::{KRAFT_VERSION, PRIVATE_FEATURES};
+use crate::metadata::{MetadataImage, ResourceType};
 use crate::quorum::{METADATA_LOG_DIR, StoredMetadata};
 
 pub(super) fn check(disk: &dyn Disk, config: &BrokerConfig, report: &mut Report) -> Option<StoredMetadata> {
@@ -52,8 +52,8 @@ pub(super) fn check(disk: &dyn Disk, config: &BrokerConfig, report: &mut Report)
 /// The features above level 0. `kraft.version` is among them although the image does not have it.
 pub(super) fn feature_levels(stored: &StoredMetadata) -> impl Iterator<Item = (&str, i16)> {
     let levels = stored.image.features().iter().map(|(name, level)| (&**name, level));
-    // Deleted topics have a finding of their own.
-    let levels = levels.filter(|(name, _)| *name != deleted_topics::FEATURE);
+    // Deleted topics and mirrors have findings of their own.
+    let levels = levels.filter(|(name, _)| !PRIVATE_FEATURES.contains(name));
     levels.chain(stored.voters.is_some().then_some((KRAFT_VERSION, 1)))
 }
 

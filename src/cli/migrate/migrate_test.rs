@@ -353,6 +353,15 @@ async fn kept_deleted_topics_block_the_way_back_until_a_snapshot_has_none() {
 }
 
 #[tokio::test]
+async fn mirroring_blocks_the_way_back_until_a_snapshot_has_no_state() {
+    let (node, level) = (StoppedNode::new(), |level| feature(crate::metadata::mirrors::FEATURE, level));
+    node.add_metadata(&[level(1)]);
+    assert_findings(&node.check(KAFKA_4_3, &[]).await.blockers, &[("MIRRORING", "deleted mirrors")]);
+    node.add_metadata(&[level(1), level(0)]);
+    assert_findings(&node.check(KAFKA_4_3, &[]).await.blockers, &[("MIRRORING", "cannot replay")]);
+}
+
+#[tokio::test]
 async fn a_broker_that_does_not_know_the_voters_cannot_go_back() {
     let broker = [
         ("process.roles", "broker"),

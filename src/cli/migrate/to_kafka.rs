@@ -115,6 +115,7 @@ pub(super) fn check_metadata(
         }
     }
     check_deleted_topics(stored, report);
+    check_mirroring(stored, report);
     if stored.is_changing_voters {
         let next_step =
             "Start the controllers with ottla, which completes it, and shut them down gracefully.";
@@ -147,6 +148,23 @@ pub(super) fn check_metadata(
     }
 }
 
+const WRITE_SNAPSHOT: &str = "Run this node with metadata.log.max.snapshot.interval.ms=1000 until it has written a new metadata snapshot.";
+
+fn check_mirroring(stored: &StoredMetadata, report: &mut Report) {
+    let names: Vec<String> = stored.image.mirrors().map(|mirror| mirror.name.clone()).collect();
+    if !names.is_empty() {
+        let message = format!("Kafka does not start while mirrors exist: {}.", some_names(&names));
+        let next_step = "Promote and delete each mirror, then run ottla mirror purge.";
+        report.block("MIRRORING", message, next_step);
+    } else if stored.image.has_mirroring_state() {
+        let message = "Kafka does not start while the state of deleted mirrors is kept.";
+        report.block("MIRRORING", message, "Run ottla mirror purge.");
+    } else if stored.has_mirrored {
+        let message = "The metadata log has records of mirrors, and Kafka cannot replay them.";
+        report.block("MIRRORING", message, WRITE_SNAPSHOT);
+    }
+}
+
 fn check_deleted_topics(stored: &StoredMetadata, report: &mut Report) {
     let names: Vec<String> = stored.image.deleted_topics().map(|topic| topic.name.to_string()).collect();
     if !names.is_empty() {
@@ -163,7 +181,7 @@ fn check_deleted_topics(stored: &StoredMetadata, report: &mut Report) {
         report.block(
             "DELETED_TOPICS",
             "The metadata log has records of deleted topics that were kept for a restore, and Kafka cannot replay them.",
-            "Run this node with metadata.log.max.snapshot.interval.ms=1000 until it has written a new metadata snapshot.",
+            WRITE_SNAPSHOT,
         );
     }
     let defaults =

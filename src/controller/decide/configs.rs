@@ -67,7 +67,7 @@ fn record(resource: &ConfigResource, name: &str, value: Option<&str>) -> Metadat
     .into()
 }
 
-fn alter_one(
+pub(super) fn alter_one(
     facts: &Facts<'_>,
     resource: &ConfigResource,
     changes: &[ConfigChange],

@@ -6,6 +6,7 @@ use crate::config::Props;
 use crate::config::property::Value;
 use crate::config::topic::{broker_synonyms, property};
 use crate::metadata::deleted_topics::{self, DeletedTopic, FEATURE};
+use crate::metadata::mirrors::MirrorKey;
 use crate::metadata::{ConfigResource, MetadataImage, Topic};
 use crate::schema::metadata::{FeatureLevelRecord, MetadataRecord, RemoveTopicRecord};
 use crate::types::{ErrorCode, Ms, NodeId, TopicId};
@@ -88,6 +89,9 @@ pub(super) fn delete(facts: &Facts<'_>, topics: &[TopicRef], now: Option<Ms>) ->
                 records.extend(entry);
             }
             records.push(RemoveTopicRecord { topic_id: topic.id.0 }.into());
+            if grace_ms <= 0 {
+                records.extend(MirrorKey::Topic(topic.id).remove(facts.image));
+            }
             bytes += encoded_size(&records[before..]);
             deleted.insert(topic.id);
             Ok((topic.name.clone(), topic.id))
@@ -160,13 +164,20 @@ pub(crate) fn purge(
     wanted: &DeletedTopicRef,
 ) -> Result<(Vec<MetadataRecord>, DeletedTopic), ApiError> {
     let topic = wanted.find(facts.image)?;
-    Ok((forget(facts.image, std::slice::from_ref(&topic)), topic))
+    Ok((discard(facts.image, std::slice::from_ref(&topic)), topic))
 }
 
 /// Removes a batch of the topics whose grace period has ended.
 pub(crate) fn expire(facts: &Facts<'_>, now: Ms) -> Vec<MetadataRecord> {
     let expired = facts.image.deleted_topics().filter(|topic| topic.expires_at <= now);
-    forget(facts.image, &expired.take(EXPIRED_TOPICS_MAX).collect::<Vec<_>>())
+    discard(facts.image, &expired.take(EXPIRED_TOPICS_MAX).collect::<Vec<_>>())
+}
+
+/// [`forget`] for topics that will not return, whose mirroring state goes too.
+fn discard(image: &MetadataImage, topics: &[DeletedTopic]) -> Vec<MetadataRecord> {
+    let mut records = forget(image, topics);
+    records.extend(topics.iter().flat_map(|topic| MirrorKey::Topic(topic.id).remove(image)));
+    records
 }
 
 /// Removes the entries of `topics`. With the last entry, the image loses every trace of the feature.

@@ -2,10 +2,10 @@
 
 use crate::config::Layers;
 use crate::metadata::MetadataImage;
-use crate::metadata::deleted_topics;
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::supported::KRAFT_VERSION;
 use crate::metadata::versions::ELIGIBLE_LEADER_REPLICAS;
+use crate::metadata::{deleted_topics, mirrors};
 use crate::schema::metadata::FeatureLevelRecord;
 use crate::types::{Bug, ErrorCode, NodeId};
 
@@ -65,6 +65,9 @@ fn check(facts: &Facts<'_>, update: &FeatureUpdate, metadata_version: i16) -> Re
     }
     if name == deleted_topics::FEATURE {
         return invalid("The controller sets this level while deleted topics are kept.".to_owned());
+    }
+    if name == mirrors::FEATURE {
+        return invalid("The first mirror raises this level, and `ottla mirror purge` lowers it.".to_owned());
     }
     if *level < 0 {
         return invalid("A feature version cannot be less than 0.".to_owned());

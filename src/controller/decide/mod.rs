@@ -13,6 +13,7 @@ pub mod elections;
 pub mod elr;
 pub mod features;
 mod internal_topics;
+pub(crate) mod mirrors;
 pub mod partitions;
 pub mod producer_ids;
 pub mod reassign;

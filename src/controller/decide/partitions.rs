@@ -2,6 +2,7 @@
 
 use crate::metadata::{NO_LEADER, Partition};
 use crate::schema::metadata::{MetadataRecord, PartitionChangeRecord};
+use crate::schema::mirror::TopicState;
 use crate::types::{BrokerEpoch, ErrorCode, NodeId, PartitionIndex, Rng, TopicId};
 
 use super::super::command::{ApiError, IsrChange, NewPartitions, PartitionState, Reply};
@@ -29,7 +30,9 @@ pub(super) fn create(
     let mut records = Vec::new();
     let mut answers = Vec::with_capacity(topics.len());
     for wanted in topics {
-        let result = create_for(facts, wanted, rng).map(|mut new_records| records.append(&mut new_records));
+        let result = check_not_mirrored(facts, &wanted.topic)
+            .and_then(|()| create_for(facts, wanted, rng))
+            .map(|mut new_records| records.append(&mut new_records));
         answers.push((wanted.topic.clone(), result));
     }
     if validate_only {
@@ -38,7 +41,18 @@ pub(super) fn create(
     Ok(Decision { records, reply: Reply::CreatePartitions(answers) })
 }
 
-fn create_for(
+/// A partition that the source lacks would have nothing to copy, and would change the partition of keys.
+fn check_not_mirrored(facts: &Facts<'_>, name: &str) -> Result<(), ApiError> {
+    let entry = facts.image.mirrored_topic(facts.image.topics().id_of(name));
+    let Some(entry) = entry.filter(|entry| entry.state != TopicState::Stopped) else { return Ok(()) };
+    let message = format!(
+        "Topic '{name}' belongs to mirror '{}'. Add the partitions in the source cluster.",
+        entry.mirror
+    );
+    Err(ApiError::new(ErrorCode::PolicyViolation, message))
+}
+
+pub(super) fn create_for(
     facts: &Facts<'_>,
     wanted: &NewPartitions,
     rng: &mut Rng,

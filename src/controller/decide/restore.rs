@@ -16,7 +16,7 @@ use crate::types::{ErrorCode, Ms, NodeId, PartitionIndex};
 use super::super::command::ApiError;
 use super::change::Electorate;
 use super::deletion::{DeletedTopicRef, forget};
-use super::{Facts, configs, topics};
+use super::{Facts, configs, mirrors, topics};
 
 /// What to restore, and what to change about it.
 #[derive(Clone, Debug)]
@@ -77,10 +77,13 @@ pub(crate) fn restore(
     let with_topic = Facts { image: &image, ..*facts };
     let electorate = Electorate::of(&with_topic);
     let is_unclean = |broker| deleted.has_unclean_replica_on(facts.image, broker);
+    let mut elected = Topic::clone(&topic);
     for (index, old) in topic.iter() {
         let partition = elect(&electorate, &topic, index, old, is_unclean).ok_or_else(malformed)?;
         records.push(partition_record(deleted.id.0, index, &partition));
+        elected.partitions.set(index as usize, Arc::new(partition));
     }
+    records.extend(mirrors::after_restore(facts.image, &elected, name != &*deleted.name, now));
     records.extend(forget(facts.image, std::slice::from_ref(&deleted)));
     Ok((records, Restored { deleted, retention_ms }))
 }

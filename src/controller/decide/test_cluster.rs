@@ -8,12 +8,12 @@ use crate::config::test_props::props;
 use crate::controller::command::*;
 use crate::controller::liveness::Liveness;
 use crate::controller::taken::Taken;
-use crate::metadata::deleted_topics;
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::supported::features;
 use crate::metadata::{
     ConfigResource, Endpoint, FeatureRange, MetadataDelta, MetadataImage, NO_LEADER, Partition,
 };
+use crate::metadata::{deleted_topics, mirrors};
 use crate::schema::metadata::{FeatureLevelRecord, MetadataRecord};
 use crate::types::{BrokerEpoch, ErrorCode, Ms, NodeId, PartitionIndex, Rng};
 
@@ -163,6 +163,7 @@ impl Cluster {
                 FeatureRange::new(METADATA_VERSION, 0, LEVEL),
                 FeatureRange::new(elr::FEATURE, 0, 1),
                 FeatureRange::new(deleted_topics::FEATURE, 0, 1),
+                FeatureRange::new(mirrors::FEATURE, 0, 1),
             ],
             rack: None,
             log_dirs: log_dirs.iter().copied().map(Uuid::from_u128).collect(),

@@ -100,7 +100,7 @@ pub(super) fn check_new_name(facts: &Facts<'_>, name: &str) -> Result<(), ApiErr
     internal_topics::check_name(name)
 }
 
-fn create_one(
+pub(super) fn create_one(
     facts: &Facts<'_>,
     topic: &NewTopic,
     rng: &mut Rng,

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{Queued, Waiting};
 use crate::controller::command::{ApiError, Command, Reply};
 use crate::controller::events::ControllerStats;
-use crate::controller::{AccessCommand, DeletedTopicCommand};
+use crate::controller::{AccessCommand, BoundCommand};
 use crate::types::{ErrorCode, NodeId};
 
 /// Why a command was not done.
@@ -103,13 +103,13 @@ impl ControllerHandle {
         self.enqueue(Queued::Access(command), deadline).await.map(|_done| ())
     }
 
-    /// [`ControllerHandle::submit`] for a restore or a purge.
-    pub(crate) async fn submit_for_deleted_topic(
+    /// [`ControllerHandle::submit`] for deleted topics and mirrors.
+    pub(crate) async fn submit_bound(
         &self,
-        command: DeletedTopicCommand,
+        command: BoundCommand,
         deadline: Instant,
     ) -> Result<(), ControllerError> {
-        self.enqueue(Queued::DeletedTopic(command), deadline).await.map(|_done| ())
+        self.enqueue(Queued::Bound(command), deadline).await.map(|_done| ())
     }
 
     async fn enqueue(&self, command: Queued, deadline: Instant) -> Result<Reply, ControllerError> {

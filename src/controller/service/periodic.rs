@@ -9,7 +9,7 @@ use super::{Active, Controller, Queued, Waiting};
 use crate::controller::command::{Command, Reply};
 use crate::controller::decide::access::tokens;
 use crate::controller::decide::deletion;
-use crate::controller::{AccessCommand, DeletedTopicCommand, waits};
+use crate::controller::{AccessCommand, BoundCommand, waits};
 
 /// How often the grace periods are checked while any deleted topic is kept.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -88,8 +88,7 @@ impl Controller {
         if active.image.deleted_topics().all(|topic| topic.expires_at > now) {
             return true;
         }
-        let (command, _expired) =
-            DeletedTopicCommand::new(|facts, now| Ok((deletion::expire(facts, now), ())));
-        self.serve(active, vec![Waiting::new(Queued::DeletedTopic(command), oneshot::channel().0)]).await
+        let (command, _expired) = BoundCommand::new(|facts, now| Ok((deletion::expire(facts, now), ())));
+        self.serve(active, vec![Waiting::new(Queued::Bound(command), oneshot::channel().0)]).await
     }
 }

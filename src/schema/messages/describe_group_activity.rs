@@ -13,6 +13,7 @@ message! {
 
 message! {
     /// `held_since_ms` is -1 unless an operator, `held_by`, withholds the group's partitions. The newest rebalance comes first.
+    /// If `held_since_ms` is -1, `held_by` is the mirror that holds the group, or empty.
     DescribeGroupActivityResponse [0] flexible [0+] {
         error_code: i16, [0+];
         now_ms: i64, [0+];

@@ -70,6 +70,8 @@ pub(crate) mod list_group_summaries;
 #[allow(unreachable_pub, dead_code)]
 pub(crate) mod list_rejections;
 #[allow(unreachable_pub, dead_code)]
+pub(crate) mod mirror;
+#[allow(unreachable_pub, dead_code)]
 pub(crate) mod restore_topic;
 
 pub use add_raft_voter_request::AddRaftVoterRequest;

@@ -27,6 +27,8 @@ pub(crate) enum MirrorChange {
     },
     /// Deletes a mirror whose topics are all stopped or deleted.
     Delete,
+    /// Removes what deleted mirrors have left, and lowers the feature level to 0. It ignores the mirror's name.
+    Purge,
     /// Applies to the named topics, or else to the whole mirror.
     Topics {
         names: Option<Vec<String>>,

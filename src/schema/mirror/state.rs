@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::TopicVersion;
 use crate::types::{LeaderEpoch, Ms, Offset, ProducerId, TopicId};
 
 /// A link to a source cluster.
@@ -74,6 +75,33 @@ pub(crate) enum TopicState {
     Truncating,
 }
 
+impl TopicState {
+    /// The name in JSON and in messages.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            TopicState::Mirroring => "MIRRORING",
+            TopicState::Paused => "PAUSED",
+            TopicState::Forwarding => "FORWARDING",
+            TopicState::Draining => "DRAINING",
+            TopicState::Sealing => "SEALING",
+            TopicState::Stopped => "STOPPED",
+            TopicState::Failed => "FAILED",
+            TopicState::Fenced => "FENCED",
+            TopicState::Truncating => "TRUNCATING",
+        }
+    }
+
+    /// True if leaders fetch from the source.
+    pub(crate) fn is_copying(self) -> bool {
+        matches!(self, TopicState::Mirroring | TopicState::Forwarding | TopicState::Draining)
+    }
+
+    /// True until the switch: the log gets no batch of a local leader epoch.
+    pub(crate) fn is_copy(self) -> bool {
+        !matches!(self, TopicState::Sealing | TopicState::Stopped)
+    }
+}
+
 /// The mirroring state of a local topic, which has the source topic's name and an id of its own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MirroredTopic {
@@ -97,6 +125,47 @@ pub(crate) struct MirroredTopic {
     pub(crate) switch: Option<Switch>,
     /// By partition. In `Stopped`, the end of the copied records. In `Truncating`, the offset to truncate to. Otherwise empty.
     pub(crate) offsets: Vec<Offset>,
+}
+
+impl MirroredTopic {
+    pub(crate) fn version(&self) -> TopicVersion {
+        TopicVersion { id: self.id, generation: self.generation }
+    }
+
+    /// The state in which the topic copies, or would copy after an interruption.
+    pub(crate) fn running_state(&self) -> TopicState {
+        self.previous.unwrap_or(self.state)
+    }
+
+    /// The next generation, in a `state` from which the topic can return.
+    pub(crate) fn interrupted(&self, state: TopicState, now: Ms) -> MirroredTopic {
+        MirroredTopic { previous: Some(self.running_state()), ..self.entering(state, now) }
+    }
+
+    /// The next generation of an entry that may be outdated. It neither copies nor truncates until an operator says so.
+    pub(crate) fn suspended(&self, now: Ms) -> MirroredTopic {
+        match self.state {
+            state if state.is_copying() => self.interrupted(TopicState::Paused, now),
+            TopicState::Truncating => self.entering(TopicState::Fenced, now),
+            _ => MirroredTopic { generation: self.generation + 1, ..self.clone() },
+        }
+    }
+
+    /// The next generation, in `state` and without the fields that belong to the present state.
+    pub(crate) fn entering(&self, state: TopicState, now: Ms) -> MirroredTopic {
+        MirroredTopic {
+            state,
+            generation: self.generation + 1,
+            changed_at: now,
+            previous: None,
+            deadline: None,
+            failure: None,
+            accepts_gap: false,
+            switch: None,
+            offsets: Vec::new(),
+            ..self.clone()
+        }
+    }
 }
 
 /// How a topic stopped being a copy.

@@ -129,6 +129,7 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10028 => &messages::list_group_summaries::ListGroupSummariesResponse::LAYOUT,
         10029 => &messages::consumer_start::ConsumerStartResponse::LAYOUT,
         10031 => &messages::list_rejections::ListRejectionsResponse::LAYOUT,
+        10040..=10043 => &messages::mirror::MirrorResponse::LAYOUT,
         _ => return None,
     })
 }

@@ -38,24 +38,27 @@ pub(crate) fn create(
     for acl in acls {
         let result = validate(acl, metadata_version);
         if result.is_ok() && !facts.image.acls().contains(acl) && created.insert(acl) {
-            let record = AccessControlEntryRecord {
-                id: facts.rng.kafka_uuid(),
-                resource_type: acl.resource_type,
-                resource_name: acl.resource_name.to_string(),
-                pattern_type: acl.pattern_type,
-                principal: acl.principal.to_string(),
-                host: acl.host.to_string(),
-                operation: acl.operation,
-                permission_type: acl.permission_type,
-            };
-            records.push(record.into());
+            records.push(record(facts.rng.kafka_uuid(), acl).into());
         }
         results.push(result);
     }
     AccessDecision::new(records, results)
 }
 
-fn validate(acl: &Acl, metadata_version: i16) -> Result<(), ApiError> {
+pub(crate) fn record(id: uuid::Uuid, acl: &Acl) -> AccessControlEntryRecord {
+    AccessControlEntryRecord {
+        id,
+        resource_type: acl.resource_type,
+        resource_name: acl.resource_name.to_string(),
+        pattern_type: acl.pattern_type,
+        principal: acl.principal.to_string(),
+        host: acl.host.to_string(),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+    }
+}
+
+pub(crate) fn validate(acl: &Acl, metadata_version: i16) -> Result<(), ApiError> {
     let invalid_code = |field: &str, code: i8| {
         let name = match code {
             ANY => "ANY",

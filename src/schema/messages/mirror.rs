@@ -1,0 +1,89 @@
+//! The private RPCs of mirroring. Their bodies are the types of [`crate::schema::mirror`], in JSON.
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::schema::mirror::{from_json, to_json};
+use crate::types::ErrorCode;
+
+/// The request guard does not count the memory of the parsed JSON, which is a multiple of its size.
+const REQUEST_BYTES_MAX: usize = 16 << 20;
+const MESSAGE_BYTES_MAX: usize = 4000;
+
+macro_rules! json_request {
+    ($(#[$meta:meta])* $name:ident, key $key:literal) => {
+        message! {
+            $(#[$meta])*
+            $name [0] flexible [0+] {
+                json: Bytes, [0+];
+                timeout_ms: i32, [0+];
+            }
+        }
+
+        wire_message! { request $name, key $key, response MirrorResponse }
+
+        impl $name {
+            pub(crate) fn new(body: &impl Serialize, timeout_ms: i32) -> $name {
+                $name { json: to_json(body).into(), timeout_ms }
+            }
+
+            pub(crate) fn body<T: DeserializeOwned>(&self) -> Result<T, String> {
+                if self.json.len() > REQUEST_BYTES_MAX {
+                    return Err(format!("the request is larger than {REQUEST_BYTES_MAX} bytes"));
+                }
+                from_json(&self.json)
+            }
+        }
+    };
+}
+
+json_request! {
+    /// Takes a `MirrorCommand` and returns a `MirrorCommandResult`.
+    AlterMirrorRequest, key 10040
+}
+
+json_request! {
+    /// Takes a `MirrorQuery` and returns a `BrokerMirrorReport`.
+    DescribeMirrorsRequest, key 10041
+}
+
+json_request! {
+    /// Takes a `SourceCheck` and returns a `SourceCheckResult`.
+    CheckMirrorSourceRequest, key 10042
+}
+
+json_request! {
+    /// Passes the source's group offsets to a group coordinator.
+    MirrorGroupsRequest, key 10043
+}
+
+message! {
+    /// `json` is empty after an error.
+    MirrorResponse [0] flexible [0+] {
+        error_code: i16, [0+];
+        error_message: String, [0+];
+        json: Bytes, [0+];
+    }
+}
+
+wire_message! { response MirrorResponse }
+
+impl MirrorResponse {
+    pub(crate) fn ok(body: &impl Serialize) -> MirrorResponse {
+        MirrorResponse { json: to_json(body).into(), ..MirrorResponse::default() }
+    }
+
+    pub(crate) fn error(code: ErrorCode, message: &str) -> MirrorResponse {
+        let error_message = message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned();
+        MirrorResponse { error_code: code.code(), error_message, json: Bytes::new() }
+    }
+
+    pub(crate) fn result<T: DeserializeOwned>(&self) -> Result<T, (ErrorCode, String)> {
+        match ErrorCode::from_code(self.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+            ErrorCode::None => from_json(&self.json).map_err(|why| (ErrorCode::UnknownServerError, why)),
+            code if self.error_message.is_empty() => Err((code, code.name().to_owned())),
+            code => Err((code, self.error_message.clone())),
+        }
+    }
+}
