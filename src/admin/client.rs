@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -16,10 +16,11 @@ use super::{Address, AdminError, ClientSettings, KafkaError};
 use crate::client::connector::Connector;
 use crate::client::{CallError, Connection, ConnectionSettings};
 use crate::config::endpoint::SecurityProtocol;
+use crate::config::property::one_line;
 use crate::env::net::BoxFuture;
 use crate::env::{Env, Net as _};
-use crate::schema::api::{ApiVersionsRequest, ApiVersionsResponse};
-use crate::types::{Ms, NodeId};
+use crate::schema::api::{ApiVersionsRequest, ApiVersionsResponse, MetadataRequest};
+use crate::types::{ErrorCode, Ms, NodeId};
 use crate::wire::versions;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,6 +29,8 @@ const RESPONSE_MARGIN: Duration = Duration::from_secs(5);
 /// Long enough for a failover, and short enough for a person who waits for the error.
 const UNREACHABLE_RETRY_MAX: Duration = Duration::from_secs(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// How many advertised brokers are tried at once when no bootstrap server responds.
+const FALLBACK_BROKERS_MAX: usize = 64;
 
 /// Where a request goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +43,7 @@ pub(crate) enum Target {
 
 /// An open connection, with what the node supports.
 pub(crate) struct Link {
-    connection: Connection,
+    pub(crate) connection: Connection,
     replace_at: Option<Instant>,
     pub(crate) address: Address,
     pub(crate) api_versions: ApiVersionsResponse,
@@ -63,12 +66,14 @@ pub(crate) struct Dialed {
 /// client of its own.
 pub(crate) struct AdminClient {
     env: Env,
-    connector: Connector,
+    connector: Arc<Connector>,
     protocol: SecurityProtocol,
     client_id: Arc<str>,
     bootstrap: Vec<Address>,
     /// If set, it opens all connections, in place of `connector`.
-    dialer: Option<Box<dyn Dialer>>,
+    dialer: Option<Arc<dyn Dialer>>,
+    /// Set for the source of a mirror: the cluster that every connection must reach.
+    source_cluster_id: Option<Arc<OnceLock<String>>>,
     timeout: Duration,
     links: Mutex<BTreeMap<Target, Arc<Link>>>,
     /// The advertised addresses from the last metadata.
@@ -76,15 +81,37 @@ pub(crate) struct AdminClient {
 }
 
 impl AdminClient {
+    /// Precedes the cluster id in the message of `INCONSISTENT_CLUSTER_ID`.
+    pub(crate) const OTHER_CLUSTER: &str = "the source's address now belongs to cluster ";
+
     /// Connects to a bootstrap server.
     pub(crate) async fn connect(env: &Env, settings: &ClientSettings) -> Result<AdminClient, AdminError> {
+        AdminClient::connect_to(env, settings, None).await
+    }
+
+    /// Connects to the source of a mirror. Every connection must reach `cluster_id`, or else the cluster of the first one.
+    pub(crate) async fn connect_to_source(
+        env: &Env,
+        settings: &ClientSettings,
+        cluster_id: Option<&str>,
+    ) -> Result<AdminClient, AdminError> {
+        let pinned = cluster_id.map_or_else(OnceLock::new, |id| id.to_owned().into());
+        AdminClient::connect_to(env, settings, Some(Arc::new(pinned))).await
+    }
+
+    async fn connect_to(
+        env: &Env,
+        settings: &ClientSettings,
+        source_cluster_id: Option<Arc<OnceLock<String>>>,
+    ) -> Result<AdminClient, AdminError> {
         let client = AdminClient {
             env: env.clone(),
-            connector: settings.connector(env).await?,
+            connector: Arc::new(settings.connector(env).await?),
             protocol: settings.protocol()?,
             client_id: settings.get("client.id").unwrap_or("ottla-cli").into(),
             bootstrap: settings.bootstrap()?,
             dialer: None,
+            source_cluster_id,
             timeout: settings.timeout()?,
             links: Mutex::default(),
             brokers: Mutex::default(),
@@ -97,15 +124,36 @@ impl AdminClient {
     pub(crate) fn with_dialer(env: &Env, dialer: Box<dyn Dialer>, timeout: Duration) -> AdminClient {
         AdminClient {
             env: env.clone(),
-            connector: Connector::new(Arc::clone(&env.net), "", None, None),
+            connector: Arc::new(Connector::new(Arc::clone(&env.net), "", None, None)),
             protocol: SecurityProtocol::Plaintext,
             client_id: Arc::default(),
             bootstrap: Vec::new(),
-            dialer: Some(dialer),
+            dialer: Some(dialer.into()),
+            source_cluster_id: None,
             timeout,
             links: Mutex::default(),
             brokers: Mutex::default(),
         }
+    }
+
+    /// A client with the same login and known brokers, which opens connections of its own.
+    pub(crate) fn sibling(&self) -> AdminClient {
+        AdminClient {
+            env: self.env.clone(),
+            connector: Arc::clone(&self.connector),
+            protocol: self.protocol,
+            client_id: Arc::clone(&self.client_id),
+            bootstrap: self.bootstrap.clone(),
+            dialer: self.dialer.clone(),
+            source_cluster_id: self.source_cluster_id.clone(),
+            timeout: self.timeout,
+            links: Mutex::default(),
+            brokers: Mutex::new(self.brokers.lock().clone()),
+        }
+    }
+
+    fn is_source(&self) -> bool {
+        self.source_cluster_id.is_some()
     }
 
     /// The timeout of one operation, for the `timeout_ms` fields of requests.
@@ -148,7 +196,9 @@ impl AdminClient {
     }
 
     fn may_lack_sasl(&self) -> bool {
-        self.dialer.is_none() && matches!(self.protocol, SecurityProtocol::Plaintext | SecurityProtocol::Ssl)
+        self.dialer.is_none()
+            && !self.is_source()
+            && matches!(self.protocol, SecurityProtocol::Plaintext | SecurityProtocol::Ssl)
     }
 
     /// Sends a private RPC. It is not retried. ApiVersions does not list these, and a node that lacks one closes the connection.
@@ -189,7 +239,7 @@ impl AdminClient {
             .map(|api| (api.max_version.min(*versions.end()), api.min_version.max(*versions.start())));
         newest.filter(|(newest, oldest)| newest >= oldest).map(|(newest, _)| newest).ok_or_else(|| {
             let why = format!("{} does not support {} in versions {versions:?}", link.address, api_name(key));
-            KafkaError::new(crate::types::ErrorCode::UnsupportedVersion, why).into()
+            KafkaError::new(ErrorCode::UnsupportedVersion, why).into()
         })
     }
 
@@ -219,10 +269,7 @@ impl AdminClient {
 
     /// The connection to `target`, which is opened if there is none.
     pub(crate) async fn link(&self, target: Target) -> Result<Arc<Link>, AdminError> {
-        let is_usable = |link: &&Arc<Link>| {
-            !link.connection.is_closed() && link.replace_at.is_none_or(|at| Instant::now() < at)
-        };
-        if let Some(link) = self.links.lock().get(&target).filter(is_usable) {
+        if let Some(link) = self.links.lock().get(&target).filter(|link| link.is_usable()) {
             return Ok(Arc::clone(link));
         }
         let link = Arc::new(match (&self.dialer, target) {
@@ -241,8 +288,8 @@ impl AdminClient {
 
     /// Tries all bootstrap servers at once. Later on, any known broker will do.
     async fn open_bootstrap(&self) -> Result<Link, AdminError> {
-        let known: Vec<Address> = self.brokers.lock().values().cloned().collect();
-        let mut failures = Vec::new();
+        let known: Vec<Address> = self.brokers.lock().values().take(FALLBACK_BROKERS_MAX).cloned().collect();
+        let (mut failures, mut rejection) = (Vec::new(), None);
         for addresses in [&self.bootstrap, &known] {
             let mut attempts: FuturesUnordered<_> =
                 addresses.iter().map(async |it| (it, self.open(it).await)).collect();
@@ -250,12 +297,19 @@ impl AdminClient {
                 match opened {
                     Ok(link) => return Ok(link),
                     Err(AdminError::Unreachable(why)) => failures.push(format!("{address} ({why})")),
+                    // One reassigned address must not hide the rest of the source.
+                    Err(other) if self.is_source() => rejection = Some(other),
                     Err(other) => return Err(other),
                 }
             }
         }
         failures.sort();
         failures.dedup();
+        if self.is_source() {
+            let unreachable =
+                || AdminError::Unreachable(format!("Cannot connect to {}", failures.join(", ")));
+            return Err(rejection.unwrap_or_else(unreachable));
+        }
         Err(AdminError::Unreachable(format!(
             "Cannot connect to {}. Start a node with `ottla start`, or name another one with --bootstrap-server",
             failures.join(", ")
@@ -309,6 +363,13 @@ impl AdminClient {
         let conn = self.connector.connect(&address.host, address.port).await;
         let conn = conn.map_err(|error| AdminError::Unreachable(error.to_string()))?;
         let mismatch = |why: String| {
+            if self.is_source() {
+                // A source broker that restarts fails in the same way, so this is retriable.
+                let protocol = self.protocol.name();
+                return AdminError::Unreachable(format!(
+                    "the {protocol} handshake failed: {why}; check that --source-config matches the listener"
+                ));
+            }
             AdminError::Other(format!(
                 "{address} accepted the connection, but the handshake failed ({why}). Check that this is a Kafka listener, and that \
                  the client settings (--command-config) match its security protocol; this client uses {}",
@@ -327,11 +388,33 @@ impl AdminClient {
         let connection = Connection::new(secured.conn, &self.env.tasks, settings);
         let dialed =
             Dialed { connection, address: address.clone(), session_lifetime: secured.session_lifetime };
-        Link::negotiate(dialed, deadline, mismatch).await
+        let link = Link::negotiate(dialed, deadline, &mismatch).await?;
+        if let Some(pinned) = &self.source_cluster_id {
+            let found = link.cluster_id(deadline).await.map_err(mismatch)?;
+            if *pinned.get_or_init(|| found.clone()) != found {
+                let message = format!("{}{}", AdminClient::OTHER_CLUSTER, one_line(&found));
+                return Err(KafkaError::new(ErrorCode::InconsistentClusterId, message).into());
+            }
+        }
+        Ok(link)
     }
 }
 
 impl Link {
+    /// False once the connection is closed, or its SASL session is about to expire.
+    pub(crate) fn is_usable(&self) -> bool {
+        !self.connection.is_closed() && self.replace_at.is_none_or(|at| Instant::now() < at)
+    }
+
+    async fn cluster_id(&self, deadline: Instant) -> Result<String, String> {
+        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+        // Every broker since Kafka 2.4 supports version 9.
+        let response =
+            self.connection.call(9, &request, deadline).await.map_err(|error| error.to_string())?;
+        let id = response.cluster_id.filter(|id| !id.is_empty()).ok_or("the broker reports no cluster id")?;
+        Ok(id.to_string())
+    }
+
     /// Asks for the supported versions. `failed` turns the cause of a failure into the error.
     async fn negotiate(
         dialed: Dialed,

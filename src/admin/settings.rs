@@ -122,7 +122,14 @@ impl ClientSettings {
         let has_sasl = matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl);
         let has_tls = matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl);
         let usage = TlsUsage { accepts: false, connects: true, has_sasl };
-        let tls = has_tls.then(|| TlsContext::new(env, &config, usage)).transpose().map_err(invalid)?;
+        let mut tls = None;
+        if has_tls {
+            let (task_env, config) = (env.clone(), config.clone());
+            let loaded = env.tasks.run_blocking(move || TlsContext::new(&task_env, &config, usage)).await;
+            let loaded =
+                loaded.ok_or_else(|| AdminError::Other("The process is shutting down".to_owned()))?;
+            tls = Some(loaded.map_err(invalid)?);
+        }
         let mut login = None;
         if has_sasl {
             if config.explicit(&jaas_key).is_none() {
@@ -152,7 +159,7 @@ impl ClientSettings {
     }
 
     /// The value of `sasl.jaas.config`, or its equivalent from librdkafka's keys or from the `KafkaClient` section of a JAAS file.
-    fn login_module(&self, env: &Env) -> Result<Option<String>, AdminError> {
+    pub(super) fn login_module(&self, env: &Env) -> Result<Option<String>, AdminError> {
         if let Some(module) = self.get("sasl.jaas.config") {
             return Ok(Some(module.to_owned()));
         }

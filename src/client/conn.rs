@@ -181,6 +181,31 @@ impl Connection {
         self.decode::<R>(version, frame).map_err(|why| self.close_as_malformed(why))
     }
 
+    /// Queues a request behind those sent before, which concurrent calls do not guarantee. Pass the result to [`Connection::receive`].
+    pub(crate) async fn send<R: Request>(
+        &self,
+        version: i16,
+        request: &R,
+    ) -> Result<oneshot::Receiver<Bytes>, CallError> {
+        let id = self.shared.next_id.fetch_add(1, Ordering::Relaxed) & i32::MAX;
+        let frame = self.encode(version, id, request)?;
+        let (answer, response) = oneshot::channel();
+        self.requests.send(Outgoing { id, frame, answer }).await.map_err(|_| self.shared.lost())?;
+        Ok(response)
+    }
+
+    /// Waits for the response to [`Connection::send`]. It is cancel safe. An error closes the connection.
+    pub(crate) async fn receive<R: Request>(
+        &self,
+        version: i16,
+        response: &mut oneshot::Receiver<Bytes>,
+        deadline: Instant,
+    ) -> Result<R::Response, CallError> {
+        let frame = timeout_at(deadline, response).await.map_err(|_| self.close("a request timed out"))?;
+        let frame = frame.map_err(|_| self.shared.lost())?;
+        self.decode::<R>(version, frame).map_err(|why| self.close_as_malformed(why))
+    }
+
     fn close_as_malformed(&self, why: String) -> CallError {
         self.shared.close(|| why.clone());
         CallError::Malformed(why)

@@ -15,12 +15,14 @@ use kafka_protocol::protocol::{Decodable, StrBytes};
 use tokio::time::{Instant, timeout_at};
 
 use super::access::{RejectedTopics, authorize_produce};
+use super::produce_mirrored::{self, MirroredProduce};
 use super::produce_outcome::{self, MaskedErrors};
 use super::refused_batches::Turn;
 use crate::api::internal_topics::is_internal;
 use crate::api::transactions::{Looked, Verified, verify_produce};
 use crate::api::{Answer, Begun, On, RequestContext, Response, Served, Wait};
 use crate::metadata::MetadataImage;
+use crate::mirror::forward::{Forwarder, ProducedBatch};
 use crate::replica::{
     Acks, Append, AppendError, INLINE_BYTES_MAX, MEDIUM_BYTES_MAX, Partition, ProduceWaitSlot,
 };
@@ -41,7 +43,7 @@ pub(super) const ADMIN_CLIENT: &str = "__admin_client";
 const CURRENT_LEADER_FROM: i16 = 10;
 /// How long acks=all is waited for at least, whatever a request allows. Some clients allow no time unless they are told to: Kafka has nothing to
 /// wait for where a partition has one replica, and here the disk takes its time.
-const ACKS_WAIT_MIN: Duration = Duration::from_millis(500);
+pub(super) const ACKS_WAIT_MIN: Duration = Duration::from_millis(500);
 /// How long after its request an answer waits at most for who leads next. As a rule that is known by then. Answers of a connection leave one
 /// after another, so that each would else wait for as long once those before it have.
 const NEXT_LEADER_MAX: Duration = Duration::from_millis(500);
@@ -103,6 +105,8 @@ struct Appending {
     index: usize,
     response: ProduceResponse,
     wait: ProduceWaitSlot,
+    /// Set once the request has a batch for the forwarder.
+    mirrored: Option<Box<MirroredProduce>>,
 }
 
 /// Why the next batch cannot be appended on this thread now.
@@ -111,6 +115,8 @@ enum Pause {
     Yield,
     /// The batch is expensive to decompress.
     Validate { partition: Arc<Partition>, records: Bytes, decompressed_bytes_max: usize },
+    /// The forwarder has no memory left for the batch.
+    Reserve { forwarder: Arc<Forwarder>, bytes: usize, plan: Box<AppendPlan> },
 }
 
 type Validated = Result<AppendPlan, ValidateError>;
@@ -125,8 +131,17 @@ impl Appending {
         let mut response = ProduceResponse::default();
         response.responses.reserve_exact(request.topic_data.len());
         let wait = ProduceWaitSlot::default();
-        let mut appending =
-            Appending { cx, request, rejected, verified, topic_index: 0, index: 0, response, wait };
+        let mut appending = Appending {
+            cx,
+            request,
+            rejected,
+            verified,
+            topic_index: 0,
+            index: 0,
+            response,
+            wait,
+            mirrored: None,
+        };
         match appending.append_until_pause(None) {
             None => appending.answer().into(),
             Some(pause) => Begun::Appending(Box::pin(appending.resume(pause))),
@@ -139,6 +154,12 @@ impl Appending {
                 Pause::Yield => {
                     self.cx.broker.tasks.give_way().await;
                     None
+                }
+                Pause::Reserve { forwarder, bytes, plan } => {
+                    if let Some(mirrored) = &mut self.mirrored {
+                        mirrored.reserve(&forwarder, bytes).await;
+                    }
+                    Some(Ok(*plan))
                 }
                 Pause::Validate { partition, records, decompressed_bytes_max } => {
                     let now = self.cx.broker.clock.now();
@@ -157,7 +178,8 @@ impl Appending {
 
     /// Appends the remaining batches until one has to wait. `validated` is the result for the batch that paused last.
     fn append_until_pause(&mut self, mut validated: Option<Validated>) -> Option<Pause> {
-        let Appending { cx, request, rejected, verified, topic_index, index, response, wait } = self;
+        let Appending { cx, request, rejected, verified, topic_index, index, response, wait, mirrored } =
+            self;
         let acks = Acks::from_code(request.acks);
         let mut refused = cx.connection.refused_batches.lock();
         refused.forget_old();
@@ -189,6 +211,7 @@ impl Appending {
                 let turn = Turn::of(records);
                 let place = || (TopicId(topic.topic_id), TopicName::from(&**topic.name), data.index);
                 let refused_before = turn.and_then(|turn| refused.before(turn, place));
+                let mut is_queued = false;
                 let mut appended = match (&found, acks) {
                     (&Err(denied @ ErrorCode::TopicAuthorizationFailed), _) => Err(AppendError::from(denied)),
                     (_, None) => Err(AppendError::from(ErrorCode::InvalidRequiredAcks)),
@@ -213,13 +236,46 @@ impl Appending {
                                 Ok(checked) => checked,
                                 Err(pause) => return Some(pause),
                             };
-                            verified.of(*index).and_then(|verification| {
+                            let append = verified.of(*index).map(|verification| {
                                 let (origin, index) = (AppendOrigin::Client, *index);
-                                let append =
-                                    Append { acks, origin, now, index, verification, in_epoch: None };
-                                let appended = partition.append_validated(records, checked, &append, wait);
-                                appended.map_err(|failure| retriable_if_stale(&partition, failure))
-                            })
+                                Append { acks, origin, now, index, verification, in_epoch: None }
+                            });
+                            match produce_mirrored::forwarder_of(cx, &partition) {
+                                None => append.and_then(|append| {
+                                    let appended =
+                                        partition.append_validated(records, checked, &append, wait);
+                                    appended.map_err(|failure| retriable_if_stale(&partition, failure))
+                                }),
+                                Some(forwarder) => match forwarder
+                                    .admit(&partition, records)
+                                    .and_then(|()| Ok((append?, checked?)))
+                                {
+                                    Err(failure) => Err(failure),
+                                    Ok((append, plan)) => {
+                                        let mirrored =
+                                            mirrored.get_or_insert_with(|| MirroredProduce::new(request));
+                                        let batch = ProducedBatch {
+                                            records,
+                                            plan,
+                                            append,
+                                            follows_failure: refused_before.is_some(),
+                                        };
+                                        let bytes = batch.memory_bytes();
+                                        if mirrored.must_wait(forwarder, bytes) {
+                                            let (forwarder, plan) =
+                                                (Arc::clone(forwarder), Box::new(batch.plan));
+                                            return Some(Pause::Reserve { forwarder, bytes, plan });
+                                        }
+                                        is_queued = true;
+                                        mirrored.submit(
+                                            forwarder,
+                                            &partition,
+                                            batch,
+                                            (*topic_index, answers.len()),
+                                        )
+                                    }
+                                },
+                            }
                         }
                     },
                 };
@@ -227,6 +283,8 @@ impl Appending {
                     && failure.code == ErrorCode::OutOfOrderSequenceNumber
                 {
                     *failure = error.into();
+                } else if is_queued && refused_before.is_some() {
+                    // Only the source can tell whether this batch is in sequence, so the earlier failure still counts.
                 } else if let Some(turn) = turn {
                     refused.note(turn, appended.as_ref().err().map(|failure| failure.code), place);
                 }
@@ -250,7 +308,7 @@ impl Appending {
     }
 
     fn answer(self) -> Answer {
-        let Appending { mut cx, request, mut response, wait, verified, .. } = self;
+        let Appending { mut cx, request, mut response, wait, verified, mirrored, .. } = self;
         let masked = verified.masked_errors;
         let acks = request.acks;
         let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).max(ACKS_WAIT_MIN);
@@ -258,7 +316,7 @@ impl Appending {
             return unacknowledged(&cx, &response, &masked);
         }
         let wait = wait.into_wait();
-        if wait.is_none() {
+        if wait.is_none() && mirrored.is_none() {
             withhold_without_lease(&cx, acks, &mut response);
             if !has_other_leaders(&cx, &response) {
                 return ready(&cx, &response, &masked);
@@ -267,6 +325,10 @@ impl Appending {
         let begun = Instant::now();
         let_go_of_request(&mut cx, &mut response);
         let answer = Box::pin(async move {
+            if let Some(mirrored) = mirrored {
+                Box::pin(mirrored.complete(&cx, &mut response)).await;
+                withhold_without_lease(&cx, acks, &mut response);
+            }
             if let Some(wait) = wait {
                 let in_time = timeout_at(begun + timeout, wait.done()).await.is_ok();
                 let failures =
@@ -458,7 +520,7 @@ fn tell_endpoints(cx: &RequestContext, response: &mut ProduceResponse) {
 }
 
 /// Puts an error into a partition's answer, with what helps the client on.
-fn describe(cx: &RequestContext, answer: &mut PartitionProduceResponse, failure: AppendError) {
+pub(super) fn describe(cx: &RequestContext, answer: &mut PartitionProduceResponse, failure: AppendError) {
     answer.error_code = failure.code.code();
     answer.error_message = failure.message.map(StrBytes::from_string);
     answer.record_errors.extend(failure.records.into_iter().map(|(batch_index, message)| {

@@ -89,7 +89,7 @@ fn cause(partition: &Arc<Partition>, error: ErrorCode, response: &PartitionProdu
                 partition.settings().min_insync_replicas
             )
         }
-        (ErrorCode::RequestTimedOut, _) => match partition.isr() {
+        (ErrorCode::RequestTimedOut, None) => match partition.isr() {
             Some(isr) => format!("the ISR {} did not acknowledge the records in time", id_list(&isr)),
             None => "this broker lost the leadership before the records were acknowledged".to_owned(),
         },

@@ -31,6 +31,7 @@ use tokio::sync::Semaphore;
 use self::certificate::Certificate;
 use self::configs::{Configs, Inputs};
 pub(super) use self::failure::explain;
+pub(crate) use self::source::stores_as_pem;
 pub(crate) use self::store::decode_private_key;
 pub(crate) use self::stream::PLAINTEXT_OFFSET;
 use self::stream::ScratchPool;

@@ -2,11 +2,14 @@
 
 use std::path::Path;
 
-use rustls::pki_types::CertificateDer;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use sha2::{Digest as _, Sha256};
 
 use super::identity::Identities;
 use super::store::{self, Passwords, STORE_BYTES_MAX, WorkBudget};
+use crate::config::Props;
 use crate::config::property::one_line;
 use crate::env::Env;
 use crate::env::disk::read_file;
@@ -17,6 +20,35 @@ pub(super) const TRUSTSTORE_LOCATION: &str = "ssl.truststore.location";
 const KEYSTORE_KEY: &str = "ssl.keystore.key";
 const KEYSTORE_CHAIN: &str = "ssl.keystore.certificate.chain";
 const TRUSTSTORE_CERTIFICATES: &str = "ssl.truststore.certificates";
+
+/// The stores of `config` as inline settings, which need no file and no password. Blocks.
+pub(crate) fn stores_as_pem(env: &Env, config: &ListenerConfig) -> Result<Props, SecurityConfigError> {
+    let block = |label: &str, der: &[u8]| {
+        format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", STANDARD.encode(der))
+    };
+    let certificates =
+        |all: &[CertificateDer<'_>]| -> String { all.iter().map(|der| block("CERTIFICATE", der)).collect() };
+    let mut props = Props::new();
+    if let Some(source) = Source::truststore(env, config)? {
+        props.insert(TRUSTSTORE_CERTIFICATES.to_owned(), certificates(&source.trusted()?));
+    }
+    if let Some(source) = Source::keystore(env, config)? {
+        let entries = store::read_keys(&source.content, source.passwords, &mut WorkBudget::default());
+        let entries = entries.map_err(|why| source.error(&why))?;
+        let [entry] = &entries[..] else {
+            return Err(source
+                .error("it has several private keys. Export one with keytool -importkeystore -srcalias"));
+        };
+        let label = match entry.key {
+            PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
+            PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
+            _ => "PRIVATE KEY",
+        };
+        props.insert(KEYSTORE_KEY.to_owned(), block(label, entry.key.secret_der()));
+        props.insert(KEYSTORE_CHAIN.to_owned(), certificates(&entry.certificates));
+    }
+    Ok(props)
+}
 
 /// The undecoded content of a store. Reading it is cheap, so a reload can tell whether anything has changed before it derives keys.
 pub(super) struct Source<'a> {

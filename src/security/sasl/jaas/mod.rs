@@ -76,6 +76,11 @@ pub(crate) fn check_property(text: &str) -> Result<(), String> {
     LoginModule::from_property(text).map(drop)
 }
 
+/// The class and the options of a value of `sasl.jaas.config`. The error quotes no option.
+pub(crate) fn parse_property(text: &str) -> Result<(&'static str, JaasOptions), String> {
+    LoginModule::from_property(text).map(|module| (module.kind.class(), module.options))
+}
+
 /// What this node logs in with over PLAIN or SCRAM.
 pub(super) struct Credentials {
     pub(super) username: String,

@@ -1,0 +1,48 @@
+//! Connects to the source cluster of a mirror.
+
+use super::MirrorContext;
+use crate::admin::{AdminClient, AdminError, KafkaError, source_config};
+use crate::schema::mirror::SourceAccess;
+use crate::types::ErrorCode;
+
+/// The source chooses parts of an error's text, such as host names.
+const ERROR_CHARS_MAX: usize = 1000;
+
+/// Why the source cannot be used. It contains no secret.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum SourceError {
+    #[error("the source's address now belongs to cluster {found}")]
+    Replaced { found: String },
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<AdminError> for SourceError {
+    fn from(error: AdminError) -> SourceError {
+        if let AdminError::Kafka(KafkaError {
+            code: ErrorCode::InconsistentClusterId,
+            message: Some(message),
+        }) = &error
+            && let Some(found) = message.strip_prefix(AdminClient::OTHER_CLUSTER)
+        {
+            return SourceError::Replaced { found: printable(found) };
+        }
+        SourceError::Other(printable(&error.to_string()))
+    }
+}
+
+/// Bounds text from the source, and removes its control characters.
+pub(super) fn printable(text: &str) -> String {
+    text.chars().take(ERROR_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+/// Returns a client whose every connection verifies `cluster_id`, or else the id that the first connection finds.
+pub(crate) async fn connect(
+    context: &MirrorContext,
+    access: &SourceAccess,
+    cluster_id: Option<&str>,
+) -> Result<AdminClient, SourceError> {
+    let settings =
+        source_config::client_settings(access, &context.system_properties).map_err(SourceError::Other)?;
+    Ok(Box::pin(AdminClient::connect_to_source(&context.env, &settings, cluster_id)).await?)
+}
