@@ -272,7 +272,7 @@ async fn load(client: &AdminClient, group: &mut Group) -> Result<(), AdminError>
 }
 
 /// Every version of the subscription begins with the fields of version 0.
-fn classic_subscription(mut bytes: Bytes) -> Option<Vec<String>> {
+pub(crate) fn classic_subscription(mut bytes: Bytes) -> Option<Vec<String>> {
     bytes.try_get_i16().ok()?;
     Some(ConsumerProtocolSubscription::decode(&mut bytes, 0).ok()?.topics)
 }

@@ -8,7 +8,8 @@
 //! [`modern`] is what the newer protocols have in common: [`consumer`] is the one of KIP-848, with its assignors in
 //! [`assign`], [`share`] that of KIP-932, [`streams`] that of KIP-1071.
 //!
-//! `control` pauses, resumes and seeks running groups, and `activity` keeps their recent rebalances.
+//! `control` pauses, resumes and seeks running groups, and `activity` keeps their recent rebalances. `mirror` holds groups that
+//! follow another cluster.
 
 pub(crate) mod activity;
 pub mod assign;
@@ -18,6 +19,7 @@ pub mod config;
 pub mod consumer;
 pub(crate) mod control;
 pub mod describe;
+pub(crate) mod mirror;
 pub mod modern;
 pub mod offsets;
 pub mod pending;

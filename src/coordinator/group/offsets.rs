@@ -11,7 +11,7 @@ use super::command::{
 use super::config::GroupConfigs;
 use super::record::{GroupRecord, fit_together};
 use super::state::{CommittedOffset, Group, GroupId, Hard, TopicOffsets};
-use super::{consumer, share, streams};
+use super::{consumer, mirror, share, streams};
 use crate::coordinator::shard::{Cx, TEXT_BYTES_MAX};
 use crate::metadata::MetadataDelta;
 use crate::types::{Bug, ErrorCode, Ms, PartitionIndex, TopicId, TopicName};
@@ -165,7 +165,10 @@ fn fetched(
     let none =
         |error| FetchedPartition { index, offset: -1, leader_epoch: -1, metadata: Arc::from(""), error };
     let waits = fetch.require_stable && !Bug::TellsUnstableOffsets.is_planted();
-    if waits && hard.has_pending(&fetch.group, topic, index) {
+    // A copy may start above offset 0, where a consumer would apply `auto.offset.reset`.
+    let is_placeholder =
+        found.is_some_and(|it| it.offset == 0) && mirror::hold::is_provisional(hard, &fetch.group);
+    if waits && (is_placeholder || hard.has_pending(&fetch.group, topic, index)) {
         return none(ErrorCode::UnstableOffsetCommit);
     }
     match found {

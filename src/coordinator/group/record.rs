@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::command::Refusal;
 use super::consumer::ConsumerRecord;
 use super::control::state::{self as control, CONTROL_TOPIC, Control};
+use super::mirror::state::{self as mirror, MIRROR_TOPIC};
 use super::share::ShareGroupRecord;
 use super::state::{ClassicMetadata, CommittedOffset, GroupId, MemberMetadata};
 use super::streams::StreamsRecord;
@@ -95,6 +96,9 @@ impl LogRecord for GroupRecord {
                 let value = offset.as_ref().map(|offset| Control::from_offset(offset).into_value());
                 return Ok(wire::control::encode(&key, value.as_ref(), out)?);
             }
+            GroupRecord::Offset { group, topic, offset, .. } if **topic == *MIRROR_TOPIC => {
+                return mirror::encode(group, offset.as_ref(), out);
+            }
             GroupRecord::Offset { group, topic, partition, offset } => wire::GroupRecord::OffsetCommit(
                 wire::OffsetCommitKey { group: group.clone(), topic: topic.clone(), partition: *partition },
                 offset.as_ref().map(offset_value),
@@ -117,7 +121,10 @@ impl LogRecord for GroupRecord {
                 Some(GroupRecord::Group { group: key.group.into(), metadata: value.map(group_of) })
             }
             Wire::Unknown { key, value } => {
-                wire::control::decode(key, value)?.map(|(key, value)| control::record(&key.group, value))
+                let of_mirror = mirror::decode(key.clone(), value.as_ref())?;
+                wire::control::decode(key, value)?
+                    .map(|(key, value)| control::record(&key.group, value))
+                    .or(of_mirror)
             }
             of_shares @ (Wire::ShareGroupMetadata(..)
             | Wire::ShareGroupMemberMetadata(..)

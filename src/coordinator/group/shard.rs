@@ -12,13 +12,15 @@ use super::command::{
 use super::config::GroupConfigs;
 use super::consumer::turn::{After, Turn};
 use super::control::state::{CONTROL_TOPIC, Control};
+use super::mirror::hold::MirrorHolds;
+use super::mirror::state::{MIRROR_TOPIC, StoredMirror};
 use super::modern::timers::{Watch, Watches};
 use super::modern::{JOIN_EPOCH, TopicIdPartition};
 use super::record::{GroupRecord, check_sizes};
 use super::state::{ClassicMetadata, Group, GroupId, Hard};
 use super::streams::command::{StreamsBeat, StreamsHeartbeat};
 use super::timers::{Timer, TimerId, Timers};
-use super::{consumer, control, describe, offsets, share, streams};
+use super::{consumer, control, describe, mirror, offsets, share, streams};
 use crate::coordinator::shard::{Cx, Entry, Output, Shard, TEXT_BYTES_MAX, Ticket};
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::schema::messages::describe_group_activity::RebalanceCause;
@@ -41,6 +43,7 @@ pub struct Soft {
     pub(super) activity: Activity,
     /// When the hold on a group, or the fence after its seek, expires.
     pub(super) control_timers: BTreeMap<GroupId, Option<TimerId>>,
+    pub(super) mirror_holds: MirrorHolds,
     expiry: Option<TimerId>,
     /// When share coordinators were last asked to begin positions of a group, or to delete some.
     positions_asked: BTreeMap<GroupId, Ms>,
@@ -376,6 +379,9 @@ impl Shard for GroupShard {
                 GroupRecord::Offset { group, topic, offset, .. } if *topic == *CONTROL_TOPIC => {
                     hard.put_control(group, offset.as_ref().map(Control::from_offset));
                 }
+                GroupRecord::Offset { group, topic, offset, .. } if *topic == *MIRROR_TOPIC => {
+                    hard.put_mirror(group, offset.and_then(|it| StoredMirror::from_offset(&it, at)));
+                }
                 GroupRecord::Offset { group, topic, partition, offset } => {
                     let offset = offset.map(|offset| super::state::CommittedOffset { at, ..offset });
                     hard.put_offset(producer.map(|p| p.id), &group, &topic, partition, offset);
@@ -389,7 +395,8 @@ impl Shard for GroupShard {
 
     fn shares_append(hard: &Hard, command: &Command) -> bool {
         // A commit is judged by its group and never by offsets; one that makes its group changes how the next is.
-        matches!(command, Command::Commit(commit) if hard.groups.contains_key(&commit.group))
+        let Command::Commit(commit) = command else { return false };
+        hard.groups.contains_key(&commit.group) && mirror::hold::unmoved(hard, &commit.group).is_none()
     }
 
     fn is_mirrored(record: &GroupRecord) -> bool {
@@ -398,7 +405,7 @@ impl Shard for GroupShard {
             | GroupRecord::Consumer(_)
             | GroupRecord::Share(_)
             | GroupRecord::Streams(_) => true,
-            GroupRecord::Offset { topic, .. } => **topic == *CONTROL_TOPIC,
+            GroupRecord::Offset { topic, .. } => **topic == *CONTROL_TOPIC || **topic == *MIRROR_TOPIC,
         }
     }
 
@@ -448,6 +455,7 @@ impl Shard for GroupShard {
         }
         debug_assert!(out.records.is_empty() && out.replies.is_empty(), "nobody has joined yet");
         control::loaded(hard, soft, cx);
+        mirror::hold::loaded(hard, soft, cx.monotonic);
         schedule_expiry(soft, cx);
     }
 
@@ -465,6 +473,9 @@ impl Shard for GroupShard {
                 let is_deleted = |topic| delta.topics_deleted.contains_key(&topic);
                 share::offsets::topics_deleted(id, group, is_deleted, &mut out.records);
             }
+        }
+        if delta.mirroring_changed() {
+            mirror::hold::release_switched(hard, soft, cx, out);
         }
         // Other ACLs may change which matches the subscribers are allowed to describe.
         if !delta.topics_created.is_empty() || (delta.others && delta.before.acls() != cx.cluster.acls()) {
@@ -490,6 +501,7 @@ impl Shard for GroupShard {
                 control::log_paused_groups(hard, cx.now);
                 schedule_expiry(soft, cx);
             }
+            Timer::MirrorHolds => return mirror::hold::release_switched(hard, soft, cx, out),
             Timer::Control(id) => return control::expired(hard, soft, cx, id, out),
             Timer::Member(id, member, watch) => match hard.groups.get(id) {
                 Some(Group::Consumer(group)) => {
@@ -564,6 +576,7 @@ fn handle_join(
         return;
     }
     if hard.is_held(&join.group) && !control::steerable::may_join_held_group(&join) {
+        mirror::hold::record_deferred_join(hard, soft, &join.group, cx.monotonic);
         // Clients retry this error, so they join when the group is resumed.
         out.reply(ticket, refuse(ErrorCode::CoordinatorLoadInProgress, &join.member));
         return;
@@ -624,7 +637,8 @@ fn handle_consumer_heartbeat(
     if let Some(classic) = classic {
         soft.put(classic);
     }
-    beaten
+    let interval_max_ms = mirror::hold::heartbeat_interval_max_ms(hard, &beat.group, cx.now);
+    beaten.map(|it| Beaten { heartbeat_interval_ms: it.heartbeat_interval_ms.min(interval_max_ms), ..it })
 }
 
 fn handle_commit(
@@ -640,7 +654,8 @@ fn handle_commit(
     }
     let stored = hard.groups.get(&commit.group);
     let fenced = hard.control(&commit.group).map(|it| control::fence::check_commit(hard, soft, it, &commit));
-    let allowed = fenced.unwrap_or(Ok(())).and_then(|()| match stored {
+    let fenced = fenced.unwrap_or(Ok(())).and_then(|()| mirror::hold::check_commit(hard, soft, &commit));
+    let allowed = fenced.and_then(|()| match stored {
         Some(Group::Consumer(group)) => consumer::offsets::check_commit(group, &commit, cx.cluster),
         Some(Group::Streams(group)) => streams::offsets::check_commit(group, &commit),
         // Its positions are not committed.
@@ -660,6 +675,7 @@ fn handle_commit(
         (Ok(()), _) => {}
     }
     allowed?;
+    mirror::hold::move_for_commit(hard, &commit, cx.now, &mut out.records)?;
     if let Some(group) = soft.groups.get_mut(&commit.group)
         && !commit.is_transactional()
     {
@@ -719,6 +735,7 @@ fn handle_delete(hard: &Hard, soft: &mut Soft, id: &GroupId, out: &mut Out) -> E
     offsets::delete_all(hard, id, &mut out.records);
     offsets::forget(hard, id, &mut out.records);
     control::forget(hard, soft, id, out);
+    mirror::hold::forget(hard, soft, id, &mut out.records);
     soft.activity.forget(id);
     soft.drop_group(id);
     soft.positions_asked.remove(id);
@@ -782,6 +799,11 @@ fn handle_streams_heartbeat(
     out: &mut Out,
 ) -> Result<Box<StreamsBeat>, Refusal> {
     let id = &beat.group;
+    if let Some(name) = hard.holding_mirror(id) {
+        mirror::hold::record_deferred_join(hard, soft, id, cx.monotonic);
+        let why = format!("The group waits until it has no members at the source of mirror {name}.");
+        return Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, why));
+    }
     if hard.is_held(id) {
         let why = "The group is paused. Resume it with `ottla groups resume`.";
         return Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, why));
@@ -823,7 +845,8 @@ fn schedule_expiry(soft: &mut Soft, cx: &Cx<'_, GroupConfigs>) {
 /// Forgets offsets that nobody has wanted for long, and groups that nobody is in and that have none.
 fn expire(hard: &Hard, soft: &mut Soft, cx: &Cx<'_, GroupConfigs>, out: &mut Out) {
     let mut forgotten = Vec::new();
-    for (id, group) in hard.groups.iter().filter(|(id, _)| !hard.is_held(id)) {
+    let is_kept = |id: &str| hard.is_held(id) || mirror::hold::retains_offsets(hard, cx, id);
+    for (id, group) in hard.groups.iter().filter(|(id, _)| !is_kept(id)) {
         let (all_gone, is_empty) = soft.peek(hard, id, |live| {
             let all_gone = offsets::expire(hard, id, live, cx.config, cx.now, &mut out.records);
             let is_empty = match group {
@@ -841,6 +864,7 @@ fn expire(hard: &Hard, soft: &mut Soft, cx: &Cx<'_, GroupConfigs>, out: &mut Out
         }
     }
     for id in forgotten {
+        mirror::hold::forget(hard, soft, id, &mut out.records);
         soft.drop_group(id);
     }
 }

@@ -9,6 +9,7 @@ use super::classic::MemberId;
 use super::command::Refusal;
 use super::consumer::{ConsumerGroup, ConsumerRecord};
 use super::control::Control;
+use super::mirror::state::StoredMirror;
 use super::pending::Pending;
 use super::share::{ShareGroup, ShareGroupRecord};
 use super::streams::{StreamsGroup, StreamsRecord};
@@ -105,6 +106,8 @@ pub struct Offsets {
     groups: BTreeMap<GroupId, TopicOffsets>,
     /// The groups whose offsets an operator has frozen or moved.
     controls: BTreeMap<GroupId, Control>,
+    /// The groups whose offsets a mirror copies or has copied.
+    mirrors: BTreeMap<GroupId, StoredMirror>,
 }
 
 /// One group's offsets.
@@ -202,9 +205,29 @@ impl Hard {
         self.offsets.controls.iter()
     }
 
-    /// True if the group's members are assigned nothing, because it is paused or a pause or seek is in progress.
+    /// True if the group's members are assigned nothing, because it is paused, a pause or seek is in progress, or a mirror holds it.
     pub(super) fn is_held(&self, group: &str) -> bool {
-        self.control(group).is_some_and(Control::is_held)
+        self.control(group).is_some_and(Control::is_held) || self.holding_mirror(group).is_some()
+    }
+
+    /// The mirror whose source the group follows.
+    pub(crate) fn holding_mirror(&self, group: &str) -> Option<&str> {
+        self.mirror(group)?.holder()
+    }
+
+    pub(super) fn mirror(&self, group: &str) -> Option<&StoredMirror> {
+        self.offsets.mirrors.get(group)
+    }
+
+    pub(super) fn mirrors(&self) -> impl Iterator<Item = (&GroupId, &StoredMirror)> {
+        self.offsets.mirrors.iter()
+    }
+
+    pub(super) fn put_mirror(&mut self, group: GroupId, mirror: Option<StoredMirror>) {
+        match mirror {
+            Some(mirror) => self.offsets.mirrors.insert(group, mirror),
+            None => self.offsets.mirrors.remove(&group),
+        };
     }
 
     /// True if an operator has paused the group.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::command::{ListGroups, ListedGroup};
 use super::shard::{Soft, handle_list};
-use super::state::{Group, Hard};
+use super::state::{Group, GroupId, Hard};
 use crate::types::{Offset, PartitionIndex, TopicName};
 
 pub(crate) struct GroupSummary {
@@ -13,16 +13,18 @@ pub(crate) struct GroupSummary {
     pub(crate) offsets: Vec<(TopicName, Vec<(PartitionIndex, Offset)>)>,
 }
 
+pub(super) fn member_count(hard: &Hard, soft: &Soft, id: &GroupId) -> usize {
+    match hard.groups.get(id) {
+        Some(Group::Consumer(group)) => group.members().len(),
+        Some(Group::Share(group)) => group.members.len(),
+        Some(Group::Streams(group)) => group.members().len(),
+        Some(Group::Classic(_)) | None => soft.peek(hard, id, |it| it.map_or(0, |it| it.members().len())),
+    }
+}
+
 pub(crate) fn summarize(hard: &Hard, soft: &Soft) -> Vec<GroupSummary> {
     let summary = |group: ListedGroup| {
-        let members = match hard.groups.get(&group.id) {
-            Some(Group::Consumer(group)) => group.members().len(),
-            Some(Group::Share(group)) => group.members.len(),
-            Some(Group::Streams(group)) => group.members().len(),
-            Some(Group::Classic(_)) | None => {
-                soft.peek(hard, &group.id, |it| it.map_or(0, |it| it.members().len()))
-            }
-        };
+        let members = member_count(hard, soft, &group.id);
         let topics = hard.offsets.of(&group.id).into_iter().flatten();
         let offsets = topics.map(|(topic, partitions)| {
             (topic.clone(), partitions.iter().map(|(index, committed)| (*index, committed.offset)).collect())

@@ -24,6 +24,8 @@ pub(super) enum Timer {
     Start(GroupId),
     /// An operator's hold on a group, or the fence after a seek, expires.
     Control(GroupId),
+    /// The holds of mirrors are checked after a load.
+    MirrorHolds,
     /// Time to look for expired offsets.
     Expiry,
 }

@@ -30,6 +30,8 @@ pub(crate) fn describe(
     if let Some(control) = hard.control(id).filter(|it| it.is_held()) {
         response.is_paused = hard.is_paused(id);
         (response.held_since_ms, response.held_by) = (control.since, control.principal.clone());
+    } else if let Some(mirror) = hard.holding_mirror(id) {
+        response.held_by = mirror.into();
     }
     if let Some(history) = soft.activity.groups.get(id) {
         response.rebalances = history.rebalances.iter().rev().cloned().collect();

@@ -29,7 +29,7 @@ pub(super) const TEXT_BYTES_MAX: usize = 255;
 /// Older entries are dropped, except for a group's last rebalance.
 const RETENTION_MS: Ms = 24 * 3_600_000;
 /// How long a client that commits without being a member is assumed to be running.
-const NON_MEMBER_ACTIVE_MS: Ms = 60_000;
+pub(super) const NON_MEMBER_ACTIVE_MS: Ms = 60_000;
 
 /// The activity of all groups of a shard.
 #[derive(Debug, Default)]

@@ -18,9 +18,10 @@ pub(super) mod state;
 pub(super) mod steerable;
 mod steps;
 
+pub(super) use ownership::owners;
 pub(super) use state::{Control, Phase};
 pub(crate) use steps::{ControlOutcome, ControlRequest, handle};
-pub(super) use steps::{expired, forget, loaded, log_paused_groups};
+pub(super) use steps::{expired, forget, loaded, log_paused_groups, reassign_for_mirror};
 
 #[cfg(test)]
 #[path = "shard_test.rs"]

@@ -15,7 +15,7 @@ pub(super) fn has_left(member: &Member) -> bool {
 }
 
 /// Some of the members that own partitions. The list is empty only if there are none.
-pub(super) fn owners(hard: &Hard, soft: &Soft, id: &GroupId) -> Vec<AwaitedMember> {
+pub(in super::super) fn owners(hard: &Hard, soft: &Soft, id: &GroupId) -> Vec<AwaitedMember> {
     if let Some(group) = hard.consumer(id) {
         return consumer_owners(group);
     }

@@ -70,6 +70,10 @@ pub(super) fn subscribed_partitions(
     cx: &Cx<'_, GroupConfigs>,
     id: &GroupId,
 ) -> Vec<SurveyedPartition> {
+    // The source decides the offsets of a group that a mirror holds.
+    if hard.holding_mirror(id).is_some() {
+        return Vec::new();
+    }
     let topics = cx.cluster.topics();
     let (mut names, mut owners) = (BTreeSet::<TopicName>::new(), BTreeMap::<TopicIdPartition, Client>::new());
     if let Some(group) = hard.consumer(id) {

@@ -26,7 +26,7 @@ use crate::schema::messages::control_group::ControlAction;
 use crate::schema::messages::describe_group_activity::DescribeGroupActivityResponse;
 use crate::types::{ErrorCode, Ms, Offset, Rng, TopicId};
 
-const TOPIC_ID: TopicId = TopicId(Uuid::from_u128(7));
+pub(in super::super) const TOPIC_ID: TopicId = TopicId(Uuid::from_u128(7));
 pub(in super::super) const TOKEN: i64 = 77;
 
 /// It has the group `g` and the topic `t` with two partitions.
@@ -39,7 +39,7 @@ pub(in super::super) struct TestShard {
     /// What the leader of every partition reports, if there is one.
     pub(super) start: Option<StartResult>,
     replies: Vec<Reply>,
-    image: MetadataImage,
+    pub(in super::super) image: MetadataImage,
     now: Ms,
     rng: Rng,
 }
@@ -114,7 +114,7 @@ impl TestShard {
         shard
     }
 
-    fn run<R>(
+    pub(in super::super) fn run<R>(
         &mut self,
         step: impl FnOnce(&Hard, &mut Soft, &mut Cx<'_, GroupConfigs>, &mut Output<GroupShard>) -> R,
     ) -> R {

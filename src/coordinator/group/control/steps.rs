@@ -165,6 +165,12 @@ impl Steering<'_, '_> {
         topics: Vec<CommitTopic>,
         starts: &Starts,
     ) -> Result<Vec<OffsetWarning>, Refusal> {
+        if let Some(mirror) = self.hard.holding_mirror(self.id) {
+            let why = format!(
+                "Mirror {mirror} copies the group's offsets. No offset was changed. Move them at the source"
+            );
+            return Err(Refusal::new(ErrorCode::InvalidRequest, why));
+        }
         let named: BTreeSet<_> =
             topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (topic.id, it.index))).collect();
         let mut others = positions::subscribed_partitions(self.hard, self.soft, self.cx, self.id);
@@ -215,7 +221,7 @@ impl Steering<'_, '_> {
         let fence =
             (held.phase == Phase::PausedAfterSeek).then(|| Control { phase: Phase::Fencing, ..held.clone() });
         self.store(fence);
-        self.reassign(false, RebalanceCause::OperatorResume);
+        self.reassign(self.hard.holding_mirror(self.id).is_some(), RebalanceCause::OperatorResume);
         warnings
     }
 
@@ -266,6 +272,20 @@ impl Steering<'_, '_> {
             self.id,
             entry(cause, epoch, MemberIdentity::default(), now),
         );
+    }
+}
+
+/// Starts the rebalance at the beginning or the end of a mirror's hold. It changes nothing while an operator holds the group too.
+pub(in super::super) fn reassign_for_mirror(
+    hard: &Hard,
+    soft: &mut Soft,
+    cx: &mut Cx<'_, GroupConfigs>,
+    id: &GroupId,
+    is_held: bool,
+    out: &mut Output<GroupShard>,
+) {
+    if !hard.control(id).is_some_and(Control::is_held) {
+        Steering { id, hard, soft, cx, out }.reassign(is_held, RebalanceCause::Other);
     }
 }
 

@@ -1,0 +1,247 @@
+//! Decides the calls of a mirror's coordinator.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::rpc::{ByPartition, GroupWrite, GroupsResult, LocalGroup, Position, ShardCall};
+use super::{Accuracy, GroupMirror, MirrorPhase, hold, state};
+use crate::coordinator::group::activity::NON_MEMBER_ACTIVE_MS;
+use crate::coordinator::group::config::GroupConfigs;
+use crate::coordinator::group::control;
+use crate::coordinator::group::record::GroupRecord;
+use crate::coordinator::group::shard::{GroupShard, Soft};
+use crate::coordinator::group::state::{ClassicMetadata, CommittedOffset, GroupId, Hard};
+use crate::coordinator::shard::{Cx, Output};
+use crate::metadata::Topic;
+use crate::schema::mirror::{TopicState, TopicVersion};
+use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
+
+const TOPIC_CHANGED: &str = "the state of a topic has just changed";
+
+struct MirrorCall<'a, 'c> {
+    mirror: &'a str,
+    hard: &'a Hard,
+    soft: &'a mut Soft,
+    cx: &'a mut Cx<'c, GroupConfigs>,
+    out: &'a mut Output<GroupShard>,
+}
+
+pub(crate) fn handle(
+    hard: &Hard,
+    soft: &mut Soft,
+    cx: &mut Cx<'_, GroupConfigs>,
+    (mirror, sender): (&str, NodeId),
+    call: ShardCall,
+    out: &mut Output<GroupShard>,
+) -> GroupsResult {
+    if cx.cluster.mirror_coordinator(mirror) != Some(sender) {
+        return GroupsResult::failed(format!("broker {sender} does not coordinate the mirror"));
+    }
+    let (mut shard, mut result) = (MirrorCall { mirror, hard, soft, cx, out }, GroupsResult::default());
+    match call {
+        ShardCall::List => {
+            let groups = hard.mirrors().filter(|(_, it)| it.state.mirror == mirror);
+            result.names = groups.map(|(id, _)| id.to_string()).collect();
+        }
+        ShardCall::Describe(names) => {
+            for name in names {
+                let group = shard.describe(&name.as_str().into());
+                result.groups.insert(name, group);
+            }
+        }
+        ShardCall::Write(writes) => {
+            for (name, write) in writes {
+                match shard.write(&name.as_str().into(), write) {
+                    Ok(()) => result.names.push(name),
+                    Err(why) => _ = result.rejected.insert(name, why.to_owned()),
+                }
+            }
+        }
+        ShardCall::Rewind(topics) => result.error = shard.rewind(&topics).err().map(str::to_owned),
+    }
+    result
+}
+
+impl MirrorCall<'_, '_> {
+    fn state(&self, id: &str) -> Option<&GroupMirror> {
+        self.hard.mirror(id).map(|it| &it.state).filter(|it| it.mirror == self.mirror)
+    }
+
+    fn offsets(&self, id: &str) -> impl Iterator<Item = &CommittedOffset> {
+        self.hard.offsets.of(id).into_iter().flatten().flat_map(|(_, partitions)| partitions.values())
+    }
+
+    fn version(&self, id: &str) -> Option<Offset> {
+        self.offsets(id).map(|it| it.at).chain(self.hard.mirror(id).map(|it| it.at)).max()
+    }
+
+    fn is_unused(&self, id: &GroupId) -> bool {
+        hold::member_count(self.hard, self.soft, id, self.cx.monotonic) == 0
+            && !self.hard.has_open_transaction(id)
+            && self.hard.share(id).is_none()
+    }
+
+    fn may_follow(&self, id: &GroupId) -> bool {
+        if let Some(holder) = self.hard.holding_mirror(id) {
+            return holder == self.mirror;
+        }
+        // An operator's seek writes offsets without a commit.
+        let is_untouched = hold::unmoved(self.hard, id).is_some()
+            && self.version(id) == self.hard.mirror(id).map(|it| it.at);
+        self.is_unused(id) && (is_untouched || self.hard.offsets.of(id).is_none())
+    }
+
+    fn may_return(&self, id: &GroupId) -> bool {
+        let now = self.cx.now;
+        let has_committer = || match self.hard.classic(id) {
+            Some(ClassicMetadata { protocol_type: None, .. }) => {
+                self.offsets(id).any(|it| now.saturating_sub(it.commit_timestamp) < NON_MEMBER_ACTIVE_MS)
+            }
+            _ => self.soft.activity.has_non_member_committer(id, true, now),
+        };
+        self.state(id).is_some_and(|it| it.phase == MirrorPhase::Moved)
+            && self.is_unused(id)
+            && !has_committer()
+    }
+
+    fn describe(&self, id: &GroupId) -> LocalGroup {
+        let members = hold::member_count(self.hard, self.soft, id, self.cx.monotonic);
+        LocalGroup {
+            version: self.version(id),
+            state: self.state(id).cloned(),
+            members: members.try_into().unwrap_or(u32::MAX),
+            may_follow: self.may_follow(id),
+            may_return: self.may_return(id),
+            offsets: self.positions(id),
+        }
+    }
+
+    fn positions(&self, id: &GroupId) -> ByPartition<Position> {
+        let mut positions = ByPartition::new();
+        let Some(stored) = self.hard.mirror(id) else { return positions };
+        let after = if stored.state.phase == MirrorPhase::Moved { stored.at } else { -1 };
+        for (name, partitions) in self.hard.offsets.of(id).into_iter().flatten() {
+            let topic = self.cx.cluster.topics().id_of(name);
+            if self.cx.cluster.mirrored_topic(topic).is_some_and(|it| it.mirror == self.mirror) {
+                let valid = partitions.iter().filter(|(_, it)| it.at > after && is_for(it, topic));
+                positions.insert(topic, valid.map(|(index, it)| (*index, position(it))).collect());
+            }
+        }
+        positions
+    }
+
+    fn check(&self, id: &GroupId, write: &GroupWrite) -> Result<(), &'static str> {
+        if write.version != self.version(id) || !(self.may_follow(id) || self.may_return(id)) {
+            return Err("the group has just changed in this cluster");
+        }
+        let is_current = |it: &TopicVersion| {
+            self.cx.cluster.mirrored_topic(it.id).is_some_and(|own| own.generation <= it.generation)
+        };
+        if !write.topics.iter().all(is_current) {
+            return Err(TOPIC_CHANGED);
+        }
+        // A member that kept its partitions throughout a hold would not fetch the new offsets.
+        let has_tasks = self.hard.streams(id).is_some_and(|it| !it.members().is_empty());
+        if !write.state.is_following() && (has_tasks || !control::owners(self.hard, self.soft, id).is_empty())
+        {
+            return Err("its members in this cluster are rebalancing");
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, id: &GroupId, write: GroupWrite) -> Result<(), &'static str> {
+        self.check(id, &write)?;
+        let mut records = Vec::new();
+        for (topic, positions) in write.offsets {
+            let topic = self.cx.cluster.topics().get_by_id(topic).ok_or(TOPIC_CHANGED)?;
+            records.extend(positions.into_iter().map(|(index, it)| self.offset_record(id, topic, index, it)));
+        }
+        let state_record = state::record(id, write.state.clone(), self.cx.now);
+        if !records.iter().chain([&state_record]).all(|it| it.fits(self.cx.max_batch_bytes)) {
+            return Err("a record exceeds max.message.bytes of __consumer_offsets");
+        }
+        if !self.hard.groups.contains_key(id) {
+            let metadata = Some(ClassicMetadata::default());
+            self.out.records.push(GroupRecord::Group { group: id.clone(), metadata });
+        }
+        // A crash may keep only the first records. The hold must cover each copied offset, and not claim more accuracy than they have.
+        let held = self.state(id).filter(|it| it.is_following());
+        if held.is_some_and(|it| !write.state.is_following() || write.state.accuracy < it.accuracy) {
+            self.out.records.append(&mut records);
+        }
+        hold::store(self.hard, self.soft, self.cx, id, write.state, self.out);
+        self.out.records.append(&mut records);
+        Ok(())
+    }
+
+    fn offset_record(
+        &self,
+        id: &GroupId,
+        topic: &Topic,
+        partition: PartitionIndex,
+        position: Position,
+    ) -> GroupRecord {
+        let offset = Some(CommittedOffset {
+            offset: position.offset,
+            leader_epoch: position.epoch,
+            metadata: position.metadata.into(),
+            commit_timestamp: self.cx.now,
+            expire_timestamp: None,
+            topic_id: topic.id,
+            at: -1,
+        });
+        GroupRecord::Offset { group: id.clone(), topic: topic.name.clone(), partition, offset }
+    }
+
+    fn rewind(&mut self, topics: &[TopicVersion]) -> Result<(), &'static str> {
+        let (hard, image) = (self.hard, self.cx.cluster);
+        let mut truncating = BTreeMap::new();
+        for version in topics {
+            let mirrored = image.mirrored_topic(version.id);
+            let mirrored =
+                mirrored.filter(|it| it.version() == *version && it.state == TopicState::Truncating);
+            let (topic, mirrored) =
+                image.topics().get_by_id(version.id).zip(mirrored).ok_or(TOPIC_CHANGED)?;
+            truncating.insert(&topic.name, (topic, mirrored));
+        }
+        let mut readers: BTreeMap<&GroupId, BTreeSet<TopicId>> = BTreeMap::new();
+        let mut records = Vec::new();
+        // A new record also overrides the offset of a transaction that commits later.
+        for (id, offsets) in hard.pending.by_producer().chain([&hard.offsets]).flat_map(|it| it.iter()) {
+            for (name, partitions) in offsets {
+                let Some((topic, mirrored)) = truncating.get(name) else { continue };
+                readers.entry(id).or_default().insert(topic.id);
+                for (&index, committed) in partitions.iter().filter(|(_, it)| is_for(it, topic.id)) {
+                    let end = usize::try_from(index).ok().and_then(|at| mirrored.offsets.get(at));
+                    let Some(&end) = end.filter(|end| committed.offset > **end) else { continue };
+                    let kept = hard.offsets.get(id, name, index).filter(|it| it.offset <= end).map(position);
+                    let rewound =
+                        kept.unwrap_or(Position { offset: end, epoch: -1, metadata: String::new() });
+                    records.push(self.offset_record(id, topic, index, rewound));
+                }
+            }
+        }
+        for (id, mut topics) in readers {
+            if hard.holding_mirror(id).is_none_or(|holder| holder == self.mirror) {
+                topics.extend(self.state(id).into_iter().flat_map(|it| &it.topics));
+                let (phase, accuracy) = (MirrorPhase::Following, Accuracy::Provisional);
+                let state = GroupMirror { mirror: self.mirror.to_owned(), phase, accuracy, topics };
+                hold::store(hard, self.soft, self.cx, id, state, self.out);
+            }
+        }
+        self.out.records.append(&mut records);
+        Ok(())
+    }
+}
+
+/// False for the offset of an earlier topic with the same name.
+fn is_for(committed: &CommittedOffset, topic: TopicId) -> bool {
+    committed.topic_id.is_nil() || committed.topic_id == topic
+}
+
+fn position(committed: &CommittedOffset) -> Position {
+    Position {
+        offset: committed.offset,
+        epoch: committed.leader_epoch,
+        metadata: committed.metadata.to_string(),
+    }
+}

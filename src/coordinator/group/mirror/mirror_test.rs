@@ -1,0 +1,228 @@
+use serde_json::json;
+use uuid::Uuid;
+
+use super::Accuracy::{self, Clamped, Exact, Provisional};
+use super::GroupMirror;
+use super::MirrorPhase::{self, Following, Moved};
+use super::rpc::{GroupWrite, GroupsResult, LocalGroup, Position, ShardCall};
+use crate::coordinator::group::command::OffsetFetch;
+use crate::coordinator::group::control::test_shard::{TOKEN, TOPIC_ID, TestShard, heartbeat, join};
+use crate::coordinator::group::{Command, GroupShard, Reply, offsets};
+use crate::coordinator::shard::{Entry, Producer, Shard as _};
+use crate::metadata::mirrors::MirrorKey;
+use crate::metadata::test_image::image_of;
+use crate::metadata::{MetadataDelta, MetadataImage};
+use crate::schema::messages::control_group::ControlAction::{Hold, Pause, Resume, Seek};
+use crate::schema::metadata::{PartitionRecord, RegisterBrokerRecord, TopicRecord};
+use crate::schema::mirror::MirrorOptions;
+use crate::schema::mirror::TopicState::{self, Mirroring, Sealing, Truncating};
+use crate::types::{ErrorCode, Offset, TopicId};
+
+pub(crate) const TOPIC: TopicId = TOPIC_ID;
+/// A second topic, which is always being copied.
+pub(crate) const OTHER_TOPIC: TopicId = TopicId(Uuid::from_u128(8));
+const PRODUCER: Producer = Producer { id: 9, epoch: 0 };
+
+/// Broker 1 coordinates the mirror `dr`. Each topic has two partitions in leader epoch 100, and would be truncated to offset 30.
+pub(crate) fn image(state: TopicState) -> MetadataImage {
+    let mut records = vec![RegisterBrokerRecord { broker_id: 1, fenced: false, ..Default::default() }.into()];
+    let mirror = json!({
+        "name": "dr", "bootstrap_servers": "", "source_cluster_id": "", "options": MirrorOptions::default(), "created_at": 0,
+    });
+    records.extend(MirrorKey::Mirror("dr").store(&MetadataImage::empty(), &mirror.to_string()));
+    for (name, id, state) in [("t", TOPIC, state), ("other", OTHER_TOPIC, Mirroring)] {
+        records.push(TopicRecord { name: name.into(), topic_id: id.0 }.into());
+        let partition =
+            PartitionRecord { topic_id: id.0, replicas: vec![1], leader_epoch: 100, ..Default::default() };
+        records
+            .extend([0, 1].map(|partition_id| PartitionRecord { partition_id, ..partition.clone() }.into()));
+        let entry = json!({
+            "id": id, "mirror": "dr", "source_cluster_id": "", "state": state, "generation": state as i64,
+            "changed_at": 0, "accepts_gap": false, "offsets": [30, 30],
+        });
+        records.extend(MirrorKey::Topic(id).store(&MetadataImage::empty(), &entry.to_string()));
+    }
+    image_of(&records)
+}
+
+pub(crate) fn state(phase: MirrorPhase, accuracy: Accuracy) -> GroupMirror {
+    GroupMirror { mirror: "dr".to_owned(), phase, accuracy, topics: [TOPIC].into() }
+}
+
+impl TestShard {
+    fn mirrored() -> TestShard {
+        let mut shard = TestShard::new();
+        shard.switch(Mirroring);
+        shard
+    }
+
+    /// The group follows the source, at offset 10.
+    fn following() -> TestShard {
+        let mut shard = TestShard::mirrored();
+        assert!(shard.copy(Following, Exact, 10));
+        shard
+    }
+
+    fn switch(&mut self, to: TopicState) {
+        let before = std::mem::replace(&mut self.image, image(to));
+        let delta = MetadataDelta::between(&before, &self.image);
+        self.run(|hard, soft, cx, out| GroupShard::metadata_changed(hard, soft, cx, &delta, out));
+    }
+
+    fn call(&mut self, sender: i32, call: ShardCall) -> GroupsResult {
+        self.run(|hard, soft, cx, out| super::handle(hard, soft, cx, ("dr", sender), call, out))
+    }
+
+    fn local(&mut self) -> LocalGroup {
+        self.call(1, ShardCall::Describe(vec!["g".to_owned()])).groups.remove("g").unwrap()
+    }
+
+    fn prepare(&mut self, state: GroupMirror, offset: Offset) -> ShardCall {
+        let offsets =
+            [(TOPIC, [(0, Position { offset, epoch: 3, metadata: "note".to_owned() })].into())].into();
+        let topics = vec![self.image.mirrored_topic(TOPIC).unwrap().version()];
+        ShardCall::Write(vec![(
+            "g".to_owned(),
+            GroupWrite { version: self.local().version, topics, state, offsets },
+        )])
+    }
+
+    fn copy(&mut self, phase: MirrorPhase, accuracy: Accuracy, offset: Offset) -> bool {
+        let write = self.prepare(state(phase, accuracy), offset);
+        !self.call(1, write).names.is_empty()
+    }
+
+    fn rewind(&mut self) {
+        self.switch(Truncating);
+        let topics = vec![self.image.mirrored_topic(TOPIC).unwrap().version()];
+        assert_eq!(self.call(1, ShardCall::Rewind(topics)).error, None);
+    }
+}
+
+#[test]
+fn a_consumer_group_waits_through_a_failover_until_it_has_moved() {
+    let mut shard = TestShard::following();
+    assert_eq!(shard.beat(heartbeat("m", 0, &[])), (2, vec![]));
+    shard.fail_over();
+    shard.pass(30_000);
+    let reply = shard.send(Command::ConsumerHeartbeat(Box::new(heartbeat("m", 2, &[]))));
+    assert!(
+        matches!(reply, Some(Reply::ConsumerHeartbeat(Ok(it))) if (it.epoch, it.heartbeat_interval_ms) == (2, 500))
+    );
+    assert_eq!(&*shard.activity().held_by, "dr");
+    assert!(shard.copy(Moved, Exact, 20));
+    assert_eq!(shard.beat(heartbeat("m", 2, &[])), (3, vec![0, 1]));
+    assert_eq!((shard.copy(Following, Exact, 5), shard.offset()), (false, Some(20)));
+    shard.commit("m", 3, 25).unwrap();
+    shard.beat(heartbeat("m", -1, &[]));
+    assert!(shard.local().may_return && !shard.local().may_follow);
+}
+
+#[test]
+fn a_switch_releases_a_classic_group_even_if_its_coordinator_missed_it() {
+    for is_missed in [false, true] {
+        let mut shard = TestShard::following();
+        let (joined, partitions) = shard.rebalance(join("", "range", &[]), b"");
+        assert!(partitions.is_empty());
+        if is_missed {
+            shard.image = image(Sealing);
+            shard.fail_over();
+            shard.pass(500);
+        } else {
+            shard.switch(Sealing);
+        }
+        assert_eq!(shard.rebalance(join(&joined.member, "range", &[]), b"").1, [0, 1]);
+    }
+}
+
+#[test]
+fn late_and_duplicate_writes_are_rejected() {
+    let mut shard = TestShard::following();
+    let [first, late] = [20, 15].map(|offset| shard.prepare(state(Following, Clamped), offset));
+    assert_eq!([first, late].map(|it| shard.call(1, it).names.len()), [1, 0]);
+    let [deposed, after_switch] = [30, 40].map(|offset| shard.prepare(state(Following, Exact), offset));
+    assert!(shard.call(2, deposed).error.is_some());
+    shard.switch(Sealing);
+    assert_eq!((shard.call(1, after_switch).rejected.len(), shard.offset()), (1, Some(20)));
+    assert!(shard.hard.is_held("g"), "a clamped offset must first be compared with the log start offset");
+}
+
+#[test]
+fn a_group_that_commits_here_is_never_overwritten() {
+    for mut shard in [TestShard::mirrored(), TestShard::following()] {
+        shard.commit("", -1, 7).unwrap();
+        shard.fail_over();
+        assert_eq!(
+            (shard.copy(Following, Exact, 20), shard.offset(), shard.hard.is_held("g")),
+            (false, Some(7), false)
+        );
+        shard.send(Command::Delete(vec!["g".into()]));
+        assert!(shard.hard.mirror("g").is_none() && shard.copy(Following, Exact, 20));
+    }
+    let mut shard = TestShard::following();
+    let attempts = [7, 7].map(|offset| shard.commit_as(Some(PRODUCER), "", -1, offset));
+    assert_eq!(attempts, [Err(ErrorCode::CoordinatorLoadInProgress), Ok(())]);
+    assert!(!shard.copy(Following, Exact, 20));
+}
+
+#[test]
+fn a_streams_application_waits_in_its_join() {
+    let mut shard = TestShard::following();
+    let reply = shard.send(Command::Join(join("", "stream", &[])));
+    assert!(matches!(reply, Some(Reply::Join(it)) if it.error == ErrorCode::CoordinatorLoadInProgress));
+    assert_eq!(shard.local().members, 1);
+    assert!(shard.copy(Moved, Exact, 20));
+    assert_eq!(shard.rebalance(join("", "stream", &[]), b"").1, [0, 1]);
+}
+
+#[test]
+fn consumers_do_not_read_a_placeholder() {
+    let mut shard = TestShard::mirrored();
+    let fetch =
+        OffsetFetch { group: "g".into(), member: None, member_epoch: -1, topics: None, require_stable: true };
+    for (accuracy, error) in [(Provisional, ErrorCode::UnstableOffsetCommit), (Exact, ErrorCode::None)] {
+        assert!(shard.copy(Following, accuracy, 0));
+        assert_eq!(offsets::fetch(&shard.hard, &fetch).unwrap()[0].partitions[0].error, error);
+    }
+}
+
+#[test]
+fn the_retention_of_copied_offsets_starts_when_the_hold_ends() {
+    let mut shard = TestShard::following();
+    let retention_ms = shard.config.offsets_retention_ms;
+    shard.pass(2 * retention_ms);
+    shard.switch(Sealing);
+    shard.pass(retention_ms - 1);
+    assert_eq!(shard.offset(), Some(10));
+    shard.pass(retention_ms);
+    assert_eq!(shard.hard, TestShard::new().hard);
+}
+
+#[test]
+fn a_pause_is_independent_of_the_hold() {
+    let mut shard = TestShard::following();
+    shard.beat(heartbeat("m", 0, &[]));
+    assert_eq!([Hold, Pause, Resume].map(|it| shard.control(it)), [0; 3]);
+    let (epoch, partitions) = shard.beat(heartbeat("m", 2, &[]));
+    assert!(partitions.is_empty() && shard.hard.offsets.get("g", "t", 1).is_none());
+    assert_eq!([Hold, Pause].map(|it| shard.control(it)), [0; 2]);
+    assert!(shard.control_as(TOKEN, Seek, 5).is_err() && shard.copy(Moved, Exact, 20));
+    let (epoch, partitions) = shard.beat(heartbeat("m", epoch, &[]));
+    assert!(partitions.is_empty());
+    shard.control(Resume);
+    assert_eq!(shard.beat(heartbeat("m", epoch, &[])).1, [0, 1]);
+}
+
+#[test]
+fn a_failback_rewinds_a_running_group_and_rejects_its_old_position() {
+    let mut shard = TestShard::mirrored();
+    shard.beat(heartbeat("m", 0, &[]));
+    shard.commit("m", 2, 50).unwrap();
+    shard.commit_as(Some(PRODUCER), "m", 2, 60).unwrap();
+    shard.rewind();
+    GroupShard::replay(&mut shard.hard, 100, Entry::EndTxn { producer: PRODUCER, committed: true });
+    assert_eq!((shard.commit("m", 2, 50), shard.offset()), (Err(ErrorCode::UnknownMemberId), Some(30)));
+    assert!(!shard.copy(Moved, Exact, 40), "the member still owns its partitions");
+    assert_eq!(shard.beat(heartbeat("m", 2, &[])), (3, vec![]));
+    assert!(shard.copy(Moved, Exact, 40));
+}

@@ -1,0 +1,18 @@
+//! The coordinator's part in mirroring a group. See `docs/architecture/mirror-groups.md`.
+//!
+//! Invariants:
+//! * Offsets are copied only while no member owns a partition that it could commit, and never after a client has committed here.
+//! * A write applies only to the version of the group and the generations of the topics on which its sender based it.
+//! * The hold is a record in the group's own partition, ordered with its offsets. The cluster metadata only reports it.
+
+mod calls;
+pub(super) mod hold;
+pub(crate) mod rpc;
+pub(super) mod state;
+
+pub(crate) use calls::handle;
+pub(crate) use state::{Accuracy, GroupMirror, MirrorPhase};
+
+#[cfg(test)]
+#[path = "mirror_test.rs"]
+pub(crate) mod tests;

@@ -1,0 +1,124 @@
+//! The stored relation of a group to a mirror, and its record.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use serde::{Deserialize, Serialize};
+
+use crate::coordinator::group::record::GroupRecord;
+use crate::coordinator::group::state::{CommittedOffset, GroupId};
+use crate::coordinator::shard::Unreadable;
+use crate::metadata::MetadataImage;
+use crate::schema::groups::control::GroupControlKey;
+use crate::types::{Ms, Offset, TopicId};
+
+/// Like a control record, this record is an offset of an impossible topic in memory, and has a type of its own in the log.
+pub(in super::super) const MIRROR_TOPIC: &str = "<mirror>";
+const RECORD_TYPE: i16 = 10_001;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum MirrorPhase {
+    /// The offsets follow the source, and members are assigned nothing.
+    Following,
+    /// There is nothing left to follow. No client has committed here, so the group may follow again.
+    Released,
+    /// The group's clients have moved here.
+    Moved,
+}
+
+/// How the least accurate offset of a group relates to the source's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Accuracy {
+    Exact,
+    /// It is behind, and the log start offset may pass it.
+    Clamped,
+    /// It is a placeholder: the copy of its partition has not started, or a failback is truncating the log.
+    Provisional,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct GroupMirror {
+    pub(crate) mirror: String,
+    pub(crate) phase: MirrorPhase,
+    pub(crate) accuracy: Accuracy,
+    /// The mirrored topics that the group reads.
+    pub(crate) topics: BTreeSet<TopicId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(in super::super) struct StoredMirror {
+    pub(super) state: GroupMirror,
+    pub(super) timestamp: Ms,
+    /// The offset of the record.
+    #[serde(skip)]
+    pub(super) at: Offset,
+}
+
+impl GroupMirror {
+    pub(crate) fn is_following(&self) -> bool {
+        self.phase == MirrorPhase::Following
+    }
+
+    /// True until each of the group's topics is switched or deleted.
+    pub(crate) fn has_copies(&self, image: &MetadataImage) -> bool {
+        let mut topics = self.topics.iter().filter_map(|id| image.mirrored_topic(*id));
+        topics.any(|it| it.mirror == self.mirror && it.state.is_copy())
+    }
+}
+
+impl StoredMirror {
+    /// The reverse of [`record`]. A group whose record is unreadable counts as local, so it is neither held nor overwritten.
+    pub(in super::super) fn from_offset(offset: &CommittedOffset, at: Offset) -> Option<StoredMirror> {
+        serde_json::from_str(&offset.metadata).ok().map(|stored| StoredMirror { at, ..stored })
+    }
+
+    pub(in super::super) fn holder(&self) -> Option<&str> {
+        self.state.is_following().then_some(&self.state.mirror)
+    }
+}
+
+pub(super) fn record(group: &GroupId, state: GroupMirror, timestamp: Ms) -> GroupRecord {
+    let json = serde_json::to_string(&StoredMirror { state, timestamp, at: -1 }).unwrap_or_default();
+    json_record(group.clone(), Some(json.into()))
+}
+
+pub(super) fn json_record(group: GroupId, json: Option<Arc<str>>) -> GroupRecord {
+    let offset = json.map(|metadata| CommittedOffset {
+        offset: -1,
+        leader_epoch: -1,
+        metadata,
+        commit_timestamp: -1,
+        expire_timestamp: None,
+        topic_id: TopicId::NIL,
+        at: -1,
+    });
+    GroupRecord::Offset { group, topic: MIRROR_TOPIC.into(), partition: -1, offset }
+}
+
+/// Appends the key and the value to `out`, and returns where the value begins. Kafka expects a version before any value.
+pub(in super::super) fn encode(
+    group: &GroupId,
+    offset: Option<&CommittedOffset>,
+    out: &mut Vec<u8>,
+) -> Result<Option<usize>, Unreadable> {
+    out.put_i16(RECORD_TYPE);
+    GroupControlKey { group: group.clone() }.encode(out, 0)?;
+    let Some(offset) = offset else { return Ok(None) };
+    let begins = out.len();
+    out.put_i16(0);
+    out.put_slice(offset.metadata.as_bytes());
+    Ok(Some(begins))
+}
+
+/// Returns `None` for a record of another type.
+pub(in super::super) fn decode(
+    mut key: Bytes,
+    value: Option<&Bytes>,
+) -> Result<Option<GroupRecord>, Unreadable> {
+    if key.try_get_i16().ok() != Some(RECORD_TYPE) {
+        return Ok(None);
+    }
+    let json = value.map(|it| String::from_utf8_lossy(it.get(size_of::<i16>()..).unwrap_or_default()).into());
+    Ok(Some(json_record(GroupControlKey::decode(&mut key, 0)?.group, json)))
+}

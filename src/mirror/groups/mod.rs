@@ -1,0 +1,306 @@
+//! Copies the offsets of consumer groups, and moves groups between the clusters. See `docs/architecture/mirror-groups.md`.
+//!
+//! The group coordinators store all state and check each write, so a round can be cancelled or repeated at any point.
+
+mod brokers;
+mod plan;
+mod round;
+mod source_groups;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use self::brokers::LocalBrokers;
+use self::plan::AgreedOffsets;
+use self::round::{GroupOutcome, Outcomes, Round};
+use self::source_groups::{Listing, SourceReader, in_time};
+use super::context::MirrorContext;
+use super::source;
+use crate::admin::{AdminClient, AdminError};
+use crate::coordinator::group::mirror::rpc::{GroupsCall, ShardCall};
+use crate::coordinator::routing::CONSUMER_OFFSETS;
+use crate::metadata::MetadataImage;
+use crate::schema::mirror::{
+    BrokerChange, GroupChange, GroupLocation, GroupStatus, NameMatcher, SourceAccess, SyncStatus, TopicState,
+};
+use crate::telemetry::text::{escaped, shortened};
+use crate::types::{Ms, TopicId};
+
+/// The pause between rounds over all groups. It grows with their duration, up to [`INTERVAL_MAX`].
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+const INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// The pause between rounds over the groups whose members wait here.
+const WAITING_INTERVAL: Duration = Duration::from_millis(200);
+const LOCATIONS_PER_REQUEST: usize = 5_000;
+const ERROR_BYTES_MAX: usize = 500;
+
+/// The group sync of one mirror, on the broker that coordinates it.
+pub(crate) struct GroupSync {
+    context: Arc<MirrorContext>,
+    mirror: String,
+    client: Mutex<Option<(SourceAccess, Arc<AdminClient>)>>,
+    agreed: Mutex<BTreeMap<String, AgreedOffsets>>,
+    progress: Mutex<Progress>,
+    /// The final sync holds this, so that no new round invalidates its writes.
+    final_sync: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct Progress {
+    groups: BTreeMap<String, GroupOutcome>,
+    share_groups: BTreeSet<String>,
+    /// When the last complete round began.
+    synced_at: Option<Instant>,
+    error: Option<String>,
+}
+
+/// The groups of both clusters that a full round covers.
+struct Discovery {
+    names: Vec<String>,
+    selected: NameMatcher,
+    source: Option<(Arc<AdminClient>, Listing)>,
+    /// Set if groups may be missing.
+    error: Option<String>,
+}
+
+/// Bounds and escapes a message that contains text from the source.
+fn printable(message: &str) -> String {
+    escaped(&shortened(message, ERROR_BYTES_MAX)).into_owned()
+}
+
+/// The first of [`GroupOutcome::blockers`] for each topic.
+fn blockers(outcomes: &Outcomes) -> BTreeMap<Option<TopicId>, String> {
+    let mut blockers = BTreeMap::new();
+    for (name, outcome) in outcomes {
+        let own = outcome.iter().flat_map(|it| &it.blockers);
+        for (topic, why) in own.chain(outcome.as_ref().err().map(|why| (&None, why))) {
+            blockers
+                .entry(*topic)
+                .or_insert_with(|| printable(&format!("Group {name} is not synced: {why}")));
+        }
+    }
+    blockers
+}
+
+impl GroupSync {
+    pub(crate) fn new(context: Arc<MirrorContext>, mirror: String) -> Arc<GroupSync> {
+        let (client, agreed, progress, final_sync) = Default::default();
+        Arc::new(GroupSync { context, mirror, client, agreed, progress, final_sync })
+    }
+
+    /// Runs until it is dropped. A switch interrupts the current round, which may be waiting for a source that is gone.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mut images = self.context.images();
+        loop {
+            let switched = self.topics_in(&self.context.image(), |it| !it.is_copy());
+            let next_switch = async {
+                while images.changed().await.is_ok() {
+                    if !self.topics_in(&self.context.image(), |it| !it.is_copy()).is_subset(&switched) {
+                        return true;
+                    }
+                }
+                false
+            };
+            tokio::select! {
+                biased;
+                is_running = next_switch => if !is_running { return },
+                () = self.follow(!switched.is_empty()) => {}
+            }
+        }
+    }
+
+    pub(crate) fn fill_status(&self, status: &mut SyncStatus) {
+        let progress = self.progress.lock();
+        status.groups_age_ms = progress.synced_at.map(|at| at.elapsed().as_millis() as Ms);
+        status.errors.extend(progress.error.clone());
+        status.groups = progress.groups.values().filter_map(|it| it.status.clone()).collect();
+        status.groups.extend(progress.share_groups.iter().map(|name| GroupStatus {
+            group: name.clone(),
+            location: GroupLocation::Source,
+            topics: Vec::new(),
+            source_members: 0,
+            local_members: 0,
+            clamped_partitions: 0,
+            error: Some("share groups are not copied. Set the start offsets here with `ottla groups reset-offsets`".to_owned()),
+        }));
+    }
+
+    /// Copies the last offsets of drained topics, and returns the reason for each topic where that failed. An offset beyond the end
+    /// of the source's log stays clamped.
+    pub(crate) async fn finish(&self, topics: &[TopicId]) -> BTreeMap<TopicId, String> {
+        let _exclusive = self.final_sync.lock().await;
+        let blockers = match self.discover(true).await {
+            Ok(Discovery { error: Some(why), .. }) | Err(why) => BTreeMap::from([(None, why)]),
+            Ok(found) => blockers(&self.round(&found, &found.names, false).await),
+        };
+        topics
+            .iter()
+            .filter_map(|id| Some((*id, blockers.get(&Some(*id)).or(blockers.get(&None))?.clone())))
+            .collect()
+    }
+
+    /// Holds the local groups of `Truncating` topics, and lowers their offsets to the truncation points.
+    pub(crate) async fn rewind(&self, topics: &[TopicId]) -> Result<(), String> {
+        let image = self.context.image();
+        let versions: Vec<_> =
+            topics.iter().filter_map(|id| Some(image.mirrored_topic(*id)?.version())).collect();
+        let result = self.brokers(&image).call_every_shard(&|| ShardCall::Rewind(versions.clone())).await;
+        result.error.map_or(Ok(()), |why| Err(format!("Cannot rewind the groups of this cluster: {why}")))
+    }
+
+    fn topics_in(&self, image: &MetadataImage, is_wanted: fn(TopicState) -> bool) -> BTreeSet<TopicId> {
+        image
+            .mirrored_topics()
+            .filter(|it| it.mirror == self.mirror && is_wanted(it.state))
+            .map(|it| it.id)
+            .collect()
+    }
+
+    fn brokers<'a>(&'a self, image: &'a MetadataImage) -> LocalBrokers<'a> {
+        LocalBrokers { context: &self.context, mirror: &self.mirror, image }
+    }
+
+    async fn follow(&self, is_after_switch: bool) {
+        if is_after_switch && let Ok(found) = self.discover(false).await {
+            self.sync(&found, &found.names).await;
+        }
+        loop {
+            let began = Instant::now();
+            let is_copying = !self.topics_in(&self.context.image(), TopicState::is_copying).is_empty();
+            let found = self.discover(is_copying).await;
+            let error = match &found {
+                Ok(found) => found.error.clone().or(self.sync(found, &found.names).await),
+                Err(why) => Some(why.clone()),
+            };
+            self.record_round(began, is_copying, error);
+            let next_round = Instant::now() + (2 * began.elapsed()).clamp(INTERVAL_MIN, INTERVAL_MAX);
+            while Instant::now() < next_round {
+                sleep(WAITING_INTERVAL).await;
+                let waiting: Vec<String> = self
+                    .progress
+                    .lock()
+                    .groups
+                    .iter()
+                    .filter(|it| it.1.is_waiting)
+                    .map(|it| it.0.clone())
+                    .collect();
+                if let Ok(found) = &found {
+                    self.sync(found, &waiting).await;
+                }
+            }
+        }
+    }
+
+    fn record_round(&self, began: Instant, has_read_source: bool, error: Option<String>) {
+        let is_complete =
+            has_read_source || self.topics_in(&self.context.image(), TopicState::is_copy).is_empty();
+        let mut progress = self.progress.lock();
+        match &error {
+            Some(why) if progress.error.is_none() => {
+                tracing::warn!("Retrying the group sync of mirror {}: {why}", self.mirror)
+            }
+            None if is_complete => progress.synced_at = Some(began),
+            _ => {}
+        }
+        progress.error = error;
+        self.agreed.lock().retain(|name, _| progress.groups.contains_key(name));
+    }
+
+    async fn discover(&self, asks_source: bool) -> Result<Discovery, String> {
+        let image = self.context.image();
+        let mirror = image.mirror(&self.mirror).ok_or("The mirror was deleted")?;
+        let (selected, brokers) = (mirror.options.groups.compile()?, self.brokers(&image));
+        let local = brokers.call_every_shard(&|| ShardCall::List).await;
+        let mut names = BTreeSet::from_iter(local.names);
+        names.extend(image.mirrored_groups(&self.mirror).into_iter().map(|it| it.0));
+        names.extend(self.progress.lock().groups.keys().cloned());
+        let mut error = local.error.map(|why| format!("Cannot list the groups of this cluster: {why}"));
+        let mut source = None;
+        if let Some(access) = image.mirror_source(&self.mirror).filter(|_| asks_source) {
+            let listed = self.list_source(access, &mirror.source_cluster_id, &selected).await;
+            let failure = listed.as_ref().map_or_else(Some, |it| it.1.error.as_ref());
+            error = failure
+                .map(|why| printable(&format!("Cannot list the groups of the source: {why}")))
+                .or(error);
+            source = listed.ok();
+        }
+        if let Some((_, listing)) = &source {
+            names.extend(listing.coordinators.keys().cloned());
+            self.progress.lock().share_groups.clone_from(&listing.share_groups);
+        }
+        if !names.is_empty() && image.topics().get(CONSUMER_OFFSETS).is_none() {
+            brokers.call(self.context.node_id, GroupsCall::CreateOffsetsTopic).await;
+            if self.context.image().topics().get(CONSUMER_OFFSETS).is_none() {
+                return Err(format!(
+                    "{CONSUMER_OFFSETS} does not exist yet. Check offsets.topic.replication.factor if this persists"
+                ));
+            }
+        }
+        Ok(Discovery { names: Vec::from_iter(names), selected, source, error })
+    }
+
+    async fn list_source(
+        &self,
+        access: SourceAccess,
+        cluster_id: &str,
+        selected: &NameMatcher,
+    ) -> Result<(Arc<AdminClient>, Listing), AdminError> {
+        let known = self.client.lock().as_ref().filter(|it| it.0 == access).map(|it| Arc::clone(&it.1));
+        let client = match known {
+            Some(client) => client,
+            None => Arc::new(in_time(Box::pin(self.connect(&access, cluster_id))).await?),
+        };
+        *self.client.lock() = Some((access, Arc::clone(&client)));
+        let listing = source_groups::list(&client, selected).await?;
+        Ok((client, listing))
+    }
+
+    async fn connect(&self, access: &SourceAccess, cluster_id: &str) -> Result<AdminClient, AdminError> {
+        source::connect(&self.context, access, Some(cluster_id))
+            .await
+            .map_err(|it| AdminError::Unreachable(it.to_string()))
+    }
+
+    async fn round(&self, found: &Discovery, names: &[String], writes_back: bool) -> Outcomes {
+        let (mirror, image) = (self.mirror.as_str(), &self.context.image());
+        let source =
+            found.source.as_ref().map(|(client, listing)| (SourceReader { client, mirror, image }, listing));
+        let agreed = writes_back.then_some(&self.agreed);
+        Round { brokers: self.brokers(image), source, selected: &found.selected, agreed }.run(names).await
+    }
+
+    /// Runs a round and reports its outcome in the status and the metadata. Returns an error if it was incomplete.
+    async fn sync(&self, found: &Discovery, names: &[String]) -> Option<String> {
+        drop(self.final_sync.lock().await);
+        let outcomes = self.round(found, names, true).await;
+        let error = blockers(&outcomes).remove(&None);
+        let changes = self.record_outcomes(outcomes);
+        for changes in changes.chunks(LOCATIONS_PER_REQUEST) {
+            if let Err(why) = self.context.alter(&self.mirror, BrokerChange::Groups(changes.to_vec())).await {
+                return Some(format!("Cannot store the locations of groups: {why}"));
+            }
+        }
+        error
+    }
+
+    fn record_outcomes(&self, outcomes: Outcomes) -> Vec<GroupChange> {
+        let (image, mut progress, mut changes) = (self.context.image(), self.progress.lock(), Vec::new());
+        for (group, outcome) in outcomes {
+            let Ok(outcome) = outcome else { continue };
+            let (from, to) =
+                (image.group_location(&self.mirror, &group), outcome.status.as_ref().map(|it| it.location));
+            if from != to {
+                changes.push(GroupChange { group: group.clone(), from, to });
+            }
+            match to {
+                Some(_) => progress.groups.insert(group, outcome),
+                None => progress.groups.remove(&group),
+            };
+        }
+        changes
+    }
+}

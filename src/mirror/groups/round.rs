@@ -1,0 +1,191 @@
+//! One pass over a set of groups: read them here, then at the source, then the local log bounds, and write what differs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+
+use super::brokers::LocalBrokers;
+use super::plan::{AgreedOffsets, GroupPlan, Planner, record_written};
+use super::source_groups::{Listing, SourceGroup, SourceGroups, SourceReader};
+use crate::admin::AdminError;
+use crate::coordinator::group::mirror::rpc::LocalGroup;
+use crate::coordinator::group::mirror::{GroupMirror, MirrorPhase};
+use crate::schema::mirror::{GroupLocation, GroupStatus, NameMatcher};
+use crate::types::{ErrorCode, TopicId};
+
+const BATCH_GROUPS: usize = 500;
+const CONCURRENT_BATCHES: usize = 8;
+
+pub(super) struct Round<'a> {
+    pub(super) brokers: LocalBrokers<'a>,
+    /// `None` in a round that must not wait for the source.
+    pub(super) source: Option<(SourceReader<'a>, &'a Listing)>,
+    pub(super) selected: &'a NameMatcher,
+    /// `None` in a round that writes nothing back.
+    pub(super) agreed: Option<&'a Mutex<BTreeMap<String, AgreedOffsets>>>,
+}
+
+#[derive(Default)]
+pub(super) struct GroupOutcome {
+    /// `None` if the mirror does not track the group.
+    pub(super) status: Option<GroupStatus>,
+    /// True if the hold may end soon.
+    pub(super) is_waiting: bool,
+    /// The reason for each topic whose offsets may differ from the source's. `None` stands for any topic.
+    pub(super) blockers: BTreeMap<Option<TopicId>, String>,
+}
+
+/// An error means that the group's local coordinator did not respond.
+pub(super) type Outcomes = BTreeMap<String, Result<GroupOutcome, String>>;
+
+impl Round<'_> {
+    pub(super) async fn run(&self, names: &[String]) -> Outcomes {
+        let mut outcomes = Outcomes::new();
+        for names in names.chunks(BATCH_GROUPS * CONCURRENT_BATCHES) {
+            let batches: Vec<_> = names.chunks(BATCH_GROUPS).map(|it| self.sync_batch(it)).collect();
+            outcomes.extend(join_all(batches).await.into_iter().flatten());
+        }
+        outcomes
+    }
+
+    async fn sync_batch(&self, names: &[String]) -> Outcomes {
+        let LocalBrokers { mirror, image, .. } = self.brokers;
+        let here = self.brokers.describe(names).await;
+        let there = self.read_source(&here.groups).await;
+        let mut topics = BTreeSet::new();
+        for (name, local) in here.groups.iter().filter(|(_, it)| it.may_follow || it.may_return) {
+            topics.extend(local.offsets.keys().chain(there.get(name).into_iter().flat_map(|it| &it.topics)));
+        }
+        let bounds = self.brokers.bounds(topics).await.bounds;
+        let planner = Planner { mirror, image, bounds: &bounds };
+        let (mut plans, mut writes, mut write_backs) = (Vec::new(), Vec::new(), Vec::new());
+        for (name, local) in &here.groups {
+            let source = there.get(name).filter(|it| it.error.is_none());
+            let mut plan = planner.plan(local, source);
+            let new_state = plan.write.as_ref().map(|it| it.state.clone());
+            writes.extend(plan.write.take().map(|it| (name.clone(), it)));
+            plans.push((plan, new_state));
+            write_backs.push(self.write_back(&planner, name, local, source));
+        }
+        let mut written = self.brokers.write(writes).await;
+        let applied = BTreeSet::from_iter(written.names);
+        let write_back_errors = join_all(write_backs).await;
+        let unavailable =
+            format!("its coordinator is not available: {}", here.error.or(written.error).unwrap_or_default());
+        let mut outcomes = Outcomes::new();
+        for (((name, local), (plan, new_state)), error) in
+            here.groups.iter().zip(plans).zip(write_back_errors)
+        {
+            let (state, rejection) = match &new_state {
+                Some(state) if applied.contains(name) => (Some(state), None),
+                Some(_) => (
+                    local.state.as_ref(),
+                    written.rejected.remove(name).or_else(|| Some(unavailable.clone())),
+                ),
+                None => (local.state.as_ref(), None),
+            };
+            let synced = SyncedGroup { name, local, source: there.get(name), state, plan, rejection };
+            outcomes.insert(name.clone(), Ok(synced.outcome(&planner, error)));
+        }
+        let missing = names.iter().filter(|it| !here.groups.contains_key(*it));
+        outcomes.extend(missing.map(|it| (it.clone(), Err(unavailable.clone()))));
+        outcomes
+    }
+
+    async fn read_source(&self, here: &BTreeMap<String, LocalGroup>) -> SourceGroups {
+        let (selected, excluded): (Vec<&str>, Vec<&str>) =
+            here.keys().map(String::as_str).partition(|it| self.selected.matches(it));
+        let mut groups = match &self.source {
+            Some((reader, listing)) => reader.read(selected, listing).await,
+            None => SourceGroups::new(),
+        };
+        groups.extend(excluded.into_iter().map(|it| (it.to_owned(), SourceGroup::absent())));
+        groups
+    }
+
+    /// Returns the error, if there is one.
+    async fn write_back(
+        &self,
+        planner: &Planner<'_>,
+        name: &str,
+        local: &LocalGroup,
+        source: Option<&SourceGroup>,
+    ) -> Option<String> {
+        let ((reader, _), source, all) = (self.source.as_ref()?, source?, self.agreed?);
+        let mut agreed = all.lock().remove(name).unwrap_or_default();
+        let coordinator = source.coordinator.filter(|_| !local.may_follow)?;
+        let offsets = planner.write_back(local, source, &mut agreed);
+        let result =
+            if offsets.is_empty() { Ok(()) } else { reader.commit(coordinator, name, &offsets).await };
+        if result.is_ok() {
+            record_written(&mut agreed, &offsets);
+        }
+        all.lock().insert(name.to_owned(), agreed);
+        result.err().map(|error| format!("its offsets cannot be written back to the source: {error}"))
+    }
+}
+
+struct SyncedGroup<'a> {
+    name: &'a str,
+    local: &'a LocalGroup,
+    source: Option<&'a SourceGroup>,
+    /// The state after the write.
+    state: Option<&'a GroupMirror>,
+    plan: GroupPlan,
+    rejection: Option<String>,
+}
+
+impl SyncedGroup<'_> {
+    fn outcome(self, planner: &Planner<'_>, write_back_error: Option<String>) -> GroupOutcome {
+        let SyncedGroup { name, local, state, plan, rejection, .. } = self;
+        let source_error = self.source.and_then(|it| it.error.as_ref());
+        let source = self.source.filter(|it| it.error.is_none());
+        let topics = planner.topics(local, source);
+        let failure = source_error.map(|it| format!("it cannot be read at the source: {it}")).or(rejection);
+        let mut blockers: BTreeMap<_, _> =
+            plan.undecided.iter().map(|(id, why)| (Some(*id), (*why).to_owned())).collect();
+        // A user who may describe the cluster lists all groups, including those that it has no right to.
+        let is_denied = matches!(source_error, Some(AdminError::Kafka(it)) if it.code == ErrorCode::GroupAuthorizationFailed);
+        if let Some(why) = failure.as_ref().filter(|_| local.may_follow || local.may_return) {
+            blockers.extend(topics.iter().map(|id| (Some(*id), why.clone())));
+            blockers.extend((source_error.is_some() && !is_denied).then(|| (None, why.clone())));
+        }
+        let was_tracked = || planner.image.group_location(planner.mirror, name).is_some();
+        let is_in_both = !local.may_follow && source.map_or_else(was_tracked, |it| !it.topics.is_empty());
+        let source_members =
+            source.filter(|it| !it.topics.is_empty() || !it.knows_topics).map_or(0, |it| it.members);
+        let conflict = match state.map(|it| it.phase) {
+            _ if !is_in_both || source.is_none() => None,
+            Some(MirrorPhase::Following) => None,
+            Some(MirrorPhase::Moved) => {
+                (source_members > 0).then_some("it has moved here, but has members at the source")
+            }
+            Some(MirrorPhase::Released) | None => Some(
+                "this cluster has its own group of that name. To copy the source's offsets, delete the group here",
+            ),
+        };
+        // Open transactions are routine, and only matter to members that wait for them.
+        let delay =
+            plan.undecided.values().next().copied().filter(|_| local.members > 0 && source_members == 0);
+        let status = planner.location(state, is_in_both).map(|location| GroupStatus {
+            group: name.to_owned(),
+            location,
+            topics: topics
+                .iter()
+                .filter_map(|id| Some(planner.image.topics().get_by_id(*id)?.name.to_string()))
+                .collect(),
+            source_members,
+            local_members: local.members,
+            clamped_partitions: plan.clamped,
+            error: failure
+                .or(write_back_error)
+                .or(conflict.or(delay).map(str::to_owned))
+                .map(|it| super::printable(&it)),
+        });
+        let is_held = status.as_ref().is_some_and(|it| it.location == GroupLocation::Source);
+        let is_waiting =
+            is_held && (local.members > 0 || state.is_some_and(|it| !it.has_copies(planner.image)));
+        GroupOutcome { status, is_waiting, blockers }
+    }
+}

@@ -1,0 +1,359 @@
+//! Reads the groups of the source cluster in batches, and commits offsets there.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kafka_protocol::messages::GroupId;
+use tokio::time::timeout;
+
+use crate::admin::groups::classic_subscription;
+use crate::admin::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
+use crate::coordinator::group::mirror::rpc::{ByPartition, Position};
+use crate::coordinator::shard::TEXT_BYTES_MAX;
+use crate::env::net::BoxFuture;
+use crate::metadata::MetadataImage;
+use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use crate::schema::api::offset_fetch_request::OffsetFetchRequestGroup;
+use crate::schema::api::{
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, ListGroupsRequest, OffsetCommitRequest,
+    OffsetFetchRequest, StreamsGroupDescribeRequest,
+};
+use crate::schema::mirror::{NameMatcher, TopicState};
+use crate::schema::text;
+use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+
+/// A source broker that does not respond delays the groups of the others by this much.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
+const GROUPS_MAX: usize = 100_000;
+const NAMES_BYTES_MAX: usize = 16 << 20;
+/// The first version of OffsetFetch for several groups (KIP-709).
+const BATCHED_FETCH_VERSION: i16 = 8;
+
+/// A group at the source, limited to the topics that are copies here.
+#[derive(Default)]
+pub(super) struct SourceGroup {
+    /// `None` if the source does not have the group, or the mirror does not select it.
+    pub(super) coordinator: Option<NodeId>,
+    pub(super) members: u32,
+    /// The topics that it subscribes to or has offsets for.
+    pub(super) topics: BTreeSet<TopicId>,
+    /// False if a subscription is missing from `topics`, as during a rebalance.
+    pub(super) knows_topics: bool,
+    pub(super) offsets: ByPartition<Position>,
+    /// The topics with an offset in an open transaction.
+    pub(super) unstable: BTreeSet<TopicId>,
+    /// If this is set, the other fields are incomplete.
+    pub(super) error: Option<AdminError>,
+}
+
+impl SourceGroup {
+    pub(super) fn absent() -> SourceGroup {
+        SourceGroup { knows_topics: true, ..SourceGroup::default() }
+    }
+
+    fn failed(error: AdminError) -> SourceGroup {
+        SourceGroup { error: Some(error), ..SourceGroup::default() }
+    }
+
+    fn check(&mut self, error_code: i16) {
+        if let Err(error) = KafkaError::check(error_code, None) {
+            self.error = Some(error.into());
+        }
+    }
+
+    fn add_offset(
+        &mut self,
+        topic: TopicId,
+        index: PartitionIndex,
+        (offset, epoch): (Offset, LeaderEpoch),
+        metadata: Option<&str>,
+        error_code: i16,
+    ) {
+        if error_code == ErrorCode::UnstableOffsetCommit.code() {
+            self.topics.insert(topic);
+            self.unstable.insert(topic);
+        } else if error_code == 0 && offset >= 0 && index >= 0 {
+            let metadata = metadata.filter(|it| it.len() <= TEXT_BYTES_MAX).unwrap_or_default().to_owned();
+            self.topics.insert(topic);
+            self.offsets.entry(topic).or_default().insert(index, Position { offset, epoch, metadata });
+        } else {
+            self.check(error_code);
+        }
+    }
+}
+
+pub(super) type SourceGroups = BTreeMap<String, SourceGroup>;
+
+#[derive(Default)]
+pub(super) struct Listing {
+    pub(super) coordinators: BTreeMap<String, NodeId>,
+    pub(super) share_groups: BTreeSet<String>,
+    /// Set if groups may be missing.
+    pub(super) error: Option<AdminError>,
+}
+
+pub(super) async fn in_time<T>(call: BoxFuture<'_, Result<T, AdminError>>) -> Result<T, AdminError> {
+    let timed_out =
+        |_| AdminError::Disconnected(format!("no response within {} s", SOURCE_TIMEOUT.as_secs()));
+    timeout(SOURCE_TIMEOUT, call).await.map_err(timed_out)?
+}
+
+/// Fails only if no broker of the source responds.
+pub(super) async fn list(client: &AdminClient, selected: &NameMatcher) -> Result<Listing, AdminError> {
+    let (brokers, request) = (in_time(Box::pin(client.broker_ids())).await?, ListGroupsRequest::default());
+    let calls: Vec<_> = brokers
+        .iter()
+        .map(|it| in_time(Box::pin(client.call(Target::Broker(*it), 0..=5, &request))))
+        .collect();
+    let (mut listing, mut count, mut bytes) = (Listing::default(), 0, 0);
+    for (broker, response) in brokers.into_iter().zip(join_all(calls).await) {
+        let groups = response.and_then(|it| Ok(KafkaError::check(it.error_code, None).map(|()| it.groups)?));
+        let groups = groups.unwrap_or_else(|error| {
+            listing.error = Some(AdminError::Other(format!("broker {broker}: {error}")));
+            Vec::new()
+        });
+        for group in
+            groups.iter().filter(|it| it.group_id.len() <= TEXT_BYTES_MAX && selected.matches(&it.group_id))
+        {
+            (count, bytes) = (count + 1, bytes + group.group_id.len());
+            if count > GROUPS_MAX || bytes > NAMES_BYTES_MAX {
+                let why = format!("the mirror selects more than {} groups. Exclude some", count - 1);
+                return Ok(Listing { error: Some(AdminError::Other(why)), ..listing });
+            } else if group.group_type.eq_ignore_ascii_case("share") {
+                listing.share_groups.insert(group.group_id.to_string());
+            } else {
+                listing.coordinators.insert(group.group_id.to_string(), broker);
+            }
+        }
+    }
+    Ok(listing)
+}
+
+pub(super) struct SourceReader<'a> {
+    pub(super) client: &'a AdminClient,
+    pub(super) mirror: &'a str,
+    pub(super) image: &'a MetadataImage,
+}
+
+/// Treats a source without the API like one without such groups.
+fn if_supported<T: Default>(response: Result<T, AdminError>) -> Result<T, AdminError> {
+    match response {
+        Err(AdminError::Kafka(error)) if error.code == ErrorCode::UnsupportedVersion => Ok(T::default()),
+        other => other,
+    }
+}
+
+impl SourceReader<'_> {
+    /// A fenced topic still has its own records, and may become an ordinary topic again.
+    fn copy_of(&self, name: &str) -> Option<TopicId> {
+        let topic = self.image.mirrored_topic(self.image.topics().get(name)?.id)?;
+        (topic.mirror == self.mirror && topic.state.is_copy() && topic.state != TopicState::Fenced)
+            .then_some(topic.id)
+    }
+
+    /// Returns an entry for each name. A listing omits the groups of a coordinator that is moving, so it never proves absence.
+    pub(super) async fn read(&self, names: Vec<&str>, listing: &Listing) -> SourceGroups {
+        let lookups: Vec<_> = names.iter().map(|name| self.coordinator(name, listing)).collect();
+        let (mut groups, mut by_broker) = (SourceGroups::new(), BTreeMap::<NodeId, Vec<GroupId>>::new());
+        for (name, coordinator) in names.iter().zip(join_all(lookups).await) {
+            match coordinator {
+                Ok(broker) => by_broker.entry(broker).or_default().push(text(name).into()),
+                Err(error) => _ = groups.insert((*name).to_owned(), SourceGroup::failed(error)),
+            }
+        }
+        let reads: Vec<_> =
+            by_broker.iter().map(|(broker, ids)| in_time(Box::pin(self.read_at(*broker, ids)))).collect();
+        for (ids, mut read) in by_broker.values().zip(join_all(reads).await) {
+            for id in ids {
+                let omitted = || AdminError::Other("the response omits the group".to_owned());
+                let group = read
+                    .as_mut()
+                    .map_err(|it| it.clone())
+                    .and_then(|it| it.remove(id.as_str()).ok_or_else(omitted));
+                groups.insert(id.to_string(), group.unwrap_or_else(SourceGroup::failed));
+            }
+        }
+        groups
+    }
+
+    async fn coordinator(&self, name: &str, listing: &Listing) -> Result<NodeId, AdminError> {
+        match listing.coordinators.get(name) {
+            Some(broker) => Ok(*broker),
+            None => in_time(Box::pin(self.client.coordinator(CoordinatorKind::Group, name))).await,
+        }
+    }
+
+    /// Reads the members before the offsets, so that the offsets of an empty group include the last member's commit.
+    async fn read_at(&self, broker: NodeId, ids: &[GroupId]) -> Result<SourceGroups, AdminError> {
+        let mut groups = self.describe_classic(broker, ids).await?;
+        self.describe_others(broker, &mut groups).await?;
+        let target = Target::Broker(broker);
+        if self.client.version::<OffsetFetchRequest>(target, 7..=9).await? >= BATCHED_FETCH_VERSION {
+            self.fetch_batched(target, ids, groups).await
+        } else {
+            self.fetch_pipelined(target, groups).await
+        }
+    }
+
+    /// Up to version 5, DescribeGroups reports a missing group and a group of another type as dead.
+    async fn describe_classic(&self, broker: NodeId, ids: &[GroupId]) -> Result<SourceGroups, AdminError> {
+        let request = DescribeGroupsRequest::default().with_groups(ids.to_vec());
+        let mut groups = SourceGroups::new();
+        for found in self
+            .client
+            .call(Target::Broker(broker), 0..=5, &request)
+            .await?
+            .groups
+            .into_iter()
+            .take(ids.len())
+        {
+            let mut group = SourceGroup::absent();
+            if found.group_state.as_str() != "Dead" || found.error_code != 0 {
+                self.described(&mut group, broker, (found.error_code, found.members.len()), Vec::new());
+            }
+            for member in found.members.into_iter().filter(|_| found.protocol_type.as_str() == "consumer") {
+                let names = classic_subscription(member.member_metadata);
+                group.knows_topics &= names.is_some();
+                group.topics.extend(names.iter().flatten().filter_map(|it| self.copy_of(it)));
+            }
+            groups.insert(found.group_id.to_string(), group);
+        }
+        Ok(groups)
+    }
+
+    async fn describe_others(&self, broker: NodeId, groups: &mut SourceGroups) -> Result<(), AdminError> {
+        let missing = |groups: &SourceGroups| {
+            let ids: Vec<GroupId> = groups
+                .iter()
+                .filter(|(_, it)| it.coordinator.is_none())
+                .map(|(id, _)| text(id).into())
+                .collect();
+            (!ids.is_empty()).then_some(ids)
+        };
+        let Some(group_ids) = missing(groups) else { return Ok(()) };
+        let request = ConsumerGroupDescribeRequest::default().with_group_ids(group_ids);
+        for found in if_supported(self.client.call(Target::Broker(broker), 0..=1, &request).await)?.groups {
+            let Some(group) = groups.get_mut(found.group_id.as_str()) else { continue };
+            let subscribed = found.members.iter().flat_map(|it| &it.subscribed_topic_names);
+            let assigned = found.members.iter().flat_map(|it| &it.target_assignment.topic_partitions);
+            let names = subscribed.chain(assigned.map(|it| &it.topic_name)).map(|it| it.as_str()).collect();
+            self.described(group, broker, (found.error_code, found.members.len()), names);
+        }
+        let Some(group_ids) = missing(groups) else { return Ok(()) };
+        let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
+        for found in if_supported(self.client.call(Target::Broker(broker), 0..=1, &request).await)?.groups {
+            let Some(group) = groups.get_mut(found.group_id.as_str()) else { continue };
+            let subtopologies = found.topology.and_then(|it| it.subtopologies).unwrap_or_default();
+            let names = subtopologies.iter().flat_map(|it| &it.source_topics).map(|it| it.as_str()).collect();
+            self.described(group, broker, (found.error_code, found.members.len()), names);
+        }
+        Ok(())
+    }
+
+    fn described(
+        &self,
+        group: &mut SourceGroup,
+        broker: NodeId,
+        (error_code, members): (i16, usize),
+        topics: Vec<&str>,
+    ) {
+        match ErrorCode::from_answer(error_code) {
+            ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion => return,
+            // A member is assigned a topic that the mirror's user may not describe.
+            ErrorCode::TopicAuthorizationFailed => (group.members, group.knows_topics) = (1, false),
+            _ => {
+                group.check(error_code);
+                group.members = members.try_into().unwrap_or(u32::MAX);
+            }
+        }
+        group.coordinator = Some(broker);
+        group.topics.extend(topics.into_iter().filter_map(|it| self.copy_of(it)));
+    }
+
+    async fn fetch_batched(
+        &self,
+        target: Target,
+        ids: &[GroupId],
+        mut described: SourceGroups,
+    ) -> Result<SourceGroups, AdminError> {
+        let all_topics = |id: &GroupId| OffsetFetchRequestGroup {
+            group_id: id.clone(),
+            topics: None,
+            ..Default::default()
+        };
+        let request = OffsetFetchRequest {
+            groups: ids.iter().map(all_topics).collect(),
+            require_stable: true,
+            ..Default::default()
+        };
+        let mut groups = SourceGroups::new();
+        for found in self.client.call(target, BATCHED_FETCH_VERSION..=9, &request).await?.groups {
+            let Some((name, mut group)) = described.remove_entry(found.group_id.as_str()) else { continue };
+            group.check(found.error_code);
+            for topic in &found.topics {
+                let Some(id) = self.copy_of(&topic.name) else { continue };
+                for it in &topic.partitions {
+                    let offset = (it.committed_offset, it.committed_leader_epoch);
+                    group.add_offset(id, it.partition_index, offset, it.metadata.as_deref(), it.error_code);
+                }
+            }
+            groups.insert(name, group);
+        }
+        Ok(groups)
+    }
+
+    async fn fetch_pipelined(
+        &self,
+        target: Target,
+        mut groups: SourceGroups,
+    ) -> Result<SourceGroups, AdminError> {
+        let fetches: Vec<_> =
+            groups.iter_mut().map(|(name, group)| self.fetch_one(target, name, group)).collect();
+        join_all(fetches).await.into_iter().collect::<Result<(), _>>()?;
+        Ok(groups)
+    }
+
+    async fn fetch_one(&self, target: Target, name: &str, group: &mut SourceGroup) -> Result<(), AdminError> {
+        let request = OffsetFetchRequest {
+            group_id: text(name).into(),
+            topics: None,
+            require_stable: true,
+            ..Default::default()
+        };
+        let found = self.client.call(target, 7..=7, &request).await?;
+        group.check(found.error_code);
+        for topic in &found.topics {
+            let Some(id) = self.copy_of(&topic.name) else { continue };
+            for it in &topic.partitions {
+                let offset = (it.committed_offset, it.committed_leader_epoch);
+                group.add_offset(id, it.partition_index, offset, it.metadata.as_deref(), it.error_code);
+            }
+        }
+        Ok(())
+    }
+
+    /// Commits as an admin client, which the source rejects as soon as the group has a member there.
+    pub(super) async fn commit(
+        &self,
+        broker: NodeId,
+        group: &str,
+        offsets: &ByPartition<Position>,
+    ) -> Result<(), AdminError> {
+        let mut request = OffsetCommitRequest { group_id: text(group).into(), ..Default::default() };
+        for (id, positions) in offsets {
+            let Some(topic) = self.image.topics().get_by_id(*id) else { continue };
+            let partitions = positions.iter().map(|(index, it)| OffsetCommitRequestPartition {
+                partition_index: *index,
+                committed_offset: it.offset,
+                committed_leader_epoch: it.epoch,
+                committed_metadata: Some(text(&it.metadata)),
+            });
+            let (name, partitions) = (text(&topic.name).into(), partitions.collect());
+            request.topics.push(OffsetCommitRequestTopic { name, partitions, ..Default::default() });
+        }
+        let response = in_time(Box::pin(self.client.call(Target::Broker(broker), 6..=9, &request))).await?;
+        let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
+        Ok(partitions.try_for_each(|it| KafkaError::check(it.error_code, None))?)
+    }
+}
