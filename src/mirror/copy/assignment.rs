@@ -1,0 +1,288 @@
+//! The right to copy one partition from one source leader. It applies the cursor's steps to the local log.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+
+use super::connection::{SourcePartition, Wanted};
+use super::cursor::{Cursor, FetchPosition, Fetched, Step};
+use super::led_partition::{LedPartition, LedState, Route};
+use super::limits::CommitWindow;
+use super::mirror_copy::MirrorCopy;
+use super::tombstones::GapCheck;
+use crate::replica::MirrorLogError;
+use crate::schema::mirror::{Failure, FailureCause, TopicChange};
+use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset};
+use crate::wire::batch::batches;
+
+/// How long a cause must persist before the topic fails.
+const PATIENCE_MS: Ms = 2_000;
+/// The same for a source leader whose epoch is below that of the copied records, and which is probably about to be fenced.
+const STALE_LEADER_PATIENCE_MS: Ms = 30_000;
+
+/// An offset that must be read with ListOffsets before the next fetch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lookup {
+    StartTime,
+    LogStart,
+}
+
+/// Why an assignment ends.
+pub(super) enum Interruption {
+    Retry(String),
+    Suspect(Failure),
+    EpochTooHigh(LeaderEpoch),
+}
+
+impl From<MirrorLogError> for Interruption {
+    fn from(error: MirrorLogError) -> Interruption {
+        let cause = match error {
+            MirrorLogError::EpochTooHigh(epoch) => return Interruption::EpochTooHigh(epoch),
+            MirrorLogError::NotLeader | MirrorLogError::Unavailable(_) => {
+                return Interruption::Retry(error.to_string());
+            }
+            MirrorLogError::EpochFell { .. } | MirrorLogError::Overlap { .. } => {
+                FailureCause::SourceTruncated
+            }
+            _ => FailureCause::InvalidBatch,
+        };
+        Interruption::Suspect(Failure { cause, message: error.to_string() })
+    }
+}
+
+impl From<ErrorCode> for Interruption {
+    fn from(error: ErrorCode) -> Interruption {
+        Interruption::Retry(format!("the source returned {}", error.name()))
+    }
+}
+
+/// One loop owns it at a time. Dropping it returns the partition to the router.
+pub(super) struct Assignment {
+    mirror: Arc<MirrorCopy>,
+    pub(super) led: Arc<LedPartition>,
+    pub(super) source: SourcePartition,
+    /// The assignment is valid while the partition's state points to this allocation.
+    claim: Arc<Route>,
+    leader_epoch: LeaderEpoch,
+    pub(super) cursor: Cursor,
+    pub(super) lookup: Option<Lookup>,
+    /// Connections up to this number were open when the last batch was compared, so they lead to the same process.
+    trusted_connections: u64,
+    followed_start: Offset,
+    window: CommitWindow,
+    /// Lets the source broker count its assignments.
+    _membership: Arc<()>,
+}
+
+impl Assignment {
+    /// Continues at the end of the local log. Blocks.
+    pub(super) fn open(
+        mirror: &Arc<MirrorCopy>,
+        led: Arc<LedPartition>,
+        route: Route,
+        membership: Arc<()>,
+    ) -> Option<Assignment> {
+        let claim = Arc::new(route);
+        let leader_epoch = {
+            let mut state = led.lock();
+            let epoch = state.leader_epoch.filter(|_| state.needs_assignment())?;
+            state.assignment = Arc::downgrade(&claim);
+            epoch
+        };
+        let cursor = read_cursor(&led)
+            .inspect_err(|error| led.lock().back_off(&error.to_string(), mirror.copier.now()))
+            .ok()?;
+        led.lock().progress.on_copied(cursor.next_offset(), 0, cursor.last_timestamp());
+        let starts_at_time = cursor.next_offset() == 0 && mirror.settings.options.start_at.is_some();
+        Some(Assignment {
+            mirror: Arc::clone(mirror),
+            source: SourcePartition::new(&led.partition, route),
+            led,
+            claim,
+            leader_epoch,
+            cursor,
+            lookup: starts_at_time.then_some(Lookup::StartTime),
+            trusted_connections: 0,
+            followed_start: 0,
+            window: CommitWindow::default(),
+            _membership: membership,
+        })
+    }
+
+    /// The partition's state, unless the assignment has been revoked.
+    fn state(&self) -> Option<parking_lot::MutexGuard<'_, LedState>> {
+        Some(self.led.lock()).filter(|state| state.assignment.as_ptr() == Arc::as_ptr(&self.claim))
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        self.state().is_some()
+    }
+
+    pub(super) fn set_session(&self, contact: Option<&Arc<AtomicI64>>) {
+        if let Some(mut state) = self.state() {
+            state.progress.set_session(contact.cloned());
+        }
+    }
+
+    /// The offset that the local high watermark has yet to reach before the next fetch.
+    pub(super) fn awaited_commit(&self) -> Option<Offset> {
+        Some(self.window.required)
+            .filter(|&offset| offset > 0 && offset > self.led.partition.high_watermark())
+    }
+
+    /// What to fetch on the connection with this number, when `opened` connections to the broker have been opened.
+    pub(super) fn wanted(&mut self, connection: u64, opened: u64) -> Wanted {
+        if connection > self.trusted_connections {
+            self.cursor.verify_again();
+            self.trusted_connections = opened;
+        }
+        (self.source.clone(), self.cursor.position())
+    }
+
+    pub(super) fn interrupt(self, why: Interruption) {
+        let Some(mut state) = self.state() else { return };
+        let now = self.mirror.copier.now();
+        match why {
+            Interruption::Retry(error) => state.back_off(&error, now),
+            Interruption::EpochTooHigh(epoch) => {
+                state.back_off(&format!("waiting for a local leader epoch above the source's {epoch}"), now);
+                self.mirror.request(state.topic.version(), TopicChange::RaiseEpochs(epoch));
+            }
+            Interruption::Suspect(failure) => {
+                drop(state);
+                let is_stale = (0..self.cursor.position().last_epoch).contains(&self.claim.leader_epoch);
+                self.mirror.suspect(
+                    &self.led,
+                    failure,
+                    if is_stale { STALE_LEADER_PATIENCE_MS } else { PATIENCE_MS },
+                );
+            }
+        }
+    }
+
+    pub(super) fn on_lookup(&mut self, offset: Offset) -> Result<(), Interruption> {
+        if self.lookup.take() == Some(Lookup::StartTime) {
+            self.cursor.skip_to(offset);
+            return Ok(());
+        }
+        let is_accepted = self.cursor.next_offset() < self.led.lock().accepted_below();
+        // If the gap hides an abort marker, the producer's next commit would expose the aborted records.
+        let may_hide_marker = is_accepted && self.led.partition.mirror_position()?.has_open_transaction;
+        self.cursor.on_source_start(offset, is_accepted && !may_hide_marker).map_err(|mut failure| {
+            if may_hide_marker && failure.cause == FailureCause::RecordsMissed {
+                failure.message += ", perhaps with the marker of an open transaction. Delete the local topic to copy it again";
+            }
+            Interruption::Suspect(failure)
+        })
+    }
+
+    /// Handles the response to a fetch of [`Assignment::wanted`], which is known to come from the pinned source topic.
+    pub(super) fn on_fetched(&mut self, fetched: &Fetched) -> Result<(), Interruption> {
+        let revoked = || Interruption::from(MirrorLogError::NotLeader);
+        let (now, settings) = (self.mirror.copier.now(), self.led.partition.settings());
+        let (log_end, was_empty) = (self.cursor.next_offset(), self.cursor.is_empty());
+        let stored = match self.cursor.on_fetched(fetched, settings.log.cleanup.compact, now) {
+            Step::Store { skip_to, records } => Some((skip_to, records)),
+            Step::Unverified => None,
+            Step::OutOfRange => {
+                self.lookup = Some(Lookup::LogStart);
+                return Ok(());
+            }
+            Step::Retry(error) => return Err(error.into()),
+            Step::Suspect(failure) => return Err(Interruption::Suspect(failure)),
+        };
+
+        let mut state = self.state().ok_or_else(revoked)?;
+        let is_forwarding = state.is_forwarding();
+        state.progress.on_high_watermark(fetched.high_watermark, is_forwarding, now);
+        state.is_verified = stored.is_some();
+        let Some((skip_to, records)) = stored else { return Ok(()) };
+        state.first_source_end.get_or_insert(fetched.high_watermark);
+        if was_empty {
+            state.empty_at = now;
+        }
+        let gaps = GapCheck {
+            now,
+            delete_retention_ms: settings.log.compaction.delete_retention_ms,
+            began_at: state.empty_at.max(self.mirror.settings.created_at),
+            written_after: state.progress.written_after(now),
+            log_end,
+            accepted_below: state.accepted_below(),
+        };
+        drop(state);
+
+        let end = self.cursor.next_offset();
+        if settings.log.cleanup.compact && gaps.is_overdue() {
+            let open =
+                self.led.partition.mirror_open_transactions().iter().map(|it| it.producer_id).collect();
+            gaps.run(&records, end, open).map_err(Interruption::Suspect)?;
+        }
+        if is_forwarding && let Some(end) = self.last_direct_write(&records) {
+            self.led.lock().progress.on_direct_write(end, now);
+        }
+        self.store(fetched, skip_to, &records)?;
+
+        let mut state = self.state().ok_or_else(revoked)?;
+        state.progress.on_copied(end, records.len(), self.cursor.last_timestamp());
+        if !records.is_empty() || self.cursor.backlog() == 0 {
+            state.clear_error();
+        }
+        Ok(())
+    }
+
+    fn store(
+        &mut self,
+        fetched: &Fetched,
+        skip_to: Option<Offset>,
+        records: &[u8],
+    ) -> Result<(), MirrorLogError> {
+        let (partition, now) = (&self.led.partition, self.mirror.copier.context.env.clock.now());
+        if let Some(offset) = skip_to {
+            partition.start_mirror_at(self.leader_epoch, offset, fetched.high_watermark, now)?;
+        }
+        let appended = if records.is_empty() {
+            Ok(0)
+        } else {
+            partition.append_mirrored(self.leader_epoch, records, now)
+        };
+        // After an append to a full disk, this may free the space for the next one.
+        let may_follow = matches!(appended, Ok(_) | Err(MirrorLogError::Unavailable(_)))
+            && !self.mirror.settings.options.keep_deleted;
+        if may_follow && fetched.log_start > self.followed_start && fetched.log_start <= self.cursor.log_end()
+        {
+            partition.follow_source_start(self.leader_epoch, fetched.log_start)?;
+            self.followed_start = fetched.log_start;
+        }
+        self.window.on_appended(appended? as usize, self.cursor.log_end());
+        Ok(())
+    }
+
+    /// The end of the last batch that a producer wrote to the source itself.
+    fn last_direct_write(&self, records: &[u8]) -> Option<Offset> {
+        let (forwarder, partition) = (&self.mirror.copier.forwarder, &self.led.partition);
+        let headers = batches(records).map_while(Result::ok).map(|it| it.header());
+        let direct = headers.filter(|it| {
+            !it.is_control() && !forwarder.was_forwarded(partition.topic_id(), partition.index(), *it)
+        });
+        direct.last().map(|it| it.next_offset())
+    }
+}
+
+impl Drop for Assignment {
+    fn drop(&mut self) {
+        if let Some(mut state) = self.state() {
+            state.revoke();
+            self.mirror.unassigned.notify_one();
+        }
+    }
+}
+
+/// Blocks.
+fn read_cursor(led: &LedPartition) -> Result<Cursor, MirrorLogError> {
+    let position = led.partition.mirror_position()?;
+    let end = FetchPosition { offset: position.log_end, last_epoch: position.last_epoch.unwrap_or(-1) };
+    let mut cursor = Cursor::new(position.log_start, end, led.partition.last_batch_header()?);
+    if position.next_offset > position.log_end {
+        cursor.skip_to(position.next_offset);
+    }
+    Ok(cursor)
+}

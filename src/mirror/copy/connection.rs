@@ -1,0 +1,312 @@
+//! One connection to a source broker, with its Fetch and ListOffsets requests. Every result is from the pinned source topic.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until, timeout};
+use uuid::Uuid;
+
+use super::cursor::{FetchPosition, Fetched};
+use super::led_partition::Route;
+use super::limits::{FETCH_BYTES, FETCH_BYTES_MAX, FETCH_BYTES_MIN, Traffic};
+use super::source_broker::SourceBroker;
+use crate::admin::{AdminClient, AdminError, Target};
+use crate::replica::Partition;
+use crate::schema::api::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
+use crate::schema::api::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use crate::schema::api::metadata_request::MetadataRequestTopic;
+use crate::schema::api::{
+    BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, MetadataRequest, TopicName,
+};
+use crate::schema::text;
+use crate::types::{ErrorCode, FastMap, Ms, Offset, PartitionIndex};
+
+/// The last version of Fetch that names topics, and the first with the last fetched epoch.
+const FETCH_BY_NAME: i16 = 12;
+const FETCH_BY_ID: i16 = 13;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Fetches shrink when they take longer than this, so that they do not time out on a slow link.
+const SLOW_FETCH: Duration = Duration::from_secs(4);
+const THROTTLE_TIME_MAX_MS: i32 = 60_000;
+
+pub(super) type Key = (TopicName, PartitionIndex);
+pub(super) type Wanted = (SourcePartition, FetchPosition);
+
+#[derive(Clone)]
+pub(super) struct SourcePartition {
+    pub(super) key: Key,
+    pub(super) route: Route,
+}
+
+impl SourcePartition {
+    pub(super) fn new(partition: &Partition, route: Route) -> SourcePartition {
+        SourcePartition { key: (text(partition.topic()).into(), partition.index()), route }
+    }
+}
+
+pub(super) struct FetchPlan {
+    /// The id and the epoch.
+    pub(super) session: (i32, i32),
+    pub(super) wait_ms: i32,
+    pub(super) wanted: Vec<Wanted>,
+    pub(super) forgotten: Vec<SourcePartition>,
+}
+
+#[derive(Default)]
+pub(super) struct FetchResult {
+    pub(super) session_id: i32,
+    pub(super) partitions: FastMap<Key, Fetched>,
+    pub(super) bytes: usize,
+    /// The partitions that the response omits have not changed. That is not so if the source throttles, or has lost the session.
+    pub(super) is_complete: bool,
+}
+
+pub(super) struct SourceConnection {
+    broker: Arc<SourceBroker>,
+    client: AdminClient,
+    /// Identifies the socket, which the client replaces without notice.
+    link: Weak<dyn Send + Sync>,
+    /// The position of that socket among all that have been opened to the broker.
+    pub(super) number: u64,
+    /// The topics of the current request or session.
+    names: FastMap<Uuid, TopicName>,
+    ids: FastMap<TopicName, Uuid>,
+    /// The largest fetch that is expected to finish in time.
+    bytes_max: usize,
+    throttled_until: Option<Instant>,
+}
+
+/// Limits the time of a request to the source.
+pub(super) async fn in_time<T>(request: impl Future<Output = Result<T, AdminError>>) -> Result<T, String> {
+    match timeout(REQUEST_TIMEOUT, request).await {
+        Ok(result) => result.map_err(|error| error.to_string()),
+        Err(_) => Err(format!("the source did not respond within {} s", REQUEST_TIMEOUT.as_secs())),
+    }
+}
+
+impl SourceConnection {
+    pub(super) fn new(broker: &Arc<SourceBroker>) -> SourceConnection {
+        SourceConnection {
+            broker: Arc::clone(broker),
+            client: broker.new_client(),
+            link: Weak::<()>::new(),
+            number: 0,
+            names: FastMap::default(),
+            ids: FastMap::default(),
+            bytes_max: FETCH_BYTES,
+            throttled_until: None,
+        }
+    }
+
+    fn target(&self) -> Target {
+        Target::Broker(self.broker.node)
+    }
+
+    /// Connects if necessary. Returns true if the socket is a new one.
+    pub(super) async fn open(&mut self) -> Result<bool, String> {
+        let link: Arc<dyn Send + Sync> = in_time(self.client.link(self.target())).await?;
+        let is_new = !Weak::ptr_eq(&self.link, &Arc::downgrade(&link));
+        if is_new {
+            (self.link, self.number) = (Arc::downgrade(&link), self.broker.count_connection());
+        }
+        Ok(is_new)
+    }
+
+    /// Closes the connection after an error. The next one uses the broker's latest address.
+    pub(super) fn close(&mut self, error: &str) {
+        self.broker.mirror.warn(&format!("read from source broker {}", self.broker.node), error);
+        self.client = self.broker.new_client();
+        self.bytes_max = (self.bytes_max / 4).max(FETCH_BYTES_MIN);
+    }
+
+    /// Waits for the source's quota and the mirror's throttle. Returns the size for [`SourceConnection::fetch`].
+    pub(super) async fn admit(&mut self, traffic: Traffic, bytes: usize) -> usize {
+        if let Some(until) = self.throttled_until.take() {
+            sleep_until(until).await;
+        }
+        self.broker.mirror.admit(traffic, bytes.clamp(FETCH_BYTES_MIN, self.bytes_max)).await
+    }
+
+    pub(super) async fn fetch(
+        &mut self,
+        traffic: Traffic,
+        plan: FetchPlan,
+        bytes: usize,
+    ) -> Result<FetchResult, String> {
+        let newest = if self.broker.has_topic_ids { FETCH_BY_ID } else { FETCH_BY_NAME };
+        let version =
+            in_time(self.client.version::<FetchRequest>(self.target(), FETCH_BY_NAME..=newest)).await?;
+        if self.open().await? {
+            // The plan does not compare the last batches.
+            return Err("the source closed the connection".to_owned());
+        }
+        let is_incremental = plan.session.1 > 0;
+        if !is_incremental {
+            self.names.clear();
+            self.ids.clear();
+        }
+        // One partition of a backfill may fill the response. That reads sequentially, and wastes only one partial batch.
+        let request =
+            self.fetch_request(&plan, bytes, if traffic == Traffic::Tail { FETCH_BYTES / 2 } else { bytes });
+        let sent_at = Instant::now();
+        let response = in_time(self.client.call(self.target(), version..=version, &request)).await?;
+        let elapsed = sent_at.elapsed();
+        self.broker.observe_round_trip(elapsed);
+        if response.throttle_time_ms > 0 {
+            let ms = response.throttle_time_ms.min(THROTTLE_TIME_MAX_MS);
+            self.throttled_until = Some(Instant::now() + Duration::from_millis(ms as u64));
+        }
+        let mut result = match ErrorCode::from_answer(response.error_code) {
+            ErrorCode::None => self.fetch_result(response, version),
+            _ if is_incremental => FetchResult::default(),
+            error => return Err(format!("the source rejected a fetch with {}", error.name())),
+        };
+        self.broker.mirror.record(traffic, bytes, result.bytes);
+        if elapsed > SLOW_FETCH {
+            self.bytes_max = (self.bytes_max / 2).max(FETCH_BYTES_MIN);
+        } else if elapsed < SLOW_FETCH / 4 {
+            self.bytes_max = (4 * result.bytes).clamp(self.bytes_max, FETCH_BYTES_MAX);
+        }
+        if version == FETCH_BY_NAME {
+            let unconfirmed =
+                self.unconfirmed(result.partitions.keys().map(|key| key.0.clone()).collect()).await?;
+            for (_, fetched) in result
+                .partitions
+                .iter_mut()
+                .filter(|(key, it)| !it.error.is_err() && unconfirmed.contains(&key.0))
+            {
+                fetched.error = ErrorCode::InconsistentTopicId;
+            }
+        }
+        Ok(result)
+    }
+
+    fn fetch_request(&mut self, plan: &FetchPlan, bytes: usize, partition_bytes: usize) -> FetchRequest {
+        let partition = |(source, position): &Wanted| {
+            FetchPartition::default()
+                .with_partition(source.key.1)
+                .with_current_leader_epoch(source.route.leader_epoch)
+                .with_fetch_offset(position.offset)
+                .with_last_fetched_epoch(position.last_epoch)
+                .with_partition_max_bytes(partition_bytes as i32)
+        };
+        let topics = plan.wanted.chunk_by(|a, b| a.0.key.0 == b.0.key.0).map(|run| {
+            let (name, id) = (&run[0].0.key.0, run[0].0.route.topic_id.0);
+            self.names.insert(id, name.clone());
+            self.ids.insert(name.clone(), id);
+            FetchTopic::default()
+                .with_topic(name.clone())
+                .with_topic_id(id)
+                .with_partitions(run.iter().map(partition).collect())
+        });
+        let forgotten = plan.forgotten.iter().map(|it| {
+            ForgottenTopic::default()
+                .with_topic(it.key.0.clone())
+                .with_topic_id(it.route.topic_id.0)
+                .with_partitions(vec![it.key.1])
+        });
+        FetchRequest::default()
+            .with_max_wait_ms(plan.wait_ms)
+            .with_min_bytes(1)
+            .with_max_bytes(bytes as i32)
+            .with_session_id(plan.session.0)
+            .with_session_epoch(plan.session.1)
+            .with_topics(topics.collect())
+            .with_forgotten_topics_data(forgotten.collect())
+    }
+
+    fn fetch_result(&self, response: FetchResponse, version: i16) -> FetchResult {
+        let is_complete = response.throttle_time_ms <= 0;
+        let mut result =
+            FetchResult { session_id: response.session_id, is_complete, ..FetchResult::default() };
+        for topic in response.responses {
+            // The response's own name would keep its whole buffer allocated.
+            let name = match version {
+                FETCH_BY_NAME => self.ids.get_key_value(&topic.topic).map(|(name, _)| name),
+                _ => self.names.get(&topic.topic_id),
+            };
+            let Some(name) = name else { continue };
+            for partition in topic.partitions {
+                let fetched = Fetched {
+                    error: ErrorCode::from_answer(partition.error_code),
+                    high_watermark: partition.high_watermark,
+                    log_start: partition.log_start_offset,
+                    diverges_at: Some(partition.diverging_epoch.end_offset).filter(|&offset| offset >= 0),
+                    records: partition.records.unwrap_or_default(),
+                    is_first: is_complete && result.bytes == 0,
+                };
+                result.bytes += fetched.records.len();
+                result.partitions.insert((name.clone(), partition.partition_index), fetched);
+            }
+        }
+        result
+    }
+
+    /// The offset at `timestamp` for each partition, in their order. It is negative if there is none.
+    pub(super) async fn list_offsets(
+        &mut self,
+        partitions: &[SourcePartition],
+        timestamp: Ms,
+    ) -> Result<Vec<Result<Offset, ErrorCode>>, String> {
+        self.ids = partitions.iter().map(|it| (it.key.0.clone(), it.route.topic_id.0)).collect();
+        let mut topics: FastMap<TopicName, Vec<_>> = FastMap::default();
+        for SourcePartition { key, route } in partitions {
+            let partition = ListOffsetsPartition {
+                partition_index: key.1,
+                current_leader_epoch: route.leader_epoch,
+                timestamp,
+            };
+            topics.entry(key.0.clone()).or_default().push(partition);
+        }
+        let request = ListOffsetsRequest {
+            replica_id: BrokerId(-1),
+            topics: topics
+                .into_iter()
+                .map(|(name, partitions)| ListOffsetsTopic { name, partitions })
+                .collect(),
+            ..ListOffsetsRequest::default()
+        };
+        // From version 5 on, a new leader returns OFFSET_NOT_AVAILABLE while its high watermark is stale.
+        let response = in_time(self.client.call(self.target(), 5..=7, &request)).await?;
+        let unconfirmed = self.unconfirmed(self.ids.keys().cloned().collect()).await?;
+        let mut offsets = FastMap::default();
+        for topic in response.topics {
+            for partition in topic.partitions {
+                let offset = match ErrorCode::from_answer(partition.error_code) {
+                    ErrorCode::None if unconfirmed.contains(&topic.name) => {
+                        Err(ErrorCode::InconsistentTopicId)
+                    }
+                    ErrorCode::None if timestamp < 0 && partition.offset < 0 => {
+                        Err(ErrorCode::OffsetNotAvailable)
+                    }
+                    ErrorCode::None => Ok(partition.offset),
+                    error => Err(error),
+                };
+                offsets.insert((topic.name.clone(), partition.partition_index), offset);
+            }
+        }
+        Ok(partitions
+            .iter()
+            .map(|it| offsets.get(&it.key).copied().unwrap_or(Err(ErrorCode::UnknownServerError)))
+            .collect())
+    }
+
+    /// Returns the topics that do not have their expected id at this broker. Asking after a response by name rules out that the response
+    /// was from a recreated topic.
+    async fn unconfirmed(&self, mut names: BTreeSet<TopicName>) -> Result<BTreeSet<TopicName>, String> {
+        if names.is_empty() || !self.broker.has_topic_ids {
+            return Ok(BTreeSet::new());
+        }
+        let topics = names.iter().map(|name| MetadataRequestTopic::default().with_name(Some(name.clone())));
+        let request = MetadataRequest::default()
+            .with_topics(Some(topics.collect()))
+            .with_allow_auto_topic_creation(false);
+        for topic in in_time(self.client.call(self.target(), 10..=12, &request)).await?.topics {
+            if let Some(name) = topic.name.filter(|name| self.ids.get(name) == Some(&topic.topic_id)) {
+                names.remove(&name);
+            }
+        }
+        Ok(names)
+    }
+}

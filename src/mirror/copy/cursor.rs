@@ -1,0 +1,329 @@
+//! Where the copy of one partition continues, and what a response of the source means for it. Pure.
+
+use bytes::Bytes;
+
+use crate::schema::mirror::{Failure, FailureCause};
+use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset};
+use crate::wire::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES, MAGIC, batches};
+
+/// How long and how often the source must return nothing below its high watermark before those offsets count as compacted away. A
+/// single empty response may be due to a slow disk.
+const END_GAP_MS: Ms = 5_000;
+const END_GAP_RESPONSES: u32 = 10;
+/// The position of the magic byte, which is the same in all record formats.
+const MAGIC_AT: usize = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct FetchPosition {
+    pub(super) offset: Offset,
+    pub(super) last_epoch: LeaderEpoch,
+}
+
+/// One partition of a fetch response.
+pub(super) struct Fetched {
+    pub(super) error: ErrorCode,
+    pub(super) high_watermark: Offset,
+    pub(super) log_start: Offset,
+    pub(super) diverges_at: Option<Offset>,
+    pub(super) records: Bytes,
+    /// No earlier partition of the response has records, so the size limits cannot have kept the first batch out.
+    pub(super) is_first: bool,
+}
+
+impl Fetched {
+    /// Where the next fetch starts if these records are stored, unless they are the source's last.
+    pub(super) fn continues_at(&self) -> Option<FetchPosition> {
+        let last = batches(&self.records).map_while(Result::ok).last()?.header();
+        (last.next_offset() < self.high_watermark).then(|| position_after(last))
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// The source's log continues the copy. Move the log to `skip_to`, then append `records`: whole batches, possibly none.
+    Store {
+        skip_to: Option<Offset>,
+        records: Bytes,
+    },
+    /// The last batch has not been compared yet.
+    Unverified,
+    /// Read the source's log start offset, for [`Cursor::on_source_start`].
+    OutOfRange,
+    Retry(ErrorCode),
+    /// The topic fails if this persists.
+    Suspect(Failure),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verification {
+    /// The next fetch starts inside the last batch.
+    Pending,
+    /// The source's high watermark is below the copy's end. The next fetch starts at that end, which the source rejects only if its
+    /// log is shorter too.
+    Probing,
+    Done,
+}
+
+/// A cursor assumes that each [`Step::Store`] succeeds. It is discarded otherwise.
+pub(super) struct Cursor {
+    next: FetchPosition,
+    /// Below `next` while a skip is pending.
+    log_end: Offset,
+    is_empty: bool,
+    last_batch: Option<[u8; HEADER_BYTES]>,
+    verification: Verification,
+    source_end: Offset,
+    /// The time of the first of the consecutive responses that lacked records without a reason, and their number.
+    empty_responses: Option<(Ms, u32)>,
+}
+
+impl Cursor {
+    /// `last_batch` is `None` if it is no longer on the disk.
+    pub(super) fn new(
+        log_start: Offset,
+        end: FetchPosition,
+        last_batch: Option<[u8; HEADER_BYTES]>,
+    ) -> Cursor {
+        let is_empty = log_start >= end.offset;
+        let mut cursor = Cursor {
+            next: if is_empty { FetchPosition { last_epoch: -1, ..end } } else { end },
+            log_end: end.offset,
+            is_empty,
+            last_batch: None,
+            verification: Verification::Done,
+            source_end: -1,
+            empty_responses: None,
+        };
+        if let Some(header) =
+            last_batch.filter(|it| !is_empty && BatchHeader::of(it).next_offset() == end.offset)
+        {
+            cursor.advance_past(BatchHeader::of(&header), &header);
+        }
+        cursor.verify_again();
+        cursor
+    }
+
+    pub(super) fn position(&self) -> FetchPosition {
+        FetchPosition {
+            offset: self.next.offset - Offset::from(self.verification == Verification::Pending),
+            ..self.next
+        }
+    }
+
+    pub(super) fn next_offset(&self) -> Offset {
+        self.next.offset
+    }
+
+    pub(super) fn log_end(&self) -> Offset {
+        self.log_end
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.is_empty
+    }
+
+    pub(super) fn last_timestamp(&self) -> Option<Ms> {
+        self.last_batch.as_ref().map(|it| BatchHeader::of(it).max_timestamp()).filter(|&it| it >= 0)
+    }
+
+    /// The number of offsets that the source is known to have from the fetch position on.
+    pub(super) fn backlog(&self) -> i64 {
+        self.source_end.saturating_sub(self.position().offset).max(0)
+    }
+
+    /// The source may have restarted, lost its tail and rewritten it in the same leader epoch.
+    pub(super) fn verify_again(&mut self) {
+        if self.last_batch.is_some() {
+            self.verification = Verification::Pending;
+        }
+    }
+
+    /// Continues at a higher offset. The log follows with the next response, whose first batch may begin before that offset.
+    pub(super) fn skip_to(&mut self, offset: Offset) {
+        self.next = FetchPosition { offset: offset.max(self.next.offset), last_epoch: -1 };
+        (self.last_batch, self.verification) = (None, Verification::Done);
+    }
+
+    /// Explains [`Step::OutOfRange`].
+    pub(super) fn on_source_start(&mut self, start: Offset, accepts_gap: bool) -> Result<(), Failure> {
+        let next = self.next.offset;
+        if start <= self.position().offset {
+            return Err(truncated(format!(
+                "the source's log does not reach offset {next} in leader epoch {}, where the copy ends",
+                self.next.last_epoch
+            )));
+        }
+        if start > next && !self.is_empty && !accepts_gap {
+            let message =
+                format!("the source deleted offsets {next} to {} before they were copied", start - 1);
+            return Err(Failure { cause: FailureCause::RecordsMissed, message });
+        }
+        self.skip_to(start);
+        Ok(())
+    }
+
+    /// Handles the response to a fetch at [`Cursor::position`].
+    pub(super) fn on_fetched(&mut self, fetched: &Fetched, is_compacted: bool, now: Ms) -> Step {
+        match (fetched.error, fetched.diverges_at) {
+            (ErrorCode::None, None) if fetched.high_watermark < 0 => {
+                Step::Retry(ErrorCode::OffsetNotAvailable)
+            }
+            (ErrorCode::None, None) => {
+                self.on_records(fetched, is_compacted, now).unwrap_or_else(Step::Suspect)
+            }
+            (ErrorCode::None, Some(offset)) => Step::Suspect(truncated(format!(
+                "the source's log diverges at or before offset {offset}, and the copy ends at {}",
+                self.next.offset
+            ))),
+            (ErrorCode::OffsetOutOfRange, _) => Step::OutOfRange,
+            (error, _) => Step::Retry(error),
+        }
+    }
+
+    fn on_records(&mut self, fetched: &Fetched, is_compacted: bool, now: Ms) -> Result<Step, Failure> {
+        self.source_end = fetched.high_watermark;
+        let may_be_gap = is_compacted && fetched.is_first && fetched.records.is_empty();
+        if !self.verify(fetched, may_be_gap)? {
+            return Ok(Step::Unverified);
+        }
+        if may_be_gap && self.backlog() > 0 {
+            let (since, count) = self.empty_responses.get_or_insert((now, 0));
+            *count += 1;
+            if now - *since >= END_GAP_MS && *count >= END_GAP_RESPONSES {
+                self.skip_to(self.source_end);
+            }
+        }
+        let (from, log_end) = (self.next.offset, self.log_end);
+        let records = self.take_new_batches(fetched)?;
+        let start = match BatchHeader::new(&records) {
+            Some(first) => first.base_offset().min(from),
+            None if from == self.source_end => from,
+            None => return Ok(Step::Store { skip_to: None, records }),
+        };
+        (self.log_end, self.empty_responses) = (self.next.offset, None);
+        Ok(Step::Store { skip_to: (start > log_end).then_some(start), records })
+    }
+
+    /// Returns true once the source is known to have the copy's last batch, or to have compacted it away.
+    fn verify(&mut self, fetched: &Fetched, may_be_gap: bool) -> Result<bool, Failure> {
+        let Some(ours) = self.last_batch.as_ref().map(BatchHeader::of) else { return Ok(true) };
+        self.verification = match (self.verification, BatchHeader::new(&fetched.records)) {
+            _ if fetched.high_watermark < self.next.offset => Verification::Probing,
+            (Verification::Done, _) => Verification::Done,
+            (Verification::Pending, Some(theirs)) => {
+                if theirs.base_offset() < self.next.offset && !is_same_batch(ours, theirs) {
+                    return Err(truncated(format!(
+                        "the source has other records at offsets {} to {} than were copied from it",
+                        ours.base_offset(),
+                        ours.last_offset()
+                    )));
+                }
+                Verification::Done
+            }
+            (Verification::Pending, None) if may_be_gap => Verification::Done,
+            _ => Verification::Pending,
+        };
+        Ok(self.verification == Verification::Done)
+    }
+
+    /// Advances past the whole batches that the copy lacks, and returns them. An invalid batch is an error once it is the first.
+    fn take_new_batches(&mut self, fetched: &Fetched) -> Result<Bytes, Failure> {
+        let (mut start, mut end) = (0, 0);
+        while end < fetched.records.len() {
+            match self.check_batch(&fetched.records[end..], fetched.is_first && end == 0) {
+                Ok(Some(batch)) if batch.header().next_offset() > self.next.offset => {
+                    end += batch.bytes().len();
+                    self.advance_past(batch.header(), batch.bytes());
+                }
+                Ok(Some(known)) if start == end => {
+                    end += known.bytes().len();
+                    start = end;
+                }
+                Err(failure) if start == end => return Err(failure),
+                _ => break,
+            }
+        }
+        Ok(fetched.records.slice(start..end))
+    }
+
+    /// Returns `None` for the partial batch with which a response may end.
+    fn check_batch<'a>(&self, bytes: &'a [u8], must_be_whole: bool) -> Result<Option<Batch<'a>>, Failure> {
+        let invalid = |why: &str| Failure {
+            cause: FailureCause::InvalidBatch,
+            message: format!("the source's batch at offset {} cannot be copied: {why}", self.next.offset),
+        };
+        // A message of an old format can be shorter than a batch header.
+        if bytes.get(MAGIC_AT).is_some_and(|&magic| magic < MAGIC as u8) {
+            return Err(invalid("it has a record format from before Kafka 0.11"));
+        }
+        let batch = match Batch::first_of(bytes) {
+            Ok(batch) => batch,
+            Err(BatchError::Truncated { .. }) if !must_be_whole => return Ok(None),
+            Err(error) => return Err(invalid(&error.to_string())),
+        };
+        let (base, next) = (batch.header().base_offset(), batch.header().next_offset());
+        if base < 0 || next <= base {
+            return Err(invalid("its offsets are out of range"));
+        }
+        if base < self.log_end && next > self.log_end && !self.is_empty {
+            return Err(truncated(format!(
+                "the source's batch of offsets {base} to {} spans offset {}, where the copy ends",
+                next - 1,
+                self.log_end
+            )));
+        }
+        // The checksum does not cover the base offset, and a corrupt one would move the copy past records that it lacks.
+        match base >= self.source_end {
+            true if must_be_whole => Err(invalid("it is above the source's high watermark")),
+            true => Ok(None),
+            false => Ok(Some(batch)),
+        }
+    }
+
+    fn advance_past(&mut self, header: BatchHeader<'_>, bytes: &[u8]) {
+        self.next = position_after(header);
+        self.log_end = self.next.offset;
+        self.last_batch = bytes.first_chunk().copied().filter(|_| !is_filler(header));
+        self.is_empty = false;
+    }
+}
+
+/// True for a batch that only occupies offsets. The local log may have written it, so it says nothing about the source.
+fn is_filler(batch: BatchHeader<'_>) -> bool {
+    batch.records_count() == 0 && !batch.has_producer_id()
+}
+
+fn position_after(batch: BatchHeader<'_>) -> FetchPosition {
+    let last_epoch = if is_filler(batch) { -1 } else { batch.partition_leader_epoch().max(-1) };
+    FetchPosition { offset: batch.next_offset(), last_epoch }
+}
+
+/// True if compaction has removed none of the batch's records.
+pub(super) fn has_all_records(batch: BatchHeader<'_>) -> bool {
+    i64::from(batch.records_count()) > i64::from(batch.last_offset_delta())
+}
+
+/// Compaction on either side changes the checksum, but keeps the offsets, the epoch and the producer.
+fn is_same_batch(ours: BatchHeader<'_>, theirs: BatchHeader<'_>) -> bool {
+    let identity = |it: BatchHeader<'_>| {
+        (
+            it.base_offset(),
+            it.last_offset(),
+            it.partition_leader_epoch(),
+            it.producer_id(),
+            it.base_sequence(),
+        )
+    };
+    let is_rewritten = |it: BatchHeader<'_>| !has_all_records(it) || it.has_delete_horizon();
+    is_filler(theirs)
+        || identity(ours) == identity(theirs)
+            && (ours.crc() == theirs.crc() || is_rewritten(ours) || is_rewritten(theirs))
+}
+
+fn truncated(message: String) -> Failure {
+    Failure { cause: FailureCause::SourceTruncated, message }
+}
+
+#[cfg(test)]
+#[path = "cursor_test.rs"]
+mod tests;

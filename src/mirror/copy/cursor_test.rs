@@ -1,0 +1,151 @@
+use super::*;
+use crate::wire::batch::{set_base_offset, without_records};
+use crate::wire::records::BatchBuilder;
+
+fn batch(offsets: std::ops::Range<Offset>, value: &str) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(offsets.start).leader_epoch(3).producer(7, 0, 0);
+    for _ in offsets {
+        builder.append(1, Some(b"k"), Some(value.as_bytes()));
+    }
+    builder.finish()
+}
+
+fn emptied(batch: &[u8]) -> Vec<u8> {
+    without_records(BatchHeader::new(batch).unwrap()).to_vec()
+}
+
+fn fetched(high_watermark: Offset, records: &[u8]) -> Fetched {
+    let records = Bytes::copy_from_slice(records);
+    Fetched {
+        error: ErrorCode::None,
+        high_watermark,
+        log_start: 0,
+        diverges_at: None,
+        records,
+        is_first: true,
+    }
+}
+
+fn feed(cursor: &mut Cursor, high_watermark: Offset, records: &[u8]) -> Step {
+    cursor.on_fetched(&fetched(high_watermark, records), false, 0)
+}
+
+fn store(skip_to: Option<Offset>, records: &[u8]) -> Step {
+    Step::Store { skip_to, records: Bytes::copy_from_slice(records) }
+}
+
+fn cause(step: Step) -> FailureCause {
+    let Step::Suspect(failure) = step else { panic!("{step:?}") };
+    failure.cause
+}
+
+/// A copy of offsets 0 to 9 on a new connection.
+fn reconnected() -> Cursor {
+    Cursor::new(0, FetchPosition { offset: 10, last_epoch: 3 }, batch(5..10, "a").first_chunk().copied())
+}
+
+fn fresh() -> Cursor {
+    Cursor::new(0, FetchPosition { offset: 0, last_epoch: -1 }, None)
+}
+
+fn verified() -> Cursor {
+    let mut cursor = reconnected();
+    assert_eq!(feed(&mut cursor, 10, &batch(5..10, "a")), store(None, &[]));
+    cursor
+}
+
+#[test]
+fn gaps_and_empty_batches_are_stored_and_a_partial_batch_is_not() {
+    let far = 1 << 40;
+    let whole = [batch(12..14, "b"), emptied(&batch(far..far + 5, "c"))].concat();
+    let partial = batch(far + 5..far + 6, "d");
+    for length in 0..partial.len() {
+        let (mut cursor, response) = (verified(), fetched(far + 6, &[&whole, &partial[..length]].concat()));
+        assert_eq!(cursor.on_fetched(&response, true, 0), store(None, &whole));
+        assert_eq!(cursor.position(), FetchPosition { offset: far + 5, last_epoch: 3 });
+        assert_eq!(response.continues_at(), Some(cursor.position()));
+    }
+}
+
+#[test]
+fn a_tail_that_was_rewritten_in_the_same_epoch_is_found() {
+    assert_eq!(reconnected().position().offset, 9);
+    for other in [batch(5..10, "b"), batch(8..12, "a")] {
+        assert_eq!(cause(feed(&mut reconnected(), 20, &other)), FailureCause::SourceTruncated);
+    }
+    assert_eq!(cause(feed(&mut verified(), 20, &batch(8..12, "a"))), FailureCause::SourceTruncated);
+}
+
+#[test]
+fn a_last_batch_that_was_compacted_or_deleted_is_no_truncation() {
+    for last in [batch(5..10, "a"), emptied(&batch(5..10, "a")), Vec::new()] {
+        assert_eq!(
+            feed(&mut reconnected(), 20, &[last, batch(10..12, "b")].concat()),
+            store(None, &batch(10..12, "b"))
+        );
+    }
+    let mut cursor = reconnected();
+    cursor.on_source_start(10, false).unwrap();
+    assert_eq!(feed(&mut cursor, 10, &[]), store(None, &[]));
+}
+
+#[test]
+fn a_stale_high_watermark_is_no_truncation_but_a_shorter_log_is() {
+    let mut cursor = reconnected();
+    assert_eq!(feed(&mut cursor, 5, &[]), Step::Unverified);
+    assert_eq!((cursor.position().offset, cursor.backlog()), (10, 0));
+    assert_eq!(feed(&mut cursor, 12, &batch(10..12, "b")), Step::Unverified);
+    assert_eq!(feed(&mut cursor, 12, &batch(5..10, "a")), store(None, &[]));
+
+    let rejected = Fetched { error: ErrorCode::OffsetOutOfRange, ..fetched(-1, &[]) };
+    assert_eq!(cursor.on_fetched(&rejected, false, 0), Step::OutOfRange);
+    assert_eq!(cursor.on_source_start(0, true).unwrap_err().cause, FailureCause::SourceTruncated);
+    let diverged = Fetched { diverges_at: Some(5), ..fetched(20, &[]) };
+    assert_eq!(cause(verified().on_fetched(&diverged, false, 0)), FailureCause::SourceTruncated);
+}
+
+#[test]
+fn retention_may_overtake_only_an_empty_copy_or_with_consent() {
+    assert_eq!(verified().on_source_start(100, false).unwrap_err().cause, FailureCause::RecordsMissed);
+    for (mut cursor, accepts_gap) in [(verified(), true), (fresh(), false)] {
+        cursor.on_source_start(100, accepts_gap).unwrap();
+        assert_eq!(cursor.position(), FetchPosition { offset: 100, last_epoch: -1 });
+        assert_eq!(feed(&mut cursor, 105, &[]), store(None, &[]));
+        assert_eq!(feed(&mut cursor, 105, &batch(98..105, "b")), store(Some(98), &batch(98..105, "b")));
+    }
+}
+
+#[test]
+fn a_copy_can_start_at_the_end() {
+    let mut cursor = fresh();
+    cursor.skip_to(100);
+    assert_eq!(feed(&mut cursor, 100, &[]), store(Some(100), &[]));
+    assert_eq!(feed(&mut cursor, 100, &[]), store(None, &[]));
+}
+
+#[test]
+fn a_gap_at_the_end_is_skipped_only_on_lasting_evidence() {
+    let skipped_at = |is_compacted, is_first| {
+        let (mut cursor, empty) = (verified(), Fetched { is_first, ..fetched(20, &[]) });
+        (0..100)
+            .map(|round| round * 100)
+            .find(|&now| cursor.on_fetched(&empty, is_compacted, now) == store(Some(20), &[]))
+    };
+    assert_eq!(
+        [skipped_at(true, true), skipped_at(true, false), skipped_at(false, true)],
+        [Some(END_GAP_MS), None, None]
+    );
+}
+
+#[test]
+fn an_invalid_batch_fails_after_the_batches_before_it() {
+    let good = batch(10..12, "b");
+    let (mut old, mut overflowing) = (batch(12..14, "c")[..30].to_vec(), batch(12..14, "c"));
+    old[MAGIC_AT] = 1;
+    set_base_offset(&mut overflowing, Offset::MAX);
+    for bad in [old, overflowing, batch(500..501, "c"), batch(12..14, "c")[..70].to_vec()] {
+        let mut cursor = verified();
+        assert_eq!(feed(&mut cursor, 20, &[&good[..], &bad].concat()), store(None, &good));
+        assert_eq!(cause(feed(&mut cursor, 20, &bad)), FailureCause::InvalidBatch);
+    }
+}

@@ -1,0 +1,175 @@
+//! A mirrored partition that this broker leads: the state that the loops and the status share.
+
+use std::sync::{Arc, Weak};
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::progress::Progress;
+use crate::replica::Partition;
+use crate::schema::mirror::{MirroredTopic, PartitionStatus, StepDone, TopicState};
+use crate::telemetry::text::escaped;
+use crate::types::{LeaderEpoch, Ms, NodeId, Offset, TopicId, WriteBug};
+
+const RETRY_FIRST_MS: Ms = 25;
+const RETRY_MAX_MS: Ms = 1_000;
+/// An error may quote the source, and every partition stores it.
+const ERROR_CHARS_MAX: usize = 500;
+
+/// Where the source has a partition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Route {
+    pub(super) leader: NodeId,
+    pub(super) leader_epoch: LeaderEpoch,
+    /// Nil if the source has no topic ids.
+    pub(super) topic_id: TopicId,
+}
+
+pub(super) struct LedPartition {
+    pub(super) partition: Arc<Partition>,
+    state: Mutex<LedState>,
+}
+
+pub(super) struct LedState {
+    pub(super) topic: Arc<MirroredTopic>,
+    /// `None` once this broker no longer leads.
+    pub(super) leader_epoch: Option<LeaderEpoch>,
+    pub(super) route: Option<Route>,
+    /// The route of the one assignment that may copy.
+    pub(super) assignment: Weak<Route>,
+    /// That assignment has found that the source's log continues the copy.
+    pub(super) is_verified: bool,
+    pub(super) progress: Progress,
+    /// When this leader last saw the copy empty, or 0.
+    pub(super) empty_at: Ms,
+    /// The source's end at the first contact in this generation. An accepted gap begins below it.
+    pub(super) first_source_end: Option<Offset>,
+    /// In `Draining`: the source's end after the last forwarded produce.
+    pub(super) drain_end: Option<Offset>,
+    /// In `Sealing`, `Fenced` and `Truncating`.
+    pub(super) done: Option<StepDone>,
+    pub(super) retry_at: Ms,
+    retry_ms: Ms,
+    error: Option<String>,
+}
+
+impl LedState {
+    /// Voids the assignment, wherever it is.
+    pub(super) fn revoke(&mut self) {
+        (self.assignment, self.is_verified) = (Weak::new(), false);
+        self.progress.set_session(None);
+    }
+
+    pub(super) fn is_assigned(&self) -> bool {
+        self.assignment.strong_count() > 0
+    }
+
+    pub(super) fn needs_assignment(&self) -> bool {
+        self.leader_epoch.is_some() && self.topic.state.is_copying() && !self.is_assigned()
+    }
+
+    pub(super) fn is_forwarding(&self) -> bool {
+        matches!(self.topic.state, TopicState::Forwarding | TopicState::Draining)
+    }
+
+    /// The offset below which the operator has accepted a gap.
+    pub(super) fn accepted_below(&self) -> Offset {
+        if self.topic.accepts_gap { self.first_source_end.unwrap_or(Offset::MAX) } else { 0 }
+    }
+
+    /// Shows `error` in the status, and delays the next attempt.
+    pub(super) fn back_off(&mut self, error: &str, now: Ms) {
+        self.error = Some(escaped(error).chars().take(ERROR_CHARS_MAX).collect());
+        self.retry_ms = (2 * self.retry_ms).clamp(RETRY_FIRST_MS, RETRY_MAX_MS);
+        self.retry_at = now + self.retry_ms;
+    }
+
+    pub(super) fn clear_error(&mut self) {
+        (self.error, self.retry_at, self.retry_ms) = (None, 0, 0);
+        self.progress.clear_suspicion();
+    }
+}
+
+impl LedPartition {
+    pub(super) fn new(partition: Arc<Partition>, topic: &Arc<MirroredTopic>) -> Arc<LedPartition> {
+        let state = LedState {
+            topic: Arc::clone(topic),
+            leader_epoch: None,
+            route: None,
+            assignment: Weak::new(),
+            is_verified: false,
+            progress: Progress::default(),
+            empty_at: 0,
+            first_source_end: None,
+            drain_end: None,
+            done: None,
+            retry_at: 0,
+            retry_ms: 0,
+            error: None,
+        };
+        Arc::new(LedPartition { partition, state: Mutex::new(state) })
+    }
+
+    /// The guard is never held across a call to the partition, which may wait for the disk.
+    pub(super) fn lock(&self) -> MutexGuard<'_, LedState> {
+        self.state.lock()
+    }
+
+    /// Copying continues without a break between the states that copy.
+    pub(super) fn update(&self, topic: &Arc<MirroredTopic>, leader_epoch: LeaderEpoch) {
+        let mut state = self.lock();
+        let is_new_epoch = state.leader_epoch != Some(leader_epoch);
+        if is_new_epoch || !topic.state.is_copying() {
+            state.revoke();
+        }
+        if is_new_epoch || state.topic.generation != topic.generation {
+            (state.drain_end, state.done, state.first_source_end) = (None, None, None);
+            state.clear_error();
+        }
+        if matches!(topic.state, TopicState::Fenced | TopicState::Truncating) {
+            // A failback has another source.
+            (state.progress, state.route) = (Progress::default(), None);
+        }
+        (state.topic, state.leader_epoch) = (Arc::clone(topic), Some(leader_epoch));
+    }
+
+    pub(super) fn retire(&self) {
+        let mut state = self.lock();
+        state.leader_epoch = None;
+        state.revoke();
+    }
+
+    pub(super) fn status(&self, now: Ms) -> Option<PartitionStatus> {
+        let position = self.partition.mirror_position().ok()?;
+        let open_transactions = match position.has_open_transaction && self.partition.mirrored().is_some() {
+            true => self.partition.mirror_open_transactions(),
+            false => Vec::new(),
+        };
+        let mut state = self.lock();
+        if state.topic.state.is_copy() && !state.is_assigned() {
+            state.progress.on_copied(position.log_end, 0, None);
+        }
+        let done = if state.topic.state == TopicState::Draining {
+            let is_drained = state.is_verified
+                && state.drain_end.is_some_and(|end| state.progress.is_drained_to(end))
+                && [position.high_watermark, position.log_end] == [state.progress.copied_end(); 2]
+                && !position.has_open_transaction;
+            (is_drained || WriteBug::MirrorDrainsEarly.is_planted()).then(|| StepDone {
+                generation: state.topic.generation,
+                offset: position.high_watermark,
+                aborted: Vec::new(),
+            })
+        } else {
+            state.done.clone()
+        };
+        Some(PartitionStatus {
+            partition: self.partition.index(),
+            leader_epoch: position.leader_epoch,
+            log_start: position.log_start,
+            high_watermark: position.high_watermark,
+            open_transactions,
+            error: state.error.clone(),
+            done: done.filter(|_| state.leader_epoch == Some(position.leader_epoch)),
+            ..state.progress.status(now)
+        })
+    }
+}
