@@ -67,6 +67,9 @@ pub mod share_partition;
 
 // The fuzzer leaves out what follows: it is a third of the code, and no target needs it.
 #[cfg(not(fuzzing))]
+pub(crate) mod mirror;
+
+#[cfg(not(fuzzing))]
 pub mod api;
 #[cfg(not(fuzzing))]
 pub mod server;

@@ -15,6 +15,7 @@ mod leadership;
 mod listeners;
 mod log_dirs;
 mod maintenance;
+mod mirroring;
 mod monitoring;
 mod quorum_part;
 mod remote_log_client;
@@ -276,6 +277,7 @@ impl Node {
             come_to_life(&publisher, &broker, begun.epoch, env.seeds.rng());
             coordinators::subscribe_remote_logs(&publisher, &broker, &remote_logs);
             tiering::start(&publisher, &broker, &remote_logs);
+            mirroring::start(env, &publisher, &broker);
             maintenance::start(env, &config, &layers, &replicas);
             let states = share_upkeep::keep_share_states_short(Arc::clone(&broker));
             env.tasks.spawn("share state upkeep", states);
@@ -401,6 +403,9 @@ impl Node {
             && let Some(life) = &mut self.life
         {
             life.leave(deadline.max(Instant::now() + STOP_SIGNING_OFF)).await;
+        }
+        if let Some(mirroring) = self.broker.mirroring() {
+            mirroring.stop().await;
         }
         coordinators::stop(&self.broker, &self.remote_logs);
         self.quorum.stop().await;
@@ -778,3 +783,7 @@ mod session;
 #[cfg(test)]
 #[path = "node/monitoring_test.rs"]
 mod monitoring_test;
+
+#[cfg(test)]
+#[path = "node/mirror_forward_test.rs"]
+mod mirror_forward_test;

@@ -19,6 +19,7 @@ const LAYERS: &[&[&str]] = &[
     &["quorum", "admin"],
     &["replica", "controller"],
     &["coordinator", "share_partition"],
+    &["mirror"],
     &["api"],
     &["server", "monitoring"],
     &["http"],

@@ -181,6 +181,10 @@ impl Layers {
         Layers { system: Arc::new(system), ..self.clone() }
     }
 
+    pub(crate) fn system_properties(&self) -> &Props {
+        &self.system
+    }
+
     /// A Java system property that `KAFKA_OPTS` sets, such as `java.security.auth.login.config`.
     pub(crate) fn system_property(&self, name: &str) -> Option<&str> {
         self.system.get(name).map(String::as_str)

@@ -19,6 +19,8 @@ properties! {
     "leader.imbalance.check.interval.seconds", Long, Is("300"), AtLeast(1), ReadOnly;
     /// Minimum ISR size for acks=all writes.
     "min.insync.replicas", Int, Is("1"), AtLeast(1), ClusterWide;
+    /// How often a mirror reads the topics, topic settings and ACLs of its source.
+    "mirror.metadata.refresh.interval.ms", Int, Is("5000"), AtLeast(100), ReadOnly;
     /// Replicas that move between directories at the same time.
     "num.replica.alter.log.dirs.threads", Int, Null, Any, ReadOnly,
         ignored: "the number of concurrent replica moves equals the number of log directories";

@@ -1,0 +1,16 @@
+//! Copies topics and group offsets from another cluster, and switches clients over. See `docs/architecture/mirroring.md`.
+//!
+//! Each partition's leader runs [`copy`] and [`forward`]. One broker per mirror, its coordinator, runs [`sync`] and [`groups`]. None of
+//! them stores state of its own, so another broker can take over at any point.
+
+mod check;
+mod context;
+pub(crate) mod copy;
+pub(crate) mod forward;
+pub(crate) mod groups;
+mod service;
+pub(crate) mod source;
+mod sync;
+
+pub(crate) use context::{LocalCluster, MirrorContext};
+pub(crate) use service::Mirroring;

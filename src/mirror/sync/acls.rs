@@ -1,0 +1,137 @@
+//! Copies the source's ACLs, as far as [`super::acl_plan`] allows.
+
+use std::collections::BTreeSet;
+
+use super::acl_plan::{self, ACLS_MAX, Scope, is_allow};
+use super::source_reads::in_time;
+use super::{MirrorCoordinator, Reasons, expect_none};
+use crate::admin::{AdminClient, Target};
+use crate::metadata::MetadataImage;
+use crate::metadata::acls::Acl;
+use crate::mirror::source::printable;
+use crate::schema::api::DescribeAclsRequest;
+use crate::schema::mirror::{BrokerChange, Mirror, SourceAcl};
+use crate::types::ErrorCode;
+
+const ACLS_PER_COMMAND: usize = 1000;
+/// For the resource name, the principal and the host together.
+const ACL_BYTES_MAX: usize = 2000;
+const ANY: i8 = 1;
+
+impl MirrorCoordinator {
+    /// `obsolete` has the copied ACLs that the last round did not find. One stale response must not revoke a right.
+    pub(super) async fn sync_acls(
+        &self,
+        client: &AdminClient,
+        obsolete: &mut BTreeSet<SourceAcl>,
+    ) -> Result<(), String> {
+        let earlier = std::mem::take(obsolete);
+        let mirror = self.context.image().mirror(&self.mirror);
+        let Some(mirror) = mirror.filter(|it| it.options.copy_acls && it.new_topics.is_some()) else {
+            return Ok(());
+        };
+        let source = read(client).await?;
+        let image = self.context.image();
+        let owned = BTreeSet::from_iter(image.mirrored_acls(&self.mirror));
+        let (topics, groups) = self.scopes(&image, &mirror)?;
+        let wanted = acl_plan::wanted(&source, &owned, &topics, &groups)?;
+        *obsolete = &owned - &wanted;
+        let (new_allows, new_denies): (Vec<_>, Vec<_>) =
+            wanted.into_iter().filter(|it| !exists(&image, it)).partition(is_allow);
+        let (old_allows, old_denies): (Vec<_>, Vec<_>) =
+            obsolete.intersection(&earlier).cloned().partition(is_allow);
+        // Access widens only after every restriction is in place.
+        let denied = self.change_acls(&new_denies, true).await;
+        denied.and(self.change_acls(&old_allows, false).await)?;
+        let allowed = self.change_acls(&new_allows, true).await;
+        allowed.and(self.change_acls(&old_denies, false).await)
+    }
+
+    fn scopes(&self, image: &MetadataImage, mirror: &Mirror) -> Result<(Scope, Scope), String> {
+        let (mut topics, mut groups) =
+            (Scope::new(mirror.options.topics.compile()?), Scope::new(mirror.options.groups.compile()?));
+        for topic in image.topics().iter().filter(|it| !it.name.starts_with("__")) {
+            let name = topic.name.to_string();
+            match image.mirrored_topic(topic.id) {
+                Some(entry) if self.owns(&entry) => {
+                    topics.switched.extend((!entry.state.is_copy()).then(|| name.clone()));
+                    topics.mirrored.insert(name);
+                }
+                None if topics.filter.matches(&name) => {}
+                _ => _ = topics.foreign.insert(name),
+            }
+        }
+        let tracked = image.mirrored_groups(&self.mirror).into_iter().map(|it| it.0);
+        (groups.mirrored, groups.foreign) = tracked.partition(|name| groups.filter.matches(name));
+        Ok((topics, groups))
+    }
+
+    async fn change_acls(&self, acls: &[SourceAcl], adds: bool) -> Result<(), String> {
+        let mut rejected = Reasons::new();
+        for acls in acls.chunks(ACLS_PER_COMMAND) {
+            let (add, remove) = if adds { (acls.to_vec(), Vec::new()) } else { (Vec::new(), acls.to_vec()) };
+            let mut result = self.context.alter(&self.mirror, BrokerChange::Acls { add, remove }).await?;
+            for acl in result.changed {
+                let (verb, acl) = (if adds { "added" } else { "removed" }, printable(&acl));
+                tracing::info!("Mirror {} {verb} an {acl}", self.mirror);
+            }
+            rejected.append(&mut result.rejected);
+        }
+        expect_none(rejected)
+    }
+}
+
+/// Fails instead of leaving an ACL out, because that one may deny what another allows.
+pub(in crate::mirror) async fn read(client: &AdminClient) -> Result<Vec<SourceAcl>, String> {
+    let request = DescribeAclsRequest::default()
+        .with_resource_type_filter(ANY)
+        .with_resource_name_filter(None)
+        .with_pattern_type_filter(ANY)
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(ANY)
+        .with_permission_type(ANY);
+    let response = in_time(Box::pin(client.call(Target::Any, 1..=3, &request)))
+        .await
+        .map_err(|error| error.to_string())?;
+    if response.error_code != 0 {
+        let code = ErrorCode::from_answer(response.error_code).name();
+        return Err(format!(
+            "the source returns {code} for DescribeAcls, which needs an authorizer and Describe on the cluster"
+        ));
+    }
+    let mut acls = Vec::new();
+    for resource in &response.resources {
+        for acl in &resource.acls {
+            if acls.len() == ACLS_MAX
+                || resource.resource_name.len() + acl.principal.len() + acl.host.len() > ACL_BYTES_MAX
+            {
+                return Err(format!(
+                    "the source has more than {ACLS_MAX} ACLs, or one of more than {ACL_BYTES_MAX} bytes"
+                ));
+            }
+            acls.push(SourceAcl {
+                resource_type: resource.resource_type,
+                resource_name: resource.resource_name.to_string(),
+                pattern_type: resource.pattern_type,
+                principal: acl.principal.to_string(),
+                host: acl.host.to_string(),
+                operation: acl.operation,
+                permission_type: acl.permission_type,
+            });
+        }
+    }
+    Ok(acls)
+}
+
+fn exists(image: &MetadataImage, acl: &SourceAcl) -> bool {
+    image.acls().contains(&Acl {
+        resource_type: acl.resource_type,
+        resource_name: acl.resource_name.as_str().into(),
+        pattern_type: acl.pattern_type,
+        principal: acl.principal.as_str().into(),
+        host: acl.host.as_str().into(),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+    })
+}

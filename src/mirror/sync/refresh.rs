@@ -1,0 +1,121 @@
+//! The periodic round that reads the source's topics, ACLs and users.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::source_loss::{self, Suspicions};
+use super::source_reads::{Listing, in_time, list_all};
+use super::{LISTED_MAX, MirrorCoordinator, has_user};
+use crate::admin::{AdminClient, users};
+use crate::mirror::source::{SourceError, printable};
+use crate::schema::mirror::{Mirror, MirrorOptions, SourceAccess, SourceAcl, TopicState};
+
+const INTERVAL_KEY: &str = "mirror.metadata.refresh.interval.ms";
+/// Bounds the rate of rounds while the metadata keeps changing.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// Listing users is optional, and the source logs each denial.
+const USERS_RETRY: Duration = Duration::from_secs(300);
+
+/// What one round passes to the next.
+#[derive(Default)]
+struct History {
+    suspicions: Suspicions,
+    obsolete_acls: BTreeSet<SourceAcl>,
+    users_failed_at: Option<Instant>,
+}
+
+/// A change of these starts a round at once.
+#[derive(PartialEq)]
+struct RoundInputs {
+    options: Option<MirrorOptions>,
+    access: Option<SourceAccess>,
+    copying_topics: usize,
+}
+
+impl MirrorCoordinator {
+    pub(super) async fn refresh_periodically(self: Arc<Self>) {
+        let (mut images, mut history) = (self.context.images(), History::default());
+        let interval =
+            Duration::from_millis(self.context.cluster.layers.load().number(INTERVAL_KEY).unsigned_abs());
+        while let Some(mirror) = self.context.image().mirror(&self.mirror) {
+            let inputs = self.round_inputs();
+            Box::pin(self.refresh(&mirror, &mut history)).await;
+            let due = Instant::now() + interval;
+            sleep(PAUSE_MIN).await;
+            while Instant::now() < due
+                && self.round_inputs() == inputs
+                && timeout_at(due, images.changed()).await.is_ok()
+            {
+                sleep(PAUSE_MIN).await;
+            }
+        }
+    }
+
+    fn round_inputs(&self) -> RoundInputs {
+        let image = self.context.image();
+        RoundInputs {
+            options: image.mirror(&self.mirror).map(|it| it.options.clone()),
+            access: image.mirror_source(&self.mirror),
+            copying_topics: self.topics(&image, TopicState::is_copying).len(),
+        }
+    }
+
+    async fn refresh(&self, mirror: &Mirror, history: &mut History) {
+        // The local topics are read first, so that the listing is never older than one of them.
+        let (began, copies, promoted) = (
+            Instant::now(),
+            self.topics(&self.context.image(), TopicState::is_copying),
+            self.promoted_topics(),
+        );
+        let is_following = mirror.new_topics.is_some() || !copies.is_empty();
+        let listed = if is_following || !promoted.is_empty() { Some(self.list_source().await) } else { None };
+        let (mut topics, mut acls, mut verdicts) = (Ok(()), Ok(()), Vec::new());
+        match &listed {
+            Some(Ok((client, listing))) => {
+                let added = self.add_new_topics(client, listing).await;
+                topics = added.and(self.update_copies(client, listing, &copies).await);
+                acls = self.sync_acls(client, &mut history.obsolete_acls).await;
+                if is_following && history.users_failed_at.is_none_or(|at| at.elapsed() >= USERS_RETRY) {
+                    history.users_failed_at =
+                        self.find_missing_users(client).await.err().map(|_| Instant::now());
+                }
+                self.watch_promoted_topics(client, listing, &promoted).await;
+                verdicts = source_loss::investigate(client, listing, &copies).await;
+            }
+            Some(Err(error)) if is_following => {
+                topics = Err(error.to_string());
+                if let SourceError::Replaced { found } = error {
+                    verdicts = source_loss::replaced(&copies, found);
+                }
+            }
+            // After a switch, the source may be gone.
+            _ => {
+                *self.client.lock() = None;
+                self.findings.lock().skipped_topics.clear();
+            }
+        }
+        let topics = topics.and(self.fail_lost_topics(verdicts, &mut history.suspicions).await);
+        if topics.is_ok() {
+            self.findings.lock().synced_at = Some(began);
+        }
+        self.record("sync topics", topics);
+        self.record("sync ACLs", acls);
+    }
+
+    async fn list_source(&self) -> Result<(Arc<AdminClient>, Listing), SourceError> {
+        let client = self.source().await?;
+        let listing = list_all(&client).await?;
+        Ok((client, listing))
+    }
+
+    async fn find_missing_users(&self, client: &AdminClient) -> Result<(), SourceError> {
+        let users = in_time(Box::pin(users::list(client, &[]))).await?;
+        let image = self.context.image();
+        let missing = users.iter().filter(|it| !it.credentials.is_empty() && !has_user(&image, &it.name));
+        self.findings.lock().missing_users = missing.take(LISTED_MAX).map(|it| printable(&it.name)).collect();
+        Ok(())
+    }
+}

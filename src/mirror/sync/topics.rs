@@ -1,0 +1,175 @@
+//! Creates copies of new source topics, and keeps the partition counts, settings and leader epochs of the others current.
+
+use std::collections::BTreeMap;
+
+use super::settings::{self, Settings};
+use super::source_reads::{ListedTopic, Listing};
+use super::{LISTED_MAX, LocalTopic, MirrorCoordinator, Reasons, expect_none};
+use crate::admin::AdminClient;
+use crate::metadata::{ConfigResource, MetadataImage};
+use crate::schema::mirror::{BrokerChange, SourceTopic, TopicChange, TopicState};
+
+const TOPICS_PER_COMMAND: usize = 1000;
+/// Bounds the partitions that one source can create in this cluster.
+const PARTITIONS_MAX: usize = 200_000;
+
+/// The partitions that the mirror may still create.
+struct PartitionBudget(usize);
+
+impl PartitionBudget {
+    fn take(&mut self, count: usize) -> Result<(), String> {
+        self.0 = self
+            .0
+            .checked_sub(count)
+            .ok_or_else(|| format!("a mirror copies at most {PARTITIONS_MAX} partitions"))?;
+        Ok(())
+    }
+}
+
+impl LocalTopic {
+    /// The source topic, unless it is missing or another one has taken its name.
+    pub(super) fn original<'a>(&self, listing: &'a Listing) -> Option<&'a ListedTopic> {
+        listing.get(self.name()).filter(|listed| match self.entry.source_id {
+            Some(id) => listed.id == Some(id),
+            None => listed.leaders.len() >= self.topic.partitions.len(),
+        })
+    }
+
+    /// The settings that differ from `wanted`. Adds to `problems` what it holds back.
+    fn setting_changes(
+        &self,
+        image: &MetadataImage,
+        wanted: Settings,
+        problems: &mut Reasons,
+    ) -> BTreeMap<String, Option<String>> {
+        let keeps_deleted = image.mirror(&self.entry.mirror).is_some_and(|it| it.options.keep_deleted);
+        let (current, mut changes) =
+            (image.configs().of(&ConfigResource::topic(self.name())), BTreeMap::new());
+        for (key, value) in wanted {
+            if current.get(key).map(|it| &**it) == value.as_deref()
+                || (keeps_deleted && settings::is_retention(key))
+            {
+                continue;
+            }
+            if self.entry.source_id.is_none() && settings::may_delete_more(current, key, value.as_deref()) {
+                let why = format!(
+                    "the source now has {key}={}, and no topic id to show that the topic is the same. If it is, set the value here",
+                    value.unwrap_or_default()
+                );
+                problems.insert(self.name().to_owned(), why);
+            } else {
+                changes.insert(key.to_owned(), value);
+            }
+        }
+        changes
+    }
+}
+
+/// The source topics of those `copies` that still have one.
+pub(super) fn originals<'a>(
+    copies: &'a [LocalTopic],
+    listing: &'a Listing,
+) -> Vec<(&'a str, &'a ListedTopic)> {
+    copies.iter().filter_map(|it| Some((it.name(), it.original(listing)?))).collect()
+}
+
+impl MirrorCoordinator {
+    fn partition_budget(&self, image: &MetadataImage) -> PartitionBudget {
+        let used = self.topics(image, TopicState::is_copy).iter().map(|it| it.topic.partitions.len()).sum();
+        PartitionBudget(PARTITIONS_MAX.saturating_sub(used))
+    }
+
+    /// A topic is created only with its settings, because the local default retention could delete its first records.
+    pub(super) async fn add_new_topics(&self, client: &AdminClient, listing: &Listing) -> Result<(), String> {
+        let (new, mut skipped) = self.new_topics(listing);
+        let (layers, mut topics) = (self.context.cluster.layers.load_full(), Vec::new());
+        for (name, settings) in settings::read(client, &layers, &new).await {
+            match settings {
+                Ok(settings) => {
+                    topics.extend(listing.get(&name).map(|listed| definition(name, listed, settings)))
+                }
+                Err(why) => drop(skipped.insert(name, why)),
+            }
+        }
+        for topics in topics.chunks(TOPICS_PER_COMMAND) {
+            skipped.append(
+                &mut self
+                    .context
+                    .alter(&self.mirror, BrokerChange::AddTopics(topics.to_vec()))
+                    .await?
+                    .rejected,
+            );
+        }
+        self.findings.lock().skipped_topics = skipped.into_iter().take(LISTED_MAX).collect();
+        Ok(())
+    }
+
+    /// The selected topics that have no copy: those that can get one, and the others.
+    fn new_topics<'a>(&self, listing: &'a Listing) -> (Vec<(&'a str, &'a ListedTopic)>, Reasons) {
+        let image = self.context.image();
+        let (mut new, mut skipped, mut budget) = (Vec::new(), Reasons::new(), self.partition_budget(&image));
+        for (name, listed) in listing.topics.iter().filter(|it| image.mirror_selects(&self.mirror, it.0)) {
+            let outcome = match (image.topics().get(name), listed) {
+                (Some(local), _) if image.mirrored_topic(local.id).is_some_and(|it| self.owns(&it)) => Ok(()),
+                (Some(_), _) => Err("a topic outside the mirror has this name".to_owned()),
+                (None, Err(code)) => Err(format!("the source returns {}", code.name())),
+                (None, Ok(listed)) => {
+                    budget.take(listed.leaders.len()).map(|()| new.push((name.as_str(), listed)))
+                }
+            };
+            if let Err(why) = outcome
+                && skipped.len() < LISTED_MAX
+            {
+                skipped.insert(name.clone(), why);
+            }
+        }
+        (new, skipped)
+    }
+
+    pub(super) async fn update_copies(
+        &self,
+        client: &AdminClient,
+        listing: &Listing,
+        copies: &[LocalTopic],
+    ) -> Result<(), String> {
+        let layers = self.context.cluster.layers.load_full();
+        let mut settings = settings::read(client, &layers, &originals(copies, listing)).await;
+        let image = self.context.image();
+        let (mut changes, mut problems, mut budget) =
+            (Vec::new(), Reasons::new(), self.partition_budget(&image));
+        for copy in copies {
+            let (Some(listed), Some(wanted)) = (copy.original(listing), settings.remove(copy.name())) else {
+                continue;
+            };
+            let (version, partitions) = (copy.entry.version(), &copy.topic.partitions);
+            // A client that comes from the source ignores metadata with a lower epoch, even if no batch has the new one.
+            if partitions.iter().any(|it| it.leader_epoch <= listed.highest_epoch) {
+                changes.push((version, TopicChange::RaiseEpochs(listed.highest_epoch)));
+            }
+            if listed.leaders.len() > partitions.len() {
+                match budget.take(listed.leaders.len() - partitions.len()) {
+                    Ok(()) => changes.push((version, TopicChange::Grow(listed.leaders.len() as i32))),
+                    Err(why) => drop(problems.insert(copy.name().to_owned(), why)),
+                }
+            }
+            match wanted.map(|it| copy.setting_changes(&image, it, &mut problems)) {
+                Ok(values) if values.is_empty() => {}
+                Ok(values) => changes.push((version, TopicChange::Configure(values))),
+                Err(why) => drop(problems.insert(copy.name().to_owned(), why)),
+            }
+        }
+        problems.append(&mut self.change_topics(changes).await?);
+        expect_none(problems)
+    }
+}
+
+fn definition(name: String, listed: &ListedTopic, settings: Settings) -> SourceTopic {
+    SourceTopic {
+        name,
+        source_id: listed.id,
+        partition_count: listed.leaders.len() as i32,
+        replication_factor: listed.replication_factor,
+        leader_epoch: listed.highest_epoch,
+        configs: settings.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect(),
+    }
+}
