@@ -36,6 +36,7 @@ mod throttle;
 mod tiering;
 mod upkeep;
 
+pub(crate) use crate::storage::MirrorLogError;
 pub(crate) use decompression::{INLINE_BYTES_MAX, MEDIUM_BYTES_MAX};
 pub(crate) use fetch_plan::{FetchClient, FetchPlan, FetchReads, FetchTarget};
 pub use following::assignment::{Endpoints, FetcherSettings};
@@ -59,7 +60,7 @@ pub use partition::{
     Acks, Append, AppendError, Appended, Deleted, FollowerRead, Isolation, OffsetAsker, OffsetAt,
     OffsetQuery, Partition, PartitionRead, Rack, Read, TxnBegin, TxnEnd, Verification,
 };
-pub(crate) use partition::{IdleTransaction, ReplicaStatus};
+pub(crate) use partition::{IdleTransaction, MirrorPosition, ReplicaStatus};
 pub use purgatory::{FetchWaiter, ProduceWait, ProduceWaitSlot, WaitingFetches};
 pub use roles::SettingsOf;
 pub use settings::PartitionSettings;

@@ -19,6 +19,7 @@ use crate::metadata::topics::directory;
 use crate::metadata::{
     ConfigResource, MetadataDelta, MetadataImage, Partition as Registration, ResourceType, Topic,
 };
+use crate::schema::mirror::TopicState;
 use crate::storage::{Log, StorageError};
 use crate::types::{ErrorCode, NodeId, Offset, PartitionIndex, TopicId, TopicName, TopicPartition};
 
@@ -38,6 +39,11 @@ impl ReplicaManager {
         let deleted =
             delta.topics_deleted.iter().filter_map(|(id, name)| self.delete_topic(image, delta, *id, name));
         self.update_kept_logs(image, delta, &deleted.collect::<Vec<_>>());
+        // A topic becomes read-only before its roles change, and writable only after that.
+        let is_read_only =
+            |id: &TopicId| image.mirrored_topic(*id).is_some_and(|it| it.state != TopicState::Stopped);
+        let (read_only, writable): (Vec<_>, Vec<_>) = delta.mirrored_topics_changed().partition(is_read_only);
+        self.update_mirroring(image, &read_only);
         for (id, changed) in &delta.partitions {
             if let Some(topic) = image.topics().get_by_id(*id) {
                 let is_restored = is_restored(delta, *id);
@@ -47,11 +53,18 @@ impl ReplicaManager {
                 }
             }
         }
+        self.update_mirroring(image, &writable);
         if !delta.brokers.is_empty() {
             self.check_offline_replicas(image);
         }
         self.update_settings(image, delta);
         self.log_role_changes(image, delta);
+    }
+
+    fn update_mirroring(&self, image: &MetadataImage, topics: &[TopicId]) {
+        for topic in topics.iter().filter_map(|id| self.topic_by_id(*id)) {
+            topic.iter().for_each(|partition| partition.set_mirroring(image));
+        }
     }
 
     /// Logs one line for all partitions whose leadership this broker gains or loses.
@@ -112,6 +125,7 @@ impl ReplicaManager {
                     let slot = self.open(image, (topic, index), registration, settings, is_restored);
                     if let Slot::Here(partition) = &slot {
                         partition.set_tiering(*tiering);
+                        partition.set_mirroring(image);
                     }
                     slot
                 }

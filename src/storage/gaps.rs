@@ -19,7 +19,7 @@ use crate::wire::batch::{BatchHeader, HEADER_BYTES};
 /// The most batches on each side of a gap that are searched for traces of compaction.
 const SEARCHED_BATCHES_MAX: usize = 1024;
 /// A follower starts a segment after a gap if one segment cannot span it.
-const UNSPANNED_GAP_MIN: Offset = 1 << 30;
+pub(super) const UNSPANNED_GAP_MIN: Offset = 1 << 30;
 
 /// True if the log's marker, which has `contiguous_from`, rules out that compaction left `gap`.
 pub(super) fn contradicts_marker(gap: &Range<Offset>, contiguous_from: Offset) -> bool {

@@ -57,6 +57,7 @@ pub use log::{
     SegmentCheck, SyncDone, SyncJob, TimestampFound, TxnIndexJob, TxnIndexMade, WaitsFor,
 };
 pub(crate) use log::{Integrity, LocalSegment, LocalStart, LogRead, SegmentExport, VerifyJob, WriteMode};
+pub(crate) use log::{MirrorLogError, SourceBatches};
 pub(crate) use manager::REMOTE_STORAGE_DIR;
 pub use manager::{
     ConfigOf, Damage, Due, Examined, Manager, ManagerConfig, RecoveryProgress, Retired, StoppedDir,

@@ -19,7 +19,7 @@ use crate::storage::AbortedTxn;
 use crate::storage::validate::AppendOrigin;
 use crate::types::{ErrorCode, FastMap, Ms, Offset, ProducerEpoch, ProducerId};
 use crate::wire::batch::{Batch, BatchHeader};
-use crate::wire::control::{ControlError, ControlRecord, EndTxnMarker};
+use crate::wire::control::{ControlError, ControlRecord, ControlType, EndTxnMarker};
 use crate::wire::records::{RecordError, Records};
 
 /// Batches that are kept per producer: as many as a producer may have in flight.
@@ -32,7 +32,9 @@ const SNAPSHOT_ENTRY_BYTES: usize = 46;
 /// A producer that has been silent for so long has given up its retries, whose default is two minutes.
 const RETRY_MS_MAX: Ms = 15 * 60_000;
 /// No epoch was seen yet.
-const NO_EPOCH: ProducerEpoch = -1;
+pub(super) const NO_EPOCH: ProducerEpoch = -1;
+/// The control record with which Kafka ends a mirror and clears its producer state (KIP-1279).
+const PRODUCER_RESET: ControlRecord = ControlRecord::Other(ControlType::Unknown(7));
 
 /// A batch that a producer had appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -385,7 +387,27 @@ impl ProducerState {
 
     /// Notes a batch read back from the log: [`Self::apply`] with the marker read from it.
     pub fn replay(&mut self, batch: &Batch<'_>) -> Result<Option<AbortedTxn>, ReplayError> {
+        self.apply_reset(batch);
         Ok(self.apply(batch.header(), marker_of(batch)?, Ms::MIN))
+    }
+
+    /// Forgets the producers if `batch` is a [`PRODUCER_RESET`]. An open transaction stays, or its records would count as committed.
+    pub(super) fn apply_reset(&mut self, batch: &Batch<'_>) {
+        let control = || ControlRecord::parse(&Records::of(batch)?.next()?.ok()?).ok();
+        if batch.header().is_control() && control() == Some(PRODUCER_RESET) {
+            self.producers.retain(|_, entry| entry.current_txn_first_offset.is_some());
+        }
+    }
+
+    /// Forgets the retained batches of producer `id` below `offset`, and the producer too if it has no later one.
+    pub(super) fn forget_batches_below(&mut self, id: ProducerId, offset: Offset) {
+        let Some(entry) = self.producers.get_mut(&id) else { return };
+        let count = entry.batches().partition_point(|batch| batch.last_offset < offset);
+        entry.batches.rotate_left(count);
+        entry.batch_count -= count as u8;
+        if count > 0 && entry.batch_count == 0 && entry.current_txn_first_offset.is_none() {
+            self.producers.remove(&id);
+        }
     }
 
     fn apply_data(&mut self, header: BatchHeader<'_>, now: Ms) {

@@ -146,6 +146,11 @@ impl<'a> FollowerReplica<'a> {
 
     /// Removes every record from `to` on. Blocks for the disk.
     pub(in crate::replica) fn truncate(&self, to: Offset) -> Result<LogView, FollowError> {
+        let diverged_from = self.lock()?.diverged_from();
+        if let Some(offset) = diverged_from {
+            // The next fetch shows whether more has to go.
+            return self.shorten(|log| log.truncate_diverged(offset));
+        }
         let is_committed = to < self.partition.high_watermark();
         self.shorten(|log| if is_committed { log.truncate_committed(to) } else { log.truncate_to(to) })
     }
@@ -161,11 +166,12 @@ impl<'a> FollowerReplica<'a> {
     ) -> Result<LogView, FollowError> {
         let mut state = self.lock()?;
         retract_sync_notice(self.partition, &state);
+        let is_failback = state.diverged_from().is_some();
         let outcome = cut(state.log());
         state.log_was_cut();
         outcome.map_err(|fault| self.failed(&mut state, &fault))?;
         let (start, end) = (state.log().log_start_offset(), state.log().log_end_offset());
-        if end < state.commit.high_watermark() {
+        if end < state.commit.high_watermark() && !is_failback {
             let epoch = self.epoch;
             tracing::warn!(
                 "Truncating {} to offset {end}, below its high watermark {}, to match the leader of epoch {epoch}: acknowledged records are lost",
@@ -240,8 +246,10 @@ fn of_leader(epoch: LeaderEpoch, records: &[u8]) -> &[u8] {
 /// The epoch is that of the last record: a leader that never wrote in its epoch has nothing of it to compare.
 fn view(state: &mut State) -> Result<LogView, StorageError> {
     let high_watermark = state.commit.high_watermark();
+    // A source's batches without an epoch precede every local epoch. Truncating them to the high watermark could lose committed ones.
+    let unknown_epoch = state.mirror_state().map(|_| 0);
     let log = state.log();
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
-    let last_epoch = if end > start { log.epoch_for_offset(end - 1)? } else { None };
+    let last_epoch = if end > start { log.epoch_for_offset(end - 1)?.or(unknown_epoch) } else { None };
     Ok(LogView { start, end, last_epoch, high_watermark })
 }

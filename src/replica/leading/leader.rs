@@ -290,6 +290,19 @@ impl Leader {
         self.followers = others.map(|&n| known(n).unwrap_or_else(|| Follower::new(n, false, 0))).collect();
     }
 
+    /// Forgets the followers' offsets, because the leader's own log was truncated to `log_end`.
+    pub(in crate::replica) fn on_truncation(&mut self, log_end: Offset, now: Ms) {
+        self.epoch_start = self.epoch_start.min(log_end);
+        for follower in &mut self.followers {
+            *follower = Follower::new(follower.node, self.isr.may_contain(follower.node), now);
+        }
+    }
+
+    /// The followers whose logs are not known to be a prefix of the leader's.
+    pub(in crate::replica) fn unvalidated_followers(&self) -> impl Iterator<Item = NodeId> {
+        self.followers.iter().filter(|it| it.log_end == UNKNOWN).map(|it| it.node)
+    }
+
     /// The leader epoch.
     pub fn epoch(&self) -> LeaderEpoch {
         self.epoch

@@ -141,6 +141,9 @@ impl Partition {
             self.check_lease(&state)?;
         }
         let mut plan = checked?;
+        if state.mirror.is_some() {
+            self.admit_local_write(&mut state, plan.header().producer_id())?;
+        }
         let rules = self.rules(&settings);
         if let Role::Leader(leader) = &state.role
             && append.acks == Acks::All

@@ -38,6 +38,7 @@ impl Partition {
         let failed = acknowledged.err();
         if let Some(to) = to {
             state.advance_high_watermark(to, failed);
+            state.apply_pending_start();
         }
     }
 

@@ -52,6 +52,7 @@ impl Partition {
                 // Followers that have records of later epochs than this log must be told where theirs end. A log without
                 // followers learns of the epoch with its first batch.
                 if registration.replicas.len() > 1
+                    && !state.is_copy()
                     && let Err(fault) = state.log().begin_epoch(registration.leader_epoch)
                 {
                     self.went_offline(&mut state, &fault);

@@ -3,7 +3,7 @@
 //! Everything that must stay consistent is behind one short lock: no call under it waits, and syncs run outside of it.
 //!
 //! [`State`] combines the role with the types in [`super::state`]. The modules here have the operations that span them: `append`, `sync`,
-//! `high_watermark`, `read`, `idle`, `leading` (roles and the ISR), `transactions` and `queries`.
+//! `high_watermark`, `read`, `idle`, `leading` (roles and the ISR), `transactions`, `queries`, `mirroring` and `mirror_steps`.
 
 mod activity;
 mod append;
@@ -11,6 +11,8 @@ mod conditions;
 mod high_watermark;
 mod idle;
 mod leading;
+mod mirror_steps;
+mod mirroring;
 mod offset_lookups;
 mod queries;
 mod read;
@@ -24,7 +26,7 @@ use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -32,7 +34,9 @@ use super::leading::leader::Leader;
 use super::purgatory::FetchWaiter;
 use super::settings::PartitionSettings;
 use super::shared::Shared;
-use super::state::{CommitState, FollowerState, LeaderState, LocalLog, PartitionChange};
+use super::state::{
+    CommitState, FollowerState, LeaderState, LocalLog, MirrorState, PartitionChange, PendingOffsets,
+};
 use super::stats::TopicTraffic;
 use super::tiering::RemoteLog;
 use super::upkeep::damage::Damage;
@@ -40,6 +44,7 @@ use super::upkeep::moves::Move;
 use crate::config::topic::Durability;
 use crate::metadata::Partition as Registration;
 use crate::metadata::topics::directory;
+use crate::schema::mirror::MirroredTopic;
 use crate::storage::dir::LogDir;
 use crate::storage::{Log, ReadError, StorageError};
 use crate::types::{
@@ -49,6 +54,7 @@ use crate::types::{
 pub use append::{Acks, Append, AppendError, Appended, Verification};
 pub(super) use conditions::ConditionState;
 pub(crate) use conditions::IdleTransaction;
+pub(crate) use mirroring::MirrorPosition;
 pub use queries::{Deleted, OffsetAsker, OffsetAt, OffsetQuery};
 pub(super) use read::Deferred;
 pub use read::{FollowerRead, Isolation, PartitionRead, Rack, Read};
@@ -76,6 +82,8 @@ pub struct Partition {
     unopened_bytes: AtomicI64,
     /// Set once the topic has been tiered.
     pub(super) remote: OnceLock<Arc<RemoteLog>>,
+    /// The entry of [`State::mirror`] unless it is stopped. It changes only under the lock.
+    mirrored: ArcSwapOption<MirroredTopic>,
     pub(super) state: Mutex<State>,
 }
 
@@ -85,6 +93,7 @@ pub(super) struct State {
     leader: LeaderState,
     pub(super) follower: FollowerState,
     pub(super) role: Role,
+    mirror: Option<Box<MirrorState>>,
     /// What the metadata say of the partition, as far as its role follows them; `None` until they have given it one.
     pub(super) registration: Option<Arc<Registration>>,
     offset_lookups: offset_lookups::OffsetLookups,
@@ -148,6 +157,7 @@ impl Partition {
             leader: LeaderState::new(topic_id, index),
             follower: FollowerState::new(),
             role: Role::NotLeader { leader: -1, epoch: -1 },
+            mirror: None,
             registration: None,
             offset_lookups: Default::default(),
             damage: Damage::default(),
@@ -171,6 +181,7 @@ impl Partition {
             starts,
             sync_ended: Condvar::new(),
             remote: OnceLock::new(),
+            mirrored: ArcSwapOption::empty(),
             state,
         })
     }
@@ -323,6 +334,9 @@ impl State {
     /// The same while it is not known who does. Consumers wait until it is, as with Kafka: told now, they would ask brokers that
     /// may not know it either, be sent here again, and take their time before they ask once more.
     fn leads_no_more(&mut self) {
+        if let Some(mirror) = &mut self.mirror {
+            mirror.pending = PendingOffsets::default();
+        }
         self.commit.on_leadership_lost();
         self.wake_followers();
     }

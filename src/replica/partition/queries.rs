@@ -190,7 +190,12 @@ impl Partition {
             OffsetQuery::Latest(isolation) => {
                 asker.check_caught_up(&state)?;
                 let offset = asker.end(&mut state, isolation)?;
-                untimed(offset, leader_epoch)
+                // Clients treat records whose epoch is below that of their position as outdated.
+                let epoch = match state.is_copy() {
+                    true => state.log().epoch_for_offset(offset - 1).map_err(fault_code)?.unwrap_or(-1),
+                    false => leader_epoch,
+                };
+                untimed(offset, epoch)
             }
             OffsetQuery::Earliest => {
                 let offset = state.log().log_start_offset();
@@ -229,6 +234,7 @@ impl Partition {
     ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
         let mut state = self.lock();
         let current = state.check_leader_epoch(current_leader_epoch)?;
+        state.check_not_diverged()?;
         state.end_of_epoch(epoch, current)
     }
 
@@ -282,7 +288,7 @@ impl Partition {
         state.check_leader_epoch(-1)?;
         self.check_lease(&state)?;
         let cleanup = self.settings().log.cleanup;
-        if cleanup.compact && !cleanup.delete {
+        if (cleanup.compact && !cleanup.delete) || self.mirrored().is_some() {
             return Err(ErrorCode::PolicyViolation);
         }
         let to = if before == -1 { state.commit.high_watermark() } else { before };

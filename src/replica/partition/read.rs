@@ -413,6 +413,7 @@ impl State {
             _ => self.check_leader_epoch(read.current_leader_epoch),
         };
         let leader_epoch = may_read?;
+        self.check_not_diverged()?;
         if let (Some(follower), Role::Leader(leader)) = (&read.follower, &self.role) {
             leader.check_follower(follower.node, read.current_leader_epoch >= 0)?;
         }
@@ -437,6 +438,11 @@ impl State {
                 }
                 Some(_same_history) => {}
             }
+        }
+        if read.follower.is_none() && self.is_ahead_of_copy(read.offset) {
+            // OFFSET_OUT_OF_RANGE would reset a consumer that brings its position from the source.
+            found.aborted = (read.isolation == Isolation::ReadCommitted).then(Vec::new);
+            return Ok(found);
         }
         let end = match (&read.follower, read.isolation) {
             (Some(_), _) => self.log().log_end_offset(),

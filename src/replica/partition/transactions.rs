@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Acks, AppendError, Appended, Lost, Partition, Role, State, fault_code};
 use crate::replica::purgatory::ProduceWaitSlot;
+use crate::schema::mirror::TopicState;
 use crate::storage::producer_state::VerificationGuard;
 use crate::storage::{AppendInfo, ReadOutcome, StorageError, TxnIndexJob, WriteMode};
 use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset, ProducerEpoch, ProducerId};
@@ -55,6 +56,14 @@ impl Partition {
         let mut state = self.lock();
         let settings = self.settings.load();
         let epoch = state.leadership_in(end.in_epoch)?;
+        if !state.stores_marker_of(end.producer_id)? {
+            // An error would make the coordinator retry forever.
+            let log_start_offset = state.log().log_start_offset();
+            return Ok(Appended { first_offset: -1, last_offset: -1, log_append_time: -1, log_start_offset });
+        }
+        if state.mirror_state() == Some(TopicState::Stopped) {
+            self.admit_local_write(&mut state, end.producer_id)?;
+        }
         let rules = self.rules(&settings);
         if let Role::Leader(leader) = &state.role {
             leader.check_before_append(&rules)?;

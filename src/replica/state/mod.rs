@@ -11,6 +11,7 @@ mod commit_state;
 mod follower_state;
 mod leader_state;
 mod local_log;
+mod mirror_state;
 mod session_news;
 mod sync_schedule;
 
@@ -18,4 +19,5 @@ pub(super) use commit_state::CommitState;
 pub(super) use follower_state::FollowerState;
 pub(super) use leader_state::{LeaderState, PartitionChange};
 pub(super) use local_log::{LocalLog, SyncOutcome, SyncRequest};
+pub(super) use mirror_state::{MirrorState, PendingOffsets};
 pub use session_news::SessionNews;

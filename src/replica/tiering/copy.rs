@@ -69,6 +69,10 @@ async fn copy_next(remote: &Arc<RemoteLog>, partition: &Arc<Partition>) -> Resul
     let Some(export) = remote.blocking(partition, move |it| export_segment(it, from, is_due)).await? else {
         return Ok(false);
     };
+    // No lineage would match the segment, so it would be uploaded again and again.
+    if export.epochs.latest().is_none() && partition.lock().mirror_state().is_some() {
+        return Err(TieringError::NoEpochs(export.base));
+    }
     let store = &remote.tiering.backend()?.store;
     store.verify_marker().await?;
     let segment = describe(remote, partition, &export, epoch, now);

@@ -69,6 +69,10 @@ pub(crate) enum TieringError {
     Metadata(String),
     #[error("__remote_log_metadata has no segment with offset {0}, which is not on the local disk either")]
     Gap(i64),
+    #[error(
+        "the mirrored segment at offset {0} stays on the local disk, because its batches have no leader epoch"
+    )]
+    NoEpochs(i64),
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The leadership or the log changed under the task. The next one starts from the new state.
@@ -81,9 +85,10 @@ impl TieringError {
     fn code(&self) -> ErrorCode {
         match self {
             TieringError::Metadata(_) | TieringError::Superseded => ErrorCode::ReplicaNotAvailable,
-            TieringError::Remote(_) | TieringError::Gap(_) | TieringError::Storage(_) => {
-                ErrorCode::KafkaStorageError
-            }
+            TieringError::Remote(_)
+            | TieringError::Gap(_)
+            | TieringError::NoEpochs(_)
+            | TieringError::Storage(_) => ErrorCode::KafkaStorageError,
         }
     }
 }

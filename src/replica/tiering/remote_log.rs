@@ -78,7 +78,11 @@ impl Partition {
     /// Blocks if the log has not been opened yet.
     pub(super) fn local_state(&self) -> Result<LocalState, TieringError> {
         let mut state = self.lock();
-        let leader_epoch = state.leadership().ok().filter(|_| self.check_lease(&state).is_ok());
+        // A failback truncates within a leader epoch, which an upload would not notice.
+        let leader_epoch = state
+            .leadership()
+            .ok()
+            .filter(|_| self.check_lease(&state).is_ok() && state.diverged_from().is_none());
         let high_watermark = state.commit.high_watermark();
         let log = state.log_if_any().filter(|log| !log.is_offline()).ok_or(TieringError::Superseded)?;
         Ok(LocalState {

@@ -16,6 +16,9 @@ use crate::wire::control::{EndTxnMarker, end_txn_batch};
 /// Batches at the end of the log whose places are remembered, so that tailing readers cost no search.
 const RECENT_MAX: usize = 64;
 
+/// A verified batch of another log, with the end of a transaction that it holds.
+pub(super) type StoredBatch<'a> = (Batch<'a>, Option<EndTxnMarker>);
+
 /// What an append did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AppendInfo {
@@ -173,7 +176,7 @@ impl Log {
         self.ready()?;
         let mut rest = input;
         let mut places: Vec<BatchAt> = Vec::new();
-        let mut headers = Vec::new();
+        let mut batches = Vec::new();
         let mut expected = self.end;
         while !rest.is_empty() {
             let batch = match check_stored(rest, expected) {
@@ -186,19 +189,31 @@ impl Log {
             };
             let header = batch.header();
             places.push(BatchAt::new(header, 0, batch.bytes().len() as u32));
-            headers.push((header, marker_of(&batch)?));
+            batches.push((batch, marker_of(&batch)?));
             expected = header.next_offset();
             rest = &rest[batch.bytes().len()..];
         }
-        let mut headers = headers.into_iter();
+        self.append_stored(input, &places, &batches, now)
+    }
+
+    /// Appends `batches`, which are at the front of `input` and continue the log.
+    pub(super) fn append_stored(
+        &mut self,
+        input: &[u8],
+        places: &[BatchAt],
+        batches: &[StoredBatch<'_>],
+        now: Ms,
+    ) -> Result<u64, AppendError> {
+        let mut batches = batches.iter();
         let mut taken = 0;
-        let mut left = &places[..];
+        let mut left = places;
         while !left.is_empty() {
             let run = self.run_that_fits(left);
             let bytes: usize = left[..run].iter().map(|place| place.bytes as usize).sum();
             self.write(&[IoSlice::new(&input[taken..taken + bytes])], &left[..run], now)?;
-            for (header, marker) in headers.by_ref().take(run) {
-                self.took(header, marker, now)?;
+            for (batch, marker) in batches.by_ref().take(run) {
+                self.producers.apply_reset(batch);
+                self.took(batch.header(), *marker, now)?;
             }
             taken += bytes;
             left = &left[run..];
@@ -258,6 +273,12 @@ impl Log {
         };
         if written.is_err() {
             self.journal.write_failed();
+            if from.0 > self.end {
+                // An empty segment after a gap would move the log end offset at the next start, and could not take a lower offset.
+                self.segments.split_off(self.segments.len() - 1);
+                let removed = self.remove_files(from.0, 0, true);
+                self.after(removed)?;
+            }
         }
         self.after(written)?;
         for place in places {

@@ -7,8 +7,9 @@ use crate::env::disk::OpenMode;
 use crate::env::shortage;
 use crate::storage::checkpoint::{PARTITION_METADATA, partition_metadata_content};
 use crate::storage::contiguous;
-use crate::storage::fault::{At, StorageError, unless_full};
+use crate::storage::fault::{At, StorageError, synced, unless_full};
 use crate::storage::files::{Files, LOG, SNAPSHOT};
+use crate::storage::gaps::UNSPANNED_GAP_MIN;
 use crate::storage::recovery::max_timestamps;
 use crate::storage::recovery::producers::write_snapshot;
 use crate::storage::recovery::rewrite::rewrite_file;
@@ -173,6 +174,9 @@ impl Log {
         unless_full(self.store_max_timestamps())?;
         self.take_snapshot(base)?;
         self.also_sync.extend(index_files);
+        if base - self.synced >= UNSPANNED_GAP_MIN {
+            self.sync_before_gap()?;
+        }
         let mut next = match Segment::create(files!(self), base, now) {
             Ok(next) => next,
             Err(error) => {
@@ -202,6 +206,16 @@ impl Log {
         let last = self.segments.len() - 1;
         self.segments.limit_open_files(last);
         Ok(())
+    }
+
+    /// Recovery accepts a gap that no segment can span, so a power loss must not be able to create or widen one. Blocks.
+    fn sync_before_gap(&mut self) -> Result<(), StorageError> {
+        self.release_tail()?;
+        let (files, first) = (files!(self), self.segments.floor(self.synced));
+        for segment in self.segments.iter_mut().skip(first) {
+            synced(segment.file(files)?.sync(), &files.path(segment.base, LOG))?;
+        }
+        self.dir.disk().sync_dir(&self.path).at(&self.path)
     }
 
     /// Closes the active segment if it has records. For retention and tests.

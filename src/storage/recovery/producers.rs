@@ -247,7 +247,7 @@ pub(in crate::storage) fn replay_segment(
         if at.last_offset >= offsets.end {
             break;
         }
-        if header.has_producer_id() && at.last_offset >= offsets.start {
+        if (header.has_producer_id() || header.is_control()) && at.last_offset >= offsets.start {
             let aborted = if header.is_control() {
                 whole.resize(at.bytes as usize, 0);
                 read_exact_at(&*file, u64::from(position), &mut whole).at(&path)?;

@@ -127,7 +127,10 @@ pub(super) fn recover(
         let gap = segment.base != end
             && segment.base > recovery_point.max(log.start)
             && (!log.config.cleanup.compact || is_lost());
-        if gap || segment.base < end {
+        // The segments before so wide a gap were synced before this one was created.
+        let is_unspanned =
+            gap && segment.base - end >= gaps::UNSPANNED_GAP_MIN && begins_well(files!(log), &mut segment)?;
+        if (gap && !is_unspanned) || segment.base < end {
             tracing::warn!(
                 "Deleting the segments of {} from offset {}: the preceding segment ends at offset {end}",
                 log.tp,
