@@ -6,8 +6,10 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep_until};
 
 use crate::env::{File, Tasks};
 use crate::storage::FileSlice;
@@ -24,6 +26,14 @@ const SLICE_BYTES_MIN: u32 = 32 << 10;
 const RUNNING_MAX: usize = 4;
 /// The reads of a connection that are running or queued.
 const PENDING_MAX: usize = 64;
+/// The size of a paced read. A sync waits for the reads that the disk has already accepted.
+const STEP_BYTES: u64 = 512 << 10;
+/// The timer's resolution. A client that needs steps more often is not paced.
+const STEP_INTERVAL_MIN: Duration = Duration::from_millis(1);
+/// Bounds the delay for a client that continues quickly after a pause.
+const STEP_INTERVAL_MAX: Duration = Duration::from_millis(10);
+/// The client's rate is measured over at least this time.
+const RATE_WINDOW: Duration = Duration::from_millis(20);
 
 /// The read-ahead state of one connection.
 pub(super) struct ReadAhead {
@@ -31,6 +41,41 @@ pub(super) struct ReadAhead {
     streams: VecDeque<Stream>,
     /// Each pending read holds one reference.
     running: Arc<Semaphore>,
+    pace: Pace,
+}
+
+/// Spaces the reads beyond a response at twice the client's rate. A consumer's partitions advance together, so without it their reads
+/// reach the disk in one burst, and producers' syncs wait behind all of them.
+struct Pace {
+    measured_from: Instant,
+    measured_bytes: u64,
+    /// The time between two steps; zero if the client is not paced.
+    interval: Duration,
+    next_step: Instant,
+}
+
+impl Pace {
+    fn new(now: Instant) -> Pace {
+        Pace { measured_from: now, measured_bytes: 0, interval: Duration::ZERO, next_step: now }
+    }
+
+    fn on_slice(&mut self, bytes: u64, now: Instant) {
+        let elapsed = now - self.measured_from;
+        if elapsed >= RATE_WINDOW {
+            let steps = 2.0 * self.measured_bytes.max(1) as f64 / STEP_BYTES as f64;
+            let interval = elapsed.div_f64(steps).min(STEP_INTERVAL_MAX);
+            self.interval = if interval < STEP_INTERVAL_MIN { Duration::ZERO } else { interval };
+            (self.measured_from, self.measured_bytes) = (now, 0);
+        }
+        self.measured_bytes += bytes;
+    }
+
+    /// Reserves the steps for a read of `bytes`, and returns the time of the first one.
+    fn reserve(&mut self, bytes: u64, now: Instant) -> Instant {
+        let first = if self.interval.is_zero() { now } else { self.next_step.max(now) };
+        self.next_step = first + self.interval * bytes.div_ceil(STEP_BYTES) as u32;
+        first
+    }
 }
 
 /// Consecutive slices of one file.
@@ -46,7 +91,8 @@ struct Stream {
 
 impl Default for ReadAhead {
     fn default() -> ReadAhead {
-        ReadAhead { streams: VecDeque::new(), running: Arc::new(Semaphore::new(RUNNING_MAX)) }
+        let running = Arc::new(Semaphore::new(RUNNING_MAX));
+        ReadAhead { streams: VecDeque::new(), running, pace: Pace::new(Instant::now()) }
     }
 }
 
@@ -65,10 +111,13 @@ impl ReadAhead {
 
     /// Records a slice of a response, and reads beyond its end if the connection reads that file sequentially.
     pub(super) fn follow(&mut self, slice: &FileSlice, tasks: &Tasks) {
+        let now = Instant::now();
+        self.pace.on_slice(slice.len.into(), now);
         let mut range = self.advance(slice);
-        while !range.is_empty() {
+        while !range.is_empty() && !self.is_full() {
             let end = (range.start + 1).next_multiple_of(CHUNK_BYTES);
-            self.request(&slice.file, range.start, end - range.start, tasks);
+            let first_step = self.pace.reserve(end - range.start, now);
+            self.spawn(&slice.file, range.start..end, first_step, self.pace.interval, tasks);
             range.start = end;
         }
     }
@@ -101,13 +150,37 @@ impl ReadAhead {
 
     /// Queues a read, unless too many are pending.
     pub(super) fn request(&self, file: &Arc<dyn File>, position: u64, len: u64, tasks: &Tasks) {
-        if Arc::strong_count(&self.running) > PENDING_MAX {
-            return;
+        if !self.is_full() {
+            self.spawn(file, position..position + len, Instant::now(), Duration::ZERO, tasks);
         }
+    }
+
+    fn is_full(&self) -> bool {
+        Arc::strong_count(&self.running) > PENDING_MAX
+    }
+
+    /// Reads `range` in steps that are `interval` apart, or at once if that is zero.
+    fn spawn(
+        &self,
+        file: &Arc<dyn File>,
+        range: Range<u64>,
+        mut due: Instant,
+        interval: Duration,
+        tasks: &Tasks,
+    ) {
         let (file, running, pool) = (Arc::downgrade(file), Arc::clone(&self.running), tasks.clone());
+        let step = if interval.is_zero() { CHUNK_BYTES } else { STEP_BYTES };
         tasks.spawn("read-ahead", async move {
-            let Ok(_permit) = running.acquire().await else { return };
-            pool.run_read_ahead(move || _ = file.upgrade().map(|file| file.prefetch(position, len))).await;
+            for position in range.clone().step_by(step as usize) {
+                if due > Instant::now() {
+                    sleep_until(due).await;
+                }
+                due += interval;
+                let Ok(_permit) = running.acquire().await else { return };
+                let (file, len) = (file.clone(), step.min(range.end - position));
+                pool.run_read_ahead(move || _ = file.upgrade().map(|file| file.prefetch(position, len)))
+                    .await;
+            }
         });
     }
 }

@@ -581,7 +581,28 @@ mod tests {
         file.prefetched.lock().clone()
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
+    async fn reads_for_a_slow_client_are_spread_out_and_stay_ahead_of_it() {
+        let (mut ahead, tasks) = (ReadAhead::default(), Tasks::simulated());
+        let files: Vec<Arc<Watched>> = (0..12).map(|_| watched(0)).collect();
+        let read =
+            || files.iter().flat_map(|file| file.prefetched.lock().clone()).map(|(_, len)| len).sum::<u64>();
+        for fetch in 0..10 {
+            for file in &files {
+                assert!(fetch < 4 || file.resident_to.load(Ordering::Relaxed) >= (fetch + 1) * MIB);
+                let slice =
+                    FileSlice { file: file.clone(), position: fetch * MIB, len: MIB as u32, is_new: false };
+                ahead.follow(&slice, &tasks);
+            }
+            for _ in 0..120 {
+                let before = read();
+                tokio::time::sleep(std::time::Duration::from_millis(2)).await;
+                assert!(read() - before <= MIB / 2);
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn only_sequential_fetches_of_a_cold_file_read_beyond_the_response() {
         // Each slice ends with 100 bytes of an incomplete batch.
         let sequential: Vec<u64> = (0..8).map(|fetch| fetch * (MIB - 100)).collect();
