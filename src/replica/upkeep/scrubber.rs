@@ -106,7 +106,11 @@ fn verify_segment_end(partition: &Arc<Partition>, offset: Offset) {
 /// Starts the repair of the corruption that `check` has found.
 fn report_corruption(partition: &Arc<Partition>, check: &SegmentCheck, at: Offset) {
     let mut state = partition.lock();
-    if state.log_if_any().is_none_or(|log| log.is_cut_since(check)) || state.damage.is_known() {
+    if state.log_if_any().is_none_or(|log| log.is_cut_since(check)) {
+        return;
+    }
+    state.log().flag_corrupt_segment(at);
+    if state.damage.is_known() {
         return;
     }
     state.log().distrust_segment_of(at);

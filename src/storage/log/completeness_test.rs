@@ -218,3 +218,20 @@ fn saved_records_are_deleted_as_they_become_durable_again() {
         assert_eq!(first_saved(&mut log), left);
     }
 }
+
+#[test]
+fn removing_a_corrupt_segment_keeps_the_alarm_for_later_ones() {
+    let (disk, _) = log_with(Loss::Emptied, 0, true);
+    let (_manager, mut log) = log_on(&disk, small());
+    assert!(log.read(0, 4096, Offset::MAX, true).is_err());
+    let bases = bases(&log);
+    let files = crate::storage::files::Files::new(&disk, Path::new("/data/t-0"));
+    let error = crate::storage::gaps::corruption(files, log.segments.get(1).unwrap(), bases[1]..bases[2]);
+    assert!(log.after_read::<()>(Err(error)).is_err());
+    log.flag_corrupt_segment(bases[2]);
+    for expected in [Some(bases[1]), Some(bases[2]), None] {
+        drop(log.segments.take_front(1));
+        log.forget_removed_corruption();
+        assert_eq!(log.corrupt_from(), expected);
+    }
+}

@@ -118,6 +118,9 @@ impl Log {
         self.dir.write_cleaned()?;
         self.generation += 1;
         self.corrupt_from = self.corrupt_from.filter(|&from| from < offset);
+        for segment in self.segments.iter_mut() {
+            segment.corrupt_from = segment.corrupt_from.filter(|&from| from < offset);
+        }
         self.forget_named();
         Ok(())
     }

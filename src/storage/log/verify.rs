@@ -177,12 +177,22 @@ impl Log {
         }
     }
 
+    /// Records corruption in the segment that holds `offset`, so that the removal of an earlier corrupt segment does not clear the alarm.
+    pub(crate) fn flag_corrupt_segment(&mut self, offset: Offset) {
+        if let Some(segment) = self.segments.get_mut(self.segments.floor(offset))
+            && segment.base <= offset
+        {
+            segment.corrupt_from = Some(segment.corrupt_from.map_or(offset, |known| known.min(offset)));
+        }
+    }
+
     /// Like [`Log::after`] for an operation that only reads: a corrupt segment is reported, and the log stays online.
     pub(super) fn after_read<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         let Err(error @ StorageError::Corrupt { path, .. }) = &result else { return self.after(result) };
         let Some(base) = self.segment_at(path).and_then(|i| self.segments.get(i)).map(|it| it.base) else {
             return self.after(result);
         };
+        self.flag_corrupt_segment(base);
         if self.corrupt_from.is_none_or(|known| known > base) {
             tracing::error!("Found a corrupt record batch of {}: {error}", self.tp);
             self.distrust_segment_of(base);
@@ -201,7 +211,8 @@ impl Log {
         if self.corrupt_from.zip(self.segments.get(0)).is_some_and(|(from, first)| from < first.base) {
             let next = self.segments.iter().find(|it| {
                 let end_check = it.end_check.filter(|check| check.generation == self.generation);
-                it.verified.first_corrupt(0..it.size).is_some()
+                it.corrupt_from.is_some()
+                    || it.verified.first_corrupt(0..it.size).is_some()
                     || end_check.is_some_and(|check| check.lost_from.is_some())
             });
             self.corrupt_from = next.map(|segment| segment.base);

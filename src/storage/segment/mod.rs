@@ -80,6 +80,8 @@ pub(super) struct Segment {
     /// Which of its bytes may be served.
     pub(super) verified: Verified,
     pub(super) end_check: Option<EndCheck>,
+    /// Corruption whose bytes are unknown was found at or after this offset.
+    pub(super) corrupt_from: Option<Offset>,
     /// The largest timestamp, unless it is in the last batches: see [`super::recovery::max_timestamps`].
     pub(super) early_max: Option<TimestampOffset>,
     pub(super) is_early_max_stored: bool,
@@ -122,6 +124,7 @@ impl Segment {
             aborted: AbortedList::empty(base),
             lacks_indexes: false,
             end_check: None,
+            corrupt_from: None,
             early_max: None,
             is_early_max_stored: false,
             verified: Verified::default(),
@@ -161,6 +164,7 @@ impl Segment {
             aborted: AbortedList::found(base),
             lacks_indexes: false,
             end_check: None,
+            corrupt_from: None,
             early_max: None,
             is_early_max_stored: false,
             verified: Verified::nothing_of(size),
