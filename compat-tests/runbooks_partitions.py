@@ -123,6 +123,7 @@ def test_files_missing(book: Runbook) -> None:
         broker.start()
         book.until_logged(broker, line)
         book.until_diagnosed("LOG_FILES_MISSING")
+        assert "files-missing.md" in book.ottla(f"explain partition {PARTITION}", status=3)
         assert PARTITION in book.run("cluster health", status=1)
         broker.stop()
         if backup.is_dir():
@@ -143,6 +144,7 @@ def test_files_missing(book: Runbook) -> None:
     for _ in range(2):
         broker.start()
         book.until_diagnosed("LOG_FILES_MISSING")
+        assert "files-missing.md" in book.ottla(f"explain partition {PARTITION}", status=3)
         broker.stop()
     shutil.move(backup, path)
     broker.start()

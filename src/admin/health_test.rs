@@ -86,3 +86,9 @@ fn every_code_is_documented_with_its_severity_and_runbook() {
         assert!(row.is_some_and(|row| row.contains(info.runbook.unwrap_or_default())), "{start}");
     }
 }
+
+#[test]
+fn advice_does_not_assume_that_a_node_has_stopped() {
+    assert!(Code::BrokersDown.info().next_step.contains("Restart one that runs but was unregistered"));
+    assert!(Code::ALL.iter().all(|code| !code.info().next_step.contains("Start them")));
+}

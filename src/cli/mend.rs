@@ -249,7 +249,7 @@ fn look_through(
     {
         say(format!("the corrupt bytes are saved in {}", aside.display()));
     }
-    say("mended".to_owned());
+    say("repaired".to_owned());
     Ok(true)
 }
 
@@ -322,6 +322,7 @@ mod tests {
             }
             let id = read_partition_metadata(&*env.disk, &log).unwrap();
             assert_eq!(id.is_some(), partition.is_some(), "{said}");
+            assert_eq!(said.contains(": repaired"), partition.is_some(), "{said}");
         }
         assert!(mend(false, None).ends_with("0 of 1 logs are corrupt"));
     }

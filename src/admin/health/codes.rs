@@ -56,10 +56,10 @@ codes! {
         "Unless they rejoin by themselves, remove them from the voters and add them again.";
     ControllersUnreachable = "CONTROLLERS_UNREACHABLE", Problem, Some("no-active-controller"),
         "Controllers cannot be reached at their known addresses",
-        "Whether they have stopped or moved is unknown from here. If one has exited, its last log line has the cause. If it runs, request its /health/cluster.";
+        "Unless another finding names the cause, whether they have stopped or moved is unknown from here. If one has exited, its last log line has the cause. If it runs, request its /health/cluster.";
     BrokersDown = "BROKERS_DOWN", Problem, None,
         "Brokers are fenced or not registered",
-        "The cause is unknown from here: if one has exited, its last log line has it. Start them. If one is gone for good, move its replicas with `ottla cluster drain`.";
+        "Unless another finding names it, the cause is unknown from here: if one has exited, its last log line has it. Start those that have stopped. Restart one that runs but was unregistered. If one is gone for good, move its replicas with `ottla cluster drain`.";
     LogDirectoryFailed = "LOG_DIRECTORY_FAILED", Problem, Some("disk-failed"),
         "Log directories have failed and are offline",
         "Repair or replace the disks.";
@@ -113,7 +113,7 @@ codes! {
         "Run `ottla explain partition` for one of them.";
     ControllersLagging = "CONTROLLERS_LAGGING", Problem, Some("README"),
         "Controllers are down, or more than 5 s behind the quorum leader",
-        "Unless another finding names it, the cause is unknown from here: if one has exited, its last log line has it. Start them.";
+        "Unless another finding names it, the cause is unknown from here: if one has exited, its last log line has it. Start those that have stopped, and check the network of the others.";
     ResourceShortage = "RESOURCE_SHORTAGE", Warning, Some("too-many-open-files"),
         "Nodes ran out of file descriptors, threads or memory in the last minute",
         "Raise the limit.";

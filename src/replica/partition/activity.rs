@@ -1,15 +1,17 @@
 //! The state of a replica for `ottla explain`. Nothing here changes the partition.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Partition, Role, State};
+use crate::admin::health::Code;
 use crate::replica::manager::{ReplicaManager, Slot, TopicReplicas};
 use crate::schema::messages::describe_partition_activity::{
     FollowerActivity, Hold, HoldReason, ReplicaActivity,
 };
 use crate::storage::StorageError;
-use crate::types::{ErrorCode, PartitionIndex};
+use crate::types::{ErrorCode, PartitionIndex, TopicPartition};
 
 /// A hung disk can hold locks forever. The wait halves after each timeout, so a request waits at most twice this long in all.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
@@ -26,9 +28,14 @@ impl ReplicaManager {
         has_cleaner: bool,
     ) -> Vec<ReplicaActivity> {
         let (mut lock_wait, mut scan_budget) = (LOCK_WAIT, TOMBSTONE_BYTES_MAX);
-        let mut describe = |index, activity: &mut ReplicaActivity| {
+        let mut describe = |index: PartitionIndex, activity: &mut ReplicaActivity| {
             let slot = usize::try_from(index).ok().and_then(|at| topic.partitions.get(at));
             activity.is_corrupt = matches!(slot, Some(Slot::Damaged));
+            if activity.is_corrupt {
+                let name = TopicPartition::new(Arc::clone(&topic.name), index);
+                let failures = self.shared.conditions.open_failures.lock();
+                activity.has_missing_files = matches!(failures.get(&name), Some((Code::LogFilesMissing, _)));
+            }
             let partition = topic.partition(index)?;
             let Some(mut state) = partition.state.try_lock_for(lock_wait) else {
                 lock_wait /= 2;
@@ -83,6 +90,7 @@ impl ReplicaManager {
 impl Partition {
     fn describe(&self, state: &mut State, activity: &mut ReplicaActivity) -> Result<(), ErrorCode> {
         activity.is_corrupt = state.damage.is_known();
+        activity.has_missing_files = state.log.get().and_then(|log| log.lost_first_segment()).is_some();
         activity.is_disk_full = self.has_no_room();
         activity.high_watermark = state.commit.high_watermark();
         (activity.throttles_followers, activity.is_throttled) = self.throttles_in_effect();

@@ -48,6 +48,7 @@ structure! {
         removing: Vec<i32>, [0+];
         followers: Vec<FollowerActivity>, [0+];
         holds: Vec<Hold>, [0+];
+        has_missing_files: bool, [0+], tag 0 [0+];
     }
 }
 

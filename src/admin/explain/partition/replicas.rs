@@ -74,6 +74,7 @@ impl Replica {
             Some(Ok(it)) if it.error_code == 0 => {
                 format!("log end offset {}, {}", it.log_end_offset, bytes(it.local_bytes))
             }
+            Some(Ok(it)) if it.has_missing_files => "files of its log are missing".to_owned(),
             Some(Ok(it)) if it.is_corrupt => "its log is corrupt".to_owned(),
             _ if self.has_offline_log() => "its log is offline".to_owned(),
             Some(Ok(it)) => replica_failure(it.error_code),
@@ -307,8 +308,15 @@ impl PartitionFacts {
                     "Broker {broker} is offline: it has stopped, or the controller has fenced it for missing heartbeats."
                 ),
                 format!(
-                    "Start broker {broker}. If it is gone for good, move its replicas with `ottla cluster drain {broker}`."
+                    "Start broker {broker}, or restart it if it runs but was unregistered. If it is gone for good, move its replicas with `ottla cluster drain {broker}`."
                 ),
+            )
+        } else if replica.report().is_some_and(|it| it.has_missing_files) {
+            (
+                "LOG_FILES_MISSING",
+                format!("Files of the log of {name} on broker {broker} are missing."),
+                "Run `ottla cluster health`, which names them. See docs/runbooks/files-missing.md."
+                    .to_owned(),
             )
         } else if replica.report().is_some_and(|it| it.is_corrupt) {
             let runbook = if self.isr.iter().any(|id| *id != broker) {
@@ -319,9 +327,7 @@ impl PartitionFacts {
             (
                 "REPLICA_CORRUPT",
                 format!("The log of {name} on broker {broker} is corrupt."),
-                format!(
-                    "Run `ottla explain cluster`, which tells missing files from corrupt ones. See docs/runbooks/{runbook}.md."
-                ),
+                format!("Check the disk of broker {broker}. See docs/runbooks/{runbook}.md."),
             )
         } else if replica.has_offline_log() {
             (

@@ -71,6 +71,9 @@ fn a_missing_replica_has_one_cause() {
     assert_eq!(codes(&facts), ["UNDER_REPLICATED", "LOG_DIRECTORY_FAILED"]);
     activity(&mut facts, 3).is_corrupt = true;
     assert_eq!(codes(&facts), ["UNDER_REPLICATED", "REPLICA_CORRUPT"]);
+    activity(&mut facts, 3).has_missing_files = true;
+    assert_eq!(codes(&facts), ["UNDER_REPLICATED", "LOG_FILES_MISSING"]);
+    assert_eq!(facts.findings()[1].runbook(), Some("docs/runbooks/files-missing.md"));
     facts.replicas[2].activity = None;
     assert_eq!(codes(&facts), ["UNDER_REPLICATED", "REPLICA_OFFLINE"]);
     assert!(facts.gaps().is_empty());

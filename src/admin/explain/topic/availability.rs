@@ -44,6 +44,8 @@ fn condition(
     let (isr, replicas) = (partition.isr_nodes.len(), partition.replica_nodes.len());
     Some(if partition.leader_id.0 < 0 {
         ("NO_LEADER", Severity::Problem, "Partitions have no leader, so reads and writes fail.")
+    } else if leader.is_some_and(|it| it.has_missing_files) {
+        ("LOG_FILES_MISSING", Severity::Problem, "Partitions have missing log files on their leader.")
     } else if leader.is_some_and(|it| it.is_corrupt) {
         ("REPLICA_CORRUPT", Severity::Problem, "Partitions have a corrupt log on their leader.")
     } else if leader.is_some_and(|it| it.is_disk_full) {
