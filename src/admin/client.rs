@@ -244,14 +244,8 @@ impl AdminClient {
         let known: Vec<Address> = self.brokers.lock().values().cloned().collect();
         let mut failures = Vec::new();
         for addresses in [&self.bootstrap, &known] {
-            let mut attempts: FuturesUnordered<_> =
-                addresses.iter().map(async |it| (it, self.open(it).await)).collect();
-            while let Some((address, opened)) = attempts.next().await {
-                match opened {
-                    Ok(link) => return Ok(link),
-                    Err(AdminError::Unreachable(why)) => failures.push(format!("{address} ({why})")),
-                    Err(other) => return Err(other),
-                }
+            if let Some(link) = self.open_first(addresses, Some(&mut failures)).await? {
+                return Ok(link);
             }
         }
         failures.sort();
@@ -268,14 +262,28 @@ impl AdminClient {
         if self.dialer.is_some() || (known.len() == 1 && known == self.bootstrap) {
             return false;
         }
-        let mut attempts: FuturesUnordered<_> = known.iter().map(|it| self.open(it)).collect();
-        while let Some(opened) = attempts.next().await {
-            if let Ok(link) = opened {
-                self.links.lock().insert(Target::Any, Arc::new(link));
-                return true;
+        let Ok(Some(link)) = self.open_first(&known, None).await else { return false };
+        self.links.lock().insert(Target::Any, Arc::new(link));
+        true
+    }
+
+    /// Connects to the address that responds first. `failures` collects the unreachable ones. Without it, all errors are ignored.
+    async fn open_first(
+        &self,
+        addresses: &[Address],
+        mut failures: Option<&mut Vec<String>>,
+    ) -> Result<Option<Link>, AdminError> {
+        let mut attempts: FuturesUnordered<_> =
+            addresses.iter().map(async |it| (it, self.open(it).await)).collect();
+        while let Some((address, opened)) = attempts.next().await {
+            match (opened, &mut failures) {
+                (Ok(link), _) => return Ok(Some(link)),
+                (Err(AdminError::Unreachable(why)), Some(list)) => list.push(format!("{address} ({why})")),
+                (Err(other), Some(_)) => return Err(other),
+                (Err(_), None) => {}
             }
         }
-        false
+        Ok(None)
     }
 
     async fn open_broker(&self, id: NodeId) -> Result<Link, AdminError> {

@@ -106,6 +106,10 @@ pub(crate) async fn names(client: &AdminClient, kind: ConfigKind) -> Result<Vec<
     })
 }
 
+pub(crate) fn value<'a>(entries: &'a [ConfigEntry], key: &str) -> Option<&'a str> {
+    entries.iter().find(|entry| entry.key == key)?.value.as_deref()
+}
+
 /// The entries of each of `names`, ordered by key.
 pub(crate) async fn describe(
     client: &AdminClient,

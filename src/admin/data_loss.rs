@@ -81,10 +81,6 @@ async fn describe(client: &AdminClient, kind: ConfigKind, name: String) -> Vec<C
     results.pop().and_then(Result::ok).unwrap_or_default()
 }
 
-fn value<'a>(entries: &'a [ConfigEntry], key: &str) -> Option<&'a str> {
-    entries.iter().find(|it| it.key == key)?.value.as_deref()
-}
-
 fn is_inherited(entries: &[ConfigEntry], key: &str) -> bool {
     entries.iter().any(|it| it.key == key && !it.is_override)
 }
@@ -105,12 +101,12 @@ fn topic_losses(entries: &[ConfigEntry], brokers: &[Vec<ConfigEntry>], changes: 
     // The changes take effect together, so the new policy decides which limits apply.
     let policy = match changes.iter().find(|it| it.key == POLICY) {
         Some(change) => change.value.as_deref().filter(|_| matches!(change.operation, ConfigOperation::Set)),
-        None => value(entries, POLICY),
+        None => configs::value(entries, POLICY),
     };
     let mut losses = Losses::new();
     for change in changes.iter().filter(|it| is_risky(&it.key, it)) {
         let key = change.key.as_str();
-        let mut old = BrokerValues::from([value(entries, key).map(str::to_owned)]);
+        let mut old = BrokerValues::from([configs::value(entries, key).map(str::to_owned)]);
         if is_inherited(entries, key) {
             if change.value.is_none() {
                 continue;
@@ -147,7 +143,8 @@ pub(crate) fn inherited(key: &str, brokers: &[Vec<ConfigEntry>]) -> BrokerValues
         return BrokerValues::from([None]);
     }
     let values = brokers.iter().map(|entries| {
-        let (synonym, text) = broker_synonyms(key).iter().find_map(|it| Some((*it, value(entries, it)?)))?;
+        let (synonym, text) =
+            broker_synonyms(key).iter().find_map(|it| Some((*it, configs::value(entries, it)?)))?;
         Some(units::milliseconds(synonym, text).map_or_else(|| text.to_owned(), |ms| ms.to_string()))
     });
     values.collect()

@@ -104,7 +104,7 @@ impl Diagnosis {
         }
         for (id, evidence) in brokers {
             match evidence {
-                Ok(conditions) => diagnosis.add_report(id, conditions),
+                Ok(conditions) => diagnosis.add_report(Some(id), conditions),
                 Err((code, why)) => {
                     diagnosis.unreachable.extend((code == Code::BrokersUnreachable).then_some(id));
                     diagnosis.add(code, format!("broker {id}: {why}"));
@@ -134,32 +134,23 @@ impl Diagnosis {
         diagnosis
     }
 
-    /// Adds the response to [`ReportQuery::Quorum`], whose details name their controllers.
-    pub(crate) fn add_quorum_causes(&mut self, causes: Conditions) {
-        for (name, occurrences) in causes.0 {
-            for detail in occurrences.details {
-                match Code::named(&name) {
-                    Some(code) => self.add(code, detail),
-                    None => self.add(Code::Incomplete, format!("a newer node reports {name}: {detail}")),
-                }
-            }
-        }
-    }
-
-    fn add_report(&mut self, id: NodeId, conditions: Conditions) {
-        self.responding.insert(id);
+    /// Adds the report of `broker`, or else the response to [`ReportQuery::Quorum`], whose details name their controllers.
+    pub(crate) fn add_report(&mut self, broker: Option<NodeId>, conditions: Conditions) {
+        self.responding.extend(broker);
         for (name, occurrences) in conditions.0 {
             let known = Code::named(&name);
             let more = (occurrences.omitted > 0).then(|| format!("{} more", occurrences.omitted));
             for detail in occurrences.details.into_iter().chain(more) {
-                match known {
-                    Some(code @ Code::LogDirectoryFailed) => self.add(code, format!("{id}:{detail}")),
-                    Some(code) => self.add(code, format!("broker {id}: {detail}")),
-                    None => self.add(
-                        Code::LimitedEvidence,
-                        format!("broker {id} is newer and reports {name}: {detail}"),
-                    ),
-                }
+                let (code, item) = match (known, broker) {
+                    (Some(code), None) => (code, detail),
+                    (Some(code @ Code::LogDirectoryFailed), Some(id)) => (code, format!("{id}:{detail}")),
+                    (Some(code), Some(id)) => (code, format!("broker {id}: {detail}")),
+                    (None, Some(id)) => {
+                        (Code::LimitedEvidence, format!("broker {id} is newer and reports {name}: {detail}"))
+                    }
+                    (None, None) => (Code::Incomplete, format!("a newer node reports {name}: {detail}")),
+                };
+                self.add(code, item);
             }
         }
     }

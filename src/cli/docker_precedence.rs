@@ -5,11 +5,13 @@
 
 use std::path::Path;
 
+use super::docker_start::may_join_cluster;
 use super::docker_variables::{self, non_blank};
+use super::docker_volumes::may_have_data;
 use super::{Environment, docker_bitnami, docker_volumes};
-use crate::config::{Props, Setup};
+use crate::config::{Props, Setup, file};
 use crate::env::Disk;
-use crate::env::disk::replace_file;
+use crate::env::disk::{read_file, replace_file};
 
 /// Lists the variables that were given as arguments, separated by spaces. They override every file.
 pub(super) const ARGUMENT_NAMES: &str = "OTTLA_ARGUMENT_NAMES";
@@ -31,10 +33,54 @@ pub(super) fn is_bitnami_file(environment: &Environment, path: &Path) -> bool {
         && docker_bitnami::CONFIG_DIRS.iter().any(|dir| path.starts_with(dir))
 }
 
-/// True if `docker-configure` generated the file without the variables.
-pub(super) fn is_file_only_copy(disk: &dyn Disk, path: &Path) -> bool {
-    docker_bitnami::read_text(disk, path, "the configuration")
-        .is_ok_and(|text| text.contains(FILE_ONLY_COMMENT))
+/// A configuration file, which need not exist.
+pub(super) struct MountedFile<'a> {
+    pub(super) path: &'a Path,
+    /// `None` if the file is missing, unreadable or malformed.
+    pub(super) props: Option<Props>,
+    /// True if `docker-configure` generated the file without the variables.
+    pub(super) is_file_only_copy: bool,
+}
+
+impl<'a> MountedFile<'a> {
+    pub(super) fn read(disk: &dyn Disk, path: &'a Path) -> MountedFile<'a> {
+        let content = read_file(disk, path, file::FILE_BYTES_MAX).ok();
+        let props = content.as_ref().and_then(|bytes| file::parse(bytes).ok());
+        let is_file_only_copy =
+            content.is_some_and(|bytes| String::from_utf8_lossy(&bytes).contains(FILE_ONLY_COMMENT));
+        MountedFile { path, props, is_file_only_copy }
+    }
+}
+
+/// True if the node has started with the file alone before. A configuration is `None` if it is invalid.
+pub(super) fn stays_file_only(disk: &dyn Disk, merged: Option<&Props>, alone: Option<&Props>) -> bool {
+    // On a shared volume, the marker in the file's directories may be that of another node.
+    let has_unmarked_data = merged.is_some_and(|props| may_have_data(disk, props) && !is_marked(disk, props));
+    !has_unmarked_data && alone.is_some_and(|props| is_marked(disk, props))
+}
+
+/// Why the variables in `replaced` override the file, if they do. `alone` is `None` if the file is invalid without them.
+pub(super) fn reason_to_override(
+    disk: &dyn Disk,
+    replaced: &Environment,
+    in_file: &Props,
+    merged: &Props,
+    alone: Option<&Props>,
+) -> Option<&'static str> {
+    let variables = docker_variables::properties(replaced, &mut Vec::new()).unwrap_or_default();
+    let is_same = alone == Some(merged);
+    let alone = alone.unwrap_or(in_file);
+    if complete_the_file(&variables, in_file) {
+        Some("the file alone does not describe a node")
+    } else if !is_same && may_have_data(disk, merged) {
+        Some("the existing data may depend on them")
+    } else if changes_security(disk, merged, alone) {
+        Some("they configure TLS, SASL or the authorizer")
+    } else if may_join_cluster(merged) && !may_have_data(disk, alone) && changes_durability(merged, alone) {
+        Some("the data of the cluster that this node joins may depend on them")
+    } else {
+        None
+    }
 }
 
 /// Splits the environment into the variables that the file replaces, and the rest. Bitnami's image has no HTTP listener, so the
@@ -50,20 +96,14 @@ pub(super) fn split(environment: &Environment) -> (Environment, Environment) {
 }
 
 /// True if `variables` set something that a node needs and that `in_file` lacks.
-pub(super) fn complete_the_file(variables: &Props, in_file: &Props) -> bool {
+fn complete_the_file(variables: &Props, in_file: &Props) -> bool {
     let has = |props: &Props, keys: &[&str]| keys.iter().any(|key| props.contains_key(*key));
     REQUIRED.into_iter().any(|keys| has(variables, keys) && !has(in_file, keys))
 }
 
 /// True if `merged` uses TLS, SASL or an authorizer, and configures it differently from `alone`.
-pub(super) fn changes_security(disk: &dyn Disk, merged: &Props, alone: &Props) -> bool {
-    let changes = |parts: &[&str]| {
-        merged.iter().any(|(key, value)| {
-            key != "advertised.listeners"
-                && alone.get(key) != Some(value)
-                && parts.iter().any(|part| key.contains(*part))
-        })
-    };
+fn changes_security(disk: &dyn Disk, merged: &Props, alone: &Props) -> bool {
+    let changes = |parts: &[&str]| changes_any(merged, alone, parts);
     let environment = Environment::new();
     let inputs = docker_bitnami::Inputs { disk, environment: &environment, props: merged };
     let has_authorizer = merged.get("authorizer.class.name").is_some_and(|name| !name.trim().is_empty());
@@ -73,7 +113,7 @@ pub(super) fn changes_security(disk: &dyn Disk, merged: &Props, alone: &Props) -
 
 /// True if `merged` differs from `alone` in the node's identity, or in where and how long it keeps records. A node on a replaced volume
 /// becomes a leader again, and its followers then delete what its retention deletes.
-pub(super) fn changes_durability(merged: &Props, alone: &Props) -> bool {
+fn changes_durability(merged: &Props, alone: &Props) -> bool {
     let parts = [
         "node.id",
         "broker.id",
@@ -94,13 +134,20 @@ pub(super) fn changes_durability(merged: &Props, alone: &Props) -> bool {
         "delete.topic.",
         "timestamp.type",
     ];
-    merged
-        .iter()
-        .any(|(key, value)| alone.get(key) != Some(value) && parts.iter().any(|part| key.contains(*part)))
+    changes_any(merged, alone, &parts)
+}
+
+/// True if `merged` changes a key that contains one of `parts`. Advertised addresses affect neither security nor data.
+fn changes_any(merged: &Props, alone: &Props, parts: &[&str]) -> bool {
+    merged.iter().any(|(key, value)| {
+        key != "advertised.listeners"
+            && alone.get(key) != Some(value)
+            && parts.iter().any(|part| key.contains(*part))
+    })
 }
 
 /// True if the node in the directories of `props` has started with the file alone.
-pub(super) fn is_marked(disk: &dyn Disk, props: &Props) -> bool {
+fn is_marked(disk: &dyn Disk, props: &Props) -> bool {
     docker_volumes::directories(props).iter().any(|dir| disk.exists(&dir.join(MARKER)))
 }
 

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use clap::Args;
 
 use super::docker_addresses::{self, ConsoleLocation};
+use super::docker_precedence::MountedFile;
 use super::docker_variables::non_blank;
-use super::docker_volumes::{Backing, Mounts, choose_log_dir, is_present, keep_data, may_have_data};
+use super::docker_volumes::{Backing, Mounts, choose_log_dir, is_present, keep_data};
 use super::format::java_date;
 use super::start::{self, Announcement, Bootstrap};
 use super::{
@@ -149,6 +150,20 @@ fn config_file(disk: &dyn Disk, environment: &Environment) -> Result<PathBuf, Cl
     Ok(MOUNTED.into())
 }
 
+/// The properties of `mounted`, overridden by `variables`.
+fn merge_properties(
+    env: &Env,
+    mounted: Option<&MountedFile<'_>>,
+    variables: Props,
+    environment: &Environment,
+) -> Result<Props, CliError> {
+    let mut props = mounted.and_then(|it| it.props.clone()).unwrap_or_default();
+    props.extend(variables);
+    // Only an invalid file is read again, to report its error.
+    let invalid = mounted.filter(|it| it.props.is_none()).map(|it| it.path);
+    read_properties(env, invalid, props, environment)
+}
+
 fn write_properties(env: &Env, path: &Path, props: &Props, comment: &str) -> Result<(), CliError> {
     let text = file::write(props, comment, &java_date(env.clock.now()));
     replace_secret_file(&*env.disk, path, text.as_bytes())
@@ -176,10 +191,11 @@ impl ContainerConfig {
         docker_variables::warn_of_escapes(&environment);
         let (replaced, rest) = docker_precedence::split(&environment);
         let names = docker_environment::given_names(given, &replaced).join(", ");
+        let mounted = &MountedFile::read(disk, mounted);
         let build = |only: Option<&Environment>| {
             ContainerConfig::build(env, given, &environment, only, mounted, warnings.clone())
         };
-        let path = mounted.display();
+        let path = mounted.path.display();
         let ignoring = |mut alone: ContainerConfig| {
             if !names.is_empty() {
                 alone.warnings.push(format!(
@@ -188,41 +204,26 @@ impl ContainerConfig {
             }
             alone
         };
-        if docker_precedence::is_file_only_copy(disk, mounted) {
+        if mounted.is_file_only_copy {
             return build(Some(&rest)).map(ignoring);
         }
-        let in_file = file::read(disk, mounted).unwrap_or_default();
-        if in_file.is_empty() || !docker_precedence::is_bitnami_file(given, mounted) {
+        let is_bitnami_file = docker_precedence::is_bitnami_file(given, mounted.path);
+        let Some(in_file) = mounted.props.as_ref().filter(|props| is_bitnami_file && !props.is_empty())
+        else {
             return build(None);
-        }
+        };
         // A file that fails without the variables is no error for a node that keeps them.
         let alone = build(Some(&rest));
         let merged = build(None);
-        let is_marked = |config: &ContainerConfig| docker_precedence::is_marked(disk, &config.props);
-        // On a shared volume, the marker in the file's directories may be that of another node.
-        let has_unmarked_data =
-            merged.as_ref().is_ok_and(|merged| may_have_data(disk, &merged.props) && !is_marked(merged));
-        if !has_unmarked_data && alone.as_ref().is_ok_and(is_marked) {
+        let alone_props = alone.as_ref().ok().map(|config| &config.props);
+        let merged_props = merged.as_ref().ok().map(|config| &config.props);
+        if docker_precedence::stays_file_only(disk, merged_props, alone_props) {
             return alone.map(ignoring);
         }
         let mut merged = merged?;
-        let variables = docker_variables::properties(&replaced, &mut Vec::new()).unwrap_or_default();
-        let is_same = alone.as_ref().is_ok_and(|alone| alone.props == merged.props);
-        let alone_props = alone.as_ref().map_or(&in_file, |alone| &alone.props);
-        let reason = if docker_precedence::complete_the_file(&variables, &in_file) {
-            "the file alone does not describe a node"
-        } else if !is_same && may_have_data(disk, &merged.props) {
-            "the existing data may depend on them"
-        } else if docker_precedence::changes_security(disk, &merged.props, alone_props) {
-            "they configure TLS, SASL or the authorizer"
-        } else if may_join_cluster(&merged.props)
-            && !may_have_data(disk, alone_props)
-            && docker_precedence::changes_durability(&merged.props, alone_props)
-        {
-            "the data of the cluster that this node joins may depend on them"
-        } else {
-            return alone.map(ignoring);
-        };
+        let reason =
+            docker_precedence::reason_to_override(disk, &replaced, in_file, &merged.props, alone_props);
+        let Some(reason) = reason else { return alone.map(ignoring) };
         if !names.is_empty() {
             merged.warnings.push(format!(
                 "Unlike in bitnami/kafka, variables override {path}, because {reason}: {names}. Move the settings that you need \
@@ -238,7 +239,7 @@ impl ContainerConfig {
         given: &Environment,
         environment: &Environment,
         only: Option<&Environment>,
-        mounted: &Path,
+        mounted: &MountedFile<'_>,
         mut warnings: Vec<String>,
     ) -> Result<ContainerConfig, CliError> {
         let disk = &*env.disk;
@@ -246,11 +247,11 @@ impl ContainerConfig {
         let mut variables = docker_variables::properties(only.unwrap_or(environment), &mut warnings)?;
         docker_secrets::expand(disk, Path::new(docker_secrets::DIRECTORY), &mut variables)?;
         // As in apache/kafka, an empty file leaves the defaults in place.
-        let is_empty = file::read(disk, mounted).is_ok_and(|props| props.is_empty());
-        let file = (disk.exists(mounted) && !is_empty).then_some(mounted);
+        let has_file = mounted.props.as_ref().map_or_else(|| disk.exists(mounted.path), |it| !it.is_empty());
+        let file = has_file.then_some(mounted);
         let is_single_node = file.is_none() && !IDENTITY_KEYS.iter().any(|key| variables.contains_key(*key));
         let is_bitnami = docker_bitnami::is_used(environment);
-        let explicit = read_properties(env, file, variables, environment)?;
+        let explicit = merge_properties(env, file, variables, environment)?;
         let mut props = explicit.clone();
         if is_single_node {
             set_defaults(&mut props, SINGLE_NODE.into_iter().chain(PACKAGED));
@@ -278,11 +279,11 @@ impl ContainerConfig {
         // Release 0.2.0 ignores these two variables, so a volume may have its data elsewhere.
         let is_linked = given.contains_key("KAFKA_MOUNTED_CONF_DIR")
             && !given.contains_key("OTTLA_CONFIG_FILE")
-            && mounted.starts_with(docker_bitnami::CONFIG_DIRS[1]);
+            && mounted.path.starts_with(docker_bitnami::CONFIG_DIRS[1]);
         if !is_file_only && (is_linked || given.contains_key("KAFKA_LOGS_DIRS")) {
             let variable = if is_linked { "KAFKA_MOUNTED_CONF_DIR" } else { "KAFKA_LOGS_DIRS" };
             let plain = docker_variables::properties(given, &mut Vec::new())?;
-            let without = read_properties(env, file.filter(|_| !is_linked), plain, given)?;
+            let without = merge_properties(env, file.filter(|_| !is_linked), plain, given)?;
             keep_data(disk, variable, fallback, without, &mut props, &mut warnings)?;
         }
         Ok(ContainerConfig {
@@ -361,7 +362,7 @@ fn has_role(props: &Props, role: &str) -> bool {
 }
 
 /// False for the only voter of a static quorum, which creates a new cluster if it starts empty.
-fn may_join_cluster(props: &Props) -> bool {
+pub(super) fn may_join_cluster(props: &Props) -> bool {
     !has_role(props, "controller") || list(props, "controller.quorum.voters").len() != 1
 }
 

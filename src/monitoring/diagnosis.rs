@@ -35,7 +35,7 @@ impl Monitor {
                 .unwrap_or_default();
             if let Some(broker) = without_leader {
                 let causes = Box::pin(controller_report::check(broker, &QuorumProblem::NoLeader)).await;
-                diagnosis.add_quorum_causes(causes);
+                diagnosis.add_report(None, causes);
             }
             diagnosis.add(Code::NodeStarting, "No broker or partition was checked".to_owned());
             return Arc::new(diagnosis);
@@ -72,7 +72,7 @@ async fn diagnose(broker: &Broker, security: &NodeSecurity) -> Diagnosis {
         brokers,
         failed_checks,
     });
-    diagnosis.add_quorum_causes(causes);
+    diagnosis.add_report(None, causes);
     diagnosis
 }
 

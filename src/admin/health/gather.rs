@@ -52,7 +52,7 @@ pub(crate) async fn diagnose(client: &AdminClient) -> Result<Diagnosis, AdminErr
 /// A broker runs the probes, because clients usually cannot reach the controller listeners. Kafka and older releases return no report.
 async fn probe_controllers(client: &AdminClient, problem: QuorumProblem, diagnosis: &mut Diagnosis) {
     match within(client, CHECK_TIMEOUT, query(client, Target::Any, &ReportQuery::Quorum(problem))).await {
-        Ok(response) => diagnosis.add_quorum_causes(NodeReport::of(&response).unwrap_or_default().conditions),
+        Ok(response) => diagnosis.add_report(None, NodeReport::of(&response).unwrap_or_default().conditions),
         Err(error) => diagnosis.add(Code::Incomplete, format!("probe of the controllers: {error}")),
     }
 }

@@ -80,7 +80,7 @@ async fn confirmation_page(cx: &Context, value: Option<&str>) -> Option<Reply> {
     // Most changes are harmless whatever the topic's settings are, and need no request.
     data_loss::consequence(key, None, value, None)?;
     let entries = settings::of_topic(cx).await.unwrap_or_default();
-    let mut old = BrokerValues::from([settings::value(&entries, key).map(str::to_owned)]);
+    let mut old = BrokerValues::from([configs::value(&entries, key).map(str::to_owned)]);
     if entries.iter().any(|it| it.key == key && !it.is_override) {
         old.extend(inherited(cx, key).await.into_iter().filter(Option::is_some));
     }
@@ -89,7 +89,7 @@ async fn confirmation_page(cx: &Context, value: Option<&str>) -> Option<Reply> {
         Some(value) => (BrokerValues::from([Some(value.to_owned())]), form.hidden("value", value)),
         None => (inherited(cx, key).await, form.hidden("remove", "1")),
     };
-    let policy = settings::value(&entries, "cleanup.policy");
+    let policy = configs::value(&entries, "cleanup.policy");
     let consequence = data_loss::on_any_broker(key, &old, &new, policy)?;
     let mut page = topic::subpage(key, name);
     if cx.is_set("confirm")

@@ -27,12 +27,8 @@ pub(super) async fn of_topic(cx: &Context) -> Outcome<Vec<ConfigEntry>> {
     describe(cx, ConfigKind::Topic, name).await.needs("DescribeConfigs", Resource::Topic(name))
 }
 
-pub(super) fn value<'a>(entries: &'a [ConfigEntry], key: &str) -> Option<&'a str> {
-    entries.iter().find(|entry| entry.key == key)?.value.as_deref()
-}
-
 pub(super) fn is_protected(entries: &[ConfigEntry]) -> bool {
-    value(entries, PROTECTION_KEY).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    configs::value(entries, PROTECTION_KEY).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// A duration or a size with its unit.
@@ -115,7 +111,7 @@ pub(super) async fn list(cx: &Context) -> Outcome<Reply> {
         true => Span::badge(Tone::Good, "Protected"),
         false => Span::text("Off"),
     };
-    let grace = match value(&entries, GRACE_KEY).and_then(|ms| ms.parse().ok()) {
+    let grace = match configs::value(&entries, GRACE_KEY).and_then(|ms| ms.parse().ok()) {
         Some(ms @ 1..) => Span::text(&format!("Can be restored for {}", text::duration(ms))),
         _ => Span::text("None: a deletion is final"),
     };

@@ -13,7 +13,7 @@ use super::{Done, Reply, delete_records, reassignments, settings};
 use crate::admin::items::{Partition, PartitionResults};
 use crate::admin::partition_states::leader_sizes;
 use crate::admin::topics::{self, EARLIEST, LATEST, PartitionState, Topic};
-use crate::admin::{AdminError, KafkaError};
+use crate::admin::{AdminError, KafkaError, configs};
 use crate::types::ErrorCode;
 
 /// The topic that the request names.
@@ -237,7 +237,7 @@ pub(super) fn check_confirmation(cx: &Context) -> Outcome<&str> {
 pub(super) async fn delete_form(cx: &Context) -> Outcome<Reply> {
     let topic = load(cx).await?;
     let entries = settings::of_topic(cx).await.unwrap_or_default();
-    let notice = match settings::value(&entries, settings::GRACE_KEY).and_then(|ms| ms.parse().ok()) {
+    let notice = match configs::value(&entries, settings::GRACE_KEY).and_then(|ms| ms.parse().ok()) {
         _ if settings::is_protected(&entries) => {
             let edit = Url::topic("/topic/setting", &topic.name).with("key", settings::PROTECTION_KEY);
             Notice::new(Tone::Neutral, "This topic is protected", "The broker rejects its deletion.")
