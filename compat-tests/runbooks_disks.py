@@ -186,8 +186,12 @@ def test_duplicate_log(book: Runbook) -> None:
     add_directory(broker)
     broker.launch()
     book.until_exited(broker, "same partition")
-    book.until_diagnosed("BROKERS_DOWN", "UNDER_REPLICATED")
+    book.until_diagnosed("NODE_EXITED", "BROKERS_DOWN", "UNDER_REPLICATED")
     book.move_away(second / PARTITION)
+    broker.start()
+    # The next outage is not blamed on the old error.
+    broker.stop()
+    book.until_diagnosed("BROKERS_DOWN")
     broker.start()
     book.finish()
 

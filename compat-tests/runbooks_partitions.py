@@ -164,7 +164,7 @@ def test_files_missing(book: Runbook) -> None:
     log.write_bytes(b"".join(segments.batches(log.read_bytes())[:-1]))
     controller.launch()
     book.until_exited(controller, "was synced up to")
-    book.until_diagnosed("NO_ACTIVE_CONTROLLER", "CONTROLLERS_UNREACHABLE")
+    book.until_diagnosed("NODE_EXITED", "NO_ACTIVE_CONTROLLER", "CONTROLLERS_UNREACHABLE")
     book.run("--sole-controller", controller)
     broker.kill()
     book.move_away(broker.data / METADATA_LOG)

@@ -9,6 +9,7 @@
 mod broker_life;
 mod coordinators;
 mod dynamic_config;
+pub(crate) mod exit_notice;
 mod isr_changes;
 mod key_stores;
 mod leadership;
@@ -629,6 +630,7 @@ fn come_to_life(publisher: &Publisher, broker: &Arc<Broker>, epoch: BrokerEpoch,
             replicas.apply(image, delta);
             // The first image has all that was decided before this broker registered.
             replicas.caught_up(image);
+            replicas.exit_notices().forget_restarted(image);
         }
     }));
     publisher.subscribe(Box::new({

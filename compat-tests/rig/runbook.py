@@ -1,4 +1,5 @@
 """Follows a page of docs/runbooks on a cluster. Commands and log lines are taken from the page, so that a wrong page fails its test."""
+import json
 import os
 import re
 import shlex
@@ -129,11 +130,14 @@ class Runbook:
         until(f"{node.name} logs {pattern}", lambda: re.search(pattern, node.since_start()))
 
     def until_exited(self, node: Broker, fragment: str) -> None:
-        """The node's last log line names the cause and this page, and the views of another node send the operator to that line."""
+        """The node's last log line names the cause and this page, and so do the views of the other nodes."""
         until(f"{node.name} exits", lambda: not node.alive())
         assert node.process.returncode > 0 and re.search(self.page.log_pattern(fragment), node.tail(1)), node.tail(3)
         assert f"docs/runbooks/{self.page.name}.md" in node.tail(1), node.tail(1)
-        until_shown(self.running()[0], "unknown from here", "its last log line")
+        for other in self.running():
+            until_shown(other, "NODE_EXITED", re.escape(fragment), rf"{self.page.name}\.md")
+        findings = json.loads(self.ottla("cluster health --json", status=1))["findings"]
+        assert (findings[0]["code"], findings[0]["runbook"]) == ("NODE_EXITED", f"docs/runbooks/{self.page.name}.md"), findings
 
     def until_diagnosed(self, *codes: str, on: Broker | None = None) -> None:
         """Waits until the four views of every running node, or of one, have these codes and name no other cause."""

@@ -4,6 +4,7 @@
 //! A check that could not run is evidence too, so that it is never taken for health.
 
 mod codes;
+mod exits;
 mod gather;
 mod report;
 
@@ -11,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub(crate) use self::codes::Code;
+pub(crate) use self::exits::{ExitNotice, ExitNotices};
 pub(crate) use self::gather::{controller_state, describe_rejections, diagnose};
 pub(crate) use self::report::{
     Conditions, MetadataProblems, NodeReport, PRODUCERS_MAX, QuorumProblem, ReportQuery,
@@ -111,7 +113,26 @@ impl Diagnosis {
                 }
             }
         }
+        diagnosis.confirm_exits();
         diagnosis
+    }
+
+    /// Keeps one notice for each node that other evidence shows to be down. A node may have been removed since, or started twice.
+    fn confirm_exits(&mut self) {
+        let mut seen = BTreeSet::new();
+        for detail in self.items.remove(&Code::NodeExited).unwrap_or_default() {
+            if exits::node_of(&detail).is_some_and(|id| self.may_be_down(id) && seen.insert(id)) {
+                self.add(Code::NodeExited, detail);
+            }
+        }
+    }
+
+    fn may_be_down(&self, id: NodeId) -> bool {
+        let lists = |code: Code| self.items.get(&code).is_some_and(|ids| ids.contains(&id.to_string()));
+        lists(Code::BrokersDown)
+            || lists(Code::ControllersLagging)
+            || self.unreachable.contains(&id)
+            || (self.has(Code::NoActiveController) && !self.responding.contains(&id))
     }
 
     /// The part of the diagnosis that says whether the metadata is current.
@@ -142,7 +163,7 @@ impl Diagnosis {
             let more = (occurrences.omitted > 0).then(|| format!("{} more", occurrences.omitted));
             for detail in occurrences.details.into_iter().chain(more) {
                 let (code, item) = match (known, broker) {
-                    (Some(code), None) => (code, detail),
+                    (Some(code @ Code::NodeExited), _) | (Some(code), None) => (code, detail),
                     (Some(code @ Code::LogDirectoryFailed), Some(id)) => (code, format!("{id}:{detail}")),
                     (Some(code), Some(id)) => (code, format!("broker {id}: {detail}")),
                     (None, Some(id)) => {
@@ -195,8 +216,14 @@ impl Diagnosis {
             let info = code.info();
             let more = (items.len() > EVIDENCE_MAX).then(|| format!("{} more", items.len() - EVIDENCE_MAX));
             let evidence = items.iter().take(EVIDENCE_MAX).cloned().chain(more).collect();
-            let runbook =
-                info.runbook.map(|page| format!(" See docs/runbooks/{page}.md.")).unwrap_or_default();
+            let named = match code {
+                Code::NodeExited => items.iter().find_map(|it| exits::runbook_of(it)),
+                _ => None,
+            };
+            let runbook = named
+                .or(info.runbook)
+                .map(|page| format!(" See docs/runbooks/{page}.md."))
+                .unwrap_or_default();
             let (cause, next_step) = (format!("{}.", info.cause), format!("{}{runbook}", info.next_step));
             Finding::new(info.name, info.severity, cause, evidence, next_step)
         });

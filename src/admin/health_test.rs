@@ -92,3 +92,24 @@ fn advice_does_not_assume_that_a_node_has_stopped() {
     assert!(Code::BrokersDown.info().next_step.contains("Restart one that runs but was unregistered"));
     assert!(Code::ALL.iter().all(|code| !code.info().next_step.contains("Start them")));
 }
+
+#[test]
+fn an_exit_is_shown_once_with_its_runbook_while_the_node_is_down() {
+    let json = r#"{"node":3,"is_broker":true,"listener":"L","cause":"x\nSee docs/runbooks/two-quorums.md"}"#;
+    assert!(ExitNotice::decode(json.replace('x', &"x".repeat(20_000)).as_bytes()).is_none());
+    let (notices, image) = (ExitNotices::default(), crate::metadata::MetadataImage::default());
+    notices.record(ExitNotice::decode(json.as_bytes()).unwrap(), &image);
+    notices.forget_restarted(&image);
+    let report = || {
+        let mut conditions = Conditions::default();
+        notices.add_to(&mut conditions);
+        conditions
+    };
+    assert_eq!(Diagnosis::of(evidence(Ok(report()))).status(), Status::Healthy);
+    let mut down = evidence(Ok(report()));
+    down.brokers.push((4, Ok(report())));
+    down.metadata.brokers_down.insert(3);
+    let exit = Diagnosis::of(down).findings().remove(0);
+    assert_eq!((exit.code, exit.runbook()), ("NODE_EXITED", Some("docs/runbooks/two-quorums.md")));
+    assert!(exit.evidence.len() == 1 && !exit.evidence[0].contains('\n'));
+}

@@ -28,7 +28,7 @@ use crate::config::remote_storage;
 use crate::config::{BrokerConfig, Endpoint, Layers, LogDirectory, Props, Setup, system_properties};
 use crate::env::disk::OpenMode;
 use crate::env::{Disk, Env, Tasks, Threads, open_files};
-use crate::node::{Node, READY_LINE};
+use crate::node::{Node, READY_LINE, exit_notice};
 use crate::quorum::METADATA_LOG_DIR;
 use crate::storage::checkpoint::PARTITION_METADATA;
 use crate::storage::dir::LOCK_FILE;
@@ -140,7 +140,18 @@ pub(super) fn run_node(env: &Env, setup: &Setup, announcement: &Announcement) ->
     // What still blocks (a removal of files, say) must not hold up the end.
     runtime.shutdown_timeout(STOP_PATIENCE);
     vital.shutdown_timeout(STOP_PATIENCE);
-    outcome
+    outcome.inspect_err(|error| report_exit(&env, setup, error))
+}
+
+/// Uses its own runtime, so that the failed node serves nothing while its peers are notified.
+fn report_exit(env: &Env, setup: &Setup, error: &CliError) {
+    let Ok(runtime) = Builder::new_current_thread().enable_all().build() else { return };
+    let threads = Threads { main: runtime.handle().clone(), vital: runtime.handle().clone() };
+    let env = Env { tasks: Tasks::os_on(threads), ..env.clone() };
+    let cause = format!("exited on {}: {error}", java_date(env.clock.now()));
+    runtime.block_on(exit_notice::send(&env, setup, &cause));
+    runtime.shutdown_background();
+    super::logging::flush();
 }
 
 /// Runs the node until it is told to stop, or cannot go on.

@@ -52,7 +52,7 @@ pub(super) async fn take_part(
 }
 
 /// `controller.quorum.bootstrap.servers` as places.
-fn bootstrap_servers(setup: &Setup) -> Result<Vec<(String, u16)>, NodeError> {
+pub(super) fn bootstrap_servers(setup: &Setup) -> Result<Vec<(String, u16)>, NodeError> {
     let place = |text: &String| {
         let place = text.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
         let strip = |host: &str| host.trim_start_matches('[').trim_end_matches(']').to_owned();

@@ -94,6 +94,18 @@ pub(crate) async fn check(env: &Env, setup: &Setup) -> Vec<NodeError> {
     listeners.into_iter().chain(authorizer.map(|e| invalid("Authorizer", &e))).collect()
 }
 
+/// The environments in which a node that has stopped connects to controllers and to brokers.
+pub(super) async fn connectors(env: &Env, setup: &Setup, stored: Arc<MetadataImage>) -> Option<(Env, Env)> {
+    let (disk, file, node_id) = (Arc::clone(&env.disk), setup.layers.clone(), setup.config.node_id);
+    let resolve = move || TlsSettings::resolve(&*disk, &file, node_id, stored.configs());
+    let tls = env.tasks.run_blocking(resolve).await?;
+    // No login is checked, so bootstrap.checkpoint need not be read from a disk that may have failed.
+    let credentials = Some(Arc::new(ArcSwap::from_pointee(MetadataImage::default())));
+    let mut builder = Builder { env, setup, layers: Arc::new(setup.layers.clone()), tls, credentials };
+    let listeners = load_listeners(&mut builder).await.ok()?;
+    Some((listeners.to_controllers, listeners.to_brokers))
+}
+
 /// The handshakes of each listener, and of the connections to other nodes.
 struct Listeners {
     listeners: BTreeMap<Arc<str>, ListenerSecurity>,

@@ -46,6 +46,8 @@ pub(crate) const UNREADABLE_PARTITIONS_TAG: i32 = 10_001;
 pub(crate) const NODE_REPORT_TAG: i32 = 10_002;
 /// Only in a request: the id of the sending broker and a description of its hung disk, as a JSON array.
 pub(crate) const HUNG_DISK_TAG: i32 = 10_003;
+/// In a request, why the sending node exits. In the response, the brokers that it should notify too. Both are JSON.
+pub(crate) const EXIT_NOTICE_TAG: i32 = 10_004;
 
 /// A copy of `text`, as messages of the wire have it.
 pub fn text(text: &str) -> StrBytes {

@@ -42,6 +42,9 @@ codes! {
     NodeStarting = "NODE_STARTING", Problem, None,
         "This node has not caught up with the cluster metadata yet",
         "Wait, or check another node.";
+    NodeExited = "NODE_EXITED", Problem, Some("README"),
+        "Nodes have exited after a fatal error",
+        "Resolve the error, then start the node.";
     NoActiveController = "NO_ACTIVE_CONTROLLER", Problem, Some("no-active-controller"),
         "No active controller responds, so no leader is elected and no ISR changes",
         "Start a majority of the controllers, and check that they can reach each other.";

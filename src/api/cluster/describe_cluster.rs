@@ -4,7 +4,7 @@ use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
 
 use super::node_report;
-use crate::admin::health::ReportQuery;
+use crate::admin::health::{ExitNotice, ReportQuery};
 use crate::api::controller_gate::require_cluster;
 use crate::api::errors::message;
 use crate::api::{Api, On, RequestContext};
@@ -12,7 +12,9 @@ use crate::metadata::versions::CONTROLLER_REGISTRATION;
 use crate::metadata::{Endpoint, MetadataImage};
 use crate::schema::api::describe_cluster_response::DescribeClusterBroker;
 use crate::schema::api::{DescribeClusterRequest, DescribeClusterResponse};
-use crate::schema::{HUNG_DISK_TAG, REMOTE_STORAGE_PROBLEM_TAG, UNREADABLE_PARTITIONS_TAG, text};
+use crate::schema::{
+    EXIT_NOTICE_TAG, HUNG_DISK_TAG, REMOTE_STORAGE_PROBLEM_TAG, UNREADABLE_PARTITIONS_TAG, text,
+};
 use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
@@ -37,6 +39,9 @@ impl Api for DescribeCluster {
         let listener = &cx.connection.listener;
         let here = if listener.is_controller { CONTROLLERS } else { BROKERS };
         let image = cx.broker.image();
+        if let Some(json) = request.unknown_tagged_fields.get(&EXIT_NOTICE_TAG) {
+            return on_exit_notice(cx, json, &image);
+        }
         // Before the first record nobody knows what there will be.
         let is_too_old = (1..CONTROLLER_REGISTRATION).contains(&image.features().metadata_version());
         if listener.is_controller && is_too_old {
@@ -99,6 +104,21 @@ impl Api for DescribeCluster {
         }
         if cx.version < ENDPOINT_TYPES_FROM { response } else { response.with_endpoint_type(here) }
     }
+}
+
+/// Returns the brokers that the sender should notify too, because its own metadata may be unreadable.
+fn on_exit_notice(cx: &RequestContext, json: &[u8], image: &MetadataImage) -> DescribeClusterResponse {
+    if let Err(error) = require_cluster(cx, Operation::ClusterAction) {
+        return refuse(error.code, message(&error).to_string());
+    }
+    let Some(notice) = ExitNotice::decode(json) else {
+        return refuse(ErrorCode::InvalidRequest, "The exit notice is malformed or too large".to_owned());
+    };
+    let recipients = serde_json::to_vec(&notice.recipients(image)).unwrap_or_default();
+    if cx.broker.config.is_broker {
+        cx.broker.replicas.exit_notices().record(notice, image);
+    }
+    DescribeClusterResponse::default().with_unknown_tagged_field(EXIT_NOTICE_TAG, recipients.into())
 }
 
 fn refuse(error: ErrorCode, message: String) -> DescribeClusterResponse {

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Partition, Role, State};
-use crate::admin::health::{Code, Conditions};
+use crate::admin::health::{Code, Conditions, ExitNotices};
 use crate::config::topic::Durability;
 use crate::env::shortage;
 use crate::metadata::topics::directory;
@@ -32,6 +32,7 @@ pub(in crate::replica) struct ConditionState {
     /// Why a log could not be opened, unless the cause is corruption or an I/O error.
     pub(in crate::replica) open_failures: Mutex<BTreeMap<TopicPartition, (Code, String)>>,
     pub(in crate::replica) hangs: HangNotices,
+    exits: ExitNotices,
     /// Held while directories are listed, so that a hung disk blocks one thread instead of one for each report.
     listing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -70,6 +71,10 @@ fn open_transactions(state: &mut State) -> Vec<(ProducerId, Offset, Ms)> {
 }
 
 impl ReplicaManager {
+    pub(crate) fn exit_notices(&self) -> &ExitNotices {
+        &self.shared.conditions.exits
+    }
+
     /// Adds the conditions that need no scan.
     pub(crate) fn add_known_conditions(&self, conditions: &mut Conditions) {
         for dir in self.logs.dirs() {
@@ -85,6 +90,7 @@ impl ReplicaManager {
         for detail in self.shared.conditions.hangs.of_other_brokers() {
             conditions.add(Code::DiskHung, &detail);
         }
+        self.exit_notices().add_to(conditions);
         self.add_tiering_conditions(conditions);
         if let Some(warning) = shortage::recent_warning() {
             conditions.add(Code::ResourceShortage, &warning);
