@@ -6,6 +6,7 @@ import os
 import pty
 import signal
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from confluent_kafka import Consumer, Producer
@@ -326,3 +327,18 @@ def test_produce_and_consume_leave_a_frozen_broker(new_cluster, tmp_path):
     frozen.resume()
     assert output.read_bytes() == lines(range(200))
     assert values(healthy, "t") == [str(n) for n in range(200)]
+
+
+def test_admin_commands_leave_a_frozen_broker(new_cluster):
+    """The frozen broker is the leader and the first bootstrap server."""
+    cluster = new_cluster("admin-frozen", controllers=1)
+    create_topics(cluster, "t", assignment=[[2, 3, 1]])
+    cluster.until_in_sync("t")
+    frozen = cluster.node(2)
+    servers = f"{frozen.bootstrap},{cluster.node(1).bootstrap}"
+    frozen.pause()
+    try:
+        with ThreadPoolExecutor(4) as pool:
+            list(pool.map(lambda it: ottla(*it.split(), "-b", servers), ["topics list", "topics describe t", "groups list", "txn list"]))
+    finally:
+        frozen.resume()

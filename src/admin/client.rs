@@ -200,8 +200,16 @@ impl AdminClient {
         mut attempt: impl AsyncFnMut() -> Result<T, AdminError>,
     ) -> Result<T, AdminError> {
         let (started, mut backoff) = (Instant::now(), Duration::from_millis(10));
+        let mut has_waited_for_broker = false;
         loop {
             let result = attempt().await;
+            // The wait for a frozen broker uses up the patience. By then it has been fenced, so another attempt finds its successor.
+            if matches!(result, Err(AdminError::Unreachable(_)))
+                && (CONNECT_TIMEOUT..self.timeout).contains(&started.elapsed())
+                && !std::mem::replace(&mut has_waited_for_broker, true)
+            {
+                continue;
+            }
             let patience = match &result {
                 Err(AdminError::Unreachable(_) | AdminError::Disconnected(_)) => {
                     self.timeout.min(UNREACHABLE_RETRY_MAX)
@@ -302,7 +310,7 @@ impl AdminClient {
             let bootstrap = self.links.lock().get(&Target::Any).map_or_else(String::new, |link| format!(" {}", link.address));
             AdminError::Unreachable(format!(
                 "The bootstrap server{bootstrap} responded, but broker {id} advertises {address}, which is unreachable from here \
-                 ({why}). If the broker is running, set its advertised.listeners to an address that this machine can reach"
+                 ({why}). If the broker is running and not frozen, set its advertised.listeners to an address that this machine can reach"
             ))
         })
     }
