@@ -1,6 +1,7 @@
 """The runbooks for disks and other resources. Node 1 is the controller, and the failure is on broker 2."""
 import contextlib
 import json
+import re
 import resource
 import shutil
 import socket
@@ -11,9 +12,10 @@ import pytest
 
 from rig import faults, segments, wire
 from rig.broker import Broker
+from rig.diagnosis import finding_codes, until_shown
 from rig.disk import Disk, run
 from rig.prometheus import scraped
-from rig.runbook import LARGE, PARTITION, TOPIC, Runbook, reconfigure
+from rig.runbook import CAUSES, LARGE, PARTITION, TOPIC, Runbook, reconfigure
 from rig.wait import until
 
 
@@ -92,9 +94,12 @@ def test_disk_hangs(book: Runbook, request: pytest.FixtureRequest, stalled: str)
         book.until_logged(broker, "Left the ISR")
         if until("the other replica leads", lambda: faults.log_end(other, TOPIC)) > len(book.records):
             book.records.append("unacknowledged")
-        # The hung broker may be unable to apply metadata or to serve requests.
+        # The hung broker may be unable to apply metadata, so its own views can lack the effects.
         effects = ["UNDER_REPLICATED"] if stalled == "device" else ["UNDER_REPLICATED", "BROKERS_DOWN"]
         book.until_diagnosed("DISK_HUNG", *effects, on=other)
+        until_shown(broker, "DISK_HUNG", re.escape(str(volume.path)))
+        views = finding_codes(broker)
+        assert all(codes & CAUSES == {"DISK_HUNG"} for codes in views.values()), views
         assert str(volume.path) in book.run("cluster health", append=f"-b {other.bootstrap}", status=1)
     finally:
         run("fsfreeze", "--unfreeze", frozen)

@@ -34,7 +34,8 @@ pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeRepo
 
 pub(crate) fn has_controller(broker: &Broker) -> bool {
     let has_heartbeats = broker.config.is_controller || broker.replicas.lease().check().is_ok();
-    broker.quorum.status().leader.is_some() && has_heartbeats
+    // A hung disk can cost a broker its lease while the controller is healthy.
+    broker.quorum.status().leader.is_some() && (has_heartbeats || broker.replicas.has_hung_disk())
 }
 
 /// Takes at most 4 s.

@@ -44,6 +44,10 @@ impl HangNotices {
 }
 
 impl ReplicaManager {
+    pub(crate) fn has_hung_disk(&self) -> bool {
+        self.shared.conditions.hangs.own.borrow().is_some()
+    }
+
     /// Repeats the notice during each hang, for as long as the node runs.
     pub(crate) async fn send_hang_notices(self: Arc<Self>, brokers: ToBrokers, publisher: Publisher) {
         let mut own = self.shared.conditions.hangs.own.subscribe();

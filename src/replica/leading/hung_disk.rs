@@ -102,6 +102,10 @@ impl DiskWatchdog {
             let hangs: Vec<_> = watches.iter_mut().map(|watch| self.check(watch, &locked)).collect();
             self.replicas.lease().set_requests_blocked(hangs.contains(&Some(Hang::ReadOrWrite)));
             self.report(&mut watches, &hangs);
+            if hangs.contains(&Some(Hang::ReadOrWrite)) {
+                // The blocked thread may be the last one that polled the sockets and timers. An idle one takes over only if it is woken.
+                self.replicas.env.tasks.spawn("request thread wake-up", async {});
+            }
             for (watch, hang) in watches.iter_mut().zip(hangs) {
                 match hang {
                     Some(hang) => self.leave_isrs(watch, hang).await,

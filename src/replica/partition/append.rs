@@ -132,7 +132,7 @@ impl Partition {
         append: &Append,
         wait: &mut ProduceWaitSlot,
     ) -> Result<Appended, AppendError> {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         // Outdated `replicated` durability would acknowledge an append that the log defers.
         let settings = self.settings.load();
         let epoch = state.leadership_in(append.in_epoch)?;

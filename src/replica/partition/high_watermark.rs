@@ -43,7 +43,7 @@ impl Partition {
 
     /// Follows the high watermark. The sender goes away when the partition is not led here any more.
     pub fn watch_high_watermark(&self) -> watch::Receiver<Offset> {
-        self.state.lock().watch_high_watermark()
+        self.lock().watch_high_watermark()
     }
 }
 

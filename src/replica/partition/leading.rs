@@ -19,7 +19,7 @@ impl Partition {
 
     /// Takes the role that the metadata gives this broker. What is older than what is known is passed over.
     pub(in crate::replica) fn become_what(self: &Arc<Self>, registration: &Arc<Registration>) {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         state.follow_again_if_damaged(registration, self.shared.node_id);
         let known = match &state.role {
             Role::Offline | Role::Gone(_) => return,
@@ -185,7 +185,7 @@ impl Partition {
         leader_epoch: LeaderEpoch,
         synced: Offset,
     ) {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         let State { log, role: Role::Leader(leader), .. } = &mut *state else { return };
         let Some(log) = log.get() else { return };
         let (log_end, now) = (log.log_end_offset(), self.shared.now());
@@ -196,7 +196,7 @@ impl Partition {
 
     /// Looks for in-sync followers that have not kept up; due every half of `replica.lag.time.max.ms`.
     pub(in crate::replica) fn check_followers(self: &Arc<Self>) {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         let rules = self.rules(&self.settings.load());
         let State { log, role: Role::Leader(leader), .. } = &mut *state else { return };
         let Some(log) = log.get() else { return };
@@ -225,7 +225,7 @@ impl Partition {
         proposal: &Proposal,
         answer: Result<Altered, ErrorCode>,
     ) -> AfterAnswer {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         // A follower has asked because its records are damaged. What did not get through is in no metadata that would remind it.
         let leaves = state.damage.is_known() && state.may_elect(self.shared.node_id);
         let is_lost = matches!(answer, Err(ErrorCode::RequestTimedOut | ErrorCode::NotController));
@@ -257,7 +257,7 @@ impl Partition {
 
     /// The in-sync set as the controller has committed it; `None` if this broker does not lead.
     pub fn isr(&self) -> Option<Vec<NodeId>> {
-        match &self.state.lock().role {
+        match &self.lock().role {
             Role::Leader(leader) => Some(leader.isr().to_vec()),
             Role::NotLeader { .. } | Role::Offline | Role::Gone(_) => None,
         }

@@ -38,6 +38,7 @@ use super::tiering::RemoteLog;
 use super::upkeep::damage::Damage;
 use super::upkeep::moves::Move;
 use crate::config::topic::Durability;
+use crate::env::block_in_place;
 use crate::metadata::Partition as Registration;
 use crate::metadata::topics::directory;
 use crate::storage::dir::LogDir;
@@ -57,6 +58,7 @@ pub use transactions::{TxnBegin, TxnEnd};
 
 /// How long the end of a sync is waited for when the log is to be closed. A disk that hangs longer has failed.
 const SYNC_WAIT: Duration = Duration::from_secs(10);
+const LONG_LOCK_WAIT: Duration = Duration::from_millis(100);
 
 /// A partition that this broker holds a replica of.
 pub struct Partition {
@@ -227,20 +229,21 @@ impl Partition {
     }
 
     fn refuse_all(&self, error: ErrorCode) -> MutexGuard<'_, State> {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         state.role = Role::Gone(error);
         state.end_move();
         state.end_waits(error);
         state
     }
 
+    /// A long wait hands this thread's other tasks over, so that a hung write does not end up blocking every request thread.
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
+        self.state.try_lock_for(LONG_LOCK_WAIT).unwrap_or_else(|| block_in_place(|| self.state.lock()))
     }
 
     /// Takes new settings into use, from the next append on.
     pub(super) fn set_settings(self: &Arc<Self>, settings: PartitionSettings) {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         if let Some(log) = state.log.get_mut() {
             log.set_config(Arc::clone(&settings.log));
             if settings.durability != Durability::Fsync

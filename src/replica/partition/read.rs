@@ -187,7 +187,7 @@ impl Partition {
         if read.waits_for == WaitsFor::Index {
             self.verify(read.offset, read.bytes_max, 0, false);
         }
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         #[cfg(test)]
         {
             state.read_count += 1;

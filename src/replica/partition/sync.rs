@@ -36,7 +36,7 @@ impl Partition {
     }
 
     pub(in crate::replica) fn end_sync(self: &Arc<Self>, done: Option<SyncDone>) {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         let outcome = state.log.end_sync(done);
         self.sync_ended.notify_all();
         self.after_sync(state, outcome);
@@ -44,7 +44,7 @@ impl Partition {
 
     /// Lets through what has waited for a commit of the journal. Records that it did not cover are committed or synced next.
     pub(in crate::replica) fn journal_committed(self: &Arc<Self>, round: Round) {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         let outcome = state.log.end_commit(round);
         self.after_sync(state, outcome);
     }
@@ -72,7 +72,7 @@ impl Partition {
 
     /// Has the log's own files synced, as soon as the syncer can.
     pub(in crate::replica) fn request_sync(self: &Arc<Self>) {
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         if state.log.get().is_some() {
             let request = state.log.request_file_sync();
             self.unlock_and_queue(state, request);
