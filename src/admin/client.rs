@@ -200,8 +200,16 @@ impl AdminClient {
         mut attempt: impl AsyncFnMut() -> Result<T, AdminError>,
     ) -> Result<T, AdminError> {
         let (started, mut backoff) = (Instant::now(), Duration::from_millis(10));
+        let mut has_waited_for_broker = false;
         loop {
             let result = attempt().await;
+            // The wait for a frozen broker uses up the patience. By then it has been fenced, so another attempt finds its successor.
+            if matches!(result, Err(AdminError::Unreachable(_)))
+                && (CONNECT_TIMEOUT..self.timeout).contains(&started.elapsed())
+                && !std::mem::replace(&mut has_waited_for_broker, true)
+            {
+                continue;
+            }
             let patience = match &result {
                 Err(AdminError::Unreachable(_) | AdminError::Disconnected(_)) => {
                     self.timeout.min(UNREACHABLE_RETRY_MAX)
@@ -244,14 +252,8 @@ impl AdminClient {
         let known: Vec<Address> = self.brokers.lock().values().cloned().collect();
         let mut failures = Vec::new();
         for addresses in [&self.bootstrap, &known] {
-            let mut attempts: FuturesUnordered<_> =
-                addresses.iter().map(async |it| (it, self.open(it).await)).collect();
-            while let Some((address, opened)) = attempts.next().await {
-                match opened {
-                    Ok(link) => return Ok(link),
-                    Err(AdminError::Unreachable(why)) => failures.push(format!("{address} ({why})")),
-                    Err(other) => return Err(other),
-                }
+            if let Some(link) = self.open_first(addresses, Some(&mut failures)).await? {
+                return Ok(link);
             }
         }
         failures.sort();
@@ -268,14 +270,28 @@ impl AdminClient {
         if self.dialer.is_some() || (known.len() == 1 && known == self.bootstrap) {
             return false;
         }
-        let mut attempts: FuturesUnordered<_> = known.iter().map(|it| self.open(it)).collect();
-        while let Some(opened) = attempts.next().await {
-            if let Ok(link) = opened {
-                self.links.lock().insert(Target::Any, Arc::new(link));
-                return true;
+        let Ok(Some(link)) = self.open_first(&known, None).await else { return false };
+        self.links.lock().insert(Target::Any, Arc::new(link));
+        true
+    }
+
+    /// Connects to the address that responds first. `failures` collects the unreachable ones. Without it, all errors are ignored.
+    async fn open_first(
+        &self,
+        addresses: &[Address],
+        mut failures: Option<&mut Vec<String>>,
+    ) -> Result<Option<Link>, AdminError> {
+        let mut attempts: FuturesUnordered<_> =
+            addresses.iter().map(async |it| (it, self.open(it).await)).collect();
+        while let Some((address, opened)) = attempts.next().await {
+            match (opened, &mut failures) {
+                (Ok(link), _) => return Ok(Some(link)),
+                (Err(AdminError::Unreachable(why)), Some(list)) => list.push(format!("{address} ({why})")),
+                (Err(other), Some(_)) => return Err(other),
+                (Err(_), None) => {}
             }
         }
-        false
+        Ok(None)
     }
 
     async fn open_broker(&self, id: NodeId) -> Result<Link, AdminError> {
@@ -294,7 +310,7 @@ impl AdminClient {
             let bootstrap = self.links.lock().get(&Target::Any).map_or_else(String::new, |link| format!(" {}", link.address));
             AdminError::Unreachable(format!(
                 "The bootstrap server{bootstrap} responded, but broker {id} advertises {address}, which is unreachable from here \
-                 ({why}). If the broker is running, set its advertised.listeners to an address that this machine can reach"
+                 ({why}). If the broker is running and not frozen, set its advertised.listeners to an address that this machine can reach"
             ))
         })
     }
