@@ -5,7 +5,6 @@
 
 use std::path::Path;
 
-use super::docker_start::may_join_cluster;
 use super::docker_variables::{self, non_blank};
 use super::docker_volumes::may_have_data;
 use super::{Environment, docker_bitnami, docker_volumes};
@@ -66,6 +65,7 @@ pub(super) fn reason_to_override(
     in_file: &Props,
     merged: &Props,
     alone: Option<&Props>,
+    may_join_cluster: bool,
 ) -> Option<&'static str> {
     let variables = docker_variables::properties(replaced, &mut Vec::new()).unwrap_or_default();
     let is_same = alone == Some(merged);
@@ -76,7 +76,7 @@ pub(super) fn reason_to_override(
         Some("the existing data may depend on them")
     } else if changes_security(disk, merged, alone) {
         Some("they configure TLS, SASL or the authorizer")
-    } else if may_join_cluster(merged) && !may_have_data(disk, alone) && changes_durability(merged, alone) {
+    } else if may_join_cluster && !may_have_data(disk, alone) && changes_durability(merged, alone) {
         Some("the data of the cluster that this node joins may depend on them")
     } else {
         None

@@ -221,8 +221,15 @@ impl ContainerConfig {
             return alone.map(ignoring);
         }
         let mut merged = merged?;
-        let reason =
-            docker_precedence::reason_to_override(disk, &replaced, in_file, &merged.props, alone_props);
+        let may_join = may_join_cluster(&merged.props);
+        let reason = docker_precedence::reason_to_override(
+            disk,
+            &replaced,
+            in_file,
+            &merged.props,
+            alone_props,
+            may_join,
+        );
         let Some(reason) = reason else { return alone.map(ignoring) };
         if !names.is_empty() {
             merged.warnings.push(format!(
@@ -362,7 +369,7 @@ fn has_role(props: &Props, role: &str) -> bool {
 }
 
 /// False for the only voter of a static quorum, which creates a new cluster if it starts empty.
-pub(super) fn may_join_cluster(props: &Props) -> bool {
+fn may_join_cluster(props: &Props) -> bool {
     !has_role(props, "controller") || list(props, "controller.quorum.voters").len() != 1
 }
 
