@@ -250,8 +250,16 @@ impl AdminClient {
         mut attempt: impl AsyncFnMut() -> Result<T, AdminError>,
     ) -> Result<T, AdminError> {
         let (started, mut backoff) = (Instant::now(), Duration::from_millis(10));
+        let mut has_waited_for_broker = false;
         loop {
             let result = attempt().await;
+            // The wait for a frozen broker uses up the patience. By then it has been fenced, so another attempt finds its successor.
+            if matches!(result, Err(AdminError::Unreachable(_)))
+                && (CONNECT_TIMEOUT..self.timeout).contains(&started.elapsed())
+                && !std::mem::replace(&mut has_waited_for_broker, true)
+            {
+                continue;
+            }
             let patience = match &result {
                 Err(AdminError::Unreachable(_) | AdminError::Disconnected(_)) => {
                     self.timeout.min(UNREACHABLE_RETRY_MAX)
@@ -291,16 +299,12 @@ impl AdminClient {
         let known: Vec<Address> = self.brokers.lock().values().take(FALLBACK_BROKERS_MAX).cloned().collect();
         let (mut failures, mut rejection) = (Vec::new(), None);
         for addresses in [&self.bootstrap, &known] {
-            let mut attempts: FuturesUnordered<_> =
-                addresses.iter().map(async |it| (it, self.open(it).await)).collect();
-            while let Some((address, opened)) = attempts.next().await {
-                match opened {
-                    Ok(link) => return Ok(link),
-                    Err(AdminError::Unreachable(why)) => failures.push(format!("{address} ({why})")),
-                    // One reassigned address must not hide the rest of the source.
-                    Err(other) if self.is_source() => rejection = Some(other),
-                    Err(other) => return Err(other),
-                }
+            match self.open_first(addresses, &mut failures, !self.is_source()).await {
+                Ok(Some(link)) => return Ok(link),
+                Ok(None) => {}
+                // One reassigned address must not hide the rest of the source.
+                Err(error) if self.is_source() => rejection = Some(error),
+                Err(error) => return Err(error),
             }
         }
         failures.sort();
@@ -322,14 +326,31 @@ impl AdminClient {
         if self.dialer.is_some() || (known.len() == 1 && known == self.bootstrap) {
             return false;
         }
-        let mut attempts: FuturesUnordered<_> = known.iter().map(|it| self.open(it)).collect();
-        while let Some(opened) = attempts.next().await {
-            if let Ok(link) = opened {
-                self.links.lock().insert(Target::Any, Arc::new(link));
-                return true;
+        let Ok(Some(link)) = self.open_first(&known, &mut Vec::new(), false).await else { return false };
+        self.links.lock().insert(Target::Any, Arc::new(link));
+        true
+    }
+
+    /// Connects to the address that responds first. `failures` collects the unreachable ones. Another error is returned at
+    /// once if `fails_fast`, and otherwise only if no address works.
+    async fn open_first(
+        &self,
+        addresses: &[Address],
+        failures: &mut Vec<String>,
+        fails_fast: bool,
+    ) -> Result<Option<Link>, AdminError> {
+        let mut result = Ok(None);
+        let mut attempts: FuturesUnordered<_> =
+            addresses.iter().map(async |it| (it, self.open(it).await)).collect();
+        while let Some((address, opened)) = attempts.next().await {
+            match opened {
+                Ok(link) => return Ok(Some(link)),
+                Err(AdminError::Unreachable(why)) => failures.push(format!("{address} ({why})")),
+                Err(error) if fails_fast => return Err(error),
+                Err(error) => result = Err(error),
             }
         }
-        false
+        result
     }
 
     async fn open_broker(&self, id: NodeId) -> Result<Link, AdminError> {
@@ -348,7 +369,7 @@ impl AdminClient {
             let bootstrap = self.links.lock().get(&Target::Any).map_or_else(String::new, |link| format!(" {}", link.address));
             AdminError::Unreachable(format!(
                 "The bootstrap server{bootstrap} responded, but broker {id} advertises {address}, which is unreachable from here \
-                 ({why}). If the broker is running, set its advertised.listeners to an address that this machine can reach"
+                 ({why}). If the broker is running and not frozen, set its advertised.listeners to an address that this machine can reach"
             ))
         })
     }

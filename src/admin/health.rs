@@ -4,6 +4,7 @@
 //! A check that could not run is evidence too, so that it is never taken for health.
 
 mod codes;
+mod exits;
 mod gather;
 mod report;
 
@@ -11,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub(crate) use self::codes::Code;
+pub(crate) use self::exits::{ExitNotice, ExitNotices};
 pub(crate) use self::gather::{controller_state, describe_rejections, diagnose};
 pub(crate) use self::report::{
     Conditions, MetadataProblems, NodeReport, PRODUCERS_MAX, QuorumProblem, ReportQuery,
@@ -104,14 +106,33 @@ impl Diagnosis {
         }
         for (id, evidence) in brokers {
             match evidence {
-                Ok(conditions) => diagnosis.add_report(id, conditions),
+                Ok(conditions) => diagnosis.add_report(Some(id), conditions),
                 Err((code, why)) => {
                     diagnosis.unreachable.extend((code == Code::BrokersUnreachable).then_some(id));
                     diagnosis.add(code, format!("broker {id}: {why}"));
                 }
             }
         }
+        diagnosis.confirm_exits();
         diagnosis
+    }
+
+    /// Keeps one notice for each node that other evidence shows to be down. A node may have been removed since, or started twice.
+    fn confirm_exits(&mut self) {
+        let mut seen = BTreeSet::new();
+        for detail in self.items.remove(&Code::NodeExited).unwrap_or_default() {
+            if exits::node_of(&detail).is_some_and(|id| self.may_be_down(id) && seen.insert(id)) {
+                self.add(Code::NodeExited, detail);
+            }
+        }
+    }
+
+    fn may_be_down(&self, id: NodeId) -> bool {
+        let lists = |code: Code| self.items.get(&code).is_some_and(|ids| ids.contains(&id.to_string()));
+        lists(Code::BrokersDown)
+            || lists(Code::ControllersLagging)
+            || self.unreachable.contains(&id)
+            || (self.has(Code::NoActiveController) && !self.responding.contains(&id))
     }
 
     /// The part of the diagnosis that says whether the metadata is current.
@@ -134,32 +155,23 @@ impl Diagnosis {
         diagnosis
     }
 
-    /// Adds the response to [`ReportQuery::Quorum`], whose details name their controllers.
-    pub(crate) fn add_quorum_causes(&mut self, causes: Conditions) {
-        for (name, occurrences) in causes.0 {
-            for detail in occurrences.details {
-                match Code::named(&name) {
-                    Some(code) => self.add(code, detail),
-                    None => self.add(Code::Incomplete, format!("a newer node reports {name}: {detail}")),
-                }
-            }
-        }
-    }
-
-    fn add_report(&mut self, id: NodeId, conditions: Conditions) {
-        self.responding.insert(id);
+    /// Adds the report of `broker`, or else the response to [`ReportQuery::Quorum`], whose details name their controllers.
+    pub(crate) fn add_report(&mut self, broker: Option<NodeId>, conditions: Conditions) {
+        self.responding.extend(broker);
         for (name, occurrences) in conditions.0 {
             let known = Code::named(&name);
             let more = (occurrences.omitted > 0).then(|| format!("{} more", occurrences.omitted));
             for detail in occurrences.details.into_iter().chain(more) {
-                match known {
-                    Some(code @ Code::LogDirectoryFailed) => self.add(code, format!("{id}:{detail}")),
-                    Some(code) => self.add(code, format!("broker {id}: {detail}")),
-                    None => self.add(
-                        Code::LimitedEvidence,
-                        format!("broker {id} is newer and reports {name}: {detail}"),
-                    ),
-                }
+                let (code, item) = match (known, broker) {
+                    (Some(code @ Code::NodeExited), _) | (Some(code), None) => (code, detail),
+                    (Some(code @ Code::LogDirectoryFailed), Some(id)) => (code, format!("{id}:{detail}")),
+                    (Some(code), Some(id)) => (code, format!("broker {id}: {detail}")),
+                    (None, Some(id)) => {
+                        (Code::LimitedEvidence, format!("broker {id} is newer and reports {name}: {detail}"))
+                    }
+                    (None, None) => (Code::Incomplete, format!("a newer node reports {name}: {detail}")),
+                };
+                self.add(code, item);
             }
         }
     }
@@ -204,8 +216,14 @@ impl Diagnosis {
             let info = code.info();
             let more = (items.len() > EVIDENCE_MAX).then(|| format!("{} more", items.len() - EVIDENCE_MAX));
             let evidence = items.iter().take(EVIDENCE_MAX).cloned().chain(more).collect();
-            let runbook =
-                info.runbook.map(|page| format!(" See docs/runbooks/{page}.md.")).unwrap_or_default();
+            let named = match code {
+                Code::NodeExited => items.iter().find_map(|it| exits::runbook_of(it)),
+                _ => None,
+            };
+            let runbook = named
+                .or(info.runbook)
+                .map(|page| format!(" See docs/runbooks/{page}.md."))
+                .unwrap_or_default();
             let (cause, next_step) = (format!("{}.", info.cause), format!("{}{runbook}", info.next_step));
             Finding::new(info.name, info.severity, cause, evidence, next_step)
         });
