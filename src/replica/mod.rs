@@ -60,7 +60,7 @@ pub use partition::{
     Acks, Append, AppendError, Appended, Deleted, FollowerRead, Isolation, OffsetAsker, OffsetAt,
     OffsetQuery, Partition, PartitionRead, Rack, Read, TxnBegin, TxnEnd, Verification,
 };
-pub(crate) use partition::{IdleTransaction, MirrorPosition, ReplicaStatus};
+pub(crate) use partition::{IdleTransaction, ReplicaStatus};
 pub use purgatory::{FetchWaiter, ProduceWait, ProduceWaitSlot, WaitingFetches};
 pub use roles::SettingsOf;
 pub use settings::PartitionSettings;

@@ -55,7 +55,6 @@ use crate::types::{
 pub use append::{Acks, Append, AppendError, Appended, Verification};
 pub(super) use conditions::ConditionState;
 pub(crate) use conditions::IdleTransaction;
-pub(crate) use mirroring::MirrorPosition;
 pub use queries::{Deleted, OffsetAsker, OffsetAt, OffsetQuery};
 pub(super) use read::Deferred;
 pub use read::{FollowerRead, Isolation, PartitionRead, Rack, Read};
