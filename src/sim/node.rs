@@ -338,7 +338,16 @@ fn format_with(
 /// Starts a node on an empty disk with exactly these properties, for tests whose listeners differ from a [`Machine`]'s.
 #[cfg(test)]
 pub(crate) async fn start_unformatted(env: &Env, overrides: Vec<String>) -> Node {
-    let cluster_id = Some("4L6g3nShT-eMCtK--X86sw".to_owned());
+    start_with_cluster_id(env, Some("4L6g3nShT-eMCtK--X86sw".to_owned()), overrides).await
+}
+
+/// [`start_unformatted`], where `None` lets the cluster choose its id.
+#[cfg(test)]
+pub(crate) async fn start_with_cluster_id(
+    env: &Env,
+    cluster_id: Option<String>,
+    overrides: Vec<String>,
+) -> Node {
     let arguments = StartArgs { overrides, cluster_id, ..StartArgs::default() };
     let setup = prepare(env, &arguments, &Environment::new()).expect("a valid configuration");
     Node::start(env, &setup).await.expect("the node starts")
