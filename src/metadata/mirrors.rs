@@ -9,6 +9,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use uuid::Uuid;
 
+use super::acls::Acl;
 use super::configs::{ConfigMap, ConfigResource, ResourceType};
 use super::deleted_topics::config_record;
 use super::{MetadataDelta, MetadataImage};
@@ -243,6 +244,20 @@ impl MetadataImage {
     }
 }
 
+impl From<&SourceAcl> for Acl {
+    fn from(acl: &SourceAcl) -> Acl {
+        Acl {
+            resource_type: acl.resource_type,
+            resource_name: acl.resource_name.as_str().into(),
+            pattern_type: acl.pattern_type,
+            principal: acl.principal.as_str().into(),
+            host: acl.host.as_str().into(),
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+        }
+    }
+}
+
 fn location(pieces: &ConfigMap) -> Option<GroupLocation> {
     from_json(pieces.get(LAST_PIECE)?.as_bytes()).ok()
 }
@@ -259,10 +274,6 @@ impl MetadataDelta {
             _ => None,
         });
         stored.chain(self.topics_deleted.keys().copied().filter(|id| self.before.mirror_entry(*id).is_some()))
-    }
-
-    pub(crate) fn mirrored_groups_changed(&self) -> bool {
-        self.mirror_keys().any(|key| matches!(key, MirrorKey::Group(..)))
     }
 
     pub(crate) fn mirror_keys(&self) -> impl Iterator<Item = MirrorKey<'_>> {

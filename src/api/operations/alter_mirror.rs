@@ -10,7 +10,7 @@ use crate::api::{Api, On, RequestContext};
 use crate::controller::decide::mirrors;
 use crate::controller::{ApiError, BoundCommand, ControllerError};
 use crate::schema::messages::mirror::{AlterMirrorRequest, MirrorResponse};
-use crate::schema::mirror::{BrokerChange, MirrorChange, MirrorCommand, MirrorCommandResult, TopicAction};
+use crate::schema::mirror::{MirrorChange, MirrorCommand, MirrorCommandResult, TopicAction};
 use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
@@ -100,7 +100,7 @@ fn authorized_command(cx: &RequestContext, request: &AlterMirrorRequest) -> Resu
     Ok(command)
 }
 
-/// Returns `None` for the routine changes of brokers.
+/// Returns `None` for the changes of brokers, which are in the server log.
 fn audit_event(command: &MirrorCommand) -> Option<String> {
     let action = match &command.change {
         MirrorChange::Create { source, .. } => &format!("create with source {}", source.bootstrap_servers),
@@ -122,9 +122,7 @@ fn audit_event(command: &MirrorCommand) -> Option<String> {
         MirrorChange::Fence(_) => "fence",
         MirrorChange::Unfence(_) => "unfence",
         MirrorChange::Truncate(_) => "truncate",
-        MirrorChange::Broker(BrokerChange::AddTopics(_)) => "add",
-        MirrorChange::Broker(BrokerChange::Acls { .. }) => "sync",
-        MirrorChange::Broker(BrokerChange::Topics(_) | BrokerChange::Groups(_)) => return None,
+        MirrorChange::Broker(_) => return None,
     };
     Some(format!("mirror {}: {action}", command.mirror))
 }

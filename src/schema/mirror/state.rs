@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::TopicVersion;
 use crate::types::{LeaderEpoch, Ms, Offset, ProducerId, TopicId};
 
+/// The most aborted transactions that the entry of one topic lists.
+pub(crate) const ABORTED_MAX: usize = 10_000;
+
 /// A link to a source cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mirror {
@@ -113,6 +116,9 @@ pub(crate) struct MirroredTopic {
     pub(crate) state: TopicState,
     /// Increases with each change of `state`. A broker's command or report for another generation is void.
     pub(crate) generation: i64,
+    /// When the topic joined the mirror.
+    #[serde(default)]
+    pub(crate) created_at: Ms,
     pub(crate) changed_at: Ms,
     /// In `Draining`, `Paused` and `Failed`: the state to return to.
     pub(crate) previous: Option<TopicState>,

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use super::batch::{Batch, ItemResult};
+use super::batch::{Batch, ItemResult, REASON_BYTES_MAX};
 use super::reason;
 use crate::controller::decide::Facts;
-use crate::controller::decide::access::{acls, excerpt};
+use crate::controller::decide::access::acls;
 use crate::metadata::acls::Acl;
 use crate::metadata::mirrors::MirrorKey;
 use crate::schema::metadata::RemoveAccessControlEntryRecord;
 use crate::schema::mirror::{Mirror, SourceAcl};
 use crate::security::acl::Permission;
+use crate::security::authorizer::StandardAcl;
+use crate::telemetry::text::shortened;
 use crate::types::Rng;
 
 pub(super) fn sync(
@@ -34,8 +36,8 @@ pub(super) fn sync(
     // The changes that restrict access come first, so that no batch grants more than the source does.
     changes.sort_by_key(|(acl, is_added)| (acl.permission_type == Permission::Allow as i8) == *is_added);
     for (source, is_added) in changes {
-        let acl = local(source);
-        let name = format!("ACL of {} on {}", excerpt(&acl.principal), excerpt(&acl.resource_name));
+        let acl = Acl::from(source);
+        let name = format!("ACL {}", shortened(&StandardAcl(&acl).to_string(), REASON_BYTES_MAX));
         batch.item(&name, &mut |facts| {
             if !mirror.options.copy_acls || mirror.new_topics.is_none() {
                 return Err("The mirror does not copy ACLs.".to_owned());
@@ -60,16 +62,4 @@ fn create(facts: &Facts<'_>, mirror: &Mirror, acl: &Acl, rng: &mut Rng) -> ItemR
     let mut records = MirrorKey::Acl(&mirror.name, id).store(facts.image, "true");
     records.push(acls::record(id, acl).into());
     Ok(records)
-}
-
-fn local(acl: &SourceAcl) -> Acl {
-    Acl {
-        resource_type: acl.resource_type,
-        resource_name: acl.resource_name.as_str().into(),
-        pattern_type: acl.pattern_type,
-        principal: acl.principal.as_str().into(),
-        host: acl.host.as_str().into(),
-        operation: acl.operation,
-        permission_type: acl.permission_type,
-    }
 }

@@ -2,11 +2,12 @@
 
 use super::batch::Batch;
 use super::epochs;
+use super::lifecycle::set_new_topics;
 use super::states::{check_offsets, entry_in, new_entry, wrong_generation, wrong_state};
 use crate::metadata::Topic;
 use crate::metadata::mirrors::{MirrorKey, topic_records};
 use crate::schema::metadata::MetadataRecord;
-use crate::schema::mirror::TopicState::{Fenced, Stopped, Truncating};
+use crate::schema::mirror::TopicState::{Fenced, Mirroring, Stopped, Truncating};
 use crate::schema::mirror::{Mirror, MirroredTopic, TopicVersion};
 use crate::types::{Ms, Offset, TopicId};
 
@@ -18,7 +19,14 @@ pub(super) fn fence(batch: &mut Batch<'_>, mirror: &Mirror, topics: &[(TopicId, 
             }
             let fenced = new_entry(facts, mirror, (id, Some(source_id)), Fenced, now);
             match facts.image.mirrored_topic(id).filter(|old| old.state != Stopped) {
-                None => Ok(in_next_epoch(topic, topic_records(facts.image, &fenced))),
+                None => {
+                    let mut records = topic_records(facts.image, &fenced);
+                    // A failback may reuse a mirror whose earlier switch has ended the discovery of topics.
+                    if facts.image.mirror(&mirror.name).is_some_and(|it| it.new_topics.is_none()) {
+                        records.extend(set_new_topics(facts.image, mirror, Some(Mirroring)));
+                    }
+                    Ok(in_next_epoch(topic, records))
+                }
                 Some(old)
                     if old.state == Fenced
                         && old.mirror == mirror.name

@@ -216,10 +216,12 @@ fn a_large_change_takes_several_batches_and_a_dry_run_takes_one() {
 fn a_truncation_applies_only_to_the_fence_that_it_was_computed_for() {
     let mut cluster = Cluster::new(1);
     cluster.settle(creation());
+    cluster.settle(MirrorChange::Topics { names: None, action: TopicAction::Failover });
     let id = cluster.create(topic("t", 1, 1)).unwrap().id;
     let truncation =
         |cluster: &Cluster| MirrorChange::Truncate(vec![(cluster.entry("t").version(), vec![4])]);
     cluster.settle(MirrorChange::Fence(vec![(id, TopicId::NIL)]));
+    assert!(cluster.image.mirror_selects("m", "next"));
     let stale = truncation(&cluster);
     cluster.settle(MirrorChange::Unfence(vec![id]));
     cluster.settle(MirrorChange::Fence(vec![(id, TopicId::NIL)]));

@@ -12,12 +12,9 @@ use crate::schema::metadata::MetadataRecord;
 use crate::schema::mirror::TopicState::{
     self, Draining, Failed, Forwarding, Mirroring, Paused, Sealing, Stopped, Truncating,
 };
-use crate::schema::mirror::{Failure, Mirror, MirroredTopic, Switch, TopicAction, TopicChange};
+use crate::schema::mirror::{ABORTED_MAX, Failure, Mirror, MirroredTopic, Switch, TopicAction, TopicChange};
 use crate::telemetry::text::shortened;
 use crate::types::{Ms, Offset, Rng, TopicId};
-
-/// The most aborted transactions that the entry of one topic lists.
-const ABORTED_MAX: usize = 10_000;
 
 /// The first generation is a metadata offset, so it exceeds those of any earlier entry of the topic.
 pub(super) fn new_entry(
@@ -34,6 +31,7 @@ pub(super) fn new_entry(
         source_id: source_id.filter(|id| !id.is_nil()),
         state,
         generation: facts.next_offset,
+        created_at: now,
         changed_at: now,
         previous: None,
         deadline: None,
