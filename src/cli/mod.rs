@@ -100,6 +100,9 @@ enum Command {
     /// Check the logs of a stopped node for corruption, and repair them
     #[command(name = "repair", alias = "mend")]
     Mend(mend::MendArgs),
+    /// Copy topics from another cluster, and switch over to the copies
+    #[command(alias = "mirrors")]
+    Mirror(commands::mirror::MirrorArgs),
     /// Check a node before it moves from Kafka to ottla, or back
     Migrate(migrate::MigrateArgs),
     /// Write the lines of standard input to a topic
@@ -231,6 +234,9 @@ fn run_command(args: Vec<OsString>) -> ExitCode {
         })),
         Command::Apply(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
             commands::apply::run(cx, &args).await
+        })),
+        Command::Mirror(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            Box::pin(commands::mirror::run(cx, &args)).await
         })),
         Command::Txn(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
             commands::txn::run(cx, &args).await

@@ -15,6 +15,7 @@ mod interrupt;
 mod json;
 mod key_separator;
 pub(super) mod log;
+pub(super) mod mirror;
 pub(super) mod moves;
 pub(super) mod output;
 pub(super) mod partition_file;

@@ -1,0 +1,351 @@
+//! Turns the topics of a former source into copies of the cluster that took over.
+//!
+//! Each step starts from the state in the two clusters, so an interrupted failback continues when it runs again.
+
+use std::collections::BTreeMap;
+
+use super::common_prefix::common_prefix;
+use super::diverged::{Diverged, Saved, offsets_of};
+use super::manage::{check_settings, expect_cluster, filter_of};
+use super::readiness::state_of;
+use super::waiting::Waiter;
+use super::{MirrorView, Overview, SwitchRequest, TopicView, change, describe, describe_one};
+use crate::admin::cluster::{self, EndpointType};
+use crate::admin::items::{ItemResult, item_error};
+use crate::admin::topics::{self, LATEST, Topic};
+use crate::admin::{AdminClient, AdminError, KafkaError};
+use crate::env::Env;
+use crate::schema::mirror::{
+    MirrorChange, MirrorCommandResult, MirrorOptions, MirrorQuery, MirroredTopic, SourceAccess, Switch,
+    TopicState,
+};
+use crate::types::{ErrorCode, Offset, TopicId};
+
+pub(crate) struct FailbackTopic {
+    pub(crate) name: String,
+    /// `None` if the topic already was a copy.
+    pub(crate) result: ItemResult<Option<Truncation>>,
+}
+
+pub(crate) struct Truncation {
+    /// The end of the shared records, by partition.
+    pub(crate) offsets: Vec<Offset>,
+    /// The committed and the uncommitted diverged records.
+    pub(crate) saved: [Saved; 2],
+}
+
+/// A local topic and its stopped copy in the other cluster.
+pub(super) struct Pair<'a> {
+    id: TopicId,
+    local: &'a Topic,
+    copy: &'a MirroredTopic,
+    switch: &'a Switch,
+}
+
+type Results = BTreeMap<String, ItemResult<Option<Truncation>>>;
+
+/// Verifies that `local` may become a copy of `theirs`. `None` if it is one already. `ours` is its own mirroring state.
+pub(super) fn pair<'a>(
+    mirror: &str,
+    local: &'a Topic,
+    ours: Option<&MirroredTopic>,
+    theirs: &'a TopicView,
+) -> Result<Option<Pair<'a>>, String> {
+    let copy = &theirs.topic;
+    let (TopicState::Stopped, Some(switch)) = (copy.state, &copy.switch) else {
+        return Err(format!(
+            "It is {} in the other cluster. Promote it or fail it over there first",
+            copy.state.name()
+        ));
+    };
+    let Some(id) = copy.source_id.filter(|id| id.to_string() == local.id) else {
+        return Err("The other cluster copied another topic of this name: the topic ids differ".to_owned());
+    };
+    if let Some(ours) = ours {
+        if ours.state == TopicState::Stopped {
+            if ours.switch.as_ref().is_some_and(|it| it.first_local_epoch >= switch.first_local_epoch) {
+                return Err(
+                    "This cluster took it over last. Run the failback against the other cluster".to_owned()
+                );
+            }
+        } else if ours.mirror != mirror || ours.source_id != Some(copy.id) {
+            return Err(format!("It is {} in mirror {}", ours.state.name(), ours.mirror));
+        } else if ours.state != TopicState::Fenced {
+            return Ok(None);
+        }
+    }
+    let (here, there) = (local.partitions.len(), theirs.partitions.len());
+    if here > there {
+        return Err(format!(
+            "It has {here} partitions here and {there} in the other cluster. Add the others there first"
+        ));
+    }
+    Ok(Some(Pair { id, local, copy, switch }))
+}
+
+/// The mirrors and topics of `other` whose source is the cluster of `client`.
+pub(crate) async fn failback_candidates(
+    client: &AdminClient,
+    other: &AdminClient,
+) -> Result<Overview, AdminError> {
+    let id = cluster::describe(client, EndpointType::Broker).await?.id;
+    let mut theirs = describe(other, &MirrorQuery::default()).await?;
+    for mirror in &mut theirs.mirrors {
+        theirs.detached_topics.append(&mut mirror.topics);
+    }
+    theirs.detached_topics.retain(|it| it.topic.source_cluster_id == id);
+    theirs.mirrors.retain(|it| it.mirror.source_cluster_id == id);
+    if theirs.topics().next().is_none() {
+        return Err(AdminError::Other(format!(
+            "The cluster of --source has no copy of a topic of this cluster ({id}). Run the command against the former source"
+        )));
+    }
+    Ok(theirs)
+}
+
+/// `client` is connected to the former source. `other` and `source` both lead to the cluster that took over.
+pub(crate) async fn failback(
+    env: &Env,
+    client: &AdminClient,
+    other: &AdminClient,
+    source: &SourceAccess,
+    request: &SwitchRequest,
+) -> Result<Vec<FailbackTopic>, AdminError> {
+    let run = Failback { env, client, other, request };
+    let ours = describe(client, &MirrorQuery::default()).await?;
+    let theirs = failback_candidates(client, other).await?;
+    let locals = topics::describe(client, None).await?;
+    let (mut results, pairs) = Box::pin(run.verify(&locals, &ours, &theirs)).await;
+    if !pairs.is_empty() {
+        // After a partial failback the original selection would conflict with the remaining topics.
+        let is_whole = request.topics.is_none() && results.values().all(Result::is_ok);
+        let names: Vec<_> = pairs.iter().map(|it| it.local.name.clone()).collect();
+        let mut options = MirrorOptions { topics: filter_of(&names), ..MirrorOptions::default() };
+        if let [original] = theirs.mirrors.as_slice() {
+            options.groups = original.mirror.options.groups.clone();
+            if is_whole {
+                options.topics = original.mirror.options.topics.clone();
+            }
+        }
+        Box::pin(run.prepare_mirror(&ours, source, options)).await?;
+    }
+    if !request.dry_run && results.values().any(Result::is_ok) {
+        Box::pin(run.reverse(pairs, &mut results)).await?;
+    }
+    Ok(results.into_iter().map(|(name, result)| FailbackTopic { name, result }).collect())
+}
+
+/// Makes the selected `Fenced` topics ordinary topics again.
+pub(crate) async fn cancel_failback(
+    client: &AdminClient,
+    request: &SwitchRequest,
+) -> Result<MirrorCommandResult, AdminError> {
+    let is_fenced = |it: &&TopicView| it.topic.state == TopicState::Fenced;
+    let view = describe_one(client, &request.mirror, request.topics.as_deref()).await?;
+    let fenced = view.topics.iter().filter(is_fenced).map(|it| it.topic.id).collect();
+    let mut result = change(client, &request.mirror, MirrorChange::Unfence(fenced), request.dry_run).await?;
+    for it in view.topics.iter().filter(|it| !is_fenced(it) && it.topic.state != TopicState::Stopped) {
+        result
+            .rejected
+            .insert(it.name.clone(), "It is a copy already. Promote it to make it writable".to_owned());
+    }
+    Ok(result)
+}
+
+fn invalid(why: impl Into<String>) -> KafkaError {
+    KafkaError::new(ErrorCode::InvalidRequest, why)
+}
+
+fn topic_error(error: AdminError) -> KafkaError {
+    match error {
+        AdminError::Other(why) => invalid(why),
+        other => item_error(other),
+    }
+}
+
+fn pending_state(view: &MirrorView, name: &str) -> String {
+    view.topic(name).map_or_else(|| format!("{name} is not in the mirror"), state_of)
+}
+
+struct Failback<'a> {
+    env: &'a Env,
+    client: &'a AdminClient,
+    other: &'a AdminClient,
+    request: &'a SwitchRequest,
+}
+
+impl Failback<'_> {
+    fn waiter(&self) -> Waiter<'_> {
+        Waiter::new(self.client, self.request, self.request.timeout)
+    }
+
+    async fn send(&self, command: MirrorChange) -> Result<MirrorCommandResult, AdminError> {
+        change(self.client, &self.request.mirror, command, self.request.dry_run).await
+    }
+
+    /// Checks each selected topic before any write is stopped. Returns what would happen, and the topics to truncate.
+    async fn verify<'a>(
+        &self,
+        locals: &'a [Topic],
+        ours: &Overview,
+        theirs: &'a Overview,
+    ) -> (Results, Vec<Pair<'a>>) {
+        let locals: BTreeMap<_, _> = locals.iter().map(|it| (&it.name, it)).collect();
+        let ours: BTreeMap<_, _> = ours.topics().map(|it| (&it.name, &it.topic)).collect();
+        let (mut results, mut pairs) = (Results::new(), Vec::new());
+        for name in self.request.topics.iter().flatten() {
+            results.insert(
+                name.clone(),
+                Err(invalid("It does not exist here, or the other cluster has not copied it")),
+            );
+        }
+        for copy in theirs.topics() {
+            let is_selected = self.request.topics.is_none() || results.contains_key(&copy.name);
+            let Some(local) = locals.get(&copy.name).filter(|_| is_selected) else { continue };
+            let result = match pair(&self.request.mirror, local, ours.get(&copy.name).copied(), copy) {
+                Ok(Some(pair)) => {
+                    let preview = self.compare(&pair, None).await;
+                    pairs.extend(preview.is_ok().then_some(pair));
+                    preview.map(Some).map_err(topic_error)
+                }
+                Ok(None) => Ok(None),
+                Err(why) => Err(invalid(why)),
+            };
+            results.insert(copy.name.clone(), result);
+        }
+        (results, pairs)
+    }
+
+    /// Finds the diverged records. With the final `fenced_ends` of the log, it also saves them.
+    async fn compare(
+        &self,
+        pair: &Pair<'_>,
+        fenced_ends: Option<&[Offset]>,
+    ) -> Result<Truncation, AdminError> {
+        let (client, name) = (self.client, pair.local.name.as_str());
+        let ends = match fenced_ends {
+            Some(ends) => ends.to_vec(),
+            None => offsets_of(client, name, pair.local.partitions.len(), LATEST).await?,
+        };
+        let offsets =
+            common_prefix(client, self.other, name, &ends, &pair.copy.offsets, pair.switch.first_local_epoch)
+                .await?;
+        let diverged = Box::pin(Diverged::find(client, pair.local, pair.switch, &offsets, &ends)).await?;
+        if fenced_ends.is_some() {
+            for it in diverged.saved.iter().filter(|it| it.records > 0) {
+                (self.request.on_progress)(&format!("Saving records of {name} in {}", it.topic));
+            }
+            Box::pin(diverged.save(self.env)).await?;
+        }
+        Ok(Truncation { offsets, saved: diverged.saved })
+    }
+
+    /// Creates or updates the mirror, once a broker has shown that it can copy from the other cluster.
+    async fn prepare_mirror(
+        &self,
+        ours: &Overview,
+        source: &SourceAccess,
+        options: MirrorOptions,
+    ) -> Result<(), AdminError> {
+        let (name, source) = (&self.request.mirror, source.clone());
+        let checked = check_settings(self.client, name, Some(&source), &options).await?;
+        expect_cluster(&checked, &cluster::describe(self.other, EndpointType::Broker).await?.id)?;
+        let command = match ours.mirrors.iter().find(|it| it.mirror.name == *name) {
+            None => MirrorChange::Create { source, source_cluster_id: checked.cluster_id, options },
+            Some(existing) => {
+                expect_cluster(&checked, &existing.mirror.source_cluster_id)?;
+                let mut merged = existing.mirror.options.clone();
+                let include = &mut merged.topics.include;
+                if !include.is_empty() {
+                    include.extend(checked.conflicts.iter().map(|name| regex::escape(name)));
+                    include.sort();
+                    include.dedup();
+                }
+                MirrorChange::Update { source: Some(source), options: Some(merged) }
+            }
+        };
+        self.send(command).await.map(drop)
+    }
+
+    /// Fences, saves and truncates `pairs`, and waits until each topic without an error is a copy.
+    async fn reverse(&self, mut pairs: Vec<Pair<'_>>, results: &mut Results) -> Result<(), AdminError> {
+        let fence =
+            self.send(MirrorChange::Fence(pairs.iter().map(|it| (it.id, it.copy.id)).collect())).await?;
+        pairs.retain(|it| !fence.rejected.contains_key(&it.local.name));
+        results.extend(fence.rejected.into_iter().map(|(name, why)| (name, Err(invalid(why)))));
+        let fenced = |view: &MirrorView, pair: &Pair<'_>| {
+            let it = view.topic(&pair.local.name)?;
+            let is_fenced = (it.topic.id, it.topic.source_id, it.topic.state)
+                == (pair.id, Some(pair.copy.id), TopicState::Fenced);
+            it.done_offsets().filter(|_| is_fenced).map(|ends| (it.topic.version(), ends))
+        };
+        let unfenced = |view: &MirrorView| {
+            pairs
+                .iter()
+                .filter(|it| fenced(view, it).is_none())
+                .map(|it| pending_state(view, &it.local.name))
+                .collect()
+        };
+        let view = self.waiter().until(&unfenced).await?;
+        let (mut truncations, mut waiter) = (Vec::new(), self.waiter());
+        for pair in &pairs {
+            let name = &pair.local.name;
+            let result = match fenced(&view, pair) {
+                Some((version, ends)) => self
+                    .save(pair, &ends, &mut waiter)
+                    .await
+                    .inspect(|it| truncations.push((version, it.offsets.clone()))),
+                None => Err(KafkaError::new(ErrorCode::RequestTimedOut, pending_state(&view, name)).into()),
+            };
+            let result = result.map_err(topic_error).map_err(|error| {
+                let why = error.message.unwrap_or_else(|| "The records were not saved".to_owned());
+                KafkaError::new(
+                    error.code,
+                    format!(
+                        "{why}. The topic rejects writes until the command is run again, or with --cancel"
+                    ),
+                )
+            });
+            results.insert(name.clone(), result.map(Some));
+        }
+        let rejected = self.send(MirrorChange::Truncate(truncations)).await?.rejected;
+        results.extend(rejected.into_iter().map(|(name, why)| (name, Err(invalid(why)))));
+        self.await_copying(results).await
+    }
+
+    async fn save(
+        &self,
+        pair: &Pair<'_>,
+        ends: &[Offset],
+        waiter: &mut Waiter<'_>,
+    ) -> Result<Truncation, AdminError> {
+        loop {
+            match self.compare(pair, Some(ends)).await {
+                Err(error) => waiter.retry(error).await?,
+                saved => return saved,
+            }
+        }
+    }
+
+    async fn await_copying(&self, results: &mut Results) -> Result<(), AdminError> {
+        let is_pending = |view: &MirrorView, name: &str| {
+            view.topic(name).is_none_or(|it| {
+                !it.is_settled || matches!(it.topic.state, TopicState::Fenced | TopicState::Truncating)
+            })
+        };
+        let pending = |view: &MirrorView| {
+            let waiting = results.iter().filter(|(name, result)| result.is_ok() && is_pending(view, name));
+            waiting.map(|(name, _)| pending_state(view, name)).collect()
+        };
+        let view = self.waiter().until(&pending).await?;
+        for (name, result) in results.iter_mut().filter(|it| it.1.is_ok()) {
+            if is_pending(&view, name) {
+                let why = format!("{}, and the failback continues", pending_state(&view, name));
+                *result = Err(KafkaError::new(ErrorCode::RequestTimedOut, why));
+            } else if view.topic(name).is_some_and(|it| it.topic.state == TopicState::Failed) {
+                *result = Err(invalid(pending_state(&view, name)));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,255 @@
+//! Makes mirrored topics writable, by promotion or by failover.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::manage::{check_settings, reject_conflicts, undiscovered};
+use super::readiness::{blockers, is_writable, state_of};
+use super::waiting::{Waiter, summary};
+use super::{MirrorView, SwitchRequest, TopicView, change, describe_one};
+use crate::admin::{AdminClient, AdminError, KafkaError};
+use crate::schema::mirror::{AbortedTransaction, MirrorChange, MirrorCommandResult, TopicAction, TopicState};
+use crate::types::{ErrorCode, Ms, Offset};
+
+const DRAIN_MIN_MS: Ms = 5000;
+const DRAIN_MS_PER_PARTITION: Ms = 2;
+/// Held produces must get their response within the clients' default `request.timeout.ms`.
+const DRAIN_MAX_MS: Ms = 20_000;
+/// A drain that has begun is awaited for this long even after the command's timeout, so that its outcome is known.
+const OUTCOME_TIMEOUT: Duration = Duration::from_secs(30);
+/// Lets the held writes through between two drains.
+const RETRY_BACKOFF: Duration = Duration::from_secs(2);
+const LAST_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(crate) struct SwitchedTopic {
+    pub(crate) name: String,
+    pub(crate) state: TopicState,
+    /// The end of the copied records, by partition.
+    pub(crate) end_offsets: Option<Vec<Offset>>,
+    /// The offsets that the source had at the last contact, and that the copy lacks.
+    pub(crate) missing_records: Option<i64>,
+    pub(crate) contact_age_ms: Option<Ms>,
+    pub(crate) aborted: Vec<AbortedTransaction>,
+    pub(crate) waiting_for: Vec<String>,
+    /// Set if the topic is not writable, or in a dry run if it could not become so now.
+    pub(crate) error: Option<KafkaError>,
+}
+
+impl SwitchedTopic {
+    /// `before` is the topic while its leaders still knew the source's ends.
+    pub(super) fn new(view: &TopicView, before: &TopicView) -> SwitchedTopic {
+        let switch = view.topic.switch.as_ref().filter(|_| view.topic.state == TopicState::Stopped);
+        let (end_offsets, aborted) = match switch {
+            Some(switch) => (Some(view.topic.offsets.clone()), switch.aborted.clone()),
+            None => (
+                view.partitions.iter().map(|it| Some(it.as_ref()?.high_watermark)).collect(),
+                view.partitions.iter().flatten().flat_map(|it| it.open_transactions.clone()).collect(),
+            ),
+        };
+        let missing = end_offsets.as_ref().and_then(|ends| {
+            ends.iter().enumerate().try_fold(0_i64, |sum, (index, end)| {
+                let source_end = before.partitions.get(index)?.as_ref()?.source_end?;
+                Some(sum.saturating_add(source_end.saturating_sub(*end).max(0)))
+            })
+        });
+        SwitchedTopic {
+            name: view.name.clone(),
+            state: view.topic.state,
+            end_offsets,
+            missing_records: if switch.is_some_and(|it| !it.is_failover) { Some(0) } else { missing },
+            contact_age_ms: before.lag().contact_age_ms,
+            aborted,
+            waiting_for: Vec::new(),
+            error: None,
+        }
+    }
+
+    fn fail(&mut self, code: ErrorCode, reasons: Vec<String>) {
+        self.error = Some(KafkaError::new(code, summary(&reasons)));
+        self.waiting_for = reasons;
+    }
+}
+
+async fn selection(client: &AdminClient, request: &SwitchRequest) -> Result<MirrorView, AdminError> {
+    let view = describe_one(client, &request.mirror, request.topics.as_deref()).await?;
+    match request.topics.iter().flatten().find(|name| view.topic(name).is_none()) {
+        Some(name) => Err(AdminError::Other(format!("Mirror {} has no topic {name}", request.mirror))),
+        None => Ok(view),
+    }
+}
+
+async fn send(
+    client: &AdminClient,
+    request: &SwitchRequest,
+    action: TopicAction,
+) -> Result<MirrorCommandResult, AdminError> {
+    change(
+        client,
+        &request.mirror,
+        MirrorChange::Topics { names: request.topics.clone(), action },
+        request.dry_run,
+    )
+    .await
+}
+
+/// Waits until all selected topics are ready, and makes them writable without losing a record.
+pub(crate) async fn promote(
+    client: &AdminClient,
+    request: &SwitchRequest,
+) -> Result<Vec<SwitchedTopic>, AdminError> {
+    let mut waiter = Waiter::new(client, request, request.timeout);
+    let mut view = selection(client, request).await?;
+    let is_whole = request.topics.is_none();
+    // With all topics promoted one by one, the request is still needed to end the discovery.
+    let mut must_send = is_whole && view.mirror.new_topics.is_some();
+    while must_send || !view.topics.iter().all(is_writable) {
+        let distinct: BTreeSet<_> = blockers(&view).into_values().flatten().collect();
+        let mut reasons = Vec::from_iter(distinct);
+        if reasons.is_empty() && is_whole {
+            reasons = discovery_blockers(client, &view).await?;
+        }
+        if reasons.is_empty() {
+            match drain(client, request, &view).await {
+                Ok(None) => break,
+                Ok(Some(after)) if after.topics.iter().all(is_writable) => {
+                    view = after;
+                    if is_whole {
+                        check_nothing_left(client, &view).await?;
+                    }
+                    break;
+                }
+                Ok(Some(after)) => {
+                    (view, must_send) = (after, false);
+                    let causes: Vec<_> = view
+                        .topics
+                        .iter()
+                        .filter(|it| !is_writable(it))
+                        .map(|it| drain_blocker(&view, it))
+                        .collect();
+                    reasons.push(format!("the last attempt did not finish ({})", summary(&causes)));
+                    sleep(RETRY_BACKOFF.min(waiter.remaining())).await;
+                }
+                Err(error) if error.is_retriable() => reasons.push(error.to_string()),
+                Err(error) => return Err(error),
+            }
+        }
+        let needs_operator = |it: &TopicView| {
+            matches!(it.topic.state, TopicState::Paused | TopicState::Failed | TopicState::Fenced)
+        };
+        if request.dry_run || view.topics.iter().any(needs_operator) || !waiter.pause(&reasons).await {
+            return not_promoted(&view, &reasons);
+        }
+        view = waiter.view().await?;
+    }
+    Ok(view.topics.iter().map(|it| SwitchedTopic::new(it, it)).collect())
+}
+
+async fn discovery_blockers(client: &AdminClient, view: &MirrorView) -> Result<Vec<String>, AdminError> {
+    match check_settings(client, &view.mirror.name, None, &view.mirror.options).await {
+        Ok(checked) => reject_conflicts(&checked).map(|()| undiscovered(view, &checked)),
+        Err(AdminError::Kafka(error)) if error.code == ErrorCode::ClusterAuthorizationFailed => {
+            Err(error.into())
+        }
+        Err(error) => Ok(vec![error.to_string()]),
+    }
+}
+
+/// Reports topics that the source gained during the drain. The promotion stands even if the source is gone by now.
+async fn check_nothing_left(client: &AdminClient, view: &MirrorView) -> Result<(), AdminError> {
+    let check = check_settings(client, &view.mirror.name, None, &view.mirror.options);
+    let Ok(Ok(checked)) = timeout(LAST_CHECK_TIMEOUT, check).await else { return Ok(()) };
+    match undiscovered(view, &checked).as_slice() {
+        [] => Ok(()),
+        left => Err(AdminError::Other(format!(
+            "The mirrored topics are promoted, but the source gained topics meanwhile: {}. Copy them with another mirror",
+            summary(left)
+        ))),
+    }
+}
+
+/// Makes one attempt, and returns the mirror after it. A dry run returns `None`.
+async fn drain(
+    client: &AdminClient,
+    request: &SwitchRequest,
+    before: &MirrorView,
+) -> Result<Option<MirrorView>, AdminError> {
+    let partitions: usize = before.topics.iter().map(|it| it.partitions.len()).sum();
+    let timeout_ms = DRAIN_MAX_MS.min(DRAIN_MIN_MS + DRAIN_MS_PER_PARTITION * partitions as Ms);
+    let result = send(client, request, TopicAction::Promote { timeout_ms }).await?;
+    if result.changed.is_empty() && !result.rejected.is_empty() {
+        let reasons: Vec<_> = result.rejected.iter().map(|(name, why)| format!("{name}: {why}")).collect();
+        return Err(AdminError::Other(format!("Cannot promote {}", summary(&reasons))));
+    }
+    if request.dry_run {
+        return Ok(None);
+    }
+    let is_pending = |it: &&TopicView| match it.topic.state {
+        TopicState::Draining | TopicState::Sealing => true,
+        TopicState::Stopped => !it.is_settled,
+        _ => {
+            !result.rejected.contains_key(&it.name)
+                && before.topic(&it.name).is_some_and(|old| it.topic.generation <= old.topic.generation)
+        }
+    };
+    let pending =
+        |view: &MirrorView| view.topics.iter().filter(is_pending).map(|it| drain_blocker(view, it)).collect();
+    Waiter::new(client, request, OUTCOME_TIMEOUT).until(&pending).await.map(Some)
+}
+
+fn drain_blocker(view: &MirrorView, topic: &TopicView) -> String {
+    let blocker = view.sync.as_ref().and_then(|it| it.promotion_blockers.get(&topic.name));
+    blocker.map_or_else(|| state_of(topic), |why| format!("{}: {why}", topic.name))
+}
+
+/// Gives each topic that is not writable its own blockers, or else the `reasons` that hold up the promotion as a whole.
+fn not_promoted(view: &MirrorView, reasons: &[String]) -> Result<Vec<SwitchedTopic>, AdminError> {
+    let (mut own, shared) = (blockers(view), summary(reasons));
+    if view.topics.iter().all(is_writable) {
+        return Err(AdminError::Other(format!("Cannot promote mirror {}: {shared}", view.mirror.name)));
+    }
+    let topics = view.topics.iter().map(|it| {
+        let mut topic = SwitchedTopic::new(it, it);
+        if !is_writable(it) {
+            topic.aborted.clear();
+            topic.fail(
+                ErrorCode::OperationNotAttempted,
+                own.remove(&it.name).unwrap_or_else(|| vec![shared.clone()]),
+            );
+        }
+        topic
+    });
+    Ok(topics.collect())
+}
+
+/// Makes the selected topics writable as they are. Nothing here contacts the source.
+pub(crate) async fn failover(
+    client: &AdminClient,
+    request: &SwitchRequest,
+) -> Result<Vec<SwitchedTopic>, AdminError> {
+    let mut waiter = Waiter::new(client, request, request.timeout);
+    let before = selection(client, request).await?;
+    let rejected: BTreeMap<String, String> = loop {
+        match send(client, request, TopicAction::Failover).await {
+            Ok(result) => break result.rejected,
+            Err(error) => waiter.retry(error).await?,
+        }
+    };
+    let is_pending =
+        |it: &&TopicView| !request.dry_run && !is_writable(it) && !rejected.contains_key(&it.name);
+    let after = waiter.until(&|view| view.topics.iter().filter(is_pending).map(state_of).collect()).await?;
+    let topics = after.topics.iter().map(|it| {
+        let mut topic = SwitchedTopic::new(it, before.topic(&it.name).unwrap_or(it));
+        if let Some(why) = rejected.get(&it.name) {
+            topic.fail(ErrorCode::InvalidRequest, vec![why.clone()]);
+        } else if is_pending(&it) {
+            topic.fail(
+                ErrorCode::RequestTimedOut,
+                vec![format!("{}, and the failover continues", state_of(it))],
+            );
+        }
+        topic
+    });
+    Ok(topics.collect())
+}
