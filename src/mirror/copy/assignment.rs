@@ -203,7 +203,7 @@ impl Assignment {
         let gaps = GapCheck {
             now,
             delete_retention_ms: settings.log.compaction.delete_retention_ms,
-            began_at: state.empty_at.max(self.mirror.settings.created_at),
+            began_at: state.empty_at.max(state.topic.created_at),
             written_after: state.progress.written_after(now),
             log_end,
             accepted_below: state.accepted_below(),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
 use super::cursor::{FetchPosition, Fetched};
@@ -12,6 +12,7 @@ use super::led_partition::Route;
 use super::limits::{FETCH_BYTES, FETCH_BYTES_MAX, FETCH_BYTES_MIN, Traffic};
 use super::source_broker::SourceBroker;
 use crate::admin::{AdminClient, AdminError, Target};
+use crate::mirror::source::{in_time, printable};
 use crate::replica::Partition;
 use crate::schema::api::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use crate::schema::api::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -77,12 +78,11 @@ pub(super) struct SourceConnection {
     throttled_until: Option<Instant>,
 }
 
-/// Limits the time of a request to the source.
-pub(super) async fn in_time<T>(request: impl Future<Output = Result<T, AdminError>>) -> Result<T, String> {
-    match timeout(REQUEST_TIMEOUT, request).await {
-        Ok(result) => result.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("the source did not respond within {} s", REQUEST_TIMEOUT.as_secs())),
-    }
+/// Awaits a request to the source, and turns its error into the text for the status.
+pub(super) async fn response_to<T>(
+    request: impl Future<Output = Result<T, AdminError>> + Send,
+) -> Result<T, String> {
+    in_time(REQUEST_TIMEOUT, Box::pin(request)).await.map_err(|error| printable(&error.to_string()))
 }
 
 impl SourceConnection {
@@ -105,7 +105,7 @@ impl SourceConnection {
 
     /// Connects if necessary. Returns true if the socket is a new one.
     pub(super) async fn open(&mut self) -> Result<bool, String> {
-        let link: Arc<dyn Send + Sync> = in_time(self.client.link(self.target())).await?;
+        let link: Arc<dyn Send + Sync> = response_to(self.client.link(self.target())).await?;
         let is_new = !Weak::ptr_eq(&self.link, &Arc::downgrade(&link));
         if is_new {
             (self.link, self.number) = (Arc::downgrade(&link), self.broker.count_connection());
@@ -136,7 +136,7 @@ impl SourceConnection {
     ) -> Result<FetchResult, String> {
         let newest = if self.broker.has_topic_ids { FETCH_BY_ID } else { FETCH_BY_NAME };
         let version =
-            in_time(self.client.version::<FetchRequest>(self.target(), FETCH_BY_NAME..=newest)).await?;
+            response_to(self.client.version::<FetchRequest>(self.target(), FETCH_BY_NAME..=newest)).await?;
         if self.open().await? {
             // The plan does not compare the last batches.
             return Err("the source closed the connection".to_owned());
@@ -150,7 +150,7 @@ impl SourceConnection {
         let request =
             self.fetch_request(&plan, bytes, if traffic == Traffic::Tail { FETCH_BYTES / 2 } else { bytes });
         let sent_at = Instant::now();
-        let response = in_time(self.client.call(self.target(), version..=version, &request)).await?;
+        let response = response_to(self.client.call(self.target(), version..=version, &request)).await?;
         let elapsed = sent_at.elapsed();
         self.broker.observe_round_trip(elapsed);
         if response.throttle_time_ms > 0 {
@@ -268,7 +268,7 @@ impl SourceConnection {
             ..ListOffsetsRequest::default()
         };
         // From version 5 on, a new leader returns OFFSET_NOT_AVAILABLE while its high watermark is stale.
-        let response = in_time(self.client.call(self.target(), 5..=7, &request)).await?;
+        let response = response_to(self.client.call(self.target(), 5..=7, &request)).await?;
         let unconfirmed = self.unconfirmed(self.ids.keys().cloned().collect()).await?;
         let mut offsets = FastMap::default();
         for topic in response.topics {
@@ -302,7 +302,7 @@ impl SourceConnection {
         let request = MetadataRequest::default()
             .with_topics(Some(topics.collect()))
             .with_allow_auto_topic_creation(false);
-        for topic in in_time(self.client.call(self.target(), 10..=12, &request)).await?.topics {
+        for topic in response_to(self.client.call(self.target(), 10..=12, &request)).await?.topics {
             if let Some(name) = topic.name.filter(|name| self.ids.get(name) == Some(&topic.topic_id)) {
                 names.remove(&name);
             }

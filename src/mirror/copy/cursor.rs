@@ -4,14 +4,12 @@ use bytes::Bytes;
 
 use crate::schema::mirror::{Failure, FailureCause};
 use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset};
-use crate::wire::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES, MAGIC, batches};
+use crate::wire::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES, batches};
 
 /// How long and how often the source must return nothing below its high watermark before those offsets count as compacted away. A
 /// single empty response may be due to a slow disk.
 const END_GAP_MS: Ms = 5_000;
 const END_GAP_RESPONSES: u32 = 10;
-/// The position of the magic byte, which is the same in all record formats.
-const MAGIC_AT: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FetchPosition {
@@ -252,13 +250,12 @@ impl Cursor {
             cause: FailureCause::InvalidBatch,
             message: format!("the source's batch at offset {} cannot be copied: {why}", self.next.offset),
         };
-        // A message of an old format can be shorter than a batch header.
-        if bytes.get(MAGIC_AT).is_some_and(|&magic| magic < MAGIC as u8) {
-            return Err(invalid("it has a record format from before Kafka 0.11"));
-        }
         let batch = match Batch::first_of(bytes) {
             Ok(batch) => batch,
             Err(BatchError::Truncated { .. }) if !must_be_whole => return Ok(None),
+            Err(BatchError::Magic(0 | 1)) => {
+                return Err(invalid("it has a record format from before Kafka 0.11"));
+            }
             Err(error) => return Err(invalid(&error.to_string())),
         };
         let (base, next) = (batch.header().base_offset(), batch.header().next_offset());

@@ -140,8 +140,8 @@ fn a_gap_at_the_end_is_skipped_only_on_lasting_evidence() {
 #[test]
 fn an_invalid_batch_fails_after_the_batches_before_it() {
     let good = batch(10..12, "b");
-    let (mut old, mut overflowing) = (batch(12..14, "c")[..30].to_vec(), batch(12..14, "c"));
-    old[MAGIC_AT] = 1;
+    let (mut old, mut overflowing) = (batch(12..14, "c"), batch(12..14, "c"));
+    old[16] = 1; // The magic byte.
     set_base_offset(&mut overflowing, Offset::MAX);
     for bad in [old, overflowing, batch(500..501, "c"), batch(12..14, "c")[..70].to_vec()] {
         let mut cursor = verified();

@@ -5,15 +5,13 @@ use std::sync::{Arc, Weak};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::progress::Progress;
+use crate::mirror::source::printable;
 use crate::replica::Partition;
 use crate::schema::mirror::{MirroredTopic, PartitionStatus, StepDone, TopicState};
-use crate::telemetry::text::escaped;
 use crate::types::{LeaderEpoch, Ms, NodeId, Offset, TopicId, WriteBug};
 
 const RETRY_FIRST_MS: Ms = 25;
 const RETRY_MAX_MS: Ms = 1_000;
-/// An error may quote the source, and every partition stores it.
-const ERROR_CHARS_MAX: usize = 500;
 
 /// Where the source has a partition.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -78,7 +76,7 @@ impl LedState {
 
     /// Shows `error` in the status, and delays the next attempt.
     pub(super) fn back_off(&mut self, error: &str, now: Ms) {
-        self.error = Some(escaped(error).chars().take(ERROR_CHARS_MAX).collect());
+        self.error = Some(printable(error));
         self.retry_ms = (2 * self.retry_ms).clamp(RETRY_FIRST_MS, RETRY_MAX_MS);
         self.retry_at = now + self.retry_ms;
     }

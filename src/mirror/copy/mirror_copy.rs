@@ -12,11 +12,11 @@ use super::led_partition::LedPartition;
 use super::limits::{Throttle, Traffic, throttle_share};
 use super::{Copier, LedTopic, router};
 use crate::metadata::MetadataImage;
+use crate::mirror::source::printable;
 use crate::schema::mirror::{
     BrokerChange, BrokerMirrorReport, Failure, Mirror, MirrorQuery, SourceAccess, TopicChange, TopicVersion,
 };
 use crate::telemetry::Repeats;
-use crate::telemetry::text::escaped;
 use crate::types::Ms;
 
 const SHARE_INTERVAL: Duration = Duration::from_secs(2);
@@ -79,7 +79,7 @@ impl MirrorCopy {
             tracing::warn!(
                 "Mirror {} cannot {what}, and keeps trying: {}",
                 self.settings.name,
-                escaped(error)
+                printable(error)
             );
         }
     }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::assignment::Assignment;
-use super::connection::in_time;
+use super::connection::response_to;
 use super::led_partition::{LedPartition, Route};
 use super::lookups::EndQuery;
 use super::mirror_copy::MirrorCopy;
@@ -124,7 +124,7 @@ impl Router {
             *self.client.lock() = Arc::clone(&client);
         }
         let names: Vec<_> = topics.iter().map(|it| it.metadata.name.to_string()).collect();
-        let response = match in_time(client.metadata(Some(&names))).await {
+        let response = match response_to(client.metadata(Some(&names))).await {
             Ok(response) => response,
             Err(error) => return report_unreachable(&self.mirror, &error),
         };
