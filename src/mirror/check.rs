@@ -8,7 +8,7 @@ use kafka_protocol::protocol::Request as _;
 use super::MirrorContext;
 use super::source::{self, SourceError, printable};
 use super::sync::acls;
-use super::sync::source_reads::{Listing, in_time, is_ordinary_name, list_named};
+use super::sync::source_reads::{Listing, ask, is_ordinary_name, list_named};
 use crate::admin::{AdminClient, Target};
 use crate::metadata::MetadataImage;
 use crate::schema::api::{
@@ -40,7 +40,7 @@ pub(super) async fn run(context: &MirrorContext, check: &SourceCheck) -> Result<
         .with_include_topic_authorized_operations(true)
         .with_include_cluster_authorized_operations(true);
     let response =
-        in_time(Box::pin(client.call(Target::Any, 9..=10, &request))).await.map_err(|it| it.to_string())?;
+        ask(Box::pin(client.call(Target::Any, 9..=10, &request))).await.map_err(|it| it.to_string())?;
     let cluster_id = printable(response.cluster_id.as_deref().unwrap_or_default());
     if *cluster_id == *context.cluster.id {
         return Err(format!(
@@ -206,7 +206,7 @@ async fn check_broker(
     broker: Target,
     selected: &NameMatcher,
 ) -> Result<Vec<(String, i32)>, SourceError> {
-    let link = in_time(Box::pin(client.link(broker))).await?;
+    let link = ask(Box::pin(client.link(broker))).await?;
     for (name, key, versions) in REQUIRED_APIS {
         let api = link.api_versions.api_keys.iter().find(|it| it.api_key == key);
         if !api.is_some_and(|it| it.max_version >= *versions.start() && it.min_version <= *versions.end()) {
@@ -217,7 +217,7 @@ async fn check_broker(
             return Err(SourceError::Other(why));
         }
     }
-    let listed = in_time(Box::pin(client.call(broker, 3..=4, &ListGroupsRequest::default()))).await?;
+    let listed = ask(Box::pin(client.call(broker, 3..=4, &ListGroupsRequest::default()))).await?;
     let groups = listed
         .groups
         .into_iter()
@@ -227,7 +227,7 @@ async fn check_broker(
         .collect();
     let request =
         DescribeGroupsRequest::default().with_groups(groups).with_include_authorized_operations(true);
-    let described = in_time(Box::pin(client.call(broker, 3..=5, &request))).await?;
+    let described = ask(Box::pin(client.call(broker, 3..=5, &request))).await?;
     let rights = described.groups.iter().take(GROUPS_MAX).map(|group| {
         let is_denied = group.error_code == ErrorCode::GroupAuthorizationFailed.code();
         (printable(&group.group_id), if is_denied { 0 } else { group.authorized_operations })

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::acl_plan::{self, ACLS_MAX, Scope, is_allow};
-use super::source_reads::in_time;
+use super::source_reads::ask;
 use super::{MirrorCoordinator, Reasons, expect_none};
 use crate::admin::{AdminClient, Target};
 use crate::metadata::MetadataImage;
@@ -37,7 +37,7 @@ impl MirrorCoordinator {
         let wanted = acl_plan::wanted(&source, &owned, &topics, &groups)?;
         *obsolete = &owned - &wanted;
         let (new_allows, new_denies): (Vec<_>, Vec<_>) =
-            wanted.into_iter().filter(|it| !exists(&image, it)).partition(is_allow);
+            wanted.into_iter().filter(|it| !image.acls().contains(&Acl::from(it))).partition(is_allow);
         let (old_allows, old_denies): (Vec<_>, Vec<_>) =
             obsolete.intersection(&earlier).cloned().partition(is_allow);
         // Access widens only after every restriction is in place.
@@ -91,9 +91,8 @@ pub(in crate::mirror) async fn read(client: &AdminClient) -> Result<Vec<SourceAc
         .with_host_filter(None)
         .with_operation(ANY)
         .with_permission_type(ANY);
-    let response = in_time(Box::pin(client.call(Target::Any, 1..=3, &request)))
-        .await
-        .map_err(|error| error.to_string())?;
+    let response =
+        ask(Box::pin(client.call(Target::Any, 1..=3, &request))).await.map_err(|error| error.to_string())?;
     if response.error_code != 0 {
         let code = ErrorCode::from_answer(response.error_code).name();
         return Err(format!(
@@ -122,16 +121,4 @@ pub(in crate::mirror) async fn read(client: &AdminClient) -> Result<Vec<SourceAc
         }
     }
     Ok(acls)
-}
-
-fn exists(image: &MetadataImage, acl: &SourceAcl) -> bool {
-    image.acls().contains(&Acl {
-        resource_type: acl.resource_type,
-        resource_name: acl.resource_name.as_str().into(),
-        pattern_type: acl.pattern_type,
-        principal: acl.principal.as_str().into(),
-        host: acl.host.as_str().into(),
-        operation: acl.operation,
-        permission_type: acl.permission_type,
-    })
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::source_loss::{self, Suspicions};
-use super::source_reads::{Listing, in_time, list_all};
+use super::source_reads::{Listing, ask, list_all};
 use super::{LISTED_MAX, MirrorCoordinator, has_user};
 use crate::admin::{AdminClient, users};
 use crate::mirror::source::{SourceError, printable};
@@ -112,7 +112,7 @@ impl MirrorCoordinator {
     }
 
     async fn find_missing_users(&self, client: &AdminClient) -> Result<(), SourceError> {
-        let users = in_time(Box::pin(users::list(client, &[]))).await?;
+        let users = ask(Box::pin(users::list(client, &[]))).await?;
         let image = self.context.image();
         let missing = users.iter().filter(|it| !it.credentials.is_empty() && !has_user(&image, &it.name));
         self.findings.lock().missing_users = missing.take(LISTED_MAX).map(|it| printable(&it.name)).collect();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 
-use super::source_reads::{ListedTopic, in_time, list_named};
+use super::source_reads::{ListedTopic, ask, list_named};
 use crate::admin::configs::ConfigKind;
 use crate::admin::{AdminClient, Target};
 use crate::config::layers::Source;
@@ -97,7 +97,7 @@ async fn read_at(
     for topics in topics.chunks(TOPICS_PER_REQUEST) {
         let names: Vec<&str> = topics.iter().map(|it| it.0).collect();
         let request = describe_request(&names);
-        let response = in_time(Box::pin(client.call(broker, 1..=4, &request))).await?;
+        let response = ask(Box::pin(client.call(broker, 1..=4, &request))).await?;
         // DescribeConfigs has no topic ids. The retention of a topic that was recreated meanwhile could delete the copy.
         let after = list_named(client, broker, &names).await?;
         let results: BTreeMap<&str, _> =

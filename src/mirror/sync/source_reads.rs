@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::timeout;
 
 use crate::admin::{AdminClient, AdminError, Target};
 use crate::env::net::BoxFuture;
-use crate::mirror::source::SourceError;
+use crate::mirror::source::{SourceError, in_time};
 use crate::schema::api::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::schema::api::metadata_request::MetadataRequestTopic;
 use crate::schema::api::metadata_response::MetadataResponseTopic;
@@ -91,18 +90,14 @@ pub(in crate::mirror) fn is_ordinary_name(name: &str) -> bool {
         && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
 }
 
-/// A timeout closes the connection, so the next request to any broker avoids a frozen one.
-pub(in crate::mirror) async fn in_time<T>(
-    call: BoxFuture<'_, Result<T, AdminError>>,
-) -> Result<T, SourceError> {
-    let overdue =
-        |_| SourceError::Other(format!("the source did not respond within {} s", TIMEOUT.as_secs()));
-    Ok(timeout(TIMEOUT, call).await.map_err(overdue)??)
+/// Awaits a call to the source. The error's text is safe to show.
+pub(in crate::mirror) async fn ask<T>(call: BoxFuture<'_, Result<T, AdminError>>) -> Result<T, SourceError> {
+    Ok(in_time(TIMEOUT, call).await?)
 }
 
 /// The topics that the client may describe.
 pub(super) async fn list_all(client: &AdminClient) -> Result<Listing, SourceError> {
-    Listing::new(in_time(Box::pin(client.metadata(None))).await?)
+    Listing::new(ask(Box::pin(client.metadata(None))).await?)
 }
 
 /// Unlike [`list_all`], this tells a missing topic from a missing right.
@@ -114,7 +109,7 @@ pub(in crate::mirror) async fn list_named(
     let topics =
         names.iter().map(|name| MetadataRequestTopic::default().with_name(Some(text(name).into()))).collect();
     let request = MetadataRequest::default().with_topics(Some(topics)).with_allow_auto_topic_creation(false);
-    Listing::new(in_time(Box::pin(client.call(target, 9..=12, &request))).await?)
+    Listing::new(ask(Box::pin(client.call(target, 9..=12, &request))).await?)
 }
 
 /// The high watermark of each partition, or `None` where its leader did not return one.
@@ -135,9 +130,7 @@ pub(super) async fn end_offsets(
     let mut calls = Vec::new();
     for (leader, partitions) in by_leader {
         let request = latest_offsets(partitions);
-        calls.push(in_time(Box::pin(
-            async move { client.call(Target::Broker(leader), 5..=7, &request).await },
-        )));
+        calls.push(ask(Box::pin(async move { client.call(Target::Broker(leader), 5..=7, &request).await })));
     }
     for topic in join_all(calls).await.into_iter().flatten().flat_map(|it| it.topics) {
         let Some(ends) = ends.get_mut(topic.name.as_str()) else { continue };

@@ -7,11 +7,9 @@ use tokio::time::sleep;
 
 use super::leaders::PendingStep;
 use super::{MirrorCoordinator, expect_none};
-use crate::schema::mirror::{StepDone, TopicChange, TopicState, TopicVersion};
+use crate::schema::mirror::{ABORTED_MAX, StepDone, TopicChange, TopicState, TopicVersion};
 
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// The controller stores no more for one topic.
-const ABORTED_MAX: usize = 10_000;
 
 impl PendingStep {
     pub(super) fn done_in(&self, state: TopicState) -> Option<&[StepDone]> {
