@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep};
 use self::brokers::LocalBrokers;
 use self::plan::AgreedOffsets;
 use self::round::{GroupOutcome, Outcomes, Round};
-use self::source_groups::{Listing, SourceReader, in_time};
+use self::source_groups::{Listing, SOURCE_TIMEOUT, SourceReader};
 use super::context::MirrorContext;
-use super::source;
+use super::source::{self, in_time, printable};
 use crate::admin::{AdminClient, AdminError};
 use crate::coordinator::group::mirror::rpc::{GroupsCall, ShardCall};
 use crate::coordinator::routing::CONSUMER_OFFSETS;
@@ -27,7 +27,6 @@ use crate::metadata::MetadataImage;
 use crate::schema::mirror::{
     BrokerChange, GroupChange, GroupLocation, GroupStatus, NameMatcher, SourceAccess, SyncStatus, TopicState,
 };
-use crate::telemetry::text::{escaped, shortened};
 use crate::types::{Ms, TopicId};
 
 /// The pause between rounds over all groups. It grows with their duration, up to [`INTERVAL_MAX`].
@@ -36,7 +35,6 @@ const INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// The pause between rounds over the groups whose members wait here.
 const WAITING_INTERVAL: Duration = Duration::from_millis(200);
 const LOCATIONS_PER_REQUEST: usize = 5_000;
-const ERROR_BYTES_MAX: usize = 500;
 
 /// The group sync of one mirror, on the broker that coordinates it.
 pub(crate) struct GroupSync {
@@ -65,11 +63,6 @@ struct Discovery {
     source: Option<(Arc<AdminClient>, Listing)>,
     /// Set if groups may be missing.
     error: Option<String>,
-}
-
-/// Bounds and escapes a message that contains text from the source.
-fn printable(message: &str) -> String {
-    escaped(&shortened(message, ERROR_BYTES_MAX)).into_owned()
 }
 
 /// The first of [`GroupOutcome::blockers`] for each topic.
@@ -252,7 +245,7 @@ impl GroupSync {
         let known = self.client.lock().as_ref().filter(|it| it.0 == access).map(|it| Arc::clone(&it.1));
         let client = match known {
             Some(client) => client,
-            None => Arc::new(in_time(Box::pin(self.connect(&access, cluster_id))).await?),
+            None => Arc::new(in_time(SOURCE_TIMEOUT, Box::pin(self.connect(&access, cluster_id))).await?),
         };
         *self.client.lock() = Some((access, Arc::clone(&client)));
         let listing = source_groups::list(&client, selected).await?;

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kafka_protocol::messages::GroupId;
-use tokio::time::timeout;
 
 use crate::admin::groups::classic_subscription;
 use crate::admin::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
 use crate::coordinator::group::mirror::rpc::{ByPartition, Position};
 use crate::coordinator::shard::TEXT_BYTES_MAX;
-use crate::env::net::BoxFuture;
 use crate::metadata::MetadataImage;
+use crate::mirror::source::in_time;
 use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use crate::schema::api::offset_fetch_request::OffsetFetchRequestGroup;
 use crate::schema::api::{
@@ -24,7 +23,7 @@ use crate::schema::text;
 use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
 /// A source broker that does not respond delays the groups of the others by this much.
-const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
 const GROUPS_MAX: usize = 100_000;
 const NAMES_BYTES_MAX: usize = 16 << 20;
 /// The first version of OffsetFetch for several groups (KIP-709).
@@ -93,18 +92,13 @@ pub(super) struct Listing {
     pub(super) error: Option<AdminError>,
 }
 
-pub(super) async fn in_time<T>(call: BoxFuture<'_, Result<T, AdminError>>) -> Result<T, AdminError> {
-    let timed_out =
-        |_| AdminError::Disconnected(format!("no response within {} s", SOURCE_TIMEOUT.as_secs()));
-    timeout(SOURCE_TIMEOUT, call).await.map_err(timed_out)?
-}
-
 /// Fails only if no broker of the source responds.
 pub(super) async fn list(client: &AdminClient, selected: &NameMatcher) -> Result<Listing, AdminError> {
-    let (brokers, request) = (in_time(Box::pin(client.broker_ids())).await?, ListGroupsRequest::default());
+    let (brokers, request) =
+        (in_time(SOURCE_TIMEOUT, Box::pin(client.broker_ids())).await?, ListGroupsRequest::default());
     let calls: Vec<_> = brokers
         .iter()
-        .map(|it| in_time(Box::pin(client.call(Target::Broker(*it), 0..=5, &request))))
+        .map(|it| in_time(SOURCE_TIMEOUT, Box::pin(client.call(Target::Broker(*it), 0..=5, &request))))
         .collect();
     let (mut listing, mut count, mut bytes) = (Listing::default(), 0, 0);
     for (broker, response) in brokers.into_iter().zip(join_all(calls).await) {
@@ -162,8 +156,10 @@ impl SourceReader<'_> {
                 Err(error) => _ = groups.insert((*name).to_owned(), SourceGroup::failed(error)),
             }
         }
-        let reads: Vec<_> =
-            by_broker.iter().map(|(broker, ids)| in_time(Box::pin(self.read_at(*broker, ids)))).collect();
+        let reads: Vec<_> = by_broker
+            .iter()
+            .map(|(broker, ids)| in_time(SOURCE_TIMEOUT, Box::pin(self.read_at(*broker, ids))))
+            .collect();
         for (ids, mut read) in by_broker.values().zip(join_all(reads).await) {
             for id in ids {
                 let omitted = || AdminError::Other("the response omits the group".to_owned());
@@ -180,7 +176,9 @@ impl SourceReader<'_> {
     async fn coordinator(&self, name: &str, listing: &Listing) -> Result<NodeId, AdminError> {
         match listing.coordinators.get(name) {
             Some(broker) => Ok(*broker),
-            None => in_time(Box::pin(self.client.coordinator(CoordinatorKind::Group, name))).await,
+            None => {
+                in_time(SOURCE_TIMEOUT, Box::pin(self.client.coordinator(CoordinatorKind::Group, name))).await
+            }
         }
     }
 
@@ -352,7 +350,9 @@ impl SourceReader<'_> {
             let (name, partitions) = (text(&topic.name).into(), partitions.collect());
             request.topics.push(OffsetCommitRequestTopic { name, partitions, ..Default::default() });
         }
-        let response = in_time(Box::pin(self.client.call(Target::Broker(broker), 6..=9, &request))).await?;
+        let response =
+            in_time(SOURCE_TIMEOUT, Box::pin(self.client.call(Target::Broker(broker), 6..=9, &request)))
+                .await?;
         let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
         Ok(partitions.try_for_each(|it| KafkaError::check(it.error_code, None))?)
     }

@@ -1,0 +1,145 @@
+//! Groups move between two simulated clusters.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::{Cluster, until, with_clusters};
+use crate::admin::groups::Group;
+use crate::admin::{CoordinatorKind, Target, group_offsets};
+use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use crate::schema::api::{ConsumerGroupHeartbeatRequest, OffsetCommitRequest};
+use crate::schema::mirror::{GroupLocation, MirrorOptions, TopicAction, TopicState};
+use crate::schema::text;
+
+/// The only member of the consumer group `g` in one cluster.
+struct Consumer<'a> {
+    cluster: &'a Cluster,
+    epoch: i32,
+}
+
+fn group(id: &str) -> Group {
+    Group { id: id.to_owned(), ..Group::default() }
+}
+
+async fn reset(cluster: &Cluster, id: &str, offset: i64) {
+    let offsets = [(("a".to_owned(), 0), offset)].into();
+    assert!(
+        group_offsets::commit(&cluster.admin, &group(id), &offsets)
+            .await
+            .unwrap()
+            .values()
+            .all(Result::is_ok)
+    );
+}
+
+async fn committed(cluster: &Cluster, id: &str) -> Option<i64> {
+    group_offsets::committed(&cluster.admin, &group(id)).await.unwrap().values().next()?.offset
+}
+
+async fn located(target: &Cluster, location: GroupLocation) -> Duration {
+    until("the location", &|| target.nodes[0].image().group_location("dr", "g") == Some(location)).await
+}
+
+impl Consumer<'_> {
+    async fn coordinator(&self) -> Target {
+        Target::Broker(self.cluster.admin.coordinator(CoordinatorKind::Group, "g").await.unwrap())
+    }
+
+    /// Returns true if the member is assigned the partition.
+    async fn heartbeat(&mut self, epoch: i32) -> bool {
+        let request = ConsumerGroupHeartbeatRequest::default()
+            .with_group_id(text("g").into())
+            .with_member_id(text("m"))
+            .with_member_epoch(epoch)
+            .with_rebalance_timeout_ms(10_000)
+            .with_subscribed_topic_names(Some(vec![text("a").into()]))
+            .with_topic_partitions(Some(Vec::new()));
+        let response = self.cluster.admin.call(self.coordinator().await, 1..=1, &request).await.unwrap();
+        assert_eq!(response.error_code, 0);
+        self.epoch = response.member_epoch;
+        response.assignment.is_some_and(|it| !it.topic_partitions.is_empty())
+    }
+
+    async fn resumes_within(&mut self, ms: u64) -> bool {
+        for _ in 0..ms / 100 {
+            sleep(Duration::from_millis(100)).await;
+            if self.heartbeat(self.epoch).await {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn commit(&self, committed_offset: i64) {
+        let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
+        let request = OffsetCommitRequest {
+            group_id: text("g").into(),
+            member_id: text("m"),
+            generation_id_or_member_epoch: self.epoch,
+            topics: vec![OffsetCommitRequestTopic {
+                name: text("a").into(),
+                partitions,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let response = self.cluster.admin.call(self.coordinator().await, 9..=9, &request).await.unwrap();
+        assert_eq!(response.topics[0].partitions[0].error_code, 0);
+    }
+}
+
+/// The source has 10 records and an active member. The target's member waits.
+async fn consumers<'a>(source: &'a Cluster, target: &'a Cluster, offset: i64) -> [Consumer<'a>; 2] {
+    let [mut there, mut here] = [source, target].map(|cluster| Consumer { cluster, epoch: 0 });
+    source.write("a", 0, 10);
+    reset(source, "g", offset).await;
+    assert!(there.heartbeat(0).await);
+    target.mirror(source, MirrorOptions::default()).await;
+    located(target, GroupLocation::Source).await;
+    assert!(!here.resumes_within(3_000).await);
+    [there, here]
+}
+
+#[test]
+fn a_group_moves_returns_and_is_promoted_at_its_exact_offset() {
+    with_clusters(3, async |_, source, target| {
+        let [mut there, mut here] = consumers(source, target, 1).await;
+        there.commit(3).await;
+        there.heartbeat(-1).await;
+        assert!(here.resumes_within(500).await);
+        assert_eq!(committed(target, "g").await, Some(3));
+        located(target, GroupLocation::Local).await;
+
+        target.act(TopicAction::Forward { enabled: true }).await;
+        here.commit(5).await;
+        here.heartbeat(-1).await;
+        let began = Instant::now();
+        while committed(source, "g").await != Some(5) {
+            assert!(began.elapsed() < Duration::from_secs(2), "the offset is written back");
+            sleep(Duration::from_millis(50)).await;
+        }
+        there.heartbeat(0).await;
+        located(target, GroupLocation::Source).await;
+
+        there.commit(8).await;
+        reset(source, "new", 9).await;
+        target.act(TopicAction::Promote { timeout_ms: 10_000 }).await;
+        assert!(target.reaches("a", TopicState::Stopped).await < Duration::from_secs(1));
+        assert_eq!((committed(target, "g").await, committed(target, "new").await), (Some(8), Some(9)));
+        assert!(here.heartbeat(0).await);
+    });
+}
+
+#[test]
+fn a_failover_releases_a_clamped_group_without_the_source() {
+    with_clusters(1, async |net, source, target| {
+        let [_, mut here] = consumers(source, target, 15).await;
+        assert_eq!(target.status().groups[0].clamped_partitions, 1);
+        net.host("source-1").vanish();
+        assert!(!here.resumes_within(2_000).await);
+        target.act(TopicAction::Failover).await;
+        assert!(here.resumes_within(500).await);
+        assert_eq!(committed(target, "g").await, Some(10));
+    });
+}
