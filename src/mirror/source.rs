@@ -1,12 +1,18 @@
 //! Connects to the source cluster of a mirror.
 
+use std::time::Duration;
+
+use tokio::time::timeout;
+
 use super::MirrorContext;
 use crate::admin::{AdminClient, AdminError, KafkaError, source_config};
+use crate::env::net::BoxFuture;
 use crate::schema::mirror::SourceAccess;
+use crate::telemetry::text::{escaped, shortened};
 use crate::types::ErrorCode;
 
 /// The source chooses parts of an error's text, such as host names.
-const ERROR_CHARS_MAX: usize = 1000;
+const ERROR_BYTES_MAX: usize = 1000;
 
 /// Why the source cannot be used. It contains no secret.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -31,9 +37,19 @@ impl From<AdminError> for SourceError {
     }
 }
 
-/// Bounds text from the source, and removes its control characters.
+/// Bounds and escapes a message that contains text from the source.
 pub(super) fn printable(text: &str) -> String {
-    text.chars().take(ERROR_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+    escaped(&shortened(text, ERROR_BYTES_MAX)).into_owned()
+}
+
+/// Limits the time of a call to the source. A timeout closes the connection, so the next call to any broker avoids a frozen one.
+pub(super) async fn in_time<T>(
+    limit: Duration,
+    call: BoxFuture<'_, Result<T, AdminError>>,
+) -> Result<T, AdminError> {
+    let timed_out =
+        |_| AdminError::Disconnected(format!("the source did not respond within {} s", limit.as_secs()));
+    timeout(limit, call).await.map_err(timed_out)?
 }
 
 /// Returns a client whose every connection verifies `cluster_id`, or else the id that the first connection finds.

@@ -50,8 +50,10 @@ async fn respond(mut request: Bytes, cluster_id: &str, forwarded: mpsc::Sender<F
     encode_response(&mut out, i16::from(key != 18), id);
     let encoded = match key {
         18 => {
-            let apis = [0, 3].map(|key| ApiVersion::default().with_api_key(key).with_max_version(9));
-            ApiVersionsResponse::default().with_api_keys(apis.to_vec()).encode(&mut out, version)
+            let apis = [0, 3].map(|key| ApiVersion { api_key: key, max_version: 9, ..Default::default() });
+            ApiVersionsResponse { api_keys: apis.to_vec(), ..Default::default() }
+                .encode(&mut out, version)
+                .map_err(anyhow::Error::from)
         }
         3 => {
             let broker =

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::sender::{FailureLog, Sender};
 use crate::admin::AdminClient;
@@ -111,10 +111,9 @@ impl Route {
             (Backoff::new(LOOKUP_INTERVAL, LOOKUP_BACKOFF_MAX), self.context.env.seeds.rng());
         loop {
             self.lookup_wanted.notified().await;
-            match timeout(LOOKUP_TIMEOUT, self.look_up()).await {
-                Ok(Ok(())) => backoff.reset(),
-                Ok(Err(error)) => self.failures.warn(&error.to_string()),
-                Err(_) => self.failures.warn("the Metadata request timed out"),
+            match self.look_up().await {
+                Ok(()) => backoff.reset(),
+                Err(error) => self.failures.warn(&error.to_string()),
             }
             sleep(backoff.next(&mut rng)).await;
         }
@@ -129,7 +128,7 @@ impl Route {
         self.state.lock().client = Some(Arc::clone(&client));
         let wanted = std::mem::take(&mut self.state.lock().wanted);
         let names: Vec<String> = wanted.iter().map(ToString::to_string).collect();
-        let response = client.metadata(Some(&names)).await?;
+        let response = source::in_time(LOOKUP_TIMEOUT, Box::pin(client.metadata(Some(&names)))).await?;
         let (image, mut state) = (self.context.image(), self.state.lock());
         for topic in &response.topics {
             let Some(name) = topic.name.as_ref().and_then(|name| wanted.get(&TopicName::from(name.as_str())))
