@@ -133,10 +133,10 @@ fn a_group_moves_returns_and_is_promoted_at_its_exact_offset() {
 
 #[test]
 fn a_failover_releases_a_clamped_group_without_the_source() {
-    with_clusters(1, async |net, source, target| {
+    with_clusters(1, async |_, source, target| {
         let [_, mut here] = consumers(source, target, 15).await;
         assert_eq!(target.status().groups[0].clamped_partitions, 1);
-        net.host("source-1").vanish();
+        source.hosts[0].vanish();
         assert!(!here.resumes_within(2_000).await);
         target.act(TopicAction::Failover).await;
         assert!(here.resumes_within(500).await);

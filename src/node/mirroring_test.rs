@@ -32,6 +32,7 @@ const ROUNDS: Duration = Duration::from_secs(16);
 
 struct Cluster {
     nodes: Vec<Node>,
+    hosts: Vec<SimNet>,
     admin: AdminClient,
 }
 
@@ -39,7 +40,7 @@ fn env(net: &SimNet, host: &str) -> Env {
     Env {
         clock: Arc::new(SimClock::new()),
         disk: Arc::new(SimDisk::new()),
-        net: Arc::new(net.host(host)),
+        net: Arc::new(net.clone()),
         seeds: Seeds::from_seed(murmur2(host.as_bytes()) as u64),
         tasks: Tasks::simulated(),
     }
@@ -66,7 +67,8 @@ async fn until(what: &str, holds: &dyn Fn() -> bool) -> Duration {
 impl Cluster {
     async fn start(net: &SimNet, name: &str, size: i32, extra: &str) -> Cluster {
         let voters = Vec::from_iter((1..=size).map(|id| format!("{id}@{name}-{id}:9093"))).join(",");
-        let nodes = join_all((1..=size).map(async |id| {
+        let hosts = Vec::from_iter((1..=size).map(|id| net.host(&format!("{name}-{id}"))));
+        let nodes = join_all(hosts.iter().zip(1..=size).map(async |(net, id)| {
             let host = format!("{name}-{id}");
             let properties = format!(
                 "node.id={id} process.roles=broker,controller controller.quorum.voters={voters} log.dirs=/data {extra} \
@@ -83,7 +85,10 @@ impl Cluster {
         let settings = ClientSettings { props, system_properties: Default::default() };
         Cluster {
             nodes,
-            admin: Box::pin(AdminClient::connect(&env(net, "client"), &settings)).await.unwrap(),
+            hosts,
+            admin: Box::pin(AdminClient::connect(&env(&net.host("client"), "client"), &settings))
+                .await
+                .unwrap(),
         }
     }
 
@@ -241,9 +246,9 @@ fn a_lost_source_fails_its_copy_but_a_lost_right_does_not() {
             ["Cannot sync topics: a: the source returns TOPIC_AUTHORIZATION_FAILED"]
         );
 
-        let _other = Cluster::start(net, "other", 1, "").await;
-        net.host("target-1").set_stale_name(&net.host("source-1"), &net.host("other-1"));
-        net.host("source-1").reset_between(&net.host("target-1"));
+        let other = Cluster::start(net, "other", 1, "").await;
+        target.hosts[0].set_stale_name(&source.hosts[0], &other.hosts[0]);
+        source.hosts[0].reset_between(&target.hosts[0]);
         until("the source is replaced", &|| target.cause("a") == Some(FailureCause::SourceReplaced)).await;
     });
 }
@@ -297,11 +302,11 @@ fn a_promotion_includes_a_new_partition_and_reports_later_writes() {
 
 #[test]
 fn a_failover_waits_neither_for_the_source_nor_for_another_topics_leader() {
-    with_clusters(5, async |net, source, target| {
+    with_clusters(5, async |_, source, target| {
         source.create("b", &[]).await;
         topics::add_partitions(&source.admin, "b", 5, &[], false).await.unwrap();
         target.mirror(source, MirrorOptions::default()).await;
-        net.host("source-1").vanish();
+        source.hosts[0].vanish();
         target.act(TopicAction::Promote { timeout_ms: 1000 }).await;
         assert!(target.reaches("a", TopicState::Mirroring).await < Duration::from_secs(2));
         assert!(target.status().promotion_blockers.contains_key("a"));
@@ -349,3 +354,6 @@ fn a_failback_resumes_the_copy_and_is_no_write_after_the_promotion() {
         until("the report is withdrawn", &|| target.status().written_after_promotion.is_empty()).await;
     });
 }
+
+#[path = "mirror_groups_test.rs"]
+mod groups;
