@@ -15,13 +15,13 @@ use crate::types::{NodeId, Offset, Rng, TopicPartition};
 use crate::wire::batch::{HEADER_BYTES, batches};
 
 /// What a node has of a partition.
-struct Replica {
+pub(super) struct Replica {
     /// By their first offsets.
-    batches: BTreeMap<Offset, Vec<u8>>,
+    pub(super) batches: BTreeMap<Offset, Vec<u8>>,
     /// Where its first segment begins. What was before it was deleted, by each node in its own time.
     start: Offset,
     /// The offset after its last record, which may be deleted.
-    end: Offset,
+    pub(super) end: Offset,
 }
 
 /// Compares the replicas of a partition, one on each of `disks`, each of which must reach `end`.
@@ -108,7 +108,7 @@ pub fn is_rotten(bytes: &[u8]) -> bool {
 }
 
 /// Looks for a replica in all log directories. `None` if there is none.
-fn find(disk: &SimDisk, name: &str) -> io::Result<Option<Replica>> {
+pub(super) fn find(disk: &SimDisk, name: &str) -> io::Result<Option<Replica>> {
     let mut found = None;
     for dir in LOG_DIRS {
         if let Some(replica) = read(disk, &Path::new(dir).join(name))?

@@ -20,6 +20,7 @@ pub mod fault_plan;
 pub mod images;
 pub mod leaders;
 pub mod logs;
+pub mod mirror;
 pub mod model;
 mod monitor;
 pub mod net;

@@ -85,8 +85,20 @@ impl Machine {
         net: &SimNet,
         rng: Rng,
     ) -> Machine {
+        Machine::with_host_names(options, id, cluster_id, net, rng, &host_name)
+    }
+
+    /// [`Machine::in_cluster`] with other host names, for a network that has several clusters.
+    pub(super) fn with_host_names(
+        options: &ClusterOptions,
+        id: NodeId,
+        cluster_id: &str,
+        net: &SimNet,
+        rng: Rng,
+        host_name: &dyn Fn(NodeId) -> String,
+    ) -> Machine {
         let mut overrides = overrides(&options.base);
-        overrides.extend(cluster_overrides(options, id));
+        overrides.extend(cluster_overrides(options, id, host_name));
         let arguments = StartArgs {
             overrides,
             port: Some(PORT),
@@ -430,7 +442,11 @@ fn overrides(options: &Options) -> Vec<String> {
     overrides
 }
 
-fn cluster_overrides(options: &ClusterOptions, id: NodeId) -> Vec<String> {
+fn cluster_overrides(
+    options: &ClusterOptions,
+    id: NodeId,
+    host_name: &dyn Fn(NodeId) -> String,
+) -> Vec<String> {
     let host = host_name(id);
     let voters = (1..=options.nodes).filter(|id| options.is_controller(*id));
     let voters: Vec<String> = voters.map(|id| format!("{id}@{}:{CONTROLLER_PORT}", host_name(id))).collect();

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod episodes;
+mod mirror;
 mod tiering;
 
 use ottla::sim::options::{Ending, Life, Options};

@@ -8,7 +8,7 @@ use ottla::sim::fault_plan::FaultPlan;
 use ottla::sim::options::Options;
 use ottla::sim::runner::Outcome;
 use ottla::sim::sabotage::Sabotage;
-use ottla::sim::{cluster, runner};
+use ottla::sim::{cluster, mirror, runner};
 use ottla::types::{Bug, TieringBug};
 
 /// How many lines of the trace of a failed run are shown.
@@ -34,6 +34,9 @@ pub(crate) struct Args {
     /// Runs clusters of several nodes
     #[arg(long, conflicts_with_all = ["sabotage", "few_kinds"])]
     cluster: bool,
+    /// Runs two clusters with a mirror between them
+    #[arg(long, conflicts_with_all = ["sabotage", "few_kinds", "cluster", "bug"])]
+    mirror: bool,
     /// Leaves out kinds of clients that came later, as the tests do with the first seeds that found bugs
     #[arg(long)]
     few_kinds: bool,
@@ -125,6 +128,9 @@ pub(crate) fn run(args: &Args) -> bool {
         if let Some(plan) = FaultPlan::from_seed(seed).filter(|_| args.cluster) {
             shown = format!("{shown}\n{plan:#?}");
         }
+        if args.mirror {
+            shown = format!("mirror seed {seed}");
+        }
         if runs == 1 {
             println!("{shown}");
         }
@@ -133,6 +139,7 @@ pub(crate) fn run(args: &Args) -> bool {
                 TieringBug::plant(args.tiering_bug);
                 cluster::run(options)
             }
+            None if args.mirror => mirror::run(seed),
             None => runner::run(&options),
         };
         let mut outcome = once();
@@ -159,7 +166,8 @@ pub(crate) fn run(args: &Args) -> bool {
                 outcome.trace[from..].iter().for_each(|line| println!("{line}"));
             }
             let bug = args.tiering_bug.map(|bug| format!(" --tiering-bug {bug:?}")).unwrap_or_default();
-            println!("seed {}: {violation}\n  again: {}{bug}", options.seed, outcome.command());
+            let mode = if args.mirror { " --mirror" } else { "" };
+            println!("seed {}: {violation}\n  again: {}{mode}{bug}", options.seed, outcome.command());
             if !args.keep_going {
                 break;
             }

@@ -11,6 +11,7 @@ pub mod in_sync;
 pub mod join;
 pub mod lag;
 mod membership;
+pub(super) mod mirrored;
 pub mod outputs;
 pub(super) mod probe;
 pub mod produce;
@@ -37,6 +38,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use self::fetch::{Answer, Fetch, Sessions, sources_of, unreadable};
+use super::client::Client;
 use super::cluster::tiering::TieringPlan;
 use super::logs::is_rotten;
 use super::model::{Event, KEPT, Model, OUTPUTS, Slot, Value, topic_name};
@@ -480,12 +482,20 @@ async fn end_of(cx: &Context, client: &mut Routed, slot: Slot) -> io::Result<Off
 }
 
 async fn list_offset(client: &mut Routed, slot: Slot, timestamp: i64) -> io::Result<Offset> {
-    let partition =
-        ListOffsetsPartition { partition_index: slot.1, timestamp, ..ListOffsetsPartition::default() };
-    let topic = ListOffsetsTopic { name: kafka_topic(slot.0), partitions: vec![partition] };
+    list_offset_at(client.leader(slot).await?, kafka_topic(slot.0), slot.1, timestamp).await
+}
+
+async fn list_offset_at(
+    leader: &mut Client,
+    name: TopicName,
+    partition_index: i32,
+    timestamp: i64,
+) -> io::Result<Offset> {
+    let partition = ListOffsetsPartition { partition_index, timestamp, ..ListOffsetsPartition::default() };
+    let topic = ListOffsetsTopic { name, partitions: vec![partition] };
     let request =
         ListOffsetsRequest { replica_id: (-1).into(), topics: vec![topic], ..ListOffsetsRequest::default() };
-    let answer = client.leader(slot).await?.call(LIST_OFFSETS_VERSION, &request).await?;
+    let answer = leader.call(LIST_OFFSETS_VERSION, &request).await?;
     let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
     match partition {
         Some(partition) if partition.error_code == 0 => Ok(partition.offset),

@@ -49,7 +49,7 @@ pub async fn remove_all(cx: &Context, slot: Slot) {
 }
 
 /// Removes the records before `offset`.
-async fn remove(cx: &Context, client: &mut Routed, slot: Slot, offset: Offset) -> io::Result<()> {
+pub(super) async fn remove(cx: &Context, client: &mut Routed, slot: Slot, offset: Offset) -> io::Result<()> {
     let partition = DeleteRecordsPartition::default().with_partition_index(slot.1).with_offset(offset);
     let topic = DeleteRecordsTopic::default().with_name(kafka_topic(slot.0)).with_partitions(vec![partition]);
     let request = DeleteRecordsRequest::default().with_timeout_ms(cx.timeout_ms()).with_topics(vec![topic]);

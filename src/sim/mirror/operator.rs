@@ -1,0 +1,200 @@
+//! The operator's commands. A command that a fault interrupts is run again.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::MutexGuard;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::history::{CONSUMED, TRIMMED};
+use super::site::{Host, Site};
+use super::{SwitchKind, World};
+use crate::admin::items::has_code;
+use crate::admin::mirrors::{self, SwitchRequest};
+use crate::admin::topics::{self, NewTopic};
+use crate::metadata::MetadataImage;
+use crate::schema::mirror::{MirrorChange, MirrorOptions, TopicAction, TopicState};
+use crate::sim::model::{KEPT, Slot, topic_name};
+use crate::sim::node::Machine;
+use crate::sim::workload::mirrored::{self, reader};
+use crate::types::{ErrorCode, Offset};
+
+const MIRROR: &str = "link";
+/// Covers a step's faults, a request that they leave without a response, and the recovery.
+const STEP_TIMEOUT: Duration = Duration::from_secs(90);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
+const BACKOFF: Duration = Duration::from_millis(200);
+
+/// The end of the copied records of each partition.
+pub(super) type Cuts = BTreeMap<Slot, Offset>;
+
+fn whole_mirror() -> SwitchRequest {
+    let on_progress = |line: &str| tracing::info!("{line}");
+    SwitchRequest {
+        mirror: MIRROR.to_owned(),
+        topics: None,
+        dry_run: false,
+        timeout: COMMAND_TIMEOUT,
+        on_progress,
+    }
+}
+
+pub(super) fn require(holds: bool, otherwise: &str) -> Result<(), Box<dyn Error>> {
+    if holds { Ok(()) } else { Err(otherwise.into()) }
+}
+
+impl World {
+    /// Repeats `attempt` until it succeeds. Running out of time is a violation.
+    pub(super) async fn retry<T>(
+        &self,
+        what: &str,
+        attempt: impl AsyncFn() -> Result<T, Box<dyn Error>>,
+    ) -> Result<T, String> {
+        self.model.note(format!("step: {what}"));
+        let (deadline, mut last) = (Instant::now() + STEP_TIMEOUT, String::new());
+        while Instant::now() < deadline {
+            match timeout_at(deadline, Box::pin(attempt())).await {
+                Ok(Ok(value)) => return Ok(value),
+                Ok(Err(error)) if error.to_string() != last => {
+                    last = error.to_string();
+                    self.model.note(format!("retry: {what}: {last}"));
+                }
+                _ => {}
+            }
+            sleep(BACKOFF).await;
+        }
+        Err(format!("no progress: {what}: {last}"))
+    }
+
+    pub(super) async fn create_topic(&self, site: &Site, topic: u32, partitions: i32) -> Result<(), String> {
+        let compaction = [("cleanup.policy", "compact"), ("segment.ms", "1000")];
+        let configs =
+            compaction.iter().filter(|_| topic == KEPT).map(|it| (it.0.to_owned(), it.1.to_owned()));
+        let new = NewTopic {
+            partitions: Some(partitions),
+            replication_factor: Some(3),
+            assignment: Vec::new(),
+            configs: configs.collect(),
+        };
+        self.retry("create a topic", async || {
+            let created =
+                topics::create(&site.admin(&self.env).await?, &topic_name(topic), &new, false).await;
+            if has_code(&created, ErrorCode::TopicAlreadyExists) { Ok(()) } else { Ok(created?) }
+        })
+        .await?;
+        self.history.lock().acks.extend((0..partitions).map(|index| ((topic, index), BTreeMap::new())));
+        Ok(())
+    }
+
+    pub(super) async fn add_partition(&self, site: &Site) -> Result<(), String> {
+        let index = self.history.lock().acks.keys().filter(|slot| slot.0 == CONSUMED).count() as i32;
+        self.retry("add a partition", async || {
+            let admin = site.admin(&self.env).await?;
+            let added = topics::add_partitions(&admin, &topic_name(CONSUMED), index + 1, &[], false).await;
+            if has_code(&added, ErrorCode::InvalidPartitions) { Ok(()) } else { Ok(added?) }
+        })
+        .await?;
+        self.history.lock().acks.insert((CONSUMED, index), BTreeMap::new());
+        Ok(())
+    }
+
+    /// Deletes records at `source` that `copy` has, and waits until the copy has deleted them too.
+    pub(super) async fn delete_records(&self, source: &Site, copy: &Site) -> Result<(), String> {
+        let name = topic_name(TRIMMED.0);
+        let read = async || reader::read_log(&copy.cx, &name, TRIMMED.1).await;
+        let end = self.retry("find records to delete", async || Ok(read().await?.end)).await?;
+        let offset = (end - self.below(4) as Offset).max(self.history.lock().trimmed_to);
+        self.history.lock().trimmed_to = offset;
+        self.retry(&format!("delete the records before {offset}"), async || {
+            mirrored::delete_records(&source.cx, TRIMMED, offset).await?;
+            require(read().await?.start >= offset, "the copy keeps them")
+        })
+        .await
+    }
+
+    pub(super) async fn create_mirror(&self, source: &Site, copy: &Site) -> Result<(), String> {
+        self.retry("create the mirror", async || {
+            let admin = copy.admin(&self.env).await?;
+            mirrors::create(&admin, MIRROR, &source.access(), &MirrorOptions::default(), false).await?;
+            Ok(())
+        })
+        .await
+    }
+
+    /// Sends `action` for the whole mirror, without the CLI's checks.
+    pub(super) async fn send(&self, copy: &Site, action: TopicAction) -> Result<(), String> {
+        self.retry(&format!("{action:?}"), async || {
+            let change = MirrorChange::Topics { names: None, action };
+            mirrors::change(&copy.admin(&self.env).await?, MIRROR, change, false).await?;
+            Ok(())
+        })
+        .await
+    }
+
+    pub(super) async fn switch(&self, copy: &Site, kind: SwitchKind) -> Result<Cuts, String> {
+        self.retry(&format!("{kind:?} at {}", copy.name), async || {
+            let admin = copy.admin(&self.env).await?;
+            let topics = match kind {
+                SwitchKind::Failover => mirrors::failover(&admin, &whole_mirror()).await?,
+                _ => mirrors::promote(&admin, &whole_mirror()).await?,
+            };
+            if let Some(error) = topics.iter().find_map(|it| it.error.as_ref()) {
+                return Err(format!("{error:?}").into());
+            }
+            let cut = |slot: Slot| {
+                let topic = topics.iter().find(|it| it.name == topic_name(slot.0))?;
+                Some((slot, *topic.end_offsets.as_ref()?.get(slot.1 as usize)?))
+            };
+            let cuts: Option<Cuts> = self.history.lock().slots().into_iter().map(cut).collect();
+            Ok(cuts.ok_or("a partition was left out")?)
+        })
+        .await
+    }
+
+    pub(super) async fn fail_back(&self, former: &Site, current: &Site) -> Result<(), String> {
+        self.retry("fail back", async || {
+            let (admin, other) = (former.admin(&self.env).await?, current.admin(&self.env).await?);
+            for topic in
+                mirrors::failback(&self.env, &admin, &other, &current.access(), &whole_mirror()).await?
+            {
+                topic.result.map_err(|error| format!("{}: {error:?}", topic.name))?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// The metadata of all nodes of `site`.
+    pub(super) async fn images(&self, site: &Site) -> Result<Vec<Arc<MetadataImage>>, String> {
+        let images = || site.hosts.iter().map(Host::image).collect::<Option<Vec<_>>>();
+        self.retry("wait for all nodes", async || Ok(images().ok_or("a node is down")?)).await
+    }
+
+    /// Waits until each node has all partitions in `state`. A node that is behind would reject a produce for good.
+    pub(super) async fn until_applied(&self, site: &Site, state: TopicState) -> Result<(), String> {
+        let slots = self.history.lock().slots();
+        let has_applied = |image: Arc<MetadataImage>| {
+            slots.iter().all(|slot| image.topics().partition(&topic_name(slot.0), slot.1).is_some())
+                && image.mirrored_topics().all(|it| it.state == state)
+        };
+        self.retry(&format!("wait until {} is {}", site.name, state.name()), async || {
+            require(site.hosts.iter().all(|it| it.image().is_some_and(has_applied)), "a node is behind")
+        })
+        .await
+    }
+
+    pub(super) async fn until_in_sync(&self, machines: &[MutexGuard<'_, Machine>]) -> Result<(), String> {
+        let is_in_sync = |image: Arc<MetadataImage>| {
+            image.topics().iter().flat_map(|topic| topic.iter()).all(|(_, it)| it.isr.len() == machines.len())
+        };
+        self.retry("wait for full ISRs", async || {
+            require(
+                machines.iter().filter_map(|it| it.node()).all(|it| is_in_sync(it.image())),
+                "one is short",
+            )
+        })
+        .await
+    }
+}
