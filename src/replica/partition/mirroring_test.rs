@@ -21,7 +21,7 @@ fn enter(cluster: &Cluster, state: TopicState, leader_epoch: LeaderEpoch, offset
     let switch = Switch { is_failover: true, first_local_epoch: FIRST_LOCAL_EPOCH, aborted: Vec::new() };
     let entry = serde_json::json!({
         "id": TOPIC, "mirror": "east", "source_cluster_id": "source", "state": state, "generation": 1, "changed_at": 0,
-        "accepts_gap": false, "switch": (!state.is_copy()).then_some(switch), "offsets": offsets,
+        "created_at": 0, "accepts_gap": false, "switch": (!state.is_copy()).then_some(switch), "offsets": offsets,
     });
     let mut records = topic_records(&image, &serde_json::from_str(&entry.to_string()).unwrap());
     records.extend(MirrorKey::ProducerIds.store(&image, "1000"));
