@@ -649,8 +649,11 @@ def test_users_act_under_their_acls_and_learn_which_permission_is_missing(tab, s
 
 
 @pytest.mark.node
-def test_no_page_has_axe_findings(tab, secured):
+def test_no_page_has_axe_findings(tab, secured, new_broker):
     create_topics(secured, "axe")
+    source = new_broker("axe-source")
+    create_topics(source, "axe-copy")
+    subprocess.run([places.OTTLA, "mirror", "create", "axe", "--source", source.bootstrap, "--topics", "axe-copy", "-b", secured.bootstrap], check=True)
     producer = Producer({"bootstrap.servers": secured.bootstrap, "transactional.id": "axe", "transaction.timeout.ms": 600_000, "log_level": 0})
     producer.init_transactions(60)
     producer.begin_transaction()
@@ -672,7 +675,7 @@ def test_no_page_has_axe_findings(tab, secured):
     assert len(routes) > 40
     common = {"topic": "axe", "partition": 0, "offset": 0, "key": "retention.ms", "group": AWKWARD_GROUP, "user": "axe", "mechanism": "SCRAM-SHA-512"}
     acl = {"principal": "User:axe", "host": "*", "permission": "ALLOW", "operation": "READ", "type": "TOPIC", "pattern": "LITERAL", "name": "axe"}
-    special = {"/broker": {"id": 1}, "/transaction": {"id": "axe"}, "/acls/delete": acl}
+    special = {"/broker": {"id": 1}, "/transaction": {"id": "axe"}, "/acls/delete": acl, "/mirror": {"mirror": "axe"}, "/mirror/groups": {"mirror": "axe"}}
     findings |= {path: console.axe_findings(path, **special.get(path, common)) for path in routes if not path.endswith("/download")}
     producer.abort_transaction(60)
     assert not any(findings.values()), "\n".join(f"{page}: {finding}" for page, found in findings.items() for finding in found)

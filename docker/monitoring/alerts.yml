@@ -77,6 +77,48 @@ groups:
         annotations:
           summary: "Group {{ $labels.consumergroup }} is {{ $value | humanizeDuration }} behind on {{ $labels.topic }}"
           description: "Run ottla groups describe to see its members."
+      - alert: MirrorFailed
+        expr: max by (job, mirror, topic) (ottla_mirror_topic_state{state="FAILED"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.topic }} in mirror {{ $labels.mirror }} has failed"
+          description: "See docs/runbooks/mirror-failed.md."
+      - alert: MirrorStalled
+        expr: max by (job, mirror, topic) (ottla_mirror_retrying_partitions) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.topic }} in mirror {{ $labels.mirror }} cannot be copied"
+          description: "See docs/runbooks/mirror-stalled.md."
+      - alert: MirrorSyncFailing
+        expr: max by (job, mirror) (ottla_mirror_sync_errors) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} cannot sync topics, ACLs or groups"
+          description: "See docs/runbooks/mirror-stalled.md."
+      - alert: MirrorLagSeconds
+        expr: max by (job, mirror, topic) (ottla_mirror_lag_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.topic }} in mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind"
+          description: "Run ottla mirror describe to see its state and the time left."
+      - alert: MirrorSwitchStuck
+        expr: max by (job, mirror, topic) (ottla_mirror_topic_state{state=~"DRAINING|SEALING|FENCED|TRUNCATING"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The switch of {{ $labels.topic }} in mirror {{ $labels.mirror }} has not finished"
+          description: "See docs/runbooks/mirror-switch-stuck.md."
+      - alert: MirrorSourceWritten
+        expr: max by (job, mirror, topic) (ottla_mirror_written_after_promotion_records) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.topic }} in mirror {{ $labels.mirror }} was written at the source after its promotion"
+          description: "See docs/runbooks/mirror-source-written.md."
       - alert: CertificateExpiresSoon
         expr: ottla_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}

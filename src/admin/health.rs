@@ -6,6 +6,7 @@
 mod codes;
 mod exits;
 mod gather;
+mod mirrors;
 mod report;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -18,12 +19,16 @@ use crate::schema::mirror::{
 };
 use crate::types::Ms;
 
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
 pub(crate) struct Mirroring {
     context: Arc<MirrorContext>,
     copier: Arc<Copier>,
     forwarder: Arc<Forwarder>,
     /// `None` after the stop.
     running: Mutex<Option<Running>>,
+    /// Held by the thread that reports, so that a hung disk blocks one thread instead of one for each scrape.
+    reporting: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Default)]
@@ -52,7 +57,13 @@ impl Mirroring {
             let context = Arc::new(MirrorContext::new(env, replicas, cluster, Weak::clone(service)));
             let forwarder = Forwarder::new(Arc::clone(&context));
             let copier = Copier::new(Arc::clone(&context), Arc::clone(&forwarder));
-            Mirroring { context, copier, forwarder, running: Mutex::new(Some(Running::default())) }
+            Mirroring {
+                context,
+                copier,
+                forwarder,
+                running: Mutex::new(Some(Running::default())),
+                reporting: Arc::default(),
+            }
         })
     }
 
@@ -106,6 +117,23 @@ impl Mirroring {
             mirror: Arc::unwrap_or_clone(mirror),
         });
         BrokerMirrorReport { mirrors: mirrors.collect(), ..self.leader_report(&image, query) }
+    }
+
+    /// This broker's part of all mirrors, for metrics and health checks. Returns `None` if a partition stays locked.
+    pub(crate) async fn report_in_time(self: &Arc<Self>) -> Option<BrokerMirrorReport> {
+        if !self.context.image().has_mirrors() {
+            return Some(BrokerMirrorReport::default());
+        }
+        let reporting = async {
+            let turn = Arc::clone(&self.reporting).lock_owned().await;
+            let service = Arc::clone(self);
+            let report = move || {
+                let _turn = turn;
+                service.report(&MirrorQuery::default())
+            };
+            self.context.env.tasks.run_blocking(report).await
+        };
+        tokio::time::timeout(REPORT_TIMEOUT, Box::pin(reporting)).await.ok().flatten()
     }
 
     /// The report without its mirrors, whose status lists every group.

@@ -82,6 +82,30 @@ metrics! {
         /// Bytes in the cache of remote data.
         REMOTE_CACHE_BYTES: Gauge "ottla_remote_storage_cache_bytes" [];
     }
+    "Mirroring" "These series exist while the cluster has a mirror. The first four come from the mirror's coordinator. In the others, each broker covers the partitions that it leads, and omits unknown values and `STOPPED` topics." {
+        /// 1, with the topic's state as a label.
+        MIRROR_STATE: Gauge "ottla_mirror_topic_state" [mirror, topic, state];
+        /// Offsets that the source has gained since the topic was promoted.
+        MIRROR_SOURCE_WRITES: Gauge "ottla_mirror_written_after_promotion_records" [mirror, topic];
+        /// Current errors in the sync of topics, settings, ACLs and groups.
+        MIRROR_SYNC_ERRORS: Gauge "ottla_mirror_sync_errors" [mirror];
+        /// The time since the last complete sync of group offsets.
+        MIRROR_GROUPS_AGE: Gauge "ottla_mirror_group_sync_age_seconds" [mirror];
+        /// Offsets left to copy, as of the last contact with the source.
+        MIRROR_LAG_RECORDS: Gauge "ottla_mirror_lag_records" [mirror, topic];
+        /// How far the slowest partition is behind. It grows while the source is unreachable.
+        MIRROR_LAG_SECONDS: Gauge "ottla_mirror_lag_seconds" [mirror, topic];
+        /// The copy rate of the last few seconds.
+        MIRROR_RATE: Gauge "ottla_mirror_bytes_per_second" [mirror, topic];
+        /// The copied share of the offsets, from 0 to 1.
+        MIRROR_PROGRESS: Gauge "ottla_mirror_progress_ratio" [mirror, topic];
+        /// The estimated time to catch up. It is unknown while the lag does not shrink.
+        MIRROR_ETA: Gauge "ottla_mirror_eta_seconds" [mirror, topic];
+        /// The longest time since a partition had contact with the source.
+        MIRROR_CONTACT_AGE: Gauge "ottla_mirror_contact_age_seconds" [mirror, topic];
+        /// Partitions whose leader is retrying after an error.
+        MIRROR_RETRYING: Gauge "ottla_mirror_retrying_partitions" [mirror, topic];
+    }
     "Replicas" "As in Kafka, the `kafka_cluster_partition_` series are 0 on followers." {
         /// Partitions that this broker leads.
         LEADER_COUNT: Gauge "kafka_server_replicamanager_leadercount" [];

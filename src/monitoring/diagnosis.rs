@@ -140,6 +140,9 @@ async fn local_evidence(broker: &Broker, healthy_at: &mut Option<Offset>) -> Evi
     };
     let mut conditions = Conditions::default();
     broker.replicas.add_known_conditions(&mut conditions);
+    if let Some(report) = node_report::mirror_report(broker).await {
+        conditions.add_mirrors(report, broker.clock.now());
+    }
     Evidence {
         controller,
         metadata,

@@ -27,6 +27,7 @@ use self::snapshot::Snapshot;
 use self::transactions::TransactionsReport;
 use self::window::Window;
 use crate::api::Broker;
+use crate::api::cluster::node_report;
 use crate::api::stats::RequestStats;
 use crate::env::Env;
 use crate::security::NodeSecurity;
@@ -104,13 +105,14 @@ impl Monitor {
     /// Returns all series in Prometheus's text format, or `None` while the node is starting or stopping.
     pub(crate) async fn scrape(self: &Arc<Self>, encoding: Encoding) -> Option<Vec<u8>> {
         let (monitor, broker) = (Arc::clone(self), Arc::clone(self.broker.get()?));
+        let mirrors = node_report::mirror_report(&broker).await.unwrap_or_default();
         // The thread keeps the turn, because it goes on if the client disconnects.
         let turn = Arc::clone(&self.scraping).lock_owned().await;
         let load = crate::env::process::RuntimeLoad::measure();
         let tasks = broker.tasks.clone();
         let render = move || {
             let _turn = turn;
-            exposition::render(Snapshot::take(&monitor, broker, load), encoding)
+            exposition::render(Snapshot::take(&monitor, broker, load, mirrors), encoding)
         };
         tasks.run_blocking(render).await.flatten()
     }

@@ -7,12 +7,14 @@ use tokio::time::Instant;
 use super::Monitor;
 use super::lag::GroupsReport;
 use super::window::Totals;
+use crate::admin::mirrors::{MirrorView, merge};
 use crate::api::Broker;
 use crate::controller::ControllerStats;
 use crate::env::process::RuntimeLoad;
 use crate::metadata::MetadataImage;
 use crate::quorum::QuorumStatus;
 use crate::replica::ReplicaStatus;
+use crate::schema::mirror::BrokerMirrorReport;
 use crate::telemetry::Histogram;
 use crate::types::{PartitionIndex, TopicName};
 
@@ -24,6 +26,8 @@ pub(super) struct Snapshot {
     pub(super) quorum: QuorumStatus,
     pub(super) is_active_controller: bool,
     pub(super) groups: Arc<GroupsReport>,
+    /// Only this broker's part. It is empty while a disk hangs.
+    pub(super) mirrors: Vec<MirrorView>,
     pub(super) load: RuntimeLoad,
     pub(super) now: Arc<Totals>,
     /// The totals at the start of the window for quantiles.
@@ -40,11 +44,19 @@ impl std::fmt::Debug for Snapshot {
 
 impl Snapshot {
     /// May wait briefly for partition locks.
-    pub(super) fn take(monitor: &Arc<Monitor>, broker: Arc<Broker>, load: RuntimeLoad) -> Snapshot {
+    pub(super) fn take(
+        monitor: &Arc<Monitor>,
+        broker: Arc<Broker>,
+        load: RuntimeLoad,
+        mirrors: BrokerMirrorReport,
+    ) -> Snapshot {
         let (mut replicas, mut unmeasured) = (Vec::new(), Vec::new());
         for topic in broker.replicas.topics() {
             let statuses = topic.iter().filter_map(|partition| {
-                let status = partition.status()?;
+                let mut status = partition.status()?;
+                // A copy's transaction stays open for as long as its mirror is paused.
+                status.open_txn_write_time =
+                    status.open_txn_write_time.filter(|_| partition.mirrored().is_none());
                 unmeasured.extend(status.bytes.is_none().then(|| Arc::clone(partition)));
                 Some((partition.index(), status))
             });
@@ -70,6 +82,7 @@ impl Snapshot {
             quorum,
             is_active_controller: is_leader && controller.is_some_and(ControllerStats::is_active),
             groups: monitor.lag.report(&monitor.requests),
+            mirrors: merge(vec![mirrors]).mirrors,
             load,
             earlier: monitor.window.lock().advance(&now),
             now,

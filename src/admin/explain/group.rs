@@ -42,7 +42,11 @@ impl Facts {
     }
 
     fn is_held(&self) -> bool {
-        self.activity.as_ref().is_some_and(|it| it.control.is_some())
+        self.activity.as_ref().is_some_and(|it| it.control.is_some()) || self.holding_mirror().is_some()
+    }
+
+    fn holding_mirror(&self) -> Option<&str> {
+        self.activity.as_ref()?.holding_mirror.as_deref()
     }
 }
 
@@ -89,7 +93,7 @@ pub(crate) async fn explain_group(client: &AdminClient, group: &str) -> Result<E
         add_rejections(&mut findings, &entries, gaps);
     }
     findings.extend(rebalances::findings(&facts));
-    if findings.iter().all(|it| it.severity == Severity::Info) {
+    if !facts.is_held() && findings.iter().all(|it| it.severity == Severity::Info) {
         findings.insert(0, no_problem(&facts, &offsets));
     }
     if facts.activity.is_none() {

@@ -3,6 +3,7 @@
 mod access;
 mod cluster;
 pub(crate) mod group;
+pub(crate) mod mirror;
 mod partition;
 pub(super) mod probe;
 mod rejected;

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 
 use self::replicas::{PartitionFacts, Replica};
 use super::probe::{self, ProbeError, QUICK, Settings};
-use super::{Explanation, Finding, Severity};
+use super::{Explanation, Finding, Severity, mirror};
 use crate::admin::configs::ConfigKind;
 use crate::admin::leaders::missing_partition;
 use crate::admin::partition_states::node_ids;
@@ -30,7 +30,11 @@ pub(crate) async fn explain_partition(
     let (facts, sees_all_transactions) = gather(client, topic, partition).await?;
     let mut findings = facts.findings();
     let mut gaps = facts.gaps();
-    if facts.may_have_open_transactions() {
+    if !facts.mirror.is_empty() {
+        findings.extend(Box::pin(mirror::findings(client, &facts.mirror, topic, Some(partition))).await);
+        let blocked = facts.leader_activity().filter(|_| facts.may_have_open_transactions());
+        findings.extend(blocked.map(|it| mirror::open_transaction(it.last_stable_offset)));
+    } else if facts.may_have_open_transactions() {
         match transactions::findings(client, &facts, sees_all_transactions).await {
             Ok(found) => findings.extend(found),
             Err(error) => gaps.push(format!("Cannot check for open transactions: {error}")),
@@ -56,7 +60,7 @@ async fn gather(
     let found = partitions.iter().find(|it| it.partition_index == index);
     let found = found.ok_or_else(|| missing_partition(topic, index, partitions.len()))?;
     let leader = Some(found.leader_id.0).filter(|id| *id >= 0);
-    let mut sees_all_transactions = false;
+    let (mut sees_all_transactions, mut mirror) = (false, String::new());
     let asked = node_ids(&found.replica_nodes).into_iter().filter(|broker| online.contains(broker));
     let asked =
         asked.map(async |broker| (broker, probe::activity(client, broker, topic, &[index], false).await));
@@ -64,6 +68,9 @@ async fn gather(
     for (broker, response) in join_all(asked).await {
         let activity = response.and_then(|response| {
             sees_all_transactions |= response.sees_all_transactions;
+            if mirror.is_empty() {
+                mirror.clone_from(&response.mirror);
+            }
             let missing = || ProbeError::Rejected("The response lacks the partition".to_owned());
             response.replicas.into_iter().next().ok_or_else(missing)
         });
@@ -79,6 +86,7 @@ async fn gather(
         leader,
         isr: node_ids(&found.isr_nodes),
         replicas: replicas.collect(),
+        mirror,
         ..PartitionFacts::default()
     };
     let settings_from =

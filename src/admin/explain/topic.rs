@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 
 use super::probe::{self, ProbeError, QUICK, SLOW, Settings, replica_failure};
-use super::{Explanation, Finding, Severity, rejected};
+use super::{Explanation, Finding, Severity, mirror, rejected};
 use crate::admin::configs::ConfigKind;
 use crate::admin::partition_states::replica_sizes;
 use crate::admin::text::{bytes, last_argument, option};
@@ -34,6 +34,8 @@ struct LeaderReport {
     settings: Settings,
     replicas: Vec<ReplicaActivity>,
     remote_storage_problem: Option<String>,
+    /// Empty unless the topic is a mirror's copy.
+    mirror: String,
     /// Why partitions are missing from `replicas`, or lack holds.
     gap: Option<String>,
 }
@@ -56,6 +58,9 @@ pub(crate) async fn explain_topic(client: &AdminClient, topic: &str) -> Result<E
         join_all(led.iter().map(|(broker, indexes)| ask_leader(client, topic, *broker, indexes))).await;
     let recent = rejections::of_brokers(client, &brokers, Some(topic)).await;
     let mut found = availability::findings(topic, &partitions, &reports);
+    if let Some(report) = reports.iter().find(|it| !it.mirror.is_empty()) {
+        found.extend(Box::pin(mirror::findings(client, &report.mirror, topic, None)).await);
+    }
     found.extend(rejected::findings(&recent.entries));
     for broker in recent.unchecked {
         reports.push(LeaderReport { broker, gap: Some(rejected::gap(broker)), ..LeaderReport::default() });
@@ -84,7 +89,10 @@ async fn ask_leader(
     let mut failure = None;
     for chunk in indexes.chunks(PARTITIONS_MAX) {
         match probe::activity(client, broker, topic, chunk, true).await {
-            Ok(response) => report.replicas.extend(response.replicas),
+            Ok(response) => {
+                report.replicas.extend(response.replicas);
+                report.mirror = response.mirror;
+            }
             Err(error) => {
                 report.gap = Some(format!("Broker {broker} did not describe {}: {error}", listed(indexes)));
                 failure = Some(error);

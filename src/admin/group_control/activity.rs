@@ -15,6 +15,8 @@ use crate::types::{ErrorCode, Ms};
 pub(crate) struct GroupActivity {
     pub(crate) now_ms: Ms,
     pub(crate) control: Option<GroupControl>,
+    /// The mirror that withholds the group's partitions, unless an operator does too.
+    pub(crate) holding_mirror: Option<String>,
     /// The newest first. The history starts when the broker becomes the group's coordinator.
     pub(crate) rebalances: Vec<Rebalance>,
     pub(crate) waiting_for: Vec<(Member, AwaitedStep)>,
@@ -128,6 +130,8 @@ fn from_response(response: &DescribeGroupActivityResponse) -> GroupActivity {
             since_ms: response.held_since_ms,
             principal: response.held_by.to_string(),
         }),
+        holding_mirror: (response.held_since_ms < 0 && !response.held_by.is_empty())
+            .then(|| response.held_by.to_string()),
         rebalances: rebalances.collect(),
         waiting_for: awaited.collect(),
         rejected_commits: rejected_commits.collect(),

@@ -117,6 +117,21 @@ codes! {
     ControllersLagging = "CONTROLLERS_LAGGING", Problem, Some("README"),
         "Controllers are down, or more than 5 s behind the quorum leader",
         "Unless another finding names it, the cause is unknown from here: if one has exited, its last log line has it. Start those that have stopped, and check the network of the others.";
+    MirrorFailed = "MIRROR_FAILED", Problem, Some("mirror-failed"),
+        "Mirrored topics have failed, and are no longer copied",
+        "Run `ottla mirror describe`, and resolve the cause.";
+    MirrorStalled = "MIRROR_STALLED", Problem, Some("mirror-stalled"),
+        "Mirrored partitions cannot reach their source, or cannot copy from it",
+        "Restore the access to the source. Copying then continues by itself.";
+    MirrorSwitchStuck = "MIRROR_SWITCH_STUCK", Problem, Some("mirror-switch-stuck"),
+        "A promotion, failover or failback has not finished, so its topics accept no writes",
+        "Run `ottla mirror describe`, which shows what the topics wait for.";
+    MirrorSourceWritten = "MIRROR_SOURCE_WRITTEN", Problem, Some("mirror-source-written"),
+        "Producers wrote to the source after a promotion, and this cluster lacks those records",
+        "Move the producers to this cluster, and recover the records.";
+    MirrorSyncFailing = "MIRROR_SYNC_FAILING", Warning, Some("mirror-stalled"),
+        "Mirrors cannot sync topics, settings, ACLs or group offsets",
+        "Resolve the error. The mirror keeps trying.";
     ResourceShortage = "RESOURCE_SHORTAGE", Warning, Some("too-many-open-files"),
         "Nodes ran out of file descriptors, threads or memory in the last minute",
         "Raise the limit.";

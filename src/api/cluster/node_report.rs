@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures_util::future::join;
+
 use super::{controller_report, hanging_transactions};
 use crate::admin::health::{Code, Conditions, MetadataProblems, NodeReport, ReportQuery};
 use crate::api::{Broker, RequestContext};
 use crate::config::Layers;
 use crate::metadata::{ConfigResource, MetadataImage, NO_LEADER};
+use crate::schema::mirror::BrokerMirrorReport;
 use crate::security::NodeSecurity;
 use crate::security::acl::{Operation, Resource};
 
@@ -40,7 +43,14 @@ pub(crate) fn has_controller(broker: &Broker) -> bool {
 
 /// Takes at most 4 s.
 pub(crate) async fn conditions(broker: &Broker, security: &NodeSecurity) -> Conditions {
-    let (mut conditions, idle) = broker.replicas.check_conditions(broker.image()).await;
+    let ((mut conditions, mut idle), mirrors) =
+        join(broker.replicas.check_conditions(broker.image()), mirror_report(broker)).await;
+    match mirrors {
+        Some(report) => conditions.add_mirrors(report, broker.clock.now()),
+        None => conditions.add(Code::Incomplete, "the check of its mirrored partitions timed out"),
+    }
+    // The coordinators of a copy's transactions are in the source cluster.
+    idle.retain(|it| it.partition.mirrored().is_none());
     hanging_transactions::check(broker, idle, &mut conditions).await;
     // The clients and resources need further permissions, which ListRejections checks.
     let reasons: BTreeSet<String> = security.rejections.recent().into_iter().map(|it| it.reason).collect();
@@ -48,6 +58,14 @@ pub(crate) async fn conditions(broker: &Broker, security: &NodeSecurity) -> Cond
         conditions.add(Code::RequestsRejected, &Vec::from_iter(reasons).join(", "));
     }
     conditions
+}
+
+/// Returns `None` if a disk hangs.
+pub(crate) async fn mirror_report(broker: &Broker) -> Option<BrokerMirrorReport> {
+    match broker.mirroring() {
+        Some(mirroring) => mirroring.report_in_time().await,
+        None => Some(BrokerMirrorReport::default()),
+    }
 }
 
 /// Returns `None` if the node stops.

@@ -8,6 +8,7 @@ use crate::replica::CleanerSettings;
 use crate::schema::messages::describe_partition_activity::{
     DescribePartitionActivityRequest, DescribePartitionActivityResponse, PARTITIONS_MAX, ReplicaActivity,
 };
+use crate::schema::mirror::TopicState;
 use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
@@ -26,9 +27,13 @@ impl Api for DescribePartitionActivity {
     ) -> DescribePartitionActivityResponse {
         let sees_all_transactions =
             cx.security().authorizer.as_ref().is_none_or(|it| it.is_super_user(cx.principal().text()));
+        let image = cx.broker.image();
+        let copy = image.mirrored_topic(image.topics().id_of(&request.topic));
+        let mirror =
+            copy.filter(|it| it.state != TopicState::Stopped).map(|it| it.mirror.clone()).unwrap_or_default();
         match describe(cx, request).await {
             Ok(replicas) => {
-                DescribePartitionActivityResponse { error_code: 0, sees_all_transactions, replicas }
+                DescribePartitionActivityResponse { error_code: 0, sees_all_transactions, replicas, mirror }
             }
             Err(error) => {
                 DescribePartitionActivityResponse { error_code: error.code(), ..Default::default() }

@@ -237,6 +237,7 @@ async fn describe(cx: &Context<'_>, client: &AdminClient, ids: &[String]) -> Res
                 offsets: Vec::new(),
                 paused: None,
                 pause: None,
+                held_by_mirror: None,
                 error: cx.out.item_error(Some(&item_error(error))),
             })
         }));
@@ -263,6 +264,12 @@ async fn describe(cx: &Context<'_>, client: &AdminClient, ids: &[String]) -> Res
                 out.line(&format!(
                     "{state} by {principal}. Resume it with `ottla groups resume {}`",
                     last_argument(id)
+                ));
+            }
+            if let Some(mirror) = item["held_by_mirror"].as_str() {
+                out.line("");
+                out.line(&format!(
+                    "Held by mirror {mirror}: the offsets follow the source, and members here wait"
                 ));
             }
             let members = ["member_id", "instance_id", "client_id", "host", "assignment"];
@@ -325,6 +332,7 @@ async fn group_item(
         uncommitted_partitions,
         paused: Some(activity.as_ref().is_some_and(GroupActivity::is_paused)),
         pause: control::pause_field(activity.as_ref().and_then(|it| it.control.as_ref())),
+        held_by_mirror: activity.as_ref().and_then(|it| it.holding_mirror.as_deref()),
         members: members.collect(),
         offsets: offsets.collect(),
         error: None,

@@ -209,6 +209,8 @@ pub(crate) struct Group<'a> {
     pub(crate) offsets: Vec<InPartition<'a, GroupOffset<'a>>>,
     pub(crate) paused: Option<bool>,
     pub(crate) pause: Option<Pause<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) held_by_mirror: Option<&'a str>,
     pub(crate) error: Option<ErrorInfo>,
 }
 

@@ -11,6 +11,7 @@ use crate::admin::health::Diagnosis;
 use crate::admin::{AdminClient, AdminError, Target};
 use crate::env::Env;
 use crate::http::access::may_describe_cluster;
+use crate::schema::mirror::TopicState;
 use crate::security::authorizer::Purpose;
 use crate::types::{Ms, NodeId};
 
@@ -86,6 +87,17 @@ impl ConsoleSession {
     pub(super) async fn in_scan_turn<T>(&self, scan: impl Future<Output = T>) -> T {
         let _turn = self.console.scans.acquire().await;
         scan.await
+    }
+
+    /// The mirror that has yet to make `topic` writable. The caller must check that the user may describe the topic.
+    pub(super) fn mirror_of(&self, topic: &str) -> Option<String> {
+        let image = self.console.monitor.broker()?.image();
+        let entry = image.mirrored_topic(image.topics().id_of(topic))?;
+        (entry.state != TopicState::Stopped).then(|| entry.mirror.clone())
+    }
+
+    pub(super) fn has_mirrors(&self) -> bool {
+        self.console.monitor.broker().is_some_and(|broker| broker.image().has_mirrors())
     }
 
     /// The cluster's health as this node sees it. Returns `None` unless the user may describe the cluster.

@@ -2,6 +2,7 @@
 
 mod controller;
 mod groups;
+mod mirrors;
 mod node;
 mod quotas;
 mod replicas;
@@ -20,6 +21,7 @@ pub(super) fn all(snapshot: &Snapshot, out: &mut Exposition<'_>) -> std::fmt::Re
     if snapshot.broker.config.is_broker {
         replicas::write(snapshot, out)?;
         tiering::write(snapshot, out)?;
+        mirrors::write(snapshot, out)?;
         groups::write(snapshot, out)?;
         transactions::write(snapshot, out)?;
     }

@@ -18,11 +18,12 @@ message! {
 
 message! {
     /// One replica for each distinct partition of the request. `sees_all_transactions` is true if no ACL can hide a transactional id
-    /// from the caller.
+    /// from the caller. `mirror` names the topic's mirror until the topic is writable.
     DescribePartitionActivityResponse [0] flexible [0+] {
         error_code: i16, [0+];
         sees_all_transactions: bool, [0+];
         replicas: Vec<ReplicaActivity>, [0+];
+        mirror: String, [0+], tag 0 [0+];
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::partitions::GroupOffsets;
 use super::{Facts, STALL_MS, finding};
-use crate::admin::explain::{Finding, Severity};
+use crate::admin::explain::{Finding, Severity, mirror};
 use crate::admin::group_control::{AwaitedStep, GroupActivity, GroupControl};
 use crate::admin::groups::GroupType;
 use crate::admin::text::duration;
@@ -13,6 +13,11 @@ use crate::types::Ms;
 const REJECTION_RECENT_MS: Ms = 300_000;
 
 pub(super) fn findings(facts: &Facts, offsets: &GroupOffsets) -> Vec<Finding> {
+    if let Some(name) = facts.holding_mirror() {
+        let mut findings = vec![mirror::held_group(name, facts.group.members.len())];
+        findings.extend(facts.activity.as_ref().and_then(|it| rejected_commits(facts, it)));
+        return findings;
+    }
     let mut findings = Vec::from_iter(no_members(facts, offsets));
     findings.extend(idle_members(facts));
     let waiting = facts.activity.as_ref().and_then(|it| waiting_for_members(facts, it));

@@ -17,6 +17,8 @@ const UNCLEAN: &str = "unclean.leader.election.enable";
 #[derive(Default)]
 pub(super) struct PartitionFacts {
     pub(super) topic: String,
+    /// Empty unless the topic is a mirror's copy.
+    pub(super) mirror: String,
     pub(super) index: PartitionIndex,
     pub(super) leader: Option<NodeId>,
     pub(super) replicas: Vec<Replica>,

@@ -85,6 +85,7 @@ impl Failure {
             Some(
                 ErrorCode::UnknownTopicOrPartition
                 | ErrorCode::GroupIdNotFound
+                | ErrorCode::ResourceNotFound
                 | ErrorCode::TransactionalIdNotFound,
             ) => StatusCode::NOT_FOUND,
             _ if self.error.is_retriable() => StatusCode::SERVICE_UNAVAILABLE,

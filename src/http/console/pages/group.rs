@@ -8,8 +8,9 @@ use super::failure::{Needs as _, Outcome, Resource};
 use super::form::Form;
 use super::text::{self, Url, named};
 use super::view::{Card, Cell, Facts, Notice, Page, Span, Table, Tone, row};
-use super::{Done, Reply, groups as group_list};
+use super::{Done, Reply, explain, groups as group_list};
 use crate::admin::activity::GroupQuery;
+use crate::admin::explain::mirror::held_group;
 use crate::admin::group_control::{self, GroupActivity};
 use crate::admin::group_offsets::{self, Position};
 use crate::admin::groups::{self, Group, GroupMember, GroupType};
@@ -62,6 +63,9 @@ impl LoadedGroup {
             let detail =
                 format!("Requested by {} at {} UTC.", control.principal, text::time(control.since_ms));
             page.add(&Notice::new(Tone::Warning, title, &detail));
+        }
+        if let Some(mirror) = self.activity.as_ref().and_then(|it| it.holding_mirror.as_deref()) {
+            page.add(&explain::notice(&held_group(mirror, group.members.len())));
         }
         if self.is_paused() {
             page.actions.push(Span::primary("Resume", url("/group/resume")));

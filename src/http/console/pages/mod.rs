@@ -14,6 +14,7 @@ mod group;
 mod group_reset;
 mod groups;
 mod layout;
+mod mirrors;
 mod overview;
 mod produce;
 mod quotas;

@@ -3,8 +3,9 @@
 use super::context::{Context, Pending};
 use super::failure::Outcome;
 use super::{
-    Reply, acls, clients, delete_records, deleted_topics, explain, group, group_reset, groups, overview,
-    produce, quotas, reassignments, records, setting_change, settings, topic, topics, transactions, users,
+    Reply, acls, clients, delete_records, deleted_topics, explain, group, group_reset, groups, mirrors,
+    overview, produce, quotas, reassignments, records, setting_change, settings, topic, topics, transactions,
+    users,
 };
 
 type Handler = fn(&Context) -> Pending<'_, Outcome<Reply>>;
@@ -64,6 +65,9 @@ pub(super) static ROUTES: &[Route] = &[
     route!("/group/reset", group_reset::form, group_reset::submit),
     route!("/transactions", transactions::list),
     route!("/transaction", transactions::show, transactions::abort),
+    route!("/mirrors", mirrors::list),
+    route!("/mirror", mirrors::topics),
+    route!("/mirror/groups", mirrors::groups),
     route!("/clients", clients::list),
     route!("/acls", acls::list),
     route!("/acls/new", acls::new, acls::create),

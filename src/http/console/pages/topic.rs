@@ -9,7 +9,7 @@ use super::failure::{Failure, Needs as _, Outcome, Resource, invalid};
 use super::form::{Field, Form};
 use super::text::{self, Url};
 use super::view::{Card, Cell, Facts, Notice, Page, Span, Table, Tone, row};
-use super::{Done, Reply, delete_records, reassignments, settings};
+use super::{Done, Reply, delete_records, mirrors, reassignments, settings};
 use crate::admin::items::{Partition, PartitionResults};
 use crate::admin::partition_states::leader_sizes;
 use crate::admin::topics::{self, EARLIEST, LATEST, PartitionState, Topic};
@@ -181,6 +181,7 @@ pub(super) async fn partitions(cx: &Context) -> Outcome<Reply> {
         ]);
     }
     let mut page = frame(&topic);
+    mirrors::add_notices(cx, &topic.name, &mut page).await;
     if let Some(notice) = reassignments::notice(cx, &topic).await {
         page.add(&notice);
     }
