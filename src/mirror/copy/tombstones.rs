@@ -29,7 +29,7 @@ pub(super) struct GapCheck {
 impl GapCheck {
     /// False if no gap can matter, which spares the scan.
     pub(super) fn is_overdue(&self) -> bool {
-        self.age() > self.delete_retention_ms.max(RETENTION_MIN_MS)
+        self.age() > self.delete_retention_ms
     }
 
     fn age(&self) -> Ms {
@@ -65,8 +65,8 @@ impl GapCheck {
 
     fn check_gap(&self, predates_copy: bool, may_hide_marker: bool) -> Result<(), Failure> {
         // Without its abort marker, a transaction would be committed by the producer's next one. That is never tolerated.
-        let is_tolerated =
-            self.log_end < self.accepted_below || (predates_copy && self.age() <= FIRST_COPY_MS);
+        let grace_ms = if predates_copy { FIRST_COPY_MS } else { RETENTION_MIN_MS };
+        let is_tolerated = self.log_end < self.accepted_below || self.age() <= grace_ms;
         if !self.is_overdue() || (is_tolerated && !may_hide_marker) {
             return Ok(());
         }
@@ -128,6 +128,13 @@ mod tests {
         assert!(passes(first(), &batch(9, 2), &[]));
         assert!(!passes(GapCheck { now: 2 * FIRST_COPY_MS, ..first() }, &batch(9, 2), &[]));
         assert!(!passes(first(), &batch(9, 50_000), &[]), "written while this broker was down");
+    }
+
+    #[test]
+    fn the_minimum_retention_does_not_cover_a_missed_marker() {
+        let brief = || GapCheck { delete_retention_ms: 100, written_after: Some(99_500), ..late() };
+        assert!(passes(brief(), &batch(9, 99_900), &[]));
+        assert!(!passes(brief(), &batch(9, 99_900), &[7]));
     }
 
     #[test]
