@@ -65,6 +65,7 @@ class JavaMember(Member):
 
 class LibrdkafkaMember(Member):
     topics: list[str]
+    pause_seconds = 0.02
 
     def run(self, settings: Settings) -> None:
         consumer, subscribed = Consumer({**settings, "log_level": 0, "fetch.wait.max.ms": 100, "fetch.queue.backoff.ms": 100}), None
@@ -77,7 +78,7 @@ class LibrdkafkaMember(Member):
                     consumer.subscribe(subscribed := self.topics)
                 self.receive(consumer.poll(0.1))
                 self.owned = sorted(it.partition for it in consumer.assignment())
-            pace.wait(0.02)
+            pace.wait(self.pause_seconds)
         consumer.close()
 
     def receive(self, message: Any) -> None:

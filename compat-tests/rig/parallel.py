@@ -17,7 +17,7 @@ MOUNTS = "mounts"
 LONG_GROUPS = [
     MOUNTS, "test_streams", "test_cluster", "test_console", "test_soak", "test_migration", "test_faults_network", "test_tls", "test_explain_group",
     "test_transactions", "test_java_tools", "test_rotation", "test_tiered_storage", "test_share_groups", "test_takeover", "test_cluster_tools",
-    "test_connect", "test_group_control", "test_authentication", "test_explain", "test_file_sweep", "test_start",
+    "test_connect", "test_mirroring", "test_group_control", "test_authentication", "test_explain", "test_file_sweep", "test_start",
 ]
 
 

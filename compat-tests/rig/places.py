@@ -17,6 +17,7 @@ OTHER_RELEASE = os.environ.get("OTTLA_OTHER_BIN")
 
 JAVA_CLASSPATH = COMPAT / "java.classpath"
 JAVA_CLASSES = COMPAT / "java-classes"
+OLDEST_KAFKA_CLASSPATH = COMPAT / "kafka-2.8.classpath"
 GO_CLIENT = COMPAT / "go-client"
 NODE_MODULES = COMPAT / "node" / "node_modules"
 AXE = NODE_MODULES / "axe-core" / "axe.min.js"

@@ -185,16 +185,18 @@ fn minio() -> Result<(), String> {
 
 /// Apache Kafka, through Maven. -> its class path
 pub(crate) fn kafka_class_path() -> Result<String, String> {
+    maven_class_path("java")
+}
+
+/// Installs the dependencies in `compat-tests/NAME/pom.xml`, and returns their class path, which is also stored in `NAME.classpath`.
+pub(crate) fn maven_class_path(name: &str) -> Result<String, String> {
     need(&["java", "javac", "mvn"], &["default-jdk-headless", "maven"])?;
     std::fs::create_dir_all(compat()).map_err(|e| e.to_string())?;
-    let classpath = compat().join("java.classpath");
-    once("java-classpath", &["compat-tests/java/pom.xml".into()], &classpath, || {
+    let (pom, classpath) =
+        (format!("compat-tests/{name}/pom.xml"), compat().join(format!("{name}.classpath")));
+    once(&format!("{name}-classpath"), &[PathBuf::from(&pom)], &classpath, || {
         let out = format!("-Dmdep.outputFile={}", classpath.display());
-        quietly(command(
-            "mvn",
-            &["-q", "-B", "-f", "compat-tests/java/pom.xml", "dependency:build-classpath", &out],
-        ))
-        .map(|_| ())
+        quietly(command("mvn", &["-q", "-B", "-f", &pom, "dependency:build-classpath", &out])).map(|_| ())
     })?;
     let jars = std::fs::read_to_string(&classpath).map_err(|e| e.to_string())?;
     Ok(jars.trim().to_owned())
@@ -203,7 +205,7 @@ pub(crate) fn kafka_class_path() -> Result<String, String> {
 fn java() -> Result<(), String> {
     let (jars, classes) = (kafka_class_path()?, compat().join("java-classes"));
     build_java_messages()?;
-    let programs = ["Tools", "ShareClient", "StreamsApp", "GroupConsumers"]
+    let programs = ["Tools", "ShareClient", "StreamsApp", "GroupConsumers", "SequenceProducer"]
         .map(|name| format!("compat-tests/java/{name}.java"));
     let made_from: Vec<PathBuf> =
         programs.iter().map(PathBuf::from).chain([PathBuf::from("compat-tests/java/pom.xml")]).collect();

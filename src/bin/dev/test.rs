@@ -1,6 +1,6 @@
 //! `cargo dev test`: everything that CI checks. Builds, installs what real clients need, and runs every functional test
 //! and the linters. `--all` adds the fuzz targets, both installs, the release checks, the instruction counts,
-//! a load test of the shipped build, the runbooks and the Helm chart.
+//! a load test of the shipped build, the runbooks, the long mirroring tests and the Helm chart.
 //!
 //! Clients and brokers wait for each other most of the time, so whatever has no deadline runs beside them at a low priority.
 //!
@@ -33,7 +33,7 @@ const RUNBOOKS: [&str; 5] = ["compat-tests", "-o", "python_files=runbooks_*.py",
 /// Options of `cargo dev test`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Also the fuzz targets, both installs, the release checks, the instruction counts, the shipped build, the runbooks and the Helm chart
+    /// Also the fuzz targets, both installs, the release checks, the instruction counts, the shipped build, the runbooks, the long mirroring tests and the Helm chart
     #[arg(long, conflicts_with_all = ["rust_only", "compat_only"])]
     all: bool,
     /// Only the Rust tests
@@ -92,6 +92,7 @@ pub(crate) fn run(args: &Args) -> bool {
             Err(why) => tally_of([("shipped build", Outcome::Failed(why))]),
         });
         checks.merge(pytest(&built_for_tests("ottla"), &RUNBOOKS));
+        checks.merge(long_mirroring_tests());
         checks.merge(helm_chart());
     }
     println!("\n--- all of it, in {} s", began.elapsed().as_secs());
@@ -105,7 +106,7 @@ pub(crate) fn run(args: &Args) -> bool {
     }
     if everything && !args.all {
         println!(
-            "not run without --all: fuzz targets, both installs, release checks, instruction counts, the shipped build, the runbooks, the Helm chart"
+            "not run without --all: fuzz targets, both installs, release checks, instruction counts, the shipped build, the runbooks, the long mirroring tests, the Helm chart"
         );
     }
     for Missing { what, why } in &missing {
@@ -138,6 +139,14 @@ fn pytest(binary: &Path, options: &[&str]) -> Tally {
         tally.record("pytest", Outcome::Failed("it exited with an error; see its output".to_owned()));
     }
     tally
+}
+
+/// Installs Kafka 2.8, and runs the mirroring tests that need a Kafka broker or thousands of topics.
+fn long_mirroring_tests() -> Tally {
+    match install::maven_class_path("kafka-2.8") {
+        Ok(_) => pytest(&built_for_tests("ottla"), &["compat-tests", "-o", "python_files=mirroring_*.py"]),
+        Err(why) => tally_of([("long mirroring tests", Outcome::Skipped(why))]),
+    }
 }
 
 /// Installs Helm, kube-apiserver and etcd, and tests the chart with them.
