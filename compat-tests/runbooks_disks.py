@@ -97,6 +97,7 @@ def test_disk_hangs(book: Runbook, request: pytest.FixtureRequest, stalled: str)
         # The hung broker may be unable to apply metadata, so its own views can lack the effects.
         effects = ["UNDER_REPLICATED"] if stalled == "device" else ["UNDER_REPLICATED", "BROKERS_DOWN"]
         book.until_diagnosed("DISK_HUNG", *effects, on=other)
+        assert book.cluster.leader(TOPIC, nodes=[broker]) is not broker
         until_shown(broker, "DISK_HUNG", re.escape(str(volume.path)))
         views = finding_codes(broker)
         assert all(codes & CAUSES == {"DISK_HUNG"} for codes in views.values()), views

@@ -226,7 +226,7 @@ impl Lease {
         self.are_requests_blocked.store(are_blocked, Ordering::Release);
     }
 
-    pub(super) fn are_requests_blocked(&self) -> bool {
+    pub(in crate::replica) fn are_requests_blocked(&self) -> bool {
         self.are_requests_blocked.load(Ordering::Acquire)
     }
 

@@ -1,6 +1,7 @@
 //! Who leads, as the metadata says, and what a leader concludes from its followers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::offset_lookups::OffsetLookups;
 use super::read::{FollowerRead, PartitionRead, Read};
@@ -10,6 +11,9 @@ use crate::replica::leading::leader::{AfterAnswer, Altered, FollowerFetch, Leade
 use crate::replica::state::PartitionChange;
 use crate::telemetry::text::id_list;
 use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
+
+/// Long enough for an append on a healthy disk. One request can wait this long for each hung partition.
+const LOCK_WAIT_DURING_HANG: Duration = Duration::from_millis(10);
 
 impl Partition {
     /// Rejects every request from here on, because the topic is deleted. The log stays open until it is given up.
@@ -92,7 +96,13 @@ impl Partition {
 
     /// `NOT_LEADER_OR_FOLLOWER` unless the controller lease holds, or this broker leads and the other replicas confirm that.
     pub(crate) fn check_not_replaced(&self) -> Result<(), ErrorCode> {
-        self.shared.lease.check().or_else(|_| self.check_not_replaced_in(&self.lock()))
+        let Err(expired) = self.shared.lease.check() else { return Ok(()) };
+        // Metadata and FindCoordinator call this, and must respond while a hung write holds the lock.
+        let state = match self.shared.lease.are_requests_blocked() {
+            true => self.state.try_lock_for(LOCK_WAIT_DURING_HANG).ok_or(expired)?,
+            false => self.lock(),
+        };
+        self.check_not_replaced_in(&state)
     }
 
     pub(super) fn check_not_replaced_in(&self, state: &State) -> Result<(), ErrorCode> {
