@@ -123,7 +123,7 @@ def test_files_missing(book: Runbook) -> None:
         broker.start()
         book.until_logged(broker, line)
         book.until_diagnosed("LOG_FILES_MISSING")
-        assert "files-missing.md" in book.ottla(f"explain partition {PARTITION}", status=3)
+        assert "files-missing.md" in book.run("explain partition", append=PARTITION, status=3)
         assert PARTITION in book.run("cluster health", status=1)
         broker.stop()
         if backup.is_dir():
