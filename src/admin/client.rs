@@ -104,9 +104,13 @@ impl AdminClient {
         settings: &ClientSettings,
         source_cluster_id: Option<Arc<OnceLock<String>>>,
     ) -> Result<AdminClient, AdminError> {
+        let mut connector = settings.connector(env).await?;
+        if source_cluster_id.is_some() {
+            connector.omit_peer_messages();
+        }
         let client = AdminClient {
             env: env.clone(),
-            connector: Arc::new(settings.connector(env).await?),
+            connector: Arc::new(connector),
             protocol: settings.protocol()?,
             client_id: settings.get("client.id").unwrap_or("ottla-cli").into(),
             bootstrap: settings.bootstrap()?,
@@ -292,6 +296,13 @@ impl AdminClient {
         });
         self.links.lock().insert(target, Arc::clone(&link));
         Ok(link)
+    }
+
+    /// Sends the requests for [`Target::Any`] to `broker`, until that connection ends.
+    pub(crate) async fn prefer_broker(&self, broker: NodeId) -> Result<(), AdminError> {
+        let link = self.link(Target::Broker(broker)).await?;
+        self.links.lock().insert(Target::Any, link);
+        Ok(())
     }
 
     /// Tries all bootstrap servers at once. Later on, any known broker will do.

@@ -37,6 +37,7 @@ pub(crate) struct Connector {
     tls: Option<Arc<TlsContext>>,
     login: Option<SaslLogin>,
     failures: Repeats,
+    quotes_peer: bool,
 }
 
 /// How a node logs in.
@@ -52,7 +53,19 @@ impl Connector {
         tls: Option<Arc<TlsContext>>,
         login: Option<SaslLogin>,
     ) -> Connector {
-        Connector { net, listener: listener.into(), tls, login, failures: Repeats::default() }
+        Connector {
+            net,
+            listener: listener.into(),
+            tls,
+            login,
+            failures: Repeats::default(),
+            quotes_peer: true,
+        }
+    }
+
+    /// Reports a rejected login by its error code. The peer's message may repeat the credentials.
+    pub(crate) fn omit_peer_messages(&mut self) {
+        self.quotes_peer = false;
     }
 
     async fn handshake(&self, mut conn: Box<dyn Conn>, host: &str) -> io::Result<SecuredConn> {
@@ -60,7 +73,7 @@ impl Connector {
             conn = tls.connect(conn, host).await?;
         }
         let session_lifetime = match &self.login {
-            Some(login) => login.run(&*conn, host).await?,
+            Some(login) => login.run(&*conn, host, self.quotes_peer).await?,
             None => None,
         };
         Ok(SecuredConn { conn, session_lifetime })
@@ -102,7 +115,12 @@ impl Net for Connector {
 
 impl SaslLogin {
     /// Authenticates a connection on which no request is in progress. Returns the lifetime of the session.
-    pub(crate) async fn run(&self, conn: &dyn Conn, host: &str) -> io::Result<Option<Duration>> {
+    pub(crate) async fn run(
+        &self,
+        conn: &dyn Conn,
+        host: &str,
+        quotes_peer: bool,
+    ) -> io::Result<Option<Duration>> {
         let (mut exchange, mut message) = self.mechanism.begin(host).await.map_err(denied)?;
         let response =
             call(conn, 1, &SaslHandshakeRequest::default().with_mechanism(text(&self.name))).await?;
@@ -120,7 +138,8 @@ impl SaslLogin {
                 call(conn, 2, &SaslAuthenticateRequest::default().with_auth_bytes(message)).await?;
             if response.error_code != 0 {
                 let error = ErrorCode::from_answer(response.error_code).name();
-                return Err(denied(one_line(response.error_message.as_deref().unwrap_or(error))));
+                let quoted = response.error_message.as_deref().filter(|_| quotes_peer);
+                return Err(denied(one_line(quoted.unwrap_or(error))));
             }
             match exchange.step(&response.auth_bytes).map_err(denied)? {
                 Some(next) => message = next,

@@ -116,6 +116,18 @@ async fn a_rejected_login_reports_the_reason() {
     assert_eq!(error, CallError::Unreachable("node:1: Invalid password".to_owned()));
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_message_of_a_foreign_peer_is_omitted() {
+    let env = env();
+    start_node(&env).await;
+    let login = SaslLogin { name: "PLAIN".to_owned(), mechanism: Arc::new(Password("wrong")) };
+    let mut connector = Connector::new(Arc::clone(&env.net), "client", None, Some(login));
+    connector.omit_peer_messages();
+    let conn = connector.connect("node", 1).await.unwrap();
+    let error = connector.secure(conn, "node").await.err().unwrap();
+    assert_eq!(error.to_string(), "SASL_AUTHENTICATION_FAILED");
+}
+
 /// Accepts every write, as TLS does, and passes on one byte per flush.
 struct Buffering(Box<dyn Conn>, Mutex<Vec<u8>>);
 

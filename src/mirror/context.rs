@@ -1,10 +1,12 @@
 //! What the parts of mirroring use of their own broker and cluster.
 
+use std::net::Ipv4Addr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
+use kafka_protocol::protocol::Request as _;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
@@ -23,6 +25,9 @@ use crate::schema::messages::mirror::{
 use crate::schema::mirror::{
     BrokerChange, BrokerMirrorReport, MirrorChange, MirrorCommand, MirrorCommandResult, MirrorQuery,
 };
+use crate::security::Principal;
+use crate::security::audit::AuditLog;
+use crate::security::authorizer::AuthorizationContext;
 use crate::types::NodeId;
 
 const CONTROLLER_TIMEOUT_MS: i32 = 15_000;
@@ -38,6 +43,7 @@ pub(crate) struct LocalCluster {
     pub(crate) layers: Arc<ArcSwap<Layers>>,
     pub(crate) controller: ActiveController,
     pub(crate) brokers: ToBrokers,
+    pub(crate) audit: AuditLog,
     /// Serves a request in this process. A single node may be unable to reach its advertised address, or to log in there.
     pub(crate) serve_groups: Box<ServeGroups>,
 }
@@ -99,7 +105,8 @@ impl MirrorContext {
         loop {
             // A cancelled call would close a connection that also carries the admin requests of clients.
             let (reply, result) = oneshot::channel();
-            let submitted = submit(self.cluster.controller.clone(), Arc::clone(&command));
+            let submitted =
+                submit(self.cluster.controller.clone(), self.cluster.audit.clone(), Arc::clone(&command));
             self.env.tasks.spawn("mirror change", async move { drop(reply.send(submitted.await)) });
             let mut part = result.await.map_err(|_| STOPPING)??;
             total.changed.append(&mut part.changed);
@@ -151,6 +158,7 @@ fn deadline_in(timeout_ms: i32) -> Instant {
 
 async fn submit(
     controller: ActiveController,
+    audit: AuditLog,
     command: Arc<MirrorCommand>,
 ) -> Result<MirrorCommandResult, String> {
     let deadline = deadline_in(CONTROLLER_TIMEOUT_MS);
@@ -159,8 +167,26 @@ async fn submit(
     if let Some(response) = forwarded.map_err(|error| error.to_string())? {
         return response.result().map_err(|(_, why)| why);
     }
+    let decided = Arc::clone(&command);
     let (bound, reply) =
-        BoundCommand::with_rng(move |facts, now, rng| mirrors::alter(facts, &command, now, rng));
+        BoundCommand::with_rng(move |facts, now, rng| mirrors::alter(facts, &decided, now, rng));
     controller.submit_bound(bound, deadline).await.map_err(|error| error.to_string())?;
-    Ok(reply.await.map_err(|_| STOPPING)?)
+    let result = reply.await.map_err(|_| STOPPING)?;
+    audit_in_process(&audit, &command, &result);
+    Ok(result)
+}
+
+/// Writes the events of the AlterMirror handler for a command that reached the controller without a request.
+fn audit_in_process(audit: &AuditLog, command: &MirrorCommand, result: &MirrorCommandResult) {
+    let MirrorCommand { mirror, change: MirrorChange::Broker(change), .. } = command else { return };
+    let Some(action) = change.audit_action() else { return };
+    let principal = Principal::new(format!("Mirror:{mirror}"));
+    let context = AuthorizationContext {
+        principal: &principal,
+        address: Ipv4Addr::LOCALHOST.into(),
+        api_key: AlterMirrorRequest::KEY,
+        listener: "",
+        client_id: "",
+    };
+    audit.changes(context, result.changed.iter().map(|name| format!("mirror {mirror}: {action} {name}")));
 }

@@ -10,6 +10,7 @@ pub(crate) mod forward;
 pub(crate) mod groups;
 mod service;
 pub(crate) mod source;
+mod stale_broker;
 mod sync;
 
 pub(crate) use context::{LocalCluster, MirrorContext};

@@ -11,10 +11,11 @@ use crate::env::Env;
 use crate::mirror::{LocalCluster, Mirroring};
 use crate::quorum::Publisher;
 use crate::schema::messages::mirror::{MirrorGroupsRequest, MirrorResponse};
+use crate::security::audit::AuditLog;
 use crate::types::ErrorCode;
 
 /// Subscribes after the replicas and the coordinators. `env` must not log in to the brokers of this cluster.
-pub(super) fn start(env: &Env, publisher: &Publisher, broker: &Arc<Broker>) {
+pub(super) fn start(env: &Env, publisher: &Publisher, broker: &Arc<Broker>, audit: AuditLog) {
     let owner = Arc::downgrade(broker);
     let cluster = LocalCluster {
         id: Arc::clone(&broker.cluster_id),
@@ -22,6 +23,7 @@ pub(super) fn start(env: &Env, publisher: &Publisher, broker: &Arc<Broker>) {
         layers: Arc::clone(&broker.layers),
         controller: broker.controller.clone(),
         brokers: broker.brokers.clone(),
+        audit,
         serve_groups: Box::new(move |request| Box::pin(serve_groups(Weak::clone(&owner), request))),
     };
     let mirroring = Mirroring::new(env, Arc::clone(&broker.replicas), cluster);

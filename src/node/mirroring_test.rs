@@ -357,3 +357,9 @@ fn a_failback_resumes_the_copy_and_is_no_write_after_the_promotion() {
 
 #[path = "mirror_groups_test.rs"]
 mod groups;
+
+#[path = "mirror_switch_test.rs"]
+mod switch;
+
+#[path = "mirror_trust_test.rs"]
+mod trust;

@@ -387,7 +387,7 @@ impl Net for SimNet {
     fn secure<'a>(&'a self, conn: Box<dyn Conn>, host: &'a str) -> BoxFuture<'a, io::Result<SecuredConn>> {
         Box::pin(async move {
             let session_lifetime = match &self.login {
-                Some(login) => login.run(&*conn, host).await?,
+                Some(login) => login.run(&*conn, host, true).await?,
                 None => None,
             };
             Ok(SecuredConn { conn, session_lifetime })

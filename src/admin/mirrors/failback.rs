@@ -8,6 +8,8 @@ use super::common_prefix::common_prefix;
 use super::diverged::{Diverged, Saved, offsets_of};
 use super::manage::{check_settings, expect_cluster, filter_of};
 use super::readiness::state_of;
+use super::record_check::confirm_prefix;
+use super::requests::reports;
 use super::waiting::Waiter;
 use super::{MirrorView, Overview, SwitchRequest, TopicView, change, describe, describe_one};
 use crate::admin::cluster::{self, EndpointType};
@@ -16,8 +18,8 @@ use crate::admin::topics::{self, LATEST, Topic};
 use crate::admin::{AdminClient, AdminError, KafkaError};
 use crate::env::Env;
 use crate::schema::mirror::{
-    MirrorChange, MirrorCommandResult, MirrorOptions, MirrorQuery, MirroredTopic, SourceAccess, Switch,
-    TopicState,
+    MirrorChange, MirrorCommandResult, MirrorOptions, MirrorQuery, MirroredTopic, NameFilter, SourceAccess,
+    Switch, TopicState,
 };
 use crate::types::{ErrorCode, Offset, TopicId};
 
@@ -127,6 +129,9 @@ pub(crate) async fn failback(
                 options.topics = original.mirror.options.topics.clone();
             }
         }
+        // Following the other cluster's log start would delete the records that it never copied. A deleted mirror may have skipped some.
+        options.keep_deleted =
+            theirs.mirrors.is_empty() || theirs.mirrors.iter().any(|it| it.mirror.options.start_at.is_some());
         Box::pin(run.prepare_mirror(&ours, source, options)).await?;
     }
     if !request.dry_run && results.values().any(Result::is_ok) {
@@ -149,7 +154,37 @@ pub(crate) async fn cancel_failback(
             .rejected
             .insert(it.name.clone(), "It is a copy already. Promote it to make it writable".to_owned());
     }
+    let query = MirrorQuery { mirror: Some(request.mirror.clone()), topics: Some(result.changed.clone()) };
+    let mut waiter = Waiter::new(client, request, request.timeout);
+    // The merged view drops a topic as soon as one broker has, while its leaders may still reject writes.
+    while !request.dry_run && !result.changed.is_empty() {
+        let why = "The cancellation is stored, but a broker has yet to apply it".to_owned();
+        match Box::pin(reports(client, &query)).await {
+            Ok((reports, _)) if reports.iter().all(|it| it.topics.is_empty()) => break,
+            Ok(_) => {
+                if !waiter.pause(std::slice::from_ref(&why)).await {
+                    return Err(KafkaError::new(ErrorCode::RequestTimedOut, why).into());
+                }
+            }
+            Err(error) => waiter.retry(error).await?,
+        }
+    }
     Ok(result)
+}
+
+/// Adds to the selection of an earlier, partial failback, which alone would never find a new topic.
+fn widen(filter: &mut NameFilter, added: NameFilter) {
+    if filter.include.is_empty() {
+        return;
+    }
+    if added.include.is_empty() {
+        filter.include.clear();
+    }
+    for (patterns, added) in [(&mut filter.include, added.include), (&mut filter.exclude, added.exclude)] {
+        patterns.extend(added);
+        patterns.sort();
+        patterns.dedup();
+    }
 }
 
 fn invalid(why: impl Into<String>) -> KafkaError {
@@ -192,7 +227,7 @@ impl Failback<'_> {
     ) -> (Results, Vec<Pair<'a>>) {
         let locals: BTreeMap<_, _> = locals.iter().map(|it| (&it.name, it)).collect();
         let ours: BTreeMap<_, _> = ours.topics().map(|it| (&it.name, &it.topic)).collect();
-        let (mut results, mut pairs) = (Results::new(), Vec::new());
+        let (mut results, mut pairs, mut waiter) = (Results::new(), Vec::new(), self.waiter());
         for name in self.request.topics.iter().flatten() {
             results.insert(
                 name.clone(),
@@ -204,7 +239,7 @@ impl Failback<'_> {
             let Some(local) = locals.get(&copy.name).filter(|_| is_selected) else { continue };
             let result = match pair(&self.request.mirror, local, ours.get(&copy.name).copied(), copy) {
                 Ok(Some(pair)) => {
-                    let preview = self.compare(&pair, None).await;
+                    let preview = self.compare_retrying(&pair, None, &mut waiter).await;
                     pairs.extend(preview.is_ok().then_some(pair));
                     preview.map(Some).map_err(topic_error)
                 }
@@ -230,6 +265,7 @@ impl Failback<'_> {
         let offsets =
             common_prefix(client, self.other, name, &ends, &pair.copy.offsets, pair.switch.first_local_epoch)
                 .await?;
+        let offsets = Box::pin(confirm_prefix(client, self.other, name, &offsets)).await?;
         let diverged = Box::pin(Diverged::find(client, pair.local, pair.switch, &offsets, &ends)).await?;
         if fenced_ends.is_some() {
             for it in diverged.saved.iter().filter(|it| it.records > 0) {
@@ -255,12 +291,8 @@ impl Failback<'_> {
             Some(existing) => {
                 expect_cluster(&checked, &existing.mirror.source_cluster_id)?;
                 let mut merged = existing.mirror.options.clone();
-                let include = &mut merged.topics.include;
-                if !include.is_empty() {
-                    include.extend(checked.conflicts.iter().map(|name| regex::escape(name)));
-                    include.sort();
-                    include.dedup();
-                }
+                merged.keep_deleted |= options.keep_deleted;
+                widen(&mut merged.topics, options.topics);
                 MirrorChange::Update { source: Some(source), options: Some(merged) }
             }
         };
@@ -292,7 +324,7 @@ impl Failback<'_> {
             let name = &pair.local.name;
             let result = match fenced(&view, pair) {
                 Some((version, ends)) => self
-                    .save(pair, &ends, &mut waiter)
+                    .compare_retrying(pair, Some(&ends), &mut waiter)
                     .await
                     .inspect(|it| truncations.push((version, it.offsets.clone()))),
                 None => Err(KafkaError::new(ErrorCode::RequestTimedOut, pending_state(&view, name)).into()),
@@ -313,16 +345,16 @@ impl Failback<'_> {
         self.await_copying(results).await
     }
 
-    async fn save(
+    async fn compare_retrying(
         &self,
         pair: &Pair<'_>,
-        ends: &[Offset],
+        fenced_ends: Option<&[Offset]>,
         waiter: &mut Waiter<'_>,
     ) -> Result<Truncation, AdminError> {
         loop {
-            match self.compare(pair, Some(ends)).await {
-                Err(error) => waiter.retry(error).await?,
-                saved => return saved,
+            match self.compare(pair, fenced_ends).await {
+                Err(error) if !self.request.dry_run => waiter.retry(error).await?,
+                result => return result,
             }
         }
     }

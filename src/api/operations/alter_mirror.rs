@@ -100,7 +100,6 @@ fn authorized_command(cx: &RequestContext, request: &AlterMirrorRequest) -> Resu
     Ok(command)
 }
 
-/// Returns `None` for the changes of brokers, which are in the server log.
 fn audit_event(command: &MirrorCommand) -> Option<String> {
     let action = match &command.change {
         MirrorChange::Create { source, .. } => &format!("create with source {}", source.bootstrap_servers),
@@ -122,7 +121,7 @@ fn audit_event(command: &MirrorCommand) -> Option<String> {
         MirrorChange::Fence(_) => "fence",
         MirrorChange::Unfence(_) => "unfence",
         MirrorChange::Truncate(_) => "truncate",
-        MirrorChange::Broker(_) => return None,
+        MirrorChange::Broker(change) => change.audit_action()?,
     };
     Some(format!("mirror {}: {action}", command.mirror))
 }

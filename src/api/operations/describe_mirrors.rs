@@ -1,12 +1,14 @@
 //! DescribeMirrors: the mirrors in this broker's image, and the progress of its own work on them.
 
+use std::collections::BTreeSet;
+
 use super::alter_mirror::failed;
 use crate::api::controller_gate::require_cluster;
 use crate::api::errors::invalid_request;
 use crate::api::{Api, On, RequestContext};
 use crate::controller::ApiError;
 use crate::schema::messages::mirror::{DescribeMirrorsRequest, MirrorResponse};
-use crate::schema::mirror::{BrokerMirrorReport, MirrorQuery};
+use crate::schema::mirror::{BrokerMirrorReport, MirrorQuery, SyncStatus};
 use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 
@@ -20,18 +22,23 @@ impl Api for DescribeMirrors {
     const ON: On = On::Broker;
 
     async fn handle(cx: &RequestContext, request: DescribeMirrorsRequest) -> MirrorResponse {
-        describe(cx, &request).map_or_else(|error| failed(&error), |report| MirrorResponse::ok(&report))
+        describe(cx, &request).await.map_or_else(|error| failed(&error), |report| MirrorResponse::ok(&report))
     }
 }
 
-fn describe(cx: &RequestContext, request: &DescribeMirrorsRequest) -> Result<BrokerMirrorReport, ApiError> {
+async fn describe(
+    cx: &RequestContext,
+    request: &DescribeMirrorsRequest,
+) -> Result<BrokerMirrorReport, ApiError> {
     // The mirror's coordinator needs the whole report of every broker.
     let is_node = cx.is_allowed(Operation::ClusterAction, Resource::Cluster);
     if !is_node {
         require_cluster(cx, Operation::Describe)?;
     }
     let query: MirrorQuery = request.body().map_err(invalid_request)?;
-    let mut report = cx.broker.mirroring().ok_or(ErrorCode::BrokerNotAvailable)?.report(&query);
+    let mirroring = cx.broker.mirroring().ok_or(ErrorCode::BrokerNotAvailable)?;
+    let locked = || ApiError::new(ErrorCode::RequestTimedOut, "A partition is waiting for its disk.");
+    let mut report = mirroring.query_in_time(query).await.ok_or_else(locked)?;
     if !is_node {
         omit_denied(cx, &mut report);
     }
@@ -40,14 +47,46 @@ fn describe(cx: &RequestContext, request: &DescribeMirrorsRequest) -> Result<Bro
 
 fn omit_denied(cx: &RequestContext, report: &mut BrokerMirrorReport) {
     let is_visible = |topic: &str| cx.is_allowed(Operation::Describe, Resource::Topic(topic));
-    report.topics.retain(|topic| is_visible(&topic.name));
-    for sync in report.mirrors.iter_mut().filter_map(|mirror| mirror.sync.as_mut()) {
+    let hidden: Vec<_> = report.topics.extract_if(.., |topic| !is_visible(&topic.name)).collect();
+    for entry in &mut report.mirrors {
+        let Some(sync) = &mut entry.sync else { continue };
+        omit_denied_causes(cx, &entry.mirror.name, sync);
         sync.skipped_topics.retain(|topic, _| is_visible(topic));
         sync.written_after_promotion.retain(|topic, _| is_visible(topic));
         sync.promotion_blockers.retain(|topic, _| is_visible(topic));
-        sync.groups.retain(|it| cx.is_allowed(Operation::Describe, Resource::Group(&it.group)));
+        sync.has_hidden_topics =
+            hidden.iter().any(|it| it.topic.mirror == entry.mirror.name && it.topic.state.is_copy());
+        let denied =
+            sync.groups.extract_if(.., |it| !cx.is_allowed(Operation::Describe, Resource::Group(&it.group)));
+        let read: BTreeSet<String> =
+            denied.filter(|it| it.source_members > 0).flat_map(|it| it.topics).collect();
+        sync.read_by_hidden_groups = read.into_iter().filter(|topic| is_visible(topic)).collect();
         for group in &mut sync.groups {
             group.topics.retain(|topic| is_visible(topic));
+        }
+    }
+}
+
+/// An error may name any topic of the mirror, also one that the query leaves out, or any group of the source.
+fn omit_denied_causes(cx: &RequestContext, mirror: &str, sync: &mut SyncStatus) {
+    let image = cx.broker.image();
+    let copies = image.mirrored_topics().filter(|it| it.mirror == mirror);
+    let sees_topics = copies
+        .filter_map(|it| image.topics().get_by_id(it.id))
+        .all(|it| cx.is_allowed(Operation::Describe, Resource::Topic(&it.name)));
+    let sees_group = |name: &str| cx.is_allowed(Operation::Describe, Resource::Group(name));
+    let sees_groups = sees_group("*") && sync.groups.iter().all(|it| sees_group(&it.group));
+    for text in sync.errors.iter_mut().chain(sync.promotion_blockers.values_mut()) {
+        if !sees_groups && text.starts_with(SyncStatus::GROUP_ERROR) {
+            *text = format!("{}: the details need Describe on all groups", SyncStatus::GROUP_ERROR);
+        }
+    }
+    for text in &mut sync.errors {
+        if !sees_topics
+            && !text.starts_with(SyncStatus::GROUP_ERROR)
+            && let Some((duty, _)) = text.split_once(':')
+        {
+            *text = format!("{duty}: the details need Describe on all mirrored topics");
         }
     }
 }

@@ -113,6 +113,17 @@ pub(super) fn fetch(hard: &Hard, fetch: &OffsetFetch) -> Result<Vec<FetchedTopic
         // A share group commits nothing; what it had before it was one can be looked at.
         Some(Group::Classic(_) | Group::Share(_)) | None => {}
     }
+    // A consumer that does not require stable offsets may not know UNSTABLE_OFFSET_COMMIT, but it retries this error.
+    let has_placeholder = |topic: &FetchTopic| {
+        let stored = |index: &PartitionIndex| hard.offsets.get(&fetch.group, &topic.name, *index);
+        topic.partitions.iter().filter_map(stored).any(|it| it.offset == 0)
+    };
+    if !fetch.require_stable
+        && mirror::hold::is_provisional(hard, &fetch.group)
+        && fetch.topics.iter().flatten().any(has_placeholder)
+    {
+        return Err(ErrorCode::CoordinatorLoadInProgress);
+    }
     let offsets = hard.offsets.of(&fetch.group);
     Ok(match &fetch.topics {
         Some(topics) => topics.iter().map(|topic| fetch_topic(hard, fetch, offsets, topic)).collect(),

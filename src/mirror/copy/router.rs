@@ -15,7 +15,7 @@ use super::mirror_copy::MirrorCopy;
 use super::source_broker::{SourceBroker, Turn};
 use super::{LedTopic, Task};
 use crate::admin::AdminClient;
-use crate::mirror::source;
+use crate::mirror::{source, stale_broker};
 use crate::schema::api::metadata_response::MetadataResponseTopic;
 use crate::schema::mirror::{Failure, FailureCause, TopicState};
 use crate::types::{ErrorCode, FastMap, Ms, NodeId, TopicId};
@@ -54,7 +54,8 @@ pub(super) async fn run(mirror: &Arc<MirrorCopy>) {
         client: Arc::new(Mutex::new(Arc::new(client))),
         brokers: Mutex::default(),
     };
-    tokio::join!(router.keep_assigned(), router.watch_ends());
+    let current_client = || Some(Arc::clone(&*router.client.lock()));
+    tokio::join!(router.keep_assigned(), router.watch_ends(), stale_broker::watch(&current_client));
 }
 
 fn report_unreachable(mirror: &MirrorCopy, error: &str) {

@@ -13,7 +13,7 @@ use crate::admin::AdminClient;
 use crate::client::Backoff;
 use crate::env::Signal;
 use crate::metadata::MetadataImage;
-use crate::mirror::{MirrorContext, source};
+use crate::mirror::{MirrorContext, source, stale_broker};
 use crate::replica::Partition;
 use crate::schema::mirror::SourceAccess;
 use crate::types::{ErrorCode, NodeId, PartitionIndex, TopicId, TopicName};
@@ -60,10 +60,12 @@ impl Route {
         let running = Arc::clone(&route);
         context.env.tasks.spawn("mirror-forward-route", async move {
             let retired = running.retired.token();
+            let current_client = || running.state.lock().client.clone();
             tokio::select! {
                 biased;
                 () = retired.cancelled() => {}
                 () = running.serve_lookups() => {}
+                () = stale_broker::watch(&current_client) => {}
             }
         });
         Some(route)

@@ -20,6 +20,7 @@ use self::round::{GroupOutcome, Outcomes, Round};
 use self::source_groups::{Listing, SOURCE_TIMEOUT, SourceReader};
 use super::context::MirrorContext;
 use super::source::{self, in_time, printable};
+use super::stale_broker;
 use crate::admin::{AdminClient, AdminError};
 use crate::coordinator::group::mirror::rpc::{GroupsCall, ShardCall};
 use crate::coordinator::routing::CONSUMER_OFFSETS;
@@ -73,7 +74,7 @@ fn blockers(outcomes: &Outcomes) -> BTreeMap<Option<TopicId>, String> {
         for (topic, why) in own.chain(outcome.as_ref().err().map(|why| (&None, why))) {
             blockers
                 .entry(*topic)
-                .or_insert_with(|| printable(&format!("Group {name} is not synced: {why}")));
+                .or_insert_with(|| printable(&format!("{}: {name}: {why}", SyncStatus::GROUP_ERROR)));
         }
     }
     blockers
@@ -248,6 +249,7 @@ impl GroupSync {
             None => Arc::new(in_time(SOURCE_TIMEOUT, Box::pin(self.connect(&access, cluster_id))).await?),
         };
         *self.client.lock() = Some((access, Arc::clone(&client)));
+        stale_broker::avoid(&client).await?;
         let listing = source_groups::list(&client, selected).await?;
         Ok((client, listing))
     }

@@ -6,11 +6,12 @@ use super::acl_plan::{self, ACLS_MAX, Scope, is_allow};
 use super::source_reads::ask;
 use super::{MirrorCoordinator, Reasons, expect_none};
 use crate::admin::{AdminClient, Target};
+use crate::config::internal_topics::INTERNAL_TOPICS;
 use crate::metadata::MetadataImage;
 use crate::metadata::acls::Acl;
 use crate::mirror::source::printable;
 use crate::schema::api::DescribeAclsRequest;
-use crate::schema::mirror::{BrokerChange, Mirror, SourceAcl};
+use crate::schema::mirror::{BrokerChange, Mirror, NameFilter, SourceAcl};
 use crate::types::ErrorCode;
 
 const ACLS_PER_COMMAND: usize = 1000;
@@ -50,14 +51,18 @@ impl MirrorCoordinator {
     fn scopes(&self, image: &MetadataImage, mirror: &Mirror) -> Result<(Scope, Scope), String> {
         let (mut topics, mut groups) =
             (Scope::new(mirror.options.topics.compile()?), Scope::new(mirror.options.groups.compile()?));
-        for topic in image.topics().iter().filter(|it| !it.name.starts_with("__")) {
+        // An ACL on `*` covers the internal topics, which also hold the state of the groups outside the mirror.
+        if mirror.options.groups != NameFilter::default() {
+            topics.foreign.extend(INTERNAL_TOPICS.map(str::to_owned));
+        }
+        for topic in image.topics().iter().filter(|it| !INTERNAL_TOPICS.contains(&&*it.name)) {
             let name = topic.name.to_string();
             match image.mirrored_topic(topic.id) {
                 Some(entry) if self.owns(&entry) => {
                     topics.switched.extend((!entry.state.is_copy()).then(|| name.clone()));
                     topics.mirrored.insert(name);
                 }
-                None if topics.filter.matches(&name) => {}
+                None if topics.filter.matches(&name) && !name.starts_with("__") => {}
                 _ => _ = topics.foreign.insert(name),
             }
         }

@@ -12,6 +12,7 @@ use super::topics::originals;
 use super::{LocalTopic, MirrorCoordinator};
 use crate::admin::{AdminClient, Target};
 use crate::mirror::source::SourceError;
+use crate::mirror::stale_broker;
 use crate::schema::mirror::{StepDone, TopicChange, TopicState};
 use crate::types::{Offset, WriteBug};
 
@@ -81,6 +82,7 @@ impl MirrorCoordinator {
         drained: &[LocalTopic],
     ) -> Result<BTreeMap<String, Vec<Option<Offset>>>, SourceError> {
         let client = self.source().await?;
+        stale_broker::avoid(&client).await?;
         let names: Vec<&str> = drained.iter().map(LocalTopic::name).collect();
         let listing = list_named(&client, Target::Any, &names).await?;
         // A setting that cannot be copied does not block a promotion. A missing partition fails the comparison of the ends.

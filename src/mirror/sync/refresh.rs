@@ -11,6 +11,7 @@ use super::source_reads::{Listing, ask, list_all};
 use super::{LISTED_MAX, MirrorCoordinator, has_user};
 use crate::admin::{AdminClient, users};
 use crate::mirror::source::{SourceError, printable};
+use crate::mirror::stale_broker;
 use crate::schema::mirror::{Mirror, MirrorOptions, SourceAccess, SourceAcl, TopicState};
 
 const INTERVAL_KEY: &str = "mirror.metadata.refresh.interval.ms";
@@ -107,6 +108,7 @@ impl MirrorCoordinator {
 
     async fn list_source(&self) -> Result<(Arc<AdminClient>, Listing), SourceError> {
         let client = self.source().await?;
+        stale_broker::avoid(&client).await?;
         let listing = list_all(&client).await?;
         Ok((client, listing))
     }

@@ -47,7 +47,9 @@ impl LocalTopic {
             (image.configs().of(&ConfigResource::topic(self.name())), BTreeMap::new());
         for (key, value) in wanted {
             if current.get(key).map(|it| &**it) == value.as_deref()
-                || (keeps_deleted && settings::is_retention(key))
+                || (keeps_deleted
+                    && settings::is_retention(key)
+                    && settings::may_delete_more(current, key, value.as_deref()))
             {
                 continue;
             }

@@ -86,6 +86,22 @@ pub(crate) enum BrokerChange {
     Groups(Vec<GroupChange>),
 }
 
+impl BrokerChange {
+    /// The words before each changed name in the audit log. `None` for leader epochs and group locations, which are routine.
+    pub(crate) fn audit_action(&self) -> Option<&'static str> {
+        match self {
+            BrokerChange::AddTopics(_) => Some("create topic"),
+            BrokerChange::Topics(changes) => {
+                changes.iter().any(|it| !matches!(it.1, TopicChange::RaiseEpochs(_))).then_some("alter topic")
+            }
+            BrokerChange::Acls { remove, .. } if remove.is_empty() => Some("add"),
+            BrokerChange::Acls { add, .. } if add.is_empty() => Some("remove"),
+            BrokerChange::Acls { .. } => Some("add or remove"),
+            BrokerChange::Groups(_) => None,
+        }
+    }
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SourceTopic {
     pub(crate) name: String,

@@ -78,7 +78,7 @@ pub(crate) struct SyncStatus {
     /// The time since the last complete sync of topics, and of groups.
     pub(crate) topics_age_ms: Option<Ms>,
     pub(crate) groups_age_ms: Option<Ms>,
-    /// The errors that are being retried.
+    /// The errors that are being retried. No topic or group is named before the first colon.
     pub(crate) errors: Vec<String>,
     /// The reason, by name, for each selected source topic that is not mirrored.
     pub(crate) skipped_topics: BTreeMap<String, String>,
@@ -89,6 +89,17 @@ pub(crate) struct SyncStatus {
     /// SCRAM users of the source that this cluster lacks.
     pub(crate) missing_users: Vec<String>,
     pub(crate) groups: Vec<GroupStatus>,
+    /// The topics that are read at the source by a group that the user may not describe.
+    #[serde(default)]
+    pub(crate) read_by_hidden_groups: Vec<String>,
+    /// The report omits copies that the user may not describe.
+    #[serde(default)]
+    pub(crate) has_hidden_topics: bool,
+}
+
+impl SyncStatus {
+    /// The start of each error and promotion blocker that names a group.
+    pub(crate) const GROUP_ERROR: &'static str = "Cannot sync a group";
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use super::Accuracy::{self, Clamped, Exact, Provisional};
 use super::GroupMirror;
 use super::MirrorPhase::{self, Following, Moved};
 use super::rpc::{GroupWrite, GroupsResult, LocalGroup, Position, ShardCall};
-use crate::coordinator::group::command::OffsetFetch;
+use crate::coordinator::group::command::{FetchTopic, OffsetFetch};
 use crate::coordinator::group::control::test_shard::{TOKEN, TOPIC_ID, TestShard, heartbeat, join};
 use crate::coordinator::group::{Command, GroupShard, Reply, offsets};
 use crate::coordinator::shard::{Entry, Producer, Shard as _};
@@ -183,6 +183,12 @@ fn consumers_do_not_read_a_placeholder() {
     for (accuracy, error) in [(Provisional, ErrorCode::UnstableOffsetCommit), (Exact, ErrorCode::None)] {
         assert!(shard.copy(Following, accuracy, 0));
         assert_eq!(offsets::fetch(&shard.hard, &fetch).unwrap()[0].partitions[0].error, error);
+    }
+    let topics = Some(vec![FetchTopic { name: "t".into(), id: TOPIC, partitions: vec![0] }]);
+    let fetch = OffsetFetch { topics, require_stable: false, ..fetch };
+    for (accuracy, error) in [(Provisional, Some(ErrorCode::CoordinatorLoadInProgress)), (Exact, None)] {
+        assert!(shard.copy(Following, accuracy, 0));
+        assert_eq!(offsets::fetch(&shard.hard, &fetch).err(), error);
     }
 }
 
