@@ -61,7 +61,7 @@ class Applications:
         self.producers: list[SequenceProducer] = []
 
     def start_producers(self, name: str, login: Login) -> list[SequenceProducer]:
-        started = [kind(f"{name}-{kind.__name__}", TOPIC, login, self.scratch) for kind in (JavaProducer, LibrdkafkaProducer)]
+        started: list[SequenceProducer] = [kind(f"{name}-{kind.__name__}", TOPIC, login, self.scratch) for kind in (JavaProducer, LibrdkafkaProducer)]
         self.producers += started
         return started
 
