@@ -323,12 +323,12 @@ fn held_batches_are_forwarded_when_the_promotion_is_abandoned() {
 #[test]
 fn a_produce_waits_for_memory() {
     while_forwarding(|mut rig| async move {
-        let all = rig.forwarder.try_reserve(64 << 20).unwrap();
+        let all = rig.forwarder.memory(&rig.partition).try_acquire_many_owned(64 << 20).unwrap();
         assert_eq!(rig.call(batch(0)).await, Err(ErrorCode::RequestTimedOut));
         let id = rig.send(batch(0)).await;
         assert!(timeout(Duration::from_secs(1), rig.forwarded.recv()).await.is_err());
         drop(all);
         rig.accept(0, id).await;
-        assert!(rig.forwarder.try_reserve(64 << 20).is_some());
+        assert!(rig.forwarder.memory(&rig.partition).try_acquire_many_owned(64 << 20).is_ok());
     });
 }

@@ -37,6 +37,8 @@ pub(super) struct LogReader<'a> {
     unread: Range<Offset>,
     batches: Bytes,
     records: VecDeque<LogRecord>,
+    /// The offsets of the batch of the last returned record.
+    pub(super) batch: Range<Offset>,
 }
 
 impl<'a> LogReader<'a> {
@@ -47,7 +49,15 @@ impl<'a> LogReader<'a> {
         partition: TopicPartition,
         unread: Range<Offset>,
     ) -> Self {
-        LogReader { client, partition, leader, unread, batches: Bytes::new(), records: VecDeque::new() }
+        LogReader {
+            client,
+            partition,
+            leader,
+            unread,
+            batches: Bytes::new(),
+            records: VecDeque::new(),
+            batch: 0..0,
+        }
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<LogRecord>, AdminError> {
@@ -108,6 +118,7 @@ impl<'a> LogReader<'a> {
                 });
             }
         }
+        self.batch = header.base_offset()..header.next_offset();
         self.unread.start = self.unread.start.max(header.next_offset());
         self.batches.advance(batch.bytes().len());
         Ok(())

@@ -9,6 +9,7 @@ mod manage;
 mod mirrors_test;
 mod overview;
 mod readiness;
+mod record_check;
 mod requests;
 mod switch;
 mod waiting;

@@ -26,6 +26,12 @@ pub(super) fn blockers(view: &MirrorView) -> BTreeMap<String, Vec<String>> {
                 .push(format!("group {} has {members} at the source", group.group));
         }
     }
+    for topic in fresh.iter().flat_map(|it| &it.read_by_hidden_groups) {
+        readers
+            .entry(topic)
+            .or_default()
+            .push(format!("a group that this user may not describe reads {topic} at the source"));
+    }
     let mut blockers = BTreeMap::new();
     for topic in view.topics.iter().filter(|it| !is_writable(it)) {
         let mut reasons = Vec::new();

@@ -23,8 +23,11 @@ fn rejected((code, message): (ErrorCode, String)) -> AdminError {
     KafkaError::new(code, message).into()
 }
 
-/// Merges the reports of the brokers that respond. Fails if none does, or if the query names a mirror that does not exist.
-pub(crate) async fn describe(client: &AdminClient, query: &MirrorQuery) -> Result<Overview, AdminError> {
+/// The reports of the brokers that respond, and the errors of the others. Fails if none responds.
+pub(super) async fn reports(
+    client: &AdminClient,
+    query: &MirrorQuery,
+) -> Result<(Vec<BrokerMirrorReport>, BTreeMap<NodeId, AdminError>), AdminError> {
     let brokers = at_any_broker(client, || client.broker_ids()).await?;
     let request = DescribeMirrorsRequest::new(query, client.timeout_ms());
     let mut calls = Vec::new();
@@ -39,6 +42,12 @@ pub(crate) async fn describe(client: &AdminClient, query: &MirrorQuery) -> Resul
         let error = errors.into_values().min_by_key(AdminError::is_retriable);
         return Err(error.unwrap_or_else(|| AdminError::Unreachable("No broker is online".to_owned())));
     }
+    Ok((reports, errors))
+}
+
+/// Merges the reports of the brokers that respond. Fails if none does, or if the query names a mirror that does not exist.
+pub(crate) async fn describe(client: &AdminClient, query: &MirrorQuery) -> Result<Overview, AdminError> {
+    let (reports, errors) = reports(client, query).await?;
     let unreachable = errors.into_iter().map(|(broker, error)| (broker, error.to_string())).collect();
     let overview = Overview { unreachable, ..merge(reports) };
     match &query.mirror {

@@ -105,6 +105,11 @@ pub(crate) async fn promote(
     // With all topics promoted one by one, the request is still needed to end the discovery.
     let mut must_send = is_whole && view.mirror.new_topics.is_some();
     while must_send || !view.topics.iter().all(is_writable) {
+        if is_whole && view.sync.as_ref().is_some_and(|it| it.has_hidden_topics) {
+            let why =
+                "Promoting the whole mirror needs Describe on all of its topics. Select some with --topics";
+            return Err(KafkaError::new(ErrorCode::TopicAuthorizationFailed, why).into());
+        }
         let distinct: BTreeSet<_> = blockers(&view).into_values().flatten().collect();
         let mut reasons = Vec::from_iter(distinct);
         if reasons.is_empty() && is_whole {

@@ -22,7 +22,7 @@ use crate::api::internal_topics::is_internal;
 use crate::api::transactions::{Looked, Verified, verify_produce};
 use crate::api::{Answer, Begun, On, RequestContext, Response, Served, Wait};
 use crate::metadata::MetadataImage;
-use crate::mirror::forward::{Forwarder, ProducedBatch};
+use crate::mirror::forward::ProducedBatch;
 use crate::replica::{
     Acks, Append, AppendError, INLINE_BYTES_MAX, MEDIUM_BYTES_MAX, Partition, ProduceWaitSlot,
 };
@@ -116,7 +116,7 @@ enum Pause {
     /// The batch is expensive to decompress.
     Validate { partition: Arc<Partition>, records: Bytes, decompressed_bytes_max: usize },
     /// The forwarder has no memory left for the batch.
-    Reserve { forwarder: Arc<Forwarder>, bytes: usize, plan: Box<AppendPlan> },
+    Reserve { memory: Arc<tokio::sync::Semaphore>, bytes: usize, plan: Box<AppendPlan> },
 }
 
 type Validated = Result<AppendPlan, ValidateError>;
@@ -155,9 +155,9 @@ impl Appending {
                     self.cx.broker.tasks.give_way().await;
                     None
                 }
-                Pause::Reserve { forwarder, bytes, plan } => {
+                Pause::Reserve { memory, bytes, plan } => {
                     if let Some(mirrored) = &mut self.mirrored {
-                        mirrored.reserve(&forwarder, bytes).await;
+                        mirrored.reserve(memory, bytes).await;
                     }
                     Some(Ok(*plan))
                 }
@@ -261,10 +261,10 @@ impl Appending {
                                             follows_failure: refused_before.is_some(),
                                         };
                                         let bytes = batch.memory_bytes();
-                                        if mirrored.must_wait(forwarder, bytes) {
-                                            let (forwarder, plan) =
-                                                (Arc::clone(forwarder), Box::new(batch.plan));
-                                            return Some(Pause::Reserve { forwarder, bytes, plan });
+                                        let memory = forwarder.memory(&partition);
+                                        if mirrored.must_wait(&memory, bytes) {
+                                            let plan = Box::new(batch.plan);
+                                            return Some(Pause::Reserve { memory, bytes, plan });
                                         }
                                         is_queued = true;
                                         mirrored.submit(

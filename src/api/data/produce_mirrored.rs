@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::produce::{ACKS_WAIT_MIN, describe};
@@ -47,15 +47,21 @@ impl MirroredProduce {
     }
 
     /// Reserves memory for the next batch. True if that takes a call of [`MirroredProduce::reserve`].
-    pub(super) fn must_wait(&mut self, forwarder: &Forwarder, bytes: usize) -> bool {
+    pub(super) fn must_wait(&mut self, memory: &Arc<Semaphore>, bytes: usize) -> bool {
         // The batch for which the request waited may have been rejected since.
-        let reserved = self.reserved.take().filter(|permit| permit.num_permits() == bytes);
-        self.reserved = reserved.or_else(|| forwarder.try_reserve(bytes));
+        let reserved = self
+            .reserved
+            .take()
+            .filter(|permit| permit.num_permits() == bytes && Arc::ptr_eq(permit.semaphore(), memory));
+        self.reserved = reserved.or_else(|| Arc::clone(memory).try_acquire_many_owned(bytes as u32).ok());
         self.reserved.is_none() && Instant::now() < self.memory_deadline
     }
 
-    pub(super) async fn reserve(&mut self, forwarder: &Forwarder, bytes: usize) {
-        self.reserved = timeout_at(self.memory_deadline, forwarder.reserve(bytes)).await.ok().flatten();
+    pub(super) async fn reserve(&mut self, memory: Arc<Semaphore>, bytes: usize) {
+        self.reserved = timeout_at(self.memory_deadline, memory.acquire_many_owned(bytes as u32))
+            .await
+            .ok()
+            .and_then(Result::ok);
     }
 
     /// Queues a batch. The offsets are unknown until [`MirroredProduce::complete`].

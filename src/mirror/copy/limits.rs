@@ -13,6 +13,9 @@ pub(super) const FETCH_BYTES: usize = (4 << 20) - FETCH_BYTES_MIN;
 pub(super) const FETCH_BYTES_MAX: usize = 48 << 20;
 /// A backfill keeps this much in flight for each millisecond of the round trip.
 const BYTES_PER_ROUND_TRIP_MS: usize = 900 << 10;
+/// A full response ends with a partial batch, which is fetched again. Smaller fetches spend more of the throttle on those,
+/// and larger ones make the partitions that wait for their turn look stalled.
+const BACKFILL_GRANT_SECONDS: f64 = 1.0;
 /// A partition pauses when two such amounts are above its high watermark.
 const UNCOMMITTED_BYTES: usize = 8 << 20;
 
@@ -76,7 +79,11 @@ impl Throttle {
             // The rate may rise, and an advance may be refunded.
             return Err(Duration::from_secs_f64((-balance / self.bytes_per_second).clamp(0.001, 0.1)));
         }
-        let granted = wanted.min(self.burst() as usize).max(1);
+        let limit = match traffic {
+            Traffic::Tail => self.burst(),
+            Traffic::Backfill => self.bytes_per_second * BACKFILL_GRANT_SECONDS,
+        };
+        let granted = wanted.min(limit as usize).max(1);
         if traffic == Traffic::Backfill {
             self.total -= granted as f64;
         }
@@ -142,6 +149,18 @@ mod tests {
         assert!((9_900_000..=10_100_000).contains(&total), "{total}");
         throttle.record(Traffic::Tail, 1, 200_000, 100_000);
         assert!(throttle.admit(Traffic::Tail, 1, 101_000).is_err());
+    }
+
+    #[test]
+    fn partial_batches_take_little_of_the_rate() {
+        let (mut throttle, mut copied) = (Throttle::new(5_000_000, 0), 0);
+        for now in (0..100_000).step_by(10) {
+            if let Ok(granted) = throttle.admit(Traffic::Backfill, FETCH_BYTES, now) {
+                throttle.record(Traffic::Backfill, granted, granted, now);
+                copied += granted / 1_000_000;
+            }
+        }
+        assert!((470..=500).contains(&copied), "{copied} batches of 1 MB");
     }
 
     #[test]

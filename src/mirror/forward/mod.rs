@@ -29,11 +29,12 @@ use crate::schema::mirror::{MirroredTopic, TopicState};
 use crate::types::{ErrorCode, FastMap, PartitionIndex, TopicId};
 use crate::wire::batch::BatchHeader;
 
-/// The memory for all queued batches of a broker.
+/// The memory for the queued batches of one mirror on a broker.
 const MEMORY_BYTES: usize = 64 << 20;
 /// What a queued batch is charged besides its records.
 const BATCH_OVERHEAD_BYTES: usize = 1024;
-const BATCHES_MAX: usize = MEMORY_BYTES / BATCH_OVERHEAD_BYTES;
+/// During a switch, a queue has batches from two budgets.
+const BATCHES_MAX: usize = 2 * MEMORY_BYTES / BATCH_OVERHEAD_BYTES;
 
 type PartitionKey = (TopicId, PartitionIndex);
 
@@ -43,7 +44,7 @@ fn key_of(partition: &Partition) -> PartitionKey {
 
 pub(crate) struct Forwarder {
     context: Arc<MirrorContext>,
-    memory: Arc<Semaphore>,
+    memory: Mutex<BTreeMap<String, Arc<Semaphore>>>,
     queues: RwLock<FastMap<PartitionKey, QueueHandle>>,
     /// Spares ordinary produces the lock of `queues`.
     has_queues: AtomicBool,
@@ -61,7 +62,7 @@ impl Forwarder {
     pub(crate) fn new(context: Arc<MirrorContext>) -> Arc<Forwarder> {
         Arc::new(Forwarder {
             context,
-            memory: Arc::new(Semaphore::new(MEMORY_BYTES)),
+            memory: Mutex::default(),
             queues: RwLock::default(),
             has_queues: AtomicBool::new(false),
             routes: Mutex::default(),
@@ -166,13 +167,20 @@ impl Forwarder {
         Err(AppendError { message: Some(message), ..ErrorCode::PolicyViolation.into() })
     }
 
-    /// Reserves [`ProducedBatch::memory_bytes`], unless that would have to wait.
-    pub(crate) fn try_reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.memory).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
-    }
-
-    pub(crate) async fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.memory).acquire_many_owned(u32::try_from(bytes).ok()?).await.ok()
+    /// The budget for [`ProducedBatch::memory_bytes`]. Each mirror has its own, so that a dead source cannot block the others.
+    /// Stopped topics share one.
+    pub(crate) fn memory(&self, partition: &Partition) -> Arc<Semaphore> {
+        let topic = partition.mirrored();
+        let mirror = topic.as_ref().map_or("", |it| it.mirror.as_str());
+        let mut budgets = self.memory.lock();
+        if let Some(budget) = budgets.get(mirror) {
+            return Arc::clone(budget);
+        }
+        // Every permit holds a reference, so this removes only unused budgets.
+        budgets.retain(|_, it| Arc::strong_count(it) > 1);
+        let budget = Arc::new(Semaphore::new(MEMORY_BYTES));
+        budgets.insert(mirror.to_owned(), Arc::clone(&budget));
+        budget
     }
 
     /// Queues a batch behind the partition's earlier ones. It is carried out even if the receiver is dropped.
