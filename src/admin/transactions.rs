@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::items::{Partition, PartitionResults, TopicPartitions, at_leaders, has_code, only};
-use super::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
+use super::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target, mirrors};
 use crate::schema::api::describe_producers_request::TopicRequest;
 use crate::schema::api::describe_producers_response::ProducerState;
 use crate::schema::api::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -11,6 +11,7 @@ use crate::schema::api::{
     DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest,
     WriteTxnMarkersRequest,
 };
+use crate::schema::mirror::{MirrorQuery, TopicState};
 use crate::schema::text;
 use crate::types::{ErrorCode, NodeId};
 
@@ -135,6 +136,8 @@ pub(crate) async fn find_hanging(
     if ids.is_empty() {
         return Ok(found);
     }
+    let copies = mirrored_copies(client).await;
+    found.retain(|(topic, _), _| !copies.contains(topic));
     for listing in list(client, &[], &Vec::from_iter(ids)).await? {
         let transaction = describe(client, &listing.id).await;
         if has_code(&transaction, ErrorCode::TransactionalIdNotFound) {
@@ -151,12 +154,24 @@ pub(crate) async fn find_hanging(
     Ok(found)
 }
 
+/// The topics whose transactions belong to the source of a mirror. Empty if the cluster or the user's rights cannot tell.
+async fn mirrored_copies(client: &AdminClient) -> BTreeSet<String> {
+    let overview = Box::pin(mirrors::describe(client, &MirrorQuery::default())).await.unwrap_or_default();
+    let copies =
+        overview.topics().filter(|it| !matches!(it.topic.state, TopicState::Stopped | TopicState::Fenced));
+    copies.map(|it| it.name.clone()).collect()
+}
+
 /// Writes an abort marker for the open transaction of `producer`, without its coordinator.
 pub(crate) async fn write_abort_marker(
     client: &AdminClient,
     partition: &Partition,
     producer: &ProducerState,
 ) -> Result<(), AdminError> {
+    if mirrored_copies(client).await.contains(&partition.0) {
+        let why = format!("Topic {} is a mirror's copy. Abort the transaction at the source", partition.0);
+        return Err(KafkaError::new(ErrorCode::PolicyViolation, why).into());
+    }
     let topic = WritableTxnMarkerTopic {
         name: text(&partition.0).into(),
         partition_indexes: vec![partition.1],
