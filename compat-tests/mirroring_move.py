@@ -161,7 +161,7 @@ def test_a_secured_kafka_cluster_moves_under_load(ends: Callable[[Cluster], Clus
 
     with java_properties(mirror_login) as file:
         # The first address is that of the broker that is killed.
-        guide = Guide("migrating", ottla, {"kafka-1:9092,kafka-2:9092": f"{kafka.addresses[2]},{kafka.addresses[1]}", "kafka.properties": file})
+        guide = Guide("migrating", ottla, {"kafka-1:9092": kafka.addresses[2], "kafka.properties": file})
         guide.run("create", "--acls")
     until("the missing user is named", lambda: "app" in (ottla.describe("move")["missing_users"] or []))
     assert mirror_login.password not in guide.run("describe")

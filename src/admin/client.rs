@@ -31,6 +31,8 @@ const UNREACHABLE_RETRY_MAX: Duration = Duration::from_secs(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// How many advertised brokers are tried at once when no bootstrap server responds.
 const FALLBACK_BROKERS_MAX: usize = 64;
+/// The longest DNS name, with a port.
+const ADDRESS_BYTES_MAX: usize = 260;
 
 /// Where a request goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -156,6 +158,14 @@ impl AdminClient {
         }
     }
 
+    /// Up to `count` advertised addresses that are valid as bootstrap servers.
+    pub(crate) fn broker_addresses(&self, count: usize) -> Vec<String> {
+        let is_valid = |it: &String| {
+            it.len() <= ADDRESS_BYTES_MAX && !it.contains(',') && super::settings::parse_address(it).is_some()
+        };
+        self.brokers.lock().values().map(Address::to_string).filter(is_valid).take(count).collect()
+    }
+
     fn is_source(&self) -> bool {
         self.source_cluster_id.is_some()
     }
@@ -216,7 +226,7 @@ impl AdminClient {
             link.connection.call(0, request, Instant::now() + self.timeout + RESPONSE_MARGIN).await;
         response.map_err(|error| match (error, api_name(R::KEY), &link.address) {
             (CallError::Lost(why), api, address) => AdminError::Disconnected(format!(
-                "{address} closed the connection during {api} ({why}). Apache Kafka and older ottla releases do not support this request"
+                "{address} closed the connection during {api} ({why}). The broker may have stopped. Apache Kafka and older ottla releases do not support this request"
             )),
             (error, api, address) => AdminError::Disconnected(format!("{api} at {address} failed: {error}")),
         })

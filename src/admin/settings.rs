@@ -34,7 +34,7 @@ impl std::fmt::Display for Address {
 }
 
 /// Parses `[SCHEME://]HOST[:PORT]`.
-fn parse_address(entry: &str) -> Option<Address> {
+pub(super) fn parse_address(entry: &str) -> Option<Address> {
     let plain = entry.split_once("://").map_or(entry, |(_, address)| address).trim_end_matches('/');
     let is_ipv6 = |text: &str| text.parse::<Ipv6Addr>().is_ok();
     let lacks_port = match plain.rsplit_once(':') {

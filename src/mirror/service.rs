@@ -124,12 +124,17 @@ impl Mirroring {
         if !self.context.image().has_mirrors() {
             return Some(BrokerMirrorReport::default());
         }
+        self.query_in_time(MirrorQuery::default()).await
+    }
+
+    /// [`Mirroring::report`] for a request. A hung disk blocks one thread, however often clients poll.
+    pub(crate) async fn query_in_time(self: &Arc<Self>, query: MirrorQuery) -> Option<BrokerMirrorReport> {
         let reporting = async {
             let turn = Arc::clone(&self.reporting).lock_owned().await;
             let service = Arc::clone(self);
             let report = move || {
                 let _turn = turn;
-                service.report(&MirrorQuery::default())
+                service.report(&query)
             };
             self.context.env.tasks.run_blocking(report).await
         };

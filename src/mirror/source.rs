@@ -58,7 +58,16 @@ pub(crate) async fn connect(
     access: &SourceAccess,
     cluster_id: Option<&str>,
 ) -> Result<AdminClient, SourceError> {
+    let (mut access, image) = (access.clone(), context.image());
+    let stored = image.mirrors().find(|it| {
+        Some(it.source_cluster_id.as_str()) == cluster_id && it.bootstrap_servers == access.bootstrap_servers
+    });
+    for address in stored.iter().flat_map(|it| &it.source_brokers) {
+        if !access.bootstrap_servers.split(',').any(|it| it.trim() == address) {
+            access.bootstrap_servers = format!("{address},{}", access.bootstrap_servers);
+        }
+    }
     let settings =
-        source_config::client_settings(access, &context.system_properties).map_err(SourceError::Other)?;
+        source_config::client_settings(&access, &context.system_properties).map_err(SourceError::Other)?;
     Ok(Box::pin(AdminClient::connect_to_source(&context.env, &settings, cluster_id)).await?)
 }

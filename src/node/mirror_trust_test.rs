@@ -45,6 +45,26 @@ fn an_isolated_source_broker_supplies_neither_settings_nor_the_end_of_a_promotio
 }
 
 #[test]
+fn a_new_connection_finds_the_source_without_its_bootstrap_server() {
+    runtime(1).block_on(async {
+        let net = SimNet::new(Rng::new(1), 2);
+        let source = Cluster::start(&net, "source", 3, "").await;
+        let target = Cluster::start(&net, "target", 1, "").await;
+        source.create("a", &[]).await;
+        target.mirror(&source, MirrorOptions::default()).await;
+        until("the brokers are stored", &|| {
+            target.nodes[0].image().mirror("dr").unwrap().source_brokers.len() == 3
+        })
+        .await;
+        target.hosts[0].cut(&source.hosts[0]);
+        let options = MirrorOptions::default();
+        let check = SourceCheck { mirror: "dr".to_owned(), source: None, options, for_forwarding: false };
+        let checked = Box::pin(target.nodes[0].broker.mirroring().unwrap().check_source(check)).await;
+        assert!(checked.unwrap().topics.contains_key("a"));
+    });
+}
+
+#[test]
 fn copied_topics_and_acls_are_audited() {
     with_clusters(1, async |net, source, _| {
         let target = Cluster::start(net, "audited", 1, "audit.log.path=/logs/audit.log").await;

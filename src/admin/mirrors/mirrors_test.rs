@@ -59,6 +59,7 @@ fn copied(partition: i32, high_watermark: Offset) -> PartitionStatus {
 fn report(topic: MirroredTopic, partitions: Vec<PartitionStatus>) -> BrokerMirrorReport {
     let mirror = Mirror {
         name: "m".to_owned(),
+        source_brokers: Vec::new(),
         bootstrap_servers: String::new(),
         source_cluster_id: "a".to_owned(),
         options: MirrorOptions::default(),

@@ -12,13 +12,14 @@ use super::{LISTED_MAX, MirrorCoordinator, has_user};
 use crate::admin::{AdminClient, users};
 use crate::mirror::source::{SourceError, printable};
 use crate::mirror::stale_broker;
-use crate::schema::mirror::{Mirror, MirrorOptions, SourceAccess, SourceAcl, TopicState};
+use crate::schema::mirror::{BrokerChange, Mirror, MirrorOptions, SourceAccess, SourceAcl, TopicState};
 
 const INTERVAL_KEY: &str = "mirror.metadata.refresh.interval.ms";
 /// Bounds the rate of rounds while the metadata keeps changing.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// Listing users is optional, and the source logs each denial.
 const USERS_RETRY: Duration = Duration::from_secs(300);
+const STORED_BROKERS_MAX: usize = 8;
 
 /// What one round passes to the next.
 #[derive(Default)]
@@ -76,7 +77,8 @@ impl MirrorCoordinator {
         let (mut topics, mut acls, mut verdicts) = (Ok(()), Ok(()), Vec::new());
         match &listed {
             Some(Ok((client, listing))) => {
-                let added = self.add_new_topics(client, listing).await;
+                let stored = self.store_brokers(mirror, client).await;
+                let added = stored.and(self.add_new_topics(client, listing).await);
                 topics = added.and(self.update_copies(client, listing, &copies).await);
                 acls = self.sync_acls(client, &mut history.obsolete_acls).await;
                 if is_following && history.users_failed_at.is_none_or(|at| at.elapsed() >= USERS_RETRY) {
@@ -111,6 +113,17 @@ impl MirrorCoordinator {
         stale_broker::avoid(&client).await?;
         let listing = list_all(&client).await?;
         Ok((client, listing))
+    }
+
+    /// A broker that is merely missing causes no change, because it is probably restarting.
+    async fn store_brokers(&self, mirror: &Mirror, client: &AdminClient) -> Result<(), String> {
+        let addresses = client.broker_addresses(STORED_BROKERS_MAX);
+        if addresses.iter().all(|it| mirror.source_brokers.contains(it)) {
+            return Ok(());
+        }
+        let change =
+            BrokerChange::SourceBrokers { found_through: mirror.bootstrap_servers.clone(), addresses };
+        self.context.alter(&self.mirror, change).await.map(drop)
     }
 
     async fn find_missing_users(&self, client: &AdminClient) -> Result<(), SourceError> {

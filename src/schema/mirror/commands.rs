@@ -84,6 +84,10 @@ pub(crate) enum BrokerChange {
         remove: Vec<SourceAcl>,
     },
     Groups(Vec<GroupChange>),
+    SourceBrokers {
+        found_through: String,
+        addresses: Vec<String>,
+    },
 }
 
 impl BrokerChange {
@@ -97,7 +101,7 @@ impl BrokerChange {
             BrokerChange::Acls { remove, .. } if remove.is_empty() => Some("add"),
             BrokerChange::Acls { add, .. } if add.is_empty() => Some("remove"),
             BrokerChange::Acls { .. } => Some("add or remove"),
-            BrokerChange::Groups(_) => None,
+            BrokerChange::Groups(_) | BrokerChange::SourceBrokers { .. } => None,
         }
     }
 }

@@ -15,6 +15,8 @@ pub(crate) const ABORTED_MAX: usize = 10_000;
 pub(crate) struct Mirror {
     pub(crate) name: String,
     pub(crate) bootstrap_servers: String,
+    /// Some advertised addresses of the source, which stand in for bootstrap servers that are down.
+    pub(crate) source_brokers: Vec<String>,
     pub(crate) source_cluster_id: String,
     pub(crate) options: MirrorOptions,
     /// The state in which new source topics start: mirroring, paused or forwarding. `None` after a switch of the whole mirror, which ends

@@ -31,6 +31,7 @@ pub(super) fn new_mirror(
     Mirror {
         name: name.to_owned(),
         bootstrap_servers: source.bootstrap_servers.clone(),
+        source_brokers: Vec::new(),
         source_cluster_id: source_cluster_id.to_owned(),
         options: options.clone(),
         new_topics: Some(TopicState::Mirroring),
@@ -56,7 +57,11 @@ pub(super) fn create(
     }
     if let Some(old) = facts.image.mirror(name) {
         // A retry after a lost response succeeds.
-        let is_retry = Mirror { created_at: old.created_at, ..mirror.clone() } == *old
+        let is_retry = Mirror {
+            created_at: old.created_at,
+            source_brokers: old.source_brokers.clone(),
+            ..mirror.clone()
+        } == *old
             && facts.image.mirror_source(name).as_ref() == Some(source);
         let exists = ApiError::new(ErrorCode::DuplicateResource, format!("Mirror '{name}' already exists."));
         return if is_retry { Ok(()) } else { Err(exists) };
@@ -96,13 +101,28 @@ pub(super) fn update(
     source: Option<&SourceAccess>,
     options: Option<&MirrorOptions>,
 ) -> Result<(), ApiError> {
+    let is_readdressed = source.is_some_and(|it| it.bootstrap_servers != old.bootstrap_servers);
     let mirror = Mirror {
         bootstrap_servers: source.map_or(&old.bootstrap_servers, |it| &it.bootstrap_servers).clone(),
+        source_brokers: if is_readdressed { Vec::new() } else { old.source_brokers.clone() },
         options: options.unwrap_or(&old.options).clone(),
         ..old.clone()
     };
     batch.push(store(batch.before.image, &mirror, source)?);
     Ok(())
+}
+
+/// Ignores addresses that were found through earlier bootstrap servers, which may have belonged to another listener.
+pub(super) fn set_source_brokers(
+    batch: &mut Batch<'_>,
+    old: &Mirror,
+    found_through: &str,
+    addresses: &[String],
+) {
+    if old.bootstrap_servers == found_through {
+        let mirror = Mirror { source_brokers: addresses.to_vec(), ..old.clone() };
+        batch.push(set_new_topics(batch.before.image, &mirror, mirror.new_topics));
+    }
 }
 
 /// Validates the settings that can be updated, and returns their records.

@@ -76,6 +76,9 @@ fn for_broker(batch: &mut Batch<'_>, mirror: &Mirror, change: &BrokerChange, now
             }
         }
         BrokerChange::Acls { add, remove } => acls::sync(batch, mirror, add, remove, rng),
+        BrokerChange::SourceBrokers { found_through, addresses } => {
+            lifecycle::set_source_brokers(batch, mirror, found_through, addresses);
+        }
         BrokerChange::Groups(changes) => {
             for change in changes {
                 batch.item(&change.group, &mut |facts| move_group(facts.image, &mirror.name, change));
