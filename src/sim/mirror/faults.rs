@@ -2,20 +2,19 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::World;
-use super::site::Host;
+use super::site::{Host, Site};
 use crate::sim::client::Client;
 use crate::sim::leaders;
 use crate::sim::node::PORT;
 
 const INTERVAL_MS_MAX: u64 = 5000;
 const DURATION_MS_MAX: u64 = 4000;
+const SWITCH_FAULTS_MAX: usize = 3;
 const MOVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The sender and the receiver.
@@ -25,8 +24,6 @@ type Link<'a> = (&'a Host, &'a Host);
 pub(super) struct Faults {
     /// How many more faults may begin.
     pub(super) budget: Cell<u64>,
-    /// Notified when a topic enters a state of a switch. Those are too short for random timing to hit.
-    pub(super) switching: Arc<Notify>,
     /// The number of overlapping faults that block each link.
     blocked: RefCell<BTreeMap<(String, String), i32>>,
 }
@@ -56,22 +53,27 @@ impl World {
     /// Injects one fault after another. Returns only if a node does not stop or start.
     pub(super) async fn inject_faults(&self) -> Result<(), String> {
         loop {
-            let interval = Duration::from_millis(self.below(INTERVAL_MS_MAX));
-            if timeout(interval, self.faults.switching.notified()).await.is_ok() {
-                self.sleep_up_to(30).await;
-                if self.below(3) > 0 {
-                    continue;
-                }
-            }
+            self.sleep_up_to(INTERVAL_MS_MAX).await;
             if let Some(left) = self.faults.budget.get().checked_sub(1) {
                 self.faults.budget.set(left);
-                self.inject_fault().await?;
+                self.inject_fault(self.below(2) as usize).await?;
             }
         }
     }
 
-    async fn inject_fault(&self) -> Result<(), String> {
-        let side = self.below(2) as usize;
+    /// Injects faults while a site is in the states of a switch, which are too short for random timing to hit.
+    pub(super) async fn disturb_switches(&self, side: usize) -> Result<(), String> {
+        for _ in 0..SWITCH_FAULTS_MAX {
+            for _ in 0..=self.below(3) {
+                self.sites[side].switching.notified().await;
+                self.sleep_up_to(20).await;
+            }
+            self.inject_fault(side).await?;
+        }
+        std::future::pending().await
+    }
+
+    async fn inject_fault(&self, side: usize) -> Result<(), String> {
         let (near, far) = (&self.sites[side].hosts, &self.sites[1 - side].hosts);
         let host = &near[self.below(3) as usize];
         let (alone, mut between) = (std::slice::from_ref(host), links(near, far));
@@ -114,7 +116,7 @@ impl World {
                 // Another fault may prevent the move.
                 let _ = timeout(MOVE_TIMEOUT, moved).await;
             }
-            _ => self.interrupt_node(host, &note).await?,
+            _ => self.interrupt_node(&self.sites[side], host, &note).await?,
         }
         note("has recovered");
         Ok(())
@@ -126,7 +128,7 @@ impl World {
         self.faults.set_blocked(links, false);
     }
 
-    async fn interrupt_node(&self, host: &Host, note: &dyn Fn(&str)) -> Result<(), String> {
+    async fn interrupt_node(&self, site: &Site, host: &Host, note: &dyn Fn(&str)) -> Result<(), String> {
         let Some(mut machine) = host.machine.try_lock().ok().filter(|it| it.is_running()) else {
             return Ok(());
         };
@@ -156,6 +158,6 @@ impl World {
         }
         self.sleep_up_to(DURATION_MS_MAX).await;
         machine.heal();
-        if machine.is_running() { Ok(()) } else { self.start(host, &mut machine).await }
+        if machine.is_running() { Ok(()) } else { self.start(site, host, &mut machine).await }
     }
 }

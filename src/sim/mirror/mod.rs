@@ -69,10 +69,12 @@ pub fn run(seed: u64) -> Outcome {
     let run = async {
         let model = model.get_or_init(|| Model::new(&options.base, Arc::new(SimClock::new()), true));
         let world = World::new(&options, model, &history);
-        let parts: [LocalBoxFuture<'_, Result<(), String>>; 4] = [
+        let parts: [LocalBoxFuture<'_, Result<(), String>>; 6] = [
             Box::pin(world.run_script(SwitchKind::first_of(seed))),
             Box::pin(world.inject_faults()),
             Box::pin(world.inject_faults()),
+            Box::pin(world.disturb_switches(0)),
+            Box::pin(world.disturb_switches(1)),
             Box::pin(world.watch()),
         ];
         let first = FuturesUnordered::from_iter(parts).next().await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::faults::{links, slow_down};
 use super::history::{CONSUMED, TRIMMED};
@@ -52,6 +52,9 @@ impl World {
             self.start_site(a).await?;
         }
         self.allow_faults();
+        // The command is killed at any point, and must continue when it runs again.
+        let lifetime = Duration::from_millis(self.below(2000));
+        timeout(lifetime, self.fail_back(a, b)).await.unwrap_or(Ok(()))?;
         self.fail_back(a, b).await?;
         self.check_saved(a).await?;
         self.copy(b, a, TRIMMED.0 + 2).await?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use tokio::sync::{Mutex, MutexGuard, watch};
+use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 
 use super::World;
 use crate::admin::{AdminClient, AdminError, ClientSettings};
@@ -46,6 +46,8 @@ pub(super) struct Site {
     pub(super) hosts: [Host; 3],
     /// Its model is not consulted, because those checkers assume that only clients write records and offsets.
     pub(super) cx: Context,
+    /// Notified when a topic enters a state of a switch or a failback.
+    pub(super) switching: Arc<Notify>,
 }
 
 impl Site {
@@ -67,7 +69,7 @@ impl Site {
             options: Arc::new(options.base.clone()),
             phase: watch::channel(Phase::Work).1,
         };
-        Site { name, hosts, cx }
+        Site { name, hosts, cx, switching: Arc::default() }
     }
 
     pub(super) fn access(&self) -> SourceAccess {
@@ -89,16 +91,17 @@ impl Site {
 impl World {
     pub(super) async fn start_site(&self, site: &Site) -> Result<(), String> {
         let mut machines = site.machines().await;
-        let starts = site.hosts.iter().zip(&mut machines).map(|(host, machine)| self.start(host, machine));
+        let starts =
+            site.hosts.iter().zip(&mut machines).map(|(host, machine)| self.start(site, host, machine));
         join_all(starts).await.into_iter().collect()
     }
 
-    pub(super) async fn start(&self, host: &Host, machine: &mut Machine) -> Result<(), String> {
+    pub(super) async fn start(&self, site: &Site, host: &Host, machine: &mut Machine) -> Result<(), String> {
         let name = host.name.clone();
         Box::pin(machine.start()).await.map_err(|why| format!("{name} does not start: {why}"))?;
         self.model.started();
         let Some(node) = machine.node() else { return Ok(()) };
-        let (model, switching) = (self.model.clone(), Arc::clone(&self.faults.switching));
+        let (model, switching) = (self.model.clone(), Arc::clone(&site.switching));
         node.subscribe(Box::new(move |delta, image| {
             for topic in image.topics().iter() {
                 for (index, partition) in topic.iter() {
