@@ -342,7 +342,7 @@ impl AdminClient {
     }
 
     /// Connects [`Target::Any`] to the broker that responds first. False if none responds, or if there is no choice.
-    pub(super) async fn replace_bootstrap_link(&self) -> bool {
+    pub(crate) async fn replace_bootstrap_link(&self) -> bool {
         let known: Vec<Address> = self.brokers.lock().values().cloned().collect();
         if self.dialer.is_some() || (known.len() == 1 && known == self.bootstrap) {
             return false;

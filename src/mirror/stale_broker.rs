@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::source::in_time;
 use crate::admin::{AdminClient, AdminError, Target};
@@ -38,7 +38,14 @@ pub(super) async fn watch(current: &(dyn Fn() -> Option<Arc<AdminClient>> + Sync
 }
 
 async fn compare_brokers(client: &AdminClient, limit: Duration) -> Result<(), AdminError> {
-    let brokers = in_time(limit, Box::pin(client.broker_ids())).await?;
+    let mut brokers = in_time(limit, Box::pin(client.broker_ids())).await;
+    // A reconnect would wait for a frozen bootstrap server beyond the limit, and so never try another broker.
+    if matches!(brokers, Err(AdminError::Disconnected(_)))
+        && timeout(limit, Box::pin(client.replace_bootstrap_link())).await.unwrap_or(false)
+    {
+        brokers = in_time(limit, Box::pin(client.broker_ids())).await;
+    }
+    let brokers = brokers?;
     if brokers.len() < 2 {
         return Ok(());
     }

@@ -15,13 +15,7 @@ fn an_isolated_source_broker_supplies_neither_settings_nor_the_end_of_a_promotio
         let net = SimNet::new(Rng::new(1), 2);
         let mut source = Cluster::start(&net, "source", 3, "").await;
         let target = Cluster::start(&net, "target", 1, "").await;
-        let new = topics::NewTopic {
-            partitions: None,
-            replication_factor: None,
-            assignment: vec![vec![1, 2, 3]],
-            configs: Vec::new(),
-        };
-        topics::create(&source.admin, "a", &new, false).await.unwrap();
+        source.create_on("a", &[1, 2, 3]).await;
         target.mirror(&source, MirrorOptions::default()).await;
         for other in &source.hosts[1..] {
             source.hosts[0].cut(other);
@@ -61,6 +55,21 @@ fn a_new_connection_finds_the_source_without_its_bootstrap_server() {
         let check = SourceCheck { mirror: "dr".to_owned(), source: None, options, for_forwarding: false };
         let checked = Box::pin(target.nodes[0].broker.mirroring().unwrap().check_source(check)).await;
         assert!(checked.unwrap().topics.contains_key("a"));
+    });
+}
+
+#[test]
+fn a_frozen_bootstrap_server_does_not_stop_the_sync() {
+    runtime(1).block_on(async {
+        let net = SimNet::new(Rng::new(1), 2);
+        let source = Cluster::start(&net, "source", 3, "").await;
+        let target = Cluster::start(&net, "target", 1, "").await;
+        source.create_on("a", &[2]).await;
+        target.mirror(&source, MirrorOptions::default()).await;
+        until("the first round ends", &|| target.status().topics_age_ms.is_some()).await;
+        source.hosts[0].cut(&target.hosts[0]);
+        source.configure("a", "retention.ms", Some("-1")).await;
+        until("the new retention is copied", &|| target.setting("a", "retention.ms") == "-1").await;
     });
 }
 

@@ -103,6 +103,16 @@ impl Cluster {
         topics::create(&self.admin, topic, &new, false).await.unwrap();
     }
 
+    async fn create_on(&self, topic: &str, replicas: &[i32]) {
+        let new = topics::NewTopic {
+            partitions: None,
+            replication_factor: None,
+            assignment: vec![replicas.to_vec()],
+            configs: Vec::new(),
+        };
+        topics::create(&self.admin, topic, &new, false).await.unwrap();
+    }
+
     async fn configure(&self, topic: &str, key: &str, value: Option<&str>) {
         let operation = if value.is_some() { ConfigOperation::Set } else { ConfigOperation::Delete };
         let change = ConfigChange { key: key.to_owned(), operation, value: value.map(str::to_owned) };
