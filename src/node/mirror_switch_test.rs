@@ -154,3 +154,26 @@ fn a_full_forwarding_queue_leaves_other_mirrors_their_memory() {
         assert_eq!(permits.map(|it| it.is_ok()), [true, true, false]);
     });
 }
+
+#[test]
+fn a_failback_keeps_old_records_unless_the_topics_own_mirror_copied_all() {
+    for (keep_deleted, successor) in
+        [(false, None), (true, None), (false, Some("dr")), (false, Some("other"))]
+    {
+        with_clusters(1, async |net, source, target| {
+            target.mirror(source, MirrorOptions { keep_deleted, ..MirrorOptions::default() }).await;
+            fail_over(target).await;
+            if let Some(name) = successor {
+                mirrors::change(&target.admin, "dr", MirrorChange::Delete, false).await.unwrap();
+                let mut options = MirrorOptions::default();
+                options.topics.include.push("b".to_owned());
+                let source_cluster_id = source.nodes[0].broker.cluster_id.to_string();
+                let create = MirrorChange::Create { source: access(SOURCE), source_cluster_id, options };
+                mirrors::change(&target.admin, name, create, false).await.unwrap();
+            }
+            assert!(fail_back(net, source, target, Some("a")).await[0].result.is_ok());
+            let back = source.nodes[0].image().mirror("back").unwrap();
+            assert_eq!(back.options.keep_deleted, keep_deleted || successor.is_some());
+        });
+    }
+}

@@ -129,9 +129,8 @@ pub(crate) async fn failback(
                 options.topics = original.mirror.options.topics.clone();
             }
         }
-        // Following the other cluster's log start would delete the records that it never copied. A deleted mirror may have skipped some.
-        options.keep_deleted =
-            theirs.mirrors.is_empty() || theirs.mirrors.iter().any(|it| it.mirror.options.start_at.is_some());
+        // Following the other cluster's log start would delete the records that it never copied.
+        options.keep_deleted = pairs.iter().any(|it| may_lack_old_records(&theirs, it.copy));
         Box::pin(run.prepare_mirror(&ours, source, options)).await?;
     }
     if !request.dry_run && results.values().any(Result::is_ok) {
@@ -170,6 +169,13 @@ pub(crate) async fn cancel_failback(
         }
     }
     Ok(result)
+}
+
+/// The options of a deleted mirror are unknown. `keep_deleted` may stand for the `start_at` of a mirror before an earlier failback.
+fn may_lack_old_records(theirs: &Overview, copy: &MirroredTopic) -> bool {
+    let mut mirrors = theirs.mirrors.iter().map(|it| &it.mirror);
+    let original = mirrors.find(|it| it.name == copy.mirror && it.created_at <= copy.created_at);
+    original.is_none_or(|it| it.options.start_at.is_some() || it.options.keep_deleted)
 }
 
 /// Adds to the selection of an earlier, partial failback, which alone would never find a new topic.
