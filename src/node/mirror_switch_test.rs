@@ -177,3 +177,20 @@ fn a_failback_keeps_old_records_unless_the_topics_own_mirror_copied_all() {
         });
     }
 }
+
+#[test]
+fn a_failback_raises_an_inherited_retention_and_does_not_lower_it() {
+    runtime(1).block_on(async {
+        let net = SimNet::new(Rng::new(1), 2);
+        let source = Cluster::start(&net, "source", 1, "").await;
+        let target = Cluster::start(&net, "target", 1, "").await;
+        source.create("a", &[]).await;
+        target.mirror(&source, MirrorOptions { keep_deleted: true, ..MirrorOptions::default() }).await;
+        fail_over(&target).await;
+        target.configure("a", "retention.bytes", Some("1000000")).await;
+        target.configure("a", "retention.ms", Some("-1")).await;
+        assert!(fail_back(&net, &source, &target, None).await[0].result.is_ok());
+        until("the retention is raised", &|| source.setting("a", "retention.ms") == "-1").await;
+        assert_eq!(source.setting("a", "retention.bytes"), "");
+    });
+}

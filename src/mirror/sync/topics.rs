@@ -6,6 +6,8 @@ use super::settings::{self, Settings};
 use super::source_reads::{ListedTopic, Listing};
 use super::{LISTED_MAX, LocalTopic, MirrorCoordinator, Reasons, expect_none};
 use crate::admin::AdminClient;
+use crate::config::Props;
+use crate::metadata::configs::ConfigMap;
 use crate::metadata::{ConfigResource, MetadataImage};
 use crate::schema::mirror::{BrokerChange, SourceTopic, TopicChange, TopicState};
 
@@ -39,6 +41,7 @@ impl LocalTopic {
     fn setting_changes(
         &self,
         image: &MetadataImage,
+        defaults: &ConfigMap,
         wanted: Settings,
         problems: &mut Reasons,
     ) -> BTreeMap<String, Option<String>> {
@@ -46,10 +49,12 @@ impl LocalTopic {
         let (current, mut changes) =
             (image.configs().of(&ConfigResource::topic(self.name())), BTreeMap::new());
         for (key, value) in wanted {
+            // After a failback, a copy may still inherit its retention.
+            let effective = if current.contains_key(key) { &**current } else { defaults };
             if current.get(key).map(|it| &**it) == value.as_deref()
                 || (keeps_deleted
                     && settings::is_retention(key)
-                    && settings::may_delete_more(current, key, value.as_deref()))
+                    && settings::may_delete_more(effective, key, value.as_deref()))
             {
                 continue;
             }
@@ -139,6 +144,8 @@ impl MirrorCoordinator {
         let image = self.context.image();
         let (mut changes, mut problems, mut budget) =
             (Vec::new(), Reasons::new(), self.partition_budget(&image));
+        let entries = layers.topic_entries(&Props::new()).into_iter();
+        let defaults: ConfigMap = entries.filter_map(|it| Some((it.name.into(), it.value?.into()))).collect();
         for copy in copies {
             let (Some(listed), Some(wanted)) = (copy.original(listing), settings.remove(copy.name())) else {
                 continue;
@@ -154,7 +161,7 @@ impl MirrorCoordinator {
                     Err(why) => drop(problems.insert(copy.name().to_owned(), why)),
                 }
             }
-            match wanted.map(|it| copy.setting_changes(&image, it, &mut problems)) {
+            match wanted.map(|it| copy.setting_changes(&image, &defaults, it, &mut problems)) {
                 Ok(values) if values.is_empty() => {}
                 Ok(values) => changes.push((version, TopicChange::Configure(values))),
                 Err(why) => drop(problems.insert(copy.name().to_owned(), why)),
