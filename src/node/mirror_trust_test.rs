@@ -104,6 +104,23 @@ fn a_wildcard_is_narrowed_if_it_would_cover_local_groups_or_reserved_topics() {
 }
 
 #[test]
+fn a_wildcard_does_not_reach_an_excluded_group() {
+    with_clusters(1, async |_, source, target| {
+        let grants = ["*", "g"].map(|name| acls::Acl {
+            pattern: acls::Pattern { resource_type: "GROUP", name: name.to_owned(), pattern_type: "LITERAL" },
+            ..acl("ALLOW", "ALL", "")
+        });
+        source.add_acls(&grants).await;
+        let mut options = MirrorOptions { copy_acls: true, ..MirrorOptions::default() };
+        options.groups.exclude.push("payroll".to_owned());
+        target.mirror(source, options).await;
+        let owned = || target.nodes[0].image().mirrored_acls("dr");
+        until("an ACL is copied", &|| !owned().is_empty()).await;
+        assert_eq!(Vec::from_iter(owned().into_iter().map(|it| it.resource_name)), ["g"]);
+    });
+}
+
+#[test]
 fn errors_name_no_topic_that_the_reader_may_not_describe() {
     with_clusters(1, async |net, source, target| {
         target.mirror(source, MirrorOptions::default()).await;

@@ -68,6 +68,8 @@ impl MirrorCoordinator {
         }
         let tracked = image.mirrored_groups(&self.mirror).into_iter().map(|it| it.0);
         (groups.mirrored, groups.foreign) = tracked.partition(|name| groups.filter.matches(name));
+        // The metadata does not list local groups, so each excluded pattern stands for the names that start like it.
+        groups.foreign.extend(mirror.options.groups.exclude.iter().cloned());
         Ok((topics, groups))
     }
 
