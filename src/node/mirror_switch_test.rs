@@ -1,5 +1,7 @@
 //! The commands that forward, promote and fail back, with restored logs, lagging brokers and limited rights.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use super::*;
 use crate::admin::{CoordinatorKind, Target};
 use crate::schema::api::ConsumerGroupHeartbeatRequest;
@@ -192,5 +194,36 @@ fn a_failback_raises_an_inherited_retention_and_does_not_lower_it() {
         assert!(fail_back(&net, &source, &target, None).await[0].result.is_ok());
         until("the retention is raised", &|| source.setting("a", "retention.ms") == "-1").await;
         assert_eq!(source.setting("a", "retention.bytes"), "");
+    });
+}
+
+#[test]
+fn a_failback_repeats_its_first_check_until_the_partition_has_a_leader() {
+    static IS_WAITING: AtomicBool = AtomicBool::new(false);
+    runtime(1).block_on(async {
+        let net = SimNet::new(Rng::new(1), 2);
+        let source = Cluster::start(&net, "source", 3, "").await;
+        let target = Cluster::start(&net, "target", 1, "").await;
+        source.create_on("a", &[3]).await;
+        target.mirror(&source, MirrorOptions::default()).await;
+        fail_over(&target).await;
+        for other in &source.hosts[..2] {
+            source.hosts[2].cut(other);
+            other.cut(&source.hosts[2]);
+        }
+        until("the leader is fenced", &|| source.nodes[0].image().brokers().unfenced().count() == 2).await;
+        let request = mirrors::SwitchRequest {
+            timeout: Duration::from_secs(120),
+            on_progress: |_| IS_WAITING.store(true, Ordering::Relaxed),
+            ..request("back", None)
+        };
+        let (cli, other) = (env(&net, "cli"), access("target-1:9092"));
+        let mut failback = Box::pin(mirrors::failback(&cli, &source.admin, &target.admin, &other, &request));
+        while !IS_WAITING.load(Ordering::Relaxed) {
+            let polled = tokio::time::timeout(Duration::from_millis(100), &mut failback).await;
+            assert!(polled.is_err(), "the failback gave up");
+        }
+        net.mend_all();
+        assert!(failback.await.unwrap()[0].result.is_ok());
     });
 }
