@@ -74,7 +74,9 @@ def ottla(cluster, *args, status=0):
 
 
 def groups(cluster, *args, status=0):
-    return json.loads(ottla(cluster, "groups", *args, "--json", status=status))
+    output = ottla(cluster, "groups", *args, "--json", status=status)
+    # The output of a failed command ends with its standard error, which warns of partitions that had no commit yet.
+    return json.loads(output.partition("\n")[0] if status else output)
 
 
 def described(cluster, group):
