@@ -40,6 +40,13 @@ async fn epoch_ends(
     results.map(|((_, index), end)| Ok((index, end?))).collect()
 }
 
+/// The leaders' log end offsets, which include uncommitted records.
+pub(super) async fn log_ends(client: &AdminClient, topic: &str) -> Result<Vec<Offset>, AdminError> {
+    let metadata = only(client.metadata(Some(&[topic.to_owned()])).await?.topics)?;
+    let epochs: Epochs = metadata.partitions.iter().map(|it| (it.partition_index, it.leader_epoch)).collect();
+    Ok(epoch_ends(client, topic, &epochs).await?.into_values().map(|(_, end)| end).collect())
+}
+
 /// The end of the shared records in each partition. `ends` are the local log ends, and `copied` is where the other cluster stopped copying.
 ///
 /// The local log may have lost copied records and reused their offsets, which its epochs show. That comparison holds only below

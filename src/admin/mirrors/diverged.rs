@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::common_prefix::log_ends;
 use super::log_reader::{Content, LogReader, LogRecord};
 use crate::admin::configs::{self, ConfigKind};
 use crate::admin::fetching::{EARLIEST, LATEST, list_offsets};
@@ -213,7 +214,13 @@ impl<'a> Diverged<'a> {
     async fn append_missing(&self, env: &Env, target: &str, is_uncommitted: bool) -> Result<u64, AdminError> {
         let (client, count, topic) = (self.client, self.partitions.len(), Arc::<str>::from(target));
         let starts = offsets_of(client, target, count, EARLIEST).await?;
+        let appended = Box::pin(log_ends(client, target)).await?;
         let ends = offsets_of(client, target, count, LATEST).await?;
+        // The uncommitted records of an interrupted pass cannot be read, and would be saved twice.
+        if appended.iter().zip(&ends).any(|(appended, committed)| appended > committed) {
+            let why = format!("Records in {target} are waiting for their replicas");
+            return Err(KafkaError::new(ErrorCode::OffsetNotAvailable, why).into());
+        }
         let leaders =
             Leaders::fetch(client, Some(&[self.topic.name.clone(), target.to_owned()]), false).await?;
         let (mut producer, mut queued_bytes) = (Producer::new(env, client, Codec::None, -1).await?, 0);
