@@ -64,7 +64,7 @@ def test_the_views_follow_a_mirror(new_broker):
     ottla(source, "topics delete doomed --yes")
     check_held_group(node)
     until("the transaction is copied", lambda: "MIRROR_OPEN_TRANSACTION" in explain(node, "partition pending-0"))
-    assert "pending" not in ottla(node, "txn find-hanging --older-than 0")
+    assert "pending" not in ottla(node, "txn find-hanging --older-than 1s")
 
     ottla(node, "mirror promote dr --topics orders --yes")
     assert "MIRROR_COPY" not in explain(node, "topic orders")

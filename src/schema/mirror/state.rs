@@ -16,6 +16,7 @@ pub(crate) struct Mirror {
     pub(crate) name: String,
     pub(crate) bootstrap_servers: String,
     /// Some advertised addresses of the source, which stand in for bootstrap servers that are down.
+    #[serde(default)]
     pub(crate) source_brokers: Vec<String>,
     pub(crate) source_cluster_id: String,
     pub(crate) options: MirrorOptions,
