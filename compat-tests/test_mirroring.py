@@ -281,7 +281,7 @@ def test_unchanged_acls_cause_no_controller_writes(source, new_broker, name):
     target = Site(new_broker("acls", AUTHORIZER | QUICK_REFRESH | {"metadata.max.idle.interval.ms": 0}))
     source.run(f"topics create {name}")
     source.run(f"acls add --topic {name} --operation Read" + "".join(f" --allow-principal User:reader-{it}" for it in range(500)))
-    target.run(f"mirror create standby --source {source.bootstrap} --topics {name} --acls")
+    target.run(f"mirror create standby --source {source.bootstrap} --topics {name} --groups {name} --acls")
     until("the ACLs are copied", lambda: target.run("acls list").count("User:reader-") == 500)
     until_synced(source, target, name, 1)
     before = metadata_end()
