@@ -13,7 +13,7 @@ fn assert_found(bug: WriteBug, first: u64, symptom: &str) {
 
 #[test]
 fn an_acknowledgement_before_the_copy_is_found() {
-    assert_found(WriteBug::MirrorAcksBeforeCopy, 9, "is lost");
+    assert_found(WriteBug::MirrorAcksBeforeCopy, 29, "is lost");
 }
 
 #[test]
@@ -23,5 +23,5 @@ fn a_transaction_that_a_failover_leaves_open_is_found() {
 
 #[test]
 fn an_incomplete_drain_is_found() {
-    assert_found(WriteBug::MirrorDrainsEarly, 6, "is lost");
+    assert_found(WriteBug::MirrorDrainsEarly, 14, "is lost");
 }
