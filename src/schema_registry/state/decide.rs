@@ -1,0 +1,92 @@
+//! Turns a command into records, without changing the state.
+
+use serde_json::json;
+
+use super::command::{Command, CommandResult, JsonObject};
+use super::error::RegistryError;
+use super::record::{KeyType, encode_settings};
+use super::references::SchemaParser;
+use super::register::Registration;
+use super::replay::RegistryState;
+use super::settings::{LEVEL_FIELD, Mode, checked_update};
+use super::subject::check_scope;
+use super::writer::{RecordWriter, SchemaRecord};
+
+/// `state` must have replayed the whole log. The result holds once all records are committed, in order and in any number of batches.
+pub(crate) fn decide(
+    state: &RegistryState,
+    command: &Command,
+    parser: &dyn SchemaParser,
+    now_ms: i64,
+) -> Result<(Vec<SchemaRecord>, CommandResult), RegistryError> {
+    let mut writer = RecordWriter::new(state);
+    let result = match command {
+        Command::Register { subject, request, normalize } => {
+            Registration::new(state, subject, request, *normalize, parser)?.write(&mut writer, now_ms)?
+        }
+        Command::DeleteVersion { subject, version, permanent } => {
+            writer.delete_version(subject, *version, *permanent)?
+        }
+        Command::DeleteSubject { subject, permanent } => writer.delete_subject(subject, *permanent)?,
+        Command::SetConfig { scope, update } => writer.set_config(scope, update)?,
+        Command::DeleteConfig { scope } => {
+            let old = state.config(scope, false).map_err(|_| RegistryError::subject_not_found(scope))?;
+            state.check_writable(scope)?;
+            writer.remove(&KeyType::Config.key(scope));
+            old.into()
+        }
+        Command::SetMode { scope, mode, force } => writer.set_mode(scope, Mode::parse(mode)?, *force)?,
+        Command::DeleteMode { scope } => {
+            let old = state.mode(scope, false).map_err(|_| RegistryError::subject_not_found(scope))?;
+            writer.remove(&KeyType::Mode.key(scope));
+            json!({"mode": old.name()})
+        }
+    };
+    Ok((writer.finish(), result))
+}
+
+impl RecordWriter<'_> {
+    fn set_config(&mut self, scope: &str, update: &JsonObject) -> Result<CommandResult, RegistryError> {
+        check_scope(scope)?;
+        let mut accepted = checked_update(scope, update)?;
+        self.state.check_writable(scope)?;
+        let old = self.state.own_config(scope).unwrap_or_default();
+        let mut new = old.clone();
+        new.extend(accepted.clone());
+        new.retain(|_, value| *value != "");
+        if new != old {
+            self.put(&KeyType::Config.key(scope), encode_settings(scope, new));
+            self.check_capacity()?;
+        }
+        if let Some(level) = accepted.remove(LEVEL_FIELD) {
+            accepted.insert("compatibility".to_owned(), level);
+        }
+        Ok(accepted.into())
+    }
+
+    fn set_mode(&mut self, scope: &str, mode: Mode, force: bool) -> Result<CommandResult, RegistryError> {
+        check_scope(scope)?;
+        let state = self.state;
+        if mode == Mode::Import && !force && state.effective_mode(scope) != Mode::Import {
+            let versions: Vec<_> =
+                state.schema_keys(scope).iter().filter_map(|key| state.served(key)).collect();
+            if versions.iter().any(|it| !it.deleted) {
+                let message = "Cannot import since found existing subjects. Delete them, or set force=true";
+                return Err(RegistryError::not_permitted(message.to_owned()));
+            }
+            // Tombstones have the effect of Confluent's CLEAR_SUBJECT, and keep it under compaction.
+            self.remove_unreferenced(&versions);
+        }
+        let mut fields = JsonObject::new();
+        fields.insert("mode".to_owned(), mode.name().into());
+        let old = state.own_mode(scope);
+        if old != Some(mode) {
+            self.put(&KeyType::Mode.key(scope), encode_settings(scope, fields.clone()));
+        }
+        // A full registry must be able to leave READONLY, in which nothing can be deleted.
+        if old.is_none() {
+            self.check_capacity()?;
+        }
+        Ok(fields.into())
+    }
+}

@@ -1,0 +1,130 @@
+//! Stored schemas, their GUIDs, and the versions that hold them.
+
+use std::sync::{Arc, OnceLock};
+
+use md5::{Digest, Md5};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::command::JsonObject;
+use super::contract::DataContract;
+use super::subject::{qualify, split_subject};
+use crate::schema_format::SchemaType;
+
+pub(crate) type Guid = [u8; 16];
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Reference {
+    pub(crate) name: String,
+    pub(crate) subject: String,
+    pub(crate) version: i32,
+}
+
+impl Reference {
+    /// A reference is in the context of the subject that holds it, unless it names another.
+    pub(crate) fn qualified_subject(&self, referrer: &str) -> String {
+        qualify(split_subject(referrer).0, &self.subject)
+    }
+}
+
+/// What an id names.
+#[derive(Debug)]
+pub(crate) struct StoredSchema {
+    pub(crate) schema_type: SchemaType,
+    pub(crate) text: Arc<str>,
+    pub(crate) references: Vec<Reference>,
+    pub(crate) guid: Guid,
+    pub(super) contract: DataContract,
+    /// Hashes of our canonical and normalized text. Without them, each registration would parse all versions of its subject.
+    pub(super) printed_hashes: [OnceLock<u64>; 2],
+}
+
+impl StoredSchema {
+    pub(super) fn new(
+        schema_type: SchemaType,
+        text: &str,
+        references: Vec<Reference>,
+        contract: DataContract,
+    ) -> Arc<StoredSchema> {
+        let mut md5 = Md5::new_with_prefix(text);
+        for reference in &references {
+            md5.update(&reference.name);
+            md5.update(&reference.subject);
+            md5.update(reference.version.to_be_bytes());
+        }
+        contract.hash(&mut md5);
+        let guid = md5.finalize().into();
+        Arc::new(StoredSchema {
+            schema_type,
+            text: text.into(),
+            references,
+            guid,
+            contract,
+            printed_hashes: Default::default(),
+        })
+    }
+}
+
+/// Equal GUIDs are not enough: they do not cover the type, and MD5 collisions are cheap.
+impl PartialEq for StoredSchema {
+    fn eq(&self, other: &StoredSchema) -> bool {
+        self.schema_type == other.schema_type
+            && self.text == other.text
+            && self.references == other.references
+            && self.contract == other.contract
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct SchemaVersion {
+    pub(crate) subject: Arc<str>,
+    pub(crate) version: i32,
+    pub(crate) id: i32,
+    pub(crate) deleted: bool,
+    pub(crate) schema: Arc<StoredSchema>,
+    pub(super) timestamp_ms: Option<i64>,
+    /// The GUID that another registry stored, if it is not the one that we compute.
+    pub(super) foreign_guid: Option<Guid>,
+    /// The record's other fields as `,"name":value` each, which a soft delete writes back.
+    pub(super) unknown_fields: Box<str>,
+}
+
+impl SchemaVersion {
+    pub(crate) fn context(&self) -> &str {
+        split_subject(&self.subject).0
+    }
+
+    pub(super) fn guids(&self) -> impl Iterator<Item = Guid> {
+        self.foreign_guid.into_iter().chain([self.schema.guid])
+    }
+
+    /// The entry of the REST API.
+    pub(crate) fn to_json(&self) -> JsonObject {
+        let guid = uuid::Uuid::from_bytes(self.foreign_guid.unwrap_or(self.schema.guid));
+        let mut entry = self.fields();
+        entry.insert("guid".to_owned(), guid.to_string().into());
+        entry
+    }
+
+    /// The fields that the entry and the record share.
+    pub(super) fn fields(&self) -> JsonObject {
+        let schema = &self.schema;
+        let fields = [
+            ("subject", json!(*self.subject)),
+            ("version", json!(self.version)),
+            ("id", json!(self.id)),
+            ("schemaType", json!(schema.schema_type.name())),
+            ("references", json!(Some(&schema.references).filter(|it| !it.is_empty()))),
+            ("metadata", schema.contract.metadata()),
+            ("ruleSet", schema.contract.rule_set()),
+            ("schema", json!(*schema.text)),
+            ("ts", json!(self.timestamp_ms)),
+            ("deleted", json!(self.deleted)),
+        ];
+        fields
+            .into_iter()
+            .filter(|(_, value)| !value.is_null())
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect()
+    }
+}
