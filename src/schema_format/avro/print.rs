@@ -1,0 +1,217 @@
+//! Prints a schema as Avro's Java library does. The GUID is a hash of this text, so every byte counts.
+//!
+//! A named type is defined at its first use. That can nest a chain of them to any depth, so the printer keeps its own stack.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+
+use super::model::{Attributes, AvroSchema, Field, Kind, Name, Node, NodeId};
+use crate::schema_format::json_text::{Json, write_string};
+use crate::schema_format::schema::PrintStyle;
+
+pub(super) fn schema(schema: &AvroSchema, style: PrintStyle) -> String {
+    let first = if style == PrintStyle::Resolved { 0 } else { schema.first_own };
+    let printer = Printer {
+        nodes: &schema.nodes,
+        to_define: (first..schema.nodes.len()).collect(),
+        full_names: schema.nodes.iter().map(Node::tag).collect(),
+        is_normalized: style == PrintStyle::Normalized,
+        ..Printer::default()
+    };
+    printer.print(schema.root)
+}
+
+/// Prints one named type for comparison, with the types inside it as names.
+pub(super) fn definition(nodes: &[Node], id: NodeId) -> String {
+    Printer { nodes, to_define: BTreeSet::from([id]), is_normalized: true, ..Printer::default() }.print(id)
+}
+
+/// The strings of `Type` and `Field` are the enclosing namespace.
+enum Step<'a> {
+    Type(NodeId, &'a str),
+    TypeEnd(&'a Node),
+    Field(&'a Field, &'a str),
+    FieldEnd(&'a Field),
+    ListEnd,
+}
+
+#[derive(Default)]
+struct Printer<'a> {
+    nodes: &'a [Node],
+    to_define: BTreeSet<NodeId>,
+    full_names: BTreeSet<&'a str>,
+    is_normalized: bool,
+    steps: Vec<Step<'a>>,
+    out: String,
+}
+
+impl<'a> Printer<'a> {
+    fn print(mut self, root: NodeId) -> String {
+        self.start_type(root, "");
+        while let Some(step) = self.steps.pop() {
+            match step {
+                Step::Type(id, namespace) => self.start_type(id, namespace),
+                Step::TypeEnd(node) => {
+                    self.properties(&node.attributes);
+                    self.aliases(&node.attributes, node.name.as_ref().map_or("", Name::namespace));
+                    self.out.push('}');
+                }
+                Step::Field(field, namespace) => {
+                    self.open('{');
+                    self.member("name", Some(&field.name));
+                    self.key("type");
+                    self.steps.extend([Step::FieldEnd(field), Step::Type(field.node, namespace)]);
+                }
+                Step::FieldEnd(field) => self.end_field(field),
+                Step::ListEnd => self.out.push(']'),
+            }
+        }
+        self.out
+    }
+
+    fn start_type(&mut self, id: NodeId, mut namespace: &'a str) {
+        let node = &self.nodes[id];
+        match (&node.name, &node.kind) {
+            (Some(name), _) if !self.to_define.remove(&id) => return self.reference(name, namespace),
+            (Some(_), _) | (_, Kind::Array(_) | Kind::Map(_)) => {}
+            (_, Kind::Union(branches)) => {
+                self.open_list();
+                return self.steps.extend(branches.iter().rev().map(|id| Step::Type(*id, namespace)));
+            }
+            (_, kind) if node.attributes.properties.is_empty() => return self.string(kind.keyword()),
+            _ => {}
+        }
+        self.open('{');
+        self.steps.push(Step::TypeEnd(node));
+        let is_error = matches!(node.kind, Kind::Record { is_error: true, .. });
+        self.member("type", Some(if is_error { "error" } else { node.kind.keyword() }));
+        if let Some(name) = &node.name {
+            self.member("name", Some(name.simple()));
+            self.member("namespace", Some(name.namespace()).filter(|own| *own != namespace));
+            self.member("doc", node.attributes.doc.as_deref());
+            namespace = name.namespace();
+        }
+        match &node.kind {
+            Kind::Fixed(size) => _ = write!(self.out, ",\"size\":{size}"),
+            Kind::Enum { symbols, default } => {
+                self.key("symbols");
+                self.open('[');
+                symbols.iter().for_each(|symbol| self.string(symbol));
+                self.out.push(']');
+                self.member("default", default.as_deref());
+            }
+            Kind::Array(item) | Kind::Map(item) => {
+                self.key(if matches!(node.kind, Kind::Map(_)) { "values" } else { "items" });
+                self.steps.push(Step::Type(*item, namespace));
+            }
+            Kind::Record { fields, .. } => {
+                self.key("fields");
+                self.open_list();
+                self.steps.extend(fields.iter().rev().map(|field| Step::Field(field, namespace)));
+            }
+            _ => {}
+        }
+    }
+
+    fn end_field(&mut self, field: &Field) {
+        self.member("doc", field.attributes.doc.as_deref());
+        if let Some(default) = &field.default {
+            self.key("default");
+            self.normalized(default.clone()).write(&mut self.out);
+        }
+        self.member("order", field.order);
+        self.aliases(&field.attributes, "");
+        self.properties(&field.attributes);
+        self.out.push('}');
+    }
+
+    fn reference(&mut self, name: &Name, namespace: &str) {
+        // A type without a namespace needs a leading dot where its bare name would mean another type.
+        if name.namespace().is_empty()
+            && self.full_names.contains(format!("{namespace}.{}", name.full).as_str())
+        {
+            self.string(&format!(".{}", name.full));
+        } else {
+            self.string(relative_name(&name.full, namespace));
+        }
+    }
+
+    fn aliases(&mut self, attributes: &Attributes, namespace: &str) {
+        if attributes.aliases.is_empty() {
+            return;
+        }
+        let mut aliases: Vec<&str> = attributes.aliases.iter().map(String::as_str).collect();
+        if self.is_normalized {
+            aliases.sort();
+        }
+        self.key("aliases");
+        self.open('[');
+        for alias in aliases {
+            match (namespace, alias.contains('.')) {
+                ("", _) => self.string(alias),
+                (_, true) => self.string(relative_name(alias, namespace)),
+                // Java omits the dot, but the stored text would then move the alias into the type's namespace.
+                (_, false) => self.string(&format!(".{alias}")),
+            }
+        }
+        self.out.push(']');
+    }
+
+    fn properties(&mut self, attributes: &Attributes) {
+        if let Json::Object(properties) = self.normalized(Json::Object(attributes.properties.clone())) {
+            for (key, value) in properties {
+                self.key(&key);
+                value.write(&mut self.out);
+            }
+        }
+    }
+
+    fn normalized(&self, mut json: Json) -> Json {
+        if self.is_normalized {
+            json.sort_keys();
+        }
+        json
+    }
+
+    fn member(&mut self, key: &str, value: Option<&str>) {
+        if let Some(value) = value {
+            self.key(key);
+            self.string(value);
+        }
+    }
+
+    fn key(&mut self, key: &str) {
+        self.string(key);
+        self.out.push(':');
+    }
+
+    fn string(&mut self, text: &str) {
+        self.separate();
+        write_string(&mut self.out, text);
+    }
+
+    fn open_list(&mut self) {
+        self.open('[');
+        self.steps.push(Step::ListEnd);
+    }
+
+    fn open(&mut self, bracket: char) {
+        self.separate();
+        self.out.push(bracket);
+    }
+
+    fn separate(&mut self) {
+        if !matches!(self.out.as_bytes().last(), None | Some(b'[' | b'{' | b':')) {
+            self.out.push(',');
+        }
+    }
+}
+
+/// Omits the enclosing namespace, unless that leaves a keyword.
+fn relative_name<'a>(full: &'a str, namespace: &str) -> &'a str {
+    match full.rsplit_once('.') {
+        Some((_, "record" | "enum" | "fixed" | "array" | "map" | "union")) => full,
+        Some((own, simple)) if own == namespace && Kind::primitive(simple).is_none() => simple,
+        _ => full,
+    }
+}
