@@ -1,0 +1,299 @@
+//! Converts options between their text (`uninterpreted_option`) and their binary form in a descriptor.
+//!
+//! Options do not affect payloads, so an undeclared one is no error. It stays in the text, and has no binary form.
+//! A binary option without a declaration has no name, and is dropped.
+
+use std::collections::BTreeMap;
+
+use prost::Message;
+use prost_reflect::prost_types::uninterpreted_option::NamePart;
+use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto, UninterpretedOption};
+use prost_reflect::{
+    DescriptorPool, DynamicMessage, FileDescriptor, Kind, MessageDescriptor, ReflectMessage, Value,
+};
+
+use super::source::BRACKET_DEPTH_MAX;
+use super::table::Tables;
+use super::wire::{self, MemoryUse};
+use super::{builtin, check_limit, full_name, invalid, link, literal};
+use crate::schema_format::limits::SCHEMA_BYTES_MAX;
+use crate::schema_format::{Budget, PayloadError, SchemaError};
+
+const UNINTERPRETED: &str = "uninterpreted_option";
+const STEPS_MAX: u64 = 100_000_000;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Conversion {
+    BinaryToText,
+    TextToBinary,
+    /// Through the binary form, so that all spellings of a value become equal.
+    TextToText,
+}
+
+/// `descriptor` must have passed `source::parse_descriptor`.
+pub(super) fn from_descriptor(
+    descriptor: &[u8],
+    linked: &FileDescriptor,
+) -> Result<FileDescriptorProto, SchemaError> {
+    convert(descriptor, linked, Conversion::BinaryToText)?.transcode_to().map_err(undecodable)
+}
+
+pub(super) fn to_descriptor(
+    file: &FileDescriptorProto,
+    linked: &FileDescriptor,
+) -> Result<Vec<u8>, SchemaError> {
+    Ok(convert(&file.encode_to_vec(), linked, Conversion::TextToBinary)?.encode_to_vec())
+}
+
+pub(super) fn normalize(
+    file: &FileDescriptorProto,
+    linked: &FileDescriptor,
+) -> Result<FileDescriptorProto, SchemaError> {
+    convert(&file.encode_to_vec(), linked, Conversion::TextToText)?.transcode_to().map_err(undecodable)
+}
+
+fn undecodable(error: prost::DecodeError) -> SchemaError {
+    invalid(&error.to_string())
+}
+
+fn too_expensive() -> SchemaError {
+    SchemaError::LimitExceeded("converting the schema's options exceeds the work limit".to_owned())
+}
+
+/// Unlike prost's types, a `DynamicMessage` keeps custom options, as unknown fields.
+fn convert(
+    file: &[u8],
+    linked: &FileDescriptor,
+    conversion: Conversion,
+) -> Result<DynamicMessage, SchemaError> {
+    let mut file =
+        DynamicMessage::decode(FileDescriptorProto::default().descriptor(), file).map_err(undecodable)?;
+    file.clear_field_by_name("source_code_info");
+    let pool = linked.parent_pool();
+    let mut outlines: Vec<_> = pool.file_descriptor_protos().cloned().collect();
+    outlines.iter_mut().for_each(|it| turn_maps_into_lists(&mut it.message_type));
+    let tables = &Tables::new(&link::build_pool(outlines)?)?;
+    let mut converter =
+        Converter { conversion, pool, tables, budget: Budget::new(STEPS_MAX), printed_bytes: 0 };
+    converter.declaration(&mut file, linked.package_name())?;
+    Ok(file)
+}
+
+/// prost-reflect encodes a map in a different order each time, which would change a schema's identity.
+fn turn_maps_into_lists(messages: &mut [DescriptorProto]) {
+    for message in messages {
+        message.options = None;
+        turn_maps_into_lists(&mut message.nested_type);
+    }
+}
+
+struct Converter<'a> {
+    conversion: Conversion,
+    pool: &'a DescriptorPool,
+    /// The messages of `pool`, with lists in place of maps.
+    tables: &'a Tables,
+    budget: Budget,
+    printed_bytes: usize,
+}
+
+impl Converter<'_> {
+    fn declaration(&mut self, declaration: &mut DynamicMessage, scope: &str) -> Result<(), SchemaError> {
+        let inner = match declaration.get_field_by_name("name").as_deref() {
+            Some(Value::String(name)) if declaration.descriptor().name() == "DescriptorProto" => {
+                full_name(scope, name)
+            }
+            _ => scope.to_owned(),
+        };
+        for (field, value) in declaration.fields_mut() {
+            match value {
+                Value::Message(options) if field.name() == "options" => self.options(options, scope)?,
+                Value::List(children) => {
+                    for child in children.iter_mut().filter_map(Value::as_message_mut) {
+                        self.declaration(child, &inner)?;
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn options(&mut self, options: &mut DynamicMessage, scope: &str) -> Result<(), SchemaError> {
+        let descriptor = options.descriptor();
+        let (tables, table) = match self.tables.named(descriptor.full_name()) {
+            Some(table) => (self.tables, table),
+            None => builtin::descriptor_message(descriptor.full_name())?,
+        };
+        let written = options.take_field_by_name(UNINTERPRETED);
+        let mut binary = options.encode_to_vec();
+        let mut undeclared = Vec::new();
+        for option in written.iter().filter_map(Value::as_list).flatten().filter_map(Value::as_message) {
+            if self.conversion == Conversion::BinaryToText {
+                return Err(invalid("the descriptor has uninterpreted options"));
+            }
+            let option: UninterpretedOption = option.transcode_to().map_err(undecodable)?;
+            let fields = option.name.len() + option.aggregate_value().matches([':', '{', '<']).count();
+            self.budget
+                .spend(fields as u64 * (200 + tables.steps_per_field_max))
+                .map_err(|_| too_expensive())?;
+            match self.parse_option(&option, &table.descriptor, scope) {
+                Some(parsed) => binary.extend(parsed.encode_to_vec()),
+                None => undeclared.push(option),
+            }
+        }
+        if self.conversion == Conversion::TextToBinary {
+            *options = DynamicMessage::decode(descriptor, &binary[..]).map_err(undecodable)?;
+            return Ok(());
+        }
+        let decoded = wire::decode(tables, table, &binary, 0, &mut MemoryUse::default(), &mut self.budget)
+            .map_err(|error| match error {
+                PayloadError::BudgetExhausted => too_expensive(),
+                PayloadError::Invalid { .. } => invalid(&format!("an option is invalid: {error}")),
+            })?;
+        let mut printed = self.print_options(&decoded, scope)?;
+        printed.extend(undeclared);
+        options.clear();
+        options.set_field_by_name(
+            UNINTERPRETED,
+            Value::List(printed.iter().map(|it| Value::Message(it.transcode_to_dynamic())).collect()),
+        );
+        Ok(())
+    }
+
+    /// Reads `(a).b = 1` as `[package.a]: {b: 1}` in the text format.
+    fn parse_option(
+        &self,
+        option: &UninterpretedOption,
+        options: &MessageDescriptor,
+        scope: &str,
+    ) -> Option<DynamicMessage> {
+        if option.name.len() > BRACKET_DEPTH_MAX || option.name.first()?.name_part == UNINTERPRETED {
+            return None;
+        }
+        let mut names = Vec::new();
+        let mut parent = Kind::Message(options.clone());
+        for part in &option.name {
+            if part.is_extension {
+                let extension = self.pool.get_extension_by_name(&self.resolve(scope, &part.name_part)?)?;
+                names.push(extension.json_name().to_owned());
+                parent = extension.kind();
+            } else {
+                let field = parent.as_message()?.get_field_by_name(&part.name_part)?;
+                names.push(text_name(&field));
+                parent = field.kind();
+            }
+        }
+        let mut text = names.join(":{") + ":";
+        literal::push_ascii(&mut text, &literal::option_value(option));
+        DynamicMessage::parse_text_format(options.clone(), &(text + &"}".repeat(names.len() - 1))).ok()
+    }
+
+    /// The full name of the extension that `name` means in `scope`.
+    fn resolve(&self, mut scope: &str, name: &str) -> Option<String> {
+        loop {
+            let candidate = full_name(scope, name);
+            match self.pool.get_extension_by_name(&candidate) {
+                Some(extension) => return Some(extension.full_name().to_owned()),
+                None if scope.is_empty() => return None,
+                None => scope = scope.rsplit_once('.').map_or("", |it| it.0),
+            }
+        }
+    }
+
+    fn print_options(
+        &mut self,
+        options: &DynamicMessage,
+        scope: &str,
+    ) -> Result<Vec<UninterpretedOption>, SchemaError> {
+        let mut printed = Vec::new();
+        for (name, kind, value) in set_fields(options) {
+            let is_extension = name.starts_with('[');
+            let mut name_part = name.trim_matches(['[', ']']).to_owned();
+            // An inner declaration or a part of the scope can hide the start of a full name.
+            let start = name_part.split('.').next();
+            if is_extension
+                && (self.resolve(scope, &name_part).as_ref() != Some(&name_part)
+                    || scope.split('.').skip(1).any(|it| Some(it) == start))
+            {
+                name_part.insert(0, '.');
+            }
+            for value in self.print_values(&name, value, &kind)? {
+                let mut option = UninterpretedOption::default();
+                option.name = vec![NamePart { name_part: name_part.clone(), is_extension }];
+                match value.strip_prefix("{ ").and_then(|it| it.strip_suffix('}')) {
+                    Some(tokens) => option.aggregate_value = Some(tokens.to_owned()),
+                    None if matches!(kind, Kind::Float | Kind::Double) => {
+                        option.double_value = value.parse().ok()
+                    }
+                    None => option.identifier_value = Some(value),
+                }
+                printed.push(option);
+            }
+        }
+        Ok(printed)
+    }
+
+    /// Prints a value, or each value of a list, in the form that the parser gives to the same text.
+    fn print_values(&mut self, name: &str, value: &Value, kind: &Kind) -> Result<Vec<String>, SchemaError> {
+        let mut printed = Vec::new();
+        for value in value.as_list().unwrap_or(std::slice::from_ref(value)) {
+            let text = match value {
+                Value::Message(message) => self.print_message(message)?,
+                _ => scalar(value, kind),
+            };
+            self.printed_bytes += name.len() + if value.as_message().is_some() { 2 } else { text.len() };
+            check_limit(self.printed_bytes, SCHEMA_BYTES_MAX, "bytes when it is printed")?;
+            printed.push(text);
+        }
+        let entry = kind.as_message().and_then(|it| self.pool.get_message_by_name(it.full_name()));
+        if let Some(entries) = value.as_list()
+            && entry.is_some_and(|it| it.is_map_entry())
+        {
+            let keys = entries.iter().map(|it| Some(it.as_message()?.get_field_by_number(1)?.to_string()));
+            let mut by_key = BTreeMap::new();
+            by_key.extend(keys.map(Option::unwrap_or_default).zip(printed));
+            printed = by_key.into_values().collect();
+        }
+        Ok(printed)
+    }
+
+    fn print_message(&mut self, message: &DynamicMessage) -> Result<String, SchemaError> {
+        let mut fields = Vec::new();
+        for (name, kind, value) in set_fields(message) {
+            let values = self.print_values(&name, value, &kind)?.join(" , ");
+            fields.push(if value.as_list().is_some() {
+                format!("{name} : [ {values} ] ")
+            } else {
+                format!("{name} : {values} ")
+            });
+        }
+        Ok(format!("{{ {}}}", fields.join(", ")))
+    }
+}
+
+/// The fields and extensions that have a value, with their names in the text format.
+fn set_fields(message: &DynamicMessage) -> Vec<(String, Kind, &Value)> {
+    let fields = message.fields().map(|(field, value)| (text_name(&field), field.kind(), value));
+    let extensions =
+        message.extensions().map(|(field, value)| (field.json_name().to_owned(), field.kind(), value));
+    fields.chain(extensions).collect()
+}
+
+fn text_name(field: &prost_reflect::FieldDescriptor) -> String {
+    match field.kind() {
+        Kind::Message(group) if field.is_group() => group.name().to_owned(),
+        _ => field.name().to_owned(),
+    }
+}
+
+fn scalar(value: &Value, kind: &Kind) -> String {
+    match (value, kind) {
+        (Value::String(text), _) => literal::quote(text.as_bytes()),
+        (Value::Bytes(bytes), _) => literal::quote(bytes),
+        (Value::F32(_) | Value::F64(_), _) => value.to_string().to_lowercase(),
+        (Value::EnumNumber(number), Kind::Enum(it)) => {
+            it.get_value(*number).map_or_else(|| number.to_string(), |it| it.name().to_owned())
+        }
+        _ => value.to_string(),
+    }
+}
