@@ -14,6 +14,7 @@ mod documents;
 mod graph;
 mod messages;
 mod pattern;
+mod pattern_nfa;
 #[cfg(test)]
 mod soundness_test;
 mod validate;

@@ -1,8 +1,11 @@
 //! ECMA-262 patterns on the `regex` crate, with bounds on the cost of compiling and of matching.
 
 use regex::{Regex, RegexBuilder};
+use regex_automata::nfa::thompson::NFA;
+use regex_automata::util::syntax;
 
 use super::graph::CompiledSize;
+use super::pattern_nfa;
 use crate::schema_format::SchemaError;
 use crate::schema_format::limits::{Budget, BudgetExhausted};
 
@@ -10,14 +13,24 @@ use crate::schema_format::limits::{Budget, BudgetExhausted};
 const PROGRAM_BYTES: [usize; 5] = [8 << 10, 32 << 10, 128 << 10, 512 << 10, 2 << 20];
 /// The compiler of `regex` recurses.
 const NESTING_MAX: u32 = 50;
+/// Well below what a payload may cost per byte, so that paying a worst case does not reject valid records.
+const PREPAID_STEPS_PER_BYTE_MAX: u64 = 64;
+
+enum Matcher {
+    /// Its search cannot be interrupted, so the worst case is paid in advance.
+    Prepaid {
+        regex: Regex,
+        steps_per_byte: u64,
+    },
+    Metered(NFA),
+}
 
 pub(super) struct Pattern {
     pub(super) source: String,
     /// Whether all groups, classes and escapes are closed. Other syntax differs between the clients' languages.
     pub(super) is_well_formed: bool,
     /// None for an unchecked pattern: one that needs backtracking, has unknown syntax or is too large.
-    regex: Option<Regex>,
-    steps_per_byte: u64,
+    matcher: Option<Matcher>,
 }
 
 impl PartialEq for Pattern {
@@ -30,22 +43,24 @@ impl Pattern {
     pub(super) fn compile(source: &str, size: &mut CompiledSize) -> Result<Pattern, SchemaError> {
         let mut translator = Translator { rest: source, out: String::new(), is_supported: true };
         let states = translator.translate();
-        let regex =
-            if states.is_some() && translator.is_supported { build(&translator.out, size)? } else { None };
-        Ok(Pattern {
-            source: source.to_owned(),
-            is_well_formed: states.is_some(),
-            regex,
-            steps_per_byte: states.unwrap_or(0).into(),
-        })
+        let matcher = match states {
+            Some(states) if translator.is_supported => build(&translator.out, states.into(), size)?,
+            _ => None,
+        };
+        Ok(Pattern { source: source.to_owned(), is_well_formed: states.is_some(), matcher })
     }
 
-    /// Returns None if the pattern is unchecked. A search cannot be interrupted, so its worst case is paid in advance.
+    /// Returns None if the pattern is unchecked.
     pub(super) fn is_match(&self, text: &str, budget: &mut Budget) -> Result<Option<bool>, BudgetExhausted> {
         budget.spend(5)?;
-        let Some(regex) = &self.regex else { return Ok(None) };
-        budget.spend(self.steps_per_byte * (text.len() as u64 + 1))?;
-        Ok(Some(regex.is_match(text)))
+        match &self.matcher {
+            Some(Matcher::Prepaid { regex, steps_per_byte }) => {
+                budget.spend(steps_per_byte * (text.len() as u64 + 1))?;
+                Ok(Some(regex.is_match(text)))
+            }
+            Some(Matcher::Metered(nfa)) => pattern_nfa::is_match(nfa, text, budget).map(Some),
+            None => Ok(None),
+        }
     }
 
     /// Whether the literal prefixes show that no text matches both patterns.
@@ -60,19 +75,31 @@ impl Pattern {
     }
 }
 
-fn build(text: &str, size: &mut CompiledSize) -> Result<Option<Regex>, SchemaError> {
+fn build(text: &str, steps_per_byte: u64, size: &mut CompiledSize) -> Result<Option<Matcher>, SchemaError> {
     // Unicode tables are expanded and classes are case-folded before the size limit of `regex` applies.
     let tables = text.matches("\\p").count() + text.matches("\\P").count();
     let folded = if text.contains("(?i") { tables + text.matches('[').count() } else { 0 };
     for limit in PROGRAM_BYTES {
         size.add(limit + 64 * text.len() + (tables << 13) + (folded << 18))?;
+        // `regex` also compiles the reversed pattern, which can be too large where the pattern itself fits.
+        if steps_per_byte > PREPAID_STEPS_PER_BYTE_MAX || Some(&limit) == PROGRAM_BYTES.last() {
+            let (syntax, config) =
+                (syntax::Config::new().nest_limit(NESTING_MAX), NFA::config().nfa_size_limit(Some(limit)));
+            match NFA::compiler().syntax(syntax).configure(config).build(text) {
+                Ok(nfa) => return Ok(Some(Matcher::Metered(nfa))),
+                Err(error) if error.size_limit().is_some() => continue,
+                Err(_) => break,
+            }
+        }
         match RegexBuilder::new(text)
             .size_limit(limit)
             .dfa_size_limit(2 * limit)
             .nest_limit(NESTING_MAX)
             .build()
         {
-            Ok(regex) => return size.add(2 * limit).map(|()| Some(regex)),
+            Ok(regex) => {
+                return size.add(2 * limit).map(|()| Some(Matcher::Prepaid { regex, steps_per_byte }));
+            }
             Err(regex::Error::CompiledTooBig(_)) => {}
             Err(_) => break,
         }

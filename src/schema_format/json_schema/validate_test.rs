@@ -194,6 +194,20 @@ fn patterns_have_ecma_syntax() {
 }
 
 #[test]
+fn patterns_with_large_repetitions_accept_a_batch_of_ordinary_values() {
+    for (pattern, matching, other) in [
+        (r"^([a-z0-9-]{1,63}\.){1,127}[a-z]{2,63}$", "www.shop.example.com", "www..com"),
+        (r"^https?://.{1,2048}$", "https://example.com/café", "ftp://example.com"),
+        (r"^.{1,2048}$", "é", ""),
+        (r"\b(id|key|)=(\d*)*\w{1,1000};", "a key=12x; b", "a =12x; b"),
+    ] {
+        let strings = schema(json!({"items": {"pattern": pattern}}));
+        assert_eq!(check(&strings, json!(vec![matching; 500])), "ok", "{pattern}");
+        assert!(check(&strings, json!([other])).contains("pattern"), "{pattern}");
+    }
+}
+
+#[test]
 fn an_unchecked_pattern_rejects_nothing() {
     for pattern in [r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$", r"(?<=a)b", r"(a)\1", "((a{999}){999}){999}"] {
         let unchecked = json!({"pattern": pattern});
