@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::fetching::{self, EARLIEST, FetchOptions, LATEST};
 use super::group_member::{GroupMember, Positions};
 use super::leaders::{Leaders, check_partition, missing_partition, missing_topic};
+use super::record::conversion::Decoder;
 use super::record::{BATCH_BYTES_MAX, StoredRecord};
 use super::{AdminClient, AdminError};
 use crate::schema::api::fetch_response::PartitionData;
@@ -48,6 +49,8 @@ pub(crate) struct ConsumerOptions {
     /// Stops at the end offsets that the partitions had when they were assigned.
     pub(crate) until_end: bool,
     pub(crate) idle_timeout: Option<Duration>,
+    /// The sink receives a record only once this can decode it.
+    pub(crate) decoder: Option<Box<dyn Decoder>>,
 }
 
 pub(crate) trait RecordSink {
@@ -311,7 +314,16 @@ impl<'a> Consumer<'a> {
                 Ok((partition, data)) if data.error_code == ErrorCode::OffsetOutOfRange.code() => {
                     out_of_range.push(partition)
                 }
-                Ok((partition, data)) => errors.extend(self.deliver(&partition, data).err()),
+                Ok((partition, data)) => {
+                    let mut delivered = self.deliver(&partition, data.clone());
+                    while delivered.is_ok()
+                        && let Some(decoder) = &self.options.decoder
+                        && decoder.load().await?
+                    {
+                        delivered = self.deliver(&partition, data.clone());
+                    }
+                    errors.extend(delivered.err());
+                }
                 Err(error) => errors.push(error),
             }
         }
@@ -362,7 +374,9 @@ impl<'a> Consumer<'a> {
         let end = self.ends.get(partition).copied().unwrap_or(Offset::MAX);
         let (options, mut written) = (self.options, Ok(()));
         let mut write = |record: &StoredRecord<'_>| {
-            if options.max_records.is_some_and(|max| self.count >= max) {
+            if options.max_records.is_some_and(|max| self.count >= max)
+                || options.decoder.as_ref().is_some_and(|it| !it.is_ready(&partition.topic, record))
+            {
                 return false;
             }
             written = self.sink.write(partition, record);

@@ -158,6 +158,11 @@ pub(super) fn read(
         {
             aborted_producers.insert(aborted.producer_id.0);
         }
+        // A reader that stopped for a schema passes the same response again.
+        if header.last_offset() < *position && !header.is_control() {
+            batch.verify_checksum().map_err(|error| error.to_string())?;
+            continue;
+        }
         let is_aborted = header.is_transactional() && aborted_producers.contains(&header.producer_id());
         let is_skipped = is_aborted && read_committed;
         for record in record::records_within(&batch, buffer, batch_bytes_max)? {

@@ -38,6 +38,8 @@ pub(crate) mod reassignment;
 pub(crate) mod record;
 pub(crate) mod rejections;
 mod routing;
+#[cfg(feature = "schema-registry")]
+pub(crate) mod schemas;
 pub(crate) mod segment_scan;
 mod settings;
 pub(crate) mod source_config;

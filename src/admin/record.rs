@@ -1,5 +1,8 @@
 //! Records as the commands see them, and their extraction from batches.
 
+#[cfg_attr(not(feature = "schema-registry"), allow(dead_code))]
+pub(crate) mod conversion;
+pub(crate) mod decoded_format;
 pub(crate) mod format;
 pub(crate) mod scan;
 pub(crate) mod time;

@@ -71,7 +71,7 @@ impl ClientSettings {
         split_list(servers).iter().map(address).collect()
     }
 
-    pub(super) fn timeout(&self) -> Result<Duration, AdminError> {
+    pub(crate) fn timeout(&self) -> Result<Duration, AdminError> {
         const KEY: &str = "default.api.timeout.ms";
         let invalid = |value| {
             AdminError::Usage(format!("Invalid value {value} for {KEY}: use a number of milliseconds"))
@@ -97,18 +97,24 @@ impl ClientSettings {
         })
     }
 
-    pub(super) async fn connector(&self, env: &Env) -> Result<Connector, AdminError> {
-        let mechanism = self.get("sasl.mechanism").or(self.get("sasl.mechanisms")).unwrap_or("GSSAPI");
-        let jaas_key =
-            format!("listener.name.{LISTENER}.{}.sasl.jaas.config", mechanism.to_ascii_lowercase());
+    /// The properties, with librdkafka's `ssl.ca.location` as the trust store unless there is one.
+    pub(super) fn with_truststore(&self) -> Props {
         let mut props = self.props.clone();
-        props.remove("sasl.jaas.config");
-        props.extend(self.login_module(env)?.map(|module| (jaas_key.clone(), module)));
         if let Some(path) =
             self.get("ssl.ca.location").filter(|_| self.get("ssl.truststore.location").is_none())
         {
             props.insert("ssl.truststore.location".to_owned(), path.to_owned());
         }
+        props
+    }
+
+    pub(super) async fn connector(&self, env: &Env) -> Result<Connector, AdminError> {
+        let mechanism = self.get("sasl.mechanism").or(self.get("sasl.mechanisms")).unwrap_or("GSSAPI");
+        let jaas_key =
+            format!("listener.name.{LISTENER}.{}.sasl.jaas.config", mechanism.to_ascii_lowercase());
+        let mut props = self.with_truststore();
+        props.remove("sasl.jaas.config");
+        props.extend(self.login_module(env)?.map(|module| (jaas_key.clone(), module)));
         let layers = Layers::new(props).with_system_properties(self.system_properties.clone());
         let config = ListenerConfig::new(Arc::new(layers), LISTENER);
         let invalid = |error: SecurityConfigError| {

@@ -88,6 +88,10 @@ enum Command {
     /// List, set and delete client quotas
     #[command(alias = "quota")]
     Quotas(commands::quotas::QuotasArgs),
+    /// List, register, check and compare schemas
+    #[cfg(feature = "schema-registry")]
+    #[command(alias = "schema")]
+    Schemas(commands::schemas::SchemasArgs),
     /// Create and update topics, users, ACLs and quotas from a YAML or JSON file
     Apply(commands::apply::ApplyArgs),
     /// Inspect and abort transactions
@@ -231,6 +235,10 @@ fn run_command(args: Vec<OsString>) -> ExitCode {
         })),
         Command::Quotas(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
             commands::quotas::run(cx, &args).await
+        })),
+        #[cfg(feature = "schema-registry")]
+        Command::Schemas(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            Box::pin(commands::schemas::run(cx, &args)).await
         })),
         Command::Apply(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
             commands::apply::run(cx, &args).await

@@ -21,6 +21,11 @@ pub struct HttpClientOptions {
     pub(crate) body_bytes_max: usize,
 }
 
+/// The extension of a request whose response body is read whatever the status.
+#[derive(Clone)]
+#[cfg_attr(not(feature = "schema-registry"), allow(dead_code))]
+pub(crate) struct WithErrorBody;
+
 /// A client that follows no redirect and does not retry.
 pub trait HttpClient: Send + Sync {
     /// Returns the status and, if it is 2xx, the body. A body above the limit is `FileTooLarge`. An error contains neither the URL nor

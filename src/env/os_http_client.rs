@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::{Request, StatusCode};
 
-use super::http_client::{HttpClient, HttpClientOptions, tls_error};
+use super::http_client::{HttpClient, HttpClientOptions, WithErrorBody, tls_error};
 use super::net::BoxFuture;
 
 /// Checked once the head has arrived. Until then hyper's own limit of about 400 KiB applies.
@@ -52,6 +52,7 @@ impl HttpClient for OsHttpClient {
 impl OsHttpClient {
     async fn exchange(&self, request: Request<String>) -> io::Result<(StatusCode, Bytes)> {
         let failed = |error: reqwest::Error| self.explain(&error.without_url());
+        let reads_errors = request.extensions().get::<WithErrorBody>().is_some();
         let request = reqwest::Request::try_from(request).map_err(failed)?;
         let mut response = self.client.execute(request).await.map_err(failed)?;
         let head_bytes: usize =
@@ -62,7 +63,7 @@ impl OsHttpClient {
             )));
         }
         let mut body = Vec::new();
-        while response.status().is_success()
+        while (reads_errors || response.status().is_success())
             && let Some(chunk) = response.chunk().await.map_err(failed)?
         {
             if body.len() + chunk.len() > self.body_bytes_max {

@@ -27,7 +27,11 @@ pub(crate) fn json_value(output: &impl serde::Serialize) -> serde_json::Value {
 
 /// Serializes JSON on one line. Unlike `serde_json` alone, it also escapes DEL, the C1 controls and the bidirectional overrides.
 pub(crate) fn json_line(value: &serde_json::Value) -> String {
-    let json = value.to_string();
+    json_escaped(value.to_string())
+}
+
+/// Replaces the unsafe characters in one line of JSON with JSON's escapes.
+pub(crate) fn json_escaped(json: String) -> String {
     if !json.contains(is_unsafe) {
         return json;
     }

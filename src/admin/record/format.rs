@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use serde::de::IgnoredAny;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::{NewRecord, StoredRecord};
 use crate::telemetry::text::{escaped, json_line, json_value};
@@ -78,7 +78,7 @@ fn children(json: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// The source text of a field of a valid JSON object. The last of two fields with one name counts, as in [`Value`].
-fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
+pub(super) fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
     let parts: Vec<&[u8]> = children(object).collect();
     let pair =
         parts.chunks(2).rfind(|pair| serde_json::from_slice::<String>(pair[0]).is_ok_and(|it| it == name))?;
@@ -104,19 +104,31 @@ pub(crate) fn to_json<'a>(record: &StoredRecord<'a>) -> JsonRecord<'a> {
 
 /// A record as one line of the JSON format, without the line break.
 pub(crate) fn to_line(partition: &TopicPartition, record: &StoredRecord<'_>) -> String {
+    json_line(&to_value(partition, record))
+}
+
+pub(super) fn to_value(partition: &TopicPartition, record: &StoredRecord<'_>) -> Value {
     let json =
         JsonRecord { topic: Some(&partition.topic), partition: Some(partition.partition), ..to_json(record) };
-    json_line(&json_value(&json))
+    json_value(&json)
 }
 
 /// Parses a line of the JSON format. Unknown fields are rejected, so that arbitrary JSON does not turn into tombstones.
 pub(crate) fn from_json(line: &[u8]) -> Result<NewRecord, String> {
-    let json: Value =
+    from_fields(line, &parse_fields(line)?)
+}
+
+pub(super) fn parse_fields(line: &[u8]) -> Result<Map<String, Value>, String> {
+    let mut json: Value =
         serde_json::from_slice(line).map_err(|error| format!("invalid JSON at column {}", error.column()))?;
-    let fields = json.as_object().filter(|fields| fields.contains_key("value"));
+    let fields = json.as_object_mut().filter(|fields| fields.contains_key("value"));
     let fields = fields.ok_or(
         "a record is a JSON object with a \"value\"; to send each line as a value, pass --format lines",
     )?;
+    Ok(std::mem::take(fields))
+}
+
+pub(super) fn from_fields(line: &[u8], fields: &Map<String, Value>) -> Result<NewRecord, String> {
     let mut record = NewRecord::default();
     for (field, value) in fields {
         let invalid = |expected| format!("\"{field}\" must be {expected}");
@@ -155,6 +167,9 @@ pub(crate) fn from_json(line: &[u8]) -> Result<NewRecord, String> {
                     };
                     record.headers.push((part("key")?.ok_or_else(invalid)?, part("value")?));
                 }
+            }
+            "key_schema" | "key_error" | "value_schema" | "value_error" => {
+                return Err(format!("\"{field}\" comes from --decode; pass --encode with the same parts"));
             }
             _ => {
                 return Err(format!(

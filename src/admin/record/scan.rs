@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
+use super::conversion::Decoder;
 use super::{StoredRecord, TxnStatus};
 use crate::admin::fetching::{self, FetchOptions};
 use crate::admin::items::{Partition, by_topic};
@@ -78,6 +79,8 @@ pub(crate) struct Scan<'a> {
     pub(crate) records_max: usize,
     /// A step ends when it has read this many bytes of records, once it has advanced at all.
     pub(crate) bytes_max: usize,
+    /// A record is offered for selection only once this can decode it.
+    pub(crate) decoder: Option<Box<dyn Decoder>>,
 }
 
 /// The result of one step.
@@ -140,7 +143,7 @@ impl Scan<'_> {
             (*index, PartitionReader::new(self, *index, range.clone(), width))
         };
         let mut readers: BTreeMap<_, _> = ranges.map(new_reader).collect();
-        let mut budget = Budget { bytes_left: self.bytes_max, has_advanced: false };
+        let mut budget = Budget { bytes_left: self.bytes_max, has_advanced: false, started };
         let (mut errors, mut buffer) = (Vec::new(), Vec::new());
         while !(budget.is_spent() || budget.has_advanced && started.elapsed() >= STEP_TIME) {
             let active: Vec<&PartitionReader<T>> =
@@ -161,15 +164,21 @@ impl Scan<'_> {
             let mut silent: BTreeSet<_> = active.iter().map(|it| it.partition.partition).collect();
             let mut has_moved = false;
             for result in results.map_err(late)?.into_iter().flatten() {
-                let read = result.and_then(|(partition, data)| {
+                let read = async {
+                    let (partition, data) = result?;
                     let Some(reader) = readers.get_mut(&partition.partition) else { return Ok(()) };
                     let before = (reader.position, reader.unread.clone(), reader.stable_end);
-                    reader.read(self, data, select, &mut budget, &mut buffer)?;
+                    reader.read(self, data.clone(), select, &mut budget, &mut buffer)?;
+                    while let Some(decoder) = &self.decoder
+                        && decoder.load().await?
+                    {
+                        reader.read(self, data.clone(), select, &mut budget, &mut buffer)?;
+                    }
                     has_moved |= before != (reader.position, reader.unread.clone(), reader.stable_end);
                     silent.remove(&partition.partition);
-                    Ok(())
-                });
-                errors.extend(read.err());
+                    Ok::<_, AdminError>(())
+                };
+                errors.extend(read.await.err());
             }
             readers.iter_mut().for_each(|(index, reader)| reader.has_failed |= silent.contains(index));
             if !has_moved {
@@ -246,6 +255,7 @@ pub(crate) async fn first_timestamps(
 struct Budget {
     bytes_left: usize,
     has_advanced: bool,
+    started: Instant,
 }
 
 impl Budget {
@@ -329,6 +339,15 @@ impl<T> PartitionReader<T> {
                 // The next round fetches this record again, with its outcome.
                 self.stable_end = last_stable_offset;
                 return false;
+            }
+            if let Some(decoder) = &scan.decoder {
+                if !decoder.is_ready(scan.topic, record) {
+                    return false;
+                }
+                // The size of a record does not bound the time that decoding it takes.
+                if budget.started.elapsed() >= STEP_TIME {
+                    budget.bytes_left = 0;
+                }
             }
             let bytes = record.size();
             budget.bytes_left = budget.bytes_left.saturating_sub(bytes);

@@ -29,6 +29,17 @@ const KEYS: [&str; 14] = [
     "ssl.key.pem",
 ];
 
+/// The keys of a schema registry's client. Like its TLS keys, they may follow `schema.registry.`.
+const REGISTRY_KEYS: [&str; 7] = [
+    "basic.auth.credentials.source",
+    "basic.auth.user.info",
+    "bearer.auth.credentials.source",
+    "bearer.auth.identity.pool.id",
+    "bearer.auth.logical.cluster",
+    "bearer.auth.token",
+    "schema.registry.url",
+];
+
 /// Keys of rpk and other clients, and what replaces them here.
 const REPLACEMENTS: [(&str, &str); 13] = [
     ("auto.offset.reset", "consume --from-beginning"),
@@ -108,7 +119,10 @@ fn blocks(text: &str, label: &str) -> Option<String> {
 
 fn known_keys() -> impl Iterator<Item = &'static str> {
     let names = broker::properties().iter().map(|it| it.name);
-    names.filter(|name| name.starts_with("ssl.") || name.starts_with("sasl.")).chain(KEYS)
+    names
+        .filter(|name| name.starts_with("ssl.") || name.starts_with("sasl."))
+        .chain(KEYS)
+        .chain(REGISTRY_KEYS)
 }
 
 /// A warning for each property that does not do what it says. `flags` are the `-X` arguments. No warning repeats a value.
@@ -117,7 +131,9 @@ pub(super) fn warnings(settings: &ClientSettings, flags: &[String]) -> Vec<Strin
     let mut warnings = Vec::new();
     for (key, value) in settings.props.iter().filter(|(key, _)| !key.starts_with("config.providers")) {
         let flag = flags.iter().rfind(|it| it.0.trim() == key.as_str()).map(|it| it.1);
-        if !known_keys().any(|known| known == key.as_str()) {
+        let unprefixed =
+            key.strip_prefix("schema.registry.").filter(|it| it.starts_with("ssl.") || it.contains(".auth."));
+        if !known_keys().any(|known| known == unprefixed.unwrap_or(key)) {
             warnings.extend(unused_key(key, flag.is_some()));
         } else if let Some(mistake) = mistakes::in_value(value) {
             warnings.push(format!("Check the client property {key}: {mistake}"));

@@ -32,6 +32,9 @@ pub(in crate::cli) struct ConnectionArgs {
     /// Kafka's tools retry while no bootstrap server is reachable.
     #[arg(skip)]
     pub(in crate::cli) waits_for_broker: bool,
+    /// Set for the settings of a schema registry that the command line names.
+    #[arg(skip)]
+    pub(in crate::cli) skips_default_profile: bool,
 }
 
 impl ConnectionArgs {
@@ -96,6 +99,7 @@ impl ConnectionArgs {
             // The credentials of the default profile must not be sent to another cluster.
             (None, _)
                 if self.bootstrap_server.is_some()
+                    || self.skips_default_profile
                     || self
                         .command_property
                         .iter()

@@ -4,13 +4,15 @@ use std::io::{self, BufWriter, IsTerminal as _, Stdout, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use super::conversion::{self, DecodeArgs};
 use super::interrupt::interrupted;
 use super::output::Output;
 use super::{CommonArgs, Context, record_format, values};
 use crate::admin::AdminError;
 use crate::admin::consumer::{Consumer, ConsumerOptions, RecordSink, Start};
-use crate::admin::record::StoredRecord;
+use crate::admin::record::conversion::{Decoded, Decoder, RecordPart};
 use crate::admin::record::time::{parse_time, unit_warning};
+use crate::admin::record::{StoredRecord, decoded_format};
 use crate::cli::Environment;
 use crate::env::Env;
 use crate::types::{PartitionIndex, TopicPartition};
@@ -69,6 +71,8 @@ pub(in crate::cli) struct ConsumeArgs {
     )]
     print: Vec<Field>,
     #[command(flatten)]
+    schemas: DecodeArgs,
+    #[command(flatten)]
     common: CommonArgs,
 }
 
@@ -99,6 +103,12 @@ async fn consume(context: &Context<'_>, args: &ConsumeArgs) -> Result<(), AdminE
     if matches!(start, Start::End) && args.group.is_none() && io::stdout().is_terminal() {
         context.out.note("Waiting for new records. Pass --from-beginning to read the existing ones.");
     }
+    let mut decoder = None;
+    if !args.schemas.decode.is_empty() {
+        decoder = Some(Box::pin(conversion::decoder(context, &args.schemas)).await?);
+    } else if args.schemas.registry.is_set() {
+        return Err(AdminError::Usage("--schema-registry and --schema-context need --decode".to_owned()));
+    }
     let options = ConsumerOptions {
         topics: args.topics.clone(),
         partitions: args.partition.clone(),
@@ -108,6 +118,7 @@ async fn consume(context: &Context<'_>, args: &ConsumeArgs) -> Result<(), AdminE
         max_records: args.max_messages,
         until_end: args.until_end,
         idle_timeout: args.timeout_ms.map(Duration::from_millis),
+        decoder,
         ..ConsumerOptions::default()
     };
     print_records(context, &options, LineFormat { fields: args.print.clone(), ..LineFormat::default() })
@@ -147,8 +158,9 @@ pub(in crate::cli) async fn print_records(
 ) -> Result<u64, AdminError> {
     let client = context.connect().await?;
     let stdout = BufWriter::with_capacity(64 << 10, io::stdout());
+    let decoder = options.decoder.as_deref();
     let mut printer =
-        RecordPrinter { out: context.out, is_terminal: io::stdout().is_terminal(), stdout, format };
+        RecordPrinter { out: context.out, is_terminal: io::stdout().is_terminal(), stdout, format, decoder };
     let mut consumer = Consumer::new(&client, options, &mut printer);
     let interrupted = interrupted()?;
     let result = tokio::select! {
@@ -164,14 +176,36 @@ struct RecordPrinter<'a> {
     stdout: BufWriter<Stdout>,
     is_terminal: bool,
     format: LineFormat,
+    decoder: Option<&'a dyn Decoder>,
+}
+
+impl RecordPrinter<'_> {
+    /// Reports each part that cannot be decoded. It is printed as it is stored.
+    fn decode(&self, partition: &TopicPartition, record: &StoredRecord<'_>) -> Option<[Decoded; 2]> {
+        let decoded = self.decoder?.decode(&partition.topic, record);
+        for (part, decoded) in RecordPart::BOTH.map(RecordPart::name).into_iter().zip(&decoded) {
+            let Some(why) = decoded.error() else { continue };
+            self.out.set_failed();
+            self.out.note(&format!(
+                "ottla: Cannot decode the {part} at offset {} of {partition}: {why}",
+                record.offset
+            ));
+        }
+        Some(decoded)
+    }
 }
 
 impl RecordSink for RecordPrinter<'_> {
     fn write(&mut self, partition: &TopicPartition, record: &StoredRecord<'_>) -> io::Result<()> {
-        let RecordPrinter { out, stdout, is_terminal, format } = self;
+        let decoded = self.decode(partition, record);
+        let RecordPrinter { out, stdout, is_terminal, format, .. } = self;
         if out.is_json() {
-            return writeln!(stdout, "{}", record_format::to_line(partition, record));
+            return match &decoded {
+                Some(decoded) => writeln!(stdout, "{}", decoded_format::to_line(partition, record, decoded)),
+                None => writeln!(stdout, "{}", record_format::to_line(partition, record)),
+            };
         }
+        let json = |part: RecordPart| decoded.as_ref()?[part as usize].json().map(str::as_bytes);
         let write_bytes = |stdout: &mut BufWriter<Stdout>, bytes: Option<&[u8]>| match bytes {
             Some(bytes) if *is_terminal => record_format::write_escaped(stdout, bytes),
             bytes => stdout.write_all(bytes.unwrap_or(format.null_literal.as_bytes())),
@@ -200,8 +234,8 @@ impl RecordSink for RecordPrinter<'_> {
                         write_bytes(stdout, value)?;
                     }
                 }
-                Field::Key => write_bytes(stdout, record.key)?,
-                Field::Value => write_bytes(stdout, record.value)?,
+                Field::Key => write_bytes(stdout, json(RecordPart::Key).or(record.key))?,
+                Field::Value => write_bytes(stdout, json(RecordPart::Value).or(record.value))?,
             }
         }
         stdout.write_all(format.line_separator.as_bytes())

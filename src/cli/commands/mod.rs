@@ -8,6 +8,7 @@ pub(super) mod cluster;
 pub(super) mod configs;
 pub(super) mod connection;
 pub(super) mod consume;
+mod conversion;
 pub(super) mod explain;
 pub(super) mod feature_levels;
 pub(super) mod groups;
@@ -24,6 +25,8 @@ pub(super) mod produce;
 pub(super) mod quotas;
 pub(super) mod reassign;
 mod report;
+#[cfg(feature = "schema-registry")]
+pub(super) mod schemas;
 mod startup_wait;
 pub(super) mod topics;
 pub(super) mod txn;

@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
+use super::conversion::{self, EncodeArgs};
 use super::key_separator::KeySeparator;
 use super::{CommonArgs, Context, json, record_format};
 use crate::admin::AdminError;
 use crate::admin::producer::Producer;
-use crate::admin::record::NewRecord;
+use crate::admin::record::conversion::RecordPart;
+use crate::admin::record::{NewRecord, decoded_format};
 use crate::cli::Environment;
 use crate::env::Env;
 use crate::telemetry::text::counted;
@@ -58,6 +60,8 @@ pub(in crate::cli) struct ProduceArgs {
     #[arg(short = 'z', long, default_value = "none", value_name = "CODEC", value_parser = parse_codec)]
     compression: Codec,
     #[command(flatten)]
+    schemas: EncodeArgs,
+    #[command(flatten)]
     common: CommonArgs,
 }
 
@@ -86,15 +90,34 @@ async fn produce(context: &Context<'_>, args: &ProduceArgs) -> Result<(), AdminE
     for warning in args.header.iter().filter_map(|header| header_warning(header)) {
         context.out.warn_once(&warning);
     }
+    let [encodes_keys, encodes_values] = RecordPart::BOTH.map(|part| args.schemas.selection(part).is_some());
+    let mut encoders = Vec::new();
+    if encodes_keys || encodes_values {
+        encoders = Box::pin(conversion::encoders(context, &args.schemas, args.topic.as_deref())).await?;
+    } else if args.schemas.registry.is_set() {
+        return Err(AdminError::Usage("--schema-registry and --schema-context need --encode".to_owned()));
+    }
+    let encode = |mut record: NewRecord| {
+        encoders.iter().try_for_each(|it| it.encode(&mut record, None)).map(|()| record)
+    };
+    let default_key =
+        encode(NewRecord { key: args.key.clone().map(String::into_bytes), ..NewRecord::default() })
+            .map_err(|why| AdminError::Usage(format!("Invalid --key: {why}")))?
+            .key;
     let parse = |line: &[u8]| {
         let mut record = match &separator {
-            _ if is_json && line.trim_ascii().is_empty() => return Ok(None),
-            _ if is_json => record_format::from_json(line)?,
+            _ if (is_json || encodes_values) && line.trim_ascii().is_empty() => return Ok(None),
+            _ if is_json && encoders.is_empty() => record_format::from_json(line)?,
+            _ if is_json => decoded_format::from_json(line, &encoders)?,
             Some(separator) => {
                 let Some((key, value)) = separator.split(context.out, line)? else { return Ok(None) };
-                NewRecord { key: Some(key.to_vec()), value: Some(value.to_vec()), ..NewRecord::default() }
+                encode(NewRecord {
+                    key: Some(key.to_vec()),
+                    value: Some(value.to_vec()),
+                    ..NewRecord::default()
+                })?
             }
-            None => NewRecord { value: Some(line.to_vec()), ..NewRecord::default() },
+            None => encode(NewRecord { value: Some(line.to_vec()), ..NewRecord::default() })?,
         };
         if line.is_empty() {
             context.out.warn_once("An empty line is produced as a record with an empty value");
@@ -109,7 +132,7 @@ async fn produce(context: &Context<'_>, args: &ProduceArgs) -> Result<(), AdminE
             return Err("the record has no \"topic\", and the command names none".to_owned());
         }
         record.partition = args.partition.or(record.partition.filter(|_| !args.repartition));
-        record.key = record.key.or_else(|| args.key.clone().map(String::into_bytes));
+        record.key = record.key.or_else(|| default_key.clone());
         for header in &args.header {
             record.headers.push(header.split_once('=').map_or_else(
                 || (header.as_str().into(), None),

@@ -116,6 +116,7 @@ async fn consume(context: &Context<'_>, args: &Args) -> Result<(), AdminError> {
     let pattern = args.include.as_ref().map(|pattern| Regex::new(&format!("^(?:{pattern})$"))).transpose();
     let is_from_beginning = args.from_beginning || settings.get("auto.offset.reset") == Some("earliest");
     let options = ConsumerOptions {
+        decoder: None,
         topics: args.topic.iter().cloned().collect(),
         pattern: pattern
             .map_err(|error| AdminError::Usage(format!("Invalid value for --include: {error}")))?,

@@ -96,6 +96,15 @@ impl ConsoleSession {
         (entry.state != TopicState::Stopped).then(|| entry.mirror.clone())
     }
 
+    /// The context of the schema ids in `topic`, or `None` if the cluster has no schemas.
+    #[cfg(feature = "schema-registry")]
+    pub(super) fn schema_context(&self, topic: &str) -> Option<String> {
+        let image = self.backend.broker.image();
+        image.topics().get(crate::schema_registry::SCHEMAS_TOPIC)?;
+        let mut props = image.configs().props(&crate::metadata::ConfigResource::topic(topic));
+        Some(props.remove(crate::config::schema_validation::CONTEXT).unwrap_or_default())
+    }
+
     pub(super) fn has_mirrors(&self) -> bool {
         self.console.monitor.broker().is_some_and(|broker| broker.image().has_mirrors())
     }

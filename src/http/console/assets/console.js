@@ -184,6 +184,9 @@ function setUpRecords(root) {
     if (document.activeElement === document.body) focused.focus({ preventScroll: true });
   }
 
+  // Later steps do not return to records that were not decoded, so this warning stays.
+  let undecoded = [];
+
   /** Reads until enough records are found, the offsets run out, or the time is up. */
   async function read(wanted) {
     const deadline = Date.now() + SEARCH_TIME_MS;
@@ -195,7 +198,8 @@ function setUpRecords(root) {
       show(result.records, "beforeend");
       progress.value = 1 - result.left / total;
       const read = `Read ${number(total - result.left)} of ${number(total)} offsets; ${number(list.childElementCount)} shown.`;
-      status.textContent = [read, ...result.warnings].join(" ");
+      if (result.undecoded.length) undecoded = result.undecoded;
+      status.textContent = [...new Set([read, ...undecoded, ...result.warnings])].join(" ");
       if (isStuck) await sleep(TAIL_INTERVAL_MS);
     }
   }

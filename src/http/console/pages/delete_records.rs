@@ -53,6 +53,7 @@ async fn extent(cx: &Context, since: Option<i64>) -> Outcome<Cursor> {
         is_backward: false,
         records_max: 0,
         bytes_max: 0,
+        decoder: None,
     };
     let (extent, offline) = scan.extent(cx.number("partition")?, since).await?;
     if !offline.is_empty() {

@@ -76,6 +76,7 @@ pub(super) struct Form<'a> {
     fields: Vec<Field>,
     submit: &'static str,
     submit_class: &'static str,
+    preview: Option<&'static str>,
     cancel: Option<Url>,
 }
 
@@ -93,6 +94,7 @@ impl<'a> Form<'a> {
             fields: Vec::new(),
             submit,
             submit_class: "primary",
+            preview: None,
             cancel: None,
         }
     }
@@ -136,6 +138,12 @@ impl<'a> Form<'a> {
 
     pub(super) fn secondary(self) -> Form<'a> {
         Form { submit_class: "", ..self }
+    }
+
+    /// Adds a button that also sends the field `preview`. It comes first, so the Enter key changes nothing.
+    #[cfg(feature = "schema-registry")]
+    pub(super) fn preview(self, label: &'static str) -> Form<'a> {
+        Form { preview: Some(label), ..self }
     }
 
     pub(super) fn cancel(self, url: Url) -> Form<'a> {

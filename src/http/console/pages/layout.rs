@@ -10,10 +10,12 @@ use super::view::{Html, Notice, Page, Span, Tone};
 use crate::http::console::{ConsoleSession, LoginView};
 
 /// The label, the path and the icon of each section, and the prefix of all its paths.
-const SECTIONS: [(&str, &str, &str, &str); 10] = [
+const SECTIONS: &[(&str, &str, &str, &str)] = &[
     ("Overview", "", "M3 12h4l3-8 4 16 3-8h4", ""),
     ("Topics", "/topics", "M12 3l9 5-9 5-9-5zM3 12.5l9 5 9-5M3 17l9 5 9-5", "/topic"),
     ("Groups", "/groups", "M9 3h6v6H9zM3 15h6v6H3zM15 15h6v6h-6zM12 9v3M6 15v-3h12v3", "/group"),
+    #[cfg(feature = "schema-registry")]
+    ("Schemas", "/schemas", "M9 4H7v6l-3 2 3 2v6h2M15 4h2v6l3 2-3 2v6h-2", "/schema"),
     ("Transactions", "/transactions", "M4 8h15l-4-4M20 16H5l4 4", "/transaction"),
     ("Mirrors", "/mirrors", "M12 3v18M8 7l-5 5 5 5zM16 7l5 5-5 5z", "/mirror"),
     ("Clients", "/clients", "M3 5h18v11H3zM8 20h8M12 16v4", "/client"),

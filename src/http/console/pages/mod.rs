@@ -23,6 +23,8 @@ mod record_search;
 mod record_view;
 mod records;
 mod routes;
+#[cfg(feature = "schema-registry")]
+mod schemas;
 mod setting_change;
 mod settings;
 mod sort;
@@ -105,7 +107,10 @@ impl Done {
 }
 
 pub(super) fn router() -> Router {
-    ROUTES.iter().fold(Router::new(), |router, route| {
+    let routes = ROUTES.iter();
+    #[cfg(feature = "schema-registry")]
+    let routes = routes.chain(schemas::ROUTES);
+    routes.fold(Router::new(), |router, route| {
         let methods =
             if route.post.is_some() { MethodFilter::GET.or(MethodFilter::POST) } else { MethodFilter::GET };
         router.route(&Url::new(route.path).to_string(), on(methods, move |request| serve(route, request)))

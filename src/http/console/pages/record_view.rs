@@ -7,6 +7,7 @@ use askama::Template;
 use super::record_search::decode_escapes;
 use super::text::{self, Url, is_hidden};
 use super::view::{Span, Tone};
+use crate::admin::record::conversion::Decoded;
 use crate::admin::record::{StoredRecord, TxnStatus};
 use crate::types::{Ms, Offset, TopicPartition};
 
@@ -28,6 +29,11 @@ impl Format {
         [Format::Json, Format::Text, Format::Hex].into_iter().find(|it| it.name().eq_ignore_ascii_case(name))
     }
 
+    /// Text and hex show the stored bytes of a record that has a schema.
+    pub(super) fn decodes(wanted: Option<Format>) -> bool {
+        matches!(wanted, None | Some(Format::Json))
+    }
+
     fn name(self) -> &'static str {
         match self {
             Format::Json => "JSON",
@@ -40,7 +46,7 @@ impl Format {
 /// Text in runs that each have a class.
 #[derive(Default, Template)]
 #[template(path = "runs.html")]
-struct Runs {
+pub(super) struct Runs {
     runs: Vec<(&'static str, String)>,
 }
 
@@ -56,7 +62,7 @@ impl Runs {
     }
 
     /// Hidden characters and invalid UTF-8 become marked escapes. `kept` lists the control characters that stay.
-    fn push(&mut self, class: &'static str, bytes: &[u8], kept: &[char]) {
+    pub(super) fn push(&mut self, class: &'static str, bytes: &[u8], kept: &[char]) {
         for chunk in bytes.utf8_chunks() {
             for c in chunk.valid().chars() {
                 match is_hidden(c) && !kept.contains(&c) {
@@ -133,6 +139,8 @@ struct Excerpt {
     bytes: Vec<u8>,
     /// `None` for null.
     length: Option<usize>,
+    /// The stored size and the schema if `bytes` are decoded JSON, or why a part with a schema id is not decoded.
+    decoding: Option<Result<String, String>>,
 }
 
 impl Excerpt {
@@ -140,7 +148,23 @@ impl Excerpt {
         Excerpt {
             bytes: prefix(bytes.unwrap_or_default(), bytes_max).to_vec(),
             length: bytes.map(<[u8]>::len),
+            decoding: None,
         }
+    }
+
+    fn decoded(stored: Option<&[u8]>, decoded: &Decoded, bytes_max: usize) -> Excerpt {
+        let decoding = match decoded {
+            Decoded::Json(_, label) => {
+                let id = label.id.map(|id| id.to_string()).or_else(|| label.guid.clone()).unwrap_or_default();
+                let name =
+                    label.name.as_ref().map_or_else(String::new, |it| format!(" ({})", text::visible(it)));
+                let size = text::size(stored.unwrap_or_default().len() as u64);
+                Some(Ok(format!("{size}, decoded with {} schema {id}{name}", label.schema_type)))
+            }
+            Decoded::Failed(why) => Some(Err(text::visible(why))),
+            Decoded::Skipped | Decoded::NoSchemaId => None,
+        };
+        Excerpt { decoding, ..Excerpt::new(decoded.json().map(str::as_bytes).or(stored), bytes_max) }
     }
 
     fn is_truncated(&self) -> bool {
@@ -196,12 +220,18 @@ impl Excerpt {
             Format::Text => body.push("", &self.bytes, &['\n', '\t']),
             Format::Hex => body.push_hex(&self.bytes),
         }
-        let mut note = format!("{}, {}", text::size(length as u64), format.name());
+        let mut note = match &self.decoding {
+            Some(Ok(schema)) => schema.clone(),
+            _ => format!("{}, {}", text::size(length as u64), format.name()),
+        };
         if wanted.is_some_and(|wanted| wanted != format) {
             note += " (not valid JSON)";
         }
         if self.is_truncated() {
             _ = write!(note, ", truncated to the first {}", text::size(self.bytes.len() as u64));
+        }
+        if let Some(Err(why)) = &self.decoding {
+            _ = write!(note, ". Not decoded with {why}");
         }
         Section { title, note, class: if format == Format::Hex { "hex" } else { "text" }, body }
     }
@@ -237,18 +267,21 @@ impl RecordView {
     pub(super) fn new(
         partition: &TopicPartition,
         record: &StoredRecord<'_>,
+        decoded: &[Decoded; 2],
         format: Option<Format>,
         is_listed: bool,
     ) -> RecordView {
         let (bytes_max, headers_max) = if is_listed { (4 << 10, 20) } else { (256 << 10, 200) };
         let header = |(key, value)| [Some(key), value].map(|bytes| Excerpt::new(bytes, bytes_max / 32));
+        let [key, value] =
+            if Format::decodes(format) { decoded } else { &[Decoded::Skipped, Decoded::Skipped] };
         RecordView {
             partition: partition.clone(),
             offset: record.offset,
             timestamp: record.timestamp,
             txn_status: record.txn_status,
-            key: Excerpt::new(record.key, bytes_max / 4),
-            value: Excerpt::new(record.value, bytes_max),
+            key: Excerpt::decoded(record.key, key, bytes_max / 4),
+            value: Excerpt::decoded(record.value, value, bytes_max),
             headers: record.headers.take(headers_max).map(header).collect(),
             header_count: record.headers.len(),
             format,

@@ -15,6 +15,7 @@ use super::text::{self, Url};
 use super::topic;
 use super::view::{Card, Facts, Notice, Page, Span, Tone};
 use crate::admin::record::StoredRecord;
+use crate::admin::record::conversion::Decoded;
 use crate::admin::record::format::to_line;
 use crate::admin::record::scan::{Cursor, Scan, Select, Step};
 use crate::admin::record::time::{parse_time, unit_warning};
@@ -49,23 +50,47 @@ impl<'a> Query<'a> {
             is_backward: !["oldest", "offset", "time"].contains(&cx.text("from")),
             records_max: RECORDS_PER_STEP,
             bytes_max: SEARCH_BYTES_PER_STEP,
+            #[cfg(feature = "schema-registry")]
+            decoder: super::schemas::decoder(cx),
+            #[cfg(not(feature = "schema-registry"))]
+            decoder: None,
         };
-        Ok(Query { cx, scan, pattern })
+        let query = Query { cx, scan, pattern };
+        Ok(if Format::decodes(Format::parse(cx.text("format"))) { query } else { query.undecoded() })
     }
 
     fn is_live(&self) -> bool {
         self.cx.text("from") == "live"
     }
 
-    fn matches(&self, record: &StoredRecord<'_>) -> bool {
+    /// For output that has the stored bytes. It needs schemas only to search.
+    fn undecoded(mut self) -> Query<'a> {
+        self.scan.decoder.take_if(|_| self.pattern.is_none());
+        self
+    }
+
+    fn decode(&self, record: &StoredRecord<'_>) -> [Decoded; 2] {
+        self.scan.decoder.as_ref().map(|it| it.decode(self.scan.topic, record)).unwrap_or_default()
+    }
+
+    fn decoder_problem(&self) -> Option<AdminError> {
+        let cause = self.scan.decoder.as_ref()?.problem()?;
+        Some(AdminError::Other(format!(
+            "Some records are not decoded, and a search sees only their bytes. {cause}"
+        )))
+    }
+
+    fn matches(&self, record: &StoredRecord<'_>, [key, value]: &[Decoded; 2]) -> bool {
         let Some(pattern) = &self.pattern else { return true };
         let has = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| pattern.is_match(bytes));
         let in_headers = || { record.headers }.any(|(key, value)| has(Some(key)) || has(value));
+        let in_key = || has(key.json().map(str::as_bytes)) || has(record.key);
+        let in_value = || has(value.json().map(str::as_bytes)) || has(record.value);
         match self.cx.text("in") {
-            "key" => has(record.key),
-            "value" => has(record.value),
+            "key" => in_key(),
+            "value" => in_value(),
             "headers" => in_headers(),
-            _ => has(record.key) || has(record.value) || in_headers(),
+            _ => in_key() || in_value() || in_headers(),
         }
     }
 
@@ -99,17 +124,22 @@ impl<'a> Query<'a> {
 
     async fn views(&self, cursor: &Cursor, is_listed: bool) -> Outcome<Step<RecordView>> {
         let format = Format::parse(self.cx.text("format"));
-        self.step(cursor, &|partition, record| {
-            self.matches(record).then(|| RecordView::new(partition, record, format, is_listed))
-        })
-        .await
+        let select: Select<'_, RecordView> = &|partition, record| {
+            let decoded = self.decode(record);
+            self.matches(record, &decoded)
+                .then(|| RecordView::new(partition, record, &decoded, format, is_listed))
+        };
+        let mut step = self.step(cursor, select).await?;
+        step.errors.splice(..0, self.decoder_problem());
+        Ok(step)
     }
 
     async fn lines(&self, cursor: &Cursor) -> Outcome<Step<String>> {
-        self.step(cursor, &|partition, record| {
-            self.matches(record).then(|| to_line(partition, record) + "\n")
-        })
-        .await
+        let select: Select<'_, String> = &|partition, record| {
+            self.matches(record, &self.decode(record)).then(|| to_line(partition, record) + "\n")
+        };
+        let step = self.step(cursor, select).await?;
+        self.decoder_problem().map_or(Ok(step), |problem| Err(problem.into()))
     }
 
     /// A step that only failed is an error. Otherwise its errors are warnings.
@@ -228,12 +258,13 @@ pub(super) async fn more(cx: &Context) -> Outcome<Reply> {
     let (records, left) =
         (Vec::from_iter(step.records.iter().map(RecordView::to_string)), step.rest.offsets());
     let next = if query.is_live() { extent } else { step.rest };
-    Ok(json!({ "records": records, "cursor": next.to_string(), "left": left, "warnings": problems }).into())
+    let undecoded = Vec::from_iter(warnings(query.decoder_problem().as_slice()));
+    Ok(json!({ "records": records, "cursor": next.to_string(), "left": left, "warnings": problems, "undecoded": undecoded }).into())
 }
 
 /// One step of an export. It fails rather than leave records out.
 pub(super) async fn export(cx: &Context) -> Outcome<Reply> {
-    let mut query = Query::new(cx)?;
+    let mut query = Query::new(cx)?.undecoded();
     query.scan =
         Scan { is_backward: false, records_max: usize::MAX, bytes_max: EXPORT_BYTES_PER_STEP, ..query.scan };
     let (extent, problems) = query.extent().await?;
@@ -282,6 +313,7 @@ pub(super) async fn show(cx: &Context) -> Outcome<Reply> {
 
 pub(super) async fn download(cx: &Context) -> Outcome<Reply> {
     let (query, cursor) = single(cx).await?;
+    let query = query.undecoded();
     let line = query.lines(&cursor).await?.records.pop().ok_or_else(|| missing_record(cx))?;
     // The topic exists, so its name has only letters, digits and `._-`.
     let (partition, offset) =

@@ -27,6 +27,8 @@ macro_rules! route {
         Route { post: Some(|cx| Box::pin($post(cx))), ..route!($path, $get) }
     };
 }
+#[cfg(feature = "schema-registry")]
+pub(super) use route;
 
 /// The record routes take POST as well, because the cursor of a topic with many partitions does not fit in a URL.
 pub(super) static ROUTES: &[Route] = &[
