@@ -9,7 +9,9 @@ use tokio::time::timeout;
 use super::groups::GroupMember;
 use super::text::{duration, last_argument};
 use super::{AdminClient, Target};
-use crate::schema::messages::list_rejections::{ListRejectionsRequest, ListedRejection};
+use crate::schema::messages::list_rejections::{
+    ListRejectionsRequest, ListedRejection, SCHEMA_REGISTRY_UNAVAILABLE, SCHEMA_UNCHECKED, SCHEMA_VIOLATION,
+};
 use crate::security::acl::Resource;
 use crate::security::rejections::{resource_of, target_text};
 use crate::telemetry::text::counted;
@@ -120,6 +122,14 @@ impl Rejection {
             );
         }
         let detail = optional(": ", it.detail.trim_end_matches('.'), "");
+        if it.is_report_only() {
+            let noun = if reason == SCHEMA_VIOLATION { "invalid record" } else { "unchecked record" };
+            let records = counted(usize::try_from(it.count).unwrap_or(0), noun);
+            return format!(
+                "Broker {broker} accepted {records} for topic {}, {last}{detail}.",
+                it.resource_name
+            );
+        }
         format!("Broker {broker} rejected {requests}{target} with {reason}, {last}{detail}.")
     }
 
@@ -161,6 +171,18 @@ impl Rejection {
             }
             "MESSAGE_TOO_LARGE" => "Send smaller batches, or raise the topic's max.message.bytes.",
             "RECORD_LIST_TOO_LARGE" => "Send smaller batches, or raise the topic's segment.bytes.",
+            "INVALID_RECORD" => {
+                "Fix the producer. If its schema is not registered, add it with `ottla schemas register`."
+            }
+            SCHEMA_VIOLATION => {
+                "Fix these producers or register their schemas before you set schema.validation.mode=enforce."
+            }
+            SCHEMA_UNCHECKED => {
+                "These records may be invalid. If the schema registry is unavailable, run `ottla explain partition _schemas-0`."
+            }
+            SCHEMA_REGISTRY_UNAVAILABLE => {
+                "Producers get NOT_ENOUGH_REPLICAS and retry. Run `ottla explain partition _schemas-0`."
+            }
             "INVALID_TIMESTAMP" => {
                 "Check the producer's clock against message.timestamp.before.max.ms and message.timestamp.after.max.ms."
             }

@@ -96,6 +96,33 @@ pub(super) fn record_throttle(
     }
 }
 
+/// Records a result of schema validation that the produce's error code does not show.
+#[cfg(feature = "schema-registry")]
+pub(super) fn record_validation(
+    connection: &ConnectionInfo,
+    client_id: &str,
+    partition: &crate::types::TopicPartition,
+    reason: &str,
+    count: u64,
+    detail: &str,
+) {
+    let api_key = <super::data::Produce as super::Served>::KEY;
+    let rejection = ListedRejection {
+        count: count as i64,
+        partition: partition.partition,
+        detail: bounded(detail),
+        ..describe(connection, api_key, client_id, Resource::Topic(&partition.topic), reason)
+    };
+    if let Some(due) = connection.security.rejections.record(rejection, true) {
+        let outcome = if due.is_report_only() { "is accepted in report mode despite" } else { "failed with" };
+        tracing::warn!(
+            "{} {outcome} {reason}: {}",
+            request_text(&due, connection.peer),
+            escaped(&due.detail)
+        );
+    }
+}
+
 /// Records a connection that the node closes. The caller logs it.
 pub(crate) fn record_connection(security: &NodeSecurity, peer: SocketAddr, reason: &str, detail: &str) {
     let rejection = ListedRejection {

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use super::broker::security_check;
 use super::layers::{Layers, Props};
 use super::property::{ConfigError, Kind, Property, Update, Value, one_line, split_list};
-use super::{broker, client_metrics, group, remote_storage, topic};
+use super::{broker, client_metrics, group, remote_storage, schema_validation, topic};
 use crate::types::ErrorCode;
 
 /// Bytes of a value, or of its key, at most: Kafka's records and older answers of DescribeConfigs have no room for more.
@@ -142,7 +142,10 @@ pub fn validate(
     match resource {
         Resource::Topic => {
             let mut asked = next.clone();
-            asked.retain(|key, text| topic::property(key).is_some() || current.get(key) != Some(&*text));
+            // A topic that was taken over may name a custom subject name strategy.
+            let is_checked =
+                |key: &str| topic::property(key).is_some() && !schema_validation::STRATEGIES.contains(&key);
+            asked.retain(|key, text| is_checked(key) || current.get(key) != Some(&*text));
             validate_topic(layers, &asked)?;
             remote_storage::validate_change(current, next)
         }
@@ -185,6 +188,7 @@ pub fn validate_topic(layers: &Layers, own: &Props) -> Result<(), ConfigError> {
                 .to_owned(),
         ));
     }
+    schema_validation::validate_context(own)?;
     remote_storage::validate_topic(layers, own)
 }
 

@@ -35,6 +35,7 @@ Kafka does not have `acks.all.durability`, `log.journal.*` and `log.tail.bytes` 
 `audit.log.*` ([audit log](acls.md#the-audit-log)), `http.*`, `metrics.consumer.lag.*` and `metrics.kafka.exporter.enable`
 ([monitoring](../guides/monitoring.md)), the broker settings `remote.storage.*` ([tiered storage](../guides/tiered-storage.md)),
 `deletion.*` and `topic.deletion.*` ([topic deletion](../guides/topic-deletion.md)), `ssl.dynamic.config.enable` ([TLS](tls.md#after-a-restart)),
+`confluent.*` and `schema.validation.*` ([record validation](../guides/record-validation.md)),
 `mirror.*` ([mirroring](mirroring.md)), `connection.authentication.timeout.ms` or `conformance.listener.principals`.
 
 *Update* is Kafka's dynamic update mode: `read-only` needs a restart, and `per-broker` and `cluster-wide` settings can be changed with

@@ -23,6 +23,8 @@ pub(crate) mod mistakes;
 pub mod property;
 mod providers;
 pub(crate) mod remote_storage;
+pub(crate) mod schema_registry;
+pub(crate) mod schema_validation;
 pub mod setup;
 pub(crate) mod system_properties;
 #[cfg(test)]

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::property::{ConfigError, Property, properties};
+use super::schema_validation::STRATEGY_CLASSES;
 use super::values::Values;
 use crate::types::Ms;
 
@@ -28,6 +29,14 @@ properties! {
         OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), ClusterWide;
     /// Compression level for Zstandard when the broker recompresses.
     "compression.zstd.level", Int, Is("3"), Between(-131_072, 22), ClusterWide;
+    /// Whether each key must name a schema that is registered under its subject.
+    "confluent.key.schema.validation", Boolean, Is("false"), Any, ClusterWide;
+    /// How validation derives the subject of a key.
+    "confluent.key.subject.name.strategy", String, Is(STRATEGY_CLASSES[0]), OneOf(&STRATEGY_CLASSES), ClusterWide;
+    /// Whether each value must name a schema that is registered under its subject.
+    "confluent.value.schema.validation", Boolean, Is("false"), Any, ClusterWide;
+    /// How validation derives the subject of a value.
+    "confluent.value.subject.name.strategy", String, Is(STRATEGY_CLASSES[0]), OneOf(&STRATEGY_CLASSES), ClusterWide;
     /// How long compaction keeps a tombstone, so that a consumer reading from the start still sees the deletion.
     "delete.retention.ms", Long, Is("86400000"), AtLeast(0), ClusterWide;
     /// How long the topic can be restored with `ottla topics restore` after it is deleted; 0 deletes it permanently.
@@ -88,6 +97,12 @@ properties! {
     "retention.bytes", Long, Is("-1"), Any, ClusterWide;
     /// How long records are retained, in milliseconds; -1 for no limit.
     "retention.ms", Long, Is("604800000"), AtLeast(-1), ClusterWide;
+    /// The schema registry context in which validation looks up ids and subjects; `.` is the default context.
+    "schema.validation.context", String, Is("."), NonEmpty, ClusterWide;
+    /// What happens to a batch that fails schema validation: `enforce` rejects it, and `report` accepts it and counts its invalid records.
+    "schema.validation.mode", String, Is("enforce"), OneOf(&["enforce", "report"]), ClusterWide;
+    /// Whether validated keys and values must also conform to the schema that they name.
+    "schema.validation.payload.enable", Boolean, Is("false"), Any, ClusterWide;
     /// Size at which a segment is rolled.
     "segment.bytes", Int, Is("1073741824"), AtLeast(1_048_576), ClusterWide;
     /// Maximum size of a segment's index. A full index rolls the segment.

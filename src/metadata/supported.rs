@@ -10,8 +10,11 @@ use super::{deleted_topics, mirrors};
 /// The feature that gates dynamic voters. Kept in the Raft log's control records, not in feature level records.
 pub const KRAFT_VERSION: &str = "kraft.version";
 
+/// Nodes that can validate records against the schema registry register with this feature. Its level stays 0.
+pub(crate) const SCHEMA_VALIDATION: &str = "ottla.schema.validation.version";
+
 /// The features whose level the controller sets by itself. Clients do not see them.
-pub(crate) const PRIVATE_FEATURES: [&str; 2] = [mirrors::FEATURE, deleted_topics::FEATURE];
+pub(crate) const PRIVATE_FEATURES: [&str; 3] = [mirrors::FEATURE, SCHEMA_VALIDATION, deleted_topics::FEATURE];
 
 /// A feature and its levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +50,10 @@ pub fn supported(name: &str) -> Option<&'static SupportedFeature> {
 /// What this release can do, as its nodes say it of themselves.
 pub fn features() -> Vec<FeatureRange> {
     let kafkas = SUPPORTED.iter().map(|feature| FeatureRange::new(feature.name, feature.min, feature.max));
-    kafkas.chain(PRIVATE_FEATURES.map(|name| FeatureRange::new(name, 0, 1))).collect()
+    let ours = PRIVATE_FEATURES
+        .into_iter()
+        .filter(|name| *name != SCHEMA_VALIDATION || cfg!(feature = "schema-registry"));
+    kafkas.chain(ours.map(|name| FeatureRange::new(name, 0, 1))).collect()
 }
 
 /// Why a node that can do `features` cannot go on where the metadata have a feature at `level`; `None` if it can. It would take what

@@ -20,7 +20,8 @@ pub(super) struct Metric {
 
 macro_rules! metrics {
     ($($title:literal $intro:literal { $(#[doc = $help:literal] $id:ident: $kind:ident $name:literal [$($label:ident),*];)* })*) => {
-        $($(pub(super) const $id: &Metric =
+        $($(#[cfg_attr(not(feature = "schema-registry"), allow(dead_code))]
+        pub(super) const $id: &Metric =
             &Metric { name: $name, kind: Kind::$kind, labels: &[$(stringify!($label)),*], help: $help };)*)*
 
         /// The title, the introduction and the metrics of each section of the reference page.
@@ -105,6 +106,30 @@ metrics! {
         MIRROR_CONTACT_AGE: Gauge "ottla_mirror_contact_age_seconds" [mirror, topic];
         /// Partitions whose leader is retrying after an error.
         MIRROR_RETRYING: Gauge "ottla_mirror_retrying_partitions" [mirror, topic];
+    }
+    "Schema registry" "The first series exists for topics whose records this broker has [validated](../guides/record-validation.md), and the others once it has used the registry." {
+        /// Records by the result of schema validation: `valid`, `invalid` or `unchecked`. A retried batch can count again.
+        VALIDATED_RECORDS: Counter "ottla_schema_validation_records_total" [topic, result];
+        /// 0 while this broker cannot read `_schemas`, or has not loaded it yet.
+        REGISTRY_HEALTHY: Gauge "ottla_schema_registry_healthy" [];
+        /// 1 on the leader of `_schemas`, which carries out all writes.
+        REGISTRY_LEADER: Gauge "ottla_schema_registry_leader" [];
+        /// The next offset of `_schemas` that this broker replays.
+        REGISTRY_OFFSET: Gauge "ottla_schema_registry_offset" [];
+        /// Subjects in all contexts.
+        REGISTRY_SUBJECTS: Gauge "ottla_schema_registry_subjects" [];
+        /// Versions, including soft-deleted ones.
+        REGISTRY_VERSIONS: Gauge "ottla_schema_registry_versions" [];
+        /// Bytes that count against the registry's size limit.
+        REGISTRY_STORED_BYTES: Gauge "ottla_schema_registry_stored_bytes" [];
+        /// Bytes in the cache of parsed schemas.
+        REGISTRY_CACHE_BYTES: Gauge "ottla_schema_registry_cache_bytes" [];
+        /// Writes to the registry.
+        REGISTRY_WRITES: Counter "ottla_schema_registry_writes_total" [];
+        /// Writes to the registry that failed.
+        REGISTRY_FAILED_WRITES: Counter "ottla_schema_registry_failed_writes_total" [];
+        /// Times that this broker had to read `_schemas` again from the start.
+        REGISTRY_RELOADS: Counter "ottla_schema_registry_reloads_total" [];
     }
     "Replicas" "As in Kafka, the `kafka_cluster_partition_` series are 0 on followers." {
         /// Partitions that this broker leads.

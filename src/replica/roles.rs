@@ -15,6 +15,7 @@ use super::partition::Partition;
 use super::settings::PartitionSettings;
 use super::upkeep::damage::may_be_fetched_again;
 use crate::admin::health::Code;
+use crate::config::schema_validation::SchemaValidation;
 use crate::metadata::topics::directory;
 use crate::metadata::{
     ConfigResource, MetadataDelta, MetadataImage, Partition as Registration, ResourceType, Topic,
@@ -119,12 +120,17 @@ impl ReplicaManager {
                     Slot::Damaged
                 }
                 (Some(Slot::Elsewhere | Slot::Damaged) | None, true) => {
-                    let (settings, tiering) = settings.get_or_insert_with(|| {
-                        ((self.settings_of)(image, &topic.name), self.topic_tiering(image, &topic.name))
+                    let (settings, tiering, validation) = settings.get_or_insert_with(|| {
+                        (
+                            (self.settings_of)(image, &topic.name),
+                            self.topic_tiering(image, &topic.name),
+                            schema_validation(image, &topic.name),
+                        )
                     });
                     let slot = self.open(image, (topic, index), registration, settings, is_restored);
                     if let Slot::Here(partition) = &slot {
                         partition.set_tiering(*tiering);
+                        partition.set_schema_validation(validation.clone());
                         partition.set_mirroring(image);
                     }
                     slot
@@ -416,12 +422,25 @@ impl ReplicaManager {
         for topic in topics {
             let settings = (self.settings_of)(image, &topic.name);
             let tiering = self.topic_tiering(image, &topic.name);
+            let validation = schema_validation(image, &topic.name);
             for partition in topic.iter() {
                 partition.set_settings(settings.clone());
                 partition.set_tiering(tiering);
+                partition.set_schema_validation(validation.clone());
             }
         }
     }
+}
+
+fn schema_validation(image: &MetadataImage, topic: &str) -> Option<Arc<SchemaValidation>> {
+    let rules = SchemaValidation::of(topic, &image.configs().props(&ConfigResource::topic(topic)))?;
+    if !cfg!(feature = "schema-registry") {
+        tracing::warn!(
+            "Records of topic {topic} are not validated: this build lacks the cargo feature schema-registry"
+        );
+        return None;
+    }
+    Some(Arc::new(rules))
 }
 
 /// The log directory that the replica on `me` is needed from, if the metadata name one. An old disk that is back has a log of the partition

@@ -23,9 +23,13 @@ pub(crate) enum Traffic {
     ReplicationBytesOut,
     FetchRequests,
     FailedFetchRequests,
+    /// The results of schema validation.
+    ValidRecords,
+    InvalidRecords,
+    UncheckedRecords,
 }
 
-const TRAFFIC_KINDS: usize = Traffic::FailedFetchRequests as usize + 1;
+const TRAFFIC_KINDS: usize = Traffic::UncheckedRecords as usize + 1;
 
 /// The values of all [`Traffic`] counters.
 pub(crate) type TrafficTotals = [u64; TRAFFIC_KINDS];
@@ -38,6 +42,10 @@ impl TopicTraffic {
     #[inline]
     pub(crate) fn add(&self, kind: Traffic, count: u64) {
         self.0[kind as usize].add(count);
+    }
+
+    pub(crate) fn get(&self, kind: Traffic) -> u64 {
+        self.0[kind as usize].get()
     }
 
     fn totals(&self) -> TrafficTotals {

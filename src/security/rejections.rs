@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::acl::{Resource, ResourceType};
-use crate::schema::messages::list_rejections::ListedRejection;
+use crate::schema::messages::list_rejections::{ListedRejection, SCHEMA_VIOLATION};
 use crate::telemetry::LogLimiter;
 use crate::types::PartitionIndex;
 
@@ -63,15 +63,20 @@ impl Entry {
 }
 
 /// All clients share the entry of an error. Each throttled client has its own, so that it can be matched with a group member.
+/// So has each producer of invalid records, because all of them must be fixed before validation is enforced.
 fn key_of(it: &ListedRejection) -> u64 {
-    let client = (it.throttle_ms > 0).then_some((&it.principal, &it.client_id, &it.host));
+    let client = (it.throttle_ms > 0 || it.reason == SCHEMA_VIOLATION).then_some((
+        &it.principal,
+        &it.client_id,
+        &it.host,
+    ));
     let mut hasher = DefaultHasher::new();
     (it.resource_type, &it.resource_name, &it.request, &it.reason, client).hash(&mut hasher);
     hasher.finish()
 }
 
 impl RejectionLog {
-    /// Counts one request, whose texts must be bounded. If it `wants_line` and a log line is due, the entry is returned.
+    /// Counts one request, or `count` records. Its texts must be bounded. If it `wants_line` and a log line is due, the entry is returned.
     pub(crate) fn record(&self, mut rejection: ListedRejection, wants_line: bool) -> Option<ListedRejection> {
         let (key, now) = (key_of(&rejection), Instant::now());
         let state = &mut *self.0.lock();
@@ -79,7 +84,7 @@ impl RejectionLog {
         if state.entries.len() >= ENTRIES_MAX {
             state.evict(now);
         }
-        rejection.count = previous.as_ref().map_or(1, |entry| entry.last.count + 1);
+        rejection.count = rejection.count.max(1) + previous.as_ref().map_or(0, |entry| entry.last.count);
         let mut lines = previous.map_or(LogLimiter::new(1, LOG_INTERVAL), |entry| entry.lines);
         let due = (wants_line && lines.admit(now) && state.all_lines.admit(now)).then(|| rejection.clone());
         state.entries.insert(key, Entry { last: rejection, at: now, lines });

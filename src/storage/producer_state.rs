@@ -128,7 +128,7 @@ impl ProducerEntry {
         }
     }
 
-    fn duplicate_of(&self, header: BatchHeader<'_>) -> Option<BatchMetadata> {
+    pub(super) fn duplicate_of(&self, header: BatchHeader<'_>) -> Option<BatchMetadata> {
         if self.epoch != header.producer_epoch() {
             return None;
         }

@@ -21,7 +21,7 @@ use crate::wire::batch::{
     LOG_OVERHEAD_BYTES, batches,
 };
 use crate::wire::compress::{self, Codec, CompressError, Compression, Encoder, Inflate, Scratch};
-use crate::wire::record_stream::{StreamError, StreamedRecord};
+use crate::wire::record_stream::{FieldsPresent, StreamError, StreamedRecord};
 use crate::wire::records::{Cursor, Record, RecordError};
 
 /// Most record errors that are kept of one batch; the rest is only counted.
@@ -342,7 +342,30 @@ pub fn validate(
     origin: AppendOrigin,
     now: Ms,
 ) -> Result<AppendPlan, ValidateError> {
-    validate_with(input, config, origin, now, &mut Decompression::up_to(usize::MAX))
+    validate_with(input, config, origin, now, &mut Decompression::up_to(usize::MAX), ())
+}
+
+/// Sees each record of a batch once while it is validated, so that further checks need no pass and no decompression of their own.
+pub(crate) trait RecordVisitor {
+    fn visit(&mut self, record: &Record<'_>);
+
+    /// Takes the place of [`RecordVisitor::visit`] for a large compressed record, and must read and check all its fields.
+    fn visit_streamed(
+        &mut self,
+        record: &mut StreamedRecord<'_, '_, '_>,
+    ) -> Result<FieldsPresent, StreamError>;
+}
+
+impl RecordVisitor for () {
+    #[inline(always)]
+    fn visit(&mut self, _: &Record<'_>) {}
+
+    fn visit_streamed(
+        &mut self,
+        record: &mut StreamedRecord<'_, '_, '_>,
+    ) -> Result<FieldsPresent, StreamError> {
+        record.check_fields(|_| {})
+    }
 }
 
 /// How [`validate_with`] decompresses a batch, and what that took.
@@ -392,6 +415,7 @@ pub(crate) fn validate_with(
     origin: AppendOrigin,
     now: Ms,
     decompression: &mut Decompression,
+    visitor: impl RecordVisitor,
 ) -> Result<AppendPlan, ValidateError> {
     let batch = only_batch(input)?;
     let header = batch.header();
@@ -407,7 +431,7 @@ pub(crate) fn validate_with(
         return Err(ValidateError::AppendTimeFromProducer);
     }
 
-    let mut walk = Walk::new(header, config, now);
+    let mut walk = Walk::new(header, config, now, visitor);
     let target = match config.compression {
         // Control records stay as they are.
         Some(target) if target.codec != codec && !header.is_control() => Some(target),
@@ -471,7 +495,7 @@ fn check_header(header: BatchHeader<'_>, origin: AppendOrigin) -> Result<(), Val
 }
 
 fn recompress(
-    walk: &mut Walk,
+    walk: &mut Walk<impl RecordVisitor>,
     source: (Codec, &[u8]),
     target: Compression,
     config: &ValidateConfig,
@@ -621,7 +645,8 @@ const fn crc_multiply(a: u32, mut b: u32) -> u32 {
 }
 
 /// The walk over the records of a batch.
-struct Walk {
+struct Walk<V = ()> {
+    visitor: V,
     compacted: bool,
     base_timestamp: Ms,
     count: i32,
@@ -634,8 +659,8 @@ struct Walk {
     refused_total: usize,
 }
 
-impl Walk {
-    fn new(header: BatchHeader<'_>, config: &ValidateConfig, now: Ms) -> Walk {
+impl<V: RecordVisitor> Walk<V> {
+    fn new(header: BatchHeader<'_>, config: &ValidateConfig, now: Ms, visitor: V) -> Walk<V> {
         let (earliest, latest) = match config.timestamp_type {
             TimestampType::CreateTime => (
                 now.saturating_sub(config.timestamp_before_max_ms),
@@ -646,6 +671,7 @@ impl Walk {
         // An unlimited past is one, however far away.
         let earliest = if config.timestamp_before_max_ms == Ms::MAX { Ms::MIN } else { earliest };
         Walk {
+            visitor,
             compacted: config.compacted,
             base_timestamp: header.base_timestamp(),
             count: header.records_count(),
@@ -688,6 +714,7 @@ impl Walk {
             if misplaced || keyless || untimely {
                 break;
             }
+            self.visitor.visit(&record);
             max_timestamp = max_timestamp.max(timestamp);
             next += 1;
             rest = behind;
@@ -713,7 +740,7 @@ impl Walk {
                 }
                 Some(bytes) if bytes > WHOLE_RECORD_BYTES_MAX => {
                     let mut record = StreamedRecord::next(inflate)?;
-                    let has_key = record.check_fields(|_| {})?.has_key;
+                    let has_key = self.visitor.visit_streamed(&mut record)?.has_key;
                     self.check(record.offset_delta, record.timestamp_delta, has_key)?;
                 }
                 _ => {
@@ -737,6 +764,7 @@ impl Walk {
 
     /// Checks the next record, and notes what is wrong with it.
     fn one(&mut self, record: &Record<'_>) -> Result<(), ValidateError> {
+        self.visitor.visit(record);
         self.check(record.offset_delta, record.timestamp_delta, record.key.is_some())
     }
 

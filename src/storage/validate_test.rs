@@ -347,7 +347,7 @@ proptest! {
         let config = ValidateConfig { compacted, timestamp_before_max_ms, ..ValidateConfig::default() };
         let batch = builder().finish();
         let verdict = |walk_over: fn(&mut Walk, &[u8]) -> Result<(), ValidateError>| {
-            let mut walk = Walk::new(BatchHeader::new(&batch).unwrap(), &config, NOW);
+            let mut walk = Walk::new(BatchHeader::new(&batch).unwrap(), &config, NOW, ());
             (walk.next, walk.count) = (first, first + count + counted_wrong);
             walk_over(&mut walk, &payload).and_then(|()| walk.finish())
         };

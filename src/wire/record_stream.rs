@@ -96,6 +96,34 @@ impl<'a, 's, 'i> StreamedRecord<'a, 's, 'i> {
         }
     }
 
+    /// Reads and checks key, value and headers, and returns the first `bytes_max` bytes of the key and of the value. `on_header` gets
+    /// the first `header_bytes_max` bytes of each header's name and value.
+    #[cfg(feature = "schema-registry")]
+    pub(crate) fn read_prefixes(
+        &mut self,
+        bytes_max: [usize; 2],
+        header_bytes_max: usize,
+        mut on_header: impl FnMut(&[u8], Option<&[u8]>),
+    ) -> Result<[Option<Vec<u8>>; 2], StreamError> {
+        let read = |record: &mut Self, prefix: &mut Vec<u8>, max: usize| {
+            prefix.clear();
+            record.nullable(|piece| prefix.extend_from_slice(&piece[..piece.len().min(max - prefix.len())]))
+        };
+        let [mut key, mut value, mut name, mut header] = [const { Vec::new() }; 4];
+        let has_key = read(self, &mut key, bytes_max[0])?;
+        let has_value = read(self, &mut value, bytes_max[1])?;
+        for _ in 0..self.length()? {
+            if !read(self, &mut name, header_bytes_max)? {
+                return Err(RecordError::NegativeLength(-1).into());
+            }
+            on_header(&name, read(self, &mut header, header_bytes_max)?.then_some(&header));
+        }
+        match self.remaining {
+            0 => Ok([has_key.then_some(key), has_value.then_some(value)]),
+            trailing => Err(RecordError::TrailingBytes(trailing).into()),
+        }
+    }
+
     /// Passes the encoded key, value and headers to `sink` in pieces, unchecked.
     pub(crate) fn copy_fields(
         &mut self,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Finding, Severity};
 use crate::admin::rejections::Rejection;
+use crate::schema::messages::list_rejections::{SCHEMA_UNCHECKED, SCHEMA_VIOLATION};
 use crate::types::NodeId;
 
 const EVIDENCE_MAX: usize = 5;
@@ -18,6 +19,16 @@ pub(super) fn findings(rejections: &[Rejection]) -> Vec<Finding> {
     for (reason, alike) in by_reason {
         let (code, cause) = if alike[0].is_throttle() {
             ("CLIENT_THROTTLED", format!("The quota {reason} has recently throttled clients."))
+        } else if reason == SCHEMA_VIOLATION {
+            (
+                SCHEMA_VIOLATION,
+                "Report mode has recently accepted records that fail schema validation.".to_owned(),
+            )
+        } else if reason == SCHEMA_UNCHECKED {
+            (
+                SCHEMA_UNCHECKED,
+                "Report mode has recently accepted records that it could not check.".to_owned(),
+            )
         } else {
             ("REQUESTS_REJECTED", format!("Requests were recently rejected with {reason}."))
         };

@@ -4,6 +4,7 @@
 
 mod availability;
 mod causes;
+mod validation;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -36,6 +37,8 @@ struct LeaderReport {
     remote_storage_problem: Option<String>,
     /// Empty unless the topic is a mirror's copy.
     mirror: String,
+    /// Empty unless the topic has schema validation.
+    validated_records: Vec<i64>,
     /// Why partitions are missing from `replicas`, or lack holds.
     gap: Option<String>,
 }
@@ -67,6 +70,7 @@ pub(crate) async fn explain_topic(client: &AdminClient, topic: &str) -> Result<E
     }
     // EMPTY says that there is nothing to do.
     let is_serving = found.is_empty();
+    found.extend(validation::finding(topic, &reports));
     found.extend(
         findings(topic, partitions.len(), &reports).into_iter().filter(|it| is_serving || it.code != "EMPTY"),
     );
@@ -92,6 +96,7 @@ async fn ask_leader(
             Ok(response) => {
                 report.replicas.extend(response.replicas);
                 report.mirror = response.mirror;
+                report.validated_records = response.validated_records;
             }
             Err(error) => {
                 report.gap = Some(format!("Broker {broker} did not describe {}: {error}", listed(indexes)));

@@ -53,7 +53,13 @@ pub(crate) async fn conditions(broker: &Broker, security: &NodeSecurity) -> Cond
     idle.retain(|it| it.partition.mirrored().is_none());
     hanging_transactions::check(broker, idle, &mut conditions).await;
     // The clients and resources need further permissions, which ListRejections checks.
-    let reasons: BTreeSet<String> = security.rejections.recent().into_iter().map(|it| it.reason).collect();
+    let reasons: BTreeSet<String> = security
+        .rejections
+        .recent()
+        .into_iter()
+        .filter(|it| !it.is_report_only())
+        .map(|it| it.reason)
+        .collect();
     if !reasons.is_empty() {
         conditions.add(Code::RequestsRejected, &Vec::from_iter(reasons).join(", "));
     }

@@ -13,6 +13,8 @@ mod offset_for_leader_epoch;
 mod produce;
 mod produce_mirrored;
 mod produce_outcome;
+#[cfg(feature = "schema-registry")]
+mod produce_schemas;
 mod refused_batches;
 mod remote_log;
 mod replica_synced;

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use kafka_protocol::protocol::{Decodable, StrBytes};
 use tokio::time::{Instant, timeout_at};
 
@@ -32,7 +33,7 @@ use crate::schema::api::produce_response::{
 };
 use crate::schema::api::{ProduceRequest, ProduceResponse};
 use crate::schema::text;
-use crate::storage::validate::{AppendOrigin, AppendPlan, ValidateError, codec_allowed};
+use crate::storage::validate::{AppendOrigin, AppendPlan, codec_allowed};
 use crate::types::{ErrorCode, Ms, NodeId, TopicId, TopicName};
 
 /// From this version on topics are named by id (KIP-516).
@@ -113,13 +114,15 @@ struct Appending {
 enum Pause {
     /// The connection has used up its turn with decompression.
     Yield,
-    /// The batch is expensive to decompress.
-    Validate { partition: Arc<Partition>, records: Bytes, decompressed_bytes_max: usize },
+    /// The batch is expensive to validate, or waits for the schema registry.
+    Validate(PendingValidation),
     /// The forwarder has no memory left for the batch.
     Reserve { memory: Arc<tokio::sync::Semaphore>, bytes: usize, plan: Box<AppendPlan> },
 }
 
-type Validated = Result<AppendPlan, ValidateError>;
+pub(super) type Validated = Result<AppendPlan, AppendError>;
+/// Returns `None` if the node is shutting down.
+pub(super) type PendingValidation = BoxFuture<'static, Option<Validated>>;
 
 impl Appending {
     fn begin(
@@ -161,13 +164,10 @@ impl Appending {
                     }
                     Some(Ok(*plan))
                 }
-                Pause::Validate { partition, records, decompressed_bytes_max } => {
-                    let now = self.cx.broker.clock.now();
-                    match partition.validate_large(records, now, decompressed_bytes_max).await {
-                        None => return Answer::Close("the broker is shutting down".to_owned()),
-                        validated => validated,
-                    }
-                }
+                Pause::Validate(pending) => match pending.await {
+                    None => return Answer::Close("the broker is shutting down".to_owned()),
+                    validated => validated,
+                },
             };
             match self.append_until_pause(validated) {
                 None => return self.answer(),
@@ -367,14 +367,22 @@ fn validate_inline(
         counter.store(0, Ordering::Relaxed);
         return Err(Pause::Yield);
     }
-    let validated = partition.validate_small(data.records.as_deref().unwrap_or_default(), now, &mut work);
+    #[cfg(feature = "schema-registry")]
+    if let Some(rules) = partition.schema_validation().filter(|_| !is_internal(partition.topic())) {
+        let records = data.records.clone().unwrap_or_default();
+        return super::produce_schemas::validate(cx, partition, rules, records, now).map_err(Pause::Validate);
+    }
+    let validated = partition.validate_small(data.records.as_deref().unwrap_or_default(), now, &mut work, ());
     counter.store(work, Ordering::Relaxed);
-    validated.ok_or_else(|| Pause::Validate {
-        partition: Arc::clone(partition),
-        records: data.records.clone().unwrap_or_default(),
-        // A coordinator holds a whole batch in memory when it loads its partition.
-        decompressed_bytes_max: if is_internal(partition.topic()) { MEDIUM_BYTES_MAX } else { usize::MAX },
-    })
+    if let Some(validated) = validated {
+        return Ok(validated.map_err(AppendError::from));
+    }
+    let (partition, records) = (Arc::clone(partition), data.records.clone().unwrap_or_default());
+    // A coordinator holds a whole batch in memory when it loads its partition.
+    let decompressed_bytes_max = if is_internal(partition.topic()) { MEDIUM_BYTES_MAX } else { usize::MAX };
+    Err(Pause::Validate(Box::pin(async move {
+        Some(partition.validate_large(records, now, decompressed_bytes_max).await?.map_err(AppendError::from))
+    })))
 }
 
 /// Copies what an answer that waits has of its request. The records are in the log, and need not be in memory meanwhile.

@@ -59,6 +59,10 @@ fn record_failure(
     if !matches!(error, ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend) {
         partition.traffic().add(Traffic::ProduceRequests, 1);
     }
+    #[cfg(feature = "schema-registry")]
+    if super::produce_schemas::is_registry_failure(response) {
+        return;
+    }
     // Producers get NOT_ENOUGH_REPLICAS when their transaction cannot be verified yet, which says nothing about the ISR.
     let masked_at = masked.binary_search_by_key(&place, |it| it.0);
     let error = masked_at.map_or(error, |at| masked[at].1);

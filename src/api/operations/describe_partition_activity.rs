@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::api::{Api, On, RequestContext};
-use crate::replica::CleanerSettings;
+use crate::replica::{CleanerSettings, Traffic};
 use crate::schema::messages::describe_partition_activity::{
     DescribePartitionActivityRequest, DescribePartitionActivityResponse, PARTITIONS_MAX, ReplicaActivity,
 };
@@ -31,15 +31,27 @@ impl Api for DescribePartitionActivity {
         let copy = image.mirrored_topic(image.topics().id_of(&request.topic));
         let mirror =
             copy.filter(|it| it.state != TopicState::Stopped).map(|it| it.mirror.clone()).unwrap_or_default();
+        let validated_records = validated_records(cx, &request.topic).unwrap_or_default();
         match describe(cx, request).await {
-            Ok(replicas) => {
-                DescribePartitionActivityResponse { error_code: 0, sees_all_transactions, replicas, mirror }
-            }
+            Ok(replicas) => DescribePartitionActivityResponse {
+                error_code: 0,
+                sees_all_transactions,
+                replicas,
+                mirror,
+                validated_records,
+            },
             Err(error) => {
                 DescribePartitionActivityResponse { error_code: error.code(), ..Default::default() }
             }
         }
     }
+}
+
+fn validated_records(cx: &RequestContext, topic: &str) -> Option<Vec<i64>> {
+    let topic = cx.broker.replicas.topic(topic)?;
+    let traffic = topic.iter().next().filter(|it| it.schema_validation().is_some())?.traffic();
+    let kinds = [Traffic::ValidRecords, Traffic::InvalidRecords, Traffic::UncheckedRecords];
+    Some(kinds.map(|kind| traffic.get(kind) as i64).to_vec())
 }
 
 async fn describe(

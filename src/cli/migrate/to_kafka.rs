@@ -10,6 +10,7 @@ use super::report::{Report, kafka_release, some_names};
 use crate::cli::releases;
 use crate::config::directories::META_PROPERTIES;
 use crate::config::file;
+use crate::config::schema_validation::{CONTEXT, MODE, PAYLOAD, STRATEGIES, SWITCHES};
 use crate::config::topic::Durability;
 use crate::env::Disk;
 use crate::metadata::ResourceType;
@@ -19,7 +20,7 @@ use crate::quorum::StoredMetadata;
 use crate::storage::DirSurvey;
 
 /// The prefixes of the broker settings that only ottla has.
-const OTTLA_PREFIXES: [&str; 12] = [
+const OTTLA_PREFIXES: [&str; 13] = [
     "acks.all.durability",
     "audit.log.",
     "broker.lease.ms",
@@ -31,11 +32,12 @@ const OTTLA_PREFIXES: [&str; 12] = [
     "metrics.kafka.exporter.",
     "ssl.dynamic.config.enable",
     "remote.storage.",
+    "schema.registry.",
     "topic.deletion.",
 ];
 /// The topic settings that only ottla has.
-const OTTLA_TOPIC_KEYS: [&str; 3] =
-    ["acks.all.durability", "deletion.grace.ms", "deletion.protection.enable"];
+const OTTLA_TOPIC_KEYS: [&str; 6] =
+    ["acks.all.durability", "deletion.grace.ms", "deletion.protection.enable", CONTEXT, MODE, PAYLOAD];
 /// Features that Kafka supports at level 1 before a new cluster has them, and the `metadata.version` of the first such release.
 const OPT_IN_FEATURES: [(&str, i16); 3] =
     [(KRAFT_VERSION, 21), ("eligible.leader.replicas.version", 23), ("share.version", 27)];
@@ -133,7 +135,7 @@ pub(super) fn check_metadata(
         };
         report.block("INCOMPLETE_METADATA", message, next_step);
     }
-    for key in OTTLA_TOPIC_KEYS {
+    for key in OTTLA_TOPIC_KEYS.into_iter().chain(SWITCHES).chain(STRATEGIES) {
         let configs = stored.image.configs().iter();
         let topics = configs
             .filter(|(resource, values)| resource.kind == ResourceType::Topic && values.contains_key(key));

@@ -11,6 +11,7 @@ use super::report::{Report, some_names};
 use crate::cli::start::advertise_own_name;
 use crate::cli::warnings;
 use crate::config::broker::{NOT_DYNAMIC_YET, security_check};
+use crate::config::schema_validation::SchemaValidation;
 use crate::config::{ConfigError, Layers, LogDirectory, Setup, group, topic};
 use crate::env::Env;
 use crate::metadata::supported::supported;
@@ -42,6 +43,7 @@ pub(super) async fn check(
     if let Some(stored) = stored {
         check_metadata(node, stored, report);
         check_resource_configs(&stored.image, report);
+        check_schema_validation(&stored.image, report);
         layers = check_broker_configs(env, node, &stored.image, report);
         if errors.is_empty() && layers.dynamic_keys().iter().any(|key| key.contains("ssl.")) {
             for error in security_errors(env, node, &layers).await {
@@ -157,6 +159,20 @@ fn check_broker_configs(
         }
     }
     layers
+}
+
+/// Confluent's brokers validate against a registry at any URL, whose schemas may be stored in another topic or cluster.
+fn check_schema_validation(image: &MetadataImage, report: &mut Report) {
+    let topics = image.configs().iter().map(|it| it.0).filter(|it| it.kind == ResourceType::Topic);
+    let validated = topics.filter(|it| SchemaValidation::of(&it.name, &image.configs().props(it)).is_some());
+    let names: Vec<String> = validated.map(|it| it.name.to_string()).collect();
+    if !names.is_empty() && image.topics().get("_schemas").is_none() {
+        let message = format!(
+            "This cluster has no topic _schemas, so records for {} will fail schema validation. Turn it off until you have imported the schemas.",
+            some_names(&names)
+        );
+        report.warn("SCHEMA_VALIDATION", message);
+    }
 }
 
 /// Warns once for each topic or group setting that has no effect.

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::config::Props;
 use crate::config::alter::{self, Op, Resource, TEXT_BYTES_MAX};
+use crate::config::schema_validation::{SWITCHES, is_on};
+use crate::metadata::supported::SCHEMA_VALIDATION;
 use crate::metadata::versions::CORDONED_LOG_DIRS;
 use crate::metadata::{ConfigResource, ResourceType};
 use crate::schema::metadata::{ConfigRecord, MetadataRecord};
@@ -231,7 +233,28 @@ pub(super) fn validate(facts: &Facts<'_>, resource: &ConfigResource, values: &Pr
         }
     }
     internal_topics::check_settings(facts, resource, &current, values)?;
+    if kind == Resource::Topic {
+        check_schema_validation(facts, &current, values)?;
+    }
     deletion::check_settings(facts, &current, values)
+}
+
+/// Rejects turning schema validation on while a broker would ignore the setting, and accept invalid records.
+fn check_schema_validation(facts: &Facts<'_>, current: &Props, values: &Props) -> Result<(), ApiError> {
+    if let Some(key) = SWITCHES.iter().find(|key| is_on(values, key) && !is_on(current, key))
+        && let Some(broker) = facts
+            .image
+            .brokers()
+            .iter()
+            .find(|it| it.features.iter().all(|it| &*it.name != SCHEMA_VALIDATION))
+    {
+        let message = format!(
+            "Cannot set {key}: broker {} runs an older release, or a build without the cargo feature schema-registry.",
+            broker.id
+        );
+        return Err(ApiError::new(ErrorCode::InvalidConfig, message));
+    }
+    Ok(())
 }
 
 /// Rejects a changed `sasl.jaas.config` that is malformed or names an unknown login module, such as the JNDI one.
@@ -259,3 +282,7 @@ fn check_cordons(facts: &Facts<'_>, current: &Props, values: &Props) -> Result<(
     let why = "configuration value cannot be set because it requires metadata.version >= 4.3-IV0";
     Err(ApiError::new(ErrorCode::InvalidConfig, format!("The {key} {why}")))
 }
+
+#[cfg(test)]
+#[path = "schema_validation_test.rs"]
+mod schema_validation_tests;

@@ -7,6 +7,8 @@ mod node;
 mod quotas;
 mod replicas;
 mod requests;
+#[cfg(feature = "schema-registry")]
+mod schemas;
 mod tiering;
 mod transactions;
 
@@ -22,6 +24,8 @@ pub(super) fn all(snapshot: &Snapshot, out: &mut Exposition<'_>) -> std::fmt::Re
         replicas::write(snapshot, out)?;
         tiering::write(snapshot, out)?;
         mirrors::write(snapshot, out)?;
+        #[cfg(feature = "schema-registry")]
+        schemas::write(snapshot, out)?;
         groups::write(snapshot, out)?;
         transactions::write(snapshot, out)?;
     }

@@ -121,14 +121,14 @@ impl Partition {
     ) -> Result<Appended, AppendError> {
         // The checksum and the walk over the records need no lock.
         let checked = validate(records, &self.settings.load().log.validate, append.origin, append.now);
-        self.append_validated(records, checked, append, wait)
+        self.append_validated(records, checked.map_err(AppendError::from), append, wait)
     }
 
     /// [`Partition::append`] for a batch that has been validated. Leadership errors take precedence over an error in `checked`.
     pub(crate) fn append_validated(
         self: &Arc<Self>,
         records: &[u8],
-        checked: Result<AppendPlan, ValidateError>,
+        checked: Result<AppendPlan, AppendError>,
         append: &Append,
         wait: &mut ProduceWaitSlot,
     ) -> Result<Appended, AppendError> {

@@ -16,13 +16,14 @@ mod mirroring;
 mod offset_lookups;
 mod queries;
 mod read;
+mod schema_validation;
 mod status;
 mod sync;
 mod transactions;
 mod unreadable;
 mod validation;
 
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -41,6 +42,7 @@ use super::stats::TopicTraffic;
 use super::tiering::RemoteLog;
 use super::upkeep::damage::Damage;
 use super::upkeep::moves::Move;
+use crate::config::schema_validation::SchemaValidation;
 use crate::config::topic::Durability;
 use crate::env::block_in_place;
 use crate::metadata::Partition as Registration;
@@ -85,6 +87,9 @@ pub struct Partition {
     pub(super) remote: OnceLock<Arc<RemoteLog>>,
     /// The entry of [`State::mirror`] unless it is stopped. It changes only under the lock.
     mirrored: ArcSwapOption<MirroredTopic>,
+    schema_validation: ArcSwapOption<SchemaValidation>,
+    /// Spares topics without validation the load of `schema_validation`.
+    has_schema_validation: AtomicBool,
     pub(super) state: Mutex<State>,
 }
 
@@ -183,6 +188,8 @@ impl Partition {
             sync_ended: Condvar::new(),
             remote: OnceLock::new(),
             mirrored: ArcSwapOption::empty(),
+            schema_validation: ArcSwapOption::empty(),
+            has_schema_validation: AtomicBool::new(false),
             state,
         })
     }

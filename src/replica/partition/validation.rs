@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::Partition;
 use crate::replica::decompression::{DecompressionBudget, INLINE_BYTES_MAX};
 use crate::storage::validate::{
-    AppendOrigin, AppendPlan, Decompression, ValidateConfig, ValidateError, validate_with,
+    AppendOrigin, AppendPlan, Decompression, RecordVisitor, ValidateConfig, ValidateError, validate_with,
 };
 use crate::types::Ms;
 use crate::wire::batch::BatchHeader;
@@ -22,6 +22,7 @@ impl Partition {
         records: &[u8],
         now: Ms,
         work: &mut usize,
+        visitor: impl RecordVisitor,
     ) -> Option<Result<AppendPlan, ValidateError>> {
         let codec = BatchHeader::new(records).and_then(|header| Codec::from_number(header.compression()));
         if matches!(codec, Some(Codec::Gzip | Codec::Zstd))
@@ -31,7 +32,7 @@ impl Partition {
         }
         let settings = self.settings.load();
         let mut decompression = Decompression::up_to(INLINE_BYTES_MAX);
-        let result = attempt(records, &settings.log.validate, now, &mut decompression);
+        let result = attempt(records, &settings.log.validate, now, &mut decompression, visitor);
         *work += decompression.produced;
         result
     }
@@ -44,20 +45,50 @@ impl Partition {
         now: Ms,
         decompressed_bytes_max: usize,
     ) -> Option<Result<AppendPlan, ValidateError>> {
+        let validator = self.large_batch_validator(&records, now, decompressed_bytes_max);
+        let extra_bytes = validator.extra_bytes;
+        self.decompression()
+            .run(records, extra_bytes, move |records, limit| validator.attempt(records, limit, ()))
+            .await
+    }
+
+    pub(crate) fn large_batch_validator(
+        &self,
+        records: &[u8],
+        now: Ms,
+        decompressed_bytes_max: usize,
+    ) -> LargeBatchValidator {
         let mut config = self.settings.load().log.validate.clone();
         config.max_decompressed_bytes = config.max_decompressed_bytes.min(decompressed_bytes_max);
-        let codec = BatchHeader::new(&records).map(|header| header.compression());
+        let codec = BatchHeader::new(records).map(|header| header.compression());
         let recompresses = config.compression.is_some_and(|target| Some(target.codec.number()) != codec);
         let extra_bytes = if recompresses { ENCODER_BYTES + config.max_message_bytes } else { 0 };
-        let job = move |records: &[u8], limit| {
-            attempt(records, &config, now, &mut Decompression::with_own_buffers(limit))
-        };
-        self.decompression().run(records, extra_bytes, job).await
+        LargeBatchValidator { config, now, extra_bytes }
     }
 
     /// The node's budget for decompressing large batches.
     pub(crate) fn decompression(&self) -> &DecompressionBudget {
         &self.shared.decompression
+    }
+}
+
+/// Validates one batch on the blocking pool.
+pub(crate) struct LargeBatchValidator {
+    config: ValidateConfig,
+    now: Ms,
+    /// The memory that an attempt needs besides the decoder.
+    pub(crate) extra_bytes: usize,
+}
+
+impl LargeBatchValidator {
+    /// Returns `None` if the batch decompresses to more than `limit` bytes, and the topic allows that.
+    pub(crate) fn attempt(
+        &self,
+        records: &[u8],
+        limit: usize,
+        visitor: impl RecordVisitor,
+    ) -> Option<Result<AppendPlan, ValidateError>> {
+        attempt(records, &self.config, self.now, &mut Decompression::with_own_buffers(limit), visitor)
     }
 }
 
@@ -67,8 +98,9 @@ fn attempt(
     config: &ValidateConfig,
     now: Ms,
     decompression: &mut Decompression,
+    visitor: impl RecordVisitor,
 ) -> Option<Result<AppendPlan, ValidateError>> {
-    match validate_with(records, config, AppendOrigin::Client, now, decompression) {
+    match validate_with(records, config, AppendOrigin::Client, now, decompression, visitor) {
         Err(ValidateError::DecompressedTooLarge(limit)) if limit < config.max_decompressed_bytes => None,
         result => Some(result),
     }

@@ -18,12 +18,14 @@ message! {
 
 message! {
     /// One replica for each distinct partition of the request. `sees_all_transactions` is true if no ACL can hide a transactional id
-    /// from the caller. `mirror` names the topic's mirror until the topic is writable.
+    /// from the caller. `mirror` names the topic's mirror until the topic is writable. `validated_records` has the broker's counts
+    /// of valid, invalid and unchecked records, and is empty without schema validation.
     DescribePartitionActivityResponse [0] flexible [0+] {
         error_code: i16, [0+];
         sees_all_transactions: bool, [0+];
         replicas: Vec<ReplicaActivity>, [0+];
         mirror: String, [0+], tag 0 [0+];
+        validated_records: Vec<i64>, [0+], tag 1 [0+];
     }
 }
 

@@ -43,6 +43,16 @@ impl Log {
         Ok(self.producers.producer(id).is_some())
     }
 
+    /// True if the batch is one of the last that its producer has appended.
+    #[cfg(feature = "schema-registry")]
+    pub(crate) fn is_duplicate(
+        &mut self,
+        header: crate::wire::batch::BatchHeader<'_>,
+    ) -> Result<bool, StorageError> {
+        self.ready()?;
+        Ok(self.producers.producer(header.producer_id()).is_some_and(|it| it.duplicate_of(header).is_some()))
+    }
+
     /// True if the producer has an open transaction of that epoch here.
     pub fn has_ongoing_txn(&mut self, id: ProducerId, epoch: ProducerEpoch) -> Result<bool, StorageError> {
         self.ready()?;

@@ -1,0 +1,165 @@
+//! The part of a produce that concerns topics with schema validation. See `docs/guides/record-validation.md`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::produce::{PendingValidation, Validated};
+use crate::api::rejections::record_validation;
+use crate::api::{ConnectionInfo, RequestContext};
+use crate::config::schema_validation::SchemaValidation;
+use crate::replica::{AppendError, Partition, Traffic};
+use crate::schema::api::produce_response::PartitionProduceResponse;
+use crate::schema::messages::list_rejections::{
+    SCHEMA_REGISTRY_UNAVAILABLE, SCHEMA_UNCHECKED, SCHEMA_VIOLATION,
+};
+use crate::schema::mirror::TopicState;
+use crate::schema_registry::SCHEMAS_TOPIC;
+use crate::schema_registry::validation::{BatchCheck, Findings, Pass};
+use crate::telemetry::text::shortened;
+use crate::types::{ErrorCode, Ms};
+
+const REGISTRY_FAILURE: &str = "The records cannot be validated now";
+const CLIENT_ID_BYTES_MAX: usize = 255;
+
+/// Validates a batch on this thread if it is valid and cheap to check.
+#[inline(never)]
+pub(super) fn validate(
+    cx: &RequestContext,
+    partition: &Arc<Partition>,
+    rules: Arc<SchemaValidation>,
+    records: Bytes,
+    now: Ms,
+) -> Result<Validated, PendingValidation> {
+    let Some(registry) = cx.broker.schema_registry() else {
+        return Ok(Err(ErrorCode::NotLeaderOrFollower.into()));
+    };
+    let check =
+        BatchCheck { registry: Arc::clone(registry), partition: Arc::clone(partition), rules, records, now };
+    let mut work = 0;
+    let first = check.inline(&mut work);
+    cx.connection.decompressed_bytes.fetch_add(work, Ordering::Relaxed);
+    match first {
+        Some(Ok((plan, findings))) if findings.is_valid() => {
+            partition.traffic().add(Traffic::ValidRecords, plan.records as u64);
+            Ok(Ok(plan))
+        }
+        first => {
+            let client_id = shortened(&cx.client_id, CLIENT_ID_BYTES_MAX).into_owned();
+            let registry_may_lag = partition.mirrored().is_some() && is_registry_mirrored(cx);
+            let batch =
+                PendingBatch { check, connection: Arc::clone(&cx.connection), client_id, registry_may_lag };
+            Err(Box::pin(batch.finish(first)))
+        }
+    }
+}
+
+/// True for a failure that is recorded here under its real cause, which its error code hides.
+pub(super) fn is_registry_failure(response: &PartitionProduceResponse) -> bool {
+    response.error_message.as_ref().is_some_and(|it| it.starts_with(REGISTRY_FAILURE))
+}
+
+fn is_registry_mirrored(cx: &RequestContext) -> bool {
+    let image = cx.broker.image();
+    image
+        .mirrored_topic(image.topics().id_of(SCHEMAS_TOPIC))
+        .is_some_and(|it| it.state != TopicState::Stopped)
+}
+
+/// A batch that is not known to be valid, with its client.
+struct PendingBatch {
+    check: BatchCheck,
+    connection: Arc<ConnectionInfo>,
+    client_id: String,
+    /// The batch is forwarded to a source whose newest schemas may not have been copied yet.
+    registry_may_lag: bool,
+}
+
+impl PendingBatch {
+    async fn finish(self, first: Option<Pass>) -> Option<Validated> {
+        let pass = match first {
+            Some(pass) => pass,
+            None => self.check.first_off_thread().await?,
+        };
+        Some(self.decide(pass).await)
+    }
+
+    async fn decide(self, pass: Pass) -> Validated {
+        let (plan, mut findings) = pass?;
+        // The settings or the registry may have changed since the first attempt was stored. An error would report stored records as lost.
+        let is_duplicate = || self.check.partition.is_duplicate(plan.header());
+        if !findings.is_valid() && is_duplicate()? {
+            return Ok(plan);
+        }
+        if self.check.rules.is_report_only {
+            self.report(findings, plan.records as u64);
+            return Ok(plan);
+        }
+        let completed = self.check.complete(&mut findings, self.registry_may_lag).await;
+        if !findings.is_valid() && is_duplicate()? {
+            return Ok(plan);
+        }
+        self.count(&findings, plan.records as u64);
+        if let Some(message) = findings.message() {
+            let records = findings.violations.into_iter().map(|(index, why)| (index, Some(why))).collect();
+            return Err(AppendError { message: Some(message), records, ..ErrorCode::InvalidRecord.into() });
+        }
+        let Err(cause) = completed else { return Ok(plan) };
+        self.record(SCHEMA_REGISTRY_UNAVAILABLE, 1, &cause);
+        // Every client retries this error, and knows that nothing was appended. Kafka uses it for unverified transactions too.
+        Err(AppendError {
+            message: Some(format!("{REGISTRY_FAILURE}: {cause}")),
+            ..ErrorCode::NotEnoughReplicas.into()
+        })
+    }
+
+    /// Leaves whatever would delay the producer to a background task.
+    fn report(mut self, mut findings: Findings, records: u64) {
+        if findings.is_complete() {
+            return self.publish(&findings, records, Ok(()));
+        }
+        let Some(memory) = self.check.detach() else {
+            return self.publish(
+                &findings,
+                records,
+                Err("the queue of background checks is full".to_owned()),
+            );
+        };
+        self.check.registry.env.tasks.clone().spawn("record validation", async move {
+            let _memory = memory;
+            let completed = self.check.complete(&mut findings, self.registry_may_lag).await;
+            self.publish(&findings, records, completed);
+        });
+    }
+
+    fn publish(&self, findings: &Findings, records: u64, completed: Result<(), String>) {
+        let unchecked = self.count(findings, records);
+        if let Some(message) = findings.message() {
+            self.record(SCHEMA_VIOLATION, findings.invalid, &message);
+        }
+        if let Err(cause) = completed {
+            self.record(SCHEMA_UNCHECKED, unchecked, &cause);
+        }
+    }
+
+    /// Returns the number of unchecked records.
+    fn count(&self, findings: &Findings, records: u64) -> u64 {
+        let (traffic, checked) = (self.check.partition.traffic(), findings.checked(records));
+        traffic.add(Traffic::ValidRecords, checked - findings.invalid);
+        traffic.add(Traffic::InvalidRecords, findings.invalid);
+        traffic.add(Traffic::UncheckedRecords, records - checked);
+        records - checked
+    }
+
+    fn record(&self, reason: &str, count: u64, detail: &str) {
+        record_validation(
+            &self.connection,
+            &self.client_id,
+            &self.check.partition.name(),
+            reason,
+            count,
+            detail,
+        );
+    }
+}
