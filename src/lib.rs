@@ -40,6 +40,11 @@
 
 pub mod types;
 
+#[cfg(feature = "schema-registry")]
+pub(crate) mod schema_format;
+#[cfg(all(feature = "schema-registry", fuzzing))]
+pub use schema_format::fuzz as schema_fuzz;
+
 pub mod config;
 pub mod env;
 pub mod schema;
@@ -68,6 +73,8 @@ pub mod share_partition;
 // The fuzzer leaves out what follows: it is a third of the code, and no target needs it.
 #[cfg(not(fuzzing))]
 pub(crate) mod mirror;
+#[cfg(all(feature = "schema-registry", not(fuzzing)))]
+pub(crate) mod schema_registry;
 
 #[cfg(not(fuzzing))]
 pub mod api;

@@ -21,6 +21,10 @@ mod monitoring;
 mod quorum_part;
 mod remote_log_client;
 mod remote_topic_deletion;
+#[cfg(feature = "schema-registry")]
+mod schema_listener;
+#[cfg(feature = "schema-registry")]
+mod schema_registry;
 mod security;
 mod security_view;
 mod share_upkeep;
@@ -137,6 +141,7 @@ pub struct Node {
     remote_logs: Arc<Coordinator<RemoteLogShard>>,
     reception: Reception,
     monitoring: Monitoring,
+    registry_address: Option<String>,
     /// Where clients reach it, with the ports that were really bound.
     endpoints: Vec<Endpoint>,
     /// Those of its parts to its metadata.
@@ -169,6 +174,8 @@ impl Node {
         let security::Secured { security, to_brokers, to_controllers, catch_up } =
             Box::pin(security::start(env, setup, &publisher)).await?;
         let monitoring = Monitoring::start(env, setup, &security).await?;
+        #[cfg(feature = "schema-registry")]
+        let schema_listener = schema_listener::SchemaListener::bind(env, setup).await?;
         let vital = to_controllers.vital();
         let quorum = quorum_part::take_part(&vital, setup, &features, publisher.clone()).await?;
         let pool = pool(&to_brokers, &config, &setup.cluster_id);
@@ -228,6 +235,10 @@ impl Node {
         if let Some(console) = &monitoring.console {
             console.attach(reception.console_backend(&to_brokers));
         }
+        #[cfg(feature = "schema-registry")]
+        let registry_address = schema_listener.map(|it| it.start(env, &broker, &monitoring.authenticator));
+        #[cfg(not(feature = "schema-registry"))]
+        let registry_address = None;
         reception.open_vital(to_controller);
         voter_life::begin(&vital, setup, &quorum)?;
         if config.is_controller {
@@ -279,6 +290,8 @@ impl Node {
             coordinators::subscribe_remote_logs(&publisher, &broker, &remote_logs);
             tiering::start(&publisher, &broker, &remote_logs);
             mirroring::start(env, &publisher, &broker, security.audit.clone());
+            #[cfg(feature = "schema-registry")]
+            schema_registry::attach(env, &broker);
             maintenance::start(env, &config, &layers, &replicas);
             let states = share_upkeep::keep_share_states_short(Arc::clone(&broker));
             env.tasks.spawn("share state upkeep", states);
@@ -304,6 +317,7 @@ impl Node {
             remote_logs,
             reception,
             monitoring,
+            registry_address,
             endpoints: advertised,
             _subscriptions: subscriptions,
             _metadata_lock: metadata_lock,
@@ -318,6 +332,11 @@ impl Node {
     /// The address of the web console, if the node serves it.
     pub(crate) fn console_url(&self) -> Option<&str> {
         self.monitoring.console.as_deref().map(crate::http::Console::url)
+    }
+
+    /// Where the node serves the schema registry, for the log.
+    pub(crate) fn registry_address(&self) -> Option<&str> {
+        self.registry_address.as_deref()
     }
 
     /// The metadata as far as this node knows it.

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 /// Who may import whom: a module imports what stands in an earlier row. Within a row imports go one way only.
 const LAYERS: &[&[&str]] = &[
     &["types"],
+    &["schema_format"],
     &["env", "config", "wire", "schema", "telemetry"],
     &["storage", "metadata"],
     &["security", "tiered"],
@@ -19,7 +20,7 @@ const LAYERS: &[&[&str]] = &[
     &["quorum", "admin"],
     &["replica", "controller"],
     &["coordinator", "share_partition"],
-    &["mirror"],
+    &["mirror", "schema_registry"],
     &["api"],
     &["server", "monitoring"],
     &["http"],
@@ -33,6 +34,8 @@ const PURE: &[&str] = &[
     "types",
     "wire",
     "schema",
+    "schema_format",
+    "schema_registry/state",
     "metadata",
     "controller/decide",
     "controller/placement",

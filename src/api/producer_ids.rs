@@ -22,9 +22,12 @@ pub struct ProducerIdStock {
     block: Mutex<std::ops::Range<ProducerId>>,
     /// See [`Broker::mirroring`]. It is stored here because a new field of [`Broker`] would break the programs that construct one.
     pub(super) mirroring: OnceLock<Arc<Mirroring>>,
+    /// See [`Broker::schema_registry`]. It is stored here for the same reason.
+    #[cfg(feature = "schema-registry")]
+    pub(super) schema_registry: OnceLock<Arc<crate::schema_registry::SchemaRegistry>>,
 }
 
-// The stock never uses `mirroring`.
+// The stock never uses `mirroring` or `schema_registry`.
 impl std::panic::UnwindSafe for ProducerIdStock {}
 
 impl ProducerIdStock {

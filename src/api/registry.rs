@@ -202,6 +202,8 @@ pub static PRIVATE: &[Entry] = &[
     entry::<operations::describe_mirrors::DescribeMirrors>(),
     entry::<operations::check_mirror_source::CheckMirrorSource>(),
     entry::<super::groups::mirror_groups::MirrorGroups>(),
+    entry::<operations::schema_registry::SchemaRegistryCall>(),
+    entry::<operations::schema_registry::SchemaLog>(),
 ];
 
 /// Every other API of Kafka, and why it is not served.
@@ -370,6 +372,7 @@ mod tests {
                 ReplicaSynced::KEY..=LocalStart::KEY
                 | operations::act_as_user::ActAsUser::KEY
                 | operations::consumer_start::ConsumerStart::KEY
+                | operations::schema_registry::SchemaLog::KEY
                 | crate::api::groups::mirror_groups::MirrorGroups::KEY => On::InterBroker,
                 operations::list_deleted_topics::ListDeletedTopics::KEY
                 | operations::restore_topic::RestoreTopic::KEY

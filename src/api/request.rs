@@ -36,6 +36,8 @@ use crate::metadata::{FeatureRange, MetadataImage};
 use crate::mirror::Mirroring;
 use crate::quorum::Quorum;
 use crate::replica::{FetchWaiter, ReplicaManager, ShardedSessions};
+#[cfg(feature = "schema-registry")]
+use crate::schema_registry::SchemaRegistry;
 use crate::security::{NodeSecurity, Principal};
 use crate::share_partition::SharePartitions;
 use crate::telemetry::Repeats;
@@ -293,6 +295,18 @@ impl Broker {
     /// Only the first call has an effect.
     pub(crate) fn set_mirroring(&self, mirroring: Arc<Mirroring>) {
         self.producer_ids.mirroring.get_or_init(|| mirroring);
+    }
+
+    /// The schema registry. A node without the broker role has none.
+    #[cfg(feature = "schema-registry")]
+    pub(crate) fn schema_registry(&self) -> Option<&Arc<SchemaRegistry>> {
+        self.producer_ids.schema_registry.get()
+    }
+
+    /// Only the first call has an effect.
+    #[cfg(feature = "schema-registry")]
+    pub(crate) fn set_schema_registry(&self, registry: Arc<SchemaRegistry>) {
+        self.producer_ids.schema_registry.get_or_init(|| registry);
     }
 
     /// A broker that clients can be sent to: this one if it is up, or any other.

@@ -167,6 +167,11 @@ impl Generator<'_> {
             ("entity_name" | "_match" | "principal_name" | "owner_principal_name", _) => named("user"),
             ("principal" | "principal_filter", _) => format!("User:{}", named("user")),
             ("principal_type" | "owner_principal_type", _) => "User".to_owned(),
+            ("method", Variant::Topic) => "GET".to_owned(),
+            ("method", _) => "DELETE".to_owned(),
+            ("path", _) if parent == "SchemaRegistryCallRequest" => {
+                format!("/config/{}-value", self.targets.topic)
+            }
             ("entity_type", _) => "user".to_owned(),
             ("host" | "host_filter", _) => "*".to_owned(),
             ("cluster_id", _) => self.targets.cluster_id.clone(),

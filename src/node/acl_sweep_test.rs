@@ -61,6 +61,8 @@ impl Call {
             16..=18 | 36 | 38..=41 | 66 => false,
             // ListDeletedTopics, ListGroupSummaries and ListRejections.
             10_024 | 10_028 | 10_031 => false,
+            // SchemaRegistryCall has an HTTP status instead.
+            10_050 => false,
             // DescribeLogDirs had no error code of its own.
             35 => self.version >= 3,
             // DescribeCluster.

@@ -132,6 +132,12 @@ pub(crate) enum WriteBug {
     MirrorKeepsOpenTransactions,
     /// A promotion does not wait for the last records of the source.
     MirrorDrainsEarly,
+    /// The leader of `_schemas` decides a command before it has replayed its whole log.
+    #[cfg(feature = "schema-registry")]
+    RegistryWritesBeforeReplay,
+    /// A permanent deletion leaves no record of the id, so compaction frees it.
+    #[cfg(feature = "schema-registry")]
+    RegistryForgetsDeletedIds,
 }
 
 impl WriteBug {

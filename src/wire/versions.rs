@@ -94,6 +94,8 @@ pub const PRIVATE_APIS: &[ApiVersion] = &[
     private(10_041, "DescribeMirrors"),
     private(10_042, "CheckMirrorSource"),
     private(10_043, "MirrorGroups"),
+    private(10_050, "SchemaRegistryCall"),
+    private(10_051, "SchemaLog"),
 ];
 
 macro_rules! apis {

@@ -16,7 +16,7 @@ const APPLICATION_TRAFFIC: &str = "AddOffsetsToTxn AddPartitionsToTxn ConsumerGr
 /// These end in an `authentication` event.
 const LOGIN: &str = "SaslAuthenticate SaslHandshake";
 /// These can change something without an administrative grant, so the given code writes a `change` event.
-const WITH_CHANGE_EVENTS: [(&str, &str); 7] = [
+const WITH_CHANGE_EVENTS: [(&str, &str); 8] = [
     ("AlterMirror", include_str!("../operations/alter_mirror.rs")),
     ("AlterShareGroupOffsets", include_str!("../share/offsets.rs")),
     ("ControlGroup", include_str!("../operations/control_group.rs")),
@@ -26,13 +26,14 @@ const WITH_CHANGE_EVENTS: [(&str, &str); 7] = [
     ),
     ("Metadata StreamsGroupHeartbeat", include_str!("../auto_create.rs")),
     ("RestoreTopic", include_str!("../operations/restore_topic.rs")),
+    ("SchemaRegistryCall", include_str!("../../schema_registry/rest/mod.rs")),
     ("WriteTxnMarkers", include_str!("../transactions/write_txn_markers.rs")),
 ];
 
 fn is_covered(key: i16, name: &str) -> bool {
     let is_in = |names: &str| names.split_whitespace().any(|it| it == name);
     if let Some((_, source)) = WITH_CHANGE_EVENTS.iter().find(|(names, _)| is_in(names)) {
-        return source.contains(".audit_changes(");
+        return source.contains(".audit_changes(") || source.contains(".audit_change(");
     }
     let checks = AccessRule::of(key).checks;
     let is_between_nodes =

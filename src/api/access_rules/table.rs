@@ -45,6 +45,8 @@ impl Check {
     }
 }
 
+const FORBIDDEN: Denial = Other("status 403");
+
 pub(super) const RULES: &[AccessRule] = &[
     rule(
         api::ProduceRequest::KEY,
@@ -414,4 +416,18 @@ pub(super) const RULES: &[AccessRule] = &[
     ),
     rule(messages::mirror::CheckMirrorSourceRequest::KEY, &[check(Alter, Cluster, Whole)]),
     nodes_only!(messages::mirror::MirrorGroupsRequest),
+    rule(
+        messages::schema_registry::SchemaRegistryCallRequest::KEY,
+        &[
+            check(Read, Topic, Next).when("reading a subject"),
+            check(Write, Topic, FORBIDDEN).when("reading a subject, or registering a version"),
+            check(Delete, Topic, FORBIDDEN).when("deleting a subject or a version"),
+            check(Describe, Topic, Omitted).when("listing subjects"),
+            check(DescribeConfigs, Topic, FORBIDDEN).when("reading a subject's config or mode"),
+            check(AlterConfigs, Topic, FORBIDDEN).when("changing a subject's config or mode"),
+            check(DescribeConfigs, Cluster, FORBIDDEN).when("reading any other config or mode"),
+            check(AlterConfigs, Cluster, FORBIDDEN).when("changing any other config or mode, or importing"),
+        ],
+    ),
+    nodes_only!(messages::schema_registry::SchemaLogRequest),
 ];

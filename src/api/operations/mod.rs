@@ -14,3 +14,4 @@ pub(crate) mod list_deleted_topics;
 pub(crate) mod list_group_summaries;
 pub(crate) mod list_rejections;
 pub(crate) mod restore_topic;
+pub(super) mod schema_registry;

@@ -73,6 +73,8 @@ pub(crate) mod list_rejections;
 pub(crate) mod mirror;
 #[allow(unreachable_pub, dead_code)]
 pub(crate) mod restore_topic;
+#[allow(unreachable_pub, dead_code)]
+pub(crate) mod schema_registry;
 
 pub use add_raft_voter_request::AddRaftVoterRequest;
 pub use add_raft_voter_response::AddRaftVoterResponse;

@@ -1,0 +1,21 @@
+//! Gives a broker its schema registry, which does nothing until it is used.
+
+use std::sync::Arc;
+
+use crate::api::Broker;
+use crate::config::schema_registry::has_listener;
+use crate::env::Env;
+use crate::schema_registry::{RegistryCluster, SchemaRegistry};
+
+pub(super) fn attach(env: &Env, broker: &Broker) {
+    let cluster = RegistryCluster {
+        config: Arc::clone(&broker.config),
+        accepts_writes: has_listener(&broker.layers.load()),
+        metadata: broker.quorum.publisher().clone(),
+        controller: broker.controller.clone(),
+        brokers: broker.brokers.clone(),
+        replicas: Arc::clone(&broker.replicas),
+        groups: Arc::clone(&broker.groups),
+    };
+    broker.set_schema_registry(SchemaRegistry::new(env, cluster));
+}

@@ -1,0 +1,141 @@
+//! The registry of one broker: its copy of the state, and its way to the leader of `_schemas`.
+//!
+//! # Invariants
+//!
+//! * The state changes only in the reader task, which replays committed records. That task starts with the first use.
+//! * A published state is the result of the log up to a high watermark. A shorter prefix of a compacted log may lack any key.
+//! * Only the leader of `_schemas` appends, and only what it has decided on the state of its whole log.
+
+mod cache;
+mod catch_up;
+mod cluster;
+mod compute;
+mod log_read;
+mod outside_registry;
+mod reader;
+mod replay;
+mod submit;
+mod topic;
+mod writer;
+
+use std::sync::{Arc, Weak};
+
+use arc_swap::ArcSwapOption;
+
+pub(crate) use self::cache::SchemaCache;
+use self::catch_up::ReaderHandle;
+pub(crate) use self::cluster::RegistryCluster;
+use self::compute::ComputeQueue;
+use self::submit::Submissions;
+pub(crate) use self::topic::SCHEMAS_TOPIC;
+use self::writer::Writer;
+use super::state::{RegistryError, RegistryState};
+use super::validation::ValidationState;
+use crate::env::Env;
+use crate::schema::messages::schema_registry::{SchemaLogRequest, SchemaLogResponse};
+use crate::types::{ErrorCode, Offset};
+
+const CACHE_BYTES_MAX: usize = 64 << 20;
+
+pub(crate) struct SchemaRegistry {
+    pub(crate) env: Env,
+    pub(crate) validation: ValidationState,
+    this: Weak<SchemaRegistry>,
+    cluster: RegistryCluster,
+    state: ArcSwapOption<RegistryState>,
+    reader: ReaderHandle,
+    submissions: Submissions,
+    writer: Writer,
+    cache: Arc<SchemaCache>,
+    request_queue: ComputeQueue,
+    produce_queue: ComputeQueue,
+}
+
+/// The source of the registry's metrics and health.
+pub(crate) struct RegistryStatus {
+    pub(crate) is_started: bool,
+    pub(crate) is_leader: bool,
+    pub(crate) next_offset: Offset,
+    /// Why the reader fails, once that has lasted longer than a failover.
+    pub(crate) error: Option<String>,
+    /// Commands that clients sent to this broker, and that succeeded.
+    pub(crate) writes: u64,
+    /// Commands that failed with a server error.
+    pub(crate) failed_writes: u64,
+    pub(crate) reloads: u64,
+    pub(crate) cache_bytes: usize,
+}
+
+impl SchemaRegistry {
+    pub(crate) fn new(env: &Env, cluster: RegistryCluster) -> Arc<SchemaRegistry> {
+        let workers = tokio::runtime::Handle::current().metrics().num_workers();
+        Arc::new_cyclic(|this| SchemaRegistry {
+            env: env.clone(),
+            validation: ValidationState::default(),
+            this: Weak::clone(this),
+            cluster,
+            state: ArcSwapOption::empty(),
+            reader: ReaderHandle::default(),
+            submissions: Submissions::new(),
+            writer: Writer::new(&env.tasks),
+            cache: Arc::new(SchemaCache::new(CACHE_BYTES_MAX)),
+            request_queue: ComputeQueue::new(&env.tasks, (workers / 4).max(2)),
+            produce_queue: ComputeQueue::new(&env.tasks, workers.max(2)),
+        })
+    }
+
+    /// The newest state on this broker, which may be behind the leader's. It takes no lock, and is `None` until the log is loaded.
+    pub(crate) fn snapshot(&self) -> Option<Arc<RegistryState>> {
+        self.state.load_full()
+    }
+
+    pub(crate) fn cache(&self) -> &Arc<SchemaCache> {
+        &self.cache
+    }
+
+    /// Runs the expensive part of an API request off the async threads.
+    pub(crate) async fn compute<R: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> R + Send + 'static,
+    ) -> Result<R, RegistryError> {
+        self.request_queue.run(job).await
+    }
+
+    /// The same for a produce, which must not wait behind API requests.
+    pub(crate) async fn compute_for_produce<R: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> R + Send + 'static,
+    ) -> Result<R, RegistryError> {
+        self.produce_queue.run(job).await
+    }
+
+    pub(crate) fn status(&self) -> RegistryStatus {
+        let progress = self.reader.progress.borrow();
+        RegistryStatus {
+            is_started: self.reader.is_started(),
+            is_leader: self.cluster.leader().is_some_and(|it| it.node == self.cluster.config.node_id),
+            next_offset: progress.next_offset,
+            error: progress.lasting_error().map(ToString::to_string),
+            writes: self.submissions.succeeded.get(),
+            failed_writes: self.submissions.failed.get(),
+            reloads: progress.reloads,
+            cache_bytes: self.cache.bytes(),
+        }
+    }
+
+    /// Serves the registry of a broker, which may be this one.
+    pub(crate) async fn serve_peer(&self, request: &SchemaLogRequest) -> SchemaLogResponse {
+        let with_data =
+            |data: Vec<u8>| SchemaLogResponse { data: data.into(), ..SchemaLogResponse::default() };
+        let response = match request.operation {
+            SchemaLogRequest::READ => self.serve_read(request).await,
+            SchemaLogRequest::WRITE => self.serve_write(request).await.map(with_data),
+            SchemaLogRequest::FIND_REGISTRY_GROUP => Ok(with_data(self.cluster.local_registry_group().await)),
+            _ => Err(ErrorCode::InvalidRequest),
+        };
+        response.unwrap_or_else(|code| SchemaLogResponse {
+            error_code: code.code(),
+            ..SchemaLogResponse::default()
+        })
+    }
+}

@@ -1,0 +1,66 @@
+//! Detects another registry, which would give out the same ids. Confluent's and Karapace elect their writer in a group of type `sr`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, timeout_at};
+
+use super::RegistryCluster;
+use super::topic::read_only;
+use crate::coordinator::group::command::ListGroups;
+use crate::coordinator::group::{Command, Reply};
+use crate::coordinator::routing::CONSUMER_OFFSETS;
+use crate::schema::messages::schema_registry::SchemaLogRequest;
+use crate::schema_registry::state::RegistryError;
+use crate::types::NodeId;
+
+const PROTOCOL_TYPE: &str = "sr";
+const STATES_WITH_MEMBERS: [&str; 3] = ["PreparingRebalance", "CompletingRebalance", "Stable"];
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(1);
+const GROUP_ID_BYTES_MAX: usize = 200;
+
+impl RegistryCluster {
+    /// Ignores a coordinator that does not respond, so that the failure of any broker does not stop writes.
+    pub(super) async fn check_no_outside_registry(&self) -> Result<(), RegistryError> {
+        let image = self.metadata.image();
+        let Some(offsets) = image.topics().get(CONSUMER_OFFSETS) else { return Ok(()) };
+        let coordinators: BTreeSet<NodeId> = offsets.partitions.iter().map(|it| it.leader).collect();
+        let groups = join_all(coordinators.into_iter().map(|node| self.registry_group_on(node))).await;
+        let Some(group) = groups.into_iter().find(|it| !it.is_empty()) else { return Ok(()) };
+        let group = String::from_utf8_lossy(&group);
+        Err(read_only(&format!(
+            "another registry is active in group {group:?}. Write to that one, or stop it"
+        )))
+    }
+
+    async fn registry_group_on(&self, node: NodeId) -> Vec<u8> {
+        let deadline = Instant::now() + COORDINATOR_TIMEOUT;
+        if node == self.config.node_id {
+            return timeout_at(deadline, self.local_registry_group()).await.unwrap_or_default();
+        }
+        let request = SchemaLogRequest {
+            operation: SchemaLogRequest::FIND_REGISTRY_GROUP,
+            ..SchemaLogRequest::default()
+        };
+        let response = self.brokers.call(node, "schema-groups", 0, &request, deadline).await;
+        response.map(|it| it.data.to_vec()).unwrap_or_default()
+    }
+
+    /// The id of such a group that has members and that this broker coordinates. It is empty if there is none.
+    pub(super) async fn local_registry_group(&self) -> Vec<u8> {
+        let filter = ListGroups {
+            states: STATES_WITH_MEMBERS.map(String::from).into(),
+            types: vec!["classic".to_owned()],
+        };
+        for partition in self.groups.partitions() {
+            if let Ok(Some(Reply::List(groups))) =
+                self.groups.request_if_led(partition, Command::List(filter.clone())).await
+                && let Some(group) = groups.iter().find(|it| *it.protocol_type == *PROTOCOL_TYPE)
+            {
+                return group.id.bytes().take(GROUP_ID_BYTES_MAX).collect();
+            }
+        }
+        Vec::new()
+    }
+}

@@ -1,0 +1,129 @@
+//! Takes a client's command to the leader of `_schemas`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::catch_up::FAILOVER_WAIT;
+use super::cluster::RETRY_BACKOFF;
+use super::topic::read_only;
+use super::{SCHEMAS_TOPIC, SchemaRegistry};
+use crate::schema::messages::schema_registry::SchemaLogRequest;
+use crate::schema_registry::state::{Command, CommandResult, RegistryError};
+use crate::telemetry::Counter;
+
+/// How long a command may wait for its turn and for a leader.
+const START_TIMEOUT: Duration = Duration::from_secs(8);
+const WRITE_TIMEOUT_MS: i32 = 10_000;
+/// Leaves time for the response of a leader that has timed out.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(WRITE_TIMEOUT_MS as u64 + 1000);
+const QUEUED_BYTES_MAX: usize = 32 << 20;
+/// What a small command counts for, which bounds the length of the queue.
+const QUEUED_BYTES_MIN: usize = 8 << 10;
+
+pub(super) struct Submissions {
+    queued_bytes: Semaphore,
+    /// A broker sends one command at a time, so the leader's queue has at most one of each broker.
+    turn: Mutex<()>,
+    pub(super) succeeded: Counter,
+    pub(super) failed: Counter,
+}
+
+impl Submissions {
+    pub(super) fn new() -> Submissions {
+        let (succeeded, failed, turn) = Default::default();
+        Submissions { queued_bytes: Semaphore::new(QUEUED_BYTES_MAX), turn, succeeded, failed }
+    }
+}
+
+impl SchemaRegistry {
+    /// Runs a command on the leader. A command that fails with a server error, or whose caller is cancelled, may still take effect.
+    pub(crate) async fn submit(&self, command: Command) -> Result<CommandResult, RegistryError> {
+        if !self.cluster.accepts_writes {
+            let node = self.cluster.config.node_id;
+            return Err(read_only(&format!("schema.registry.listener is not set on broker {node}")));
+        }
+        let result = Box::pin(self.submit_in_turn(command)).await;
+        match &result {
+            Ok(_) => {
+                self.submissions.succeeded.add(1);
+                // Hits by id do not catch up. The write is committed even if this fails.
+                drop(self.catch_up_promptly().await);
+            }
+            Err(error) if error.status() >= 500 => self.submissions.failed.add(1),
+            Err(_) => {}
+        }
+        result
+    }
+
+    async fn submit_in_turn(&self, command: Command) -> Result<CommandResult, RegistryError> {
+        let overloaded = || {
+            RegistryError::new(RegistryError::TIMEOUT, "Too many writes to the schema registry are waiting")
+        };
+        let is_idempotent = matches!(command, Command::Register { .. } | Command::SetConfig { .. });
+        let json = Bytes::from(serde_json::to_vec(&command).map_err(invalid_json)?);
+        drop(command);
+        let cost = json.len().clamp(QUEUED_BYTES_MIN, QUEUED_BYTES_MAX) as u32;
+        let _queued = self.submissions.queued_bytes.try_acquire_many(cost).map_err(|_| overloaded())?;
+        // A write to an unreachable leader would have an unknown outcome, while a failed read has none.
+        let state = self.catch_up().await?;
+        let start_by = Instant::now() + START_TIMEOUT;
+        let _turn = timeout_at(start_by, self.submissions.turn.lock()).await.map_err(|_| overloaded())?;
+        if self.cluster.leader().is_none() {
+            let (batches, result) = self.decide_batches(state, json.clone(), usize::MAX).await?;
+            if batches.is_empty() {
+                return Ok(result);
+            }
+            self.create_topic().await?;
+        }
+        self.send_to_leader(json, is_idempotent, start_by).await
+    }
+
+    async fn send_to_leader(
+        &self,
+        command: Bytes,
+        is_idempotent: bool,
+        start_by: Instant,
+    ) -> Result<CommandResult, RegistryError> {
+        let mut may_have_written = false;
+        let mut error = loop {
+            let Some(leader) = self.cluster.leader() else {
+                break RegistryError::new(
+                    RegistryError::NO_LEADER,
+                    format!("Topic {SCHEMAS_TOPIC} is unknown to this broker"),
+                );
+            };
+            let request = SchemaLogRequest {
+                command: command.clone(),
+                timeout_ms: WRITE_TIMEOUT_MS,
+                ..leader.request(SchemaLogRequest::WRITE)
+            };
+            let error = match self.call_leader(leader, request, Instant::now() + RESPONSE_TIMEOUT).await {
+                Ok(response) => return serde_json::from_slice(&response.data).map_err(invalid_json)?,
+                Err(error) => error,
+            };
+            may_have_written |= error.may_have_written();
+            // A new leader epoch fences the first attempt, which could otherwise run after the client's next command.
+            let replaced = timeout(FAILOVER_WAIT, self.cluster.until_leader_changes(Some(leader)));
+            let may_retry = Instant::now() < start_by
+                && (!error.may_have_written() || (is_idempotent && replaced.await.is_ok()));
+            if !may_retry {
+                break leader.explain(&error);
+            }
+            sleep(RETRY_BACKOFF).await;
+        };
+        if may_have_written {
+            error.message.push_str(". The change may still take effect");
+        }
+        Err(error)
+    }
+}
+
+pub(super) fn invalid_json(error: serde_json::Error) -> RegistryError {
+    RegistryError::new(
+        RegistryError::FORWARDING,
+        format!("Cannot forward the request or its result: {error}"),
+    )
+}
