@@ -15,6 +15,8 @@ mod internal_corruption;
 mod latency;
 mod member;
 mod metadata_disk;
+#[cfg(feature = "schema-registry")]
+pub mod schema_registry;
 pub(super) mod security;
 mod sizes;
 pub(super) mod tiering;
@@ -59,12 +61,16 @@ const MENDED: Duration = Duration::from_secs(180);
 
 /// Runs what `options` say. The calling thread is used alone; it must not be within a runtime.
 pub fn run(options: &ClusterOptions) -> Outcome {
+    run_with(options, |cluster| Box::pin(cluster.simulate()))
+}
+
+fn run_with(options: &ClusterOptions, simulate: fn(&mut Cluster) -> Work<'_>) -> Outcome {
     let history = OnceCell::new();
     let run = async {
         let clock = Arc::new(SimClock::new());
         let model = history.get_or_init(|| Model::new(&options.base, clock, true));
         let mut cluster = Cluster::new(options, model);
-        if let Err(why) = cluster.simulate().await {
+        if let Err(why) = simulate(&mut cluster).await {
             model.violated(why);
         }
         for member in &mut cluster.members {
@@ -159,6 +165,8 @@ impl Cluster {
         sizes.iter().for_each(|sizes| model.note(format!("{sizes:?}")));
         let member = |id: NodeId| {
             let mut machine = Machine::in_cluster(options, id, &cluster_id, &net, rng.split());
+            // Another task would change the schedules of the seeds that tests name.
+            machine.set(&["schema.registry.listener="]);
             plan.iter().for_each(|plan| episodes::configure(&mut machine, options, plan));
             security.iter().for_each(|security| security.configure(&mut machine));
             TieringPlan::of(&options.base).iter().for_each(|tiering| tiering.configure(&mut machine));

@@ -67,6 +67,10 @@ mod wrong_node;
 #[path = "scenario_test.rs"]
 mod scenario;
 
+#[cfg(all(test, feature = "schema-registry"))]
+#[path = "schema_registry_test.rs"]
+mod schema_registry;
+
 #[cfg(test)]
 #[path = "secured_test.rs"]
 mod secured;

@@ -3,6 +3,8 @@
 mod cluster;
 mod episodes;
 mod mirror;
+#[cfg(feature = "schema-registry")]
+mod schema_registry;
 mod tiering;
 
 use ottla::sim::options::{Ending, Life, Options};

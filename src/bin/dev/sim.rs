@@ -37,6 +37,9 @@ pub(crate) struct Args {
     /// Runs two clusters with a mirror between them
     #[arg(long, conflicts_with_all = ["sabotage", "few_kinds", "cluster", "bug"])]
     mirror: bool,
+    /// Runs clusters with the clients of the schema registry
+    #[arg(long, conflicts_with_all = ["sabotage", "few_kinds", "cluster", "mirror", "bug"])]
+    registry: bool,
     /// Leaves out kinds of clients that came later, as the tests do with the first seeds that found bugs
     #[arg(long)]
     few_kinds: bool,
@@ -130,6 +133,8 @@ pub(crate) fn run(args: &Args) -> bool {
         }
         if args.mirror {
             shown = format!("mirror seed {seed}");
+        } else if args.registry {
+            shown = format!("registry seed {seed}");
         }
         if runs == 1 {
             println!("{shown}");
@@ -140,6 +145,10 @@ pub(crate) fn run(args: &Args) -> bool {
                 cluster::run(options)
             }
             None if args.mirror => mirror::run(seed),
+            #[cfg(feature = "schema-registry")]
+            None if args.registry => cluster::schema_registry::run(seed),
+            #[cfg(not(feature = "schema-registry"))]
+            None if args.registry => panic!("--registry needs the schema-registry feature"),
             None => runner::run(&options),
         };
         let mut outcome = once();
@@ -167,7 +176,11 @@ pub(crate) fn run(args: &Args) -> bool {
             }
             let bug = args.tiering_bug.map(|bug| format!(" --tiering-bug {bug:?}")).unwrap_or_default();
             let mode = if args.mirror { " --mirror" } else { "" };
-            println!("seed {}: {violation}\n  again: {}{mode}{bug}", options.seed, outcome.command());
+            let command = match args.registry {
+                true => format!("cargo dev sim --registry --seed {seed}"),
+                false => format!("{}{mode}{bug}", outcome.command()),
+            };
+            println!("seed {seed}: {violation}\n  again: {command}");
             if !args.keep_going {
                 break;
             }

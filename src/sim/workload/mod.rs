@@ -17,6 +17,8 @@ pub(super) mod probe;
 pub mod produce;
 pub mod reassign;
 pub mod room;
+#[cfg(feature = "schema-registry")]
+pub(super) mod schemas;
 pub mod share;
 pub(super) mod sized;
 pub mod topics;

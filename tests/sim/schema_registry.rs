@@ -1,0 +1,15 @@
+//! Clusters with the clients of the schema registry.
+
+use ottla::sim::cluster::schema_registry::run;
+
+#[test]
+fn ids_are_unique_and_stable_under_faults() {
+    for seed in 1..4 {
+        assert_eq!(run(seed).violation, None, "cargo dev sim --registry --seed {seed}");
+    }
+}
+
+#[test]
+fn a_seed_always_gives_the_same_trace() {
+    assert_eq!(run(0).first_difference(&run(0)), None);
+}
