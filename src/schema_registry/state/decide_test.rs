@@ -46,6 +46,15 @@ fn equal_text_of_another_type_is_another_schema() {
 }
 
 #[test]
+fn a_schema_cannot_take_the_guid_of_another() {
+    let mut registry = TestRegistry::default();
+    registry
+        .register("s", with(avro("a"), json!({"ruleSet": {"domainRules": [{"name": "encrypt"}]}})))
+        .unwrap();
+    assert_eq!(registry.register(":.c:t", with_properties("a", json!({"": "encrypt"}))), Err(42205));
+}
+
+#[test]
 fn invalid_requests_write_nothing() {
     let mut registry = TestRegistry::default();
     for subject in ["", "a\nb", ":.c:", "__GLOBAL", ":*:s", &qualify(".", ":.::.c:s"), &"s".repeat(1025)] {

@@ -85,6 +85,7 @@ impl<'a> Registration<'a> {
             ))
             .into());
         }
+        check_guid_is_free(state, &version.schema)?;
         let context = KeyType::Context.key(version.context());
         if version.context() != DEFAULT_CONTEXT && state.value(&context).is_none() {
             writer.put(&context, format!(r#"{{"tenant":"default","context":{}}}"#, json!(version.context())));
@@ -196,6 +197,15 @@ impl<'a> Registration<'a> {
             unknown_fields: Box::default(),
         }
     }
+}
+
+/// The MD5 input has no separators, so a client could otherwise take over another subject's GUID by moving text into metadata.
+fn check_guid_is_free(state: &RegistryState, schema: &StoredSchema) -> Result<(), RegistryError> {
+    if state.versions_with_guid(schema.guid).next().is_none_or(|it| it.schema.has_same_content(schema)) {
+        return Ok(());
+    }
+    let message = "The schema would have the GUID of another schema. Change its text or metadata";
+    Err(RegistryError::not_permitted(message.to_owned()))
 }
 
 fn successor(highest: i32, what: &str) -> Result<i32, RegistryError> {

@@ -166,8 +166,9 @@ impl RegistryState {
         if record.value.is_some() {
             self.stored_bytes += record.bytes;
             records.push(record);
-        } else {
-            records.iter_mut().filter(|it| it.encoding < record.encoding).for_each(|it| it.value = None);
+        } else if records.iter().all(|it| it.encoding < record.encoding) {
+            // Hiding only some records could not be made permanent: other registries take any tombstone for the key's deletion.
+            records.iter_mut().for_each(|it| it.value = None);
         }
         self.partly_deleted.remove(key);
         if records.is_empty() {

@@ -122,6 +122,15 @@ fn a_redpanda_record_counts_only_at_its_predicted_offset() {
 }
 
 #[test]
+fn a_tombstone_for_an_unused_older_encoding_changes_nothing() {
+    let (mut registry, key) = (TestRegistry::default(), schema_key("s", 1, 1));
+    registry.foreign(&key, deleted(with_id("a", 1))).unwrap();
+    registry.foreign(&redpanda_key(&key, 1), with_id("a", 1)).unwrap();
+    registry.foreign(&redpanda_key(&key, 2), Value::Null).unwrap();
+    assert_eq!(registry.numbers("s", Deleted::Exclude), [1]);
+}
+
+#[test]
 fn a_record_that_reuses_an_id_is_rejected_also_after_compaction() {
     let mut registry = TestRegistry::default();
     registry.foreign(&schema_key("s", 1, 1), with_id("a", 1)).unwrap();

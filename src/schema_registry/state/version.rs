@@ -63,15 +63,17 @@ impl StoredSchema {
             printed_hashes: Default::default(),
         })
     }
+
+    /// Compares the parts that the GUID covers.
+    pub(super) fn has_same_content(&self, other: &StoredSchema) -> bool {
+        self.text == other.text && self.references == other.references && self.contract == other.contract
+    }
 }
 
 /// Equal GUIDs are not enough: they do not cover the type, and MD5 collisions are cheap.
 impl PartialEq for StoredSchema {
     fn eq(&self, other: &StoredSchema) -> bool {
-        self.schema_type == other.schema_type
-            && self.text == other.text
-            && self.references == other.references
-            && self.contract == other.contract
+        self.schema_type == other.schema_type && self.has_same_content(other)
     }
 }
 
