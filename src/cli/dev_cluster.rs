@@ -17,11 +17,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use self::secure::Credentials;
-use super::start::CONSOLE_LINE;
+use super::start::{CONSOLE_LINE, REGISTRY_LINE};
 use super::{CliError, overrides, say};
 use crate::config::Props;
 use crate::config::directories::{DirectoryError, MetaProperties};
-use crate::config::file;
+use crate::config::{file, schema_registry};
 use crate::env::Env;
 use crate::env::disk::replace_secret_file;
 use crate::node::READY_LINE;
@@ -177,8 +177,11 @@ fn properties(args: &DevClusterArgs, member: &Member) -> Props {
     let (id, voters) = (member.id.to_string(), voters.join(","));
     let advertised = format!("PLAINTEXT://localhost:{}", member.port);
     // An HTTP listener must not take a port that another node is about to bind.
-    let overlaps = args.port < HTTP_PORT + nodes && HTTP_PORT.saturating_sub(args.port) < 3 * nodes;
-    let http = format!("127.0.0.1:{}", if overlaps { 0 } else { HTTP_PORT + member.id - 1 });
+    let http_port = |first: u16| {
+        let overlaps = args.port < first + nodes && first.saturating_sub(args.port) < 3 * nodes;
+        if overlaps { 0 } else { first + member.id - 1 }
+    };
+    let http = format!("127.0.0.1:{}", http_port(HTTP_PORT));
     let all = [
         ("http.listener", http.as_str()),
         ("http.listener.fallback", "true"),
@@ -198,7 +201,9 @@ fn properties(args: &DevClusterArgs, member: &Member) -> Props {
         ("share.coordinator.state.topic.replication.factor", &replicas),
         ("share.coordinator.state.topic.min.isr", in_sync),
     ];
-    all.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    let mut props = all.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    schema_registry::listen_on_loopback(&mut props, http_port(schema_registry::DEFAULT_PORT));
+    props
 }
 
 /// The cluster that a node with data belongs to, or a fresh one.
@@ -263,7 +268,7 @@ async fn supervise(
         });
     }
     drop(lines);
-    let (mut serving, mut console) = (0, None);
+    let (mut serving, mut addresses) = (0, Vec::new());
     loop {
         tokio::select! {
             biased;
@@ -273,16 +278,18 @@ async fn supervise(
             line = printed.recv() => {
                 let Some((id, line)) = line else { return Ok(ExitCode::SUCCESS) };
                 say(&format!("[{id}] {line}"));
-                if let Some((_, rest)) = line.split_once(CONSOLE_LINE).filter(|_| id == 1) {
-                    // The name of the logger follows the address, or a quote in the JSON log format.
-                    console = rest.split([' ', '"']).next().map(|url| format!("{CONSOLE_LINE}{url}"));
+                for start in [REGISTRY_LINE, CONSOLE_LINE] {
+                    if let Some((_, rest)) = line.split_once(start).filter(|_| id == 1) {
+                        // The name of the logger follows the address, or a quote in the JSON log format.
+                        addresses.extend(rest.split([' ', '"']).next().map(|url| format!("{start}{url}")));
+                    }
                 }
                 serving += usize::from(line.contains(READY_LINE));
                 if serving == members.len() && line.contains(READY_LINE) {
                     if args.secure {
                         say(&Credentials::in_dir(&args.data_dir).instructions(members));
                     }
-                    console.iter().for_each(|line| say(line));
+                    addresses.iter().for_each(|line| say(line));
                     say(&format!("The cluster serves: --bootstrap-server {}", bootstrap_servers(members)));
                 }
             }

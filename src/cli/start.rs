@@ -25,6 +25,7 @@ use crate::config::directories::{DirectoryError, Ensemble, MetaProperties, is_un
 use crate::config::endpoint::split_host_port;
 use crate::config::property::split_list;
 use crate::config::remote_storage;
+use crate::config::schema_registry;
 use crate::config::{BrokerConfig, Endpoint, Layers, LogDirectory, Props, Setup, system_properties};
 use crate::env::disk::OpenMode;
 use crate::env::{Disk, Env, Tasks, Threads, open_files};
@@ -36,6 +37,8 @@ use crate::types::{Ms, uuid_to_base64};
 
 /// The line with the address of the console begins with this.
 pub(super) const CONSOLE_LINE: &str = "The console is at ";
+/// The line with the address of the schema registry begins with this.
+pub(super) const REGISTRY_LINE: &str = "The schema registry is at ";
 /// How long calls that block may go on after the node has stopped.
 const STOP_PATIENCE: Duration = Duration::from_secs(2);
 /// Port of the node without configuration.
@@ -175,6 +178,9 @@ async fn serve(env: &Env, setup: &Setup, announcement: &Announcement) -> Result<
         // The banner could not know it yet.
         let addresses: Vec<String> = node.endpoints().iter().map(ToString::to_string).collect();
         tracing::info!("Advertised listeners: {}", addresses.join(", "));
+    }
+    if let Some(address) = node.registry_address() {
+        tracing::info!("{REGISTRY_LINE}{address}");
     }
     if let Some(url) = node.console_url() {
         tracing::info!("{CONSOLE_LINE}{}", announcement.console.describe(url));
@@ -340,7 +346,9 @@ fn developer_defaults(port: u16, data_dir: &Path) -> Result<Props, CliError> {
         ("share.coordinator.state.topic.replication.factor", "1"),
         ("share.coordinator.state.topic.min.isr", "1"),
     ];
-    Ok(defaults.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+    let mut props = defaults.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    schema_registry::listen_on_loopback(&mut props, schema_registry::DEFAULT_PORT);
+    Ok(props)
 }
 
 /// Where a developer's data is kept: the user's data directory, or below the working directory for want of a home.

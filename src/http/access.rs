@@ -7,10 +7,9 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use base64::Engine as _;
 
 use super::LISTENER_NAME;
-use super::authenticator::{Authenticator, Credential, LoginError};
+use super::authenticator::{Authenticator, BASIC_CHALLENGE, LoginError};
 use super::login_limit::ATTEMPT_INTERVAL;
 use crate::security::acl::{Operation, Resource};
 use crate::security::authorizer::{AuthorizationContext, Purpose};
@@ -30,24 +29,10 @@ async fn authenticate(
     client: &Client,
     authorization: Option<&HeaderValue>,
 ) -> Result<Principal, LoginError> {
-    let Some(sasl) = authenticator.security.listeners.get(LISTENER_NAME).and_then(|it| it.sasl.clone())
-    else {
+    let Some(sasl) = authenticator.listener().and_then(|it| it.sasl.clone()) else {
         return Ok(client.certificate.clone().unwrap_or_else(|| Principal::user("ANONYMOUS")));
     };
-    let header = authorization.ok_or(LoginError::Rejected)?.to_str().unwrap_or_default();
-    let (scheme, value) = header.split_once(' ').unwrap_or_default();
-    let decoded = base64::engine::general_purpose::STANDARD.decode(value.trim()).unwrap_or_default();
-    let (entrance, credential) = match str::from_utf8(&decoded).ok().and_then(|it| it.split_once(':')) {
-        _ if scheme.eq_ignore_ascii_case("Bearer") => ("Bearer", Credential::Token(value.trim())),
-        Some((user, password)) if scheme.eq_ignore_ascii_case("Basic") => {
-            ("Basic", Credential::Password { user, password })
-        }
-        _ => (
-            "HTTP",
-            Credential::Unusable("the Authorization header has neither Basic nor Bearer credentials"),
-        ),
-    };
-    Ok(authenticator.log_in(client.peer, entrance, &[sasl], credential).await?.principal)
+    authenticator.log_in_with_header(client.peer, &[sasl], authorization).await
 }
 
 /// Asks the node's authorizer, if it has one.
@@ -82,7 +67,7 @@ pub(super) async fn require_describe_cluster(
             (StatusCode::TOO_MANY_REQUESTS, retry_after, why).into_response()
         }
         Err(LoginError::Rejected) => {
-            let challenge = [(header::WWW_AUTHENTICATE, r#"Basic realm="ottla", charset="UTF-8""#)];
+            let challenge = [(header::WWW_AUTHENTICATE, BASIC_CHALLENGE)];
             (
                 StatusCode::UNAUTHORIZED,
                 challenge,

@@ -1,10 +1,12 @@
-//! Checks every credential that reaches the HTTP listener, so that all routes share one limit and write the same audit events.
+//! Checks every credential that reaches an HTTP listener, so that all routes share one limit and write the same audit events.
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::HeaderValue;
+use base64::Engine as _;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -14,11 +16,12 @@ use super::login_limit::{LoginLimit, LoginSource};
 use crate::env::{Conn, Seeds};
 use crate::security::audit::AuthenticationEvent;
 use crate::security::sasl::{Login, SaslServer};
-use crate::security::{NodeSecurity, Principal};
+use crate::security::{ListenerSecurity, NodeSecurity, Principal};
 
 /// The checks in progress at once. With the delay, this bounds both the guesses of all clients and the CPU time of SCRAM.
 const CHECKS_MAX: usize = 4;
 const FAILURE_DELAY: Duration = Duration::from_millis(100);
+pub(super) const BASIC_CHALLENGE: &str = r#"Basic realm="ottla", charset="UTF-8""#;
 
 /// What a client presents. It has no `Debug`, because it holds secrets.
 #[derive(Clone, Copy)]
@@ -52,22 +55,57 @@ pub(super) enum LoginError {
     Limited,
 }
 
+#[derive(Clone)]
 pub(crate) struct Authenticator {
     pub(super) security: Arc<NodeSecurity>,
+    pub(super) listener_name: &'static str,
     seeds: Seeds,
-    checks: Semaphore,
-    limit: Mutex<LoginLimit>,
+    checks: Arc<Semaphore>,
+    limit: Arc<Mutex<LoginLimit>>,
 }
 
 impl Authenticator {
     pub(crate) fn new(security: Arc<NodeSecurity>, seeds: Seeds) -> Arc<Authenticator> {
-        let (checks, limit) = (Semaphore::new(CHECKS_MAX), Mutex::new(LoginLimit::new()));
-        Arc::new(Authenticator { security, seeds, checks, limit })
+        let (checks, limit) = (Arc::new(Semaphore::new(CHECKS_MAX)), Arc::new(Mutex::new(LoginLimit::new())));
+        Arc::new(Authenticator { security, listener_name: LISTENER_NAME, seeds, checks, limit })
+    }
+
+    /// The authenticator of another listener. It shares the limits, so that a second port allows no additional guesses.
+    #[cfg(feature = "schema-registry")]
+    pub(super) fn for_listener(&self, listener_name: &'static str) -> Arc<Authenticator> {
+        Arc::new(Authenticator { listener_name, ..self.clone() })
+    }
+
+    pub(super) fn listener(&self) -> Option<&ListenerSecurity> {
+        self.security.listeners.get(self.listener_name)
+    }
+
+    /// Checks the Basic or Bearer credentials of an `Authorization` header.
+    pub(super) async fn log_in_with_header(
+        &self,
+        peer: SocketAddr,
+        servers: &[Arc<SaslServer>],
+        authorization: Option<&HeaderValue>,
+    ) -> Result<Principal, LoginError> {
+        let header = authorization.ok_or(LoginError::Rejected)?.to_str().unwrap_or_default();
+        let (scheme, value) = header.split_once(' ').unwrap_or_default();
+        let decoded = base64::engine::general_purpose::STANDARD.decode(value.trim()).unwrap_or_default();
+        let (entrance, credential) = match str::from_utf8(&decoded).ok().and_then(|it| it.split_once(':')) {
+            _ if scheme.eq_ignore_ascii_case("Bearer") => ("Bearer", Credential::Token(value.trim())),
+            Some((user, password)) if scheme.eq_ignore_ascii_case("Basic") => {
+                ("Basic", Credential::Password { user, password })
+            }
+            _ => (
+                "HTTP",
+                Credential::Unusable("the Authorization header has neither Basic nor Bearer credentials"),
+            ),
+        };
+        Ok(self.log_in(peer, entrance, servers, credential).await?.principal)
     }
 
     /// Runs the TLS handshake if the listener has TLS, and returns the principal of the client's certificate.
     pub(super) async fn accept(&self, conn: Box<dyn Conn>) -> io::Result<(Box<dyn Conn>, Option<Principal>)> {
-        let listener = self.security.listeners.get(LISTENER_NAME);
+        let listener = self.listener();
         let Some(tls) = listener.and_then(|it| it.tls.as_ref()) else { return Ok((conn, None)) };
         let peer = conn.peer_addr()?;
         let accepted = tls.accept(conn).await;
@@ -123,7 +161,7 @@ impl Authenticator {
             }
             Err(why) => {
                 self.audit(peer, entrance, Err(&why));
-                tracing::info!(listener = %LISTENER_NAME, "Failed authentication with {peer} ({entrance}: {why})");
+                tracing::info!(listener = %self.listener_name, "Failed authentication with {peer} ({entrance}: {why})");
                 sleep(FAILURE_DELAY).await;
                 Err(LoginError::Rejected)
             }
@@ -155,7 +193,8 @@ impl Authenticator {
     }
 
     fn audit(&self, peer: SocketAddr, mechanism: &str, outcome: Result<&Principal, &str>) {
-        let event = AuthenticationEvent { listener: LISTENER_NAME, address: peer.ip(), mechanism, outcome };
+        let event =
+            AuthenticationEvent { listener: self.listener_name, address: peer.ip(), mechanism, outcome };
         self.security.audit.authentication(&event);
     }
 }

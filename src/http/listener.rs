@@ -1,29 +1,28 @@
 //! Accepts HTTP connections, and bounds their number, their memory and their time.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
+use axum::extract::Request;
+use axum::response::Response;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
-use tower_service::Service as _;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::access::Client;
-use super::console::Console;
 use super::{Authenticator, TrustedProxies};
+use crate::config::http::HttpEndpoint;
 use crate::env::http_io::{HttpIo, HttpTimer};
+use crate::env::net::BoxFuture;
 use crate::env::{Conn, Env, Listener};
-use crate::monitoring::Monitor;
 
-/// Beyond this, a new connection closes the oldest, so that idle clients cannot lock a health check out.
-const CONNECTIONS_MAX: usize = 256;
 /// The most bytes of a request line and its headers. A bearer token can have several kilobytes.
 const HEAD_BYTES_MAX: usize = 32 * 1024;
 /// For the TLS handshake, and for the headers of each request.
@@ -32,6 +31,18 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
+/// What a listener serves, and to how many clients.
+pub(crate) struct HttpService {
+    pub(super) authenticator: Arc<Authenticator>,
+    pub(super) respond: Box<dyn Fn(Client, Request) -> BoxFuture<'static, Response> + Send + Sync>,
+    /// Beyond this, a new connection closes the oldest, so that idle clients cannot lock others out.
+    pub(super) connections_max: usize,
+    /// A younger connection is not closed for a new one, which waits instead.
+    pub(super) eviction_age_min: Duration,
+    /// Whether connections may use the file descriptors that are kept for health checks.
+    pub(super) serves_probes: bool,
+}
+
 /// A bound socket.
 pub(crate) struct HttpListener {
     listener: Box<dyn Listener>,
@@ -39,57 +50,46 @@ pub(crate) struct HttpListener {
 }
 
 impl HttpListener {
-    /// With `may_move`, a port that is in use is replaced with a free one.
-    pub(crate) async fn bind(env: &Env, host: &str, port: u16, may_move: bool) -> io::Result<HttpListener> {
-        let mut listener = match may_move {
+    pub(crate) async fn bind(env: &Env, endpoint: &HttpEndpoint) -> io::Result<HttpListener> {
+        let (host, port) = (&endpoint.host, endpoint.port);
+        let listener = match endpoint.may_move {
             false => env.net.listen(host, port).await?,
             true => match env.net.listen_at_once(host, port).await {
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => env.net.listen(host, 0).await?,
                 bound => bound?,
             },
         };
-        listener.reserve_for_http();
         Ok(HttpListener { address: listener.local_addr()?, listener })
     }
 
     /// Serves requests until the node's tasks end.
-    pub(crate) fn start(
-        self,
-        env: &Env,
-        monitor: &Arc<Monitor>,
-        authenticator: Arc<Authenticator>,
-        proxies: TrustedProxies,
-        console: Option<Arc<Console>>,
-    ) {
-        let proxies = Arc::new(proxies);
-        let (router, tasks) =
-            (super::routes::router(&authenticator, monitor, console.is_some()), env.tasks.clone());
+    pub(crate) fn start(mut self, env: &Env, service: HttpService, proxies: TrustedProxies) {
+        if service.serves_probes {
+            self.listener.reserve_for_http();
+        }
+        let (service, proxies, tasks) = (Arc::new(service), Arc::new(proxies), env.tasks.clone());
         env.tasks.spawn("HTTP listener", async move {
-            let mut connections = VecDeque::<JoinHandle<()>>::new();
+            let mut connections = VecDeque::<(Instant, JoinHandle<()>)>::new();
             loop {
                 let Ok(conn) = self.listener.accept().await else {
                     // The process is out of file descriptors, which the Kafka listeners log.
                     sleep(ACCEPT_BACKOFF).await;
                     continue;
                 };
-                connections.retain(|connection| !connection.is_finished());
-                if let Some(oldest) =
-                    connections.drain(..connections.len().saturating_sub(CONNECTIONS_MAX - 1)).next()
+                connections.retain(|(_, connection)| !connection.is_finished());
+                if connections.len() >= service.connections_max
+                    && let Some((opened, mut oldest)) = connections.pop_front()
+                    && timeout_at(opened + service.eviction_age_min, &mut oldest).await.is_err()
                 {
                     oldest.abort();
                 }
-                let serving = serve(
-                    conn,
-                    Arc::clone(&authenticator),
-                    Arc::clone(&proxies),
-                    router.clone(),
-                    console.clone(),
-                );
-                connections.push_back(tasks.spawn("HTTP connection", async move {
+                let serving = serve(conn, Arc::clone(&service), Arc::clone(&proxies));
+                let connection = tasks.spawn("HTTP connection", async move {
                     if let Err(error) = serving.await {
                         tracing::debug!("An HTTP connection failed: {error}");
                     }
-                }));
+                });
+                connections.push_back((Instant::now(), connection));
             }
         });
     }
@@ -97,24 +97,16 @@ impl HttpListener {
 
 async fn serve(
     conn: Box<dyn Conn>,
-    authenticator: Arc<Authenticator>,
+    service: Arc<HttpService>,
     proxies: Arc<TrustedProxies>,
-    router: Router,
-    console: Option<Arc<Console>>,
 ) -> io::Result<()> {
     let peer = conn.peer_addr()?;
-    let (conn, certificate) = timeout(HEAD_TIMEOUT, authenticator.accept(conn)).await??;
-    let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
+    let (conn, certificate) = timeout(HEAD_TIMEOUT, service.authenticator.accept(conn)).await??;
+    let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
         let client =
             Client { peer: proxies.client_of(peer, request.headers()), certificate: certificate.clone() };
-        let (mut router, console) = (router.clone(), console.clone());
-        async move {
-            if let Some(console) = console.filter(|_| Console::owns(request.uri().path())) {
-                return Ok(Box::pin(console.serve(&client, request.map(Body::new))).await);
-            }
-            request.extensions_mut().insert(client);
-            router.call(request).await
-        }
+        let response = (service.respond)(client, request.map(Body::new));
+        async move { Ok::<_, Infallible>(response.await) }
     });
     let mut builder = http1::Builder::new();
     // Health checks that use nc close their sending side after the request.

@@ -1,4 +1,4 @@
-//! The HTTP listener of a node, with the console, `/metrics` and the health checks.
+//! The HTTP listeners of a node: one with the console, `/metrics` and the health checks, and one with the schema registry.
 //!
 //! [`listener`] accepts connections and bounds them, [`access`] authenticates and authorizes requests with the node's own mechanisms and
 //! ACLs, and [`routes`] serves them. The [`console`] has its own sessions and guards. The [`authenticator`] checks the credentials of both.
@@ -8,13 +8,20 @@ mod authenticator;
 mod console;
 mod listener;
 mod login_limit;
+mod login_methods;
 mod proxies;
 mod routes;
+#[cfg(feature = "schema-registry")]
+mod schema_registry;
+mod unsent;
 
 pub(crate) use authenticator::Authenticator;
 pub(crate) use console::{Backend, Console};
 pub(crate) use listener::HttpListener;
 pub(crate) use proxies::TrustedProxies;
+pub(crate) use routes::monitoring_service;
+#[cfg(feature = "schema-registry")]
+pub(crate) use schema_registry::registry_service;
 
 /// The name under which the listener has its settings, as in `listener.name.http.ssl.client.auth`. Kafka listeners have upper-case names.
 pub(crate) const LISTENER_NAME: &str = "http";

@@ -4,18 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::get;
 use bytes::Bytes;
 use serde::Serialize;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
+use tower_service::Service as _;
 
 use super::access::require_describe_cluster;
-use super::{Authenticator, console};
+use super::listener::HttpService;
+use super::unsent::Unsent;
+use super::{Authenticator, Console, console};
 use crate::admin::explain::{Finding, FindingJson, Severity};
 use crate::admin::health::{Code, Diagnosis};
 use crate::monitoring::health::Verdict;
@@ -26,6 +29,7 @@ const INDEX: &str =
     "/metrics\n/health/live\n/health/ready\n/health/in-sync\n/health/cluster\n/health/safe-to-stop\n";
 /// The bytes of scrape responses that may wait for slow clients. One larger response may wait alone.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
+const CONNECTIONS_MAX: usize = 256;
 const SCRAPE_WAIT: Duration = Duration::from_secs(20);
 
 #[derive(Clone)]
@@ -36,11 +40,30 @@ struct Shared {
     scrape_turn: Arc<Semaphore>,
 }
 
-pub(super) fn router(
+/// The console, the metrics and the health checks.
+pub(crate) fn monitoring_service(
     authenticator: &Arc<Authenticator>,
     monitor: &Arc<Monitor>,
-    has_console: bool,
-) -> Router {
+    console: Option<Arc<Console>>,
+) -> HttpService {
+    let router = router(authenticator, monitor, console.is_some());
+    HttpService {
+        authenticator: Arc::clone(authenticator),
+        respond: Box::new(move |client, mut request: Request| {
+            if let Some(console) = console.clone().filter(|_| Console::owns(request.uri().path())) {
+                return Box::pin(async move { console.serve(&client, request).await });
+            }
+            request.extensions_mut().insert(client);
+            let routed = router.clone().call(request);
+            Box::pin(async move { routed.await.into_response() })
+        }),
+        connections_max: CONNECTIONS_MAX,
+        eviction_age_min: Duration::ZERO,
+        serves_probes: true,
+    }
+}
+
+fn router(authenticator: &Arc<Authenticator>, monitor: &Arc<Monitor>, has_console: bool) -> Router {
     let (unsent_bytes, scrape_turn) =
         (Arc::new(Semaphore::new(UNSENT_BYTES_MAX)), Arc::new(Semaphore::new(1)));
     Router::new()
@@ -137,18 +160,6 @@ fn cluster_health(diagnosis: &Diagnosis) -> Response {
 fn health_response(is_ok: bool, body: &serde_json::Value) -> Response {
     let status = if is_ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, [(header::CONTENT_TYPE, "application/json")], json_line(body) + "\n").into_response()
-}
-
-/// A response body that counts against [`UNSENT_BYTES_MAX`] until it is written.
-struct Unsent {
-    body: Vec<u8>,
-    _budget: OwnedSemaphorePermit,
-}
-
-impl AsRef<[u8]> for Unsent {
-    fn as_ref(&self) -> &[u8] {
-        &self.body
-    }
 }
 
 async fn metrics(State(shared): State<Shared>, headers: HeaderMap) -> Response {

@@ -1,21 +1,25 @@
 //! Opens the HTTP listener of a node before anything slow starts, so that liveness probes pass during recovery.
 
+use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 
 use super::NodeError;
-use crate::config::Setup;
-use crate::config::http::HttpSettings;
+use crate::config::http::{HttpEndpoint, HttpSettings};
+use crate::config::schema_registry::{self, RegistryListenerSettings};
+use crate::config::{SecurityProtocol, Setup};
 use crate::env::Env;
-use crate::http::{Authenticator, Console, HttpListener, TrustedProxies};
+use crate::http::{Authenticator, Console, HttpListener, LISTENER_NAME, TrustedProxies, monitoring_service};
 use crate::monitoring::{Monitor, NodeState};
 use crate::security::NodeSecurity;
 
 /// The console, metrics and health checks of a node. It does nothing on a node without an HTTP listener.
-#[derive(Default)]
 pub(super) struct Monitoring {
     pub(super) monitor: Option<Arc<Monitor>>,
     pub(super) console: Option<Arc<Console>>,
+    /// The listener of the schema registry shares its login limits.
+    #[cfg_attr(not(feature = "schema-registry"), allow(dead_code))]
+    pub(super) authenticator: Arc<Authenticator>,
 }
 
 impl Monitoring {
@@ -24,32 +28,21 @@ impl Monitoring {
         setup: &Setup,
         security: &Arc<NodeSecurity>,
     ) -> Result<Monitoring, NodeError> {
-        let Some(settings) = settings(setup)? else { return Ok(Monitoring::default()) };
-        let HttpSettings { host, port, may_move, .. } = &settings;
-        let proxies = TrustedProxies::from_config(&setup.layers).map_err(|error| NodeError::Listen {
-            endpoint: "http.listener".to_owned(),
-            source: io::Error::new(io::ErrorKind::InvalidInput, error),
-        })?;
-        let listener = HttpListener::bind(env, host, *port, *may_move).await;
-        let listener = listener.map_err(|source| NodeError::Listen {
-            endpoint: format!("{host}:{port} (http.listener)"),
-            source,
-        })?;
-        let moved = if [0, listener.address.port()].contains(port) {
-            String::new()
-        } else {
-            format!(" (port {port} is in use)")
+        let authenticator = Authenticator::new(Arc::clone(security), env.seeds.clone());
+        let Some(settings) = settings(setup)? else {
+            return Ok(Monitoring { monitor: None, console: None, authenticator });
         };
+        let (listener, proxies) = bind(env, setup, &settings.endpoint).await?;
+        let moved = fallback_note(&settings.endpoint, &listener);
         tracing::info!(
             "Serving metrics and health checks on {}://{}{moved}",
-            settings.scheme(),
+            settings.endpoint.scheme(),
             listener.address
         );
         let monitor = Monitor::new(env, Arc::clone(security));
-        let authenticator = Authenticator::new(Arc::clone(security), env.seeds.clone());
         let console = Console::new(env, &setup.config, &settings, listener.address, &monitor, &authenticator);
-        listener.start(env, &monitor, authenticator, proxies, console.clone());
-        Ok(Monitoring { monitor: Some(monitor), console })
+        listener.start(env, monitoring_service(&authenticator, &monitor, console.clone()), proxies);
+        Ok(Monitoring { monitor: Some(monitor), console, authenticator })
     }
 
     pub(super) fn set_state(&self, state: NodeState) {
@@ -57,9 +50,46 @@ impl Monitoring {
     }
 }
 
-pub(super) fn settings(setup: &Setup) -> Result<Option<HttpSettings>, NodeError> {
-    HttpSettings::read(&setup.layers).map_err(|error| NodeError::Listen {
-        endpoint: "http.listener".to_owned(),
-        source: std::io::Error::new(std::io::ErrorKind::InvalidInput, error.to_string()),
-    })
+pub(super) async fn bind(
+    env: &Env,
+    setup: &Setup,
+    endpoint: &HttpEndpoint,
+) -> Result<(HttpListener, TrustedProxies), NodeError> {
+    let HttpEndpoint { key, host, port, .. } = endpoint;
+    let proxies = TrustedProxies::from_config(&setup.layers).map_err(|error| invalid(key, &error))?;
+    let failed = |source| NodeError::Listen { endpoint: format!("{host}:{port} ({key})"), source };
+    Ok((HttpListener::bind(env, endpoint).await.map_err(failed)?, proxies))
+}
+
+/// What follows the printed address of a listener that did not get its configured port.
+pub(super) fn fallback_note(endpoint: &HttpEndpoint, listener: &HttpListener) -> String {
+    let port = endpoint.port;
+    if [0, listener.address.port()].contains(&port) {
+        String::new()
+    } else {
+        format!(" (port {port} is in use)")
+    }
+}
+
+/// The name and the security protocol of each HTTP listener.
+pub(super) fn http_protocols(
+    setup: &Setup,
+) -> Result<impl Iterator<Item = (&'static str, SecurityProtocol)>, NodeError> {
+    let http = settings(setup)?.map(|it| (LISTENER_NAME, it.endpoint.protocol));
+    let registry = registry_settings(setup)?.map(|it| (schema_registry::LISTENER_NAME, it.endpoint.protocol));
+    Ok(http.into_iter().chain(registry))
+}
+
+fn settings(setup: &Setup) -> Result<Option<HttpSettings>, NodeError> {
+    HttpSettings::read(&setup.layers).map_err(|error| invalid("http.listener", &error))
+}
+
+pub(super) fn registry_settings(setup: &Setup) -> Result<Option<RegistryListenerSettings>, NodeError> {
+    RegistryListenerSettings::read(&setup.layers, &setup.config)
+        .map_err(|error| invalid(schema_registry::LISTENER_KEY, &error))
+}
+
+fn invalid(key: &str, error: &dyn Display) -> NodeError {
+    let source = io::Error::new(io::ErrorKind::InvalidInput, error.to_string());
+    NodeError::Listen { endpoint: key.to_owned(), source }
 }

@@ -132,9 +132,8 @@ async fn load_listeners(builder: &mut Builder<'_>) -> Result<Listeners, NodeErro
             );
         }
     }
-    if let Some(http) = super::monitoring::settings(setup)? {
-        let name = crate::http::LISTENER_NAME;
-        listeners.insert(name.into(), builder.listener(name, http.protocol, true, false).await?);
+    for (name, protocol) in super::monitoring::http_protocols(setup)? {
+        listeners.insert(name.into(), builder.listener(name, protocol, true, false).await?);
     }
     let (to_controllers, controller_login) =
         builder.connector(controller_listener, &listeners, "sasl.mechanism.controller.protocol").await?;
@@ -255,7 +254,7 @@ fn is_secured(setup: &Setup) -> Result<bool, NodeError> {
     let config = &setup.config;
     let own = config.listeners.iter().map(|endpoint| endpoint.protocol);
     let of_controllers = config.controller_listener_names.iter().map(|name| protocol_of(setup, name));
-    let http = super::monitoring::settings(setup)?.map(|http| http.protocol);
+    let http = super::monitoring::http_protocols(setup)?.map(|(_, protocol)| protocol);
     Ok(own.chain(of_controllers).chain(http).any(|protocol| protocol != SecurityProtocol::Plaintext)
         || setup.layers.file_value("authorizer.class.name").is_some_and(|class| !class.trim().is_empty()))
 }

@@ -50,6 +50,7 @@ impl Layout {
         let defaults = [
             ("controller.quorum.voters", voters.as_str()),
             ("http.listener", ""),
+            ("schema.registry.listener", ""),
             // A restarted broker waits for as long as the test keeps the controllers stopped.
             ("initial.broker.registration.timeout.ms", "2147483647"),
             ("default.replication.factor", replicas.as_str()),

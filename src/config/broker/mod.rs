@@ -10,6 +10,7 @@ mod network;
 mod node;
 mod quorum;
 mod replication;
+mod schema_registry;
 mod security;
 pub(crate) mod security_check;
 mod security_usage;
@@ -35,6 +36,7 @@ pub static AREAS: &[(&str, &[Property])] = &[
     ("Security", security::SECURITY),
     ("Tiered storage", tiered::TIERED_KEYS),
     ("Metrics and quotas", metrics::METRIC_KEYS),
+    ("Schema registry", schema_registry::SCHEMA_REGISTRY_KEYS),
 ];
 
 static BY_NAME: LazyLock<Vec<&'static Property>> = LazyLock::new(|| {

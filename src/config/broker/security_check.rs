@@ -9,7 +9,7 @@ use super::security_usage::{UsedListener, is_read};
 use super::view::BrokerConfig;
 use super::{PLUGIN_KEYS, property, split_listener_prefix};
 use crate::config::property::{ConfigError, one_line, split_list};
-use crate::config::{Layers, Props, SecurityProtocol, providers};
+use crate::config::{Layers, Props, SecurityProtocol, providers, schema_registry};
 
 const LISTENER_PREFIX: &str = "listener.name.";
 const MECHANISMS: [&str; 5] = ["gssapi", "oauthbearer", "plain", "scram-sha-256", "scram-sha-512"];
@@ -151,7 +151,10 @@ fn used_listeners(layers: &Layers, config: &BrokerConfig) -> Vec<UsedListener> {
         let entry = map.iter().rfind(|(listener, _)| listener.eq_ignore_ascii_case(name));
         (name.as_str(), entry.map_or(SecurityProtocol::Plaintext, |(_, protocol)| *protocol))
     });
-    let http = layers.file_value("http.security.protocol").map(|protocol| ("http", parse_protocol(protocol)));
+    let http =
+        [("http", "http.security.protocol"), (schema_registry::LISTENER_NAME, schema_registry::PROTOCOL_KEY)];
+    let http =
+        http.into_iter().filter_map(|(name, key)| Some((name, parse_protocol(layers.file_value(key)?))));
     own.chain(controllers)
         .chain(http)
         .map(|(name, protocol)| UsedListener { name: name.to_ascii_lowercase(), protocol })

@@ -21,10 +21,10 @@ use super::dialer::{User, check_reaches_brokers};
 use super::forms::{self, PAGE_FORM};
 use super::guards::{self, Rejection};
 use super::login::{LOGIN_PATH, LOGOUT_PATH};
-use super::login_methods::requires_login;
 use super::sessions::Session;
 use super::{Backend, Console, ConsoleSession, HOME, pages};
 use crate::http::access::Client;
+use crate::http::login_methods::requires_login;
 use crate::monitoring::NodeState;
 use crate::security::Principal;
 
@@ -103,7 +103,7 @@ impl Console {
         guards::check_origin(&head.method, &head.headers)?;
         let visit = Visit { console: self, backend: self.running_backend()?, client, head: &head };
         let is_logout = head.uri.path() == LOGOUT_PATH && head.method == Method::POST;
-        if !requires_login(&visit.backend.broker, &self.monitor.security) {
+        if !requires_login(&visit.backend.broker, &self.authenticator) {
             visit.check_may_be_anonymous()?;
             if is_logout || head.uri.path() == LOGIN_PATH {
                 return Ok(Redirect::to(HOME).into_response());

@@ -15,7 +15,7 @@ const NEXT_BYTES_MAX: usize = 4096;
 
 /// Why a request is not served.
 #[derive(Debug)]
-pub(super) struct Rejection {
+pub(in crate::http) struct Rejection {
     pub(super) status: StatusCode,
     title: &'static str,
     detail: String,
@@ -52,12 +52,12 @@ pub(in crate::http) fn wants_page(headers: &HeaderMap) -> bool {
 }
 
 /// True if the request comes from this machine. A proxy on this machine may have received it from anywhere.
-pub(super) fn is_local(peer: IpAddr, headers: &HeaderMap) -> bool {
+pub(in crate::http) fn is_local(peer: IpAddr, headers: &HeaderMap) -> bool {
     peer.to_canonical().is_loopback() && !is_proxied(headers)
 }
 
 /// Prevents DNS rebinding, in which a foreign site points its own name at this node and so becomes the console's origin.
-pub(super) fn check_host(headers: &HeaderMap, allowed: &[String]) -> Result<(), Rejection> {
+pub(in crate::http) fn check_host(headers: &HeaderMap, allowed: &[String]) -> Result<(), Rejection> {
     let authority = text(headers, header::HOST).unwrap_or_default().to_ascii_lowercase();
     let without_port = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
     let host = without_port.map_or(authority.as_str(), |(host, _)| host).trim_end_matches('.');
@@ -77,7 +77,7 @@ pub(super) fn check_host(headers: &HeaderMap, allowed: &[String]) -> Result<(), 
 }
 
 /// Rejects what another site has caused, except for following a link. A request without these headers is left to the CSRF token.
-pub(super) fn check_origin(method: &Method, headers: &HeaderMap) -> Result<(), Rejection> {
+pub(in crate::http) fn check_origin(method: &Method, headers: &HeaderMap) -> Result<(), Rejection> {
     let is_own_origin =
         |origin: &str| text(headers, header::HOST).is_some_and(|host| is_origin_of(origin, host));
     let is_link = method == Method::GET

@@ -10,11 +10,11 @@ use super::cookies::{is_same_token, new_token};
 use super::forms::{self, FormFields, LOGIN_FORM};
 use super::gate::Visit;
 use super::guards::{Rejection, local_target, wants_page};
-use super::login_methods::LoginMethods;
 use super::sessions::Session;
 use super::{HOME, pages};
 use crate::http::authenticator::{Credential, LoginError};
 use crate::http::login_limit::ATTEMPT_INTERVAL;
+use crate::http::login_methods::LoginMethods;
 use crate::telemetry::text::shortened;
 use crate::types::NodeId;
 
@@ -145,7 +145,7 @@ impl Visit<'_> {
 
     fn methods(&self) -> LoginMethods {
         match self.is_confidential() {
-            true => LoginMethods::of(&self.backend.broker, &self.console.monitor.security, self.client),
+            true => LoginMethods::of(&self.backend.broker, &self.console.authenticator, self.client),
             false => LoginMethods::default(),
         }
     }

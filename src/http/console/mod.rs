@@ -10,13 +10,12 @@ mod cookies;
 mod dialer;
 mod forms;
 mod gate;
-mod guards;
+pub(super) mod guards;
 mod login;
-mod login_methods;
 mod pages;
 mod sessions;
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::Semaphore;
@@ -30,7 +29,6 @@ pub(super) use self::guards::wants_page;
 use self::login::LoginView;
 use self::sessions::Sessions;
 use super::Authenticator;
-use crate::admin::Address;
 use crate::api::Broker;
 use crate::config::BrokerConfig;
 use crate::config::http::{ConsoleSettings, HttpSettings};
@@ -84,20 +82,9 @@ impl Console {
         authenticator: &Arc<Authenticator>,
     ) -> Option<Arc<Console>> {
         let mut settings = http.console.clone()?;
-        let advertised = config.advertised_listeners.iter().chain(&config.advertised_controller_listeners);
-        let advertised: Vec<String> = advertised.filter_map(|endpoint| endpoint.host.clone()).collect();
-        let has_tls = http.scheme() == "https";
-        let host = match address.ip() {
-            // A certificate is issued for the advertised name.
-            ip if ip.is_unspecified() => {
-                advertised.first().filter(|_| has_tls).map_or("localhost", String::as_str)
-            }
-            IpAddr::V4(Ipv4Addr::LOCALHOST) => "localhost",
-            _ => &http.host,
-        };
-        let url =
-            format!("{}://{}{HOME}", http.scheme(), Address { host: host.to_owned(), port: address.port() });
-        settings.allowed_hosts.extend(advertised.into_iter().chain([http.host.clone()]));
+        let has_tls = http.endpoint.scheme() == "https";
+        let url = http.endpoint.url(config, address) + HOME;
+        settings.allowed_hosts.extend(http.endpoint.own_hosts(config));
         Some(Arc::new(Console {
             env: env.clone(),
             has_tls,

@@ -1,9 +1,13 @@
 //! Checks credentials that arrive in one piece, as in an HTTP `Authorization` header, with the mechanisms of a listener.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
+use subtle::ConstantTimeEq as _;
 
 use super::SaslServer;
 use super::jaas::Credentials;
@@ -19,8 +23,10 @@ use crate::types::Ms;
 
 /// SCRAM needs two messages, and no other mechanism here needs more.
 const MESSAGES_MAX: usize = 2;
+const VERIFIED_USERS_MAX: usize = 4096;
 
 /// A successful check of a credential. It does not contain the password or the token.
+#[derive(Clone)]
 pub(crate) struct Login {
     pub(crate) principal: Principal,
     pub(crate) mechanism: &'static str,
@@ -29,6 +35,7 @@ pub(crate) struct Login {
 }
 
 /// The SCRAM credential that a login was checked against.
+#[derive(Clone)]
 struct UsedCredential {
     image: Arc<ArcSwap<MetadataImage>>,
     hash: ScramHash,
@@ -47,12 +54,43 @@ impl Login {
 
     /// False once the credential has expired, or was changed or deleted.
     pub(crate) fn is_valid(&self, now: Ms) -> bool {
+        self.expires_at.is_none_or(|at| now < at) && self.has_current_credential()
+    }
+
+    fn has_current_credential(&self) -> bool {
         let is_unchanged = |used: &UsedCredential| {
             let image = used.image.load();
             let current = image.scram().get(self.principal.name(), used.hash.code());
             current.is_some() && current == used.credential.as_ref()
         };
-        self.expires_at.is_none_or(|at| now < at) && self.scram.as_ref().is_none_or(is_unchanged)
+        self.scram.as_ref().is_none_or(is_unchanged)
+    }
+
+    /// `None` unless the login used SCRAM.
+    fn salted_digest(&self, password: &str) -> Option<[u8; 32]> {
+        let salt = &self.scram.as_ref()?.credential.as_ref()?.salt;
+        Some(Sha256::new().chain_update(salt).chain_update(password).finalize().into())
+    }
+}
+
+/// The last SCRAM login of each user. HTTP clients send their password with every request, and a key derivation takes milliseconds.
+#[derive(Default)]
+pub(super) struct VerifiedPasswords(Mutex<BTreeMap<String, (Login, [u8; 32])>>);
+
+impl VerifiedPasswords {
+    fn find(&self, user: &str, password: &str) -> Option<Login> {
+        let (login, digest) = self.0.lock().get(user)?.clone();
+        let is_same = bool::from(login.salted_digest(password)?.ct_eq(&digest));
+        (is_same && login.has_current_credential()).then_some(login)
+    }
+
+    fn insert(&self, user: &str, password: &str, login: &Login) {
+        let Some(digest) = login.salted_digest(password) else { return };
+        let mut logins = self.0.lock();
+        if logins.len() >= VERIFIED_USERS_MAX {
+            logins.pop_first();
+        }
+        logins.insert(user.to_owned(), (login.clone(), digest));
     }
 }
 
@@ -72,6 +110,9 @@ impl SaslServer {
         user: &str,
         password: &str,
     ) -> Result<Login, AuthenticationError> {
+        if let Some(login) = self.verified.find(user, password) {
+            return Ok(login);
+        }
         let credentials =
             || Credentials { username: user.to_owned(), password: Secret::new(password), is_token: false };
         let mut result = Err(AuthenticationError::public("neither PLAIN nor SCRAM is enabled"));
@@ -91,7 +132,7 @@ impl SaslServer {
             let principal = exchange(&*client, server).await;
             result = principal.map(|principal| Login { principal, mechanism, expires_at: None, scram });
         }
-        result
+        result.inspect(|login| self.verified.insert(user, password, login))
     }
 
     /// Validates a token with OAUTHBEARER.

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 
 pub(crate) use self::credentials::Login;
+use self::credentials::VerifiedPasswords;
 use self::jaas::{LoginContext, ModuleKind};
 use self::mechanism::{ClientMechanism, ServerExchange, ServerMechanism};
 use self::plain::{PlainClient, PlainServer};
@@ -37,6 +38,7 @@ pub(crate) struct SaslServer {
     receive_bytes_max: usize,
     /// Holds the SCRAM credentials.
     image: Arc<ArcSwap<MetadataImage>>,
+    verified: VerifiedPasswords,
 }
 
 struct EnabledMechanism {
@@ -91,7 +93,12 @@ impl SaslServer {
             }
             tracing::warn!("Listener {} does not offer {name}. {error}", config.listener());
         }
-        Ok(Arc::new(SaslServer { enabled, receive_bytes_max: settings::receive_bytes_max(config)?, image }))
+        Ok(Arc::new(SaslServer {
+            enabled,
+            receive_bytes_max: settings::receive_bytes_max(config)?,
+            image,
+            verified: VerifiedPasswords::default(),
+        }))
     }
 
     pub(crate) fn mechanisms(&self) -> Vec<String> {

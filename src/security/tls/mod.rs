@@ -30,7 +30,7 @@ use tokio::sync::Semaphore;
 
 use self::certificate::Certificate;
 use self::configs::{Configs, Inputs};
-pub(super) use self::failure::explain;
+pub(crate) use self::failure::explain;
 pub(crate) use self::source::stores_as_pem;
 pub(crate) use self::store::decode_private_key;
 pub(crate) use self::stream::PLAINTEXT_OFFSET;
@@ -106,7 +106,7 @@ impl TlsContext {
     }
 
     /// The settings of [`TlsContext::connect`], for a library that opens its own connections.
-    pub(super) fn client_config(&self) -> rustls::ClientConfig {
+    pub(crate) fn client_config(&self) -> rustls::ClientConfig {
         rustls::ClientConfig::clone(&self.configs.load().client)
     }
 

@@ -1,20 +1,20 @@
-//! Decides whether the console requires a login, and which credentials it accepts.
+//! Decides whether the console or the schema registry requires a login, and which credentials it accepts.
 
 use std::sync::Arc;
 
+use super::Authenticator;
+use super::access::Client;
 use crate::api::Broker;
 use crate::api::operations::act_as_user::{is_secured, requires_authentication};
 use crate::config::BrokerConfig;
 use crate::config::endpoint::SecurityProtocol;
-use crate::http::LISTENER_NAME;
-use crate::http::access::Client;
 use crate::security::sasl::SaslServer;
 use crate::security::tls::TlsContext;
 use crate::security::{ListenerSecurity, NodeSecurity, Principal};
 
-pub(super) fn requires_login(broker: &Broker, security: &NodeSecurity) -> bool {
-    is_cluster_secured(broker, security)
-        || security.listeners.get(LISTENER_NAME).is_some_and(requires_authentication)
+pub(super) fn requires_login(broker: &Broker, authenticator: &Authenticator) -> bool {
+    is_cluster_secured(broker, &authenticator.security)
+        || authenticator.listener().is_some_and(requires_authentication)
 }
 
 fn is_cluster_secured(broker: &Broker, security: &NodeSecurity) -> bool {
@@ -49,15 +49,15 @@ fn clients_use_sasl(broker: &Broker, security: &NodeSecurity) -> bool {
     image.brokers().iter().flat_map(|it| &it.endpoints).any(|it| with_sasl.contains(&it.security_protocol))
 }
 
-fn has_own_setting(broker: &Broker, key: &str) -> bool {
-    broker.layers.load().lookup(&format!("listener.name.{LISTENER_NAME}.{key}")).is_some()
+fn has_own_setting(broker: &Broker, listener: &str, key: &str) -> bool {
+    broker.layers.load().lookup(&format!("listener.name.{listener}.{key}")).is_some()
 }
 
 fn certificate_check(listener: &ListenerSecurity) -> Option<&TlsContext> {
     listener.tls.as_deref().filter(|tls| tls.requires_certificate())
 }
 
-/// The credentials with which one browser can log in.
+/// The credentials with which one client can log in.
 #[derive(Default)]
 pub(super) struct LoginMethods {
     /// In the order in which they are tried.
@@ -66,17 +66,18 @@ pub(super) struct LoginMethods {
 }
 
 impl LoginMethods {
-    pub(super) fn of(broker: &Broker, security: &NodeSecurity, client: &Client) -> LoginMethods {
-        let http = security.listeners.get(LISTENER_NAME).cloned().unwrap_or_default();
+    pub(super) fn of(broker: &Broker, authenticator: &Authenticator, client: &Client) -> LoginMethods {
+        let (security, name) = (&*authenticator.security, authenticator.listener_name);
+        let http = authenticator.listener().cloned().unwrap_or_default();
         // Without an authorizer every user may do everything. A credential that exists only for scraping metrics must not then open
         // a cluster whose listeners would reject it.
         let accepts_http_users = security.authorizer.is_some() || !is_cluster_secured(broker, security);
         // A password alone must not replace a password and a certificate, nor the other way round. Only the HTTP listener's own
         // settings can allow that: those that it inherits were written for other listeners.
         let listeners = || client_listeners(&broker.config, security);
-        let sets_client_auth = has_own_setting(broker, "ssl.client.auth");
+        let sets_client_auth = has_own_setting(broker, name, "ssl.client.auth");
         let accepts_password_alone = sets_client_auth
-            || has_own_setting(broker, "sasl.enabled.mechanisms")
+            || has_own_setting(broker, name, "sasl.enabled.mechanisms")
             || !listeners().any(|it| it.sasl.is_some() && certificate_check(it).is_some());
         if let Some(server) = http.sasl.clone().filter(|_| accepts_http_users && accepts_password_alone) {
             return LoginMethods { servers: vec![server], certificate: None };

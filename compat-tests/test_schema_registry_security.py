@@ -1,0 +1,243 @@
+"""The schema registry's TLS, logins, ACLs, audit events and guards against web pages."""
+import contextlib
+import json
+import ssl
+
+import pytest
+from confluent_kafka.admin import (
+    AclBinding,
+    AclOperation,
+    AclPermissionType,
+    AdminClient,
+    ResourcePatternType,
+    ResourceType,
+    ScramCredentialInfo,
+    ScramMechanism,
+    UserScramCredentialDeletion,
+    UserScramCredentialUpsertion,
+)
+from rig.broker import Broker
+from rig.identities import CertificateAuthority, TokenIssuer
+from rig.logins import JAVA_SECURITY, Login, librdkafka_settings
+from rig.prometheus import enable_http, node_get
+from rig.schema_registry import Registry, avro_record, basic, enable_registry, schema_request
+from rig.wait import until
+
+pytestmark = pytest.mark.ottla_only("it has no schema registry")
+
+DENIED = 40301
+# Each of these users has the right of its name on the topics that start with `shop`.
+RIGHTS = ("read", "write", "delete", "describe", "describe_configs", "alter_configs")
+JAAS = (f'{JAVA_SECURITY}.plain.PlainLoginModule required username="admin" password="admin-secret" '
+        + " ".join(f'user_{it}="{it}-secret"' for it in ("admin", "nobody", "guessed", *RIGHTS)) + ";")
+SASL = {
+    "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+    "sasl.mechanism.inter.broker.protocol": "PLAIN",
+    "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256",
+    "listener.name.plaintext.plain.sasl.jaas.config": JAAS,
+}
+ORDER, SECRET = avro_record("Order"), avro_record("Secret")
+
+
+@pytest.fixture(scope="module")
+def node(request):
+    """Its registry has TLS, and takes certificates and the users of the client listener."""
+    made = Broker("registry-security", SASL)
+    made.ca, made.issuer = CertificateAuthority(made.dir, "ca"), TokenIssuer(made.dir)
+    made.properties |= {
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:admin;User:ANONYMOUS;User:CN=admin",
+        "audit.log.path": made.dir / "audit.log",
+        "schema.registry.security.protocol": "SSL",
+        "schema.registry.allowed.hosts": "registry.test",
+        "listener.name.registry.ssl.client.auth": "requested",
+        "listener.name.registry.ssl.keystore.location": made.ca.issue("node.pem", "node", "IP:127.0.0.1"),
+        "ssl.keystore.type": "PEM",
+        "ssl.truststore.type": "PEM",
+        "ssl.truststore.location": made.ca.certificate,
+        "listener.name.plaintext.sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,OAUTHBEARER",
+        "listener.name.plaintext.oauthbearer.sasl.jaas.config": f"{JAVA_SECURITY}.oauthbearer.OAuthBearerLoginModule required;",
+        "sasl.oauthbearer.jwks.endpoint.url": made.issuer.jwks.as_uri(),
+        "sasl.oauthbearer.expected.issuer": made.issuer.ISSUER,
+        "sasl.oauthbearer.expected.audience": made.issuer.AUDIENCE,
+        "http.security.protocol": "SASL_PLAINTEXT",
+        "http.trusted.proxies": "127.0.0.1",
+        "listener.name.http.plain.sasl.jaas.config": JAAS,
+    }
+    made.inside = ["env", f"KAFKA_OPTS=-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={made.issuer.jwks.as_uri()}"]
+    enable_http(made)
+    enable_registry(made)
+    made.start()
+    made.admin = AdminClient(librdkafka_settings(Login(made.bootstrap, "PLAIN", "admin", "admin-secret")))
+    acls = [AclBinding(ResourceType.TOPIC, "shop", ResourcePatternType.PREFIXED, f"User:{it}", "*", AclOperation[it.upper()], AclPermissionType.ALLOW)
+            for it in RIGHTS]
+    acls.append(AclBinding(ResourceType.TOPIC, "exact", ResourcePatternType.LITERAL, "User:write", "*", AclOperation.WRITE, AclPermissionType.ALLOW))
+    for created in made.admin.create_acls(acls).values():
+        created.result(60)
+    # A broker that has `_schemas` also has the ACLs before it.
+    admin = as_user(made, "admin")
+    assert [admin.register(*it) for it in (("payroll-key", ORDER), ("shop-value", ORDER), ("payroll-value", SECRET), (":.hr:payroll", SECRET))] == [1, 1, 2, 1]
+    yield made
+    made.end(getattr(request.session, "some_failed", False))
+
+
+def client(node, headers=None, certificate=None):
+    tls = ssl.create_default_context(cafile=node.ca.certificate)
+    if certificate:
+        tls.load_cert_chain(certificate)
+    return Registry(node, headers, tls)
+
+
+def as_user(node, user):
+    return client(node, basic(user, f"{user}-secret"))
+
+
+def status(registry, headers=None):
+    return registry.request("GET", "/subjects", headers=headers).status
+
+
+def audit_events(node, **wanted):
+    lines = (node.dir / "audit.log").read_text().split("\n")[:-1]
+    return [event for event in map(json.loads, lines) if wanted.items() <= event.items()]
+
+
+def test_nothing_is_served_without_a_login_even_if_anonymous_is_a_super_user(node):
+    anonymous = client(node)
+    assert [anonymous.error("GET", it) for it in ("/", "/subjects", "/schemas/ids/1", "/none")] == [401] * 4
+    assert anonymous.error("POST", "/subjects/s/versions", b" " * (1 << 20)) == 401
+    assert anonymous.request("GET", "/").headers["WWW-Authenticate"].startswith("Basic ")
+    assert [status(anonymous, it) for it in (basic("admin", "marked"), {"Authorization": "Digest x"})] == [401] * 2
+    until("the failure is audited", lambda: audit_events(node, event="authentication", listener="registry", result="failed", mechanism="Basic"))
+    assert "marked" not in node.since_start() + (node.dir / "audit.log").read_text()
+
+
+def test_a_token_or_a_certificate_names_the_principal(node):
+    def bearer(user, seconds):
+        return client(node, {"Authorization": "Bearer " + node.issuer.issue("token", user, seconds).read_text()})
+
+    certified = [client(node, certificate=node.ca.issue(f"{it}.pem", it, "DNS:client")) for it in ("admin", "other")]
+    clients = [bearer("read", 3600), bearer("nobody", 3600), bearer("read", -3600), *certified]
+    assert [it.request("GET", "/schemas/ids/1").status for it in clients] == [200, 403, 401, 200, 403]
+
+
+def test_a_verified_password_stops_working_when_it_is_changed_or_deleted(node):
+    mechanism, registry = ScramMechanism.SCRAM_SHA_256, client(node)
+    for password, other in (("first", "second"), ("second", "first")):
+        change = UserScramCredentialUpsertion("carol", ScramCredentialInfo(mechanism, 4096), password.encode())
+        node.admin.alter_user_scram_credentials([change])["carol"].result(60)
+        until("the other password fails", lambda other=other: status(registry, basic("carol", other)) == 401)
+        until("the password works", lambda password=password: status(registry, basic("carol", password)) == 200)
+        assert [status(registry, basic("carol", it)) for it in (password, other)] == [200, 401]
+    node.admin.alter_user_scram_credentials([UserScramCredentialDeletion("carol", mechanism)])["carol"].result(60)
+    until("the user is gone", lambda: status(registry, basic("carol", "second")) == 401)
+
+
+def test_both_http_listeners_share_one_limit_on_failed_logins(node):
+    guess = basic("guessed", "wrong") | {"X-Forwarded-For": "127.0.0.9"}
+    until("the limit is reached", lambda: node_get(node, "/metrics", guess).status == 429)
+    assert any(status(client(node), guess) == 429 for _ in range(3))
+    assert status(as_user(node, "guessed")) == 200
+
+
+@pytest.mark.parametrize(("allowed", "method", "path", "body"), [
+    *(("read write", "GET", it, None) for it in (
+        "/schemas/ids/1", "/schemas/ids/1/schema", "/schemas/ids/1/subjects", "/schemas/ids/1/versions", "/subjects/shop-value/metadata",
+        "/subjects/shop-value/versions/1", "/subjects/shop-value/versions/1/schema", "/subjects/shop-value/versions/1/referencedby")),
+    *(("read write", "POST", it, schema_request(ORDER)) for it in (
+        "/subjects/shop-value", "/subjects/shop-value/versions", "/compatibility/subjects/shop-value/versions")),
+    ("read write delete describe", "GET", "/subjects/shop-value/versions", None),
+    *(("write", "POST", f"/subjects/{it}/versions", schema_request('"int"')) for it in ("exact", "exact-key", ":.eu:exact-value")),
+    *(("", "POST", f"/subjects/{it}/versions", schema_request('"int"')) for it in ("exact-key-value", ":.shop:payroll")),
+    *(("delete", "DELETE", it, None) for it in ("/subjects/shop-none", "/subjects/shop-none/versions/1")),
+    *(("describe_configs alter_configs", "GET", it, None) for it in ("/config/shop-value", "/mode/shop-value")),
+    *(("alter_configs", method, it, {"mode": "READWRITE"}) for method in ("PUT", "DELETE") for it in ("/config/shop-value", "/mode/shop-value")),
+    *(("", method, it, {"mode": "READWRITE"}) for method in ("GET", "PUT", "DELETE") for it in ("/config", "/mode", "/config/:.shop:")),
+    ("", "PUT", "/mode/shop-new", {"mode": "import"}),
+    ("", "POST", "/subjects/shop-new/versions", schema_request(ORDER, id=900)),
+    ("", "DELETE", "/contexts/.shop", None),
+])
+def test_each_route_needs_its_right(node, allowed, method, path, body):
+    statuses = {user: as_user(node, user).request(method, path, body).status for user in (*RIGHTS, "nobody")}
+    assert [user for user, it in statuses.items() if it != 403] == allowed.split() and set(statuses.values()) <= {200, 403, 404}
+
+
+def test_lists_ids_and_errors_do_not_reveal_other_subjects(node):
+    reader, guid = as_user(node, "read"), as_user(node, "admin").get("/schemas/ids/2")["guid"]
+    for path in ("/subjects", "/schemas", "/schemas/ids/1", "/schemas/ids/1?subject=payroll-key", "/schemas/ids/1/subjects", "/schemas/ids/1/versions"):
+        text = json.dumps(reader.get(path))
+        assert "shop-value" in text and "payroll" not in text, path
+    for path in ("/schemas/ids/2", "/schemas/ids/2/subjects", f"/schemas/guids/{guid}", f"/schemas/guids/{guid}/ids"):
+        assert reader.error("GET", path) == DENIED and "payroll" not in reader.request("GET", path).text
+    assert (reader.get("/contexts"), as_user(node, "describe").get("/schemas")) == (["."], [])
+    assert [reader.error("GET", f"/subjects/{it}") for it in ("payroll-value/versions/1", "payroll-value/versions/9", "none/versions/1")] == [DENIED] * 3
+
+
+def test_a_reference_must_be_readable_and_makes_only_its_version_readable(node):
+    def outer(version):
+        return schema_request(avro_record("Outer", {"name": "a", "type": "Common"}), references=[{"name": "Common", "subject": "common", "version": version}])
+
+    admin, writer, common = as_user(node, "admin"), as_user(node, "write"), avro_record("Common")
+    common_id = admin.register("common", common)
+    for path in ("/subjects/shop-outer/versions", "/subjects/shop-value", "/compatibility/subjects/shop-value/versions"):
+        assert writer.error("POST", path, outer(1)) == DENIED
+    admin.call("POST", "/subjects/shop-outer/versions", outer(1))
+    assert writer.get("/subjects/common/versions/1")["id"] == writer.register("common", common) == common_id
+    writer.call("POST", "/subjects/shop-second/versions", outer(1))
+    assert writer.error("POST", "/subjects/shop-third/versions", outer(-1)) == DENIED
+    admin.register("common", common | {"doc": "private"})
+    assert writer.error("GET", "/subjects/common/versions/2") == DENIED == writer.error("POST", "/subjects/shop-third/versions", outer(2))
+
+
+def test_an_alias_is_authorized_on_its_target(node):
+    as_user(node, "alter_configs").call("PUT", "/config/shop-alias", {"alias": "payroll-value"})
+    assert as_user(node, "read").error("GET", "/subjects/shop-alias/versions/1") == DENIED
+    assert as_user(node, "write").error("POST", "/subjects/shop-alias/versions", schema_request(SECRET)) == DENIED
+    assert as_user(node, "delete").error("DELETE", "/subjects/shop-alias") == DENIED
+
+
+def test_changes_and_denials_are_audited_once(node):
+    assert as_user(node, "read").error("POST", "/subjects/shop-audit-value/versions", schema_request(ORDER)) == DENIED
+    for _ in range(2):
+        as_user(node, "write").register("shop-audit-value", ORDER)
+    as_user(node, "delete").call("DELETE", "/subjects/shop-audit-value")
+    until("the deletion is audited", lambda: audit_events(node, principal="User:delete", target="subject shop-audit-value soft-deleted versions [1]"))
+    assert len(audit_events(node, principal="User:write", listener="registry", target="subject shop-audit-value registered version=1 id=1")) == 1
+    assert [(it["operation"], it["result"]) for it in audit_events(node, resource_name="shop-audit")] == [("WRITE", "denied"), ("DELETE", "allowed")]
+
+
+@pytest.mark.parametrize(("headers", "expected"), [
+    ({"Origin": "https://other.test"}, 403),
+    ({"Origin": "null"}, 403),
+    ({"Sec-Fetch-Site": "same-site"}, 403),
+    ({"Host": "rebound.test", "Origin": "https://rebound.test"}, 403),
+    ({"Host": "rebound.test", "User-Agent": "Mozilla/5.0"}, 403),
+    ({"Content-Type": "text/plain; a=application/json"}, 415),
+    ({"Content-Type": "application/x-www-form-urlencoded"}, 415),
+    ({"Host": "registry.test", "Origin": "https://registry.test"}, 200),
+    ({"Host": "balancer.test", "Sec-Fetch-Mode": "cors", "Content-Type": "application/json; charset=utf-8"}, 200),
+])
+def test_a_web_page_of_another_site_cannot_write(node, name, headers, expected):
+    admin = as_user(node, "admin")
+    response = admin.request("POST", f"/subjects/{name}/versions", schema_request(ORDER), headers)
+    assert (response.status, name in admin.get("/subjects")) == (expected, expected == 200)
+    assert "Access-Control-Allow-Origin" not in response.headers
+
+
+def test_a_replaced_certificate_is_served_without_a_restart(node):
+    def serial_number():
+        with contextlib.closing(client(node).connect()) as connection:
+            connection.connect()
+            return connection.sock.getpeercert()["serialNumber"]
+
+    old = serial_number()
+    node.ca.issue("next.pem", "node", "IP:127.0.0.1").replace(node.dir / "node.pem")
+    until("the new certificate is served", lambda: serial_number() != old)
+
+
+@pytest.mark.parametrize(("settings", "proxied"), [({}, 403), ({"schema.registry.allow.plaintext.login": "true"}, 200)])
+def test_a_plaintext_registry_does_not_open_a_cluster_that_has_only_sasl(new_broker, settings, proxied):
+    one = new_broker("registry-plaintext", SASL | settings, start=False)
+    enable_registry(one)
+    one.start()
+    login = basic("read", "read-secret")
+    assert [status(Registry(one), it) for it in ({}, login, login | {"X-Forwarded-For": "127.0.0.9"})] == [401, 200, proxied]

@@ -1,0 +1,258 @@
+//! Serves the schema registry over HTTP: the guards against web pages, the login and the memory limits, in this order.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::header::{self, HeaderName};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::response::Response;
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use hyper::body::Body as _;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::access::Client;
+use super::authenticator::{Authenticator, BASIC_CHALLENGE, LoginError};
+use super::console::guards::{check_host, check_origin, is_local};
+use super::listener::HttpService;
+use super::login_limit::ATTEMPT_INTERVAL;
+use super::login_methods::{LoginMethods, requires_login};
+use super::unsent::Unsent;
+use crate::api::Broker;
+use crate::config::schema_registry::{LISTENER_NAME, RegistryListenerSettings};
+use crate::schema_registry::rest::{self, BODY_BYTES_MAX, Caller, RestResponse, body_too_large};
+use crate::schema_registry::state::RegistryError;
+use crate::security::Principal;
+
+const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+const CONNECTIONS_MAX: usize = 4096;
+/// When more serializers start at once, the later ones wait instead of closing the connections of the earlier ones.
+const EVICTION_AGE_MIN: Duration = Duration::from_secs(5);
+/// Each connection may hold a body of this size outside the budgets, so that slow clients cannot block ordinary requests.
+const SMALL_BODY_BYTES: usize = 16 << 10;
+/// For all larger request bodies, and again for all larger responses.
+const BUDGET_BYTES: usize = 64 << 20;
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// A connection stays open for 30 s after its last request has begun.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
+
+const NEEDS_TLS: &str = "This connection is not encrypted, so the registry accepts no credentials on it. Set \
+                         schema.registry.security.protocol to SSL or SASL_SSL. Behind a proxy that terminates TLS, set \
+                         schema.registry.allow.plaintext.login=true";
+const NO_METHOD: &str = "This cluster is secured, but the registry cannot authenticate this client. It needs a client listener with \
+                         SCRAM, PLAIN or OAUTHBEARER, or a client certificate, schema.registry.security.protocol=SSL and \
+                         listener.name.registry.ssl.client.auth";
+
+struct RegistryServer {
+    broker: Arc<Broker>,
+    authenticator: Arc<Authenticator>,
+    settings: RegistryListenerSettings,
+    request_bytes: Semaphore,
+    unsent_bytes: Arc<Semaphore>,
+}
+
+/// The registry shares the login limits of `authenticator`.
+pub(crate) fn registry_service(
+    broker: &Arc<Broker>,
+    authenticator: &Authenticator,
+    settings: RegistryListenerSettings,
+) -> HttpService {
+    let server = Arc::new(RegistryServer {
+        broker: Arc::clone(broker),
+        authenticator: authenticator.for_listener(LISTENER_NAME),
+        settings,
+        request_bytes: Semaphore::new(BUDGET_BYTES),
+        unsent_bytes: Arc::new(Semaphore::new(BUDGET_BYTES)),
+    });
+    HttpService {
+        authenticator: Arc::clone(&server.authenticator),
+        respond: Box::new(move |client, request| Box::pin(Arc::clone(&server).serve(client, request))),
+        connections_max: CONNECTIONS_MAX,
+        eviction_age_min: EVICTION_AGE_MIN,
+        serves_probes: false,
+    }
+}
+
+impl RegistryServer {
+    async fn serve(self: Arc<Self>, client: Client, request: Request) -> Response {
+        let (head, mut body) = request.into_parts();
+        let result =
+            timeout(REQUEST_TIMEOUT, self.dispatch(&client, &head, &mut body)).await.unwrap_or_else(|_| {
+                let why = format!(
+                    "The request timed out after {} s. A change may still take effect",
+                    REQUEST_TIMEOUT.as_secs()
+                );
+                Err(RegistryError::new(RegistryError::TIMEOUT, why))
+            });
+        if result.as_ref().is_err_and(|error| ![408, RegistryError::TIMEOUT].contains(&error.code)) {
+            discard(body).await;
+        }
+        let (status, body) = self.charge(result.unwrap_or_else(RestResponse::from));
+        http_response(&head.headers, status, body)
+    }
+
+    async fn dispatch(
+        &self,
+        client: &Client,
+        head: &Parts,
+        body: &mut Body,
+    ) -> Result<RestResponse, RegistryError> {
+        self.check_web_page(head)?;
+        // Until the registry exists, the broker may not know the current users and ACLs.
+        let registry =
+            self.broker.schema_registry().ok_or_else(|| RegistryError::new(503, "The broker is starting"))?;
+        let caller = Caller {
+            principal: self.authenticate(client, &head.headers).await?,
+            security: Arc::clone(&self.authenticator.security),
+            address: client.peer.ip().to_canonical(),
+            api_key: -1,
+            listener: LISTENER_NAME.into(),
+            client_id: "".into(),
+        };
+        let (body, _budget) = self.read_body(body).await?;
+        let target = head.uri.path_and_query().map_or("/", |it| it.as_str());
+        Ok(rest::handle(registry, caller, head.method.as_str(), target, body).await)
+    }
+
+    /// Browsers send `Origin` with every write. Other clients may use any host name, as they do behind a load balancer.
+    fn check_web_page(&self, head: &Parts) -> Result<(), RegistryError> {
+        let headers = &head.headers;
+        if check_origin(&head.method, headers).is_err() {
+            return Err(RegistryError::new(
+                403,
+                "The registry accepts no requests from the pages of other sites",
+            ));
+        }
+        let is_browser =
+            headers.contains_key(header::ORIGIN) || text(headers, header::USER_AGENT).starts_with("Mozilla/");
+        if is_browser && check_host(headers, &self.settings.allowed_hosts).is_err() {
+            let why = "A browser must use the node's IP address, its advertised host, or a name in schema.registry.allowed.hosts";
+            return Err(RegistryError::new(403, why));
+        }
+        // An HTML form cannot send these types.
+        let media_type = text(headers, header::CONTENT_TYPE)
+            .split(';')
+            .next()
+            .unwrap_or_default()
+            .trim()
+            .to_ascii_lowercase();
+        let is_json = media_type.ends_with("json") || matches!(&*media_type, "" | "application/octet-stream");
+        if !is_json && [Method::POST, Method::PUT].contains(&head.method) {
+            return Err(RegistryError::new(
+                415,
+                format!("Send the body with Content-Type: {CONTENT_TYPE} or application/json"),
+            ));
+        }
+        Ok(())
+    }
+
+    async fn authenticate(&self, client: &Client, headers: &HeaderMap) -> Result<Principal, RegistryError> {
+        if !requires_login(&self.broker, &self.authenticator) {
+            return Ok(client.certificate.clone().unwrap_or_else(|| Principal::user("ANONYMOUS")));
+        }
+        if !self.settings.accepts_remote_login && !is_local(client.peer.ip(), headers) {
+            return Err(RegistryError::new(403, NEEDS_TLS));
+        }
+        let methods = LoginMethods::of(&self.broker, &self.authenticator, client);
+        if methods.is_empty() {
+            return Err(RegistryError::new(403, NO_METHOD));
+        }
+        let authorization = headers.get(header::AUTHORIZATION).filter(|_| !methods.servers.is_empty());
+        if let (None, Some(principal)) = (authorization, methods.certificate) {
+            return Ok(principal);
+        }
+        let login = self.authenticator.log_in_with_header(client.peer, &methods.servers, authorization).await;
+        login.map_err(|error| match error {
+            LoginError::Rejected => RegistryError::new(
+                401,
+                "Authentication failed: send a valid user and password, or a bearer token",
+            ),
+            LoginError::Limited => RegistryError::new(
+                429,
+                "Too many logins from this address have failed. Passwords are not checked for now",
+            ),
+        })
+    }
+
+    async fn read_body(
+        &self,
+        body: &mut Body,
+    ) -> Result<(Bytes, Option<SemaphorePermit<'_>>), RegistryError> {
+        let bytes_max = body.size_hint().exact().unwrap_or(BODY_BYTES_MAX as u64);
+        let (mut bytes, mut budget, mut deadline) = (Vec::new(), None, Instant::now() + BODY_TIMEOUT);
+        let too_slow = |_| {
+            RegistryError::new(
+                408,
+                format!("The request body did not arrive within {} s", BODY_TIMEOUT.as_secs()),
+            )
+        };
+        while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(too_slow)? {
+            let frame = frame.map_err(|_| RegistryError::new(400, "The request body is incomplete"))?;
+            let data = frame.into_data().unwrap_or_default();
+            let length = bytes.len() + data.len();
+            if bytes_max.max(length as u64) > BODY_BYTES_MAX as u64 {
+                return Err(body_too_large(BODY_BYTES_MAX));
+            }
+            if length > SMALL_BODY_BYTES && budget.is_none() {
+                // All at once, because requests that each hold a part of the budget could wait for each other.
+                budget = self.request_bytes.acquire_many(bytes_max as u32).await.ok();
+                bytes.reserve_exact(bytes_max as usize - bytes.len());
+                deadline = Instant::now() + BODY_TIMEOUT;
+            }
+            bytes.extend_from_slice(&data);
+        }
+        Ok((bytes.into(), budget))
+    }
+
+    /// Counts a response against the budget until it is written. Waiting for the budget would hold the memory anyway.
+    fn charge(&self, RestResponse { status, mut body }: RestResponse) -> (u16, Bytes) {
+        if body.len() <= SMALL_BODY_BYTES {
+            return (status, body.into());
+        }
+        body.shrink_to_fit();
+        match Arc::clone(&self.unsent_bytes).try_acquire_many_owned(body.len().min(BUDGET_BYTES) as u32) {
+            Ok(budget) => (status, Bytes::from_owner(Unsent { body, _budget: budget })),
+            Err(_) => self.charge(
+                RegistryError::new(503, "Too many large responses are waiting for slow clients. Try again")
+                    .into(),
+            ),
+        }
+    }
+}
+
+/// Reads the rest of a rejected body. Closing the connection instead would reset it before the client has read the error.
+async fn discard(mut body: Body) {
+    let (deadline, mut bytes) = (Instant::now() + Duration::from_secs(2), 0);
+    while bytes <= 4 * BODY_BYTES_MAX
+        && let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await
+    {
+        bytes += frame.data_ref().map_or(0, Bytes::len);
+    }
+}
+
+fn text(headers: &HeaderMap, name: HeaderName) -> &str {
+    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+fn http_response(request: &HeaderMap, status: u16, body: Bytes) -> Response {
+    let accepted = text(request, header::ACCEPT);
+    let content_type = [CONTENT_TYPE, "application/vnd.schemaregistry+json", "application/json"]
+        .into_iter()
+        .find(|it| accepted.contains(it));
+    let mut response = Response::new(Body::from(body));
+    *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type.unwrap_or(CONTENT_TYPE)));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    match status {
+        401 => headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(BASIC_CHALLENGE)),
+        429 => headers.insert(header::RETRY_AFTER, ATTEMPT_INTERVAL.as_secs().into()),
+        _ => None,
+    };
+    response
+}

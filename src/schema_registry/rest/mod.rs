@@ -1,0 +1,142 @@
+//! Confluent's REST API with its authorization and audit events, for any transport.
+//!
+//! A handler is a function of the request and one state, and returns a body or a command. This file chooses the state and the thread,
+//! and submits the command.
+
+mod access;
+mod request;
+mod response;
+mod routes;
+mod schemas;
+mod settings;
+mod subjects;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+pub(crate) use self::access::Caller;
+use self::request::RestRequest;
+pub(crate) use self::request::{BODY_BYTES_MAX, body_too_large};
+pub(crate) use self::response::RestResponse;
+use self::response::{HandlerResult, Outcome, RestError};
+use self::routes::{Consistency, Cost};
+use super::SchemaRegistry;
+use super::state::{Command, CommandResult, RegistryError, RegistryState};
+
+/// A request and its sender.
+struct RestCall {
+    registry: Arc<SchemaRegistry>,
+    caller: Caller,
+    request: RestRequest,
+}
+
+pub(crate) async fn handle(
+    registry: &Arc<SchemaRegistry>,
+    caller: Caller,
+    method: &str,
+    path_and_query: &str,
+    body: Bytes,
+) -> RestResponse {
+    let call = match RestRequest::parse(method, path_and_query, body) {
+        Ok(request) => Arc::new(RestCall { registry: Arc::clone(registry), caller, request }),
+        Err(error) => return error.into(),
+    };
+    match call.evaluate().await {
+        Ok(Outcome::Respond(response)) => response,
+        Ok(Outcome::Submit(command)) => call.write(*command).await.unwrap_or_else(RestResponse::from),
+        Err(RestError::Registry(error)) => error.into(),
+        Err(RestError::Denied(denial)) => call.caller.enforce(&denial).into(),
+    }
+}
+
+impl RestCall {
+    /// Runs the handler on a state that is recent enough. A state that may be stale never yields an error or a command.
+    async fn evaluate(self: &Arc<Self>) -> HandlerResult {
+        let consistency = self.request.route.consistency;
+        if consistency == Consistency::Stateless {
+            return self.run(Arc::default()).await;
+        }
+        if consistency == Consistency::Immutable
+            && self.registry.snapshot().is_some_and(|state| schemas::is_unambiguous(self, &state))
+            && let Some(response) = self.local_hit().await
+        {
+            return Ok(Outcome::Respond(response));
+        }
+        if consistency != Consistency::Current {
+            if let Ok(state) = self.registry.catch_up_promptly().await {
+                return self.run(state).await;
+            }
+            if let Some(response) = self.local_hit().await {
+                return Ok(Outcome::Respond(response));
+            }
+        }
+        self.run(self.registry.catch_up().await?).await
+    }
+
+    async fn local_hit(self: &Arc<Self>) -> Option<RestResponse> {
+        match self.run(self.registry.snapshot()?).await {
+            Ok(Outcome::Respond(response)) => Some(response),
+            Ok(Outcome::Submit(_)) | Err(_) => None,
+        }
+    }
+
+    async fn run(self: &Arc<Self>, state: Arc<RegistryState>) -> HandlerResult {
+        let route = self.request.route;
+        if route.cost == Cost::Cheap && self.request.print_style().is_none() {
+            return (route.handler)(self, &state);
+        }
+        let call = Arc::clone(self);
+        self.registry.compute(move || (route.handler)(&call, &state)).await?
+    }
+
+    async fn write(self: &Arc<Self>, command: Command) -> Result<RestResponse, RegistryError> {
+        let needs_printing =
+            matches!(command, Command::Register { .. }) && self.request.print_style().is_some();
+        let (call, (sender, receiver)) = (Arc::clone(self), oneshot::channel());
+        // In its own task, so that a client cannot avoid the audit event by closing its connection.
+        self.registry.env.tasks.spawn("schema registry write", async move {
+            let change = describe_change(&command);
+            let result = call.registry.submit(command).await;
+            call.caller.audit_change(describe_result(&result).map(|suffix| change + &suffix));
+            drop(sender.send(result));
+        });
+        let stopped = |_| RegistryError::new(RegistryError::STORE, "The broker is shutting down");
+        let result = receiver.await.map_err(stopped)??;
+        let printed = if needs_printing { self.local_hit().await } else { None };
+        Ok(printed.unwrap_or_else(|| RestResponse::json(&result)))
+    }
+}
+
+fn describe_change(command: &Command) -> String {
+    let deleted = |permanent: &bool| if *permanent { "permanently deleted" } else { "soft-deleted" };
+    let named = |scope: &str| {
+        if scope.is_empty() { "schema registry".to_owned() } else { format!("subject {scope}") }
+    };
+    match command {
+        Command::Register { subject, .. } => format!("subject {subject} registered"),
+        Command::DeleteVersion { subject, permanent, .. } => {
+            format!("subject {subject} {} version", deleted(permanent))
+        }
+        Command::DeleteSubject { subject, permanent } => {
+            format!("subject {subject} {} versions", deleted(permanent))
+        }
+        Command::SetConfig { scope, .. } => format!("{} config set", named(scope)),
+        Command::DeleteConfig { scope } => format!("{} config deleted", named(scope)),
+        Command::SetMode { scope, .. } => format!("{} mode set", named(scope)),
+        Command::DeleteMode { scope } => format!("{} mode deleted", named(scope)),
+    }
+}
+
+/// `None` if nothing has changed. Schemas, metadata and rules are left out, because they may hold secrets.
+fn describe_result(result: &Result<CommandResult, RegistryError>) -> Option<String> {
+    match result {
+        Ok(CommandResult::Object(fields)) => {
+            let field = |key: &&str| Some(format!(" {key}={}", fields.get(*key)?));
+            Some(["version", "id", "compatibility", "alias", "mode"].iter().filter_map(field).collect())
+        }
+        Ok(versions) => Some(format!(" {versions}")),
+        Err(error) => (error.status() >= 500).then(|| format!(" (unconfirmed: error {})", error.code)),
+    }
+}
