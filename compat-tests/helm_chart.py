@@ -27,6 +27,7 @@ BROKERS = [f"kafka-broker-{ordinal}" for ordinal in range(3)]
 SECURED: Json = {
     "controllers": {"dedicated": True},
     "racks": {"enabled": True},
+    "schemaRegistry": {"enabled": True},
     "external": {"enabled": True, "type": "LoadBalancer", "host": "kafka-external-{id}.secured.svc.cluster.local", "annotations": {"broker": "b{id}"}},
     "tls": {"secretName": "tls"},
     "sasl": {"secretName": "sasl", "superUsers": ["admin", "next-admin"]},
@@ -141,6 +142,14 @@ def test_rendering_depends_only_on_the_values_and_the_names(offline: ControlPlan
         assert objects["PodDisruptionBudget", name]["spec"] == {"maxUnavailable": 1, "selector": objects["StatefulSet", name]["spec"]["selector"]}
     assert f'\nversion = "{service["metadata"]["labels"]["app.kubernetes.io/version"]}"\n' in (places.PACKAGE / "Cargo.toml").read_text()
     assert offline.helm("lint", "--strict", values=values).wait(60) == 0, offline.log(HELM)
+
+
+def test_the_schema_registry_has_a_port_only_on_request(offline: ControlPlane) -> None:
+    # An upgrade with --reuse-values has no such section.
+    for section in ({}, None):
+        assert not re.search(r"\b8081\b", render(offline, SECURED | {"schemaRegistry": section}))
+    having = {(it["kind"], it["metadata"]["name"]) for it in yaml.safe_load_all(render(offline, SECURED)) if re.search(r"\b8081\b", json.dumps(it))}
+    assert having == {("ConfigMap", "kafka-config"), ("NetworkPolicy", "kafka"), ("Service", "kafka"), ("StatefulSet", "kafka-broker")}
 
 
 @pytest.mark.parametrize(("values", "message"), [
@@ -283,6 +292,7 @@ def test_a_secured_cluster_with_every_option_serves_a_declared_user(api: Control
     traffic = Traffic(release)
     release.helm("upgrade", values=SECURED | {"sasl": {"secretName": "sasl", "superUsers": ["next-admin", "admin"]}})
     assert len(release.roll_out(traffic.check_isr)) == 6
+    assert "The schema registry is at https://" in first.container.log() and "The schema registry is at" not in controller.log()
     assert "Tiered storage cannot run" not in controller.log()
     release.helm("test")
     traffic.stop()

@@ -115,6 +115,7 @@ def test_the_shipped_compose_file_has_a_working_console_and_commands(network):
         assert f"127.0.0.1:{port}:9404" in services[name]["ports"]
         node.wait_until_healthy(["ottla", "cluster", "health"])
         node.output("ottla", "topics", "list")
+        assert nodes["node-1"].output("wget", "-q", "-O", "-", f"http://{network_address(nodes['node-1'], name)}:8081/subjects") == "[]"
     service = yaml.safe_load((DOCKER / "compose.yaml").read_text())["services"]["apply"]
     applier = Container(network, "apply", mounts={"/resources.yaml": DOCKER / "resources.yaml"}, command=service["command"])
     applier.wait_until_healthy(service["healthcheck"]["test"][1:])
@@ -127,6 +128,7 @@ def test_the_console_is_closed_to_the_network_by_default(network):
     container.wait_for_log(READY)
     assert "403" in open_console(container, "kafka").stderr
     assert "http://localhost:9404/console inside the container" in container.log()
+    assert "The schema registry is at" not in container.log()
 
 
 def mounted_files(directory, files):

@@ -86,6 +86,10 @@ tieredStorage:
   # A Secret with variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
   secretName: ""
 
+schemaRegistry:
+  # Serves the schema registry on port 8081 of the client Service, with the TLS and SASL of the other listeners.
+  enabled: false
+
 monitoring:
   serviceMonitor:
     # Needs the Prometheus Operator.
@@ -119,7 +123,7 @@ rollout:
 networkPolicy:
   # Opens the controller and replication ports only to this release's pods.
   enabled: false
-  # The peers that may reach the client port and the HTTP port. An empty list allows all.
+  # The peers that may reach the client and registry ports, and the HTTP port. An empty list allows all.
   clients: []
   http: []
 

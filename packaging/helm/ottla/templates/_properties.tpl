@@ -43,6 +43,13 @@ listener.name.{{ . }}.plain.sasl.jaas.config=${env:SECRET_JAAS}
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:{{ join ";User:" .Values.sasl.superUsers }}
 {{- end }}
+{{- if (.Values.schemaRegistry).enabled }}
+schema.registry.listener=:8081
+schema.registry.security.protocol={{ $protocol }}
+{{- if .Values.sasl.secretName }}
+listener.name.registry.plain.sasl.jaas.config=${env:SECRET_JAAS}
+{{- end }}
+{{- end }}
 {{- if .Values.tieredStorage.url }}
 remote.log.storage.system.enable=true
 rlmm.config.remote.log.metadata.topic.replication.factor={{ $factor }}

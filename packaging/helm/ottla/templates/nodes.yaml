@@ -130,6 +130,9 @@ spec:
             {{- end }}
             {{- if $isBroker }}
             - {name: client, containerPort: 9092}
+            {{- if (.Values.schemaRegistry).enabled }}
+            - {name: registry, containerPort: 8081}
+            {{- end }}
             - {name: internal, containerPort: 9094}
             {{- if .Values.external.enabled }}
             - {name: external, containerPort: 9095}

@@ -8,6 +8,9 @@ spec:
     app.kubernetes.io/component: broker
   ports:
     - {name: client, port: 9092, targetPort: client}
+    {{- if (.Values.schemaRegistry).enabled }}
+    - {name: registry, port: 8081, targetPort: registry}
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
