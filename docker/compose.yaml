@@ -4,7 +4,7 @@
 #
 # The console is at http://localhost:9404/console; the other nodes serve it on 9405 and 9406.
 # Clients in containers of the same network use node-1:19092, node-2:19092 and node-3:19092.
-# The schema registry is at http://localhost:8081, and for containers on port 8081 of every node.
+# The schema registry is at http://localhost:18081, and for containers on port 8081 of every node.
 # `--profile monitoring` adds Prometheus with alert rules on localhost:9090, and Grafana with a dashboard on localhost:3000.
 
 # Compose would name it after this directory, as it does whatever else lies in a directory `docker`.
@@ -38,7 +38,7 @@ services:
       context: ..
       dockerfile: docker/Dockerfile
     hostname: node-1
-    ports: ["127.0.0.1:9092:9092", "127.0.0.1:9404:9404", "127.0.0.1:${OTTLA_REGISTRY_PORT:-8081}:8081"]
+    ports: ["127.0.0.1:9092:9092", "127.0.0.1:9404:9404", "127.0.0.1:${OTTLA_REGISTRY_PORT:-18081}:8081"]
     volumes: ["node-1:/var/lib/ottla"]
     environment:
       <<: *environment
