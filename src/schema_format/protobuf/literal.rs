@@ -123,9 +123,13 @@ fn aggregate(mut rest: &str) -> String {
     out + if previous == "{" { "}" } else { " }" }
 }
 
-/// The value of a built-in Boolean option that is still text.
+/// The value of a built-in Boolean option that is still text. It accepts every spelling that normalization does, or the normal form could be invalid.
 pub(super) fn flag(options: &[UninterpretedOption], name: &str) -> Option<bool> {
-    options.iter().rfind(|it| option_name(it) == name)?.identifier_value().parse().ok()
+    options.iter().rev().filter(|it| option_name(it) == name).find_map(|it| match option_value(it).as_str() {
+        "true" | "True" | "t" | "1" => Some(true),
+        "false" | "False" | "f" | "0" => Some(false),
+        _ => None,
+    })
 }
 
 /// The JSON name of a field without the option `json_name`.

@@ -57,8 +57,9 @@ impl Tables {
         for (index, message) in pool.all_messages().enumerate() {
             by_name.insert(message.full_name().to_owned(), index);
         }
-        let messages: Vec<_> =
+        let mut messages: Vec<_> =
             pool.all_messages().map(|it| MessageTable::new(it, &by_name)).collect::<Result<_, _>>()?;
+        require_map_values(&mut messages);
         let steps_per_field_max = messages.iter().map(|it| it.steps_per_field).max().unwrap_or(0);
         let top_level = file.messages().map(|it| by_name[it.full_name()]).collect();
         Ok(Tables { messages, steps_per_field_max, by_name, top_level })
@@ -85,6 +86,19 @@ impl Tables {
     pub(super) fn at_path(&self, path: &[u32]) -> Option<&MessageTable> {
         let [first, second] = self.candidates(path);
         first.or(second)
+    }
+}
+
+/// A map entry without a value stands for an empty message, which is invalid if the message has required fields.
+fn require_map_values(messages: &mut [MessageTable]) {
+    for entry in 0..messages.len() {
+        if messages[entry].is_map_entry
+            && let [_, Field { encoding: Encoding::Message(value), .. }] = messages[entry].fields[..]
+            && messages[value as usize].required_fields > 0
+        {
+            messages[entry].fields[1].required_index = Some(0);
+            messages[entry].required_fields = 1;
+        }
     }
 }
 

@@ -112,3 +112,15 @@ fn prost_decodes_every_corrupted_payload_that_is_valid() {
         }
     }
 }
+
+#[test]
+fn a_map_entry_needs_its_value_only_if_that_has_required_fields() {
+    let schema =
+        schema("message M { map<int32, N> a = 1; map<int32, M> b = 2; } message N { required int32 x = 1; }");
+    assert_eq!(
+        validate(&*schema, &delimited(1, &[])).unwrap_err(),
+        "field a[0].value: the required field is missing"
+    );
+    assert_eq!(validate(&*schema, &delimited(2, &[])), Ok(()));
+    encode(&*schema, r#"{"a":{"0":{"x":0}}}"#).unwrap();
+}

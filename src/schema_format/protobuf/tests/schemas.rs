@@ -271,3 +271,15 @@ fn a_descriptor_cannot_add_text() {
         assert_contains(&rejection(&BASE64_STANDARD.encode(file.encode_to_vec())), "valid");
     }
 }
+
+#[test]
+fn a_boolean_option_means_the_same_before_and_after_normalization() {
+    for spelling in ["true", "True", "t", "1"] {
+        assert_contains(
+            &rejection(&format!("message M {{ option map_entry = {spelling}; }}")),
+            "not a valid map entry",
+        );
+        let aliased = schema(&format!("enum E {{ option allow_alias = {spelling}; A = 0; B = 0; }}"));
+        schema(&aliased.print(PrintStyle::Normalized));
+    }
+}
