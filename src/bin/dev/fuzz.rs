@@ -243,6 +243,9 @@ fn plant_seeds(name: &str) -> std::io::Result<()> {
             seeds.push(b"n,a=a,n=a,r=x,tokenauth=false\nc=biws,r=x,p=AAAA".to_vec());
             seeds.push(b"r=x,s=AAAA,i=4096\nv=AAAA".to_vec());
         }
+        "avro" => seeds = files(&fixtures.join("schema-fuzz"), "avro-seed")?,
+        "json_schema" => seeds = files(&fixtures.join("schema-fuzz"), "json-seed")?,
+        "protobuf" | "protobuf_descriptor" => seeds = files(&fixtures.join("schema-fuzz"), "protobuf-seed")?,
         // The others find their way from nothing.
         _ => {}
     }
