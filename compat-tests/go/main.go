@@ -74,14 +74,12 @@ func franz(opts ...kgo.Opt) *kgo.Client {
 	return client
 }
 
-// Logs in with the settings on standard input, produces a record, and prints the size of the topic's first record.
-func franzLogin() {
-	var login struct {
-		Mechanism, User, Password, JWT, CA, Identity string
-		IsToken                                      bool
-	}
-	must(json.NewDecoder(os.Stdin).Decode(&login))
-	opts := []kgo.Opt{kgo.DefaultProduceTopic(name), kgo.ConsumeTopics(name), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())}
+type credentials struct {
+	Mechanism, User, Password, JWT, CA, Identity string
+	IsToken                                      bool
+}
+
+func (login credentials) franzOptions() (opts []kgo.Opt) {
 	salted := scram.Auth{User: login.User, Pass: login.Password, IsToken: login.IsToken}
 	switch login.Mechanism {
 	case "PLAIN":
@@ -105,7 +103,14 @@ func franzLogin() {
 		}
 		opts = append(opts, kgo.DialTLSConfig(config))
 	}
-	client := franz(opts...)
+	return opts
+}
+
+// Logs in with the settings on standard input, produces a record, and prints the size of the topic's first record.
+func franzLogin() {
+	var login credentials
+	must(json.NewDecoder(os.Stdin).Decode(&login))
+	client := franz(append(login.franzOptions(), kgo.DefaultProduceTopic(name), kgo.ConsumeTopics(name), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))...)
 	defer client.Close()
 	// A producer retries a failed login until its deadline, whereas Ping returns the error.
 	must(client.Ping(ctx))
@@ -348,7 +353,7 @@ func kafkaGoReaderFirst() {
 }
 
 func main() {
-	checks := map[string]func(){"franz-produce": franzProduce, "franz-group": franzGroup, "franz-admin": franzAdmin, "franz-txn": franzTxn, "franz-login": franzLogin, "sarama": saramaAll, "kafka-go": kafkaGo, "kafka-go-reader-first": kafkaGoReaderFirst}
+	checks := map[string]func(){"franz-produce": franzProduce, "franz-group": franzGroup, "franz-admin": franzAdmin, "franz-txn": franzTxn, "franz-login": franzLogin, "franz-schemas": franzSchemas, "sarama": saramaAll, "kafka-go": kafkaGo, "kafka-go-reader-first": kafkaGoReaderFirst}
 	if len(os.Args) != 4 || checks[os.Args[3]] == nil {
 		fmt.Fprintln(os.Stderr, "go-client BOOTSTRAP NAME CHECK")
 		os.Exit(2)
