@@ -84,11 +84,20 @@ impl RestCall {
 
     async fn run(self: &Arc<Self>, state: Arc<RegistryState>) -> HandlerResult {
         let route = self.request.route;
-        if route.cost == Cost::Cheap && self.request.print_style().is_none() {
+        let is_cheap = route.cost == Cost::Cheap && self.request.print_style().is_none();
+        // Authorizing a version can scan all versions that share its id or reference it.
+        if is_cheap
+            && (route.consistency == Consistency::Stateless || self.caller.security.authorizer.is_none())
+        {
             return (route.handler)(self, &state);
         }
         let call = Arc::clone(self);
-        self.registry.compute(move || (route.handler)(&call, &state)).await?
+        let job = move || (route.handler)(&call, &state);
+        if is_cheap {
+            self.registry.compute_for_lookup(job).await?
+        } else {
+            self.registry.compute(job).await?
+        }
     }
 
     async fn write(self: &Arc<Self>, command: Command) -> Result<RestResponse, RegistryError> {

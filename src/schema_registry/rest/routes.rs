@@ -24,7 +24,7 @@ pub(super) enum Consistency {
 
 #[derive(PartialEq)]
 pub(super) enum Cost {
-    /// It runs in place, so that consumers do not wait behind compatibility checks.
+    /// It runs in place or in its own queue, so that consumers do not wait behind compatibility checks.
     Cheap,
     /// It parses or scans, and runs off the async threads.
     Expensive,

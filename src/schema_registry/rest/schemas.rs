@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::RestCall;
 use super::access::Denial;
 use super::response::{HandlerResult, RestError, respond, respond_with_list};
-use crate::schema_registry::state::{RegistryError, RegistryState, SchemaVersion, split_subject};
+use crate::schema_registry::state::{Guid, RegistryError, RegistryState, SchemaVersion, split_subject};
 use crate::security::acl::Operation;
 
 const LISTED_SCHEMAS_MAX: usize = 1000;
@@ -18,14 +18,21 @@ fn requested_id(call: &RestCall) -> Option<i32> {
     call.request.segment("{id}")?.parse().ok()
 }
 
+fn requested_guid(call: &RestCall) -> Option<Guid> {
+    Uuid::try_parse(call.request.segment("{guid}")?).ok().map(Uuid::into_bytes)
+}
+
 fn requested_subject(call: &RestCall, state: &RegistryState) -> String {
     state.resolve_alias(&call.request.qualified(call.request.parameter("subject")))
 }
 
-/// False if a newer state could find the requested id in another context, or report another `maxId`.
+/// False if a newer state could find the requested id or GUID in another context, or report another `maxId`.
 pub(super) fn is_unambiguous(call: &RestCall, state: &RegistryState) -> bool {
     let subject = requested_subject(call, state);
     !call.request.flag("fetchMaxId")
+        && requested_guid(call).is_none_or(|guid| {
+            state.versions_with_guid(guid).any(|it| it.context() == split_subject(&subject).0)
+        })
         && requested_id(call).is_none_or(|id| match split_subject(&subject) {
             (context, "") => state.versions_with_id(context, id).next().is_some(),
             _ => state.subject_version_with_id(&subject, id).is_some(),
@@ -38,9 +45,14 @@ fn usages<'a>(
     state: &'a RegistryState,
     subject: &'a str,
 ) -> Box<dyn Iterator<Item = &'a Arc<SchemaVersion>> + 'a> {
-    match (requested_id(call), call.request.segment("{guid}").map(Uuid::try_parse)) {
+    match (requested_id(call), requested_guid(call)) {
         (Some(id), _) => Box::new(state.versions_with_id(state.context_of_id(id, subject), id)),
-        (_, Some(Ok(guid))) => Box::new(state.versions_with_guid(guid.into_bytes())),
+        (_, Some(guid)) => {
+            // The references of one GUID can name other schemas in each context, so the requested context goes first.
+            let context = split_subject(subject).0;
+            let own = state.versions_with_guid(guid).filter(move |it| it.context() == context);
+            Box::new(own.chain(state.versions_with_guid(guid).filter(move |it| it.context() != context)))
+        }
         _ => Box::new(std::iter::empty()),
     }
 }
@@ -48,10 +60,12 @@ fn usages<'a>(
 /// A readable version with the requested id or GUID, in the requested subject if possible.
 fn find(call: &RestCall, state: &RegistryState) -> Result<Arc<SchemaVersion>, RestError> {
     let subject = requested_subject(call, state);
-    let preferred = requested_id(call).and_then(|id| state.subject_version_with_id(&subject, id));
+    let preferred = requested_id(call)
+        .and_then(|id| state.subject_version_with_id(&subject, id))
+        .or_else(|| state.subject_version_with_guid(&subject, requested_guid(call)?));
     let mut versions = preferred.into_iter().chain(usages(call, state, &subject)).peekable();
     let first = *versions.peek().ok_or_else(RegistryError::schema_not_found)?;
-    let readable = versions.find(|it| call.caller.may_read_version(state, it));
+    let readable = call.caller.first_readable(state, versions);
     Ok(Arc::clone(readable.ok_or_else(|| Denial::by_id(first))?))
 }
 

@@ -48,6 +48,7 @@ pub(crate) struct SchemaRegistry {
     writer: Writer,
     cache: Arc<SchemaCache>,
     request_queue: ComputeQueue,
+    lookup_queue: ComputeQueue,
     produce_queue: ComputeQueue,
 }
 
@@ -80,6 +81,7 @@ impl SchemaRegistry {
             writer: Writer::new(&env.tasks),
             cache: Arc::new(SchemaCache::new(CACHE_BYTES_MAX)),
             request_queue: ComputeQueue::new(&env.tasks, (workers / 4).max(2)),
+            lookup_queue: ComputeQueue::new(&env.tasks, (workers / 4).max(2)),
             produce_queue: ComputeQueue::new(&env.tasks, workers.max(2)),
         })
     }
@@ -99,6 +101,14 @@ impl SchemaRegistry {
         job: impl FnOnce() -> R + Send + 'static,
     ) -> Result<R, RegistryError> {
         self.request_queue.run(job).await
+    }
+
+    /// The same for a consumer's look-up, which must not wait behind compatibility checks.
+    pub(crate) async fn compute_for_lookup<R: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> R + Send + 'static,
+    ) -> Result<R, RegistryError> {
+        self.lookup_queue.run(job).await
     }
 
     /// The same for a produce, which must not wait behind API requests.

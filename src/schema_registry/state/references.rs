@@ -38,16 +38,17 @@ impl RegistryState {
         indexed(&self.by_reference, Key::of(version))
     }
 
-    /// Whether a direct or indirect referrer satisfies `predicate`.
+    /// Whether a direct or indirect referrer satisfies `predicate`. Searches with one predicate can share `seen` until one succeeds.
     pub(crate) fn is_referenced_by(
         &self,
         version: &SchemaVersion,
+        seen: &mut BTreeSet<(Arc<str>, i32)>,
         predicate: &dyn Fn(&SchemaVersion) -> bool,
     ) -> bool {
-        let mut seen = BTreeSet::new();
         let mut pending = vec![version];
         while let Some(target) = pending.pop() {
-            for referrer in self.referrers(target).filter(|it| seen.insert(Key::of(it))) {
+            for referrer in self.referrers(target).filter(|it| seen.insert((it.subject.clone(), it.version)))
+            {
                 if predicate(referrer) {
                     return true;
                 }

@@ -189,8 +189,8 @@ fn references_resolve_lazily_and_within_limits() {
     assert_eq!(resolve(4).unwrap().iter().map(|it| &it.name).collect::<Vec<_>>(), ["n1", "n2", "n3"]);
     assert_eq!(resolve(32).unwrap().len(), 31);
     assert_eq!(resolve(34).unwrap_err().code, 42209);
-    assert!(registry.state.is_referenced_by(version(1), &|it| it.version == 34));
-    assert!(!registry.state.is_referenced_by(version(2), &|it| it.version == 1));
+    assert!(registry.state.is_referenced_by(version(1), &mut [].into(), &|it| it.version == 34));
+    assert!(!registry.state.is_referenced_by(version(2), &mut [].into(), &|it| it.version == 1));
     registry.purge("s");
     assert_eq!(registry.state.version_count(), 0);
 }
