@@ -67,7 +67,8 @@ mod wrong_node;
 #[path = "scenario_test.rs"]
 mod scenario;
 
-#[cfg(all(test, feature = "schema-registry"))]
+#[cfg(test)]
+#[cfg(feature = "schema-registry")]
 #[path = "schema_registry_test.rs"]
 mod schema_registry;
 
