@@ -192,6 +192,7 @@ def test_a_miss_catches_up_and_an_outage_fails_retriably_and_in_order(ends):
 
         assert [attempt(0, known + 1), attempt(1, known)] == [(RETRY, -1), (RETRY, -1)]
         assert "SCHEMA_REGISTRY_UNAVAILABLE" in leader.since_start()
+        assert "failed with NOT_ENOUGH_REPLICAS" not in leader.since_start()
         until("the background check gives up", lambda: counts(leader, "trial") == [0, 0, 1], every=0.2)
         holder.start()
         assert Registry(holder).register("orders-value", ORDER) == known + 1

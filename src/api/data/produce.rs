@@ -282,7 +282,7 @@ impl Appending {
                 if let (Err(failure), Some(error)) = (&mut appended, refused_before)
                     && failure.code == ErrorCode::OutOfOrderSequenceNumber
                 {
-                    *failure = error.into();
+                    *failure = produce_outcome::repeated_failure(error);
                 } else if is_queued && refused_before.is_some() {
                     // Only the source can tell whether this batch is in sequence, so the earlier failure still counts.
                 } else if let Some(turn) = turn {

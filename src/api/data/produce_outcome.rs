@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::api::RequestContext;
 use crate::api::stats::RequestKind;
-use crate::replica::{Partition, Traffic};
+use crate::replica::{AppendError, Partition, Traffic};
 use crate::schema::api::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use crate::schema::api::{ProduceRequest, ProduceResponse};
 use crate::security::acl::Resource;
@@ -34,6 +34,16 @@ pub(super) fn record(cx: &RequestContext, response: &ProduceResponse, masked: &M
     }
 }
 
+const EARLIER_BATCH_FAILED: &str = "An earlier batch of this producer must be retried first";
+
+/// The error of a batch that was sent behind one that failed with `error`. NOT_ENOUGH_REPLICAS may stand for another cause, which
+/// is recorded with the first batch, so its repetition must not be blamed on the ISR.
+#[cold]
+pub(super) fn repeated_failure(error: ErrorCode) -> AppendError {
+    let message = (error == ErrorCode::NotEnoughReplicas).then(|| EARLIER_BATCH_FAILED.to_owned());
+    AppendError { message, ..error.into() }
+}
+
 #[cold]
 fn record_failure(
     cx: &RequestContext,
@@ -58,6 +68,9 @@ fn record_failure(
     // These errors come after the append, which has counted the request.
     if !matches!(error, ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend) {
         partition.traffic().add(Traffic::ProduceRequests, 1);
+    }
+    if response.error_message.as_deref() == Some(EARLIER_BATCH_FAILED) {
+        return;
     }
     #[cfg(feature = "schema-registry")]
     if super::produce_schemas::is_registry_failure(response) {
