@@ -262,10 +262,12 @@ fn a_reader_reloads_if_compaction_removed_a_tombstone_before_it_was_read() {
 fn a_deleted_topic_is_not_recreated_until_it_is_purged() {
     with_registry(&["topic.deletion.grace.ms=120000"], async |cluster| {
         assert_eq!(cluster.register(1, 1).await, Ok(1));
+        cluster.alter_schemas_topic(&["deletion.protection.enable=false"]).await;
         for (purge, next_id) in [(false, 2), (true, 1)] {
             let deletion = DeleteTopicsRequest::default().with_topic_names(vec![name(SCHEMAS_TOPIC)]);
             cluster.client(1).await.call(5, &deletion.with_timeout_ms(5000)).await.unwrap();
-            assert_eq!(cluster.rest(1, "GET /subjects", "").await, (200, json!([])));
+            assert_eq!(cluster.rest(1, "GET /schemas/ids/9", "").await.0, 500);
+            assert_eq!(cluster.rest(1, "GET /schemas/ids/1", "").await.0, 200);
             cluster.assert_write_fails(1, "Restore it").await;
             let request = RestoreTopicRequest {
                 name: SCHEMAS_TOPIC.into(),

@@ -129,6 +129,12 @@ codes! {
     MirrorSourceWritten = "MIRROR_SOURCE_WRITTEN", Problem, Some("mirror-source-written"),
         "Producers wrote to the source after a promotion, and this cluster lacks those records",
         "Move the producers to this cluster, and recover the records.";
+    SchemaRegistryUnavailable = "SCHEMA_REGISTRY_UNAVAILABLE", Problem, Some("schemas-unavailable"),
+        "Brokers cannot read _schemas, and serve only the schemas that they already know",
+        "Bring the topic or its leader back. Do not register the schemas again.";
+    SchemasTopicMisconfigured = "SCHEMAS_TOPIC_MISCONFIGURED", Warning, Some("schemas-unavailable"),
+        "The topic _schemas has settings that can lose schemas",
+        "Correct the topic.";
     MirrorSyncFailing = "MIRROR_SYNC_FAILING", Warning, Some("mirror-stalled"),
         "Mirrors cannot sync topics, settings, ACLs or group offsets",
         "Resolve the error. The mirror keeps trying.";

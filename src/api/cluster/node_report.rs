@@ -49,6 +49,15 @@ pub(crate) async fn conditions(broker: &Broker, security: &NodeSecurity) -> Cond
         Some(report) => conditions.add_mirrors(report, broker.clock.now()),
         None => conditions.add(Code::Incomplete, "the check of its mirrored partitions timed out"),
     }
+    #[cfg(feature = "schema-registry")]
+    if let Some(registry) = broker.schema_registry() {
+        if let Some(error) = registry.status().error {
+            conditions.add(Code::SchemaRegistryUnavailable, &error);
+        }
+        if let Some(cause) = registry.misconfiguration() {
+            conditions.add(Code::SchemasTopicMisconfigured, &cause);
+        }
+    }
     // The coordinators of a copy's transactions are in the source cluster.
     idle.retain(|it| it.partition.mirrored().is_none());
     hanging_transactions::check(broker, idle, &mut conditions).await;

@@ -53,7 +53,20 @@ pub(super) fn check_new_partitions(facts: &Facts<'_>, topic: &str) -> Result<(),
         );
         return Err(ApiError::new(ErrorCode::InvalidPartitions, message));
     }
+    if is_protected_schemas_topic(facts, topic) {
+        let message = format!(
+            "Cannot add partitions to {topic}: the schema registry would reject all writes from then on."
+        );
+        return Err(ApiError::new(ErrorCode::InvalidPartitions, message));
+    }
     check_unused(facts, topic, ErrorCode::InvalidPartitions, "add partitions to")
+}
+
+/// Without the protection that the schema registry gives it, `_schemas` is an ordinary topic.
+fn is_protected_schemas_topic(facts: &Facts<'_>, topic: &str) -> bool {
+    let protection =
+        facts.image.configs().of(&ConfigResource::topic(topic)).get("deletion.protection.enable");
+    topic == "_schemas" && protection.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
 }
 
 fn check_unused(facts: &Facts<'_>, topic: &str, code: ErrorCode, action: &str) -> Result<(), ApiError> {

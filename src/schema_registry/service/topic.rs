@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::SchemaRegistry;
 use super::cluster::{RegistryCluster, SchemasLeader};
 use crate::controller::command::{Command, NewTopic, Reply};
+use crate::metadata::ConfigResource;
 use crate::replica::Partition;
 use crate::schema_registry::state::{RECORD_BYTES_MAX, RegistryError};
 use crate::types::ErrorCode;
@@ -22,6 +23,7 @@ pub(super) fn read_only(cause: &str) -> RegistryError {
 impl RegistryCluster {
     /// Returns `None` only if the controller has no `_schemas` either. This broker's metadata may be older than the first registration.
     pub(super) async fn find_leader(&self) -> Result<Option<SchemasLeader>, RegistryError> {
+        self.check_not_awaiting_restore()?;
         if self.leader().is_none() {
             // This needs no ACL, and returns when this broker has the controller's metadata or the deadline has passed.
             let barrier = Command::IncrementalAlterConfigs { changes: Vec::new(), validate_only: true };
@@ -34,8 +36,23 @@ impl RegistryCluster {
                 );
                 return Err(RegistryError::new(RegistryError::NO_LEADER, message));
             }
+            self.check_not_awaiting_restore()?;
         }
         Ok(self.leader())
+    }
+
+    /// A deletion that can be undone counts as an outage. An empty registry would make clients drop valid records.
+    fn check_not_awaiting_restore(&self) -> Result<(), RegistryError> {
+        let image = self.metadata.image();
+        // A topic that a client has auto-created in the meantime has no settings.
+        let is_replaced =
+            image.configs().of(&ConfigResource::topic(SCHEMAS_TOPIC)).contains_key("cleanup.policy");
+        if is_replaced || !image.deleted_topics().any(|it| *it.name == *SCHEMAS_TOPIC) {
+            return Ok(());
+        }
+        let message =
+            format!("Topic {SCHEMAS_TOPIC} was deleted. Restore it, or purge it to start again at id 1");
+        Err(RegistryError::new(RegistryError::STORE, message))
     }
 
     pub(super) fn check_writable(&self, partition: &Partition) -> Result<(), RegistryError> {
@@ -80,6 +97,8 @@ impl RegistryCluster {
         let replication_factor = self.config.offsets_topic_replication_factor;
         let configs = [
             ("cleanup.policy", "compact".to_owned()),
+            // A new topic would start at id 1, and stored records would be decoded with other schemas.
+            ("deletion.protection.enable", "true".to_owned()),
             // An id that a power loss takes back would be given out again, so records are synced in every durability mode.
             ("flush.messages", "1".to_owned()),
             ("max.message.bytes", (2 * RECORD_BYTES_MAX).to_string()),
@@ -98,6 +117,18 @@ impl RegistryCluster {
 }
 
 impl SchemaRegistry {
+    /// Why the topic's settings prevent writes. Only its leader reports that, and only if it has a listener.
+    pub(crate) fn misconfiguration(&self) -> Option<String> {
+        let cluster = &self.cluster;
+        // Correcting an auto-created topic would make it replace the deleted one.
+        cluster.check_not_awaiting_restore().ok()?;
+        let leader =
+            cluster.leader().filter(|it| cluster.accepts_writes && it.node == cluster.config.node_id)?;
+        let partition = cluster.replicas.topic_by_id(leader.topic_id)?.partition(0).ok()?;
+        let error = cluster.check_writable(&partition).err()?;
+        partition.mirrored().is_none().then_some(error.message)
+    }
+
     /// Creates the topic as the node's principal, unless another broker just has.
     pub(super) async fn create_topic(&self) -> Result<(), RegistryError> {
         self.cluster.check_creatable()?;
