@@ -36,6 +36,7 @@ impl ComputeQueue {
             job()
         };
         let result = self.tasks.run_blocking(job).await;
-        result.ok_or_else(|| RegistryError::new(RegistryError::STORE, "The broker is stopping"))
+        let cause = "The request was aborted: the broker is stopping, or its log reports a panic";
+        result.ok_or_else(|| RegistryError::new(RegistryError::STORE, cause))
     }
 }
