@@ -1,6 +1,7 @@
 //! ECMA-262 patterns on the `regex` crate, with bounds on the cost of compiling and of matching.
 
 use regex::{Regex, RegexBuilder};
+use regex_automata::dfa::onepass;
 use regex_automata::nfa::thompson::NFA;
 use regex_automata::util::syntax;
 
@@ -13,10 +14,15 @@ use crate::schema_format::limits::{Budget, BudgetExhausted};
 const PROGRAM_BYTES: [usize; 5] = [8 << 10, 32 << 10, 128 << 10, 512 << 10, 2 << 20];
 /// The compiler of `regex` recurses.
 const NESTING_MAX: u32 = 50;
-/// Well below what a payload may cost per byte, so that paying a worst case does not reject valid records.
-const PREPAID_STEPS_PER_BYTE_MAX: u64 = 64;
+/// Well below what a payload may cost per byte, because alternatives apply several patterns to one string.
+const PREPAID_STEPS_PER_BYTE_MAX: u64 = 16;
+/// The time to build a one-pass DFA can be quadratic in the states of the NFA.
+const ONE_PASS_STATES_MAX: usize = 256;
+const ONE_PASS_BYTES_MAX: usize = 32 << 10;
 
 enum Matcher {
+    /// An anchored pattern in which each byte decides the next state, so that its size does not affect the work.
+    OnePass(Box<onepass::DFA>),
     /// Its search cannot be interrupted, so the worst case is paid in advance.
     Prepaid {
         regex: Regex,
@@ -54,6 +60,10 @@ impl Pattern {
     pub(super) fn is_match(&self, text: &str, budget: &mut Budget) -> Result<Option<bool>, BudgetExhausted> {
         budget.spend(5)?;
         match &self.matcher {
+            Some(Matcher::OnePass(dfa)) => {
+                budget.spend(text.len() as u64 / 2)?;
+                Ok(Some(dfa.is_match(&mut dfa.create_cache(), text)))
+            }
             Some(Matcher::Prepaid { regex, steps_per_byte }) => {
                 budget.spend(steps_per_byte * (text.len() as u64 + 1))?;
                 Ok(Some(regex.is_match(text)))
@@ -81,15 +91,19 @@ fn build(text: &str, steps_per_byte: u64, size: &mut CompiledSize) -> Result<Opt
     let folded = if text.contains("(?i") { tables + text.matches('[').count() } else { 0 };
     for limit in PROGRAM_BYTES {
         size.add(limit + 64 * text.len() + (tables << 13) + (folded << 18))?;
+        let (syntax, config) =
+            (syntax::Config::new().nest_limit(NESTING_MAX), NFA::config().nfa_size_limit(Some(limit)));
+        let nfa = match NFA::compiler().syntax(syntax).configure(config).build(text) {
+            Ok(nfa) => nfa,
+            Err(error) if error.size_limit().is_some() => continue,
+            Err(_) => break,
+        };
+        if let Some(dfa) = build_one_pass(&nfa) {
+            return size.add(dfa.memory_usage()).map(|()| Some(Matcher::OnePass(Box::new(dfa))));
+        }
         // `regex` also compiles the reversed pattern, which can be too large where the pattern itself fits.
         if steps_per_byte > PREPAID_STEPS_PER_BYTE_MAX || Some(&limit) == PROGRAM_BYTES.last() {
-            let (syntax, config) =
-                (syntax::Config::new().nest_limit(NESTING_MAX), NFA::config().nfa_size_limit(Some(limit)));
-            match NFA::compiler().syntax(syntax).configure(config).build(text) {
-                Ok(nfa) => return Ok(Some(Matcher::Metered(nfa))),
-                Err(error) if error.size_limit().is_some() => continue,
-                Err(_) => break,
-            }
+            return Ok(Some(Matcher::Metered(nfa)));
         }
         match RegexBuilder::new(text)
             .size_limit(limit)
@@ -105,6 +119,14 @@ fn build(text: &str, steps_per_byte: u64, size: &mut CompiledSize) -> Result<Opt
         }
     }
     Ok(None)
+}
+
+fn build_one_pass(nfa: &NFA) -> Option<onepass::DFA> {
+    if !nfa.is_always_start_anchored() || nfa.states().len() > ONE_PASS_STATES_MAX {
+        return None;
+    }
+    let config = onepass::Config::new().size_limit(Some(ONE_PASS_BYTES_MAX));
+    onepass::Builder::new().configure(config).build_from_nfa(nfa.clone()).ok()
 }
 
 struct Translator<'a> {

@@ -208,6 +208,17 @@ fn patterns_with_large_repetitions_accept_a_batch_of_ordinary_values() {
 }
 
 #[test]
+fn alternative_patterns_accept_a_batch_of_ordinary_values() {
+    for anchor in ["^", ""] {
+        let alternatives = ["user", "order", "item", "shop", "cart", "team", "invoice", "account"]
+            .map(|kind| json!({"pattern": ([anchor, kind, "-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$"].concat())}));
+        let ids = schema(json!({"items": {"oneOf": alternatives}}));
+        assert_eq!(check(&ids, json!(vec!["user-e1dd9a1e-f98b-451b-5369-0370b393966b"; 1000])), "ok");
+        assert_ne!(check(&ids, json!(["user-e1dd9a1e"])), "ok");
+    }
+}
+
+#[test]
 fn an_unchecked_pattern_rejects_nothing() {
     for pattern in [r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$", r"(?<=a)b", r"(a)\1", "((a{999}){999}){999}"] {
         let unchecked = json!({"pattern": pattern});
