@@ -1,12 +1,14 @@
-"""Look-ups of an id or a GUID that several versions share."""
+"""Look-ups of an id or a GUID that several versions share, and the cost of following references."""
 import json
 import time
 
 import pytest
 from confluent_kafka import Producer
+from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, AdminClient, ResourcePatternType, ResourceType
 from rig.broker import Broker
 from rig.logins import JAVA_SECURITY, Login, librdkafka_settings
-from rig.schema_registry import Registry, avro_record, basic, enable_registry
+from rig.schema_registry import Registry, avro_record, basic, enable_registry, schema_request
+from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("it has no schema registry")
 
@@ -34,6 +36,27 @@ def references(*subjects):
     return [{"name": it, "subject": it, "version": 1} for it in subjects]
 
 
+def admin_settings(node):
+    return librdkafka_settings(Login(node.bootstrap, "PLAIN", "admin", "secret"))
+
+
+def store(node, versions):
+    """Writes (subject, version, id, references) to `_schemas`, which is faster than registering them."""
+    admin, producer = Registry(node, basic("admin", "secret")), Producer(admin_settings(node))
+    admin.register("leaf", '"int"')
+    for subject, version, schema_id, targets in versions:
+        key = {"subject": subject, "version": version}
+        value = key | {"id": schema_id, "schema": '"int"', "references": targets}
+        producer.produce("_schemas", json.dumps(value), json.dumps(key | {"keytype": "SCHEMA", "magic": 1}))
+    assert producer.flush(60) == 0 and subject in admin.get("/subjects")
+
+
+def seconds(registry, *request):
+    began = time.monotonic()
+    registry.call(*request)
+    return time.monotonic() - began
+
+
 def test_a_guid_resolves_in_the_requested_context(node):
     registry = Registry(node, basic("admin", "secret"))
     for context, unit in (("", "cents"), (":.staging:", "euros")):
@@ -47,13 +70,9 @@ def test_a_guid_resolves_in_the_requested_context(node):
 def test_authorizing_a_shared_id_visits_each_referrer_once(node):
     admin, guest = (Registry(node, basic(user, "secret")) for user in ("admin", "guest"))
     shared_id, leaves = admin.register("leaf", '"int"'), [f"leaf{n}" for n in range(300)]
-    hub_id, producer = shared_id + 1, Producer(librdkafka_settings(Login(node.bootstrap, "PLAIN", "admin", "secret")))
-    for subjects, schema_id, targets in ((leaves, shared_id, []), (["hub"], hub_id, leaves), ([f"user{n}" for n in range(1000)], hub_id + 1, ["hub"])):
-        for subject in subjects:
-            version = {"subject": subject, "version": 1}
-            value = version | {"id": schema_id, "schema": '"int"', "references": references(*targets)}
-            producer.produce("_schemas", json.dumps(value), json.dumps(version | {"keytype": "SCHEMA", "magic": 1}))
-    assert producer.flush(60) == 0 and "user999" in admin.get("/subjects")
+    hub_id = shared_id + 1000
+    users = [(f"user{n}", 1, hub_id + 1, references("hub")) for n in range(1000)]
+    store(node, [*((it, 1, shared_id, []) for it in leaves), ("hub", 1, hub_id, references(*leaves)), *users])
 
     def denial_seconds(schema_id):
         began = time.monotonic()
@@ -62,3 +81,43 @@ def test_authorizing_a_shared_id_visits_each_referrer_once(node):
 
     # A search for each leaf would take 300 times as long as the one for the hub.
     assert any(denial_seconds(shared_id) < 30 * denial_seconds(hub_id) for _ in range(3))
+
+    # The same holds for a request whose references are all readable through the last referrer.
+    client = AdminClient(admin_settings(node))
+    acl = AclBinding(ResourceType.TOPIC, "user999", ResourcePatternType.LITERAL, "User:guest", "*", AclOperation.READ, AclPermissionType.ALLOW)
+    client.create_acls([acl])[acl].result(30)
+    until("the ACL applies", lambda: guest.get("/subjects"))
+    check = ("POST", "/compatibility/subjects/user999/versions")
+    one, many = (schema_request('"int"', references=references(*it)) for it in (leaves[:1], leaves))
+    assert any(seconds(guest, *check, many) < 30 * seconds(guest, *check, one) for _ in range(3))
+    assert guest.error(*check, schema_request('"int"', references=references("leaf0", "user0"))) == 40301
+
+
+def test_deleting_a_chain_of_references_takes_linear_time(node):
+    admin, took = Registry(node, basic("admin", "secret")), {}
+    # References of one name hide each other, so the depth limit does not bound such a chain.
+    for subject, target in ((":.star:s", lambda _: 1), (":.chain:s", lambda n: n - 1)):
+        store(node, [(subject, n, n, [{"name": "a", "subject": "s", "version": target(n)}] if n > 1 else []) for n in range(1, 2001)])
+        admin.call("DELETE", f"/subjects/{subject}")
+        took[subject] = seconds(admin, "DELETE", f"/subjects/{subject}?permanent=true")
+        assert subject not in admin.get("/subjects?deleted=true")
+    assert took[":.chain:s"] < 1 + 5 * took[":.star:s"]
+
+
+def test_another_schema_type_cannot_take_over_a_guid(node):
+    registry, text = Registry(node, basic("admin", "secret")), '{"type":"string","maxLength":9}'
+    registry.register("names", text, schemaType="JSON")
+    guid = registry.get("/subjects/names/versions/1")["guid"]
+    response = registry.request("POST", "/subjects/a/versions", schema_request(text))
+    assert registry.get(f"/schemas/guids/{guid}")["schemaType"] == "JSON"
+    assert response.json()["error_code"] == 42205
+
+
+def test_an_alias_cannot_move_the_ids_of_a_subject_to_another_context(node):
+    registry = Registry(node, basic("admin", "secret"))
+    assert registry.register(":.old:s", '"int"') == registry.register(":.new:s", '"string"') == 1
+    response = registry.request("PUT", "/config/:.old:s", {"alias": ":.new:s"})
+    assert registry.get("/schemas/ids/1?subject=:.old:s")["schema"] == '"int"'
+    assert response.json()["error_code"] == 42205
+    registry.call("PUT", "/config/:.old:s", {"alias": "renamed"})
+    registry.call("PUT", "/config/:.old:unused", {"alias": ":.new:s"})

@@ -1,6 +1,6 @@
 //! Authorizes subjects with the ACLs of topics. `docs/reference/acls.md` has the rules.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -80,18 +80,14 @@ impl Caller {
         if self.may_read(subject) { Ok(()) } else { Err(Denial::new(Operation::Read, subject)) }
     }
 
-    pub(super) fn may_read_version(&self, state: &RegistryState, version: &Arc<SchemaVersion>) -> bool {
-        self.first_readable(state, [version]).is_some()
-    }
-
+    /// Returns a test of whether a version is readable, which remembers the referrers that it has visited.
     /// A schema is useless without those that it references, so a readable referrer counts too.
-    pub(super) fn first_readable<'v>(
-        &self,
-        state: &RegistryState,
-        versions: impl IntoIterator<Item = &'v Arc<SchemaVersion>>,
-    ) -> Option<&'v Arc<SchemaVersion>> {
-        let (mut seen, may_read) = (BTreeSet::new(), |it: &SchemaVersion| self.may_read(&it.subject));
-        versions.into_iter().find(|it| may_read(it) || state.is_referenced_by(it, &mut seen, &may_read))
+    pub(super) fn version_filter(&self, state: &RegistryState) -> impl FnMut(&SchemaVersion) -> bool {
+        let mut verdicts = BTreeMap::new();
+        move |version: &SchemaVersion| {
+            self.may_read(&version.subject)
+                || state.is_referenced_by(version, &mut verdicts, &|it| self.may_read(&it.subject))
+        }
     }
 
     /// Logs a denial, and returns its error.

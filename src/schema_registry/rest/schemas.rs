@@ -65,7 +65,8 @@ fn find(call: &RestCall, state: &RegistryState) -> Result<Arc<SchemaVersion>, Re
         .or_else(|| state.subject_version_with_guid(&subject, requested_guid(call)?));
     let mut versions = preferred.into_iter().chain(usages(call, state, &subject)).peekable();
     let first = *versions.peek().ok_or_else(RegistryError::schema_not_found)?;
-    let readable = call.caller.first_readable(state, versions);
+    let mut is_readable = call.caller.version_filter(state);
+    let readable = versions.find(|it| is_readable(it));
     Ok(Arc::clone(readable.ok_or_else(|| Denial::by_id(first))?))
 }
 

@@ -37,7 +37,8 @@ fn find_readable(
     let is_referenced =
         state.versions(subject, Deleted::Include).any(|it| state.referrers(it).next().is_some());
     let found = is_referenced.then(find).and_then(Result::ok);
-    Ok(found.filter(|it| call.caller.may_read_version(state, it)).ok_or(denial)?)
+    let mut is_readable = call.caller.version_filter(state);
+    Ok(found.filter(|it| is_readable(it)).ok_or(denial)?)
 }
 
 fn requested_version(call: &RestCall, state: &RegistryState, deleted: Deleted) -> VersionResult {
@@ -53,6 +54,7 @@ fn schema_request(call: &RestCall, state: &RegistryState, subject: &str) -> Resu
         let why = format!("The schema has {} references; the limit is {REFERENCES_MAX}", references.len());
         return Err(RegistryError::new(RegistryError::TOO_LARGE, why).into());
     }
+    let mut is_readable = call.caller.version_filter(state);
     for reference in references {
         let target = reference.qualified_subject(subject);
         // The leader may resolve `latest` to another version than this state does.
@@ -60,7 +62,7 @@ fn schema_request(call: &RestCall, state: &RegistryState, subject: &str) -> Resu
             .version(&target, reference.version, Deleted::Include)
             .ok()
             .filter(|it| it.version == reference.version);
-        if !version.is_some_and(|it| call.caller.may_read_version(state, it)) {
+        if !version.is_some_and(|it| is_readable(it)) {
             call.caller.require_read(&target)?;
         }
     }

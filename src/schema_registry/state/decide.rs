@@ -4,12 +4,13 @@ use serde_json::json;
 
 use super::command::{Command, CommandResult, JsonObject};
 use super::error::RegistryError;
+use super::query::Deleted;
 use super::record::{KeyType, encode_settings};
 use super::references::SchemaParser;
 use super::register::Registration;
 use super::replay::RegistryState;
 use super::settings::{LEVEL_FIELD, Mode, checked_update};
-use super::subject::check_scope;
+use super::subject::{check_scope, qualify, split_subject};
 use super::writer::{RecordWriter, SchemaRecord};
 
 /// `state` must have replayed the whole log. The result holds once all records are committed, in order and in any number of batches.
@@ -50,6 +51,14 @@ impl RecordWriter<'_> {
         check_scope(scope)?;
         let mut accepted = checked_update(scope, update)?;
         self.state.check_writable(scope)?;
+        let context = split_subject(scope).0;
+        if let Some(alias) = accepted.get("alias").and_then(|it| it.as_str())
+            && split_subject(&qualify(context, alias)).0 != context
+            && self.state.versions(scope, Deleted::Include).next().is_some()
+        {
+            let message = "A subject with versions cannot be an alias into another context, where its ids name other schemas";
+            return Err(RegistryError::not_permitted(message.to_owned()));
+        }
         let old = self.state.own_config(scope).unwrap_or_default();
         let mut new = old.clone();
         new.extend(accepted.clone());

@@ -42,7 +42,9 @@ fn equal_text_of_another_type_is_another_schema() {
     assert_eq!(registry.register("s", body), Ok((1, 1)));
     assert_eq!(registry.register("s", as_json.clone()), Err(40901));
     registry.configure("s", json!({"compatibility": "NONE"})).unwrap();
-    assert_eq!(registry.register("s", as_json), Ok((2, 2)));
+    assert_eq!(registry.register("s", as_json.clone()), Err(42205));
+    registry.set_mode("s", "IMPORT", true).unwrap();
+    assert_eq!(registry.register("s", with(as_json, json!({"id": 2}))), Ok((2, 2)));
 }
 
 #[test]

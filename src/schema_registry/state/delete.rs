@@ -1,6 +1,6 @@
 //! Soft and permanent deletion.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use serde_json::json;
@@ -92,22 +92,25 @@ impl RecordWriter<'_> {
         &mut self,
         versions: &[&'v Arc<SchemaVersion>],
     ) -> Vec<&'v Arc<SchemaVersion>> {
-        let mut remaining = versions.to_vec();
-        let mut removed = BTreeSet::new();
-        loop {
-            let before = remaining.len();
-            remaining.retain(|version| {
-                let is_referenced = self.state.referrers(version).any(|it| !removed.contains(&Key::of(it)));
-                if !is_referenced {
-                    removed.insert(Key::of(version));
-                    self.remove_version(version);
-                }
-                is_referenced
-            });
-            if remaining.len() == before {
-                return remaining;
+        let (mut referrer_counts, mut targets) =
+            (vec![0usize; versions.len()], BTreeMap::<Key, Vec<usize>>::new());
+        for (at, version) in versions.iter().enumerate() {
+            for referrer in self.state.referrers(version) {
+                referrer_counts[at] += 1;
+                targets.entry(Key::of(referrer)).or_default().push(at);
             }
         }
+        let mut ready: VecDeque<usize> = (0..versions.len()).filter(|at| referrer_counts[*at] == 0).collect();
+        while let Some(at) = ready.pop_front() {
+            self.remove_version(versions[at]);
+            for target in targets.remove(&Key::of(versions[at])).unwrap_or_default() {
+                referrer_counts[target] -= 1;
+                if referrer_counts[target] == 0 {
+                    ready.push_back(target);
+                }
+            }
+        }
+        versions.iter().zip(referrer_counts).filter(|(_, count)| *count > 0).map(|(it, _)| *it).collect()
     }
 
     fn soft_delete(&mut self, version: &SchemaVersion) {

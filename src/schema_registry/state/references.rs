@@ -1,6 +1,6 @@
 //! References are resolved when a schema is parsed, because compaction can leave a referrer before its target.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::error::{RegistryError, quoted};
@@ -38,21 +38,31 @@ impl RegistryState {
         indexed(&self.by_reference, Key::of(version))
     }
 
-    /// Whether a direct or indirect referrer satisfies `predicate`. Searches with one predicate can share `seen` until one succeeds.
+    /// Whether a direct or indirect referrer satisfies `predicate`. Searches with one predicate that share `verdicts` visit each referrer once.
     pub(crate) fn is_referenced_by(
         &self,
         version: &SchemaVersion,
-        seen: &mut BTreeSet<(Arc<str>, i32)>,
+        verdicts: &mut BTreeMap<(Arc<str>, i32), bool>,
         predicate: &dyn Fn(&SchemaVersion) -> bool,
     ) -> bool {
-        let mut pending = vec![version];
-        while let Some(target) = pending.pop() {
-            for referrer in self.referrers(target).filter(|it| seen.insert((it.subject.clone(), it.version)))
-            {
-                if predicate(referrer) {
-                    return true;
-                }
-                pending.push(referrer);
+        let key = |it: &SchemaVersion| (it.subject.clone(), it.version);
+        if verdicts.get(&key(version)) == Some(&true) {
+            return true;
+        }
+        let mut path = vec![(key(version), self.referrers(version))];
+        while let Some((_, referrers)) = path.last_mut() {
+            let Some(referrer) = referrers.next() else {
+                path.pop();
+                continue;
+            };
+            let verdict = verdicts.get(&key(referrer)).copied();
+            if verdict.unwrap_or_else(|| predicate(referrer)) {
+                verdicts.extend(path.into_iter().map(|(key, _)| (key, true)));
+                return true;
+            }
+            if verdict.is_none() {
+                verdicts.insert(key(referrer), false);
+                path.push((key(referrer), self.referrers(referrer)));
             }
         }
         false

@@ -85,7 +85,7 @@ impl<'a> Registration<'a> {
             ))
             .into());
         }
-        check_guid_is_free(state, &version.schema)?;
+        check_guid_is_free(state, &version.schema, self.is_import)?;
         let context = KeyType::Context.key(version.context());
         if version.context() != DEFAULT_CONTEXT && state.value(&context).is_none() {
             writer.put(&context, format!(r#"{{"tenant":"default","context":{}}}"#, json!(version.context())));
@@ -200,8 +200,14 @@ impl<'a> Registration<'a> {
 }
 
 /// The MD5 input has no separators, so a client could otherwise take over another subject's GUID by moving text into metadata.
-fn check_guid_is_free(state: &RegistryState, schema: &StoredSchema) -> Result<(), RegistryError> {
-    if state.versions_with_guid(schema.guid).next().is_none_or(|it| it.schema.has_same_content(schema)) {
+/// It also lacks the type. Only an import may differ in that, because its source has accepted both schemas.
+fn check_guid_is_free(
+    state: &RegistryState,
+    schema: &StoredSchema,
+    is_import: bool,
+) -> Result<(), RegistryError> {
+    let holder = state.versions_with_guid(schema.guid).next();
+    if holder.is_none_or(|it| *it.schema == *schema || is_import && it.schema.has_same_content(schema)) {
         return Ok(());
     }
     let message = "The schema would have the GUID of another schema. Change its text or metadata";
