@@ -18,7 +18,10 @@ use std::sync::Arc;
 pub(crate) use limits::Budget;
 pub(crate) use schema::*;
 
-pub(crate) fn parse(schema_type: SchemaType, source: SchemaSource<'_>) -> Result<Arc<dyn Schema>, SchemaError> {
+pub(crate) fn parse(
+    schema_type: SchemaType,
+    source: SchemaSource<'_>,
+) -> Result<Arc<dyn Schema>, SchemaError> {
     let referenced_bytes = source.references.iter().map(|it| it.text.len()).sum();
     for (count, limit, unit) in [
         (source.text.len(), limits::SCHEMA_BYTES_MAX, "bytes"),
@@ -26,7 +29,9 @@ pub(crate) fn parse(schema_type: SchemaType, source: SchemaSource<'_>) -> Result
         (referenced_bytes, limits::REFERENCED_BYTES_MAX, "bytes of referenced schemas"),
     ] {
         if count > limit {
-            return Err(SchemaError::LimitExceeded(format!("the schema has {count} {unit}; the limit is {limit}")));
+            return Err(SchemaError::LimitExceeded(format!(
+                "the schema has {count} {unit}; the limit is {limit}"
+            )));
         }
     }
     let source = SchemaSource { text: source.text.trim_start_matches('\u{feff}'), ..source };

@@ -120,7 +120,7 @@ impl<'a> RecordChecker<'a> {
         self.check(index, data, ids);
     }
 
-    #[inline]
+    #[inline(always)]
     fn check(&mut self, index: i32, data: KeyAndValue<'_>, headers: KeyAndValue<'_>) {
         for (part, rule) in self.resolver.rules.subjects.iter().enumerate() {
             if let (Some(rule), Some(data), None) = (rule, data[part], self.findings.stop)
@@ -212,6 +212,8 @@ impl RecordVisitor for &mut RecordChecker<'_> {
     fn visit(&mut self, record: &Record<'_>) {
         let [keys, values] = self.accepted;
         if !(record.headers.is_empty() && values.matches(record.value) && keys.matches(record.key)) {
+            // The loop over the records must not save its registers for this call.
+            std::hint::cold_path();
             self.check_with_headers(record.offset_delta, [record.key, record.value], record.headers);
         }
     }

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use crate::config::schema_validation::{SchemaValidation, SubjectRule};
 use crate::schema_format::framing::{Framed, FramingError, SchemaRef};
 use crate::schema_format::{PayloadError, Schema};
@@ -47,7 +49,7 @@ impl fmt::Display for Failure<'_> {
 pub(super) struct Resolved {
     pub(super) id: SchemaRef,
     /// The bytes that named it. Every record whose header or data starts with them resolves alike.
-    pub(super) framing: Vec<u8>,
+    pub(super) framing: SmallVec<[u8; 24]>,
     /// The schema and the index path, if payloads are checked.
     pub(super) payload_schema: Option<(Arc<dyn Schema>, Vec<u32>)>,
 }
@@ -85,7 +87,11 @@ impl<'a> Resolver<'a> {
         let version = version.ok_or_else(unregistered)?;
         // Some serializers omit Protobuf's index path, so it is read only where it matters.
         if !self.rules.checks_payload && !matches!(rule, SubjectRule::RecordName(_)) {
-            return Ok(Resolved { id, framing: bytes[..id.encoded_bytes()].to_vec(), payload_schema: None });
+            return Ok(Resolved {
+                id,
+                framing: SmallVec::from_slice(&bytes[..id.encoded_bytes()]),
+                payload_schema: None,
+            });
         }
         let unframed = framed.unframe(version.schema.schema_type).map_err(Failure::Framing)?;
         let schema = match self.cache.get(version) {
@@ -102,7 +108,7 @@ impl<'a> Resolver<'a> {
             *steps += name.len() as u64;
             version_under(state, &format!("{prefix}{name}"), id).ok_or_else(unregistered)?;
         }
-        let framing = bytes[..bytes.len() - unframed.payload.len()].to_vec();
+        let framing = SmallVec::from_slice(&bytes[..bytes.len() - unframed.payload.len()]);
         Ok(Resolved {
             id,
             framing,
