@@ -146,7 +146,8 @@ def test_rendering_depends_only_on_the_values_and_the_names(offline: ControlPlan
 
 def test_the_schema_registry_has_a_port_only_on_request(offline: ControlPlane) -> None:
     # An upgrade with --reuse-values has no such section.
-    for section in ({}, None):
+    sections: list[dict[str, bool] | None] = [{}, None]
+    for section in sections:
         assert not re.search(r"\b8081\b", render(offline, SECURED | {"schemaRegistry": section}))
     having = {(it["kind"], it["metadata"]["name"]) for it in yaml.safe_load_all(render(offline, SECURED)) if re.search(r"\b8081\b", json.dumps(it))}
     assert having == {("ConfigMap", "kafka-config"), ("NetworkPolicy", "kafka"), ("Service", "kafka"), ("StatefulSet", "kafka-broker")}
