@@ -1,6 +1,6 @@
 //! The time to plan `ottla cluster balance` and `drain` for 100,000 partitions with three replicas. The budget is 5 s.
 
-#[path = "../src/admin/balance_plan.rs"]
+#[path = "../crates/admin/src/admin/balance_plan.rs"]
 mod balance_plan;
 
 use balance_plan::{Goal, Placement, PlanBroker, PlanPartition, plan};

@@ -671,7 +671,7 @@ def test_no_page_has_axe_findings(tab, secured, new_broker):
     findings["confirmation"] = console.axe_findings()
     console.open("/topic", topic="missing")
     findings["failure"] = console.axe_findings()
-    routes = re.findall(r'^    route!\("(/.*?)"', (places.PACKAGE / "src/http/console/pages/routes.rs").read_text(), re.MULTILINE)
+    routes = re.findall(r'^    route!\("(/.*?)"', (places.PACKAGE / "crates/http/src/http/console/pages/routes.rs").read_text(), re.MULTILINE)
     assert len(routes) > 40
     common = {"topic": "axe", "partition": 0, "offset": 0, "key": "retention.ms", "group": AWKWARD_GROUP, "user": "axe", "mechanism": "SCRAM-SHA-512"}
     acl = {"principal": "User:axe", "host": "*", "permission": "ALLOW", "operation": "READ", "type": "TOPIC", "pattern": "LITERAL", "name": "axe"}

@@ -5,10 +5,10 @@ RUN apk add --no-cache musl-dev
 WORKDIR /source
 COPY . .
 # Symbols are a fifth of the binary. A panic still names its file and line.
-ENV CARGO_PROFILE_DIST_STRIP=symbols
+# The profile's `strip` setting would have no effect: an override for a package resets it.
 RUN --mount=type=cache,sharing=locked,target=/source/target \
     --mount=type=cache,sharing=locked,target=/usr/local/cargo/registry \
-    cargo build --profile dist --locked && cp target/dist/ottla /ottla
+    cargo build --profile dist --locked && strip -o /ottla target/dist/ottla
 
 FROM rust:1.95-slim-bookworm AS notices
 RUN apt-get update && apt-get install -y --no-install-recommends musl

@@ -12,6 +12,9 @@
 //! Dropping it stops the nodes and deletes their data. See [`testing`] for settings and restarts. The other modules are the parts of
 //! the server.
 //!
+//! This crate owns the binary, the command line, the simulator and the public API. The server is in the crates `ottla-*`, which are
+//! internal and know nothing of this one.
+//!
 //! # The map
 //!
 //! A **produce** goes `server::connection` -> `wire::frame` -> `api::registry` -> `api::data::produce` ->
@@ -20,7 +23,7 @@
 //!
 //! A **metadata change** goes `api::topics::create_topics` -> `controller::service` -> `controller::decide` ->
 //! `quorum::propose` -> commit -> `quorum::state_machine` -> `metadata::image` -> `metadata::delta` ->
-//! `quorum::publish` -> `replica::roles` -> `storage::manager`.
+//! `publish` -> `replica::roles` -> `storage::manager`.
 //!
 //! A **group request** goes `api::groups` -> `coordinator::routing` -> `coordinator::runtime` ->
 //! `coordinator::group::shard` -> the log of `__consumer_offsets`. Classic groups rebalance in `group::classic::rebalance`;
@@ -32,67 +35,34 @@
 //!
 //! # Invariants
 //!
-//! * Layers point one way; the modules below stand in dependency order. `tests/tidy.rs` holds the table.
+//! * Layers point one way. Cargo enforces that between the crates, and `dev/tests/tidy.rs` within each.
 //! * State that must survive changes only in `replay`/`apply`; deciding and appending come before.
 //! * Time, disk, network and chance enter through [`env::Env`]. Pure folders get them as arguments.
 //! * Everything from a socket or a file is foreign: bounded before it costs memory, answered with Kafka's errors.
-#![cfg_attr(fuzzing, allow(unused))] // By the layers that are left out then.
+#![warn(missing_docs)]
 
-pub mod types;
+mod facade;
 
+pub use facade::{
+    api, client, config, controller, coordinator, env, metadata, quorum, replica, schema, security, server,
+    share_partition, storage, telemetry, types, wire,
+};
+use ottla_admin::admin;
+#[cfg(test)]
+use ottla_broker::mirror;
+#[cfg(all(test, feature = "schema-registry"))]
+use ottla_broker::schema_registry;
 #[cfg(feature = "schema-registry")]
-pub(crate) mod schema_format;
+use ottla_formats::schema_format;
 #[cfg(all(feature = "schema-registry", fuzzing))]
-pub use schema_format::fuzz as schema_fuzz;
+pub use ottla_formats::schema_format::fuzz as schema_fuzz;
+#[cfg(test)]
+use ottla_log::tiered;
 
-pub mod config;
-pub mod env;
-pub mod schema;
-pub mod telemetry;
-pub mod wire;
-
-pub mod metadata;
-pub mod storage;
-
-pub mod security;
-pub(crate) mod tiered;
-
-pub mod client;
-
-pub(crate) mod admin;
-
-pub mod quorum;
-
-pub mod controller;
-pub mod replica;
-
-pub mod coordinator;
-pub mod share_partition;
-
-// The fuzzer leaves out what follows: it is a third of the code, and no target needs it.
-#[cfg(not(fuzzing))]
-pub(crate) mod mirror;
-#[cfg(all(feature = "schema-registry", not(fuzzing)))]
-pub(crate) mod schema_registry;
-
-#[cfg(not(fuzzing))]
-pub mod api;
-#[cfg(not(fuzzing))]
-pub mod server;
-
-#[cfg(not(fuzzing))]
-pub(crate) mod monitoring;
-
-#[cfg(not(fuzzing))]
-pub(crate) mod http;
-
-#[cfg(not(fuzzing))]
 pub mod node;
 
-#[cfg(not(fuzzing))]
 pub mod cli;
-#[cfg(all(any(test, feature = "sim"), not(fuzzing)))]
+#[cfg(any(test, feature = "sim"))]
 pub mod sim;
 
-#[cfg(not(fuzzing))]
 pub mod testing;

@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ottla::node::READY_LINE;
-
 use crate::install::command;
 use crate::process::{cargo, found, giving_way, quietly, root, source_files, target};
 use crate::tally::Outcome;
 
 type Fallible<T> = Result<T, Box<dyn Error>>;
 
+/// Scripts wait for this line, so it never changes.
+const READY_LINE: &str = "Transitioning from RECOVERY to RUNNING";
 /// Only a node that hangs takes this long to start.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -66,15 +66,18 @@ impl Source {
         }
         // Cargo would reuse an earlier build: the files of a package have a fixed time, and it does not check those of a Git checkout.
         let profile = if is_release { "release" } else { "dev" };
-        let mut clean = cargo(&["clean", "--package", "ottla", "--profile", profile, "--manifest-path"]);
+        let mut clean = cargo(&["clean", "--workspace", "--profile", profile, "--manifest-path"]);
         clean.arg(copy.join("Cargo.toml")).arg("--target-dir").arg(target_dir);
         quietly(clean)?;
-        let mut install = cargo(&["install", "--quiet", "--locked", "--root"]);
-        install.arg(scratch).arg("--target-dir").arg(target_dir);
-        match self {
-            Source::Package => install.arg("--path").arg(unpacked_package(&copy, scratch)?),
-            Source::Git => install.args(["--git", &committed(&copy)?, "ottla"]),
+        let mut install = match self {
+            Source::Package => {
+                let mut script = command("sh", &["packaging/install-packages.sh"]);
+                script.arg(packages(&copy, scratch)?);
+                script
+            }
+            Source::Git => cargo(&["install", "--locked", "--git", &committed(&copy)?, "ottla"]),
         };
+        install.args(["--quiet", "--root"]).arg(scratch).arg("--target-dir").arg(target_dir);
         if !is_release {
             install.args(["--debug", "--config", "profile.dev.package.'*'.opt-level=0"]);
             install.env("CARGO_PROFILE_DEV_DEBUG", "0").env("CARGO_INCREMENTAL", "0");
@@ -100,15 +103,12 @@ pub(crate) fn check() -> [(&'static str, Outcome); 2] {
     Source::ALL.map(|source| source.check(false))
 }
 
-fn unpacked_package(source: &Path, scratch: &Path) -> Fallible<PathBuf> {
-    let mut package = cargo(&["package", "--quiet", "--no-verify", "--allow-dirty", "--manifest-path"]);
-    package.arg(source.join("Cargo.toml")).arg("--target-dir").arg(scratch);
+/// Packages the workspace in `source`, and returns the directory with the `.crate` files. The install verifies them.
+fn packages(source: &Path, scratch: &Path) -> Fallible<PathBuf> {
+    let mut package = cargo(&["package", "--workspace", "--quiet", "--no-verify", "--allow-dirty"]);
+    package.arg("--manifest-path").arg(source.join("Cargo.toml")).arg("--target-dir").arg(scratch);
     quietly(package)?;
-    let name = concat!("ottla-", env!("CARGO_PKG_VERSION"));
-    let mut unpack = command("tar", &["-xzf"]);
-    unpack.arg(scratch.join(format!("package/{name}.crate"))).arg("-C").arg(scratch);
-    quietly(unpack)?;
-    Ok(scratch.join(name))
+    Ok(scratch.join("package"))
 }
 
 /// Turns `source` into a Git repository with one commit and returns its URL.

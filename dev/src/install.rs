@@ -20,12 +20,12 @@ pub(crate) struct Missing {
 }
 
 /// Where everything goes.
-pub(crate) fn compat() -> PathBuf {
+pub fn compat() -> PathBuf {
     target().join("compat")
 }
 
 /// The interpreter that has the packages.
-pub(crate) fn python() -> PathBuf {
+pub fn python() -> PathBuf {
     compat().join("venv/bin/python")
 }
 
@@ -98,7 +98,7 @@ fn once(
     std::fs::write(&stamp, made_from).map_err(|e| format!("{}: {e}", stamp.display()))
 }
 
-pub(crate) fn command(program: impl AsRef<std::ffi::OsStr>, args: &[&str]) -> Command {
+pub fn command(program: impl AsRef<std::ffi::OsStr>, args: &[&str]) -> Command {
     let mut command = Command::new(program);
     command.args(args);
     command
@@ -121,12 +121,12 @@ fn system_packages(packages: &[&str]) -> Result<(), String> {
 }
 
 /// Installs the system `packages` unless all `programs` are there.
-pub(crate) fn need(programs: &[&str], packages: &[&str]) -> Result<(), String> {
+pub fn need(programs: &[&str], packages: &[&str]) -> Result<(), String> {
     let _apt = APT.lock();
     if programs.iter().all(|p| found(p)) { Ok(()) } else { system_packages(packages) }
 }
 
-pub(crate) fn venv() -> Result<(), String> {
+pub fn venv() -> Result<(), String> {
     python_environment("venv", "compat-tests/requirements.txt")
 }
 
@@ -184,7 +184,7 @@ fn minio() -> Result<(), String> {
 }
 
 /// Apache Kafka, through Maven. -> its class path
-pub(crate) fn kafka_class_path() -> Result<String, String> {
+pub fn kafka_class_path() -> Result<String, String> {
     maven_class_path("java")
 }
 

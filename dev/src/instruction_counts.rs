@@ -1,4 +1,4 @@
-//! The conditions under which instruction counts can be compared with `benches/instructions.tsv`.
+//! Compares instruction counts with `benches/instructions.tsv`, if the conditions allow it. `dev-tools` counts them.
 //!
 //! The counts depend on the compiler, its settings, the C library's `memcpy` and `malloc`, and the code paths that the CPU selects.
 //! Under other conditions a difference says nothing about the source, so the comparison is skipped.
@@ -6,13 +6,41 @@
 use std::path::{Path, PathBuf};
 
 use crate::install::command;
-use crate::process::{found, quietly, root};
+use crate::process::{found, passes_aside, quietly, root};
+use crate::tally::Outcome;
+use crate::tools::Build;
 
 /// Starts the line of the baseline that names its platform.
-pub(super) const PLATFORM: &str = "# platform: ";
+pub const PLATFORM: &str = "# platform: ";
+/// Ends the line of a part whose count is above its tolerance.
+pub const GROWN: &str = "  TOO MANY";
+
+/// Returns the path of the baseline.
+pub fn file() -> PathBuf {
+    root().join("benches/instructions.tsv")
+}
+
+/// Compares the instruction counts of hot parts with the baseline, if this machine and its build settings are the baseline's.
+pub(crate) fn check() -> Outcome {
+    if let Some(why) = why_incomparable() {
+        return Outcome::Skipped(why);
+    }
+    let mut grown = Vec::new();
+    let mut read = |line: &str| {
+        grown.extend(line.split(' ').next().filter(|_| line.ends_with(GROWN)).map(str::to_owned));
+    };
+    let tools = Build::InstructionCounts.compile();
+    if tools.is_some_and(|tools| passes_aside(command(tools, &["bench", "parts", "--check"]), &mut read)) {
+        Outcome::Passed
+    } else if grown.is_empty() {
+        Outcome::Failed("the instructions could not be counted".to_owned())
+    } else {
+        Outcome::Failed(format!("above benches/instructions.tsv: {}", grown.join(", ")))
+    }
+}
 
 /// Describes the compiler, the C library and the CPU of this machine.
-pub(super) fn platform() -> String {
+pub fn platform() -> String {
     let two_words = |program: &str, argument: &str| {
         let output = quietly(command(program, &[argument])).unwrap_or_else(|_| "unknown".to_owned());
         output.split_whitespace().take(2).collect::<Vec<_>>().join(" ")
@@ -30,18 +58,19 @@ fn cpu() -> String {
 }
 
 /// Returns the platform that a baseline was counted on.
-pub(super) fn platform_of(baseline: &str) -> &str {
+pub fn platform_of(baseline: &str) -> &str {
     baseline.lines().find_map(|line| line.strip_prefix(PLATFORM)).unwrap_or("an unknown platform")
 }
 
-/// Returns why counts of this machine cannot be compared with `baseline`, or `None` if they can.
-pub(super) fn why_incomparable(baseline: &str) -> Option<String> {
+/// Returns why counts of this machine cannot be compared with the baseline, or `None` if they can.
+pub fn why_incomparable() -> Option<String> {
     if !found("valgrind") {
         return Some("valgrind is not installed".to_owned());
     }
     let variables = std::env::vars_os().filter(|(_, value)| !value.is_empty());
     let variables: Vec<String> = variables.map(|(name, _)| name.to_string_lossy().into_owned()).collect();
-    difference(platform_of(baseline), &platform(), &variables, &outer_cargo_configs())
+    let baseline = std::fs::read_to_string(file()).unwrap_or_default();
+    difference(platform_of(&baseline), &platform(), &variables, &outer_cargo_configs())
 }
 
 fn difference(baseline: &str, here: &str, variables: &[String], configs: &[PathBuf]) -> Option<String> {

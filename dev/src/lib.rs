@@ -2,34 +2,35 @@
 //!
 //! A command is a module with `Args` (its options) and `run` (whether all went well); it gets a line in [`Command`] and
 //! one in `main`. Nothing here is part of the product: it starts processes, prints, and knows the tree.
+//! It does not link ottla, so that it starts at once. The commands that need the library are in `bin/dev-tools`.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)] // Those bans keep the product replayable.
 
-#[cfg(target_os = "linux")]
-mod bench;
 mod bench_recovery;
 mod check_install;
 mod conda;
-#[cfg(target_os = "linux")]
-mod dist;
 mod fix;
 mod fuzz;
-mod install;
+pub mod install;
+pub mod instruction_counts;
 mod lint;
 #[cfg(target_os = "linux")]
-mod musl;
-mod process;
+pub mod musl;
+mod phases;
+pub mod process;
+mod public_api;
 mod regen;
 mod release_checks;
-#[cfg(feature = "sim")]
-mod sim;
 mod soak;
 mod tally;
 mod test;
+mod tools;
 mod verify;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+
+use crate::tools::Build;
 
 /// The developer's commands.
 #[derive(Parser)]
@@ -55,24 +56,24 @@ enum Command {
     CheckRelease(release_checks::Args),
     /// Builds a static Linux tarball and a Debian package in target/dist
     #[cfg(target_os = "linux")]
-    Dist(dist::Args),
+    Dist(tools::Args),
     /// Everything that CI checks: tests with real clients, the simulator, fuzzers, linters and both installs
     Test(test::Args),
     /// A real node on simulated clock, disk and network: power loss, kills, full disks, from one seed
-    #[cfg(feature = "sim")]
-    Sim(sim::Args),
+    Sim(tools::Args),
     /// Mixed clients while the broker is killed and restarted; a checker looks for what was lost or doubled
     Soak(soak::Args),
     /// Decoders of foreign bytes, under LLVM's fuzzer for a bounded time
     Fuzz(fuzz::Args),
     /// Throughput, latency and cost of the broker, beside Apache Kafka's
     #[cfg(target_os = "linux")]
-    Bench(bench::Args),
+    Bench(tools::Args),
     /// Measures the time to recover from node, network and disk faults, and compares it with its bounds
     BenchRecovery(bench_recovery::Args),
 }
 
-fn main() -> ExitCode {
+/// Runs the command that the arguments of the process name.
+pub fn main() -> ExitCode {
     let good = match Cli::parse().command {
         Command::Verify(args) => verify::run(&args),
         Command::Fix(args) => fix::run(&args),
@@ -81,14 +82,15 @@ fn main() -> ExitCode {
         Command::CheckInstall(args) => check_install::run(&args),
         Command::CheckRelease(args) => release_checks::run(&args),
         #[cfg(target_os = "linux")]
-        Command::Dist(args) => dist::run(&args),
+        Command::Dist(args) => tools::exec(Build::Test, "dist", &args),
         Command::Test(args) => test::run(&args),
-        #[cfg(feature = "sim")]
-        Command::Sim(args) => sim::run(&args),
+        Command::Sim(args) => tools::exec(Build::Simulator, "sim", &args),
         Command::Soak(args) => soak::run(&args),
         Command::Fuzz(args) => fuzz::run(&args),
         #[cfg(target_os = "linux")]
-        Command::Bench(args) => bench::run(&args),
+        Command::Bench(args) => {
+            tools::exec(Build::for_bench(&args, std::env::var_os("OTTLA_BIN").is_some()), "bench", &args)
+        }
         Command::BenchRecovery(args) => bench_recovery::run(&args),
     };
     if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }

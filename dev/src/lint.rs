@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::install;
+use crate::phases::Phases;
 use crate::process::{TEST_BUILD, cargo, giving_way, quietly, root, source_files};
 use crate::tally::Outcome;
 
@@ -43,11 +44,11 @@ impl Linter {
         if self.is_for_rust { install_rust_linters() } else { install_python_linters() }
     }
 
-    fn check(&self, dir: &Path) -> Outcome {
+    fn check(&self, dir: &Path, shows_progress: bool) -> Outcome {
         if let Err(why) = self.set_up() {
             return Outcome::Skipped(format!("it cannot be installed: {why}"));
         }
-        let findings = Tree::read(dir).and_then(|tree| (self.findings)(&tree));
+        let findings = Tree::read(dir, shows_progress).and_then(|tree| (self.findings)(&tree));
         Outcome::from(findings.and_then(|findings| match findings.len() {
             0 => Ok(()),
             count => Err(format!("{count} finding(s)\n{}", findings.join("\n"))),
@@ -59,7 +60,10 @@ impl Linter {
 pub(crate) fn run(args: &Args) -> bool {
     let is_chosen = |name: &str| args.linters.is_empty() || args.linters.iter().any(|chosen| chosen == name);
     let chosen = LINTERS.iter().filter(|linter| is_chosen(linter.name));
-    chosen.filter(|linter| !linter.check(&root()).report(linter.name)).count() == 0
+    let phases = Phases::new();
+    let passes =
+        |linter: &Linter| phases.run(linter.name, || linter.check(&root(), true).report(linter.name));
+    chosen.filter(|linter| !passes(linter)).count() == 0
 }
 
 /// Runs every linter and returns true if none found anything.
@@ -77,7 +81,7 @@ pub(crate) fn check() -> Vec<(&'static str, Outcome)> {
                 "CI lints with Rust {wanted}; `cargo dev lint` uses any release"
             ));
         }
-        linter.check(&root())
+        linter.check(&root(), false)
     };
     LINTERS.iter().map(|linter| (linter.name, outcome(linter))).collect()
 }
@@ -112,16 +116,19 @@ struct Tree {
     dir: PathBuf,
     /// Relative to `dir`.
     checked: BTreeSet<PathBuf>,
+    /// False where the linters run beside tests, whose output must stay readable.
+    shows_progress: bool,
 }
 
 impl Tree {
-    fn read(dir: &Path) -> Result<Tree, String> {
+    fn read(dir: &Path, shows_progress: bool) -> Result<Tree, String> {
         let exempt =
             std::fs::read_to_string(dir.join(EXEMPT_LIST)).map_err(|e| format!("{EXEMPT_LIST}: {e}"))?;
         let exempt: BTreeSet<&Path> = exempt.lines().map(Path::new).collect();
         let read = || std::io::Result::Ok((dir.canonicalize()?, source_files(dir)?));
         let (dir, files) = read().map_err(|e| format!("{}: {e}", dir.display()))?;
-        Ok(Tree { dir, checked: files.into_iter().filter(|file| !exempt.contains(file.as_path())).collect() })
+        let checked = files.into_iter().filter(|file| !exempt.contains(file.as_path())).collect();
+        Ok(Tree { dir, checked, shows_progress })
     }
 
     /// `path` is absolute or relative to the tree, and may contain `..` from a `#[path]` attribute.
@@ -134,8 +141,17 @@ impl Tree {
         self.checked.iter().filter(|file| file.extension().is_some_and(|extension| extension == "py"))
     }
 
+    /// Where the compiler's progress goes.
+    fn progress(&self) -> Stdio {
+        if self.shows_progress { Stdio::inherit() } else { Stdio::piped() }
+    }
+
     fn run(&self, command: &Command) -> Result<Output, String> {
-        let output = giving_way(command).current_dir(&self.dir).stdin(Stdio::null()).output();
+        self.run_with(command, Stdio::piped())
+    }
+
+    fn run_with(&self, command: &Command, stderr: Stdio) -> Result<Output, String> {
+        let output = giving_way(command).current_dir(&self.dir).stdin(Stdio::null()).stderr(stderr).output();
         output.map_err(|e| format!("{}: {e}", command.get_program().display()))
     }
 
@@ -173,11 +189,12 @@ fn rustfmt(tree: &Tree) -> Result<Vec<String>, String> {
 }
 
 fn clippy(tree: &Tree) -> Result<Vec<String>, String> {
-    let mut clippy = cargo(&["clippy", "--quiet", "--workspace", "--all-targets"]);
+    let mut clippy = cargo(&["clippy", "--all-targets"]);
     // The tests' profile has the build scripts and macros compiled already.
     clippy.args(TEST_BUILD);
     // A denied lint in an exempt file must not stop the build.
-    let output = tree.run(clippy.args(["--message-format=json", "--", "--cap-lints=warn"]))?;
+    clippy.args(["--message-format=json", "--", "--cap-lints=warn"]);
+    let output = tree.run_with(&clippy, tree.progress())?;
     // The library is compiled twice, with and without its tests, and reports most findings both times.
     let mut findings = BTreeSet::new();
     for line in lines(&output.stdout) {
@@ -228,7 +245,7 @@ mod tests {
     fn the_exempt_list_does_not_grow() {
         let list = std::fs::read_to_string(root().join(EXEMPT_LIST)).unwrap();
         assert!(list.lines().filter(|line| !line.starts_with('#')).count() <= 863);
-        let tree = Tree::read(&root()).unwrap();
+        let tree = Tree::read(&root(), false).unwrap();
         assert!(tree.is_checked(file!()) && !tree.is_checked("src/lib.rs"));
     }
 
@@ -262,7 +279,7 @@ mod tests {
                 std::fs::create_dir_all(path.parent().unwrap()).unwrap();
                 std::fs::write(path, content).unwrap();
             }
-            let fails = |linter: &&Linter| match linter.check(dir.path()) {
+            let fails = |linter: &&Linter| match linter.check(dir.path(), false) {
                 Outcome::Passed => false,
                 Outcome::Failed(why) => {
                     assert!(new_files.iter().any(|(name, _)| why.contains(name)), "{}: {why}", linter.name);

@@ -20,10 +20,12 @@ const UNWIND_SOURCES: [&str; 5] = [
 ];
 
 /// Builds `ottla` for the architecture of this machine, and returns its path.
-pub(crate) fn build() -> Result<PathBuf, Box<dyn Error>> {
+pub fn build() -> Result<PathBuf, Box<dyn Error>> {
     let triple = format!("{}-unknown-linux-musl", std::env::consts::ARCH);
     need(&["musl-gcc"], &["musl-tools"])?;
-    let mut build = cargo(&["rustc", "--profile", "dist", "--locked", "--bin", "ottla", "--target", &triple]);
+    let mut build =
+        cargo(&["rustc", "--profile", "dist", "--locked", "--package", "ottla", "--bin", "ottla"]);
+    build.args(["--target", &triple]);
     build.env(format!("CC_{}", triple.replace('-', "_")), "musl-gcc");
     let libraries = quietly(command("rustc", &["--print", "target-libdir", "--target", &triple]))?;
     if !Path::new(libraries.trim()).exists()
@@ -49,6 +51,8 @@ fn use_std_from_source(build: &mut Command) -> Result<(), Box<dyn Error>> {
     // Cargo has no other setting for sources outside the toolchain, which this command must not modify.
     build.env("__CARGO_TESTS_ONLY_SRC_ROOT", source.join("library")).env("RUSTC_BOOTSTRAP", "1");
     build.args(["-Zbuild-std", "--", "-Clink-self-contained=yes", "-L"]).arg(runtime);
+    // mimalloc calls `__popcountdi2`, which only rustup's build of the compiler's built-ins has.
+    build.arg("-Clink-arg=-lgcc");
     Ok(())
 }
 

@@ -5,13 +5,13 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The package's directory.
-pub(crate) fn root() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+/// The workspace's directory.
+pub fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is in the workspace").to_owned()
 }
 
 /// Where builds go.
-pub(crate) fn target() -> PathBuf {
+pub fn target() -> PathBuf {
     let dir = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| PathBuf::from("target"), PathBuf::from);
     root().join(dir)
 }
@@ -57,8 +57,8 @@ fn shown(command: &Command) -> String {
     words.join(" ")
 }
 
-/// Runs in the package's directory, output to the terminal. True when it ends well.
-pub(crate) fn passes(mut command: Command) -> bool {
+/// Runs in the workspace's directory, output to the terminal. True when it ends well.
+pub fn passes(mut command: Command) -> bool {
     println!("\n--- {}", shown(&command));
     match command.current_dir(root()).status() {
         Ok(status) => status.success(),
@@ -116,48 +116,42 @@ pub(crate) fn passes_aside(command: Command, read: &mut dyn FnMut(&str)) -> bool
     good
 }
 
-/// Builds the broker and these commands for release, at once: they share the library, whose build takes longest.
-/// -> whether it ended well
+/// Builds the broker for release. Returns true if it compiles.
 pub(crate) fn build_release() -> bool {
-    passes(cargo(&["build", "--release", "--features", "dev", "--bins"]))
+    passes(cargo(&["build", "--release"]))
 }
 
-/// The settings with which `cargo dev` itself is built. A command with them reuses its library and dependencies.
-pub(crate) const TEST_BUILD: [&str; 3] = ["--profile", "test-release", "--all-features"];
+/// The settings of every build for tests. With other packages or features, Cargo would compile the dependencies again.
+pub(crate) const TEST_BUILD: [&str; 4] = ["--profile", "test-release", "--workspace", "--all-features"];
 
-/// `cargo test` for the given targets, with [`TEST_BUILD`].
-pub(crate) fn cargo_test(targets: &[&str]) -> Command {
-    cargo(&[&["test"], &TEST_BUILD[..], targets].concat())
+/// A Cargo command for the given targets, with [`TEST_BUILD`].
+pub(crate) fn test_build(command: &str, targets: &[&str]) -> Command {
+    let mut build = cargo(&[&[command], &TEST_BUILD[..], targets].concat());
+    build.env("RUSTC_WORKSPACE_WRAPPER", root().join("dev/rustc"));
+    build
 }
 
-/// The library's unit tests. They need a second compilation of the library, and run too briefly to repay optimising it.
-pub(crate) fn unit_tests() -> Command {
-    let mut tests = cargo_test(&["--lib"]);
-    for setting in ["opt-level=0", "codegen-units=256", "incremental=true"] {
-        tests.arg("--config").arg(format!("profile.test-release.package.ottla.{setting}"));
-    }
-    tests
+/// The unit and integration tests of every crate.
+pub(crate) fn rust_tests() -> Command {
+    test_build("test", &["--tests"])
 }
 
-/// The tests of every target that links the library.
-pub(crate) fn integration_tests() -> Command {
-    cargo_test(&["--bins", "--examples", "--test", "*"])
+pub(crate) fn doc_tests() -> Command {
+    test_build("test", &["--doc"])
 }
 
-/// Builds the integration tests. Cargo builds both binaries with them, which the compatibility tests use.
+/// Builds the binary that the compatibility tests use.
 pub(crate) fn build_for_tests() -> bool {
-    let mut build = integration_tests();
-    build.arg("--no-run");
-    passes(build)
+    passes(test_build("build", &["--bin", "ottla"]))
 }
 
-/// Returns the path of a program that [`build_for_tests`] builds.
+/// Returns the path of a program that [`test_build`] builds.
 pub(crate) fn built_for_tests(program: &str) -> PathBuf {
     target().join("test-release").join(program)
 }
 
 /// Runs quietly; what it said comes back when it fails.
-pub(crate) fn quietly(mut command: Command) -> Result<String, String> {
+pub fn quietly(mut command: Command) -> Result<String, String> {
     let what = shown(&command);
     let done =
         command.current_dir(root()).stdin(Stdio::null()).output().map_err(|e| format!("{what}: {e}"))?;
@@ -171,7 +165,7 @@ pub(crate) fn quietly(mut command: Command) -> Result<String, String> {
 }
 
 /// Whether a program of this name can be found.
-pub(crate) fn found(name: &str) -> bool {
+pub fn found(name: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|dir| dir.join(name).is_file())
 }

@@ -1,6 +1,6 @@
 //! `cargo dev regen`: tests that hold an expected output or a generated table rewrite it.
 
-use crate::process::{integration_tests, passes, unit_tests};
+use crate::process::{passes, rust_tests};
 
 /// Options of `cargo dev regen`.
 #[derive(clap::Args)]
@@ -11,8 +11,7 @@ pub(crate) struct Args {
 
 /// Runs the tests with `UPDATE_EXPECT=1`; the difference is for `git diff` to show.
 pub(crate) fn run(args: &Args) -> bool {
-    [unit_tests(), integration_tests()].into_iter().all(|mut tests| {
-        tests.arg("--quiet").args(&args.filter).env("UPDATE_EXPECT", "1");
-        passes(tests)
-    })
+    let mut tests = rust_tests();
+    tests.args(&args.filter).args(["--", "--quiet"]).env("UPDATE_EXPECT", "1");
+    passes(tests)
 }

@@ -9,16 +9,15 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread::JoinHandle;
-use std::time::Instant;
 
 use crate::install::{self, Missing};
+use crate::phases::Phases;
 use crate::process::{
-    build_for_tests, built_for_tests, cargo, cargo_test, found, integration_tests, passes, passes_aside,
-    passes_reading, target, unit_tests,
+    build_for_tests, built_for_tests, cargo, doc_tests, found, passes, passes_aside, passes_reading,
+    rust_tests, target,
 };
 use crate::tally::{Outcome, Tally};
-use crate::{check_install, conda, fuzz, lint, musl, release_checks};
+use crate::{check_install, conda, fuzz, instruction_counts, lint, musl, release_checks};
 
 /// In the names of the tests on simulated time, and in no others.
 const SIMULATED: &str = "sim::";
@@ -52,50 +51,46 @@ pub(crate) struct Args {
 
 /// Everything. -> whether all is well
 pub(crate) fn run(args: &Args) -> bool {
-    let began = Instant::now();
     let ci = std::env::var("CI").is_ok_and(|v| v == "true" || v == "1");
     let everything = !args.rust_only && !args.compat_only;
     let [mut rust, mut fuzzed, mut compat, mut checks] = <[Tally; 4]>::default();
     let needs_build = !args.compat_only || args.against == "ottla";
-    let installs = (!args.rust_only).then(|| std::thread::spawn(install::all));
-    let is_built = !needs_build || build_for_tests();
-    if !is_built {
-        rust.record("build", Outcome::Failed("it does not compile".to_owned()));
-    }
-    // The installs mostly wait for the network, so the next compilation does not wait for them.
-    let beside = (!args.compat_only).then(|| std::thread::spawn(move || work_without_deadlines(everything)));
-    let missing = installs.map(|it| it.join().expect("it does not panic")).unwrap_or_default();
-    if !args.rust_only && is_built {
-        let workers = workers(&args.against).to_string();
-        let mut options = vec!["compat-tests", "--against", &args.against, "-n", &workers];
-        options.extend(args.pytest.iter().map(String::as_str));
-        compat.merge(pytest(&built_for_tests("ottla"), &options));
-    }
-    if let Some(beside) = beside {
-        let (simulated, linted) = beside.join().expect("it does not panic");
-        checks.merge(linted);
-        rust.merge(real_time_tests());
-        rust.merge(simulated.join().expect("it does not panic"));
-    }
+    let phases = &Phases::new();
+    let missing = std::thread::scope(|scope| {
+        let installs = (!args.rust_only).then(|| scope.spawn(|| phases.run("install clients", install::all)));
+        let is_built = !needs_build || phases.run("build the binary", build_for_tests);
+        if !is_built {
+            rust.record("build", Outcome::Failed("it does not compile".to_owned()));
+        }
+        // The installs mostly wait for the network, so the next compilation does not wait for them.
+        let beside = (!args.compat_only).then(|| {
+            scope.spawn(move || {
+                let linted = compile_aside(phases, everything);
+                // These do not hold Cargo's build lock, so they can continue beside the other Rust tests.
+                let simulated = || run_rust_tests(passes_aside, rust_tests(), &[SIMULATED]);
+                (scope.spawn(move || phases.run("simulated Rust tests", simulated)), linted)
+            })
+        });
+        let missing = installs.map(|it| it.join().expect("it does not panic")).unwrap_or_default();
+        if !args.rust_only && is_built {
+            let workers = workers(&args.against).to_string();
+            let mut options = vec!["compat-tests", "--against", &args.against, "-n", &workers];
+            options.extend(args.pytest.iter().map(String::as_str));
+            compat.merge(phases.run("compatibility tests", || pytest(&built_for_tests("ottla"), &options)));
+        }
+        if let Some(beside) = beside {
+            let (simulated, linted) = beside.join().expect("it does not panic");
+            checks.merge(linted);
+            rust.merge(phases.run("other Rust tests", real_time_tests));
+            rust.merge(simulated.join().expect("it does not panic"));
+        }
+        missing
+    });
     if args.all {
         let can_fuzz = !missing.iter().any(|Missing { what, .. }| *what == install::FUZZER);
-        let installs = std::thread::spawn(|| tally_of(check_install::check()));
-        checks.merge(tally_of([("instruction counts", instruction_counts())]));
-        let shipped = build_as_shipped();
-        fuzzed = run_fuzzers(can_fuzz);
-        checks.merge(tally_of(release_checks::check()));
-        checks.merge(installs.join().expect("it does not panic"));
-        checks.merge(match shipped {
-            Ok(binary) => {
-                pytest(&binary, &["compat-tests/test_under_load.py", "compat-tests/mixed_releases.py"])
-            }
-            Err(why) => tally_of([("shipped build", Outcome::Failed(why))]),
-        });
-        checks.merge(pytest(&built_for_tests("ottla"), &RUNBOOKS));
-        checks.merge(long_mirroring_tests());
-        checks.merge(helm_chart());
+        fuzzed = further_checks(phases, can_fuzz, &mut checks);
     }
-    println!("\n--- all of it, in {} s", began.elapsed().as_secs());
+    phases.summarize();
     let is_incomplete = compat.skipped + checks.skipped > 0 || !missing.is_empty();
     let mut all = Tally::default();
     let groups =
@@ -117,6 +112,30 @@ pub(crate) fn run(args: &Args) -> bool {
     }
     println!("{}", all.summary());
     all.failed == 0
+}
+
+/// Runs what `--all` adds. Returns the results of the fuzz targets, and adds the others to `checks`.
+fn further_checks(phases: &Phases, can_fuzz: bool, checks: &mut Tally) -> Tally {
+    let (fuzzed, shipped) = std::thread::scope(|scope| {
+        let installs = scope.spawn(|| phases.run("both installs", || tally_of(check_install::check())));
+        let counts = phases.run("instruction counts", instruction_counts::check);
+        checks.merge(tally_of([("instruction counts", counts)]));
+        let shipped = phases.run("build as shipped", build_as_shipped);
+        let fuzzed = phases.run("fuzz targets", || run_fuzzers(can_fuzz));
+        checks.merge(tally_of(phases.run("release checks", release_checks::check)));
+        checks.merge(installs.join().expect("it does not panic"));
+        (fuzzed, shipped)
+    });
+    checks.merge(match shipped {
+        Ok(binary) => phases.run("tests of the shipped build", || {
+            pytest(&binary, &["compat-tests/test_under_load.py", "compat-tests/mixed_releases.py"])
+        }),
+        Err(why) => tally_of([("shipped build", Outcome::Failed(why))]),
+    });
+    checks.merge(phases.run("runbooks", || pytest(&built_for_tests("ottla"), &RUNBOOKS)));
+    checks.merge(phases.run("long mirroring tests", long_mirroring_tests));
+    checks.merge(phases.run("Helm chart", helm_chart));
+    fuzzed
 }
 
 /// Returns the number of pytest workers: one per core, because a cluster under load fills one.
@@ -174,34 +193,29 @@ fn real_time_tests() -> Tally {
     let skips: Vec<&str> =
         runnable.clone().chain([SIMULATED]).flat_map(|filter| ["--skip", filter]).collect();
     let chosen: Vec<&str> = ["--include-ignored"].into_iter().chain(runnable).collect();
-    let mut tally = rust_tests(passes_reading, cargo_test(&["--doc"]), &[]);
-    for tests in [unit_tests, integration_tests] {
-        tally.merge(rust_tests(passes_reading, tests(), &skips));
-        if chosen.len() > 1 {
-            tally.merge(rust_tests(passes_reading, tests(), &chosen));
-        }
+    let mut tally = run_rust_tests(passes_reading, doc_tests(), &[]);
+    tally.merge(run_rust_tests(passes_reading, rust_tests(), &skips));
+    if chosen.len() > 1 {
+        tally.merge(run_rust_tests(passes_reading, rust_tests(), &chosen));
     }
     tally
 }
 
-/// Compiles the unit tests and runs the linters at a low priority, and then starts the tests on simulated time. Those do not hold Cargo's
-/// build lock, so they can continue beside the other Rust tests.
-fn work_without_deadlines(with_linters: bool) -> (JoinHandle<Tally>, Tally) {
-    let mut build = unit_tests();
+/// Compiles the Rust tests and runs the linters, at a low priority. Returns the results of the linters.
+fn compile_aside(phases: &Phases, with_linters: bool) -> Tally {
+    let mut build = rust_tests();
     build.arg("--no-run");
     // The runs of these tests report a compilation error.
-    passes_aside(build, &mut |_| {});
-    let linted = if with_linters { tally_of(lint::check()) } else { Tally::default() };
-    let simulated = std::thread::spawn(|| {
-        let mut tally = rust_tests(passes_aside, unit_tests(), &[SIMULATED]);
-        tally.merge(rust_tests(passes_aside, integration_tests(), &[SIMULATED]));
-        tally
-    });
-    (simulated, linted)
+    phases.run("build the Rust tests", || passes_aside(build, &mut |_| {}));
+    if with_linters { tally_of(phases.run("linters", lint::check)) } else { Tally::default() }
 }
 
 /// Those of `tests` that the arguments for the test harness choose.
-fn rust_tests(run: fn(Command, &mut dyn FnMut(&str)) -> bool, mut tests: Command, chosen: &[&str]) -> Tally {
+fn run_rust_tests(
+    run: fn(Command, &mut dyn FnMut(&str)) -> bool,
+    mut tests: Command,
+    chosen: &[&str],
+) -> Tally {
     let mut tally = Tally::default();
     tests.args(["--no-fail-fast", "--"]).args(chosen);
     if let Some(classpath) = install::java_messages() {
@@ -232,13 +246,6 @@ fn build_as_shipped() -> Result<PathBuf, String> {
     }
     let is_built = passes(cargo(&["build", "--profile", "dist"]));
     is_built.then(|| target().join("dist/ottla")).ok_or_else(|| "it does not compile".to_owned())
-}
-
-fn instruction_counts() -> Outcome {
-    #[cfg(target_os = "linux")]
-    return crate::bench::check_parts();
-    #[cfg(not(target_os = "linux"))]
-    Outcome::Skipped("the baseline is for Linux".to_owned())
 }
 
 /// Prints and counts the outcomes of checks.

@@ -1,7 +1,7 @@
 //! `cargo dev verify`: what must hold before a push. It writes nothing but build outputs.
 
 use crate::lint;
-use crate::process::{cargo_test, integration_tests, passes, unit_tests};
+use crate::process::{cargo, doc_tests, passes, rust_tests};
 
 /// Options of `cargo dev verify`.
 #[derive(clap::Args)]
@@ -9,7 +9,7 @@ pub(crate) struct Args {}
 
 /// Every step, until one fails.
 pub(crate) fn run(_: &Args) -> bool {
-    passes(cargo_test(&["--test", "tidy"]))
+    passes(cargo(&["test", "--package", "ottla-dev", "--test", "tidy"]))
         && lint::run_all()
-        && [unit_tests(), integration_tests(), cargo_test(&["--doc"])].into_iter().all(passes)
+        && [rust_tests(), doc_tests()].into_iter().all(passes)
 }

@@ -8,16 +8,23 @@
 
 use std::process::Command;
 
+/// Returns the path of the broker, which Cargo builds only if the tests of the whole workspace are selected.
+fn ottla_binary() -> String {
+    let binary = std::path::Path::new(env!("CARGO_BIN_EXE_dev-tools")).with_file_name("ottla");
+    assert!(binary.exists(), "{} is missing: run the tests with --workspace", binary.display());
+    binary.to_str().unwrap().to_owned()
+}
+
 /// Runs scenarios for a moment. -> what they say
 fn run(scenarios: &[&str], port: &str) -> String {
     let dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("bench-{port}"));
-    let done = Command::new(env!("CARGO_BIN_EXE_dev"))
+    let done = Command::new(env!("CARGO_BIN_EXE_dev-tools"))
         .arg("bench")
         .args(scenarios)
-        .args(["--quick", "--here", "--warmup", "0.1", "--seconds", "0.4", "--gigabytes", "0.01"])
+        .args(["--quick", "--warmup", "0.1", "--seconds", "0.4", "--gigabytes", "0.01"])
         .args(["--port", port, "--dir"])
         .arg(&dir)
-        .env("OTTLA_BIN", env!("CARGO_BIN_EXE_ottla"))
+        .env("OTTLA_BIN", ottla_binary())
         .env_remove("BENCH_LOCK")
         .output()
         .expect("the command starts");
@@ -64,7 +71,7 @@ fn groups_of_every_protocol_settle() {
 
 #[test]
 fn the_scale_benchmark_compares_two_binaries() {
-    let output = run(&["scale", "--brokers", "4", "--baseline", env!("CARGO_BIN_EXE_ottla")], "29292");
+    let output = run(&["scale", "--brokers", "4", "--baseline", &ottla_binary()], "29292");
     for metric in ["idle_cores", "first_write_ms", "failover_ms", "unasked_moves"] {
         let row = output.lines().find_map(|line| line.strip_prefix(metric)).expect(metric);
         let is_measured = |value: &str| value.replace(',', "").parse::<f64>().is_ok_and(|value| value >= 0.0);

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use regex::Regex;
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).canonicalize().unwrap()
+    ottla_dev::process::root().canonicalize().unwrap()
 }
 
 fn read(path: &Path) -> String {
@@ -111,7 +111,8 @@ fn phrases(line: &str) -> Vec<&str> {
 /// A runbook quotes log lines in `text` blocks, and the index in the first column of its table.
 #[test]
 fn every_log_line_in_a_runbook_is_in_the_source() {
-    let (source, mut missing, mut checked) = (product_source(&root().join("src")), Vec::new(), 0);
+    let source = product_source(&root().join("src")) + &product_source(&root().join("crates"));
+    let (mut missing, mut checked) = (Vec::new(), 0);
     for page in pages().iter().filter(|page| page.starts_with(root().join("docs/runbooks"))) {
         let text = read(page);
         let lines: Vec<&str> = if page.ends_with("README.md") {
@@ -159,7 +160,8 @@ fn every_page_is_reachable_from_the_readme() {
 
 #[test]
 fn every_source_path_on_a_page_exists() {
-    let path = Regex::new(r"`((?:src|tests|compat-tests|benches|docs|docker|fuzz)/[\w./-]*)`").unwrap();
+    let path =
+        Regex::new(r"`((?:src|crates|dev|tests|compat-tests|benches|docs|docker|fuzz)/[\w./-]*)`").unwrap();
     let mut missing = Vec::new();
     for page in pages().iter().filter(|page| !page.ends_with("CHANGELOG.md")) {
         for found in path.captures_iter(&read(page)).filter(|found| !root().join(&found[1]).exists()) {

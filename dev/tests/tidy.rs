@@ -9,13 +9,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use ottla_dev::process::root;
+
 /// Who may import whom: a module imports what stands in an earlier row. Within a row imports go one way only.
+///
+/// Cargo enforces the borders between crates. Here and in the other tables, a module is named without its crate.
 const LAYERS: &[&[&str]] = &[
     &["types"],
     &["schema_format"],
     &["env", "config", "wire", "schema", "telemetry"],
     &["storage", "metadata"],
-    &["security", "tiered"],
+    &["security", "tiered", "health", "publish"],
     &["client"],
     &["quorum", "admin"],
     &["replica", "controller"],
@@ -66,6 +70,7 @@ const IMPURE: &[&str] = &[
     "await",
     "tokio",
     "crate::env",
+    "ottla_core::env",
     "std::fs",
     "std::net",
     "SystemTime",
@@ -87,12 +92,11 @@ const fn ban(word: &'static str, instead: &'static str, except: &'static [&'stat
     Ban { word, instead, except }
 }
 
-/// The outside world is `env/`; the developer's commands are no part of the product.
-const OUTSIDE: &[&str] = &["src/env", "src/bin", "src/dev"];
+/// The outside world is `env/`.
+const OUTSIDE: &[&str] = &["src/env"];
 
 /// Where a person at a terminal is spoken to.
-const SPEAKING: &[&str] =
-    &["src/main.rs", "src/node", "src/cli", "src/bin", "src/dev", "src/sim", "src/env", "src/telemetry"];
+const SPEAKING: &[&str] = &["src/main.rs", "src/node", "src/cli", "src/sim", "src/env", "src/telemetry"];
 
 const BANS: &[Ban] = &[
     ban(
@@ -116,14 +120,10 @@ const BANS: &[Ban] = &[
     ban("thread::sleep", "tokio::time::sleep", OUTSIDE),
     ban("unbounded_channel", "a bounded channel: everything has a limit", &[]),
     ban("UnboundedSender", "a bounded channel", &[]),
-    ban("mpsc::channel()", "a bounded channel", &["src/bin", "src/dev"]),
+    ban("mpsc::channel()", "a bounded channel", &[]),
     ban("futures::select!", "tokio::select! with biased;", &[]),
     // openraft's runtime trait requires a method of this name; the seeded runtime around it never calls it.
-    ban(
-        "thread_rng",
-        "the seeded generator, types::Rng",
-        &["src/env", "src/bin", "src/dev", "src/quorum/types/runtime.rs"],
-    ),
+    ban("thread_rng", "the seeded generator, types::Rng", &["src/env", "src/quorum/types/runtime.rs"]),
     ban("RandomState", "a fixed seed: types::FastMap", &[]),
     ban("static mut", "a value handed to the constructor", &[]),
     ban("println!", "a tracing event, or print in cli/ and node", SPEAKING),
@@ -164,7 +164,7 @@ type Findings = Vec<String>;
 
 /// A Rust file: as written, and with comments and literals blanked out, lines and columns unmoved.
 struct Source {
-    /// Relative to the package, with `/`.
+    /// Relative to the workspace, with `/`.
     path: String,
     text: String,
     code: String,
@@ -177,6 +177,12 @@ impl Source {
         let code = blank_literals(text);
         let product = if is_test_file(path) { blank_all(&code) } else { blank_tests(&code) };
         Source { path: path.to_owned(), text: text.to_owned(), code, product }
+    }
+
+    /// The path within its crate, for a file of an inner crate. Otherwise it is `path`.
+    fn in_crate(&self) -> &str {
+        let inner = self.path.strip_prefix("crates/").and_then(|rest| rest.split_once('/'));
+        inner.map_or(&self.path, |(_, path)| path)
     }
 
     /// True if the token at `offset` is compiled for tests only.
@@ -194,10 +200,6 @@ fn is_test_file(path: &str) -> bool {
         || path.ends_with("/tests.rs")
         || path.contains("/tests/")
         || path.starts_with("tests/")
-}
-
-fn root() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
 /// Every file of the project but what builds leave behind.
@@ -394,11 +396,11 @@ fn rank(module: &str) -> Option<usize> {
     LAYERS.iter().position(|row| row.contains(&module))
 }
 
-/// The top module of a file of the library; none for its root, for bins and for tests.
+/// The top module of a file of the library; none for its root, for the facade and for tests.
 fn module_of(path: &str) -> Option<&str> {
     let rest = path.strip_prefix("src/")?;
     let top = rest.split('/').next()?.trim_end_matches(".rs");
-    (!["lib", "main", "bin", "dev"].contains(&top)).then_some(top)
+    (!["lib", "main", "facade"].contains(&top)).then_some(top)
 }
 
 /// Top modules that a file names, with where: `crate::x`, `crate::{x, y::z}`, and `super` paths that reach the root.
@@ -408,8 +410,10 @@ fn imports(source: &Source) -> Vec<(usize, String)> {
     let ident = |text: &str| -> String {
         text.trim_start().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect()
     };
-    for at in words(code, "crate::") {
-        let rest = &code[at + "crate::".len()..];
+    // A module of a lower crate can also be named by that crate, as in `ottla_core::env`.
+    let roots = code.match_indices("ottla_").map(|(at, _)| at).chain(words(code, "crate::"));
+    for at in roots {
+        let Some(rest) = code[at + ident(&code[at..]).len()..].strip_prefix("::") else { continue };
         if let Some(group) = rest.trim_start().strip_prefix('{') {
             let mut depth = 0;
             let mut start = true;
@@ -431,7 +435,7 @@ fn imports(source: &Source) -> Vec<(usize, String)> {
         }
     }
     let depth = source
-        .path
+        .in_crate()
         .trim_start_matches("src/")
         .trim_end_matches(".rs")
         .trim_end_matches("/mod")
@@ -450,7 +454,7 @@ fn check_layers(sources: &[Source]) -> Findings {
     let mut out = Findings::new();
     let mut beside: BTreeMap<&str, BTreeMap<String, String>> = BTreeMap::new();
     for source in sources {
-        let Some(from) = module_of(&source.path) else { continue };
+        let Some(from) = module_of(source.in_crate()) else { continue };
         let Some(own) = rank(from) else {
             out.push(format!("{}: module `{from}` has no row in LAYERS", source.path));
             continue;
@@ -493,7 +497,7 @@ fn is_pure(path: &str) -> bool {
 
 /// Pure folders do not touch the world.
 fn check_pure(source: &Source) -> Findings {
-    if !is_pure(&source.path) {
+    if !is_pure(source.in_crate()) {
         return Findings::new();
     }
     IMPURE
@@ -505,7 +509,7 @@ fn check_pure(source: &Source) -> Findings {
 
 /// The types behind a partition's lock do not depend on the partition or on the broker around it.
 fn check_replica_state(source: &Source) -> Findings {
-    if !source.path.starts_with("src/replica/state/") {
+    if !source.in_crate().starts_with("src/replica/state/") {
         return Findings::new();
     }
     ["Partition", "replica::partition", "ReplicaManager", "Shared"]
@@ -518,9 +522,9 @@ fn check_replica_state(source: &Source) -> Findings {
 /// Banned words, each with its replacement.
 fn check_words(source: &Source) -> Findings {
     let mut out = Findings::new();
-    if source.path.starts_with("src/") {
+    if source.in_crate().starts_with("src/") {
         for ban in BANS {
-            if ban.except.iter().any(|p| source.path.starts_with(p)) {
+            if ban.except.iter().any(|p| source.in_crate().starts_with(p)) {
                 continue;
             }
             for at in words(&source.product, ban.word) {
@@ -541,8 +545,11 @@ fn check_words(source: &Source) -> Findings {
 
 /// State belongs to a node, not to the process or a thread.
 fn check_statics(source: &Source) -> Findings {
-    let kept = KEEPING.iter().any(|(path, _)| source.path == *path);
-    if kept || !source.path.starts_with("src/") || OUTSIDE.iter().any(|p| source.path.starts_with(p)) {
+    let kept = KEEPING.iter().any(|(path, _)| source.in_crate() == *path);
+    if kept
+        || !source.in_crate().starts_with("src/")
+        || OUTSIDE.iter().any(|p| source.in_crate().starts_with(p))
+    {
         return Findings::new();
     }
     let code = &source.product;
@@ -605,11 +612,13 @@ fn children(source: &Source) -> Vec<String> {
 
 /// Where the compiler starts reading.
 fn is_crate_root(path: &str) -> bool {
-    if ["src/lib.rs", "src/main.rs"].contains(&path) {
-        return true;
-    }
     let parts: Vec<&str> = path.split('/').collect();
-    match parts.as_slice() {
+    let in_package = match parts.as_slice() {
+        ["crates", _, rest @ ..] | ["dev", rest @ ..] => rest,
+        all => all,
+    };
+    match in_package {
+        ["src", "lib.rs" | "main.rs"] => true,
         ["tests" | "benches" | "examples", _] | ["src", "bin", _] | ["fuzz", "fuzz_targets", _] => true,
         ["src", "bin", _, "main.rs"] | ["tests" | "benches", _, "main.rs"] => true,
         _ => path.ends_with("build.rs"),
@@ -627,7 +636,9 @@ fn check_reachable(sources: &[Source]) -> Findings {
             open.extend(by_path.keys().filter(|p| named.iter().any(|n| n == *p)));
         }
     }
-    let own_package = |p: &str| ["src/", "tests/", "benches/", "fuzz/"].iter().any(|top| p.starts_with(top));
+    let own_package = |p: &str| {
+        ["src/", "crates/", "dev/", "tests/", "benches/", "fuzz/"].iter().any(|top| p.starts_with(top))
+    };
     by_path
         .keys()
         .filter(|p| own_package(p) && !seen.contains(*p))
@@ -742,24 +753,39 @@ fn fuzz_targets_are_listed() {
     clean(check_fuzz_listed(&paths, &manifest));
 }
 
-/// Only `--all` builds the fuzz targets, so the other tests would not notice such an import.
+/// Only `--all` compiles code under `cfg(fuzzing)`, so the other tests would not notice such an import.
 #[test]
 fn the_fuzz_build_has_every_module_that_it_imports() {
-    let sources = sources();
-    let lib = &sources.iter().find(|source| source.path == "src/lib.rs").unwrap().code;
-    let is_left_out = |module: &str| {
-        lib.split(';').any(|item| item.ends_with(&format!("mod {module}")) && item.contains("not(fuzzing)"))
-    };
-    assert!(is_left_out("api"));
-    let mut findings = Findings::new();
-    for source in sources.iter().filter(|it| module_of(&it.path).is_some_and(|from| !is_left_out(from))) {
-        for (at, to) in imports(source) {
-            if is_left_out(&to) && !source.is_in_test(at) {
-                findings.push(format!("{}: src/lib.rs leaves {to} out of the fuzz build", source.at(at)));
+    let manifest = std::fs::read_to_string(root().join("fuzz/Cargo.toml")).unwrap();
+    let (mut findings, mut checked) = (Findings::new(), 0);
+    for source in sources().iter().filter(|source| source.path.starts_with("fuzz/")) {
+        for (at, _) in source.code.match_indices("ottla") {
+            let (name, rest) = source.code[at..].split_once("::").unwrap();
+            let module = rest.split("::").next().unwrap();
+            let lib = root().join(name.replace("ottla_", "crates/")).join("src/lib.rs");
+            let is_declared =
+                std::fs::read_to_string(lib).is_ok_and(|it| it.contains(&format!("pub mod {module};")));
+            if !is_declared || !manifest.contains(&format!("\n{}.", name.replace('_', "-"))) {
+                findings.push(format!("{}: the fuzz build has no {name}::{module}", source.at(at)));
             }
+            checked += 1;
         }
     }
+    assert!(checked > 0);
     clean(findings);
+}
+
+/// A crate that depends on `tracing` directly would log under its own name, which no filter expects.
+#[test]
+fn every_crate_logs_through_ottla_tracing() {
+    let manifests = files().into_iter().filter(|(short, _)| short.ends_with("Cargo.toml"));
+    let is_direct = |path: &Path| {
+        let manifest = std::fs::read_to_string(path).unwrap();
+        let is_wrapper = |line: &str| line.contains("workspace") || line.contains("ottla-tracing");
+        manifest.lines().any(|line| line.starts_with("tracing = ") && !is_wrapper(line))
+    };
+    let direct: Vec<String> = manifests.filter(|(_, path)| is_direct(path)).map(|(short, _)| short).collect();
+    assert_eq!(direct, ["crates/tracing/Cargo.toml"]);
 }
 
 #[test]
@@ -831,6 +857,11 @@ mod rules {
         ];
         fires(check_layers(&one_way), &[]);
         fires(check_layers(&[file("src/misc.rs", "")]), &["no row in LAYERS"]);
+        let inner =
+            [file("crates/log/src/storage/log.rs", "use crate::replica::A; use super::super::tiered::B;")];
+        let by_crate = [file("crates/log/src/storage/log.rs", "use ottla_core::{client::A, types::B};")];
+        fires(check_layers(&by_crate), &["storage may not import client"]);
+        fires(check_layers(&inner), &["crates/log/src/storage/log.rs:1: storage may not", "import tiered"]);
     }
 
     #[test]
@@ -840,7 +871,11 @@ mod rules {
             "async fn f(m: Mutex<u8>) {}\n// tokio\n#[cfg(test)]\nmod t { use tokio::x; }",
         );
         fires(check_pure(&s), &["`async`", "`Mutex`"]);
-        fires(check_pure(&file("src/wire/x/y.rs", "use crate::env::Env;")), &["`crate::env`"]);
+        fires(check_pure(&file("crates/core/src/wire/x/y.rs", "use crate::env::Env;")), &["`crate::env`"]);
+        fires(
+            check_pure(&file("src/storage/validate.rs", "use ottla_core::env::Env;")),
+            &["`ottla_core::env`"],
+        );
         fires(check_pure(&file("src/storage/log.rs", "async fn f() {}")), &[]);
         fires(check_pure(&file("src/types/ids.rs", "struct Asynchronous; fn tokio_free() {}")), &[]);
     }
@@ -854,7 +889,10 @@ mod rules {
 
     #[test]
     fn banned_words() {
-        fires(check_words(&file("src/api/a.rs", "use std::collections::HashMap;")), &["types::FastMap"]);
+        fires(
+            check_words(&file("crates/broker/src/api/a.rs", "use std::collections::HashMap;")),
+            &["types::FastMap"],
+        );
         fires(check_words(&file("src/api/a.rs", "use rustc_hash::FxHashMap;")), &[]);
         fires(
             check_words(&file("src/api/a.rs", "tokio::spawn(x); std::fs::read(y)")),
@@ -902,10 +940,13 @@ mod rules {
             file("src/a/lost.rs", ""),
             file("tests/main.rs", "mod api;"),
             file("tests/api/mod.rs", ""),
-            file("src/bin/dev/main.rs", "mod verify;"),
-            file("src/bin/dev/verify.rs", ""),
+            file("dev/src/bin/tools/main.rs", "mod sim;"),
+            file("dev/src/bin/tools/sim.rs", ""),
+            file("crates/log/src/lib.rs", "pub mod storage;"),
+            file("crates/log/src/storage.rs", ""),
+            file("crates/log/src/lost.rs", ""),
         ];
-        fires(check_reachable(&tree), &["src/a/lost.rs"]);
+        fires(check_reachable(&tree), &["crates/log/src/lost.rs", "src/a/lost.rs"]);
     }
 
     #[test]

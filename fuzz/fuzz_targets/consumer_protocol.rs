@@ -6,7 +6,7 @@
 
 use bytes::{Bytes, BytesMut};
 use libfuzzer_sys::fuzz_target;
-use ottla::schema::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
+use ottla_core::schema::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 
 macro_rules! comes_back {
     ($message:ident, $version:expr, $body:expr) => {{

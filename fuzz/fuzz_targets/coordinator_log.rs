@@ -7,11 +7,11 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use ottla::coordinator::group::GroupShard;
-use ottla::coordinator::shard::{Entry, LogRecord as _, Producer, Shard};
-use ottla::coordinator::share::ShareShard;
-use ottla::coordinator::txn::TxnShard;
-use ottla::schema::groups::GroupRecord;
+use ottla_coordinator::coordinator::group::GroupShard;
+use ottla_coordinator::coordinator::shard::{Entry, LogRecord as _, Producer, Shard};
+use ottla_coordinator::coordinator::share::ShareShard;
+use ottla_coordinator::coordinator::txn::TxnShard;
+use ottla_core::schema::groups::GroupRecord;
 
 fuzz_target!(|data: &[u8]| {
     let Some((whose, log)) = data.split_first() else { return };

@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use ottla::wire::compress::{Codec, Compression, compress, decompress};
+use ottla_core::wire::compress::{Codec, Compression, compress, decompress};
 
 const LIMIT: usize = 1 << 20;
 

@@ -4,7 +4,7 @@
 
 use bytes::BytesMut;
 use libfuzzer_sys::fuzz_target;
-use ottla::wire::{frame, header};
+use ottla_core::wire::{frame, header};
 
 const FRAME_BYTES_MAX: usize = 1 << 16;
 

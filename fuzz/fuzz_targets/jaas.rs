@@ -3,4 +3,4 @@
 #![no_main]
 #![allow(clippy::disallowed_types)] // `fuzz_target!` writes its debug output to a file.
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| ottla::security::sasl::fuzz::jaas(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| ottla_core::security::sasl::fuzz::jaas(data));

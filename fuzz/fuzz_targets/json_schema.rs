@@ -5,6 +5,6 @@
 
 // Only an instrumented build exports the entry point.
 #[cfg(fuzzing)]
-libfuzzer_sys::fuzz_target!(|data: &[u8]| ottla::schema_fuzz::json_schema(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| ottla_formats::schema_format::fuzz::json_schema(data));
 #[cfg(not(fuzzing))]
 libfuzzer_sys::fuzz_target!(|_data: &[u8]| panic!("build this target with `cargo dev fuzz`"));

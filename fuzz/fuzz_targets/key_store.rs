@@ -4,7 +4,7 @@
 #![allow(clippy::disallowed_types)] // `fuzz_target!` writes its debug output to a file.
 
 use libfuzzer_sys::fuzz_target;
-use ottla::security::tls::fuzzing::read_store;
+use ottla_core::security::tls::fuzzing::read_store;
 
 fuzz_target!(|data: &[u8]| {
     let Some((mode, content)) = data.split_first() else { return };

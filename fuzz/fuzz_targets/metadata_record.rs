@@ -4,7 +4,7 @@
 
 use bytes::{Bytes, BytesMut};
 use libfuzzer_sys::fuzz_target;
-use ottla::schema::metadata::MetadataRecord;
+use ottla_core::schema::metadata::MetadataRecord;
 
 fuzz_target!(|data: &[u8]| {
     let Ok((record, version)) = MetadataRecord::decode_versioned(Bytes::copy_from_slice(data)) else {

@@ -5,4 +5,4 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|data: &[u8]| ottla::security::oauth::fuzz(data));
+fuzz_target!(|data: &[u8]| ottla_core::security::oauth::fuzz(data));

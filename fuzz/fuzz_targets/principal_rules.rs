@@ -4,7 +4,7 @@
 #![allow(clippy::disallowed_types)] // `fuzz_target!` writes its debug output to a file.
 
 use libfuzzer_sys::fuzz_target;
-use ottla::security::tls::fuzzing::{format_name, map_principal};
+use ottla_core::security::tls::fuzzing::{format_name, map_principal};
 
 fuzz_target!(|data: &[u8]| {
     if let Some(name) = format_name(data) {

@@ -5,9 +5,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use ottla::storage::leader_epochs::LeaderEpochs;
-use ottla::storage::producer_state::ProducerState;
-use ottla::wire::batch::batches;
+use ottla_core::wire::batch::batches;
+use ottla_log::storage::leader_epochs::LeaderEpochs;
+use ottla_log::storage::producer_state::ProducerState;
 
 const ENTRY_BYTES: usize = 46;
 

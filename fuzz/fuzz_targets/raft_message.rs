@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use ottla::quorum::check_request;
-use ottla::wire::guard::{self, Limits};
+use ottla_control::quorum::check_request;
+use ottla_core::wire::guard::{self, Limits};
 
 fuzz_target!(|data: &[u8]| {
     let Some((call, body)) = data.split_first() else { return };

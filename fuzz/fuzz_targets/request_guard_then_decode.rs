@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use ottla::wire::guard::{self, Limits};
+use ottla_core::wire::guard::{self, Limits};
 
 #[path = "../../tests/wire/allocations.rs"]
 #[allow(dead_code)]

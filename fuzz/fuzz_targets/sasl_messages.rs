@@ -5,4 +5,4 @@
 #![no_main]
 #![allow(clippy::disallowed_types)] // `fuzz_target!` writes its debug output to a file.
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| ottla::security::sasl::fuzz::messages(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| ottla_core::security::sasl::fuzz::messages(data));

@@ -122,10 +122,17 @@ fn the_image_is_made_once_of_all_that_is_compiled() {
     let compiler = concat!("FROM rust:", env!("CARGO_PKG_RUST_VERSION"), "-alpine ");
     assert!(include_str!("../../docker/Dockerfile").contains(compiler), "not {compiler}");
     let let_in: Vec<&str> = include_str!("../../.dockerignore").lines().collect();
-    for path in include_str!("../../Cargo.toml").split("path = \"").skip(1) {
-        let top = path.split(['/', '"']).next().unwrap_or_default();
+    let manifest = include_str!("../../Cargo.toml");
+    let members = manifest.lines().find_map(|line| line.strip_prefix("members = ")).unwrap();
+    for path in manifest.split("path = \"").skip(1).chain(members.split('"').skip(1).step_by(2)) {
+        let top = path.split(['/', '"']).next().unwrap_or_default().replace('.', "src");
         assert!(let_in.contains(&format!("!{top}").as_str()), "{top} is not in .dockerignore");
     }
+}
+
+#[test]
+fn the_image_has_a_binary_without_symbols() {
+    assert!(include_str!("../../docker/Dockerfile").contains(" && strip -o /ottla target/dist/ottla\n"));
 }
 
 #[test]

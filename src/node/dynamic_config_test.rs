@@ -3,7 +3,6 @@ use std::time::Duration;
 
 use kafka_protocol::protocol::StrBytes;
 
-use super::{is_cordoned, overruled, without_effect};
 use crate::config::property::Update;
 use crate::config::test_props::{one_node, props};
 use crate::config::{Layers, broker};
@@ -18,6 +17,7 @@ use crate::storage::validate::AppendOrigin;
 use crate::telemetry::lines::Lines;
 use crate::types::ErrorCode;
 use crate::wire::records::BatchBuilder;
+use ottla_node::node::dynamic_config::{is_cordoned, overruled, without_effect};
 
 /// Where a change of a key shows.
 #[derive(Clone, Copy, PartialEq, Debug)]

@@ -15,7 +15,7 @@ use crate::env::http_io::HttpIo;
 use crate::env::transport_test::{FaultPlan, pattern, receive, send};
 use crate::env::{Conn, Signal};
 use crate::schema::api::{ApiVersionsRequest, FetchRequest};
-use crate::security::tls::stream_test::Peers;
+use crate::security::tls::peers_test::Peers;
 use crate::server::{ConnectionSettings, Place, RequestMemory, serve};
 use crate::sim::node::Machine;
 use crate::types::ErrorCode;

@@ -11,11 +11,8 @@
 
 pub mod checkers;
 pub mod client;
-pub mod clock;
 pub mod cluster;
 pub mod cluster_options;
-mod descriptors;
-pub mod disk;
 pub mod fault_plan;
 pub mod images;
 pub mod leaders;
@@ -23,7 +20,6 @@ pub mod logs;
 pub mod mirror;
 pub mod model;
 mod monitor;
-pub mod net;
 pub mod node;
 pub mod old_release;
 pub mod options;
@@ -32,8 +28,24 @@ pub mod route;
 pub mod runner;
 pub mod sabotage;
 pub mod storage;
-mod store;
 pub mod workload;
+
+use ottla_core::sim::store;
+
+/// The simulated clock.
+pub mod clock {
+    pub use ottla_core::sim::clock::{EPOCH, SimClock};
+}
+
+/// The simulated disk.
+pub mod disk {
+    pub use ottla_core::sim::disk::{Call, Fault, SECTOR_BYTES, SimDisk};
+}
+
+/// The simulated network.
+pub mod net {
+    pub use ottla_core::sim::net::{SimNet, WINDOW_BYTES};
+}
 
 #[cfg(test)]
 #[path = "controller_outage_test.rs"]

@@ -288,7 +288,7 @@ impl Scenario {
     }
 
     pub(super) fn replicas(&self, id: NodeId) -> Arc<ReplicaManager> {
-        self.hosts[&id].running.lock().as_ref().unwrap().1.replicas()
+        self.hosts[&id].running.lock().as_ref().unwrap().1.broker.replicas.clone()
     }
 
     pub(super) fn tasks(&self, id: NodeId) -> Tasks {

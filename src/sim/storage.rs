@@ -23,10 +23,11 @@ use std::sync::Arc;
 use super::disk::SimDisk;
 use crate::env::Disk as _;
 use crate::storage::producer_state::ProducerEntry;
+use crate::storage::test_log::aborted_transactions;
 use crate::storage::validate::{AppendOrigin, validate};
 use crate::storage::{
-    AbortedTxn, AppendBy, AppendError, CleanupPolicy, Log, LogConfig, Manager, ManagerConfig, ReadError,
-    StorageError, TxnIndexMade,
+    AppendBy, AppendError, CleanupPolicy, Log, LogConfig, Manager, ManagerConfig, ReadError, StorageError,
+    TxnIndexMade,
 };
 use crate::types::{LeaderEpoch, Ms, Offset, Rng, TopicId, TopicPartition};
 use crate::wire::batch::{BatchHeader, batches};
@@ -824,22 +825,6 @@ fn check_producers(tp: &TopicPartition, log: &mut Log, model: &mut Model) -> Res
         );
     }
     Ok(())
-}
-
-/// [`Log::aborted_transactions`], with lists that are lost made anew first.
-pub(crate) fn aborted_transactions(
-    log: &mut Log,
-    from: Offset,
-    upto: Offset,
-) -> Result<Vec<AbortedTxn>, StorageError> {
-    loop {
-        if let Some(found) = log.aborted_transactions(from, upto)? {
-            return Ok(found);
-        }
-        let offline = || StorageError::Offline { path: log.log_dir().path().to_owned() };
-        let job = log.txn_index_job().ok_or_else(offline)?;
-        log.txn_index_made(job.run())?;
-    }
 }
 
 fn check_transactions(tp: &TopicPartition, log: &mut Log, model: &Model) -> Result<(), Stop> {

@@ -16,10 +16,11 @@ use crate::config::Durability;
 use crate::config::directories::MetaProperties;
 use crate::env::Disk as _;
 use crate::env::disk::{read_file, replace_file};
+use crate::env::object_store::CLUSTER_MARKER;
 use crate::quorum::{StoppedController, Voter};
 use crate::schema::api::DeleteTopicsRequest;
 use crate::schema::messages::remote_log::RemoteLogRequest;
-use crate::tiered::{CLUSTER_MARKER, METADATA_TOPIC, PartitionKey, RemoteSegment, SegmentState, View};
+use crate::tiered::{METADATA_TOPIC, PartitionKey, RemoteSegment, SegmentState, View};
 use crate::types::{ErrorCode, NodeId, Rng, uuid_to_base64};
 
 const CONTROLLER: NodeId = 4;

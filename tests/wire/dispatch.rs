@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable, Message};
-use ottla::schema::api;
+use ottla_core::schema::api;
 
 /// Requests or responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,8 +8,8 @@
 
 mod broker_life;
 mod coordinators;
-mod dynamic_config;
-pub(crate) mod exit_notice;
+pub mod dynamic_config;
+pub mod exit_notice;
 mod isr_changes;
 mod key_stores;
 mod leadership;
@@ -28,9 +28,6 @@ mod schema_registry;
 mod security;
 mod security_view;
 mod share_upkeep;
-#[cfg(test)]
-#[path = "node/fixture_test.rs"]
-mod test_node;
 mod tiering;
 mod txn_work;
 mod voter_life;
@@ -52,8 +49,8 @@ use listeners::{Bound, Reception};
 use log_dirs::Assignments;
 use monitoring::Monitoring;
 
-pub(crate) use dynamic_config::without_effect as dynamic_config_warnings;
-pub(crate) use security::check as check_security;
+pub use dynamic_config::without_effect as dynamic_config_warnings;
+pub use security::check as check_security;
 
 use crate::api::groups::UnmadeTopics;
 use crate::api::topics::JustFenced;
@@ -69,6 +66,7 @@ use crate::coordinator::runtime::Coordinator;
 use crate::coordinator::share::ShareShard;
 use crate::env::Env;
 use crate::env::disk::LockGuard;
+use crate::env::net::BoxFuture;
 use crate::metadata::checkpoint_file::BOOTSTRAP_FILE;
 use crate::metadata::supported;
 use crate::metadata::{self, FeatureRange, MetadataImage};
@@ -132,14 +130,18 @@ pub enum NodeError {
 
 /// A running node.
 pub struct Node {
-    env: Env,
-    broker: Arc<Broker>,
+    #[doc(hidden)]
+    pub env: Env,
+    #[doc(hidden)]
+    pub broker: Arc<Broker>,
     /// The broker's life in the cluster; `None` on a node that is only a controller.
     life: Option<BrokerLife>,
-    quorum: Quorum,
+    #[doc(hidden)]
+    pub quorum: Quorum,
     logs: Arc<LogManager>,
     remote_logs: Arc<Coordinator<RemoteLogShard>>,
-    reception: Reception,
+    #[doc(hidden)]
+    pub reception: Reception,
     monitoring: Monitoring,
     registry_address: Option<String>,
     /// Where clients reach it, with the ports that were really bound.
@@ -162,6 +164,21 @@ impl Node {
         setup: &Setup,
         features: Vec<FeatureRange>,
     ) -> Result<Node, NodeError> {
+        Node::boxed_start(env, setup, features).await
+    }
+
+    /// A future is compiled in the crate that polls it, with every task that it spawns. Without the box, those tasks would be
+    /// compiled again for each caller, at the caller's optimisation level.
+    #[inline(never)]
+    fn boxed_start<'a>(
+        env: &'a Env,
+        setup: &'a Setup,
+        features: Vec<FeatureRange>,
+    ) -> BoxFuture<'a, Result<Node, NodeError>> {
+        Box::pin(Node::start_parts(env, setup, features))
+    }
+
+    async fn start_parts(env: &Env, setup: &Setup, features: Vec<FeatureRange>) -> Result<Node, NodeError> {
         let config = Arc::clone(&setup.config);
         let began = Instant::now();
         let Bound { controller: to_controller, broker: to_broker, advertised } =
@@ -330,12 +347,14 @@ impl Node {
     }
 
     /// The address of the web console, if the node serves it.
-    pub(crate) fn console_url(&self) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn console_url(&self) -> Option<&str> {
         self.monitoring.console.as_deref().map(crate::http::Console::url)
     }
 
     /// Where the node serves the schema registry, for the log.
-    pub(crate) fn registry_address(&self) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn registry_address(&self) -> Option<&str> {
         self.registry_address.as_deref()
     }
 
@@ -369,7 +388,8 @@ impl Node {
     }
 
     /// Logs when the cluster becomes unhealthy and when it recovers. Never returns.
-    pub(crate) async fn log_cluster_health(&self) {
+    #[doc(hidden)]
+    pub async fn log_cluster_health(&self) {
         crate::monitoring::diagnosis::log_changes(&self.broker).await;
     }
 
@@ -386,7 +406,8 @@ impl Node {
     }
 
     /// [`Node::stop`], which also fails if a log could not be closed or a log directory is not ready for Kafka.
-    pub(crate) async fn stop_and_verify(mut self) -> Result<(), StorageError> {
+    #[doc(hidden)]
+    pub async fn stop_and_verify(mut self) -> Result<(), StorageError> {
         self.shut_down(true).await
     }
 
@@ -688,123 +709,3 @@ fn wire_endpoint(endpoint: &Endpoint) -> metadata::Endpoint {
     let host = endpoint.host.as_deref().unwrap_or("localhost");
     metadata::Endpoint::new(&endpoint.listener, host, endpoint.port, endpoint.protocol as i16)
 }
-
-#[cfg(test)]
-#[path = "node/clients_gone_test.rs"]
-mod clients_gone;
-
-#[cfg(test)]
-#[path = "node/acl_sweep_test.rs"]
-mod acl_sweep;
-
-#[cfg(test)]
-#[path = "node/data_acls_test.rs"]
-mod data_acls;
-
-#[cfg(test)]
-#[path = "node/access_apis_test.rs"]
-mod access_apis;
-
-#[cfg(test)]
-#[path = "node/decompression_test.rs"]
-mod decompression;
-
-#[cfg(test)]
-#[path = "node/led_partition_test.rs"]
-mod led_partition;
-
-#[cfg(test)]
-#[path = "node/request_memory_test.rs"]
-mod request_memory;
-
-#[cfg(test)]
-#[path = "node/large_answers_test.rs"]
-mod large_answers;
-
-#[cfg(test)]
-#[path = "node/fetch_waits_test.rs"]
-mod fetch_waits;
-
-#[cfg(test)]
-#[path = "node/idle_fetch_test.rs"]
-mod idle_fetch;
-
-#[cfg(test)]
-#[path = "node/topic_again_test.rs"]
-mod topic_again;
-
-#[cfg(test)]
-#[path = "node/transactions_test.rs"]
-mod transactions;
-
-#[cfg(test)]
-#[path = "node/share_fetch_test.rs"]
-mod share_fetch;
-
-#[cfg(test)]
-#[path = "node/stop_test.rs"]
-mod stop;
-
-#[cfg(test)]
-#[path = "node/strays_test.rs"]
-mod strays;
-
-#[cfg(test)]
-#[path = "node/internal_topics_test.rs"]
-mod internal_topics;
-
-#[cfg(test)]
-#[path = "node/group_authorization_test.rs"]
-mod group_authorization_test;
-
-#[cfg(test)]
-#[path = "node/share_groups_test.rs"]
-mod share_groups;
-
-#[cfg(test)]
-#[path = "node/secured_cluster_test.rs"]
-mod secured_cluster;
-
-#[cfg(test)]
-#[path = "node/admin_authorization_test.rs"]
-mod admin_authorization;
-
-#[cfg(test)]
-#[path = "node/forwarding_test.rs"]
-mod forwarding;
-
-#[cfg(test)]
-#[path = "node/remote_controller_test.rs"]
-mod remote_controller;
-
-#[cfg(test)]
-#[path = "node/remote_follower_test.rs"]
-mod remote_follower;
-
-#[cfg(test)]
-#[path = "node/requests_test.rs"]
-mod requests;
-
-#[cfg(test)]
-#[path = "node/quota_test.rs"]
-mod quotas;
-
-#[cfg(test)]
-#[path = "node/transport_sweep_test.rs"]
-mod transport_sweep_test;
-
-#[cfg(test)]
-#[path = "node/turns_test.rs"]
-mod turns;
-
-#[cfg(test)]
-#[path = "node/session_test.rs"]
-mod session;
-
-#[cfg(test)]
-#[path = "node/monitoring_test.rs"]
-mod monitoring_test;
-
-#[cfg(test)]
-#[path = "node/mirror_forward_test.rs"]
-mod mirror_forward_test;

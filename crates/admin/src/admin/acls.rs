@@ -10,13 +10,13 @@ use crate::schema::api::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsReque
 use crate::schema::text;
 
 /// Kafka's names for one field of an ACL, indexed by protocol code.
-pub(crate) struct Names(&'static [&'static str]);
+pub struct Names(&'static [&'static str]);
 
-pub(crate) const RESOURCE_TYPES: Names =
+pub const RESOURCE_TYPES: Names =
     Names(&["UNKNOWN", "ANY", "TOPIC", "GROUP", "CLUSTER", "TRANSACTIONAL_ID", "DELEGATION_TOKEN", "USER"]);
-pub(crate) const PATTERN_TYPES: Names = Names(&["UNKNOWN", "ANY", "MATCH", "LITERAL", "PREFIXED"]);
-pub(crate) const PERMISSIONS: Names = Names(&["UNKNOWN", "ANY", "DENY", "ALLOW"]);
-pub(crate) const OPERATIONS: Names = Names(&[
+pub const PATTERN_TYPES: Names = Names(&["UNKNOWN", "ANY", "MATCH", "LITERAL", "PREFIXED"]);
+pub const PERMISSIONS: Names = Names(&["UNKNOWN", "ANY", "DENY", "ALLOW"]);
+pub const OPERATIONS: Names = Names(&[
     "UNKNOWN",
     "ANY",
     "ALL",
@@ -45,12 +45,12 @@ impl Names {
     }
 
     /// The names that an ACL can have. The others occur only in filters.
-    pub(crate) fn concrete(&self) -> Vec<&'static str> {
+    pub fn concrete(&self) -> Vec<&'static str> {
         self.0.iter().copied().filter(|name| !["UNKNOWN", "ANY", "MATCH"].contains(name)).collect()
     }
 
     /// Accepts `DescribeConfigs`, `describe-configs` and `DESCRIBE_CONFIGS` alike.
-    pub(crate) fn parse(&self, word: &str) -> Result<&'static str, String> {
+    pub fn parse(&self, word: &str) -> Result<&'static str, String> {
         let plain = |word: &str| word.trim().replace(['-', '_'], "").to_ascii_uppercase();
         let known = &self.0[1..];
         known
@@ -62,7 +62,7 @@ impl Names {
 }
 
 /// The operations that Kafka checks on a type of resource. An ACL for another operation would have no effect.
-pub(crate) fn supported_operations(resource_type: &str) -> &'static [&'static str] {
+pub fn supported_operations(resource_type: &str) -> &'static [&'static str] {
     match resource_type {
         "TOPIC" => &[
             "ALL",
@@ -94,23 +94,23 @@ pub(crate) fn supported_operations(resource_type: &str) -> &'static [&'static st
 
 /// The resources that an ACL applies to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Pattern {
-    pub(crate) resource_type: &'static str,
-    pub(crate) name: String,
-    pub(crate) pattern_type: &'static str,
+pub struct Pattern {
+    pub resource_type: &'static str,
+    pub name: String,
+    pub pattern_type: &'static str,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Acl {
-    pub(crate) pattern: Pattern,
-    pub(crate) principal: String,
-    pub(crate) host: String,
-    pub(crate) operation: &'static str,
-    pub(crate) permission: &'static str,
+pub struct Acl {
+    pub pattern: Pattern,
+    pub principal: String,
+    pub host: String,
+    pub operation: &'static str,
+    pub permission: &'static str,
 }
 
 /// The ACLs that match one of `patterns`, or all ACLs if there are no patterns.
-pub(crate) async fn list(client: &AdminClient, patterns: &[Pattern]) -> Result<BTreeSet<Acl>, AdminError> {
+pub async fn list(client: &AdminClient, patterns: &[Pattern]) -> Result<BTreeSet<Acl>, AdminError> {
     let any = DescribeAclsRequest::default()
         .with_resource_type_filter(RESOURCE_TYPES.code("ANY"))
         .with_resource_name_filter(None)
@@ -148,7 +148,7 @@ pub(crate) async fn list(client: &AdminClient, patterns: &[Pattern]) -> Result<B
 }
 
 /// Returns a result for each of `acls`.
-pub(crate) async fn create(client: &AdminClient, acls: &[Acl]) -> Result<Vec<ItemResult>, AdminError> {
+pub async fn create(client: &AdminClient, acls: &[Acl]) -> Result<Vec<ItemResult>, AdminError> {
     let creations = acls.iter().map(|it| {
         AclCreation::default()
             .with_resource_type(RESOURCE_TYPES.code(it.pattern.resource_type))
@@ -170,7 +170,7 @@ pub(crate) async fn create(client: &AdminClient, acls: &[Acl]) -> Result<Vec<Ite
 }
 
 /// Deletes exactly this ACL, so that nothing is deleted that the user has not seen.
-pub(crate) async fn delete(client: &AdminClient, acl: &Acl) -> Result<(), AdminError> {
+pub async fn delete(client: &AdminClient, acl: &Acl) -> Result<(), AdminError> {
     let filter = DeleteAclsFilter::default()
         .with_resource_type_filter(RESOURCE_TYPES.code(acl.pattern.resource_type))
         .with_resource_name_filter(Some(text(&acl.pattern.name)))

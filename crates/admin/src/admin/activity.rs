@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 
 use super::{AdminClient, AdminError, KafkaError, Target};
-pub(crate) use crate::schema::messages::describe_node_activity::ConnectedClient;
+pub use crate::schema::messages::describe_node_activity::ConnectedClient;
 use crate::schema::messages::describe_node_activity::{
     DescribeNodeActivityRequest, DescribeNodeActivityResponse, LatencyBucket,
 };
@@ -16,33 +16,33 @@ use crate::types::{Ms, NodeId, TopicPartition};
 
 /// The counters of one broker. Rates and percentiles follow from the difference of two samples.
 #[derive(Clone, Default)]
-pub(crate) struct NodeCounters {
-    pub(crate) taken_at: Ms,
-    pub(crate) bytes_in: u64,
-    pub(crate) bytes_out: u64,
-    pub(crate) records_in: u64,
-    pub(crate) produce_requests: u64,
+pub struct NodeCounters {
+    pub taken_at: Ms,
+    pub bytes_in: u64,
+    pub bytes_out: u64,
+    pub records_in: u64,
+    pub produce_requests: u64,
     /// Those of consumers, without those of followers.
-    pub(crate) fetch_requests: u64,
+    pub fetch_requests: u64,
     /// The connections that are open now.
-    pub(crate) connections: u64,
+    pub connections: u64,
     /// The current lag of the groups that the broker coordinates.
-    pub(crate) lag_records: u64,
-    pub(crate) lag_seconds_max: f64,
+    pub lag_records: u64,
+    pub lag_seconds_max: f64,
     /// The upper bound in microseconds and the count of each bucket that is not empty.
-    pub(crate) produce_latency: Vec<(u64, u64)>,
-    pub(crate) fetch_latency: Vec<(u64, u64)>,
+    pub produce_latency: Vec<(u64, u64)>,
+    pub fetch_latency: Vec<(u64, u64)>,
 }
 
-pub(crate) struct ConnectedClients {
+pub struct ConnectedClients {
     /// All connections that match the filter.
-    pub(crate) total: usize,
+    pub total: usize,
     /// The oldest first.
-    pub(crate) clients: Vec<ConnectedClient>,
+    pub clients: Vec<ConnectedClient>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum GroupOrder {
+pub enum GroupOrder {
     #[default]
     Name,
     /// The largest lag in records first.
@@ -50,51 +50,51 @@ pub(crate) enum GroupOrder {
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct GroupQuery {
+pub struct GroupQuery {
     /// Selects one group.
-    pub(crate) id: Option<String>,
+    pub id: Option<String>,
     /// Case is ignored.
-    pub(crate) name_contains: String,
+    pub name_contains: String,
     /// Selects the groups that subscribe to this topic or have offsets for it, and restricts their lag to it.
-    pub(crate) topic: Option<String>,
-    pub(crate) order: GroupOrder,
-    pub(crate) skip: usize,
-    pub(crate) limit: usize,
+    pub topic: Option<String>,
+    pub order: GroupOrder,
+    pub skip: usize,
+    pub limit: usize,
 }
 
 #[derive(Default)]
-pub(crate) struct GroupPage {
+pub struct GroupPage {
     /// All groups that match the query.
-    pub(crate) total: usize,
-    pub(crate) groups: Vec<GroupRow>,
+    pub total: usize,
+    pub groups: Vec<GroupRow>,
     /// The coordinators whose groups are missing, wholly or in part.
-    pub(crate) failures: Vec<(NodeId, AdminError)>,
+    pub failures: Vec<(NodeId, AdminError)>,
 }
 
-pub(crate) struct GroupRow {
-    pub(crate) id: String,
+pub struct GroupRow {
+    pub id: String,
     /// `consumer`, `classic`, `share` or `streams`.
-    pub(crate) kind: String,
-    pub(crate) protocol_type: String,
-    pub(crate) state: String,
-    pub(crate) is_paused: bool,
+    pub kind: String,
+    pub protocol_type: String,
+    pub state: String,
+    pub is_paused: bool,
     /// True if the user may list the group but not describe it. It has no members, topics or lag here.
-    pub(crate) is_restricted: bool,
-    pub(crate) members: usize,
+    pub is_restricted: bool,
+    pub members: usize,
     pub(crate) coordinator: NodeId,
     /// The first few of `topic_count`.
-    pub(crate) topics: Vec<String>,
-    pub(crate) topic_count: usize,
+    pub topics: Vec<String>,
+    pub topic_count: usize,
     /// `None` if the group has no committed offsets, or a leader did not respond.
-    pub(crate) lag_records: Option<i64>,
-    pub(crate) lag_seconds: Option<f64>,
+    pub lag_records: Option<i64>,
+    pub lag_seconds: Option<f64>,
     /// The partitions that `lag_records` leaves out because they have no committed offset.
-    pub(crate) uncommitted_partitions: usize,
+    pub uncommitted_partitions: usize,
 }
 
 impl AdminClient {
     /// A broker without an HTTP listener counts only bytes and records.
-    pub(crate) async fn node_counters(&self, broker: NodeId) -> Result<NodeCounters, AdminError> {
+    pub async fn node_counters(&self, broker: NodeId) -> Result<NodeCounters, AdminError> {
         let response = self.node_activity(broker, &DescribeNodeActivityRequest::default()).await?;
         let buckets = |buckets: &[LatencyBucket]| {
             buckets.iter().map(|it| (it.upper_bound_us.cast_unsigned(), it.count.cast_unsigned())).collect()
@@ -115,7 +115,7 @@ impl AdminClient {
     }
 
     /// The `limit` oldest connections that have `filter` in one of their texts, ignoring case. A broker returns at most 10,000.
-    pub(crate) async fn connected_clients(
+    pub async fn connected_clients(
         &self,
         broker: NodeId,
         filter: &str,
@@ -136,7 +136,7 @@ impl AdminClient {
     }
 
     /// The bytes in remote storage of the tiered partitions that `broker` leads, of one topic or of all.
-    pub(crate) async fn remote_sizes(
+    pub async fn remote_sizes(
         &self,
         broker: NodeId,
         topic: Option<&str>,
@@ -161,7 +161,7 @@ impl AdminClient {
     }
 
     /// One page of the groups of all coordinators.
-    pub(crate) async fn group_summaries(&self, query: &GroupQuery) -> Result<GroupPage, AdminError> {
+    pub async fn group_summaries(&self, query: &GroupQuery) -> Result<GroupPage, AdminError> {
         // A later page first merges the names, so that only its own groups cost the brokers a timestamp lookup.
         let request = ListGroupSummariesRequest {
             name_contains: query.name_contains.clone(),
@@ -195,7 +195,7 @@ impl AdminClient {
     }
 
     /// Whether each group of these coordinators is paused. A group is missing if that is unknown.
-    pub(crate) async fn pause_states(&self, coordinators: Vec<NodeId>) -> BTreeMap<String, bool> {
+    pub async fn pause_states(&self, coordinators: Vec<NodeId>) -> BTreeMap<String, bool> {
         let request = ListGroupSummariesRequest {
             with_details: true,
             without_lag: true,

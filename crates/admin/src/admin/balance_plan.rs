@@ -26,16 +26,16 @@ pub(crate) enum Placement {
 
 pub(crate) struct PlanBroker {
     /// Brokers in the same rack have the same number.
-    pub(crate) rack: usize,
-    pub(crate) placement: Placement,
+    pub rack: usize,
+    pub placement: Placement,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PlanPartition {
     /// The size of one replica.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// The first replica is the preferred leader.
-    pub(crate) replicas: Vec<usize>,
+    pub replicas: Vec<usize>,
 }
 
 impl PlanPartition {

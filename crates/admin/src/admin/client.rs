@@ -36,7 +36,7 @@ const ADDRESS_BYTES_MAX: usize = 260;
 
 /// Where a request goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Target {
+pub enum Target {
     /// A bootstrap server. Brokers forward admin requests to the controller.
     Any,
     /// The advertised address of this broker.
@@ -44,29 +44,29 @@ pub(crate) enum Target {
 }
 
 /// An open connection, with what the node supports.
-pub(crate) struct Link {
-    pub(crate) connection: Connection,
+pub struct Link {
+    pub connection: Connection,
     replace_at: Option<Instant>,
     pub(crate) address: Address,
-    pub(crate) api_versions: ApiVersionsResponse,
+    pub api_versions: ApiVersionsResponse,
 }
 
 /// Opens connections by other means than bootstrap servers and client settings.
-pub(crate) trait Dialer: Send + Sync {
+pub trait Dialer: Send + Sync {
     fn dial(&self, target: Target) -> BoxFuture<'_, Result<Dialed, AdminError>>;
 }
 
 /// A connection that is authenticated and has not negotiated versions yet.
-pub(crate) struct Dialed {
-    pub(crate) connection: Connection,
+pub struct Dialed {
+    pub connection: Connection,
     /// The address that errors name.
-    pub(crate) address: Address,
-    pub(crate) session_lifetime: Option<Duration>,
+    pub address: Address,
+    pub session_lifetime: Option<Duration>,
 }
 
 /// A client for one command. A broker serves the requests of a connection in turn, so work that runs beside long fetches needs a
 /// client of its own.
-pub(crate) struct AdminClient {
+pub struct AdminClient {
     env: Env,
     connector: Arc<Connector>,
     protocol: SecurityProtocol,
@@ -84,15 +84,15 @@ pub(crate) struct AdminClient {
 
 impl AdminClient {
     /// Precedes the cluster id in the message of `INCONSISTENT_CLUSTER_ID`.
-    pub(crate) const OTHER_CLUSTER: &str = "the source's address now belongs to cluster ";
+    pub const OTHER_CLUSTER: &str = "the source's address now belongs to cluster ";
 
     /// Connects to a bootstrap server.
-    pub(crate) async fn connect(env: &Env, settings: &ClientSettings) -> Result<AdminClient, AdminError> {
+    pub async fn connect(env: &Env, settings: &ClientSettings) -> Result<AdminClient, AdminError> {
         AdminClient::connect_to(env, settings, None).await
     }
 
     /// Connects to the source of a mirror. Every connection must reach `cluster_id`, or else the cluster of the first one.
-    pub(crate) async fn connect_to_source(
+    pub async fn connect_to_source(
         env: &Env,
         settings: &ClientSettings,
         cluster_id: Option<&str>,
@@ -127,7 +127,7 @@ impl AdminClient {
     }
 
     /// A client whose connections `dialer` opens when they are first needed.
-    pub(crate) fn with_dialer(env: &Env, dialer: Box<dyn Dialer>, timeout: Duration) -> AdminClient {
+    pub fn with_dialer(env: &Env, dialer: Box<dyn Dialer>, timeout: Duration) -> AdminClient {
         AdminClient {
             env: env.clone(),
             connector: Arc::new(Connector::new(Arc::clone(&env.net), "", None, None)),
@@ -143,7 +143,7 @@ impl AdminClient {
     }
 
     /// A client with the same login and known brokers, which opens connections of its own.
-    pub(crate) fn sibling(&self) -> AdminClient {
+    pub fn sibling(&self) -> AdminClient {
         AdminClient {
             env: self.env.clone(),
             connector: Arc::clone(&self.connector),
@@ -159,7 +159,7 @@ impl AdminClient {
     }
 
     /// Up to `count` advertised addresses that are valid as bootstrap servers.
-    pub(crate) fn broker_addresses(&self, count: usize) -> Vec<String> {
+    pub fn broker_addresses(&self, count: usize) -> Vec<String> {
         let is_valid = |it: &String| {
             it.len() <= ADDRESS_BYTES_MAX && !it.contains(',') && super::settings::parse_address(it).is_some()
         };
@@ -176,12 +176,12 @@ impl AdminClient {
     }
 
     /// The time on this machine, in milliseconds since the Unix epoch.
-    pub(crate) fn now(&self) -> Ms {
+    pub fn now(&self) -> Ms {
         self.env.clock.now()
     }
 
     /// Sends `request` in the newest of `versions` that the node supports. It is not retried.
-    pub(crate) async fn call<R: Request>(
+    pub async fn call<R: Request>(
         &self,
         target: Target,
         versions: RangeInclusive<i16>,
@@ -233,7 +233,7 @@ impl AdminClient {
     }
 
     /// The version that [`AdminClient::call`] uses, for requests whose fields depend on it.
-    pub(crate) async fn version<R: Request>(
+    pub async fn version<R: Request>(
         &self,
         target: Target,
         versions: RangeInclusive<i16>,
@@ -259,7 +259,7 @@ impl AdminClient {
 
     /// Repeats `attempt` while it fails with a retriable error, until the timeout. It must be safe to repeat, and must look leaders and
     /// coordinators up itself.
-    pub(crate) async fn retrying<T>(
+    pub async fn retrying<T>(
         &self,
         mut attempt: impl AsyncFnMut() -> Result<T, AdminError>,
     ) -> Result<T, AdminError> {
@@ -290,7 +290,7 @@ impl AdminClient {
     }
 
     /// The connection to `target`, which is opened if there is none.
-    pub(crate) async fn link(&self, target: Target) -> Result<Arc<Link>, AdminError> {
+    pub async fn link(&self, target: Target) -> Result<Arc<Link>, AdminError> {
         if let Some(link) = self.links.lock().get(&target).filter(|link| link.is_usable()) {
             return Ok(Arc::clone(link));
         }
@@ -309,7 +309,7 @@ impl AdminClient {
     }
 
     /// Sends the requests for [`Target::Any`] to `broker`, until that connection ends.
-    pub(crate) async fn prefer_broker(&self, broker: NodeId) -> Result<(), AdminError> {
+    pub async fn prefer_broker(&self, broker: NodeId) -> Result<(), AdminError> {
         let link = self.link(Target::Broker(broker)).await?;
         self.links.lock().insert(Target::Any, link);
         Ok(())
@@ -342,7 +342,7 @@ impl AdminClient {
     }
 
     /// Connects [`Target::Any`] to the broker that responds first. False if none responds, or if there is no choice.
-    pub(crate) async fn replace_bootstrap_link(&self) -> bool {
+    pub async fn replace_bootstrap_link(&self) -> bool {
         let known: Vec<Address> = self.brokers.lock().values().cloned().collect();
         if self.dialer.is_some() || (known.len() == 1 && known == self.bootstrap) {
             return false;
@@ -444,7 +444,7 @@ impl AdminClient {
 
 impl Link {
     /// False once the connection is closed, or its SASL session is about to expire.
-    pub(crate) fn is_usable(&self) -> bool {
+    pub fn is_usable(&self) -> bool {
         !self.connection.is_closed() && self.replace_at.is_none_or(|at| Instant::now() < at)
     }
 

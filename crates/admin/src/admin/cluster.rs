@@ -18,25 +18,25 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The endpoint types of DescribeCluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum EndpointType {
+pub enum EndpointType {
     Broker = 1,
     Controller = 2,
 }
 
-pub(crate) struct ClusterNode {
-    pub(crate) id: NodeId,
-    pub(crate) address: Address,
-    pub(crate) rack: Option<String>,
-    pub(crate) is_fenced: bool,
+pub struct ClusterNode {
+    pub id: NodeId,
+    pub address: Address,
+    pub rack: Option<String>,
+    pub is_fenced: bool,
 }
 
-pub(crate) struct ClusterDescription {
-    pub(crate) id: String,
+pub struct ClusterDescription {
+    pub id: String,
     /// Sorted by id. Brokers older than Kafka 4.0 do not report fenced brokers.
-    pub(crate) nodes: Vec<ClusterNode>,
+    pub nodes: Vec<ClusterNode>,
 }
 
-pub(crate) async fn describe(
+pub async fn describe(
     client: &AdminClient,
     endpoint_type: EndpointType,
 ) -> Result<ClusterDescription, AdminError> {
@@ -70,21 +70,21 @@ pub(crate) async fn remote_storage_problem(
     Ok(problem.map(|problem| String::from_utf8_lossy(problem).into_owned()))
 }
 
-pub(crate) async fn unregister(client: &AdminClient, broker: NodeId) -> Result<(), AdminError> {
+pub async fn unregister(client: &AdminClient, broker: NodeId) -> Result<(), AdminError> {
     let request = UnregisterBrokerRequest::default().with_broker_id(broker.into());
     let response = client.call(Target::Any, 0..=0, &request).await?;
     Ok(KafkaError::check(response.error_code, response.error_message.as_deref())?)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum QuorumRole {
+pub enum QuorumRole {
     Leader,
     Follower,
     Observer,
 }
 
 impl QuorumRole {
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             QuorumRole::Leader => "Leader",
             QuorumRole::Follower => "Follower",
@@ -93,37 +93,37 @@ impl QuorumRole {
     }
 }
 
-pub(crate) struct QuorumReplica {
-    pub(crate) id: NodeId,
-    pub(crate) role: QuorumRole,
-    pub(crate) directory_id: Uuid,
-    pub(crate) log_end_offset: Offset,
+pub struct QuorumReplica {
+    pub id: NodeId,
+    pub role: QuorumRole,
+    pub directory_id: Uuid,
+    pub log_end_offset: Offset,
     /// The number of records behind the leader.
-    pub(crate) lag: i64,
+    pub lag: i64,
     /// This time and the next are -1 if unknown.
-    pub(crate) last_fetch: Ms,
-    pub(crate) last_caught_up: Ms,
-    pub(crate) endpoints: Vec<String>,
+    pub last_fetch: Ms,
+    pub last_caught_up: Ms,
+    pub endpoints: Vec<String>,
 }
 
-pub(crate) struct Quorum {
-    pub(crate) leader: NodeId,
-    pub(crate) epoch: i32,
-    pub(crate) high_watermark: Offset,
+pub struct Quorum {
+    pub leader: NodeId,
+    pub epoch: i32,
+    pub high_watermark: Offset,
     /// The voters, then the observers.
-    pub(crate) replicas: Vec<QuorumReplica>,
+    pub replicas: Vec<QuorumReplica>,
 }
 
 impl Quorum {
     /// The time since `replica` last had all of the leader's records, by the leader's clock.
-    pub(crate) fn lag_ms(&self, replica: &QuorumReplica) -> Option<Ms> {
+    pub fn lag_ms(&self, replica: &QuorumReplica) -> Option<Ms> {
         let leader = self.replicas.iter().find(|it| it.role == QuorumRole::Leader)?;
         (leader.last_caught_up >= 0 && replica.last_caught_up >= 0)
             .then(|| leader.last_caught_up - replica.last_caught_up)
     }
 }
 
-pub(crate) async fn quorum(client: &AdminClient) -> Result<Quorum, AdminError> {
+pub async fn quorum(client: &AdminClient) -> Result<Quorum, AdminError> {
     let topic = TopicData::default()
         .with_topic_name(text("__cluster_metadata").into())
         .with_partitions(vec![PartitionData::default()]);
@@ -172,7 +172,7 @@ pub(crate) async fn quorum(client: &AdminClient) -> Result<Quorum, AdminError> {
 }
 
 /// The address of the active controller, from a client that is connected to any controller. Controllers do not forward requests.
-pub(crate) async fn active_controller(client: &AdminClient) -> Result<Address, AdminError> {
+pub async fn active_controller(client: &AdminClient) -> Result<Address, AdminError> {
     let request = DescribeClusterRequest::default().with_endpoint_type(EndpointType::Controller as i8);
     let response = client.call(Target::Any, 1..=2, &request).await?;
     KafkaError::check(response.error_code, response.error_message.as_deref())?;

@@ -12,7 +12,7 @@ use crate::types::ErrorCode;
 
 /// The resource types of DescribeConfigs. The broker with the empty name holds the defaults of all brokers.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ConfigKind {
+pub enum ConfigKind {
     Topic = 2,
     Broker = 4,
     BrokerLogger = 8,
@@ -21,30 +21,30 @@ pub(crate) enum ConfigKind {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum ConfigOperation {
+pub enum ConfigOperation {
     Set = 0,
     Delete = 1,
     Append = 2,
     Subtract = 3,
 }
 
-pub(crate) struct ConfigChange {
-    pub(crate) key: String,
-    pub(crate) operation: ConfigOperation,
-    pub(crate) value: Option<String>,
+pub struct ConfigChange {
+    pub key: String,
+    pub operation: ConfigOperation,
+    pub value: Option<String>,
 }
 
-pub(crate) struct ConfigEntry {
-    pub(crate) key: String,
+pub struct ConfigEntry {
+    pub key: String,
     /// Brokers omit the value if it is sensitive.
-    pub(crate) value: Option<String>,
-    pub(crate) source: &'static str,
-    pub(crate) is_sensitive: bool,
-    pub(crate) is_read_only: bool,
+    pub value: Option<String>,
+    pub source: &'static str,
+    pub is_sensitive: bool,
+    pub is_read_only: bool,
     /// True if the value is set on the resource itself instead of inherited.
-    pub(crate) is_override: bool,
+    pub is_override: bool,
     /// The source, key and value of each setting that applies, in order of precedence.
-    pub(crate) synonyms: Vec<(&'static str, String, Option<String>)>,
+    pub synonyms: Vec<(&'static str, String, Option<String>)>,
 }
 
 fn source_name(source: i8) -> &'static str {
@@ -86,7 +86,7 @@ impl ConfigKind {
 }
 
 /// The names of all resources of a kind, in order.
-pub(crate) async fn names(client: &AdminClient, kind: ConfigKind) -> Result<Vec<String>, AdminError> {
+pub async fn names(client: &AdminClient, kind: ConfigKind) -> Result<Vec<String>, AdminError> {
     Ok(match kind {
         ConfigKind::Topic => {
             super::topics::describe(client, None).await?.into_iter().map(|it| it.name).collect()
@@ -106,12 +106,12 @@ pub(crate) async fn names(client: &AdminClient, kind: ConfigKind) -> Result<Vec<
     })
 }
 
-pub(crate) fn value<'a>(entries: &'a [ConfigEntry], key: &str) -> Option<&'a str> {
+pub fn value<'a>(entries: &'a [ConfigEntry], key: &str) -> Option<&'a str> {
     entries.iter().find(|entry| entry.key == key)?.value.as_deref()
 }
 
 /// The entries of each of `names`, ordered by key.
-pub(crate) async fn describe(
+pub async fn describe(
     client: &AdminClient,
     kind: ConfigKind,
     names: &[String],
@@ -160,7 +160,7 @@ pub(crate) async fn describe(
 }
 
 /// Applies all of `changes` to one resource, or none of them.
-pub(crate) async fn alter(
+pub async fn alter(
     client: &AdminClient,
     kind: ConfigKind,
     name: &str,

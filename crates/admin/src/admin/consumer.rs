@@ -23,7 +23,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Where reading starts in a partition that has no committed offset.
 #[derive(Clone, Copy, Default)]
-pub(crate) enum Start {
+pub enum Start {
     Beginning,
     #[default]
     End,
@@ -33,33 +33,33 @@ pub(crate) enum Start {
 }
 
 #[derive(Default)]
-pub(crate) struct ConsumerOptions {
-    pub(crate) topics: Vec<String>,
+pub struct ConsumerOptions {
+    pub topics: Vec<String>,
     /// Selects the topics in place of `topics`.
-    pub(crate) pattern: Option<Regex>,
+    pub pattern: Option<Regex>,
     /// A missing topic is no error: the broker may create it, and the consumer waits for it.
-    pub(crate) awaits_topics: bool,
+    pub awaits_topics: bool,
     /// All partitions if empty.
-    pub(crate) partitions: Vec<PartitionIndex>,
-    pub(crate) group: Option<String>,
-    pub(crate) skips_commits: bool,
-    pub(crate) start: Start,
-    pub(crate) read_committed: bool,
-    pub(crate) max_records: Option<u64>,
+    pub partitions: Vec<PartitionIndex>,
+    pub group: Option<String>,
+    pub skips_commits: bool,
+    pub start: Start,
+    pub read_committed: bool,
+    pub max_records: Option<u64>,
     /// Stops at the end offsets that the partitions had when they were assigned.
-    pub(crate) until_end: bool,
-    pub(crate) idle_timeout: Option<Duration>,
+    pub until_end: bool,
+    pub idle_timeout: Option<Duration>,
     /// The sink receives a record only once this can decode it.
-    pub(crate) decoder: Option<Box<dyn Decoder>>,
+    pub decoder: Option<Box<dyn Decoder>>,
 }
 
-pub(crate) trait RecordSink {
+pub trait RecordSink {
     fn write(&mut self, partition: &TopicPartition, record: &StoredRecord<'_>) -> io::Result<()>;
     fn flush(&mut self) -> io::Result<()>;
     fn warn(&mut self, text: &str);
 }
 
-pub(crate) struct Consumer<'a> {
+pub struct Consumer<'a> {
     client: &'a AdminClient,
     options: &'a ConsumerOptions,
     sink: &'a mut dyn RecordSink,
@@ -77,7 +77,7 @@ pub(crate) struct Consumer<'a> {
 }
 
 impl<'a> Consumer<'a> {
-    pub(crate) fn new(
+    pub fn new(
         client: &'a AdminClient,
         options: &'a ConsumerOptions,
         sink: &'a mut dyn RecordSink,
@@ -99,7 +99,7 @@ impl<'a> Consumer<'a> {
     }
 
     /// Reads until a limit of the options is reached. The future may be dropped at any time; [`Consumer::close`] follows either way.
-    pub(crate) async fn run(&mut self) -> Result<(), AdminError> {
+    pub async fn run(&mut self) -> Result<(), AdminError> {
         let subscribed = self.refresh(true).await?;
         self.assign(subscribed, self.options.start).await?;
         let timeout = Duration::from_millis(self.client.timeout_ms() as u64);
@@ -133,12 +133,12 @@ impl<'a> Consumer<'a> {
     }
 
     /// The number of records that the sink has received.
-    pub(crate) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.count
     }
 
     /// Commits the positions and leaves the group.
-    pub(crate) async fn close(&mut self) -> Result<(), AdminError> {
+    pub async fn close(&mut self) -> Result<(), AdminError> {
         let result = self.commit().await;
         if let Some(member) = &mut self.member {
             member.leave().await;

@@ -15,19 +15,19 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLICY: &str = "cleanup.policy";
 
 /// The values that a setting has on the brokers, which may differ. `None` is a value that is unknown.
-pub(crate) type BrokerValues = BTreeSet<Option<String>>;
+pub type BrokerValues = BTreeSet<Option<String>>;
 
 /// The consequence for each key whose change can delete records.
 pub(crate) type Losses = BTreeMap<String, &'static str>;
 
 /// Checks changes against a cluster. It describes the brokers at most once, and only if an inherited value matters.
-pub(crate) struct LossCheck<'a> {
+pub struct LossCheck<'a> {
     client: &'a AdminClient,
     brokers: Option<Vec<Vec<ConfigEntry>>>,
 }
 
 impl<'a> LossCheck<'a> {
-    pub(crate) fn new(client: &'a AdminClient) -> Self {
+    pub fn new(client: &'a AdminClient) -> Self {
         LossCheck { client, brokers: None }
     }
 
@@ -41,12 +41,7 @@ impl<'a> LossCheck<'a> {
     }
 
     /// Checks the changes of any resource.
-    pub(crate) async fn resource(
-        &mut self,
-        kind: ConfigKind,
-        name: &str,
-        changes: &[ConfigChange],
-    ) -> Losses {
+    pub async fn resource(&mut self, kind: ConfigKind, name: &str, changes: &[ConfigChange]) -> Losses {
         match kind {
             ConfigKind::Topic if changes.iter().any(|it| is_risky(&it.key, it)) => {
                 let entries = describe(self.client, kind, name.to_owned()).await;
@@ -135,7 +130,7 @@ fn broker_losses(brokers: &[Vec<ConfigEntry>], changes: &[ConfigChange]) -> Loss
 
 /// What a topic without an override inherits from brokers with these settings, in the unit of the topic key. The topic's own synonyms
 /// do not tell, because they omit keys such as `log.retention.hours`.
-pub(crate) fn inherited(key: &str, brokers: &[Vec<ConfigEntry>]) -> BrokerValues {
+pub fn inherited(key: &str, brokers: &[Vec<ConfigEntry>]) -> BrokerValues {
     if broker_synonyms(key).is_empty() {
         return BrokerValues::from([property(key).and_then(|it| it.default_text()).map(str::to_owned)]);
     }
@@ -151,7 +146,7 @@ pub(crate) fn inherited(key: &str, brokers: &[Vec<ConfigEntry>]) -> BrokerValues
 }
 
 /// The [`consequence`] of the first pair of values that has one.
-pub(crate) fn on_any_broker(
+pub fn on_any_broker(
     key: &str,
     old: &BrokerValues,
     new: &BrokerValues,
@@ -163,7 +158,7 @@ pub(crate) fn on_any_broker(
 
 /// What is lost if `key` changes from `old` to `new` on a topic with this `cleanup.policy`. `None` stands for a value that is unknown,
 /// and the worst is assumed of it.
-pub(crate) fn consequence(
+pub fn consequence(
     key: &str,
     old: Option<&str>,
     new: Option<&str>,

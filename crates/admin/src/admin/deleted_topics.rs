@@ -12,35 +12,35 @@ use crate::types::{Ms, TopicId};
 /// The most hanging transactions that get a note each.
 const HANGING_NOTES_MAX: usize = 10;
 
-pub(crate) struct DeletedTopic {
-    pub(crate) name: String,
-    pub(crate) id: TopicId,
-    pub(crate) partition_count: i32,
-    pub(crate) replication_factor: i32,
-    pub(crate) deleted_at_ms: Ms,
-    pub(crate) expires_at_ms: Ms,
+pub struct DeletedTopic {
+    pub name: String,
+    pub id: TopicId,
+    pub partition_count: i32,
+    pub replication_factor: i32,
+    pub deleted_at_ms: Ms,
+    pub expires_at_ms: Ms,
 }
 
 #[derive(Default)]
-pub(crate) struct RestoreOptions {
+pub struct RestoreOptions {
     /// Chooses among several deleted topics with one name.
-    pub(crate) id: Option<TopicId>,
-    pub(crate) new_name: Option<String>,
+    pub id: Option<TopicId>,
+    pub new_name: Option<String>,
     /// Replaces the topic's `retention.ms`.
-    pub(crate) retention_ms: Option<Ms>,
-    pub(crate) dry_run: bool,
+    pub retention_ms: Option<Ms>,
+    pub dry_run: bool,
 }
 
-pub(crate) struct RestoredTopic {
-    pub(crate) name: String,
-    pub(crate) id: TopicId,
-    pub(crate) partition_count: i32,
+pub struct RestoredTopic {
+    pub name: String,
+    pub id: TopicId,
+    pub partition_count: i32,
     /// The age at which its records are deleted; -1 if they never are.
     pub(crate) retention_ms: Ms,
 }
 
 /// The deleted topics of one name, or all, by name and then newest first.
-pub(crate) async fn list(client: &AdminClient, name: Option<&str>) -> Result<Vec<DeletedTopic>, AdminError> {
+pub async fn list(client: &AdminClient, name: Option<&str>) -> Result<Vec<DeletedTopic>, AdminError> {
     let request = ListDeletedTopicsRequest { name: name.unwrap_or_default().to_owned() };
     let response = client.call_private(Target::Any, &request).await?;
     KafkaError::check(response.error_code, None)?;
@@ -55,7 +55,7 @@ pub(crate) async fn list(client: &AdminClient, name: Option<&str>) -> Result<Vec
     Ok(topics.collect())
 }
 
-pub(crate) async fn restore(
+pub async fn restore(
     client: &AdminClient,
     name: &str,
     options: &RestoreOptions,
@@ -76,7 +76,7 @@ pub(crate) async fn restore(
 }
 
 /// Deletes a deleted topic permanently, and returns its id.
-pub(crate) async fn purge(
+pub async fn purge(
     client: &AdminClient,
     name: &str,
     id: Option<TopicId>,
@@ -106,7 +106,7 @@ async fn send(
 }
 
 /// What the operator must know after a restore, one sentence or two for each fact.
-pub(crate) async fn restore_notes(client: &AdminClient, topic: &RestoredTopic) -> Vec<String> {
+pub async fn restore_notes(client: &AdminClient, topic: &RestoredTopic) -> Vec<String> {
     let mut notes = vec![
         "The groups' committed offsets were deleted with the topic. Consumers start at auto.offset.reset unless you reset their offsets"
             .to_owned(),

@@ -13,13 +13,13 @@ use crate::types::{ErrorCode, TopicPartition};
 
 /// The election types of ElectLeaders.
 #[derive(Clone, Copy)]
-pub(crate) enum ElectionType {
+pub enum ElectionType {
     Preferred = 0,
     Unclean = 1,
 }
 
 impl ElectionType {
-    pub(crate) fn is_needed(self, state: &PartitionState) -> bool {
+    pub fn is_needed(self, state: &PartitionState) -> bool {
         match self {
             ElectionType::Preferred => state.replicas.first() != Some(&state.leader),
             ElectionType::Unclean => state.leader < 0,
@@ -28,7 +28,7 @@ impl ElectionType {
 }
 
 /// Returns true for each partition that got a new leader, and false for each that needed no election.
-pub(crate) async fn elect(
+pub async fn elect(
     client: &AdminClient,
     election: ElectionType,
     partitions: &[&TopicPartition],

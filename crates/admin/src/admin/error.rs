@@ -4,18 +4,18 @@ use crate::types::ErrorCode;
 
 /// An error that a broker returned for a request or for one of its items.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct KafkaError {
-    pub(crate) code: ErrorCode,
-    pub(crate) message: Option<String>,
+pub struct KafkaError {
+    pub code: ErrorCode,
+    pub message: Option<String>,
 }
 
 impl KafkaError {
-    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> KafkaError {
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> KafkaError {
         KafkaError { code, message: Some(message.into()) }
     }
 
     /// Turns the error fields of a response into a result.
-    pub(crate) fn check(code: i16, message: Option<&str>) -> Result<(), KafkaError> {
+    pub fn check(code: i16, message: Option<&str>) -> Result<(), KafkaError> {
         let message = message.filter(|text| !text.is_empty()).map(str::to_owned);
         if code == 0 { Ok(()) } else { Err(KafkaError { code: ErrorCode::from_answer(code), message }) }
     }
@@ -62,7 +62,7 @@ impl std::error::Error for KafkaError {}
 
 /// Why a command failed as a whole.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum AdminError {
+pub enum AdminError {
     #[error(transparent)]
     Kafka(#[from] KafkaError),
     /// No connection could be opened, so nothing was sent.
@@ -80,7 +80,7 @@ pub(crate) enum AdminError {
 
 impl AdminError {
     /// True if the same request may succeed later, or at another broker.
-    pub(crate) fn is_retriable(&self) -> bool {
+    pub fn is_retriable(&self) -> bool {
         match self {
             AdminError::Kafka(error) => error.code.is_retriable() && !is_missing(error.code),
             AdminError::Unreachable(_) | AdminError::Disconnected(_) => true,

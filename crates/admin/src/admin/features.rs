@@ -8,30 +8,27 @@ use crate::schema::api::{ApiVersionsRequest, UpdateFeaturesRequest};
 use crate::schema::text;
 
 /// Levels by feature name.
-pub(crate) type FeatureLevels = BTreeMap<String, i16>;
+pub type FeatureLevels = BTreeMap<String, i16>;
 
-pub(crate) struct Feature {
-    pub(crate) name: String,
+pub struct Feature {
+    pub name: String,
     /// The finalized level of the cluster.
-    pub(crate) level: i16,
+    pub level: i16,
     /// This level and the next are the range that the responding node supports.
-    pub(crate) min: i16,
-    pub(crate) max: i16,
+    pub min: i16,
+    pub max: i16,
 }
 
 /// The upgrade types of UpdateFeatures.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum UpgradeType {
+pub enum UpgradeType {
     Upgrade = 1,
     SafeDowngrade = 2,
     UnsafeDowngrade = 3,
 }
 
 /// The features in the order of their names, and the epoch of the finalized levels, which is -1 if unknown.
-pub(crate) async fn describe(
-    client: &AdminClient,
-    target: Target,
-) -> Result<(Vec<Feature>, i64), AdminError> {
+pub async fn describe(client: &AdminClient, target: Target) -> Result<(Vec<Feature>, i64), AdminError> {
     let request = ApiVersionsRequest {
         client_software_name: text("ottla"),
         client_software_version: text(env!("CARGO_PKG_VERSION")),
@@ -55,7 +52,7 @@ pub(crate) async fn describe(
 }
 
 /// Sets all of `levels` or none. Only Kafka before 4.0 can apply some and reject others.
-pub(crate) async fn update(
+pub async fn update(
     client: &AdminClient,
     levels: &FeatureLevels,
     upgrade_type: UpgradeType,

@@ -9,7 +9,8 @@ use kafka_protocol::protocol::Request;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::activity::{GroupActivity, GroupControl, Member, Rebalance, activity};
+pub use self::activity::{GroupActivity, GroupControl, activity};
+pub(crate) use self::activity::{Member, Rebalance};
 use super::group_offsets::{self, ResetTo};
 use super::groups::Group;
 use super::items::{ItemResult, Partition, by_topic};
@@ -22,46 +23,42 @@ use crate::telemetry::text::counted;
 use crate::types::ErrorCode;
 
 /// How long members get to revoke their partitions by default.
-pub(crate) const REVOKE_TIMEOUT: Duration = Duration::from_secs(60);
+pub const REVOKE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MEMBERS_NAMED_MAX: usize = 5;
 const WARNINGS_MAX: usize = 20;
 
 /// The result of a pause or a resume.
-pub(crate) struct ControlResult {
+pub struct ControlResult {
     /// False if the group was in that state already.
-    pub(crate) has_changed: bool,
-    pub(crate) warnings: Vec<String>,
+    pub has_changed: bool,
+    pub warnings: Vec<String>,
 }
 
-pub(crate) struct SeekResult {
+pub struct SeekResult {
     /// The previous and the new offset of each partition. None has an error.
-    pub(crate) plan: BTreeMap<Partition, (Option<i64>, ItemResult<i64>)>,
+    pub plan: BTreeMap<Partition, (Option<i64>, ItemResult<i64>)>,
     /// True if the group was paused, and still is.
-    pub(crate) is_paused: bool,
-    pub(crate) warnings: Vec<String>,
+    pub is_paused: bool,
+    pub warnings: Vec<String>,
 }
 
 /// One pause or seek. If it is dropped halfway, the coordinator resumes the group after a while.
-pub(crate) struct GroupOperation<'a> {
+pub struct GroupOperation<'a> {
     client: &'a AdminClient,
     group: &'a str,
     token: i64,
-    pub(crate) was_paused: bool,
+    pub was_paused: bool,
     warnings: Mutex<Vec<OffsetWarning>>,
 }
 
 /// Fails with the reason if the group cannot be steered, or the user may not move its offsets in `partitions`. It changes nothing.
-pub(crate) async fn check(
-    client: &AdminClient,
-    group: &str,
-    partitions: &[Partition],
-) -> Result<(), AdminError> {
+pub async fn check(client: &AdminClient, group: &str, partitions: &[Partition]) -> Result<(), AdminError> {
     GroupOperation::prepare(client, group, partitions).await.map(drop)
 }
 
 /// Returns once no member owns a partition.
-pub(crate) async fn pause(
+pub async fn pause(
     client: &AdminClient,
     group: &str,
     timeout: Duration,
@@ -74,14 +71,14 @@ pub(crate) async fn pause(
 }
 
 /// Ends a pause, or cancels an unfinished pause or seek.
-pub(crate) async fn resume(client: &AdminClient, group: &str) -> Result<ControlResult, AdminError> {
+pub async fn resume(client: &AdminClient, group: &str) -> Result<ControlResult, AdminError> {
     let operation = GroupOperation { client, group, token: 0, was_paused: false, warnings: Mutex::default() };
     let has_changed = operation.send(ControlAction::Resume, &[]).await?.was_paused;
     Ok(ControlResult { has_changed, warnings: operation.warnings() })
 }
 
 /// Moves the offsets of all `targets` or of none.
-pub(crate) async fn seek(
+pub async fn seek(
     client: &AdminClient,
     group: &Group,
     targets: &BTreeMap<Partition, ResetTo>,
@@ -93,7 +90,7 @@ pub(crate) async fn seek(
 
 impl<'a> GroupOperation<'a> {
     /// See [`check`].
-    pub(crate) async fn prepare(
+    pub async fn prepare(
         client: &'a AdminClient,
         group: &'a str,
         partitions: &[Partition],
@@ -106,7 +103,7 @@ impl<'a> GroupOperation<'a> {
         Ok(GroupOperation { token, was_paused, ..operation })
     }
 
-    pub(crate) async fn pause(&self, timeout: Duration) -> Result<(), AdminError> {
+    pub async fn pause(&self, timeout: Duration) -> Result<(), AdminError> {
         let steps = async {
             self.send(ControlAction::Hold, &[]).await?;
             self.send_until_revoked(ControlAction::Pause, &[], timeout).await
@@ -115,7 +112,7 @@ impl<'a> GroupOperation<'a> {
     }
 
     /// The new offsets are computed after the members' last commits, so a shift is relative to where they stopped.
-    pub(crate) async fn seek(
+    pub async fn seek(
         &self,
         group: &Group,
         targets: &BTreeMap<Partition, ResetTo>,
@@ -142,7 +139,7 @@ impl<'a> GroupOperation<'a> {
     }
 
     /// Names the partitions that the steps so far have moved to their log start offset.
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<String> {
         let warnings = self.warnings.lock();
         let omitted = warnings.len().saturating_sub(WARNINGS_MAX);
         let rest = (omitted > 0).then(|| {
@@ -152,7 +149,7 @@ impl<'a> GroupOperation<'a> {
     }
 
     /// Gives the partitions back, unless the operation has taken effect.
-    pub(crate) async fn cancel(&self) -> Result<(), AdminError> {
+    pub async fn cancel(&self) -> Result<(), AdminError> {
         self.send(ControlAction::Cancel, &[]).await.map(drop)
     }
 
@@ -219,7 +216,7 @@ impl<'a> GroupOperation<'a> {
 }
 
 /// The new offsets of a plan. It fails if a partition has none, because a seek moves all partitions or none.
-pub(crate) fn new_offsets(
+pub fn new_offsets(
     plan: &BTreeMap<Partition, (Option<i64>, ItemResult<i64>)>,
 ) -> Result<BTreeMap<Partition, i64>, AdminError> {
     let offsets = plan.iter().map(|(partition @ (topic, index), (_, new))| match new {

@@ -22,16 +22,16 @@ use crate::types::ErrorCode;
 
 /// How far a group has consumed one partition.
 #[derive(Default)]
-pub(crate) struct Position<'a> {
-    pub(crate) offset: Option<i64>,
-    pub(crate) end_offset: Option<i64>,
-    pub(crate) lag: Option<i64>,
-    pub(crate) member: Option<&'a GroupMember>,
-    pub(crate) error: Option<KafkaError>,
+pub struct Position<'a> {
+    pub offset: Option<i64>,
+    pub end_offset: Option<i64>,
+    pub lag: Option<i64>,
+    pub member: Option<&'a GroupMember>,
+    pub error: Option<KafkaError>,
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum ResetTo {
+pub enum ResetTo {
     Earliest,
     Latest,
     Current,
@@ -55,7 +55,7 @@ fn settled(results: PartitionResults<()>) -> Result<PartitionResults<()>, AdminE
 }
 
 /// The partitions in which the group has an offset. Only the coordinator of a share group reports a lag with it.
-pub(crate) async fn committed<'a>(
+pub async fn committed<'a>(
     client: &AdminClient,
     group: &Group,
 ) -> Result<BTreeMap<Partition, Position<'a>>, AdminError> {
@@ -95,7 +95,7 @@ pub(crate) async fn committed<'a>(
 }
 
 /// The offset, lag and member of each partition that has an offset or is assigned.
-pub(crate) async fn positions<'a>(
+pub async fn positions<'a>(
     client: &AdminClient,
     group: &'a Group,
 ) -> Result<BTreeMap<Partition, Position<'a>>, AdminError> {
@@ -120,7 +120,7 @@ pub(crate) async fn positions<'a>(
 }
 
 /// Counts the partitions of the group's topics that have no committed offset. `positions` lacks those that are also unassigned.
-pub(crate) async fn count_uncommitted(
+pub async fn count_uncommitted(
     client: &AdminClient,
     positions: &BTreeMap<Partition, Position<'_>>,
 ) -> Result<usize, AdminError> {
@@ -136,7 +136,7 @@ pub(crate) async fn count_uncommitted(
 }
 
 /// Describes a group whose offsets are to be reset. It must have no members. A group that does not exist is created by the reset.
-pub(crate) async fn inactive_group(client: &AdminClient, id: &str) -> Result<Group, AdminError> {
+pub async fn inactive_group(client: &AdminClient, id: &str) -> Result<Group, AdminError> {
     let group = groups::describe(client, id).await;
     if has_code(&group, ErrorCode::GroupIdNotFound) {
         return Ok(Group { id: id.to_owned(), ..Group::default() });
@@ -153,7 +153,7 @@ pub(crate) async fn inactive_group(client: &AdminClient, id: &str) -> Result<Gro
 }
 
 /// The current and the new offset of each partition. New offsets are limited to the range that the log has.
-pub(crate) async fn plan_reset(
+pub async fn plan_reset(
     client: &AdminClient,
     group: &Group,
     targets: &BTreeMap<Partition, ResetTo>,
@@ -197,7 +197,7 @@ pub(crate) async fn plan_reset(
     Ok(plan.collect())
 }
 
-pub(crate) async fn commit(
+pub async fn commit(
     client: &AdminClient,
     group: &Group,
     offsets: &BTreeMap<Partition, i64>,
@@ -260,7 +260,7 @@ pub(crate) async fn commit(
 }
 
 /// Deletes offsets. The protocol deletes those of a share group by topic, so `partitions` must then cover whole topics.
-pub(crate) async fn delete(
+pub async fn delete(
     client: &AdminClient,
     group: &Group,
     partitions: &[Partition],

@@ -17,7 +17,7 @@ use crate::telemetry::text::counted;
 use crate::types::{ErrorCode, NodeId};
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum GroupType {
+pub enum GroupType {
     #[default]
     Classic,
     Consumer,
@@ -26,7 +26,7 @@ pub(crate) enum GroupType {
 }
 
 impl GroupType {
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             GroupType::Classic => "classic",
             GroupType::Consumer => "consumer",
@@ -36,35 +36,35 @@ impl GroupType {
     }
 }
 
-pub(crate) struct GroupListing {
-    pub(crate) id: String,
+pub struct GroupListing {
+    pub id: String,
     /// The type in lower case. It is a string because a newer broker may have more types.
-    pub(crate) group_type: String,
-    pub(crate) protocol: String,
-    pub(crate) state: String,
-    pub(crate) coordinator: NodeId,
+    pub group_type: String,
+    pub protocol: String,
+    pub state: String,
+    pub coordinator: NodeId,
 }
 
 #[derive(Default)]
-pub(crate) struct Group {
-    pub(crate) id: String,
-    pub(crate) group_type: GroupType,
-    pub(crate) state: String,
-    pub(crate) assignor: String,
-    pub(crate) coordinator: NodeId,
-    pub(crate) members: Vec<GroupMember>,
+pub struct Group {
+    pub id: String,
+    pub group_type: GroupType,
+    pub state: String,
+    pub assignor: String,
+    pub coordinator: NodeId,
+    pub members: Vec<GroupMember>,
     /// Such as `consumer` or `connect`. Only a classic group that has had members has one.
-    pub(crate) protocol_type: String,
+    pub protocol_type: String,
     /// The topics that members name. A classic group reports them only while it is stable.
-    pub(crate) subscribed_topics: BTreeSet<String>,
+    pub subscribed_topics: BTreeSet<String>,
 }
 
-pub(crate) struct GroupMember {
-    pub(crate) id: String,
-    pub(crate) instance_id: Option<String>,
-    pub(crate) client_id: String,
-    pub(crate) host: String,
-    pub(crate) assignment: Vec<Partition>,
+pub struct GroupMember {
+    pub id: String,
+    pub instance_id: Option<String>,
+    pub client_id: String,
+    pub host: String,
+    pub assignment: Vec<Partition>,
 }
 
 impl GroupMember {
@@ -91,7 +91,7 @@ impl GroupMember {
 }
 
 /// The groups of all coordinators, ordered by id.
-pub(crate) async fn list(client: &AdminClient) -> Result<Vec<GroupListing>, AdminError> {
+pub async fn list(client: &AdminClient) -> Result<Vec<GroupListing>, AdminError> {
     let attempts = client.retrying(async || {
         let mut groups = Vec::new();
         for coordinator in client.broker_ids().await? {
@@ -117,7 +117,7 @@ pub(crate) async fn list(client: &AdminClient) -> Result<Vec<GroupListing>, Admi
 }
 
 /// Describes a group of any type. Each type has its own request, which reports groups of other types as not found.
-pub(crate) async fn describe(client: &AdminClient, id: &str) -> Result<Group, AdminError> {
+pub async fn describe(client: &AdminClient, id: &str) -> Result<Group, AdminError> {
     let attempts = client.retrying(async || {
         let coordinator = client.coordinator(CoordinatorKind::Group, id).await?;
         for group_type in [GroupType::Consumer, GroupType::Classic, GroupType::Share, GroupType::Streams] {
@@ -136,7 +136,7 @@ pub(crate) async fn describe(client: &AdminClient, id: &str) -> Result<Group, Ad
 }
 
 /// The sentence that accompanies a total lag if some partitions have no committed offset.
-pub(crate) fn lag_caveat(uncommitted: usize) -> Option<String> {
+pub fn lag_caveat(uncommitted: usize) -> Option<String> {
     (uncommitted > 0).then(|| {
         format!("The lag leaves out {} without a committed offset.", counted(uncommitted, "partition"))
     })
@@ -272,7 +272,7 @@ async fn load(client: &AdminClient, group: &mut Group) -> Result<(), AdminError>
 }
 
 /// Every version of the subscription begins with the fields of version 0.
-pub(crate) fn classic_subscription(mut bytes: Bytes) -> Option<Vec<String>> {
+pub fn classic_subscription(mut bytes: Bytes) -> Option<Vec<String>> {
     bytes.try_get_i16().ok()?;
     Some(ConsumerProtocolSubscription::decode(&mut bytes, 0).ok()?.topics)
 }
@@ -290,7 +290,7 @@ fn classic_assignment(mut bytes: Bytes) -> Option<Vec<Partition>> {
     )
 }
 
-pub(crate) async fn delete(client: &AdminClient, id: &str) -> Result<(), AdminError> {
+pub async fn delete(client: &AdminClient, id: &str) -> Result<(), AdminError> {
     let request = DeleteGroupsRequest { groups_names: vec![text(id).into()] };
     let attempts = client.retrying(async || {
         let coordinator = client.coordinator(CoordinatorKind::Group, id).await?;

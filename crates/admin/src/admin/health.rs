@@ -3,42 +3,40 @@
 //! A client (`gather`) or a node (`monitoring::diagnosis`) collects [`Evidence`], and the pure [`Diagnosis::of`] turns it into findings.
 //! A check that could not run is evidence too, so that it is never taken for health.
 
-mod codes;
-mod exits;
 mod gather;
 mod mirrors;
-mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub(crate) use self::codes::Code;
-pub(crate) use self::exits::{ExitNotice, ExitNotices};
-pub(crate) use self::gather::{controller_state, describe_rejections, diagnose};
-pub(crate) use self::report::{
-    Conditions, MetadataProblems, NodeReport, PRODUCERS_MAX, QuorumProblem, ReportQuery,
+use ottla_core::health::exits;
+pub use ottla_core::health::{
+    Code, Conditions, ExitNotice, MetadataProblems, NodeReport, PRODUCERS_MAX, QuorumProblem, ReportQuery,
 };
+
+pub use self::gather::{controller_state, describe_rejections, diagnose};
+pub use self::mirrors::add_mirrors;
 use super::explain::{Finding, Severity};
 use crate::telemetry::text::counted;
 use crate::types::{Ms, NodeId};
 
 /// How long a broker may take over its report.
-pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+pub const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// A voter that has not caught up for this long counts as lagging.
-pub(crate) const VOTER_LAG_MAX_MS: Ms = 5_000;
+pub const VOTER_LAG_MAX_MS: Ms = 5_000;
 /// The most items that a finding lists.
 const EVIDENCE_MAX: usize = 10;
 /// The most items that a one-line message lists.
 const EXAMPLES_MAX: usize = 5;
 
-pub(crate) enum ControllerState {
+pub enum ControllerState {
     Active { lagging: Vec<NodeId> },
     Missing(String),
     Unknown(String),
 }
 
 impl ControllerState {
-    pub(crate) fn problem(&self) -> Option<QuorumProblem> {
+    pub fn problem(&self) -> Option<QuorumProblem> {
         match self {
             ControllerState::Missing(_) => Some(QuorumProblem::NoLeader),
             ControllerState::Active { lagging } if !lagging.is_empty() => {
@@ -50,40 +48,40 @@ impl ControllerState {
 }
 
 /// A broker's report, or why there is none.
-pub(crate) type BrokerEvidence = Result<Conditions, (Code, String)>;
+pub type BrokerEvidence = Result<Conditions, (Code, String)>;
 
-pub(crate) struct Evidence {
-    pub(crate) controller: ControllerState,
-    pub(crate) metadata: MetadataProblems,
-    pub(crate) brokers: Vec<(NodeId, BrokerEvidence)>,
-    pub(crate) failed_checks: Vec<String>,
+pub struct Evidence {
+    pub controller: ControllerState,
+    pub metadata: MetadataProblems,
+    pub brokers: Vec<(NodeId, BrokerEvidence)>,
+    pub failed_checks: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Status {
+pub enum Status {
     Healthy,
     Unknown,
     Unhealthy,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Liveness {
+pub enum Liveness {
     Online,
     Unreachable,
     Unknown,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Diagnosis {
+pub struct Diagnosis {
     /// The affected brokers, partitions or directories of each finding. No list is empty.
-    pub(crate) items: BTreeMap<Code, Vec<String>>,
+    pub items: BTreeMap<Code, Vec<String>>,
     has_controller: bool,
     responding: BTreeSet<NodeId>,
     unreachable: BTreeSet<NodeId>,
 }
 
 impl Status {
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Status::Healthy => "healthy",
             Status::Unknown => "unknown",
@@ -93,7 +91,7 @@ impl Status {
 }
 
 impl Diagnosis {
-    pub(crate) fn of(evidence: Evidence) -> Diagnosis {
+    pub fn of(evidence: Evidence) -> Diagnosis {
         let Evidence { controller, metadata, brokers, failed_checks } = evidence;
         let mut diagnosis = Diagnosis::of_controller(controller);
         for (code, items) in [
@@ -137,7 +135,7 @@ impl Diagnosis {
     }
 
     /// The part of the diagnosis that says whether the metadata is current.
-    pub(crate) fn of_controller(controller: ControllerState) -> Diagnosis {
+    pub fn of_controller(controller: ControllerState) -> Diagnosis {
         let mut diagnosis = Diagnosis::default();
         match controller {
             ControllerState::Active { lagging } => {
@@ -157,7 +155,7 @@ impl Diagnosis {
     }
 
     /// Adds the report of `broker`, or else the response to [`ReportQuery::Quorum`], whose details name their controllers.
-    pub(crate) fn add_report(&mut self, broker: Option<NodeId>, conditions: Conditions) {
+    pub fn add_report(&mut self, broker: Option<NodeId>, conditions: Conditions) {
         self.responding.extend(broker);
         for (name, occurrences) in conditions.0 {
             let known = Code::named(&name);
@@ -177,19 +175,19 @@ impl Diagnosis {
         }
     }
 
-    pub(crate) fn add(&mut self, code: Code, item: String) {
+    pub fn add(&mut self, code: Code, item: String) {
         self.items.entry(code).or_default().push(item);
     }
 
-    pub(crate) fn has(&self, code: Code) -> bool {
+    pub fn has(&self, code: Code) -> bool {
         self.items.contains_key(&code)
     }
 
-    pub(crate) fn codes(&self, severity: Severity) -> Vec<Code> {
+    pub fn codes(&self, severity: Severity) -> Vec<Code> {
         self.items.keys().copied().filter(|code| code.info().severity == severity).collect()
     }
 
-    pub(crate) fn status(&self) -> Status {
+    pub fn status(&self) -> Status {
         if !self.codes(Severity::Problem).is_empty() {
             Status::Unhealthy
         } else if self.responding.is_empty() || self.has(Code::Incomplete) || self.has(Code::LimitedEvidence)
@@ -201,7 +199,7 @@ impl Diagnosis {
     }
 
     /// The state of an unfenced broker. Its registration counts as evidence only while a controller could fence it.
-    pub(crate) fn liveness(&self, broker: NodeId) -> Liveness {
+    pub fn liveness(&self, broker: NodeId) -> Liveness {
         if self.unreachable.contains(&broker) {
             Liveness::Unreachable
         } else if self.has_controller || self.responding.contains(&broker) {
@@ -212,7 +210,7 @@ impl Diagnosis {
     }
 
     /// The most severe first.
-    pub(crate) fn findings(&self) -> Vec<Finding> {
+    pub fn findings(&self) -> Vec<Finding> {
         let findings = self.items.iter().map(|(code, items)| {
             let info = code.info();
             let more = (items.len() > EVIDENCE_MAX).then(|| format!("{} more", items.len() - EVIDENCE_MAX));
@@ -232,7 +230,7 @@ impl Diagnosis {
     }
 
     /// One finding in one line, for alerts and the log.
-    pub(crate) fn message(&self, code: Code) -> String {
+    pub fn message(&self, code: Code) -> String {
         let items = self.items.get(&code).map(Vec::as_slice).unwrap_or_default();
         let more = if items.len() > EXAMPLES_MAX { ", ..." } else { "" };
         let examples = items[..items.len().min(EXAMPLES_MAX)].join(", ");

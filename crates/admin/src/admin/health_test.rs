@@ -78,7 +78,7 @@ fn messages_keep_the_wording_that_alerts_match() {
 
 #[test]
 fn every_code_is_documented_with_its_severity_and_runbook() {
-    let page = include_str!("../../docs/reference/findings.md");
+    let page = include_str!("../../../../docs/reference/findings.md");
     assert!(Code::ALL.is_sorted_by_key(|code| code.info().severity));
     for info in Code::ALL.iter().map(|code| code.info()) {
         let start = format!("| `{}` | {} |", info.name, info.severity.name());
@@ -97,7 +97,8 @@ fn advice_does_not_assume_that_a_node_has_stopped() {
 fn an_exit_is_shown_once_with_its_runbook_while_the_node_is_down() {
     let json = r#"{"node":3,"is_broker":true,"listener":"L","cause":"x\nSee docs/runbooks/two-quorums.md"}"#;
     assert!(ExitNotice::decode(json.replace('x', &"x".repeat(20_000)).as_bytes()).is_none());
-    let (notices, image) = (ExitNotices::default(), crate::metadata::MetadataImage::default());
+    let (notices, image) =
+        (ottla_core::health::ExitNotices::default(), crate::metadata::MetadataImage::default());
     notices.record(ExitNotice::decode(json.as_bytes()).unwrap(), &image);
     notices.forget_restarted(&image);
     let report = || {

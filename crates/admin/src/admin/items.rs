@@ -6,14 +6,14 @@ use super::{AdminClient, AdminError, KafkaError, Target};
 use crate::types::{ErrorCode, NodeId};
 
 /// A topic name and a partition index.
-pub(crate) type Partition = (String, i32);
-pub(crate) type ItemResult<T = ()> = Result<T, KafkaError>;
-pub(crate) type PartitionResults<T> = BTreeMap<Partition, ItemResult<T>>;
+pub type Partition = (String, i32);
+pub type ItemResult<T = ()> = Result<T, KafkaError>;
+pub type PartitionResults<T> = BTreeMap<Partition, ItemResult<T>>;
 /// Partition indexes by topic name.
-pub(crate) type TopicPartitions = BTreeMap<String, Vec<i32>>;
+pub type TopicPartitions = BTreeMap<String, Vec<i32>>;
 
 /// Reports the failure of a request as the failure of an item, so that the other items still get their results.
-pub(crate) fn item_error(error: AdminError) -> KafkaError {
+pub fn item_error(error: AdminError) -> KafkaError {
     match error {
         AdminError::Kafka(error) => error,
         AdminError::Unreachable(why) | AdminError::Disconnected(why) => {
@@ -33,11 +33,11 @@ pub(super) fn only<T>(results: Vec<T>) -> Result<T, AdminError> {
         .ok_or_else(|| AdminError::Other("The broker's response has no result".to_owned()))
 }
 
-pub(crate) fn has_code<T>(result: &Result<T, AdminError>, code: ErrorCode) -> bool {
+pub fn has_code<T>(result: &Result<T, AdminError>, code: ErrorCode) -> bool {
     matches!(result, Err(AdminError::Kafka(error)) if error.code == code)
 }
 
-pub(crate) fn by_topic<'a>(partitions: impl IntoIterator<Item = &'a Partition>) -> TopicPartitions {
+pub fn by_topic<'a>(partitions: impl IntoIterator<Item = &'a Partition>) -> TopicPartitions {
     let mut topics = TopicPartitions::new();
     for (topic, index) in partitions {
         topics.entry(topic.clone()).or_default().push(*index);

@@ -10,25 +10,25 @@ use crate::schema::api::alter_replica_log_dirs_request::{AlterReplicaLogDir, Alt
 use crate::schema::text;
 use crate::types::{NodeId, TopicPartition};
 
-pub(crate) struct LogDir {
-    pub(crate) path: String,
+pub struct LogDir {
+    pub path: String,
     /// An error if the directory is offline.
-    pub(crate) status: ItemResult,
-    pub(crate) is_cordoned: bool,
-    pub(crate) total_bytes: Option<u64>,
-    pub(crate) usable_bytes: Option<u64>,
-    pub(crate) replicas: BTreeMap<TopicPartition, ReplicaLog>,
+    pub status: ItemResult,
+    pub is_cordoned: bool,
+    pub total_bytes: Option<u64>,
+    pub usable_bytes: Option<u64>,
+    pub replicas: BTreeMap<TopicPartition, ReplicaLog>,
 }
 
-pub(crate) struct ReplicaLog {
-    pub(crate) bytes: u64,
-    pub(crate) offset_lag: i64,
+pub struct ReplicaLog {
+    pub bytes: u64,
+    pub offset_lag: i64,
     /// True for the copy that a move into this directory writes.
-    pub(crate) is_future: bool,
+    pub is_future: bool,
 }
 
 /// The directories of `broker` with their replicas of `topics`, or of all topics if that is empty.
-pub(crate) async fn describe(
+pub async fn describe(
     client: &AdminClient,
     broker: NodeId,
     topics: &[String],
@@ -66,16 +66,12 @@ pub(crate) async fn describe(
 }
 
 /// Keeps new replicas off all directories of `broker`.
-pub(crate) async fn cordon(client: &AdminClient, broker: NodeId) -> Result<(), AdminError> {
+pub async fn cordon(client: &AdminClient, broker: NodeId) -> Result<(), AdminError> {
     set_config(client, broker, "cordoned.log.dirs", Some("*".to_owned())).await
 }
 
 /// Sets or removes the limit, in bytes per second, on moves between the directories of `broker`.
-pub(crate) async fn throttle(
-    client: &AdminClient,
-    broker: NodeId,
-    rate: Option<u64>,
-) -> Result<(), AdminError> {
+pub async fn throttle(client: &AdminClient, broker: NodeId, rate: Option<u64>) -> Result<(), AdminError> {
     set_config(
         client,
         broker,
@@ -97,7 +93,7 @@ async fn set_config(
 }
 
 /// Starts to move a replica to the directory `path`. Naming its current directory cancels a move.
-pub(crate) async fn move_replica(
+pub async fn move_replica(
     client: &AdminClient,
     broker: NodeId,
     partition: &TopicPartition,

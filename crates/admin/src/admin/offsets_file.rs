@@ -8,13 +8,13 @@ use crate::config::encoding;
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
 
 #[derive(Default)]
-pub(crate) struct OffsetsFile {
-    pub(crate) offsets: BTreeMap<Partition, i64>,
-    pub(crate) warnings: Vec<String>,
+pub struct OffsetsFile {
+    pub offsets: BTreeMap<Partition, i64>,
+    pub warnings: Vec<String>,
 }
 
 /// Returns the offsets for `group` from lines of `[GROUP,]TOPIC,PARTITION,OFFSET`, or the number of the first invalid line.
-pub(crate) fn parse(content: &[u8], group: &str) -> Result<OffsetsFile, usize> {
+pub fn parse(content: &[u8], group: &str) -> Result<OffsetsFile, usize> {
     let text = encoding::decode(content).replace("\r\n", "\n");
     let mut file = OffsetsFile::default();
     for (line, number) in text.split(['\n', '\r']).zip(1_usize..) {

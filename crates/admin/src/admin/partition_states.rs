@@ -13,11 +13,11 @@ use crate::schema::api::{BrokerId, DescribeLogDirsRequest};
 use crate::schema::text;
 use crate::types::{NodeId, TopicPartition};
 
-pub(crate) struct PartitionState {
+pub struct PartitionState {
     /// -1 if the partition is offline.
-    pub(crate) leader: NodeId,
-    pub(crate) replicas: Vec<NodeId>,
-    pub(crate) isr: Vec<NodeId>,
+    pub leader: NodeId,
+    pub replicas: Vec<NodeId>,
+    pub isr: Vec<NodeId>,
 }
 
 pub(crate) type PartitionStates = BTreeMap<TopicPartition, PartitionState>;
@@ -26,7 +26,7 @@ pub(super) fn node_ids(brokers: &[BrokerId]) -> Vec<NodeId> {
     brokers.iter().map(|broker| broker.0).collect()
 }
 
-pub(crate) async fn partition_states(client: &AdminClient) -> Result<PartitionStates, AdminError> {
+pub async fn partition_states(client: &AdminClient) -> Result<PartitionStates, AdminError> {
     let mut states = PartitionStates::new();
     for topic in client.metadata(None).await?.topics {
         let Some(name) = &topic.name else { continue };
@@ -43,7 +43,7 @@ pub(crate) async fn partition_states(client: &AdminClient) -> Result<PartitionSt
 }
 
 /// The log directories of `broker`, with the sizes of their partitions if `with_partitions` is set.
-pub(crate) async fn log_dirs(
+pub async fn log_dirs(
     client: &AdminClient,
     broker: NodeId,
     with_partitions: bool,
@@ -55,7 +55,7 @@ pub(crate) async fn log_dirs(
 }
 
 /// The size of every replica on `brokers`. Sizes serve only as estimates, so a broker that fails is left out.
-pub(crate) async fn replica_sizes(
+pub async fn replica_sizes(
     client: &AdminClient,
     brokers: Vec<NodeId>,
 ) -> BTreeMap<(TopicPartition, NodeId), u64> {
@@ -74,7 +74,7 @@ pub(crate) async fn replica_sizes(
 }
 
 /// The local size of each partition of `topics` at its leader, and the error of a leader whose partitions are missing.
-pub(crate) async fn leader_sizes(
+pub async fn leader_sizes(
     client: &AdminClient,
     topics: &[Topic],
 ) -> (BTreeMap<Partition, u64>, Option<AdminError>) {

@@ -43,7 +43,7 @@ struct PartitionQueue {
     in_flight: Option<SentBatch>,
 }
 
-pub(crate) struct Producer<'a> {
+pub struct Producer<'a> {
     env: &'a Env,
     client: &'a AdminClient,
     codec: Codec,
@@ -62,7 +62,7 @@ pub(crate) struct Producer<'a> {
 
 impl<'a> Producer<'a> {
     /// `acks` is -1 or 1. As in Kafka, only -1 is idempotent.
-    pub(crate) async fn new(
+    pub async fn new(
         env: &'a Env,
         client: &'a AdminClient,
         codec: Codec,
@@ -102,17 +102,17 @@ impl<'a> Producer<'a> {
     }
 
     /// The number of records that brokers have acknowledged.
-    pub(crate) fn acknowledged(&self) -> u64 {
+    pub fn acknowledged(&self) -> u64 {
         self.acknowledged
     }
 
     /// The partition and the base offset of the batch that was acknowledged last.
-    pub(crate) fn last_batch(&self) -> Option<(PartitionIndex, Offset)> {
+    pub fn last_batch(&self) -> Option<(PartitionIndex, Offset)> {
         self.last_batch
     }
 
     /// The number of partitions of `topic`, which the broker creates if `auto.create.topics.enable` is set.
-    pub(crate) async fn partition_count(&mut self, topic: &str) -> Result<usize, AdminError> {
+    pub async fn partition_count(&mut self, topic: &str) -> Result<usize, AdminError> {
         let (client, started) = (self.client, Instant::now());
         loop {
             if let Some(leaders) = self.leaders.0.get(topic).filter(|leaders| !leaders.is_empty()) {
@@ -132,7 +132,7 @@ impl<'a> Producer<'a> {
     }
 
     /// Queues a record for the next [`Producer::flush`].
-    pub(crate) async fn push(&mut self, record: NewRecord) -> Result<(), AdminError> {
+    pub async fn push(&mut self, record: NewRecord) -> Result<(), AdminError> {
         let count = match self.leaders.partitions(&record.topic).size_hint().0 {
             0 => self.partition_count(&record.topic).await?,
             count => count,
@@ -158,7 +158,7 @@ impl<'a> Producer<'a> {
     }
 
     /// Sends all queued records and waits until they are acknowledged.
-    pub(crate) async fn flush(&mut self) -> Result<(), AdminError> {
+    pub async fn flush(&mut self) -> Result<(), AdminError> {
         (self.sticky_partition, self.sticky_bytes) = (self.sticky_partition + 1, 0);
         while self.queues.values().any(|queue| !queue.records.is_empty()) {
             let client = self.client;

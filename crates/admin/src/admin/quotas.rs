@@ -10,10 +10,10 @@ use crate::schema::api::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use crate::schema::text;
 
 /// The name for each entity type (`user`, `client-id` or `ip`). The default entity of a type has no name.
-pub(crate) type QuotaEntity = BTreeMap<String, Option<String>>;
+pub type QuotaEntity = BTreeMap<String, Option<String>>;
 
 /// The quotas of the entities that contain `entity` and have any name for `other_types`. `strict` excludes entities with more types.
-pub(crate) async fn list(
+pub async fn list(
     client: &AdminClient,
     entity: &QuotaEntity,
     other_types: &[&str],
@@ -45,7 +45,7 @@ pub(crate) async fn list(
 }
 
 /// Sets the quotas that have a value in `changes`, and removes the others.
-pub(crate) async fn alter(
+pub async fn alter(
     client: &AdminClient,
     entity: &QuotaEntity,
     changes: &[(String, Option<f64>)],
@@ -64,7 +64,7 @@ pub(crate) async fn alter(
     Ok(KafkaError::check(result.error_code, result.error_message.as_deref())?)
 }
 
-pub(crate) fn parse_value(key: &str, value: &str) -> Result<f64, AdminError> {
+pub fn parse_value(key: &str, value: &str) -> Result<f64, AdminError> {
     let number = value.trim().parse().ok().filter(|it: &f64| it.is_finite());
     number
         .ok_or_else(|| AdminError::Usage(format!("Invalid value {value} for the quota {key}: use a number")))

@@ -15,27 +15,27 @@ use crate::types::{NodeId, TopicPartition};
 pub(super) const PARTITIONS_PER_REQUEST: usize = 1_000;
 
 /// A change of a partition's replicas.
-pub(crate) struct Move {
-    pub(crate) partition: TopicPartition,
-    pub(crate) from: Vec<NodeId>,
-    pub(crate) to: Vec<NodeId>,
+pub struct Move {
+    pub partition: TopicPartition,
+    pub from: Vec<NodeId>,
+    pub to: Vec<NodeId>,
 }
 
 impl Move {
     /// The brokers that must copy the partition.
-    pub(crate) fn adding(&self) -> impl Iterator<Item = NodeId> {
+    pub fn adding(&self) -> impl Iterator<Item = NodeId> {
         self.to.iter().copied().filter(|broker| !self.from.contains(broker))
     }
 }
 
-pub(crate) struct OngoingReassignment {
-    pub(crate) replicas: Vec<NodeId>,
-    pub(crate) adding: Vec<NodeId>,
-    pub(crate) removing: Vec<NodeId>,
+pub struct OngoingReassignment {
+    pub replicas: Vec<NodeId>,
+    pub adding: Vec<NodeId>,
+    pub removing: Vec<NodeId>,
 }
 
 impl OngoingReassignment {
-    pub(crate) fn to_move(&self, partition: &TopicPartition) -> Move {
+    pub fn to_move(&self, partition: &TopicPartition) -> Move {
         let [from, to] = [&self.adding, &self.removing].map(|omitted| {
             self.replicas.iter().copied().filter(|id| !omitted.contains(id)).collect::<Vec<_>>()
         });
@@ -45,25 +45,25 @@ impl OngoingReassignment {
 
 /// What a plan needs to know about the log directories.
 #[derive(Default)]
-pub(crate) struct ClusterStorage {
+pub struct ClusterStorage {
     /// The local size of each partition's largest replica.
-    pub(crate) sizes: BTreeMap<TopicPartition, u64>,
+    pub sizes: BTreeMap<TopicPartition, u64>,
     /// The brokers that have no directory for new replicas.
-    pub(crate) cordoned: BTreeSet<NodeId>,
+    pub cordoned: BTreeSet<NodeId>,
 }
 
 impl ClusterStorage {
     /// The bytes that the new replicas of `moves` need.
-    pub(crate) fn bytes_to_copy(&self, moves: &[Move]) -> u64 {
+    pub fn bytes_to_copy(&self, moves: &[Move]) -> u64 {
         let copies = moves.iter().flat_map(|it| it.adding().map(move |_| &it.partition));
         copies.filter_map(|partition| self.sizes.get(partition)).copied().fold(0, u64::saturating_add)
     }
 }
 
-pub(crate) type PartitionErrors = BTreeMap<TopicPartition, KafkaError>;
+pub type PartitionErrors = BTreeMap<TopicPartition, KafkaError>;
 
 /// The moves that balance the cluster, or that empty the broker `drained`.
-pub(crate) fn plan(
+pub fn plan(
     nodes: &[ClusterNode],
     states: &PartitionStates,
     storage: &ClusterStorage,
@@ -102,7 +102,7 @@ fn known_brokers(nodes: &[ClusterNode], states: &PartitionStates) -> Vec<NodeId>
 }
 
 /// Assigns every partition of `states` to the online `nodes`. Without `drained`, it also balances them.
-pub(crate) fn assign(
+pub fn assign(
     nodes: &[ClusterNode],
     states: &PartitionStates,
     storage: &ClusterStorage,
@@ -141,9 +141,7 @@ pub(crate) fn assign(
     Ok(moves.collect())
 }
 
-pub(crate) async fn list(
-    client: &AdminClient,
-) -> Result<BTreeMap<TopicPartition, OngoingReassignment>, AdminError> {
+pub async fn list(client: &AdminClient) -> Result<BTreeMap<TopicPartition, OngoingReassignment>, AdminError> {
     let request =
         ListPartitionReassignmentsRequest::default().with_timeout_ms(client.timeout_ms()).with_topics(None);
     let topics = client.retrying(async || {
@@ -166,7 +164,7 @@ pub(crate) async fn list(
 }
 
 /// Starts a reassignment for each partition with replicas, and cancels that of each partition without.
-pub(crate) async fn alter(
+pub async fn alter(
     client: &AdminClient,
     targets: &[(&TopicPartition, Option<&[NodeId]>)],
 ) -> Result<PartitionErrors, AdminError> {

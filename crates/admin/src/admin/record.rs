@@ -1,11 +1,11 @@
 //! Records as the commands see them, and their extraction from batches.
 
 #[cfg_attr(not(feature = "schema-registry"), allow(dead_code))]
-pub(crate) mod conversion;
-pub(crate) mod decoded_format;
-pub(crate) mod format;
-pub(crate) mod scan;
-pub(crate) mod time;
+pub mod conversion;
+pub mod decoded_format;
+pub mod format;
+pub mod scan;
+pub mod time;
 
 use std::sync::Arc;
 
@@ -21,13 +21,13 @@ pub(crate) type OwnedHeader = (Vec<u8>, Option<Vec<u8>>);
 
 /// A record to produce.
 #[derive(Clone, Default)]
-pub(crate) struct NewRecord {
-    pub(crate) topic: Arc<str>,
-    pub(crate) partition: Option<PartitionIndex>,
-    pub(crate) timestamp: Option<Ms>,
-    pub(crate) key: Option<Vec<u8>>,
-    pub(crate) value: Option<Vec<u8>>,
-    pub(crate) headers: Vec<OwnedHeader>,
+pub struct NewRecord {
+    pub topic: Arc<str>,
+    pub partition: Option<PartitionIndex>,
+    pub timestamp: Option<Ms>,
+    pub key: Option<Vec<u8>>,
+    pub value: Option<Vec<u8>>,
+    pub headers: Vec<OwnedHeader>,
 }
 
 impl NewRecord {
@@ -41,7 +41,7 @@ impl NewRecord {
 
 /// What a Fetch response says about the transaction of a record.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TxnStatus {
+pub enum TxnStatus {
     NotTransactional,
     /// The record is not known to be below the last stable offset.
     Unstable,
@@ -51,14 +51,14 @@ pub(crate) enum TxnStatus {
 }
 
 /// A record of a log.
-pub(crate) struct StoredRecord<'a> {
-    pub(crate) offset: Offset,
-    pub(crate) timestamp: Ms,
-    pub(crate) is_log_append_time: bool,
-    pub(crate) txn_status: TxnStatus,
-    pub(crate) key: Option<&'a [u8]>,
-    pub(crate) value: Option<&'a [u8]>,
-    pub(crate) headers: Headers<'a>,
+pub struct StoredRecord<'a> {
+    pub offset: Offset,
+    pub timestamp: Ms,
+    pub is_log_append_time: bool,
+    pub txn_status: TxnStatus,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub headers: Headers<'a>,
 }
 
 impl StoredRecord<'_> {
@@ -71,7 +71,7 @@ impl StoredRecord<'_> {
 }
 
 /// Verifies the checksum of `batch` and iterates over its records, which are decompressed into `buffer` if necessary.
-pub(crate) fn records<'a>(
+pub fn records<'a>(
     batch: &Batch<'a>,
     buffer: &'a mut Vec<u8>,
 ) -> Result<impl Iterator<Item = Result<StoredRecord<'a>, String>> + use<'a>, String> {

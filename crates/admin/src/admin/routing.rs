@@ -10,14 +10,14 @@ use crate::types::NodeId;
 
 /// The key types of FindCoordinator.
 #[derive(Clone, Copy)]
-pub(crate) enum CoordinatorKind {
+pub enum CoordinatorKind {
     Group = 0,
     Transaction = 1,
 }
 
 impl AdminClient {
     /// The brokers, and the named topics or all of them. No topic is created.
-    pub(crate) async fn metadata(&self, topics: Option<&[String]>) -> Result<MetadataResponse, AdminError> {
+    pub async fn metadata(&self, topics: Option<&[String]>) -> Result<MetadataResponse, AdminError> {
         self.request_metadata(topics, false).await
     }
 
@@ -45,18 +45,18 @@ impl AdminClient {
     }
 
     /// The ids of the brokers that are online.
-    pub(crate) async fn broker_ids(&self) -> Result<Vec<NodeId>, AdminError> {
+    pub async fn broker_ids(&self) -> Result<Vec<NodeId>, AdminError> {
         self.metadata(Some(&[])).await?;
         Ok(self.brokers.lock().keys().copied().collect())
     }
 
     /// The advertised address of a broker, as far as it is known.
-    pub(crate) fn address_of(&self, broker: NodeId) -> Option<Address> {
+    pub fn address_of(&self, broker: NodeId) -> Option<Address> {
         self.brokers.lock().get(&broker).cloned()
     }
 
     /// The coordinator of a group or a transactional id. Use it within [`AdminClient::retrying`].
-    pub(crate) async fn coordinator(&self, kind: CoordinatorKind, key: &str) -> Result<NodeId, AdminError> {
+    pub async fn coordinator(&self, kind: CoordinatorKind, key: &str) -> Result<NodeId, AdminError> {
         let request = FindCoordinatorRequest::default().with_key(text(key)).with_key_type(kind as i8);
         let response = self.call(Target::Any, 1..=3, &request).await?;
         KafkaError::check(response.error_code, response.error_message.as_deref())?;

@@ -10,7 +10,7 @@ use crate::env::{Disk, File};
 use crate::wire::batch::{Batch, BatchHeader, HEADER_BYTES};
 
 /// The segment files at or below `path` with their sizes, each directory's in offset order.
-pub(crate) fn find_segments(disk: &dyn Disk, path: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
+pub fn find_segments(disk: &dyn Disk, path: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
     let metadata = disk.metadata(path)?;
     if !metadata.is_dir {
         return Ok(vec![(path.to_owned(), metadata.len)]);
@@ -29,11 +29,11 @@ pub(crate) fn find_segments(disk: &dyn Disk, path: &Path) -> io::Result<Vec<(Pat
 }
 
 /// The offset in the name of a segment file.
-pub(crate) fn base_offset(path: &Path) -> Option<i64> {
+pub fn base_offset(path: &Path) -> Option<i64> {
     path.file_stem()?.to_str().filter(|stem| stem.len() == 20)?.parse().ok()
 }
 
-pub(crate) struct SegmentReader {
+pub struct SegmentReader {
     file: Arc<dyn File>,
     len: u64,
     position: u64,
@@ -41,18 +41,18 @@ pub(crate) struct SegmentReader {
 }
 
 impl SegmentReader {
-    pub(crate) fn open(disk: &dyn Disk, path: &Path) -> io::Result<SegmentReader> {
+    pub fn open(disk: &dyn Disk, path: &Path) -> io::Result<SegmentReader> {
         let file = disk.open(path, OpenMode::Read)?;
         Ok(SegmentReader { len: file.len()?, file, position: 0, buffer: Vec::new() })
     }
 
     /// The position of the next batch.
-    pub(crate) fn position(&self) -> u64 {
+    pub fn position(&self) -> u64 {
         self.position
     }
 
     /// The next batch, whose checksum is not yet verified. After an error, the rest of the file cannot be read.
-    pub(crate) fn next_batch(&mut self) -> Result<Option<Batch<'_>>, String> {
+    pub fn next_batch(&mut self) -> Result<Option<Batch<'_>>, String> {
         let remaining = self.len - self.position;
         self.read(self.position, HEADER_BYTES)?;
         if self.buffer.iter().all(|byte| *byte == 0) && self.is_rest_zero()? {

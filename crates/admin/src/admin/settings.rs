@@ -21,9 +21,9 @@ const LISTENER: &str = "client";
 
 /// The host and port of a node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Address {
-    pub(crate) host: String,
-    pub(crate) port: u16,
+pub struct Address {
+    pub host: String,
+    pub port: u16,
 }
 
 impl std::fmt::Display for Address {
@@ -49,15 +49,15 @@ pub(super) fn parse_address(entry: &str) -> Option<Address> {
 
 /// Everything that an [`AdminClient`](super::AdminClient) is configured with.
 #[derive(Clone, Default)]
-pub(crate) struct ClientSettings {
+pub struct ClientSettings {
     /// The keys of Kafka's Java client, such as `bootstrap.servers` and `sasl.jaas.config`.
-    pub(crate) props: Props,
+    pub props: Props,
     /// The `-D` options of `KAFKA_OPTS`.
-    pub(crate) system_properties: Props,
+    pub system_properties: Props,
 }
 
 impl ClientSettings {
-    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+    pub fn get(&self, key: &str) -> Option<&str> {
         self.props.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
     }
 
@@ -71,7 +71,7 @@ impl ClientSettings {
         split_list(servers).iter().map(address).collect()
     }
 
-    pub(crate) fn timeout(&self) -> Result<Duration, AdminError> {
+    pub fn timeout(&self) -> Result<Duration, AdminError> {
         const KEY: &str = "default.api.timeout.ms";
         let invalid = |value| {
             AdminError::Usage(format!("Invalid value {value} for {KEY}: use a number of milliseconds"))

@@ -47,7 +47,7 @@ fn is_allowed(key: &str) -> bool {
 }
 
 /// Makes a command's client settings self-contained, and drops those that do not concern the connection. Blocks.
-pub(crate) fn load(env: &Env, settings: &ClientSettings) -> Result<SourceConfig, String> {
+pub fn load(env: &Env, settings: &ClientSettings) -> Result<SourceConfig, String> {
     let protocol = settings.protocol().map_err(|error| error.to_string())?.name();
     let mut props = settings.props.clone();
     if protocol.contains("SSL") {
@@ -90,7 +90,7 @@ fn login_options(config: &SourceConfig) -> Result<Props, String> {
 }
 
 /// Checks that `config` may be stored. The error contains no secret.
-pub(crate) fn validate(config: &SourceConfig) -> Result<(), String> {
+pub fn validate(config: &SourceConfig) -> Result<(), String> {
     let bytes: usize = config.0.iter().map(|(key, value)| key.len() + value.len()).sum();
     if bytes > CONFIG_BYTES_MAX {
         return Err(format!(
@@ -108,10 +108,7 @@ pub(crate) fn validate(config: &SourceConfig) -> Result<(), String> {
 }
 
 /// The settings with which a broker connects. `system_properties` are the `-D` options of its `KAFKA_OPTS`.
-pub(crate) fn client_settings(
-    access: &SourceAccess,
-    system_properties: &Props,
-) -> Result<ClientSettings, String> {
+pub fn client_settings(access: &SourceAccess, system_properties: &Props) -> Result<ClientSettings, String> {
     validate(&access.config)?;
     if access.bootstrap_servers.trim().is_empty() {
         return Err("The source has no bootstrap server".to_owned());
@@ -151,8 +148,10 @@ mod tests {
         "sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
 
     fn props(text: &str) -> Props {
-        parse(text.replace("DIR", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tls")).as_bytes())
-            .unwrap()
+        parse(
+            text.replace("DIR", concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/tls")).as_bytes(),
+        )
+        .unwrap()
     }
 
     fn loaded(text: &str) -> Props {

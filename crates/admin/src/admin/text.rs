@@ -6,7 +6,7 @@ use crate::telemetry::text::is_unsafe;
 use crate::types::Ms;
 
 /// The two largest units of a duration, such as `3 min 5 s`. The sign is dropped.
-pub(crate) fn duration(ms: Ms) -> String {
+pub fn duration(ms: Ms) -> String {
     const UNITS: [(u64, &str); 4] = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s")];
     let ms = ms.unsigned_abs();
     let Some(first) = UNITS.iter().position(|(unit, _)| ms >= *unit) else { return format!("{ms} ms") };
@@ -18,7 +18,7 @@ pub(crate) fn duration(ms: Ms) -> String {
 }
 
 /// A size such as `512 B` or `1.5 GiB`.
-pub(crate) fn bytes(count: i64) -> String {
+pub fn bytes(count: i64) -> String {
     let units = [(1_i64 << 40, "TiB"), (1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     match units.into_iter().find(|(unit, _)| count >= *unit) {
         Some((unit, name)) => format!("{:.1} {name}", count as f64 / unit as f64),
@@ -54,7 +54,7 @@ pub(crate) fn option(name: &str, value: &str) -> String {
 }
 
 /// A foreign value as the last argument of a command.
-pub(crate) fn last_argument(value: &str) -> String {
+pub fn last_argument(value: &str) -> String {
     format!("{}{}", if value.starts_with('-') { "-- " } else { "" }, shell_word(value))
 }
 

@@ -83,7 +83,7 @@ impl Resource {
 }
 
 /// The first online broker that has a throttle rate of its own.
-pub(crate) async fn throttled_broker(client: &AdminClient) -> Result<Option<NodeId>, AdminError> {
+pub async fn throttled_broker(client: &AdminClient) -> Result<Option<NodeId>, AdminError> {
     for id in client.broker_ids().await? {
         if Resource::Broker(id).read(client).await? != Values::default() {
             return Ok(Some(id));
@@ -94,11 +94,11 @@ pub(crate) async fn throttled_broker(client: &AdminClient) -> Result<Option<Node
 
 /// The settings that [`Throttles::restore`] writes back.
 #[derive(Default)]
-pub(crate) struct Throttles(BTreeMap<Resource, Values>);
+pub struct Throttles(BTreeMap<Resource, Values>);
 
 impl Throttles {
     /// Every throttle that is set on `topics` or on an online broker. Restoring them removes them.
-    pub(crate) async fn existing(
+    pub async fn existing(
         client: &AdminClient,
         topics: BTreeSet<TopicName>,
     ) -> Result<Throttles, AdminError> {
@@ -119,7 +119,7 @@ impl Throttles {
     }
 
     /// The throttles on the topics and online brokers of `moves`. Restoring them removes them.
-    pub(crate) async fn of_moves(client: &AdminClient, moves: &[Move]) -> Result<Throttles, AdminError> {
+    pub async fn of_moves(client: &AdminClient, moves: &[Move]) -> Result<Throttles, AdminError> {
         let mut brokers = client.broker_ids().await?;
         brokers.retain(|id| moves.iter().any(|it| it.from.contains(id) || it.to.contains(id)));
         let topics = moves.iter().map(|it| Resource::Topic(it.partition.topic.clone()));
@@ -128,12 +128,7 @@ impl Throttles {
     }
 
     /// Limits the copying for `moves` to `rate` bytes per second on each broker. [`Throttles::restore`] must follow even after an error.
-    pub(crate) async fn apply(
-        &mut self,
-        client: &AdminClient,
-        moves: &[Move],
-        rate: u64,
-    ) -> Result<(), AdminError> {
+    pub async fn apply(&mut self, client: &AdminClient, moves: &[Move], rate: u64) -> Result<(), AdminError> {
         let mut wanted = BTreeMap::<Resource, Values>::new();
         // A dead broker stays in the metadata for a while, and must not block its own drain. The destinations still limit the rate.
         let mut reachable: BTreeSet<_> = moves.iter().flat_map(Move::adding).collect();
@@ -162,7 +157,7 @@ impl Throttles {
     }
 
     /// Restores every resource that it can, and returns the first error.
-    pub(crate) async fn restore(self, client: &AdminClient) -> Result<(), AdminError> {
+    pub async fn restore(self, client: &AdminClient) -> Result<(), AdminError> {
         let mut result = Ok(());
         for (resource, values) in &self.0 {
             result = result.and(resource.write(client, values).await);

@@ -19,37 +19,37 @@ use crate::schema::text;
 use crate::types::{ErrorCode, NodeId, uuid_to_base64};
 
 /// The ListOffsets timestamp that selects the log start offset.
-pub(crate) const EARLIEST: i64 = -2;
+pub const EARLIEST: i64 = -2;
 /// The ListOffsets timestamp, and the DeleteRecords offset, that selects the high watermark.
-pub(crate) const LATEST: i64 = -1;
+pub const LATEST: i64 = -1;
 
-pub(crate) struct Topic {
-    pub(crate) name: String,
-    pub(crate) id: String,
-    pub(crate) is_internal: bool,
-    pub(crate) partitions: Vec<PartitionState>,
-    pub(crate) error: Option<KafkaError>,
+pub struct Topic {
+    pub name: String,
+    pub id: String,
+    pub is_internal: bool,
+    pub partitions: Vec<PartitionState>,
+    pub error: Option<KafkaError>,
 }
 
 impl Topic {
-    pub(crate) fn replication_factor(&self) -> usize {
+    pub fn replication_factor(&self) -> usize {
         self.partitions.first().map_or(0, |it| it.replicas.len())
     }
 }
 
-pub(crate) struct PartitionState {
-    pub(crate) index: i32,
-    pub(crate) leader: Option<NodeId>,
-    pub(crate) replicas: Vec<NodeId>,
-    pub(crate) isr: Vec<NodeId>,
+pub struct PartitionState {
+    pub index: i32,
+    pub leader: Option<NodeId>,
+    pub replicas: Vec<NodeId>,
+    pub isr: Vec<NodeId>,
 }
 
 /// A topic to create. The broker's defaults apply to what is not set.
-pub(crate) struct NewTopic {
-    pub(crate) partitions: Option<i32>,
-    pub(crate) replication_factor: Option<i16>,
-    pub(crate) assignment: Vec<Vec<NodeId>>,
-    pub(crate) configs: Vec<(String, String)>,
+pub struct NewTopic {
+    pub partitions: Option<i32>,
+    pub replication_factor: Option<i16>,
+    pub assignment: Vec<Vec<NodeId>>,
+    pub configs: Vec<(String, String)>,
 }
 
 fn node_ids(brokers: &[BrokerId]) -> Vec<NodeId> {
@@ -61,10 +61,7 @@ fn broker_ids(nodes: &[NodeId]) -> Vec<BrokerId> {
 }
 
 /// The named topics or all of them, ordered by name.
-pub(crate) async fn describe(
-    client: &AdminClient,
-    names: Option<&[String]>,
-) -> Result<Vec<Topic>, AdminError> {
+pub async fn describe(client: &AdminClient, names: Option<&[String]>) -> Result<Vec<Topic>, AdminError> {
     let mut topics = Vec::new();
     for topic in client.metadata(names).await?.topics {
         let partitions = topic.partitions.iter().map(|it| PartitionState {
@@ -88,7 +85,7 @@ pub(crate) async fn describe(
 }
 
 /// The partitions of a topic that must exist: those in `indexes`, or all if it is empty.
-pub(crate) async fn partitions(
+pub async fn partitions(
     client: &AdminClient,
     name: &str,
     indexes: &[i32],
@@ -109,7 +106,7 @@ pub(crate) async fn partitions(
 }
 
 /// The ELR and the last known ELR of each partition. The map is empty if the broker predates eligible leader replicas.
-pub(crate) async fn eligible_leaders(
+pub async fn eligible_leaders(
     client: &AdminClient,
     names: &[String],
 ) -> Result<BTreeMap<Partition, [Vec<NodeId>; 2]>, AdminError> {
@@ -143,7 +140,7 @@ pub(crate) async fn eligible_leaders(
 }
 
 /// The replicas that ongoing reassignments add to and remove from partitions. The map is empty if the user may not list them.
-pub(crate) async fn moving_replicas(
+pub async fn moving_replicas(
     client: &AdminClient,
 ) -> Result<BTreeMap<Partition, [Vec<NodeId>; 2]>, AdminError> {
     let request =
@@ -164,7 +161,7 @@ pub(crate) async fn moving_replicas(
     Ok(moving)
 }
 
-pub(crate) async fn create(
+pub async fn create(
     client: &AdminClient,
     name: &str,
     new: &NewTopic,
@@ -193,7 +190,7 @@ pub(crate) async fn create(
 }
 
 /// Raises the partition count to `count`. `assignment` is empty, or has the replicas of each new partition.
-pub(crate) async fn add_partitions(
+pub async fn add_partitions(
     client: &AdminClient,
     name: &str,
     count: i32,
@@ -214,7 +211,7 @@ pub(crate) async fn add_partitions(
     Ok(KafkaError::check(result.error_code, result.error_message.as_deref())?)
 }
 
-pub(crate) async fn delete(client: &AdminClient, name: &str) -> Result<(), AdminError> {
+pub async fn delete(client: &AdminClient, name: &str) -> Result<(), AdminError> {
     let request = DeleteTopicsRequest::default()
         .with_topic_names(vec![text(name).into()])
         .with_timeout_ms(client.timeout_ms());
@@ -223,7 +220,7 @@ pub(crate) async fn delete(client: &AdminClient, name: &str) -> Result<(), Admin
 }
 
 /// The first offset at or after `timestamp` in each partition, or -1 if there is none.
-pub(crate) async fn offsets_at(
+pub async fn offsets_at(
     client: &AdminClient,
     partitions: &[Partition],
     timestamp: i64,
@@ -252,7 +249,7 @@ pub(crate) async fn offsets_at(
 }
 
 /// Deletes the records before the given offsets, and returns the new log start offsets.
-pub(crate) async fn delete_records(
+pub async fn delete_records(
     client: &AdminClient,
     before: &BTreeMap<Partition, i64>,
 ) -> Result<PartitionResults<i64>, AdminError> {

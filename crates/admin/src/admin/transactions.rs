@@ -15,25 +15,25 @@ use crate::schema::mirror::{MirrorQuery, TopicState};
 use crate::schema::text;
 use crate::types::{ErrorCode, NodeId};
 
-pub(crate) struct TransactionListing {
-    pub(crate) id: String,
-    pub(crate) coordinator: NodeId,
-    pub(crate) producer_id: i64,
-    pub(crate) state: String,
+pub struct TransactionListing {
+    pub id: String,
+    pub coordinator: NodeId,
+    pub producer_id: i64,
+    pub state: String,
 }
 
-pub(crate) struct Transaction {
-    pub(crate) coordinator: NodeId,
-    pub(crate) producer_id: i64,
-    pub(crate) producer_epoch: i16,
-    pub(crate) state: String,
-    pub(crate) timeout_ms: i32,
-    pub(crate) start_time_ms: Option<i64>,
-    pub(crate) partitions: TopicPartitions,
+pub struct Transaction {
+    pub coordinator: NodeId,
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    pub state: String,
+    pub timeout_ms: i32,
+    pub start_time_ms: Option<i64>,
+    pub partitions: TopicPartitions,
 }
 
 /// The transactional ids of all coordinators, in order. An empty filter matches everything.
-pub(crate) async fn list(
+pub async fn list(
     client: &AdminClient,
     states: &[String],
     producer_ids: &[i64],
@@ -50,7 +50,7 @@ pub(crate) async fn list(
 }
 
 /// The transactional ids of one coordinator. It is not retried.
-pub(crate) async fn list_at(
+pub async fn list_at(
     client: &AdminClient,
     coordinator: NodeId,
     states: &[String],
@@ -75,7 +75,7 @@ pub(crate) async fn list_at(
     Ok(listed.collect())
 }
 
-pub(crate) async fn describe(client: &AdminClient, id: &str) -> Result<Transaction, AdminError> {
+pub async fn describe(client: &AdminClient, id: &str) -> Result<Transaction, AdminError> {
     let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![text(id).into()]);
     let attempts = client.retrying(async || {
         let coordinator = client.coordinator(CoordinatorKind::Transaction, id).await?;
@@ -96,7 +96,7 @@ pub(crate) async fn describe(client: &AdminClient, id: &str) -> Result<Transacti
 }
 
 /// The idempotent and transactional producers that the leader of each partition knows.
-pub(crate) async fn producers(
+pub async fn producers(
     client: &AdminClient,
     partitions: &[Partition],
 ) -> Result<PartitionResults<Vec<ProducerState>>, AdminError> {
@@ -122,7 +122,7 @@ pub(crate) async fn producers(
 }
 
 /// The producers with an open transaction that was last written before `before_ms` and that no coordinator will complete (KIP-664).
-pub(crate) async fn find_hanging(
+pub async fn find_hanging(
     client: &AdminClient,
     partitions: &[Partition],
     before_ms: i64,
@@ -163,7 +163,7 @@ async fn mirrored_copies(client: &AdminClient) -> BTreeSet<String> {
 }
 
 /// Writes an abort marker for the open transaction of `producer`, without its coordinator.
-pub(crate) async fn write_abort_marker(
+pub async fn write_abort_marker(
     client: &AdminClient,
     partition: &Partition,
     producer: &ProducerState,
@@ -195,7 +195,7 @@ pub(crate) async fn write_abort_marker(
 }
 
 /// Fences the producer of a transactional id, which makes the coordinator abort its open transaction.
-pub(crate) async fn fence(client: &AdminClient, id: &str, timeout_ms: i32) -> Result<(), AdminError> {
+pub async fn fence(client: &AdminClient, id: &str, timeout_ms: i32) -> Result<(), AdminError> {
     let request = InitProducerIdRequest::default()
         .with_transactional_id(Some(text(id).into()))
         .with_transaction_timeout_ms(timeout_ms);

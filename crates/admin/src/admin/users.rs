@@ -13,11 +13,11 @@ use crate::schema::api::describe_user_scram_credentials_request::UserName;
 use crate::schema::api::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
 use crate::schema::text;
 
-pub(crate) const DEFAULT_ITERATIONS: i32 = 4096;
+pub const DEFAULT_ITERATIONS: i32 = 4096;
 const ITERATIONS_MAX: i32 = 16384;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum ScramMechanism {
+pub enum ScramMechanism {
     Sha256,
     Sha512,
 }
@@ -25,14 +25,14 @@ pub(crate) enum ScramMechanism {
 impl ScramMechanism {
     const ALL: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism::Sha512];
 
-    pub(crate) fn parse(name: &str) -> Result<ScramMechanism, String> {
+    pub fn parse(name: &str) -> Result<ScramMechanism, String> {
         Self::ALL
             .into_iter()
             .find(|it| it.name().eq_ignore_ascii_case(name))
             .ok_or_else(|| "use SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())
     }
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             ScramMechanism::Sha256 => "SCRAM-SHA-256",
             ScramMechanism::Sha512 => "SCRAM-SHA-512",
@@ -47,15 +47,15 @@ impl ScramMechanism {
     }
 }
 
-pub(crate) struct User {
-    pub(crate) name: String,
+pub struct User {
+    pub name: String,
     /// The mechanism and the iteration count of each credential.
-    pub(crate) credentials: Vec<(ScramMechanism, i32)>,
-    pub(crate) error: Option<KafkaError>,
+    pub credentials: Vec<(ScramMechanism, i32)>,
+    pub error: Option<KafkaError>,
 }
 
 /// The named users, or all users if `names` is empty, ordered by name.
-pub(crate) async fn list(client: &AdminClient, names: &[String]) -> Result<Vec<User>, AdminError> {
+pub async fn list(client: &AdminClient, names: &[String]) -> Result<Vec<User>, AdminError> {
     let users = (!names.is_empty())
         .then(|| names.iter().map(|name| UserName::default().with_name(text(name))).collect());
     let response = client
@@ -80,7 +80,7 @@ pub(crate) async fn list(client: &AdminClient, names: &[String]) -> Result<Vec<U
     Ok(users)
 }
 
-pub(crate) async fn set(
+pub async fn set(
     client: &AdminClient,
     env: &Env,
     name: &str,
@@ -111,11 +111,7 @@ pub(crate) async fn set(
     alter(client, &AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion])).await
 }
 
-pub(crate) async fn delete(
-    client: &AdminClient,
-    name: &str,
-    mechanism: ScramMechanism,
-) -> Result<(), AdminError> {
+pub async fn delete(client: &AdminClient, name: &str, mechanism: ScramMechanism) -> Result<(), AdminError> {
     let deletion = ScramCredentialDeletion::default().with_name(text(name)).with_mechanism(mechanism.code());
     alter(client, &AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion])).await
 }

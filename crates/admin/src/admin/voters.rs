@@ -23,16 +23,16 @@ const RESPONSE_WAIT_MS: Ms = 5_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A controller that is to become a voter.
-pub(crate) struct NewVoter {
-    pub(crate) id: NodeId,
-    pub(crate) directory_id: Uuid,
+pub struct NewVoter {
+    pub id: NodeId,
+    pub directory_id: Uuid,
     cluster_id: String,
     listeners: Vec<(String, Address)>,
 }
 
 impl NewVoter {
     /// Reads the identity from the controller's configuration and from `meta.properties` in its metadata directory.
-    pub(crate) fn read(env: &Env, props: &Props) -> Result<NewVoter, String> {
+    pub fn read(env: &Env, props: &Props) -> Result<NewVoter, String> {
         if !list(props, "process.roles").iter().any(|role| role == "controller") {
             return Err(
                 "process.roles does not contain controller. Pass the configuration of the controller to add"
@@ -62,7 +62,7 @@ impl NewVoter {
         })
     }
 
-    pub(crate) fn endpoints(&self) -> Vec<String> {
+    pub fn endpoints(&self) -> Vec<String> {
         self.listeners.iter().map(|(name, address)| format!("{name}://{address}")).collect()
     }
 }
@@ -91,7 +91,7 @@ fn controller_listeners(props: &Props) -> Result<Vec<(String, Address)>, String>
     Ok(listeners)
 }
 
-pub(crate) async fn add(client: &AdminClient, voter: &NewVoter) -> Result<(), AdminError> {
+pub async fn add(client: &AdminClient, voter: &NewVoter) -> Result<(), AdminError> {
     let listeners = voter.listeners.iter().map(|(name, address)| Listener {
         name: text(name),
         host: text(&address.host),
@@ -109,7 +109,7 @@ pub(crate) async fn add(client: &AdminClient, voter: &NewVoter) -> Result<(), Ad
     Ok(KafkaError::check(response.error_code, response.error_message.as_deref())?)
 }
 
-pub(crate) async fn remove(client: &AdminClient, id: NodeId, directory_id: Uuid) -> Result<(), AdminError> {
+pub async fn remove(client: &AdminClient, id: NodeId, directory_id: Uuid) -> Result<(), AdminError> {
     let request = RemoveRaftVoterRequest::default()
         .with_cluster_id(None)
         .with_voter_id(id)
@@ -120,7 +120,7 @@ pub(crate) async fn remove(client: &AdminClient, id: NodeId, directory_id: Uuid)
 
 /// Fails unless a majority of the voters other than `removed` catches up during this call. A voter that has just failed has no lag yet,
 /// and counting it would leave the quorum without a leader.
-pub(crate) async fn check_majority_without(client: &AdminClient, removed: NodeId) -> Result<(), AdminError> {
+pub async fn check_majority_without(client: &AdminClient, removed: NodeId) -> Result<(), AdminError> {
     let started = Instant::now();
     let mut waited_ms: Ms = 0;
     while waited_ms < RESPONSE_WAIT_MS {

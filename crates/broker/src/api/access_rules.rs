@@ -61,7 +61,7 @@ impl AccessRule {
             }
             at += 1;
         }
-        panic!("this API has no access rule: add one to src/api/access_rules/table.rs")
+        panic!("this API has no access rule: add one to crates/broker/src/api/access_rules/table.rs")
     }
 
     pub(super) fn lists(&self, operation: Operation, kind: ResourceType) -> bool {

@@ -154,7 +154,7 @@ fn remedy(topic: &str, refusal: ErrorCode) -> String {
 }
 
 /// The definition of `__remote_log_metadata`.
-pub(crate) fn remote_log_metadata_topic(config: &BrokerConfig, layers: &Layers) -> NewTopic {
+pub fn remote_log_metadata_topic(config: &BrokerConfig, layers: &Layers) -> NewTopic {
     new_topic(config, layers, METADATA_TOPIC)
 }
 

@@ -64,7 +64,8 @@ pub struct LargeRequests {
 impl LargeRequests {
     /// Less than the guard allows one request, so the largest are alone. What is usual in clusters of ten thousand
     /// partitions costs a few megabytes.
-    pub(crate) const ALLOWED: usize = 128 << 20;
+    #[doc(hidden)]
+    pub const ALLOWED: usize = 128 << 20;
     /// What there is for the others beside requests that nobody waits for any more.
     const SPARE: usize = Self::ALLOWED / 8;
 
@@ -91,20 +92,22 @@ impl LargeRequests {
     }
 
     /// Counts a request that does not wait.
-    pub(crate) fn take(self: &Arc<Self>, cost: usize) -> Share {
+    #[doc(hidden)]
+    pub fn take(self: &Arc<Self>, cost: usize) -> Share {
         self.left.fetch_sub(cost as i64, Ordering::AcqRel);
         Share { of: Arc::clone(self), cost }
     }
 
     /// Bytes that are counted now.
-    #[cfg(test)]
-    pub(crate) fn taken(&self) -> i64 {
+    #[cfg(any(test, feature = "sim"))]
+    #[doc(hidden)]
+    pub fn taken(&self) -> i64 {
         Self::ALLOWED as i64 - self.left.load(Ordering::Acquire)
     }
 }
 
 /// What one request costs, until it is dropped.
-pub(crate) struct Share {
+pub struct Share {
     of: Arc<LargeRequests>,
     cost: usize,
 }

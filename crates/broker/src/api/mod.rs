@@ -22,7 +22,7 @@ pub mod groups;
 pub mod internal_topics;
 mod large_requests;
 mod mutation_quota;
-pub(crate) mod operations;
+pub mod operations;
 pub(crate) mod peer_kind;
 mod producer_ids;
 pub mod registry;
@@ -32,7 +32,7 @@ mod response;
 pub(crate) mod session;
 pub mod share;
 mod signs_of_life;
-pub(crate) mod stats;
+pub mod stats;
 #[cfg(test)]
 mod test_image;
 #[cfg(test)]
@@ -49,7 +49,7 @@ use bytes::Bytes;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
 
 pub use crate::telemetry::rate_limit::RateLimit;
-pub(crate) use auto_create::remote_log_metadata_topic;
+pub use auto_create::remote_log_metadata_topic;
 pub use large_requests::LargeRequests;
 pub use producer_ids::ProducerIdStock;
 pub use request::{Broker, ConnectionInfo, ListenerInfo, RequestContext};

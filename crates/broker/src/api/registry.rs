@@ -211,7 +211,7 @@ pub static NOT_SERVED: &[(&[i16], &str)] =
     &[(&[52, 53, 54], "controllers speak Raft among themselves, not KRaft's calls")];
 
 /// The APIs of KIP-714.
-pub(crate) const CLIENT_METRICS: [i16; 2] = [GetTelemetrySubscriptions::KEY, PushTelemetry::KEY];
+pub const CLIENT_METRICS: [i16; 2] = [GetTelemetrySubscriptions::KEY, PushTelemetry::KEY];
 
 /// What clients ask of the leader of a partition alone.
 const TO_LEADERS: [i16; 5] =

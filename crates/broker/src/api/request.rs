@@ -97,7 +97,8 @@ pub struct ConnectionInfo {
     /// `None` unless the listener uses SASL.
     pub(crate) session: Option<Box<Session>>,
     /// Set once the client has authenticated. Re-authentication cannot change it.
-    pub(crate) authenticated: OnceLock<Principal>,
+    #[doc(hidden)]
+    pub authenticated: OnceLock<Principal>,
     /// Set by ActAsUser. It takes this connection's place from the next request on.
     pub(crate) successor: OnceLock<Arc<ConnectionInfo>>,
     /// True if the console of a node has opened the connection for one of its users.
@@ -105,9 +106,11 @@ pub struct ConnectionInfo {
     /// The principal of a client that has not authenticated.
     anonymous: Principal,
     /// The effects of client quotas.
-    pub(crate) throttling: Throttling,
+    #[doc(hidden)]
+    pub throttling: Throttling,
     /// `None` on a node without an HTTP listener.
-    pub(crate) stats: Option<Arc<ConnectionStats>>,
+    #[doc(hidden)]
+    pub stats: Option<Arc<ConnectionStats>>,
     /// True if the last fetch came from another node.
     pub(super) fetches_as_follower: AtomicBool,
     /// Produces that its client has to repeat.
@@ -131,7 +134,8 @@ impl ConnectionInfo {
     }
 
     /// A new connection whose requests are subject to `security`.
-    pub(crate) fn secured(
+    #[doc(hidden)]
+    pub fn secured(
         listener: Arc<ListenerInfo>,
         peer: SocketAddr,
         security: Arc<NodeSecurity>,
@@ -174,7 +178,8 @@ impl ConnectionInfo {
     }
 
     /// A connection with the rights of `principal` at `address`, as a client of the listener with the name `listener` has them.
-    pub(crate) fn of_console_user(
+    #[doc(hidden)]
+    pub fn of_console_user(
         security: Arc<NodeSecurity>,
         listener: &str,
         principal: Principal,
@@ -288,24 +293,28 @@ impl Broker {
     }
 
     /// The mirroring service. A node without the broker role has none.
-    pub(crate) fn mirroring(&self) -> Option<&Arc<Mirroring>> {
+    #[doc(hidden)]
+    pub fn mirroring(&self) -> Option<&Arc<Mirroring>> {
         self.producer_ids.mirroring.get()
     }
 
     /// Only the first call has an effect.
-    pub(crate) fn set_mirroring(&self, mirroring: Arc<Mirroring>) {
+    #[doc(hidden)]
+    pub fn set_mirroring(&self, mirroring: Arc<Mirroring>) {
         self.producer_ids.mirroring.get_or_init(|| mirroring);
     }
 
     /// The schema registry. A node without the broker role has none.
     #[cfg(feature = "schema-registry")]
-    pub(crate) fn schema_registry(&self) -> Option<&Arc<SchemaRegistry>> {
+    #[doc(hidden)]
+    pub fn schema_registry(&self) -> Option<&Arc<SchemaRegistry>> {
         self.producer_ids.schema_registry.get()
     }
 
     /// Only the first call has an effect.
     #[cfg(feature = "schema-registry")]
-    pub(crate) fn set_schema_registry(&self, registry: Arc<SchemaRegistry>) {
+    #[doc(hidden)]
+    pub fn set_schema_registry(&self, registry: Arc<SchemaRegistry>) {
         self.producer_ids.schema_registry.get_or_init(|| registry);
     }
 

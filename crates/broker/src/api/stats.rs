@@ -31,7 +31,7 @@ const PUBLIC_KEYS: usize = 128;
 
 /// The phases of a request, in Kafka's terms.
 #[derive(Clone, Copy)]
-pub(crate) enum Phase {
+pub enum Phase {
     RequestQueue,
     Local,
     Remote,
@@ -44,7 +44,7 @@ pub(crate) const PHASES: usize = Phase::Total as usize + 1;
 
 /// The value of the `request` label: a public API, with Fetch split by who sends it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct RequestKind(u8);
+pub struct RequestKind(u8);
 
 impl RequestKind {
     pub(crate) const PRODUCE: RequestKind = RequestKind(<Produce as Served>::KEY as u8);
@@ -57,7 +57,7 @@ impl RequestKind {
         u8::try_from(api_key).ok().filter(|key| usize::from(*key) < PUBLIC_KEYS).map(RequestKind)
     }
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             RequestKind::FETCH_CONSUMER => "FetchConsumer",
             RequestKind::FETCH_FOLLOWER => "FetchFollower",
@@ -68,12 +68,12 @@ impl RequestKind {
 
 /// The counts of one [`RequestKind`].
 #[derive(Clone, Default)]
-pub(crate) struct RequestCounts {
-    pub(crate) by_version: [u64; VERSIONS],
-    pub(crate) phases: [Histogram; PHASES],
+pub struct RequestCounts {
+    pub by_version: [u64; VERSIONS],
+    pub phases: [Histogram; PHASES],
     /// The number of `NONE` error codes in responses.
-    pub(crate) successes: u64,
-    pub(crate) errors: BTreeMap<ErrorCode, u64>,
+    pub successes: u64,
+    pub errors: BTreeMap<ErrorCode, u64>,
 }
 
 impl RequestCounts {
@@ -128,28 +128,28 @@ pub(crate) type ConnectionKind = [Arc<str>; 3];
 
 /// The lag of all groups that a broker coordinates, which the monitor computes periodically.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct LagTotals {
-    pub(crate) records: i64,
-    pub(crate) seconds_max: f64,
+pub struct LagTotals {
+    pub records: i64,
+    pub seconds_max: f64,
     /// When a scrape or the console last read the lag.
-    pub(crate) read_at: Option<Instant>,
+    pub read_at: Option<Instant>,
 }
 
-pub(crate) struct RequestStats {
+pub struct RequestStats {
     stripes: [PaddedStripe; STRIPES],
     next_number: AtomicUsize,
     /// The open connections, the oldest first.
     open: Mutex<BTreeMap<usize, Weak<ConnectionInfo>>>,
-    pub(crate) lag: Mutex<LagTotals>,
+    pub lag: Mutex<LagTotals>,
     connections: Mutex<BTreeMap<ConnectionKind, u64>>,
     /// Responses that are ready but that their sockets have not accepted yet.
-    pub(crate) queued_responses: AtomicUsize,
-    pub(crate) client_metrics: ClientMetrics,
+    pub queued_responses: AtomicUsize,
+    pub client_metrics: ClientMetrics,
 }
 
 impl RequestStats {
     /// `rng` generates the ids of client instances.
-    pub(crate) fn new(rng: Rng) -> RequestStats {
+    pub fn new(rng: Rng) -> RequestStats {
         RequestStats {
             stripes: Default::default(),
             next_number: AtomicUsize::new(0),
@@ -161,7 +161,7 @@ impl RequestStats {
         }
     }
 
-    pub(crate) fn requests(&self) -> BTreeMap<RequestKind, RequestCounts> {
+    pub fn requests(&self) -> BTreeMap<RequestKind, RequestCounts> {
         let mut sums = BTreeMap::<_, RequestCounts>::new();
         for stripe in &self.stripes {
             for (kind, counts) in (0..).map(RequestKind).zip(&stripe.0.lock().0) {
@@ -176,7 +176,7 @@ impl RequestStats {
         sums
     }
 
-    pub(crate) fn connections(&self) -> BTreeMap<ConnectionKind, u64> {
+    pub fn connections(&self) -> BTreeMap<ConnectionKind, u64> {
         self.connections.lock().clone()
     }
 
@@ -208,7 +208,7 @@ impl RequestStats {
 }
 
 /// The part of [`RequestStats`] that belongs to one connection.
-pub(crate) struct ConnectionStats {
+pub struct ConnectionStats {
     pub(crate) node: Arc<RequestStats>,
     number: usize,
     pub(crate) opened: Instant,
@@ -218,7 +218,7 @@ pub(crate) struct ConnectionStats {
 }
 
 impl ConnectionStats {
-    pub(crate) fn new(node: &Arc<RequestStats>, listener: &Arc<str>) -> ConnectionStats {
+    pub fn new(node: &Arc<RequestStats>, listener: &Arc<str>) -> ConnectionStats {
         let kind =
             node.add_connection([Arc::clone(listener), UNKNOWN_SOFTWARE.into(), UNKNOWN_SOFTWARE.into()]);
         ConnectionStats {

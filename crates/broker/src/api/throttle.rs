@@ -32,7 +32,7 @@ const SASL_PROTOCOLS: [i16; 2] = [2, 3];
 
 /// The throttling state of one connection.
 #[derive(Default)]
-pub(crate) struct Throttling {
+pub struct Throttling {
     /// True if `muted_until` is set. It spares unthrottled connections the lock.
     has_mute: AtomicBool,
     muted_until: Mutex<Option<Instant>>,
@@ -54,7 +54,7 @@ struct FetchCharge {
 impl Throttling {
     /// The time before which no further request may begin, if a request has been throttled since the last call.
     #[inline]
-    pub(crate) fn take_mute(&self) -> Option<Instant> {
+    pub fn take_mute(&self) -> Option<Instant> {
         // Requests run in the task of their connection, so nothing races with this.
         if !self.has_mute.load(Ordering::Relaxed) {
             return None;

@@ -37,15 +37,15 @@ const STOPPING: &str = "the broker is stopping";
 type ServeGroups = dyn Fn(MirrorGroupsRequest) -> BoxFuture<'static, MirrorResponse> + Send + Sync;
 
 /// The cluster that holds the copies, as one broker reaches it.
-pub(crate) struct LocalCluster {
-    pub(crate) id: Arc<str>,
-    pub(crate) node_id: NodeId,
-    pub(crate) layers: Arc<ArcSwap<Layers>>,
-    pub(crate) controller: ActiveController,
-    pub(crate) brokers: ToBrokers,
-    pub(crate) audit: AuditLog,
+pub struct LocalCluster {
+    pub id: Arc<str>,
+    pub node_id: NodeId,
+    pub layers: Arc<ArcSwap<Layers>>,
+    pub controller: ActiveController,
+    pub brokers: ToBrokers,
+    pub audit: AuditLog,
     /// Serves a request in this process. A single node may be unable to reach its advertised address, or to log in there.
-    pub(crate) serve_groups: Box<ServeGroups>,
+    pub serve_groups: Box<ServeGroups>,
 }
 
 pub(crate) struct MirrorContext {

@@ -6,12 +6,13 @@
 mod check;
 mod context;
 pub(crate) mod copy;
-pub(crate) mod forward;
+pub mod forward;
 pub(crate) mod groups;
 mod service;
 pub(crate) mod source;
 mod stale_broker;
 mod sync;
 
-pub(crate) use context::{LocalCluster, MirrorContext};
-pub(crate) use service::Mirroring;
+pub use context::LocalCluster;
+pub(crate) use context::MirrorContext;
+pub use service::Mirroring;

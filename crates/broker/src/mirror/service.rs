@@ -21,7 +21,7 @@ use crate::types::Ms;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) struct Mirroring {
+pub struct Mirroring {
     context: Arc<MirrorContext>,
     copier: Arc<Copier>,
     forwarder: Arc<Forwarder>,
@@ -52,7 +52,7 @@ impl Drop for Coordinated {
 }
 
 impl Mirroring {
-    pub(crate) fn new(env: &Env, replicas: Arc<ReplicaManager>, cluster: LocalCluster) -> Arc<Mirroring> {
+    pub fn new(env: &Env, replicas: Arc<ReplicaManager>, cluster: LocalCluster) -> Arc<Mirroring> {
         Arc::new_cyclic(|service| {
             let context = Arc::new(MirrorContext::new(env, replicas, cluster, Weak::clone(service)));
             let forwarder = Forwarder::new(Arc::clone(&context));
@@ -68,7 +68,7 @@ impl Mirroring {
     }
 
     /// Follows an image that the replica manager has applied.
-    pub(crate) fn apply(&self, image: &Arc<MetadataImage>) {
+    pub fn apply(&self, image: &Arc<MetadataImage>) {
         self.context.publish(image);
         let mut running = self.running.lock();
         let Some(Running { leader_tasks, coordinated }) = &mut *running else { return };
@@ -95,7 +95,7 @@ impl Mirroring {
     }
 
     /// Ends the tasks for good. Call it after the last response to a client, because a forwarded produce waits for the copier.
-    pub(crate) async fn stop(&self) {
+    pub async fn stop(&self) {
         let Running { leader_tasks, coordinated } = self.running.lock().take().unwrap_or_default();
         drop(coordinated);
         for task in leader_tasks {
@@ -104,11 +104,11 @@ impl Mirroring {
         }
     }
 
-    pub(crate) fn forwarder(&self) -> &Arc<Forwarder> {
+    pub fn forwarder(&self) -> &Arc<Forwarder> {
         &self.forwarder
     }
 
-    pub(crate) fn report(&self, query: &MirrorQuery) -> BrokerMirrorReport {
+    pub fn report(&self, query: &MirrorQuery) -> BrokerMirrorReport {
         let image = self.context.image();
         let selected = image.mirrors().filter(|it| query.mirror.as_ref().is_none_or(|name| *name == it.name));
         let mirrors = selected.map(|mirror| MirrorReport {
@@ -164,7 +164,7 @@ impl Mirroring {
     }
 
     /// Fails if the source cannot be reached. The result lists all other findings.
-    pub(crate) async fn check_source(&self, check: SourceCheck) -> Result<SourceCheckResult, String> {
+    pub async fn check_source(&self, check: SourceCheck) -> Result<SourceCheckResult, String> {
         check::run(&self.context, &check).await
     }
 }

@@ -3,9 +3,11 @@
 //! [`state`] replays records and decides commands, `service` reads and writes the log, [`rest`] serves the API, and [`validation`] checks
 //! produced records.
 
-pub(crate) mod rest;
+pub mod rest;
 mod service;
-pub(crate) mod state;
+pub mod state;
 pub(crate) mod validation;
 
-pub(crate) use service::{RegistryCluster, SCHEMAS_TOPIC, SchemaCache, SchemaRegistry};
+pub use service::SCHEMAS_TOPIC;
+pub(crate) use service::SchemaCache;
+pub use service::{RegistryCluster, SchemaRegistry};

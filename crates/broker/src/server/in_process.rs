@@ -18,7 +18,7 @@ use crate::env::Conn;
 const BUFFER_BYTES_MAX: usize = 256 << 10;
 
 /// Serves a connection like any other, and returns the client's end. The caller bounds the number of these connections.
-pub(crate) fn connect_in_process(
+pub fn connect_in_process(
     broker: &Arc<Broker>,
     settings: &Arc<ConnectionSettings>,
     info: ConnectionInfo,

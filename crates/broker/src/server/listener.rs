@@ -71,7 +71,8 @@ impl Server {
     }
 
     /// [`Server::start`] with the node's TLS, SASL, ACLs, quotas and metrics.
-    pub(crate) fn start_secured(
+    #[doc(hidden)]
+    pub fn start_secured(
         mut self,
         env: &Env,
         broker: Arc<Broker>,

@@ -15,7 +15,7 @@ mod response;
 mod timing;
 
 pub use connection::{ConnectionSettings, serve};
-pub(crate) use in_process::connect_in_process;
+pub use in_process::connect_in_process;
 pub use limits::{ConnectionLimits, ConnectionPermit, Entrance, Most, Place};
 pub use listener::{ListenerSettings, Server};
 pub use memory::RequestMemory;

@@ -326,7 +326,7 @@ mod tests {
     use crate::env::disk::OpenMode;
     use crate::env::transport_test::{FaultPlan, pattern, receive};
     use crate::env::{Env, File};
-    use crate::security::tls::stream_test::Peers;
+    use crate::security::tls::peers_test::Peers;
 
     /// Takes little of a file at a time, and notes what it is sent.
     #[derive(Default)]

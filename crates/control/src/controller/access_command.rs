@@ -10,11 +10,11 @@ type Decide = dyn FnOnce(&mut AccessFacts<'_>) -> Result<Vec<MetadataRecord>, Ap
 
 /// A function of `decide::access` bound to its arguments. These requests reach other nodes only by forwarding, so unlike a
 /// [`Command`](super::Command) it needs no representation as data.
-pub(crate) struct AccessCommand(Box<Decide>);
+pub struct AccessCommand(Box<Decide>);
 
 impl AccessCommand {
     /// The receiver gets the reply when the command is decided. It is valid only after the controller has confirmed the commit.
-    pub(crate) fn new<T: Send + 'static>(
+    pub fn new<T: Send + 'static>(
         decide: impl FnOnce(&mut AccessFacts<'_>) -> Result<AccessDecision<T>, ApiError> + Send + 'static,
     ) -> (AccessCommand, oneshot::Receiver<T>) {
         let (sender, reply) = oneshot::channel();

@@ -47,7 +47,8 @@ impl ActiveController {
     }
 
     /// Commits an access command on the controller of this process. Such a command never travels to another node.
-    pub(crate) async fn submit_access(
+    #[doc(hidden)]
+    pub async fn submit_access(
         &self,
         command: super::AccessCommand,
         deadline: Instant,
@@ -59,7 +60,8 @@ impl ActiveController {
     }
 
     /// Commits a restore or a purge on the controller of this process.
-    pub(crate) async fn submit_bound(
+    #[doc(hidden)]
+    pub async fn submit_bound(
         &self,
         command: super::BoundCommand,
         deadline: Instant,
@@ -175,7 +177,8 @@ impl ActiveController {
     }
 
     /// [`ActiveController::forward`] for a read that this node makes for itself.
-    pub(crate) async fn call_as_node<R: Request>(
+    #[doc(hidden)]
+    pub async fn call_as_node<R: Request>(
         &self,
         version: i16,
         request: &R,
@@ -188,22 +191,26 @@ impl ActiveController {
     }
 
     /// `None` on a node without the controller role.
-    pub(crate) fn stats(&self) -> Option<&super::ControllerStats> {
+    #[doc(hidden)]
+    pub fn stats(&self) -> Option<&super::ControllerStats> {
         self.local.as_ref().map(|local| &*local.stats)
     }
 
     /// False on a node that is the whole cluster.
-    pub(crate) fn has_remote(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_remote(&self) -> bool {
         self.remote.is_some()
     }
 
     /// True if the active controller is in this process, as far as this node knows.
-    pub(crate) fn is_local(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_local(&self) -> bool {
         self.remote.is_none() || self.leadership.borrow().is_me
     }
 
     /// Sends a client's request to the active controller unchanged, and retries until `deadline` while none is found.
-    pub(crate) async fn relay(
+    #[doc(hidden)]
+    pub async fn relay(
         &self,
         request: remote::envelope::ClientRequest<'_>,
         is_idempotent: bool,
@@ -214,7 +221,8 @@ impl ActiveController {
     }
 
     /// Waits until this node's image is as new as the controller's was when it answered.
-    pub(crate) async fn until_shown(&self, offset: Option<crate::types::Offset>, deadline: Instant) {
+    #[doc(hidden)]
+    pub async fn until_shown(&self, offset: Option<crate::types::Offset>, deadline: Instant) {
         let Some(offset) = offset else { return };
         if timeout_at(deadline, self.publisher.wait_for(offset)).await.is_err() {
             tracing::debug!("Responding before this node has applied metadata offset {offset}");

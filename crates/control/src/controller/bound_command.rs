@@ -10,18 +10,18 @@ use crate::types::{Ms, Rng};
 type Decide = dyn FnOnce(&Facts<'_>, Ms, &mut Rng) -> Result<Vec<MetadataRecord>, ApiError> + Send;
 
 /// A function of `decide` bound to its arguments. It gets the facts and the wall clock.
-pub(crate) struct BoundCommand(Box<Decide>);
+pub struct BoundCommand(Box<Decide>);
 
 impl BoundCommand {
     /// The receiver gets the reply when the command is decided. It is valid only after the controller has confirmed the commit.
-    pub(crate) fn new<T: Send + 'static>(
+    pub fn new<T: Send + 'static>(
         decide: impl FnOnce(&Facts<'_>, Ms) -> Result<(Vec<MetadataRecord>, T), ApiError> + Send + 'static,
     ) -> (BoundCommand, oneshot::Receiver<T>) {
         BoundCommand::with_rng(move |facts, now, _| decide(facts, now))
     }
 
     /// [`BoundCommand::new`] for a decision that needs random numbers.
-    pub(crate) fn with_rng<T: Send + 'static>(
+    pub fn with_rng<T: Send + 'static>(
         decide: impl FnOnce(&Facts<'_>, Ms, &mut Rng) -> Result<(Vec<MetadataRecord>, T), ApiError>
         + Send
         + 'static,

@@ -20,18 +20,18 @@ const LINES_MAX: usize = 10;
 
 /// The measurements of this node's controller.
 #[derive(Default)]
-pub(crate) struct ControllerStats {
+pub struct ControllerStats {
     /// True from the end of the activation, so records of earlier controllers are neither logged nor counted.
     pub(super) is_active: AtomicBool,
-    pub(crate) queue_time: Mutex<Histogram>,
-    pub(crate) processing_time: Mutex<Histogram>,
-    pub(crate) commit_time: Mutex<Histogram>,
-    pub(crate) unclean_elections: Counter,
-    pub(crate) metadata_errors: Counter,
+    pub queue_time: Mutex<Histogram>,
+    pub processing_time: Mutex<Histogram>,
+    pub commit_time: Mutex<Histogram>,
+    pub unclean_elections: Counter,
+    pub metadata_errors: Counter,
 }
 
 impl ControllerStats {
-    pub(crate) fn is_active(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         self.is_active.load(Ordering::Acquire)
     }
 }

@@ -15,7 +15,7 @@ pub mod liveness;
 mod mirror_events;
 mod outage;
 pub mod placement;
-#[cfg(test)]
+#[cfg(any(test, feature = "sim"))]
 #[path = "registration_test.rs"]
 pub mod registration;
 pub mod remote;
@@ -24,10 +24,10 @@ mod stalls;
 mod taken;
 mod waits;
 
-pub(crate) use access_command::AccessCommand;
+pub use access_command::AccessCommand;
 pub use active::{ActiveController, Asker};
-pub(crate) use bound_command::BoundCommand;
+pub use bound_command::BoundCommand;
 pub use command::{ApiError, Command, Reply};
 pub use decide::Rules;
-pub(crate) use events::ControllerStats;
+pub use events::ControllerStats;
 pub use service::{ControllerConfig, ControllerError, ControllerHandle, start};

@@ -12,7 +12,7 @@ use crate::schema::codec::DecodeError;
 use crate::schema::metadata::MetadataRecord;
 use crate::types::{LeaderEpoch, Offset, TopicId};
 
-use super::publish::Publisher;
+use super::Publisher;
 use super::snapshot::Content;
 use super::types::{Membership, Payload};
 

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use super::Publisher;
 use super::applier::Applier;
 use super::log::scan;
-use super::publish::Publisher;
 use super::types::Payload;
 use super::{METADATA_LOG_DIR, QuorumError, quorum_state, snapshot};
 use crate::env::Disk;
@@ -14,25 +14,25 @@ use crate::schema::metadata::MetadataRecord;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 
 /// A metadata log as it is on disk.
-pub(crate) struct StoredMetadata {
+pub struct StoredMetadata {
     /// The newest snapshot and every record after it, committed or not.
-    pub(crate) image: MetadataImage,
+    pub image: MetadataImage,
     /// The base offset of the first segment.
-    pub(crate) start_offset: Offset,
-    pub(crate) end_offset: Offset,
-    pub(crate) epoch: LeaderEpoch,
+    pub start_offset: Offset,
+    pub end_offset: Offset,
+    pub epoch: LeaderEpoch,
     /// The voters, if the log names them (`kraft.version` 1).
-    pub(crate) voters: Option<Vec<NodeId>>,
+    pub voters: Option<Vec<NodeId>>,
     /// True if the last voter set is a joint configuration, which Kafka cannot represent.
-    pub(crate) is_changing_voters: bool,
+    pub is_changing_voters: bool,
     /// True if the log ends inside a metadata transaction (KIP-868).
-    pub(crate) is_in_transaction: bool,
+    pub is_in_transaction: bool,
     /// True if a deleted topic was kept for a restore in the newest snapshot or at any point after it.
-    pub(crate) has_kept_deleted_topics: bool,
+    pub has_kept_deleted_topics: bool,
     /// The same for the state of mirroring.
-    pub(crate) has_mirrored: bool,
-    pub(crate) has_torn_tail: bool,
-    pub(crate) has_quorum_state: bool,
+    pub has_mirrored: bool,
+    pub has_torn_tail: bool,
+    pub has_quorum_state: bool,
 }
 
 /// True if an entry sets the level of `feature`. The same entry may lower it again.
@@ -46,7 +46,7 @@ fn sets_level(payload: &Payload, feature: &str) -> bool {
 
 impl StoredMetadata {
     /// Reads the metadata log in `log_dir`. Returns `None` if it has no records. Blocks.
-    pub(crate) fn read(disk: &dyn Disk, log_dir: &Path) -> Result<Option<StoredMetadata>, QuorumError> {
+    pub fn read(disk: &dyn Disk, log_dir: &Path) -> Result<Option<StoredMetadata>, QuorumError> {
         let dir = log_dir.join(METADATA_LOG_DIR);
         if !disk.exists(&dir) {
             return Ok(None);

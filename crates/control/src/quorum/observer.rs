@@ -31,10 +31,10 @@ use crate::schema::api::{BrokerId, FetchRequest, FetchSnapshotRequest, TopicName
 use crate::telemetry::Repeats;
 use crate::types::{CLUSTER_METADATA, ErrorCode, LeaderEpoch, NodeId, Offset, Rng, TopicId};
 
+use super::Publisher;
 use super::applier::Applier;
 use super::log::{MetadataLog, is_full};
 use super::messages;
-use super::publish::Publisher;
 use super::serve_fetch::TAG_LAST_INDEX;
 use super::snapshot::{self, Content, SnapshotId};
 use super::types::{Entry, log_id, term_of};

@@ -28,7 +28,7 @@ pub(super) type ProbeLocks = Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<()>>>
 
 /// What a probe found at a controller's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ControllerProbe {
+pub enum ControllerProbe {
     Unreachable(String),
     OtherNode,
     /// It has the metadata of the cluster with this id.
@@ -43,7 +43,8 @@ pub(crate) enum ControllerProbe {
 
 impl Quorum {
     /// The addresses at which this node expects the voters. If it knows no voters, those that controllers have registered for `listener`.
-    pub(crate) fn controller_addresses(&self, listener: &str) -> BTreeMap<NodeId, Place> {
+    #[doc(hidden)]
+    pub fn controller_addresses(&self, listener: &str) -> BTreeMap<NodeId, Place> {
         let mut addresses = BTreeMap::new();
         if let Some(part) = self.voter() {
             let membership = part.membership();
@@ -67,7 +68,8 @@ impl Quorum {
     }
 
     /// Takes at most [`PROBE_TIMEOUT`].
-    pub(crate) async fn probe_controller(&self, id: NodeId, address: Place) -> ControllerProbe {
+    #[doc(hidden)]
+    pub async fn probe_controller(&self, id: NodeId, address: Place) -> ControllerProbe {
         let deadline = Instant::now() + PROBE_TIMEOUT;
         let lock = Arc::clone(self.probe_locks.lock().entry(id).or_default());
         // The lock is fair, and the probes ahead have earlier deadlines.

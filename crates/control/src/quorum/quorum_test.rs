@@ -10,10 +10,13 @@ use crate::sim::disk::SimDisk;
 
 /// A log directory as Apache Kafka 4.3.1 left it: one node, topics made and deleted, a user with a password.
 const KAFKAS: &[(&str, &[u8])] = &[
-    ("00000000000000000000.log", include_bytes!("../../tests/fixtures/metadata-log/segment.log")),
-    ("quorum-state", include_bytes!("../../tests/fixtures/metadata-log/quorum-state")),
-    ("leader-epoch-checkpoint", include_bytes!("../../tests/fixtures/metadata-log/leader-epoch-checkpoint")),
-    ("partition.metadata", include_bytes!("../../tests/fixtures/metadata-log/partition.metadata")),
+    ("00000000000000000000.log", include_bytes!("../../../../tests/fixtures/metadata-log/segment.log")),
+    ("quorum-state", include_bytes!("../../../../tests/fixtures/metadata-log/quorum-state")),
+    (
+        "leader-epoch-checkpoint",
+        include_bytes!("../../../../tests/fixtures/metadata-log/leader-epoch-checkpoint"),
+    ),
+    ("partition.metadata", include_bytes!("../../../../tests/fixtures/metadata-log/partition.metadata")),
 ];
 
 fn config(dir: &Path) -> QuorumConfig {

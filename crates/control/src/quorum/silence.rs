@@ -128,7 +128,8 @@ impl Quorum {
     }
 
     /// True if this controller leads, or a leader has sent it a request within `period`.
-    pub(crate) fn has_leader_within(&self, period: Duration) -> bool {
+    #[doc(hidden)]
+    pub fn has_leader_within(&self, period: Duration) -> bool {
         self.leadership.borrow().is_me || self.voter().is_some_and(|part| part.silence.lasts() < period)
     }
 

@@ -15,13 +15,13 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::Publisher;
 use super::answer::Reception;
 use super::applier::Applier;
 use super::log::{MetadataLogError, is_full};
 use super::log_store::LogStore;
 use super::network::{Links, Network};
 use super::observer::Observer;
-use super::publish::Publisher;
 use super::recovery::Recovery;
 use super::silence::Silence;
 use super::state_machine::{SnapshotPressure, StateMachine};
@@ -31,6 +31,7 @@ use super::{Leadership, METADATA_LOG_DIR, OBSERVER_TASK, Part, Quorum, VoterPart
 use crate::client::{ConnectionSettings, Pool};
 use crate::env::Env;
 use crate::env::disk::{put_in_place, read_file, write_beside};
+use crate::env::net::BoxFuture;
 use crate::metadata::FeatureRange;
 use crate::telemetry::Repeats;
 use crate::types::{CLUSTER_METADATA, LeaderEpoch, Ms, NodeId, TopicId};
@@ -95,7 +96,28 @@ impl Quorum {
 
     /// Starts as [`Quorum::start`] does. If the log names this node as the only voter, it first checks that none of the other `bootstrap`
     /// servers has seen a later epoch: the log could be an old copy, or freshly formatted beside a running quorum.
-    pub(crate) async fn start_among(
+    #[doc(hidden)]
+    pub async fn start_among(
+        env: &Env,
+        config: QuorumConfig,
+        bootstrap: &[(String, u16)],
+        publisher: Publisher,
+    ) -> Result<Quorum, QuorumError> {
+        Quorum::boxed_start(env, config, bootstrap, publisher).await
+    }
+
+    /// A future is compiled in the crate that polls it, with every task that it spawns. The box keeps openraft's code in this crate.
+    #[inline(never)]
+    fn boxed_start<'a>(
+        env: &'a Env,
+        config: QuorumConfig,
+        bootstrap: &'a [(String, u16)],
+        publisher: Publisher,
+    ) -> BoxFuture<'a, Result<Quorum, QuorumError>> {
+        Box::pin(Quorum::start_voter(env, config, bootstrap, publisher))
+    }
+
+    async fn start_voter(
         env: &Env,
         config: QuorumConfig,
         bootstrap: &[(String, u16)],

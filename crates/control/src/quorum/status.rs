@@ -10,23 +10,24 @@ use super::{Part, Quorum};
 use crate::client::CallTotals;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 
-pub(crate) struct QuorumStatus {
+pub struct QuorumStatus {
     /// Kafka's name of the Raft state.
-    pub(crate) state: &'static str,
+    pub state: &'static str,
     /// `None` if no leader is known, or the known one has stopped responding.
-    pub(crate) leader: Option<NodeId>,
-    pub(crate) epoch: LeaderEpoch,
-    pub(crate) vote: Option<NodeId>,
-    pub(crate) high_watermark: Offset,
-    pub(crate) log_end_offset: Offset,
+    pub leader: Option<NodeId>,
+    pub epoch: LeaderEpoch,
+    pub vote: Option<NodeId>,
+    pub high_watermark: Offset,
+    pub log_end_offset: Offset,
     /// On a follower, the time since the last request from the leader.
-    pub(crate) silence: Duration,
-    pub(crate) records_per_second: f64,
-    pub(crate) calls: Arc<CallTotals>,
+    pub silence: Duration,
+    pub records_per_second: f64,
+    pub calls: Arc<CallTotals>,
 }
 
 impl Quorum {
-    pub(crate) fn status(&self) -> QuorumStatus {
+    #[doc(hidden)]
+    pub fn status(&self) -> QuorumStatus {
         let leadership = self.leadership.borrow().clone();
         let high_watermark = self.image().offset() + 1;
         let observer = |calls| QuorumStatus {

@@ -14,11 +14,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::Publisher;
 use super::applier::Applier;
 use super::log::MetadataLog;
 use super::log_store::is_before_leaders;
 use super::observer::apply_stored;
-use super::publish::Publisher;
 use super::types::{self, Payload, RaftId, Vote, Voter, term_of};
 use super::voter_state::{self, VoterState};
 use super::{METADATA_LOG_DIR, QuorumError, batches, propose, quorum_state};

@@ -12,7 +12,7 @@
 pub mod group;
 pub mod led_partition;
 pub mod pattern;
-pub(crate) mod remote_log;
+pub mod remote_log;
 pub mod routing;
 pub mod runtime;
 

@@ -62,11 +62,11 @@ impl Default for ConnectionSettings {
 
 /// The requests that a pool has sent, and their responses.
 #[derive(Default)]
-pub(crate) struct CallTotals {
-    pub(crate) requests: Counter,
-    pub(crate) request_bytes: Counter,
-    pub(crate) responses: Counter,
-    pub(crate) response_bytes: Counter,
+pub struct CallTotals {
+    pub requests: Counter,
+    pub request_bytes: Counter,
+    pub responses: Counter,
+    pub response_bytes: Counter,
 }
 
 /// A connection. Clones share it; it is closed when the last one is dropped.
@@ -182,7 +182,8 @@ impl Connection {
     }
 
     /// Queues a request behind those sent before, which concurrent calls do not guarantee. Pass the result to [`Connection::receive`].
-    pub(crate) async fn send<R: Request>(
+    #[doc(hidden)]
+    pub async fn send<R: Request>(
         &self,
         version: i16,
         request: &R,
@@ -195,7 +196,8 @@ impl Connection {
     }
 
     /// Waits for the response to [`Connection::send`]. It is cancel safe. An error closes the connection.
-    pub(crate) async fn receive<R: Request>(
+    #[doc(hidden)]
+    pub async fn receive<R: Request>(
         &self,
         version: i16,
         response: &mut oneshot::Receiver<Bytes>,

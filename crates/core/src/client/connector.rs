@@ -31,7 +31,8 @@ const RESPONSE_BYTES_MAX: usize = 512 << 10;
 const STEPS_MAX: usize = 8;
 
 /// Connects to one listener of other nodes.
-pub(crate) struct Connector {
+#[doc(hidden)]
+pub struct Connector {
     net: Arc<dyn Net>,
     listener: Arc<str>,
     tls: Option<Arc<TlsContext>>,
@@ -41,13 +42,13 @@ pub(crate) struct Connector {
 }
 
 /// How a node logs in.
-pub(crate) struct SaslLogin {
-    pub(crate) name: String,
-    pub(crate) mechanism: Arc<dyn ClientMechanism>,
+pub struct SaslLogin {
+    pub name: String,
+    pub mechanism: Arc<dyn ClientMechanism>,
 }
 
 impl Connector {
-    pub(crate) fn new(
+    pub fn new(
         net: Arc<dyn Net>,
         listener: &str,
         tls: Option<Arc<TlsContext>>,
@@ -64,7 +65,7 @@ impl Connector {
     }
 
     /// Reports a rejected login by its error code. The peer's message may repeat the credentials.
-    pub(crate) fn omit_peer_messages(&mut self) {
+    pub fn omit_peer_messages(&mut self) {
         self.quotes_peer = false;
     }
 

@@ -17,17 +17,17 @@ const VERSION: i16 = 5;
 const ANY_NODE: NodeId = -1;
 
 /// The node that a connection is meant for.
-pub(crate) struct ExpectedNode<'a> {
-    pub(crate) cluster_id: &'a str,
+pub struct ExpectedNode<'a> {
+    pub cluster_id: &'a str,
     /// `None` for a bootstrap server, which may be any node of the cluster.
-    pub(crate) node_id: Option<NodeId>,
-    pub(crate) host: &'a str,
-    pub(crate) port: u16,
+    pub node_id: Option<NodeId>,
+    pub host: &'a str,
+    pub port: u16,
 }
 
 /// How the node that responded differs from the expected one.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Mismatch {
+pub enum Mismatch {
     Cluster,
     Node,
     /// The node id or the directory id: Raft has one error code for both.
@@ -36,7 +36,7 @@ pub(crate) enum Mismatch {
 
 impl ExpectedNode<'_> {
     /// Must succeed before any other request is sent on `connection`. `warnings` limits the log lines.
-    pub(crate) async fn verify(
+    pub async fn verify(
         &self,
         connection: &Connection,
         warnings: &Repeats,

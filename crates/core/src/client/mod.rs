@@ -7,26 +7,26 @@
 
 mod backoff;
 mod conn;
-pub(crate) mod connector;
+pub mod connector;
 mod identity;
 mod path;
 mod pool;
 mod probe;
 mod response_times;
-#[cfg(test)]
-pub(crate) mod test_server;
+#[cfg(any(test, feature = "sim"))]
+pub mod test_server;
 mod to_brokers;
 mod to_controller;
 
 use thiserror::Error;
 
 pub use backoff::Backoff;
-pub(crate) use conn::CallTotals;
+pub use conn::CallTotals;
 pub use conn::{ANSWER_BYTES_MAX, Connection, ConnectionSettings};
-pub(crate) use identity::{ExpectedNode, Mismatch};
+pub use identity::{ExpectedNode, Mismatch};
 pub use pool::{Peer, Pool};
 pub use probe::is_gone;
-pub(crate) use response_times::RESPONSE_SLOWDOWN_MAX;
+pub use response_times::RESPONSE_SLOWDOWN_MAX;
 pub use to_brokers::ToBrokers;
 pub use to_controller::{Named, Place, Terms, ToController};
 

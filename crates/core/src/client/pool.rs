@@ -110,7 +110,8 @@ impl Pool {
     }
 
     /// The pool of a node. It closes every connection that reaches another cluster, or another node than the caller names.
-    pub(crate) fn in_cluster(env: &Env, settings: ConnectionSettings, cluster_id: &str) -> Pool {
+    #[doc(hidden)]
+    pub fn in_cluster(env: &Env, settings: ConnectionSettings, cluster_id: &str) -> Pool {
         Pool::with_cluster_id(env, settings, Some(cluster_id.into()))
     }
 
@@ -129,7 +130,8 @@ impl Pool {
         Pool { shared: Arc::new(shared) }
     }
 
-    pub(crate) fn totals(&self) -> Arc<super::CallTotals> {
+    #[doc(hidden)]
+    pub fn totals(&self) -> Arc<super::CallTotals> {
         Arc::clone(&self.shared.totals)
     }
 
@@ -168,7 +170,8 @@ impl Pool {
     }
 
     /// [`Pool::call`] for a request that only `node` may receive.
-    pub(crate) async fn call_node<R: Request>(
+    #[doc(hidden)]
+    pub async fn call_node<R: Request>(
         &self,
         node: NodeId,
         peer: &Peer,
@@ -182,7 +185,8 @@ impl Pool {
 
     /// [`Pool::call_node`] for a request that names its cluster and receiver, so that any other node rejects it. The caller gets that
     /// rejection, which `mismatch` recognises, and a new connection saves a round trip.
-    pub(crate) async fn call_addressed<R: Request>(
+    #[doc(hidden)]
+    pub async fn call_addressed<R: Request>(
         &self,
         node: NodeId,
         peer: &Peer,
@@ -213,7 +217,8 @@ impl Pool {
 
     /// [`Pool::connection_by`] for a caller that tries several peers in turn. A handshake that misses the deadline continues in the
     /// background: on a slow link it would otherwise advance only during that caller's turns, and expire before it is complete.
-    pub(crate) async fn connection_in_turn(
+    #[doc(hidden)]
+    pub async fn connection_in_turn(
         &self,
         node: Option<NodeId>,
         peer: &Peer,
@@ -253,7 +258,8 @@ impl Pool {
     }
 
     /// Makes a call on a connection to `peer`. The call fails early if a network partition has left the connection in TCP backoff.
-    pub(crate) async fn call_on<R: Request>(
+    #[doc(hidden)]
+    pub async fn call_on<R: Request>(
         &self,
         connection: &Connection,
         peer: &Peer,

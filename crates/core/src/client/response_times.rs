@@ -7,7 +7,7 @@ use std::time::Duration;
 const TIMEOUTS_PER_DOUBLING: u32 = 3;
 /// A controller's response may take this many times as long as an ordinary one. Besides its own round trip, a request can wait for two
 /// commits, each of which first waits for the Raft request in flight.
-pub(crate) const RESPONSE_SLOWDOWN_MAX: u32 = 5;
+pub const RESPONSE_SLOWDOWN_MAX: u32 = 5;
 /// The timeout never exceeds this multiple of the configured one.
 const GROWTH_MAX: u32 = 16;
 

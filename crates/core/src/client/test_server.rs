@@ -12,7 +12,7 @@ use crate::wire::frame;
 const REQUEST_BYTES_MAX: usize = 64 << 20;
 
 /// Answers the requests of each connection in their order, for as long as the listener is there.
-pub(crate) async fn serve<A: Future<Output = Bytes> + Send + 'static>(
+pub async fn serve<A: Future<Output = Bytes> + Send + 'static>(
     listener: Box<dyn Listener>,
     tasks: Tasks,
     answer: impl Fn(Bytes) -> A + Clone + Send + Sync + 'static,

@@ -79,7 +79,8 @@ impl ToBrokers {
     }
 
     /// True if the listener of `broker` refuses a connection now: its process is gone.
-    pub(crate) async fn refuses_connections(&self, broker: NodeId) -> bool {
+    #[doc(hidden)]
+    pub async fn refuses_connections(&self, broker: NodeId) -> bool {
         let Ok(peer) = self.peer(broker, "probe") else { return false };
         self.pool.is_refused(&peer).await
     }

@@ -80,7 +80,8 @@ impl ToController {
     }
 
     /// The same, but a connection is only used if it reaches the controller that `node_at` expects there.
-    pub(crate) fn with_node_ids(
+    #[doc(hidden)]
+    pub fn with_node_ids(
         env: &Env,
         pool: Pool,
         named: Named,

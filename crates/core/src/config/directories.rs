@@ -33,7 +33,7 @@ const JOURNAL_GUARD: [&str; 3] = [
 ];
 
 /// Adds or removes the lines that keep other servers out of a directory with a journal, durably. Blocks.
-pub(crate) fn set_journal_guard(disk: &dyn Disk, dir: &Path, is_guarded: bool) -> io::Result<()> {
+pub fn set_journal_guard(disk: &dyn Disk, dir: &Path, is_guarded: bool) -> io::Result<()> {
     let path = dir.join(META_PROPERTIES);
     let content = match read_file(disk, &path, FILE_BYTES_MAX) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -57,7 +57,7 @@ pub(crate) fn set_journal_guard(disk: &dyn Disk, dir: &Path, is_guarded: bool) -
 }
 
 /// True if `meta.properties` says that its directory has a journal. Blocks.
-pub(crate) fn has_journal_guard(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
+pub fn has_journal_guard(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
     match read_file(disk, &dir.join(META_PROPERTIES), FILE_BYTES_MAX) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         read => Ok(super::encoding::decode(&read?).lines().any(|line| line.trim() == JOURNAL_GUARD[0])),
@@ -113,7 +113,8 @@ impl DirectoryError {
         DirectoryError::Foreign { path: path.to_owned(), why: why.into() }
     }
 
-    pub(crate) fn io(what: &'static str, path: &Path, source: io::Error) -> DirectoryError {
+    #[doc(hidden)]
+    pub fn io(what: &'static str, path: &Path, source: io::Error) -> DirectoryError {
         DirectoryError::Io { what, path: path.to_owned(), source }
     }
 }

@@ -12,7 +12,7 @@ use super::topic::{TOPIC_PROPERTIES, broker_synonyms};
 const INTRODUCTION: &str = "\
 # Configuration
 
-<!-- Generated from the tables in src/config by `cargo dev regen`. Do not edit. -->
+<!-- Generated from the tables in crates/core/src/config by `cargo dev regen`. Do not edit. -->
 
 ottla reads Kafka's `server.properties`. Names, defaults, bounds and precedence are those of Apache Kafka 4.4. The first of these sources
 that has a value wins:

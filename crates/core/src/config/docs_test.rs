@@ -10,7 +10,7 @@ use crate::env::disk::{read_file, replace_file};
 
 /// Kafka 4.4's keys: resource, name, default, type, allowed values, importance, internal, and the update mode of a
 /// broker key or the broker keys behind a topic's or a group's.
-const KAFKAS_KEYS: &str = include_str!("../../tests/fixtures/kafka-configs.tsv");
+const KAFKAS_KEYS: &str = include_str!("../../../../tests/fixtures/kafka-configs.tsv");
 
 /// Allowed values that Kafka's own listing leaves out, or that name a check which is made elsewhere.
 fn allowed_differs(name: &str, theirs: &str) -> bool {
@@ -92,7 +92,7 @@ fn the_page_names_every_public_setting() {
 
 #[test]
 fn the_configuration_page_is_fresh() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/configuration.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/configuration.md");
     let disk = Env::os().disk;
     let page = page();
     if std::env::var_os("UPDATE_EXPECT").is_some() {

@@ -20,7 +20,7 @@ const DIRECTORY_KEYS: [(&str, bool); 4] =
     [("log.dirs", true), ("log.dir", true), ("cordoned.log.dirs", true), ("metadata.log.dir", false)];
 
 /// Decodes a properties file: UTF-16 or UTF-32 in either byte order, or else UTF-8 with ISO-8859-1 for each line that is not.
-pub(crate) fn decode(content: &[u8]) -> String {
+pub fn decode(content: &[u8]) -> String {
     // Without a byte order mark, the zeros tell: the first character of a properties file is ASCII.
     let text: String = match content {
         [0xff, 0xfe, 0, 0, ..] | [1..0x80, 0, 0, 0, ..] => utf32(content, u32::from_le_bytes),
@@ -54,7 +54,7 @@ fn latin1(bytes: &[u8]) -> String {
 }
 
 /// Replaces each non-ASCII directory name with the name that Kafka reads, if that is where the directory is.
-pub(crate) fn find_directories(props: &mut Props, disk: &dyn Disk) -> Result<(), ConfigError> {
+pub fn find_directories(props: &mut Props, disk: &dyn Disk) -> Result<(), ConfigError> {
     for (key, is_list) in DIRECTORY_KEYS {
         let Some(value) = props.get_mut(key).filter(|value| !value.is_ascii()) else { continue };
         let names = if is_list { split_list(value) } else { vec![value.trim().to_owned()] };

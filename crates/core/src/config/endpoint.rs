@@ -72,7 +72,7 @@ pub(crate) fn is_host(text: &str) -> bool {
 }
 
 /// Splits `host:port`, where the host may stand in brackets and may be empty (`None`).
-pub(crate) fn split_host_port(address: &str) -> Option<(Option<String>, &str)> {
+pub fn split_host_port(address: &str) -> Option<(Option<String>, &str)> {
     let (host, port) = address.trim().rsplit_once(':')?;
     let host = match host.strip_prefix('[') {
         Some(inner) => inner.strip_suffix(']')?,

@@ -73,7 +73,7 @@ pub fn parse(content: &[u8]) -> Result<Props, FileError> {
 }
 
 /// True for a key that is Base64 text. It is a line of a private key whose previous line lacks the backslash, and must not be shown.
-pub(crate) fn is_stray_pem_line(key: &str) -> bool {
+pub fn is_stray_pem_line(key: &str) -> bool {
     const LENGTH_MIN: usize = 16;
     let is_base64 = key.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'+' || b == b'/');
     key.len() >= LENGTH_MIN && is_base64 && key.bytes().any(|b| b.is_ascii_uppercase())

@@ -52,7 +52,7 @@ fn escapes_make_characters() {
 
 #[test]
 fn kafkas_own_meta_properties_is_read() {
-    let meta = include_bytes!("../../tests/fixtures/storage-tool/static.meta.properties");
+    let meta = include_bytes!("../../../../tests/fixtures/storage-tool/static.meta.properties");
     let props = parse(meta).expect("Kafka's file");
     assert_eq!(props["cluster.id"], "AAAAAAAAQACAAAAAAAAAAQ");
     assert_eq!(props["version"], "1");

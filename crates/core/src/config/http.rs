@@ -8,32 +8,32 @@ use super::property::{one_line, split_list};
 use super::{BrokerConfig, ConfigError, Layers};
 
 /// Where and how a listener serves HTTP.
-pub(crate) struct HttpEndpoint {
+pub struct HttpEndpoint {
     /// The setting that has the address.
-    pub(crate) key: &'static str,
+    pub key: &'static str,
     /// Empty for every address.
-    pub(crate) host: String,
-    pub(crate) port: u16,
+    pub host: String,
+    pub port: u16,
     /// Whether a port that is in use is replaced with a free one.
-    pub(crate) may_move: bool,
-    pub(crate) protocol: SecurityProtocol,
+    pub may_move: bool,
+    pub protocol: SecurityProtocol,
 }
 
-pub(crate) struct HttpSettings {
-    pub(crate) endpoint: HttpEndpoint,
+pub struct HttpSettings {
+    pub endpoint: HttpEndpoint,
     /// `None` if the console is disabled.
-    pub(crate) console: Option<ConsoleSettings>,
+    pub console: Option<ConsoleSettings>,
 }
 
 /// The `http.console.*` settings.
 #[derive(Clone)]
-pub(crate) struct ConsoleSettings {
-    pub(crate) allows_remote: bool,
-    pub(crate) allows_plaintext_login: bool,
+pub struct ConsoleSettings {
+    pub allows_remote: bool,
+    pub allows_plaintext_login: bool,
     /// Names and `*.domain` patterns.
-    pub(crate) allowed_hosts: Vec<String>,
-    pub(crate) session_idle: Duration,
-    pub(crate) session_max: Duration,
+    pub allowed_hosts: Vec<String>,
+    pub session_idle: Duration,
+    pub session_max: Duration,
 }
 
 pub(super) fn read_allowed_hosts(layers: &Layers, key: &str) -> Result<Vec<String>, ConfigError> {
@@ -68,7 +68,7 @@ impl ConsoleSettings {
 
 impl HttpSettings {
     /// Returns `None` if the node has no HTTP listener.
-    pub(crate) fn read(layers: &Layers) -> Result<Option<HttpSettings>, ConfigError> {
+    pub fn read(layers: &Layers) -> Result<Option<HttpSettings>, ConfigError> {
         let Some(endpoint) = HttpEndpoint::read(layers, "http.listener", "http.security.protocol", 9404)?
         else {
             return Ok(None);
@@ -104,12 +104,12 @@ impl HttpEndpoint {
     }
 
     /// The names under which the node is known.
-    pub(crate) fn own_hosts(&self, config: &BrokerConfig) -> Vec<String> {
+    pub fn own_hosts(&self, config: &BrokerConfig) -> Vec<String> {
         advertised_hosts(config).chain([self.host.as_str()]).map(str::to_owned).collect()
     }
 
     /// The URL to show to a user, once the listener has bound `address`.
-    pub(crate) fn url(&self, config: &BrokerConfig, address: SocketAddr) -> String {
+    pub fn url(&self, config: &BrokerConfig, address: SocketAddr) -> String {
         let (scheme, port) = (self.scheme(), address.port());
         let host = match address.ip() {
             // A certificate is issued for the advertised name.
@@ -126,7 +126,7 @@ impl HttpEndpoint {
         }
     }
 
-    pub(crate) fn scheme(&self) -> &'static str {
+    pub fn scheme(&self) -> &'static str {
         if matches!(self.protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl) {
             "https"
         } else {

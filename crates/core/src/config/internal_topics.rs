@@ -9,11 +9,11 @@ use super::remote_storage::metadata_topic_setting;
 use super::values::Values;
 use crate::types::Ms;
 
-pub(crate) const CONSUMER_OFFSETS: &str = "__consumer_offsets";
-pub(crate) const TRANSACTION_STATE: &str = "__transaction_state";
-pub(crate) const SHARE_GROUP_STATE: &str = "__share_group_state";
-pub(crate) const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
-pub(crate) const INTERNAL_TOPICS: [&str; 4] =
+pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
+pub const TRANSACTION_STATE: &str = "__transaction_state";
+pub const SHARE_GROUP_STATE: &str = "__share_group_state";
+pub const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
+pub const INTERNAL_TOPICS: [&str; 4] =
     [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE, REMOTE_LOG_METADATA];
 
 #[derive(Clone, Copy)]
@@ -93,7 +93,7 @@ fn unmet(layers: &Layers, topic: &str, own: &Props) -> Vec<(&'static str, Requir
 }
 
 /// A topic's own values, with the overrides that its requirements need.
-pub(crate) fn enforced(layers: &Layers, topic: &str, mut own: Props) -> Props {
+pub fn enforced(layers: &Layers, topic: &str, mut own: Props) -> Props {
     for (key, required) in unmet(layers, topic, &own) {
         own.insert(key.to_owned(), required.value());
     }
@@ -101,12 +101,12 @@ pub(crate) fn enforced(layers: &Layers, topic: &str, mut own: Props) -> Props {
 }
 
 /// Whether the boolean `key` is false for `topic`, whatever is set.
-pub(crate) fn is_always_false(topic: &str, key: &str) -> bool {
+pub fn is_always_false(topic: &str, key: &str) -> bool {
     REQUIREMENTS.iter().any(|it| matches!(it.2, Required::False) && it.1 == key && it.0.contains(&topic))
 }
 
 /// A warning for each of the topic's own values that [`enforced`] overrides.
-pub(crate) fn warnings(layers: &Layers, topic: &str, own: &Props) -> Vec<String> {
+pub fn warnings(layers: &Layers, topic: &str, own: &Props) -> Vec<String> {
     let overridden = unmet(layers, topic, own).into_iter().filter(|(key, _)| own.contains_key(*key));
     overridden
         .map(|(key, required)| {
@@ -116,7 +116,7 @@ pub(crate) fn warnings(layers: &Layers, topic: &str, own: &Props) -> Vec<String>
 }
 
 /// Rejects a new value that [`enforced`] would override.
-pub(crate) fn validate_change(
+pub fn validate_change(
     layers: &Layers,
     topic: &str,
     current: &Props,

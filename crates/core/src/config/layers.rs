@@ -177,26 +177,31 @@ impl Layers {
     }
 
     /// The same with the Java system properties that `KAFKA_OPTS` sets.
-    pub(crate) fn with_system_properties(&self, system: Props) -> Layers {
+    #[doc(hidden)]
+    pub fn with_system_properties(&self, system: Props) -> Layers {
         Layers { system: Arc::new(system), ..self.clone() }
     }
 
-    pub(crate) fn system_properties(&self) -> &Props {
+    #[doc(hidden)]
+    pub fn system_properties(&self) -> &Props {
         &self.system
     }
 
     /// A Java system property that `KAFKA_OPTS` sets, such as `java.security.auth.login.config`.
-    pub(crate) fn system_property(&self, name: &str) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn system_property(&self, name: &str) -> Option<&str> {
         self.system.get(name).map(String::as_str)
     }
 
     /// The same with the process's environment variables.
-    pub(crate) fn with_environment(&self, environment: &Props) -> Layers {
+    #[doc(hidden)]
+    pub fn with_environment(&self, environment: &Props) -> Layers {
         Layers { environment: Arc::new(environment.clone()), ..self.clone() }
     }
 
     /// The dynamic keys whose values [`Layers::with_resolved_references`] replaces.
-    pub(crate) fn keys_with_references(&self) -> impl Iterator<Item = &str> {
+    #[doc(hidden)]
+    pub fn keys_with_references(&self) -> impl Iterator<Item = &str> {
         let dynamic = self.broker.iter().chain(self.cluster.iter());
         dynamic
             .filter(|(key, value)| providers::is_resolved_dynamically(key, value))
@@ -205,7 +210,8 @@ impl Layers {
 
     /// The same with the `${provider:path:key}` references in dynamic values resolved, and the keys that are left out because that
     /// failed. The result must not be described to clients. Blocks if there are references.
-    pub(crate) fn with_resolved_references(&self, disk: &dyn Disk) -> (Layers, Vec<(String, ConfigError)>) {
+    #[doc(hidden)]
+    pub fn with_resolved_references(&self, disk: &dyn Disk) -> (Layers, Vec<(String, ConfigError)>) {
         if self.keys_with_references().next().is_none() {
             return (self.clone(), Vec::new());
         }
@@ -234,7 +240,8 @@ impl Layers {
     }
 
     /// The dynamic keys with a prefix of tiered storage that were set or changed since `before`. Such keys are read only from the file.
-    pub(crate) fn new_prefixed_tiering_keys(&self, before: &Layers) -> BTreeSet<&str> {
+    #[doc(hidden)]
+    pub fn new_prefixed_tiering_keys(&self, before: &Layers) -> BTreeSet<&str> {
         let mut keys = BTreeSet::new();
         for (now, old) in [(&self.cluster, &before.cluster), (&self.broker, &before.broker)] {
             keys.extend(now.keys().map(String::as_str).filter(|key| old.get(*key) != now.get(*key)));
@@ -614,7 +621,7 @@ pub fn text_of(value: &Value) -> Option<String> {
     }
 }
 
-pub(crate) fn java_double(n: f64) -> String {
+pub fn java_double(n: f64) -> String {
     let plain = n == 0.0 || (1e-3..1e7).contains(&n.abs()) || !n.is_finite();
     if plain {
         return match n {

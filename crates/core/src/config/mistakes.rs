@@ -3,7 +3,7 @@
 use super::{broker, topic, units};
 
 /// Describes syntax of other file formats that a properties file treats as part of the value. The text never repeats the value.
-pub(crate) fn in_value(value: &str) -> Option<&'static str> {
+pub fn in_value(value: &str) -> Option<&'static str> {
     const QUOTES: [char; 7] = ['"', '\'', '“', '”', '„', '‘', '’'];
     let value = value.trim();
     if [" #", "\t#", " // "].into_iter().any(|start| value.contains(start)) {
@@ -26,13 +26,13 @@ pub(super) fn fix_for(key: &str, value: &str) -> Option<String> {
 }
 
 /// The broker key that an unknown key probably stands for.
-pub(crate) fn intended_broker_key(key: &str) -> Option<&'static str> {
+pub fn intended_broker_key(key: &str) -> Option<&'static str> {
     let synonym = topic::broker_synonyms(key).first().copied();
     synonym.or_else(|| similar_key(key, broker::properties().iter().map(|it| it.name)))
 }
 
 /// The key that differs from `key` in case, punctuation, a `KAFKA_` prefix, and at most one typing error.
-pub(crate) fn similar_key(key: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
+pub fn similar_key(key: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
     let typed = letters(key);
     let distances = known.filter_map(|name| {
         let right = letters(name);

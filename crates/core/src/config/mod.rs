@@ -12,26 +12,26 @@ pub mod broker;
 pub mod client_metrics;
 pub mod directories;
 pub mod docs;
-pub(crate) mod encoding;
+pub mod encoding;
 pub mod endpoint;
 pub mod file;
 pub mod group;
-pub(crate) mod http;
-pub(crate) mod internal_topics;
+pub mod http;
+pub mod internal_topics;
 pub mod layers;
-pub(crate) mod mistakes;
+pub mod mistakes;
 pub mod property;
 mod providers;
-pub(crate) mod remote_storage;
-pub(crate) mod schema_registry;
-pub(crate) mod schema_validation;
+pub mod remote_storage;
+pub mod schema_registry;
+pub mod schema_validation;
 pub mod setup;
-pub(crate) mod system_properties;
-#[cfg(test)]
-pub(crate) mod test_props;
+pub mod system_properties;
+#[cfg(any(test, feature = "sim"))]
+pub mod test_props;
 pub mod topic;
 mod tracked_keys;
-pub(crate) mod units;
+pub mod units;
 pub mod values;
 
 pub use broker::view::{BrokerConfig, ListenerPrincipal, Voter};

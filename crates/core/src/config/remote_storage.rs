@@ -12,7 +12,7 @@ use crate::env::object_store::{Bucket, Provider};
 use crate::types::Ms;
 
 /// The key that selects the store.
-pub(crate) const URL: &str = "remote.storage.url";
+pub const URL: &str = "remote.storage.url";
 const ENDPOINT: &str = "remote.storage.endpoint";
 const REGION: &str = "remote.storage.region";
 const ACCESS_KEY: &str = "remote.storage.access.key.id";
@@ -28,28 +28,28 @@ const UNSUPPORTED: &str = "ottla's built-in tiered storage does not use it";
 
 /// Where the objects are.
 #[derive(Clone)]
-pub(crate) enum StoreLocation {
+pub enum StoreLocation {
     Directory(PathBuf),
     Bucket(Bucket),
 }
 
 /// The object store of a broker.
 #[derive(Clone)]
-pub(crate) struct StoreConfig {
-    pub(crate) location: StoreLocation,
+pub struct StoreConfig {
+    pub location: StoreLocation,
     /// The start of every key. No slash is added to it.
-    pub(crate) prefix: String,
+    pub prefix: String,
     /// The chunk size that new manifests name, if the configuration of Aiven's plugin has one.
-    pub(crate) chunk_bytes: Option<u32>,
+    pub chunk_bytes: Option<u32>,
     /// The keys that an error message tells the operator to check.
-    pub(crate) location_key: String,
-    pub(crate) endpoint_key: String,
-    pub(crate) credential_keys: String,
+    pub location_key: String,
+    pub endpoint_key: String,
+    pub credential_keys: String,
 }
 
 impl StoreConfig {
     /// The store that the configuration names, or `None` if it names none.
-    pub(crate) fn new(layers: &Layers) -> Result<Option<StoreConfig>, ConfigError> {
+    pub fn new(layers: &Layers) -> Result<Option<StoreConfig>, ConfigError> {
         let Some(mut store) = StoreConfig::read(&TrackedKeys::new(layers))? else { return Ok(None) };
         if let StoreLocation::Bucket(bucket) = &mut store.location {
             add_environment(bucket, layers);
@@ -60,7 +60,7 @@ impl StoreConfig {
 
     /// The store that the keys of Aiven's plugin name, even if `remote.storage.url` overrides them. It fails only if the plugin wrote a
     /// format that cannot be read.
-    pub(crate) fn of_plugin(layers: &Layers) -> Result<Option<StoreConfig>, ConfigError> {
+    pub fn of_plugin(layers: &Layers) -> Result<Option<StoreConfig>, ConfigError> {
         let keys = TrackedKeys::new(layers);
         let plugin = PluginKeys::new(&keys);
         plugin.check_format()?;
@@ -99,7 +99,7 @@ impl StoreConfig {
         Ok(Some(store))
     }
 
-    pub(crate) fn directory(path: PathBuf) -> StoreConfig {
+    pub fn directory(path: PathBuf) -> StoreConfig {
         StoreConfig::at(StoreLocation::Directory(path), String::new())
     }
 
@@ -116,7 +116,7 @@ impl StoreConfig {
 
     /// Scales the HTTP client's own limits, of 30 s for a request and 5 s for a connection, to the deadline of a request. The deadline
     /// expires first, so that the error names its setting.
-    pub(crate) fn set_timeout(&mut self, deadline: Duration) {
+    pub fn set_timeout(&mut self, deadline: Duration) {
         if let StoreLocation::Bucket(bucket) = &mut self.location {
             let ms = deadline.as_millis();
             for (name, ms) in [("timeout", ms + 1000), ("connect_timeout", (ms / 6).max(5000))] {
@@ -126,7 +126,7 @@ impl StoreConfig {
     }
 
     /// The URL of the store's root, with a trailing slash.
-    pub(crate) fn root_url(&self) -> String {
+    pub fn root_url(&self) -> String {
         match &self.location {
             StoreLocation::Directory(path) => format!("file://{}/", path.display()),
             StoreLocation::Bucket(Bucket { provider: Provider::S3, name, .. }) => format!("s3://{name}/"),
@@ -138,14 +138,14 @@ impl StoreConfig {
 
 /// An error in `remote.storage.url` and its companions stops the start. One in the keys of Kafka's plugins only disables tiered storage,
 /// because such a file has to keep starting.
-pub(crate) fn check_url(layers: &Layers) -> Result<(), ConfigError> {
+pub fn check_url(layers: &Layers) -> Result<(), ConfigError> {
     let is_used =
         layers.boolean("remote.log.storage.system.enable") && TrackedKeys::new(layers).text(URL).is_some();
     if is_used { StoreConfig::new(layers).map(drop) } else { Ok(()) }
 }
 
 /// A warning for each setting of the store or of Kafka's plugins that [`StoreConfig::new`] does not honour.
-pub(crate) fn warnings(props: &Props) -> Vec<String> {
+pub fn warnings(props: &Props) -> Vec<String> {
     let layers = Layers::new(props.clone());
     let keys = TrackedKeys::new(&layers);
     let is_enabled = is_true(keys.text("remote.log.storage.system.enable"));
@@ -176,7 +176,7 @@ pub(crate) fn warnings(props: &Props) -> Vec<String> {
 }
 
 /// Whether `key` belongs to tiered storage although no table lists it.
-pub(crate) fn is_prefixed_key(props: &Props, key: &str) -> bool {
+pub fn is_prefixed_key(props: &Props, key: &str) -> bool {
     let prefix = |name: &str, default| props.get(name).map_or(default, |prefix| prefix.trim());
     let plugin = prefix("remote.log.storage.manager.impl.prefix", "rsm.config.");
     let metadata = prefix("remote.log.metadata.manager.impl.prefix", "rlmm.config.");
@@ -184,10 +184,7 @@ pub(crate) fn is_prefixed_key(props: &Props, key: &str) -> bool {
 }
 
 /// A setting of the topic `__remote_log_metadata`, such as `num.partitions`.
-pub(crate) fn metadata_topic_setting<T: FromStr>(
-    layers: &Layers,
-    name: &str,
-) -> Result<Option<T>, ConfigError> {
+pub fn metadata_topic_setting<T: FromStr>(layers: &Layers, name: &str) -> Result<Option<T>, ConfigError> {
     read_topic_setting(&TrackedKeys::new(layers), name)
 }
 
@@ -251,7 +248,7 @@ fn is_bucket_name(name: &str) -> bool {
 }
 
 /// Whether keys that start with `prefix` are relative paths that stay inside the store.
-pub(crate) fn is_key_prefix(prefix: &str) -> bool {
+pub fn is_key_prefix(prefix: &str) -> bool {
     let mut directories = prefix.split('/').rev().skip(1);
     !prefix.contains(char::is_control) && directories.all(|part| !["", ".", ".."].contains(&part))
 }
@@ -542,26 +539,26 @@ impl<'a> PluginKeys<'a> {
 
 /// The tiering settings of a topic, with `-2` and `-1` resolved to the values that they stand for. A negative limit is unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct TopicTiering {
-    pub(crate) is_enabled: bool,
-    pub(crate) is_copy_disabled: bool,
-    pub(crate) deletes_on_disable: bool,
+pub struct TopicTiering {
+    pub is_enabled: bool,
+    pub is_copy_disabled: bool,
+    pub deletes_on_disable: bool,
     /// Whether the remote segments are to be deleted. That the topic merely lacks `remote.storage.enable` is not enough.
-    pub(crate) is_turned_off: bool,
-    pub(crate) local_retention_ms: Ms,
-    pub(crate) local_retention_bytes: i64,
-    pub(crate) copy_lag_ms: Ms,
-    pub(crate) copy_lag_bytes: i64,
+    pub is_turned_off: bool,
+    pub local_retention_ms: Ms,
+    pub local_retention_bytes: i64,
+    pub copy_lag_ms: Ms,
+    pub copy_lag_bytes: i64,
 }
 
 /// Whether a stored boolean, such as a topic's `remote.storage.enable`, is set.
-pub(crate) fn is_true(value: Option<&str>) -> bool {
+pub fn is_true(value: Option<&str>) -> bool {
     value.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
 }
 
 impl TopicTiering {
     /// The settings of a topic with these values of its own.
-    pub(crate) fn new(layers: &Layers, own: &Props) -> TopicTiering {
+    pub fn new(layers: &Layers, own: &Props) -> TopicTiering {
         let flag = |key: &str| is_true(own.get(key).map(String::as_str));
         let (is_enabled, deletes_on_disable) =
             (flag("remote.storage.enable"), flag("remote.log.delete.on.disable"));

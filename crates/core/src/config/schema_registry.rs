@@ -3,18 +3,18 @@
 use super::http::{HttpEndpoint, read_allowed_hosts};
 use super::{BrokerConfig, ConfigError, Layers, Props, SecurityProtocol};
 
-pub(crate) const LISTENER_KEY: &str = "schema.registry.listener";
+pub const LISTENER_KEY: &str = "schema.registry.listener";
 pub(crate) const PROTOCOL_KEY: &str = "schema.registry.security.protocol";
 /// The name under which the listener has its settings, as in `listener.name.registry.ssl.client.auth`.
-pub(crate) const LISTENER_NAME: &str = "registry";
-pub(crate) const DEFAULT_PORT: u16 = 8081;
+pub const LISTENER_NAME: &str = "registry";
+pub const DEFAULT_PORT: u16 = 8081;
 
-pub(crate) fn has_listener(layers: &Layers) -> bool {
+pub fn has_listener(layers: &Layers) -> bool {
     layers.file_value(LISTENER_KEY).is_some_and(|address| !address.trim().is_empty())
 }
 
 /// Has a developer's node serve the registry on a loopback port, or on a free one if that is in use.
-pub(crate) fn listen_on_loopback(props: &mut Props, port: u16) {
+pub fn listen_on_loopback(props: &mut Props, port: u16) {
     if cfg!(feature = "schema-registry") {
         props.insert(LISTENER_KEY.to_owned(), format!("127.0.0.1:{port}"));
         props.insert(format!("{LISTENER_KEY}.fallback"), "true".to_owned());
@@ -22,16 +22,16 @@ pub(crate) fn listen_on_loopback(props: &mut Props, port: u16) {
 }
 
 #[cfg_attr(not(feature = "schema-registry"), allow(dead_code))]
-pub(crate) struct RegistryListenerSettings {
-    pub(crate) endpoint: HttpEndpoint,
-    pub(crate) accepts_remote_login: bool,
+pub struct RegistryListenerSettings {
+    pub endpoint: HttpEndpoint,
+    pub accepts_remote_login: bool,
     /// Names and `*.domain` patterns, including the node's own names.
-    pub(crate) allowed_hosts: Vec<String>,
+    pub allowed_hosts: Vec<String>,
 }
 
 impl RegistryListenerSettings {
     /// Returns `None` without a listener, and on a node that is only a controller, so that all nodes can share the setting.
-    pub(crate) fn read(layers: &Layers, config: &BrokerConfig) -> Result<Option<Self>, ConfigError> {
+    pub fn read(layers: &Layers, config: &BrokerConfig) -> Result<Option<Self>, ConfigError> {
         if has_listener(layers) && !cfg!(feature = "schema-registry") {
             return Err(ConfigError::Conflict(format!(
                 "{LISTENER_KEY} is set, but this binary was built without the schema-registry feature"

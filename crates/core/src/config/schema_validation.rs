@@ -5,13 +5,12 @@ use super::property::{ConfigError, Value, one_line};
 use super::topic::property;
 
 /// The settings that turn validation on, for keys and for values.
-pub(crate) const SWITCHES: [&str; 2] =
-    ["confluent.key.schema.validation", "confluent.value.schema.validation"];
-pub(crate) const STRATEGIES: [&str; 2] =
+pub const SWITCHES: [&str; 2] = ["confluent.key.schema.validation", "confluent.value.schema.validation"];
+pub const STRATEGIES: [&str; 2] =
     ["confluent.key.subject.name.strategy", "confluent.value.subject.name.strategy"];
-pub(crate) const CONTEXT: &str = "schema.validation.context";
-pub(crate) const MODE: &str = "schema.validation.mode";
-pub(crate) const PAYLOAD: &str = "schema.validation.payload.enable";
+pub const CONTEXT: &str = "schema.validation.context";
+pub const MODE: &str = "schema.validation.mode";
+pub const PAYLOAD: &str = "schema.validation.payload.enable";
 
 pub(super) const STRATEGY_CLASSES: [&str; 3] = [
     "io.confluent.kafka.serializers.subject.TopicNameStrategy",
@@ -22,7 +21,7 @@ const CONTEXT_BYTES_MAX: usize = 255;
 
 /// The subject under which the schema of a key or value must be registered.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum SubjectRule {
+pub enum SubjectRule {
     Named(String),
     /// This prefix, followed by the schema's record name.
     RecordName(String),
@@ -32,18 +31,18 @@ pub(crate) enum SubjectRule {
 
 /// What is checked in the records of one topic.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct SchemaValidation {
+pub struct SchemaValidation {
     /// For keys and for values; `None` if they are not validated. Subjects are qualified with the context.
-    pub(crate) subjects: [Option<SubjectRule>; 2],
+    pub subjects: [Option<SubjectRule>; 2],
     /// Starts with a dot.
-    pub(crate) context: String,
-    pub(crate) checks_payload: bool,
-    pub(crate) is_report_only: bool,
+    pub context: String,
+    pub checks_payload: bool,
+    pub is_report_only: bool,
 }
 
 impl SchemaValidation {
     /// Returns `None` if the topic's `own` settings validate neither keys nor values.
-    pub(crate) fn of(topic: &str, own: &Props) -> Option<SchemaValidation> {
+    pub fn of(topic: &str, own: &Props) -> Option<SchemaValidation> {
         if !SWITCHES.iter().any(|key| is_on(own, key)) {
             return None;
         }
@@ -69,7 +68,7 @@ impl SchemaValidation {
 }
 
 /// True if the boolean topic setting `key` is set to true.
-pub(crate) fn is_on(own: &Props, key: &str) -> bool {
+pub fn is_on(own: &Props, key: &str) -> bool {
     own.get(key).and_then(|text| property(key)?.parse(text).ok()) == Some(Value::Boolean(true))
 }
 

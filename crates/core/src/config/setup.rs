@@ -45,7 +45,8 @@ impl Setup {
     }
 
     /// The banner of a node whose data is not on a volume.
-    pub(crate) fn ephemeral_banner(&self) -> String {
+    #[doc(hidden)]
+    pub fn ephemeral_banner(&self) -> String {
         self.banner_with("lost when the container is removed")
     }
 

@@ -3,7 +3,7 @@
 use super::Props;
 
 /// The `-Dname=value` options among JVM options; the last of a name wins. Quotes keep blanks in a value, and are not part of it.
-pub(crate) fn parse(options: &str) -> Props {
+pub fn parse(options: &str) -> Props {
     let property = |word: String| {
         let option = word.strip_prefix("-D")?;
         let (name, value) = option.split_once('=').unwrap_or((option, ""));

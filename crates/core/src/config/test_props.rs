@@ -3,12 +3,12 @@
 use super::Props;
 
 /// The settings `pairs`, of which the last one counts.
-pub(crate) fn props(pairs: &[(&str, &str)]) -> Props {
+pub fn props(pairs: &[(&str, &str)]) -> Props {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
 /// What the file of a broker says that is its own controller, with `more` over it.
-pub(crate) fn one_node(more: &[(&str, &str)]) -> Props {
+pub fn one_node(more: &[(&str, &str)]) -> Props {
     let mut file = props(&[
         ("process.roles", "broker,controller"),
         ("node.id", "1"),

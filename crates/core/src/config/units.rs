@@ -14,7 +14,7 @@ enum Unit {
 }
 
 /// Returns the plain number for a duration or size in a setting with that unit, and any other value unchanged.
-pub(crate) fn expand(key: &str, value: &str) -> Result<String, String> {
+pub fn expand(key: &str, value: &str) -> Result<String, String> {
     let text = value.trim();
     let has_unit = text.starts_with(|c: char| c.is_ascii_digit() || c == 'P')
         && text.ends_with(|c: char| c.is_ascii_alphabetic());
@@ -32,7 +32,7 @@ pub(crate) fn expand(key: &str, value: &str) -> Result<String, String> {
 }
 
 /// The plain value of a setting with a unit of time, in milliseconds. A negative value is a marker, and is returned unchanged.
-pub(crate) fn milliseconds(key: &str, value: &str) -> Option<Ms> {
+pub fn milliseconds(key: &str, value: &str) -> Option<Ms> {
     let Unit::Time(length, _) = unit_of(key)? else { return None };
     let number: Ms = value.parse().ok()?;
     Some(if number < 0 { number } else { number.saturating_mul(length) })
@@ -60,17 +60,17 @@ fn unit_of(key: &str) -> Option<Unit> {
 }
 
 /// True for `2.160h`, whose dot may be a thousands separator.
-pub(crate) fn may_group_thousands(text: &str) -> bool {
+pub fn may_group_thousands(text: &str) -> bool {
     text.split('.').skip(1).any(|rest| rest.bytes().take_while(u8::is_ascii_digit).count() == 3)
 }
 
 /// True for `6M`, which means six months in Grafana and Elasticsearch.
-pub(crate) fn may_mean_months(text: &str) -> bool {
+pub fn may_mean_months(text: &str) -> bool {
     text.strip_suffix('M').is_some_and(|amount| amount.trim().parse::<f64>().is_ok())
 }
 
 /// Parses milliseconds or an unambiguous duration. A duration that would be rounded to zero is rejected.
-pub(crate) fn parse_millis(text: &str) -> Option<Ms> {
+pub fn parse_millis(text: &str) -> Option<Ms> {
     if let Ok(ms) = text.parse::<Ms>() {
         return (ms >= 0).then_some(ms);
     }
@@ -80,7 +80,7 @@ pub(crate) fn parse_millis(text: &str) -> Option<Ms> {
 }
 
 /// Parses a size or a rate. `KB` is 1000 bytes; `K`, `Ki` and `KiB` are 1024.
-pub(crate) fn parse_bytes(text: &str) -> Option<i64> {
+pub fn parse_bytes(text: &str) -> Option<i64> {
     let text = text.strip_suffix("/s").unwrap_or(text).to_ascii_lowercase();
     let (amount, unit) =
         text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));

@@ -8,7 +8,7 @@ use crate::types::Threshold;
 const PAGE_BYTES: usize = 4096;
 
 /// The offset and length of a direct write are multiples of this. Most disks accept 512, but then read and rewrite 4 KiB themselves.
-pub(crate) fn block_bytes() -> usize {
+pub fn block_bytes() -> usize {
     Threshold::DirectBlockBytes.or(PAGE_BYTES)
 }
 
@@ -17,39 +17,39 @@ struct Page([u8; PAGE_BYTES]);
 
 /// A byte vector whose address is a multiple of 4,096.
 #[derive(Default)]
-pub(crate) struct AlignedBuf {
+pub struct AlignedBuf {
     /// The first `len` bytes are initialized.
     pages: Box<[MaybeUninit<Page>]>,
     len: usize,
 }
 
 impl AlignedBuf {
-    pub(crate) fn with_capacity(bytes: usize) -> AlignedBuf {
+    pub fn with_capacity(bytes: usize) -> AlignedBuf {
         AlignedBuf { pages: Box::new_uninit_slice(bytes.div_ceil(PAGE_BYTES)), len: 0 }
     }
 
-    pub(crate) fn capacity(&self) -> usize {
+    pub fn capacity(&self) -> usize {
         self.pages.len() * PAGE_BYTES
     }
 
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.len = 0;
     }
 
-    pub(crate) fn extend_from_slice(&mut self, bytes: &[u8]) {
+    pub fn extend_from_slice(&mut self, bytes: &[u8]) {
         self.spare(bytes.len()).write_copy_of_slice(bytes);
         self.len += bytes.len();
     }
 
     /// Appends zeros until the length is at least `len`.
-    pub(crate) fn pad_to(&mut self, len: usize) {
+    pub fn pad_to(&mut self, len: usize) {
         let zeros = len.saturating_sub(self.len);
         self.spare(zeros).fill(MaybeUninit::new(0));
         self.len += zeros;
     }
 
     /// Ensures a capacity of `bytes`. The capacity doubles, but beyond `limit` it grows only as far as needed.
-    pub(crate) fn reserve(&mut self, bytes: usize, limit: usize) {
+    pub fn reserve(&mut self, bytes: usize, limit: usize) {
         if bytes > self.capacity() {
             let mut grown = AlignedBuf::with_capacity(bytes.max(limit.min(2 * self.capacity())));
             grown.extend_from_slice(self);

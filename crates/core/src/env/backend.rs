@@ -7,7 +7,7 @@ const VARIABLE: &str = "OTTLA_IO_BACKEND";
 
 /// A set of system calls for files and sockets. Both backends write the same files and give the same durability.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum IoBackend {
+pub enum IoBackend {
     /// Uses `sendfile`, `RWF_NOWAIT`, `fallocate`, `syncfs` and TCP corking.
     #[cfg(target_os = "linux")]
     #[default]
@@ -26,7 +26,7 @@ impl IoBackend {
     ];
 
     /// Returns the backend that the process environment selects, or a message that names the allowed values.
-    pub(crate) fn from_environment() -> Result<IoBackend, String> {
+    pub fn from_environment() -> Result<IoBackend, String> {
         IoBackend::parse(&std::env::var_os(VARIABLE).unwrap_or_default())
     }
 

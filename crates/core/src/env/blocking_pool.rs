@@ -60,7 +60,7 @@ pub(super) fn run<R: Send + 'static>(
 }
 
 /// Runs a call that blocks, in a task that cannot await. Another thread takes over the other tasks of this one meanwhile.
-pub(crate) fn block_in_place<R>(call: impl FnOnce() -> R) -> R {
+pub fn block_in_place<R>(call: impl FnOnce() -> R) -> R {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(call),
         _ => call(),

@@ -240,7 +240,7 @@ pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<
 }
 
 /// [`replace_file`] for content with secrets: the file has mode 0600 before anything is written to it. Blocks.
-pub(crate) fn replace_secret_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<()> {
+pub fn replace_secret_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<()> {
     let file = disk.open_secret(&beside(path), OpenMode::Create)?;
     file.set_len(0)?;
     file.write_at(0, &[IoSlice::new(content)])?;

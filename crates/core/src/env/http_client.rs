@@ -13,18 +13,18 @@ use super::net::BoxFuture;
 /// The limits and TLS settings of a client.
 pub struct HttpClientOptions {
     /// For `https:` servers and proxies.
-    pub(crate) tls: rustls::ClientConfig,
+    pub tls: rustls::ClientConfig,
     /// Includes the proxy's tunnel and the TLS handshake.
-    pub(crate) connect_timeout: Duration,
+    pub connect_timeout: Duration,
     /// The longest wait for the head of the response, and for each part of its body. A request takes at most both timeouts together.
-    pub(crate) read_timeout: Duration,
-    pub(crate) body_bytes_max: usize,
+    pub read_timeout: Duration,
+    pub body_bytes_max: usize,
 }
 
 /// The extension of a request whose response body is read whatever the status.
 #[derive(Clone)]
 #[cfg_attr(not(feature = "schema-registry"), allow(dead_code))]
-pub(crate) struct WithErrorBody;
+pub struct WithErrorBody;
 
 /// A client that follows no redirect and does not retry.
 pub trait HttpClient: Send + Sync {
@@ -34,7 +34,7 @@ pub trait HttpClient: Send + Sync {
 }
 
 /// The TLS error behind a failed request, if there is one.
-pub(crate) fn tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rustls::Error> {
+pub fn tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rustls::Error> {
     // The source of an I/O error skips the error that it wraps.
     match error.downcast_ref::<io::Error>() {
         Some(error) => tls_error(error.get_ref()?),

@@ -10,7 +10,7 @@ use hyper::rt::ReadBufCursor;
 use super::Conn;
 
 /// A [`Conn`] with hyper's I/O traits.
-pub(crate) struct HttpIo(pub(crate) Box<dyn Conn>);
+pub struct HttpIo(pub Box<dyn Conn>);
 
 impl HttpIo {
     fn poll_output<T>(
@@ -76,7 +76,7 @@ impl hyper::rt::Write for HttpIo {
 }
 
 /// Lets hyper's timeouts run on `tokio::time`.
-pub(crate) struct HttpTimer;
+pub struct HttpTimer;
 
 struct Sleep(Pin<Box<tokio::time::Sleep>>);
 

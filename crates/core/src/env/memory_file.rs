@@ -8,7 +8,8 @@ use bytes::Bytes;
 use super::File;
 
 /// A read-only file.
-pub(crate) struct MemoryFile(pub(crate) Bytes);
+#[doc(hidden)]
+pub struct MemoryFile(pub Bytes);
 
 impl std::fmt::Debug for MemoryFile {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 /// The smallest of the machine's memory and the limits of the process's cgroups. `None` without `/proc`.
 #[allow(clippy::disallowed_methods)] // This is the place the ban points to.
-pub(crate) fn memory_limit() -> Option<u64> {
+pub fn memory_limit() -> Option<u64> {
     smallest_limit(|path| std::fs::read_to_string(path).ok())
 }
 

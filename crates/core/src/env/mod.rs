@@ -3,7 +3,7 @@
 //! [`Env`] is made once, in `node.rs` or by the simulator, and handed to constructors; a component keeps only the
 //! part that it uses. Waiting is `tokio::time` everywhere, which the simulator runs on virtual time.
 
-pub(crate) mod aligned;
+pub mod aligned;
 mod allocator;
 mod backend;
 mod blocking_pool;
@@ -11,9 +11,9 @@ pub mod clock;
 pub mod disk;
 mod file_cache;
 #[cfg(feature = "gssapi")]
-pub(crate) mod gss;
-pub(crate) mod http_client;
-pub(crate) mod http_io;
+pub mod gss;
+pub mod http_client;
+pub mod http_io;
 mod memory_file;
 mod memory_limit;
 mod names;
@@ -24,35 +24,36 @@ mod os_disk;
 mod os_http_client;
 mod os_net;
 mod os_object_store;
-pub(crate) mod process;
+pub mod process;
 mod read_buffer;
 mod reserved_port;
 pub mod rng;
-pub(crate) mod shortage;
+pub mod shortage;
 pub mod signal;
 mod stealable;
 pub mod tasks;
 mod thread_yield;
-#[cfg(test)]
-pub(crate) mod transport_test;
+#[cfg(any(test, feature = "sim"))]
+#[allow(clippy::unwrap_used)] // Only tests use it.
+pub mod transport_test;
 
 use std::sync::Arc;
 
 pub use allocator::Allocator;
-pub(crate) use backend::IoBackend;
-pub(crate) use blocking_pool::block_in_place;
+pub use backend::IoBackend;
+pub use blocking_pool::block_in_place;
 pub use clock::Clock;
 pub use disk::{Disk, File};
-pub(crate) use memory_file::MemoryFile;
-pub(crate) use memory_limit::memory_limit;
+pub use memory_file::MemoryFile;
+pub use memory_limit::memory_limit;
 pub use net::{Conn, Listener, Net};
 pub use read_buffer::ReadBuffer;
-pub(crate) use reserved_port::ReservedPort;
+pub use reserved_port::ReservedPort;
 pub use rng::Seeds;
 pub use signal::Signal;
-#[cfg(test)]
-pub(crate) use stealable::assert_stealable;
-pub(crate) use stealable::spawn_stealable;
+#[cfg(any(test, feature = "sim"))]
+pub use stealable::assert_stealable;
+pub use stealable::spawn_stealable;
 pub use tasks::{Tasks, Threads};
 
 /// Everything a node needs of the world. Cheap to clone.
@@ -82,7 +83,8 @@ impl Env {
     }
 
     /// The real world, through the given backend.
-    pub(crate) fn os_with(backend: IoBackend) -> Env {
+    #[doc(hidden)]
+    pub fn os_with(backend: IoBackend) -> Env {
         Env {
             clock: Arc::new(clock::OsClock),
             disk: match backend {

@@ -11,6 +11,9 @@ use bytes::Bytes;
 use super::net::BoxFuture;
 use crate::types::Ms;
 
+/// The key, after the prefix, of the object that marks a store as a cluster's. It has one cluster id on each line.
+pub const CLUSTER_MARKER: &str = "ottla-cluster-id";
+
 /// The result of a request to an object store.
 pub type StoreFuture<'a, T> = BoxFuture<'a, io::Result<T>>;
 
@@ -50,6 +53,13 @@ pub struct ObjectInfo {
     pub modified: Ms,
 }
 
+impl ObjectInfo {
+    #[doc(hidden)]
+    pub fn new(key: String, modified: Ms) -> ObjectInfo {
+        ObjectInfo { key, modified }
+    }
+}
+
 /// One part of a multipart upload.
 #[non_exhaustive]
 pub struct UploadPart {
@@ -59,6 +69,13 @@ pub struct UploadPart {
     pub position: u64,
     /// Its content.
     pub bytes: Bytes,
+}
+
+impl UploadPart {
+    #[doc(hidden)]
+    pub fn new(index: usize, position: u64, bytes: Bytes) -> UploadPart {
+        UploadPart { index, position, bytes }
+    }
 }
 
 /// A store of immutable objects. A write is durable and visible when it succeeds.

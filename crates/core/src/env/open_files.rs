@@ -30,7 +30,7 @@ pub fn allow_all() {
 
 /// Grows the kernel's table of descriptors once. Call it before any thread is started: in a process with threads, each doubling of the
 /// table blocks the `open` or `accept` that needs it for an RCU grace period, which is 10 ms or more.
-pub(crate) fn reserve_descriptor_table() {
+pub fn reserve_descriptor_table() {
     let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let highest = allowed.min(RESERVED_DESCRIPTORS).saturating_sub(1) as RawFd;
     // The table keeps its size when the copy is closed. If this fails, it grows on demand.

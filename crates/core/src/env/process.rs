@@ -5,19 +5,19 @@ use std::time::Duration;
 use rustix::process::{Resource, getrlimit};
 
 /// The resources that the process uses.
-pub(crate) struct ProcessUsage {
-    pub(crate) cpu_time: Option<Duration>,
-    pub(crate) resident_bytes: Option<u64>,
-    pub(crate) open_files: Option<u64>,
-    pub(crate) open_files_max: Option<u64>,
-    pub(crate) disk_read_bytes: Option<u64>,
-    pub(crate) disk_written_bytes: Option<u64>,
+pub struct ProcessUsage {
+    pub cpu_time: Option<Duration>,
+    pub resident_bytes: Option<u64>,
+    pub open_files: Option<u64>,
+    pub open_files_max: Option<u64>,
+    pub disk_read_bytes: Option<u64>,
+    pub disk_written_bytes: Option<u64>,
 }
 
 impl ProcessUsage {
     /// Reads `/proc`. Blocks briefly.
     #[allow(clippy::disallowed_methods)] // These files are not storage, and no decision depends on them.
-    pub(crate) fn measure() -> ProcessUsage {
+    pub fn measure() -> ProcessUsage {
         let read = |path| std::fs::read_to_string(path).unwrap_or_default();
         let (io, status) = (read("/proc/self/io"), read("/proc/self/status"));
         ProcessUsage {
@@ -47,16 +47,16 @@ fn open_files() -> Option<u64> {
 
 /// The load of the threads that serve requests.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct RuntimeLoad {
+pub struct RuntimeLoad {
     /// The time that the threads have been busy, divided by the number that can run at once.
-    pub(crate) busy_time: Duration,
+    pub busy_time: Duration,
     /// Tasks that are ready and wait for a thread.
-    pub(crate) queued_tasks: usize,
+    pub queued_tasks: usize,
 }
 
 impl RuntimeLoad {
     /// Measures the runtime of the calling task.
-    pub(crate) fn measure() -> RuntimeLoad {
+    pub fn measure() -> RuntimeLoad {
         let metrics = tokio::runtime::Handle::current().metrics();
         let workers = 0..metrics.num_workers();
         let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);

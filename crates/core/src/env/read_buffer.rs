@@ -60,7 +60,8 @@ impl ReadBuffer {
     }
 
     /// For the requests of a client that has yet to authenticate.
-    pub(crate) fn before_login(frame_bytes_max: usize) -> ReadBuffer {
+    #[doc(hidden)]
+    pub fn before_login(frame_bytes_max: usize) -> ReadBuffer {
         ReadBuffer { is_before_login: true, ..ReadBuffer::of_client(frame_bytes_max) }
     }
 
@@ -70,13 +71,15 @@ impl ReadBuffer {
     }
 
     /// Notes that the client has authenticated, and sets the limit for the frames that have not been taken yet.
-    pub(crate) fn complete_login(&mut self, frame_bytes_max: usize) {
+    #[doc(hidden)]
+    pub fn complete_login(&mut self, frame_bytes_max: usize) {
         self.is_before_login = false;
         self.frame_bytes_max = frame_bytes_max;
     }
 
     /// Bytes held for a frame that is half here.
-    pub(crate) fn capacity(&self) -> usize {
+    #[doc(hidden)]
+    pub fn capacity(&self) -> usize {
         self.bytes.capacity()
     }
 

@@ -27,7 +27,8 @@ impl Seeds {
     }
 
     /// Fills `bytes` for a nonce, salt or key. The output of [`Seeds::rng`] is predictable and must not be used for those.
-    pub(crate) fn fill_secret(&self, bytes: &mut [u8]) -> std::io::Result<()> {
+    #[doc(hidden)]
+    pub fn fill_secret(&self, bytes: &mut [u8]) -> std::io::Result<()> {
         if self.is_os {
             return getrandom::fill(bytes).map_err(|e| std::io::Error::other(format!("no randomness: {e}")));
         }

@@ -30,14 +30,14 @@ pub(super) fn warn(message: String) {
 }
 
 /// The last warning, unless a lasting shortage would have repeated it by now.
-pub(crate) fn recent_warning() -> Option<String> {
+pub fn recent_warning() -> Option<String> {
     let (at, message) = LAST_WARNING.lock().clone()?;
     (at.elapsed() < 2 * WARNING_INTERVAL).then_some(message)
 }
 
 /// The resource that has run out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Shortage {
+pub enum Shortage {
     ProcessDescriptors,
     SystemDescriptors,
     Memory,
@@ -46,7 +46,7 @@ pub(crate) enum Shortage {
 
 impl Shortage {
     /// Classifies the error of a file or socket call. `EAGAIN` is a shortage only where a thread is created.
-    pub(crate) fn of(error: &io::Error) -> Option<Shortage> {
+    pub fn of(error: &io::Error) -> Option<Shortage> {
         match Errno::from_io_error(error)? {
             Errno::MFILE => Some(Shortage::ProcessDescriptors),
             Errno::NFILE => Some(Shortage::SystemDescriptors),
@@ -99,12 +99,12 @@ fn within<T>(scope: Scope, work: impl FnOnce() -> T) -> T {
 }
 
 /// Runs `work`, in which opening a file or directory fails during a shortage. It must be safe to repeat after any such failure.
-pub(crate) fn failing_fast<T>(work: impl FnOnce() -> T) -> T {
+pub fn failing_fast<T>(work: impl FnOnce() -> T) -> T {
     within(Scope::FailingFast, work)
 }
 
 /// Runs `work`, which waits out a shortage even inside or around [`failing_fast`].
-pub(crate) fn waiting<T>(work: impl FnOnce() -> T) -> T {
+pub fn waiting<T>(work: impl FnOnce() -> T) -> T {
     within(Scope::Waiting, work)
 }
 

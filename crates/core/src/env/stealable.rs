@@ -25,7 +25,7 @@ thread_local! {
 }
 
 /// Spawns `work` on `runtime` such that it never waits in a LIFO slot behind another task spawned by this function.
-pub(crate) fn spawn_stealable<F>(runtime: &Handle, work: F) -> JoinHandle<F::Output>
+pub fn spawn_stealable<F>(runtime: &Handle, work: F) -> JoinHandle<F::Output>
 where
     F: Future<Output: Send> + Send + 'static,
 {
@@ -80,8 +80,9 @@ impl Wake for VacatingWaker {
 }
 
 /// Checks that a task goes on while the task that woke or spawned it blocks its worker thread.
-#[cfg(test)]
-pub(crate) fn assert_stealable(spawn: fn(BoxFuture<'static, ()>)) {
+#[cfg(any(test, feature = "sim"))]
+#[allow(clippy::unwrap_used)] // Only tests use it.
+pub fn assert_stealable(spawn: fn(BoxFuture<'static, ()>)) {
     use std::sync::mpsc::sync_channel;
     use std::time::Duration;
 

@@ -214,7 +214,8 @@ impl Tasks {
     }
 
     /// Gives other threads their turn on this processor. For blocking calls.
-    pub(crate) fn yield_thread(&self) {
+    #[doc(hidden)]
+    pub fn yield_thread(&self) {
         if matches!(self.node.blocking, Blocking::Pool) {
             super::thread_yield::yield_thread();
         }
@@ -239,7 +240,8 @@ impl Tasks {
     }
 
     /// [`Tasks::run_blocking`] on a bounded number of threads. A hung disk can occupy all of them, so no request may wait for this call.
-    pub(crate) async fn run_read_ahead(&self, read: impl FnOnce() + Send + 'static) {
+    #[doc(hidden)]
+    pub async fn run_read_ahead(&self, read: impl FnOnce() + Send + 'static) {
         let _permit = self.node.read_ahead.acquire().await;
         self.run_blocking(read).await;
     }
@@ -260,7 +262,8 @@ impl Tasks {
 
     /// [`Tasks::run_blocking`] without waiting for a pool thread to finish, which would cost another wake-up.
     #[allow(clippy::disallowed_methods)] // This is the place the ban points to.
-    pub(crate) async fn start_blocking(&self, call: impl FnOnce() + Send + 'static) {
+    #[doc(hidden)]
+    pub async fn start_blocking(&self, call: impl FnOnce() + Send + 'static) {
         match (&self.node.blocking, self.handle()) {
             (Blocking::Pool, Some(handle)) => blocking_pool::start(handle, call),
             _ => _ = self.run_blocking(call).await,

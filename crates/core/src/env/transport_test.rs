@@ -41,11 +41,11 @@ struct PlanState {
 
 /// Numbers the reads and writes of both ends of its connections, and decides which of them fall short.
 #[derive(Clone, Default)]
-pub(crate) struct FaultPlan(Arc<Mutex<PlanState>>);
+pub struct FaultPlan(Arc<Mutex<PlanState>>);
 
 impl FaultPlan {
     /// Both ends of a connection with unlimited buffers, so that it blocks only where the plan says.
-    pub(crate) fn connect(&self) -> [Box<dyn Conn>; 2] {
+    pub fn connect(&self) -> [Box<dyn Conn>; 2] {
         let pipes = [Arc::default(), Arc::default()];
         [0, 1].map(|side| -> Box<dyn Conn> {
             let (input, output) = (Arc::clone(&pipes[side]), Arc::clone(&pipes[1 - side]));
@@ -55,7 +55,7 @@ impl FaultPlan {
 
     /// Repeats `exchange` with a fault at every call, and then with one at each call in turn. The seed chooses the kinds of the latter.
     /// Panics if an exchange hangs, which takes no real time on a paused clock.
-    pub(crate) async fn sweep(&self, seed: u64, what: &str, exchange: impl AsyncFn()) {
+    pub async fn sweep(&self, seed: u64, what: &str, exchange: impl AsyncFn()) {
         let run = async |fault| {
             *self.0.lock() = PlanState { fault, calls: 0 };
             let finished = tokio::time::timeout(Duration::from_secs(20), exchange()).await;
@@ -177,7 +177,7 @@ impl Drop for Socket {
 }
 
 /// Writes and flushes `bytes`.
-pub(crate) async fn send(conn: &dyn Conn, mut bytes: &[u8]) {
+pub async fn send(conn: &dyn Conn, mut bytes: &[u8]) {
     while !bytes.is_empty() || conn.try_flush().is_err() {
         std::future::poll_fn(|cx| conn.poll_write_ready(cx)).await.expect("the connection is open");
         match conn.try_write(&[IoSlice::new(bytes)], false) {
@@ -188,7 +188,7 @@ pub(crate) async fn send(conn: &dyn Conn, mut bytes: &[u8]) {
 }
 
 /// Reads `len` bytes, or fewer if the stream ends first.
-pub(crate) async fn receive(conn: &dyn Conn, len: usize) -> Vec<u8> {
+pub async fn receive(conn: &dyn Conn, len: usize) -> Vec<u8> {
     let (mut bytes, mut filled) = (vec![0; len], 0);
     while filled < bytes.len() {
         std::future::poll_fn(|cx| conn.poll_read_ready(cx)).await.expect("the connection is open");
@@ -202,7 +202,7 @@ pub(crate) async fn receive(conn: &dyn Conn, len: usize) -> Vec<u8> {
 }
 
 /// `len` bytes in which a lost or repeated range shows.
-pub(crate) fn pattern(len: usize) -> Vec<u8> {
+pub fn pattern(len: usize) -> Vec<u8> {
     let mut bytes = (0..251).collect::<Vec<u8>>().repeat(len / 251 + 1);
     bytes.truncate(len);
     bytes

@@ -1,29 +1,45 @@
 //! The codes of cluster findings. Scripts depend on their names, and docs/reference/findings.md lists them.
 
-use crate::admin::explain::Severity;
+/// Whether the operator must act.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    Problem,
+    Warning,
+    Info,
+}
+
+impl Severity {
+    pub fn name(self) -> &'static str {
+        match self {
+            Severity::Problem => "problem",
+            Severity::Warning => "warning",
+            Severity::Info => "info",
+        }
+    }
+}
 
 /// What all findings with one code have in common.
-pub(crate) struct CodeInfo {
-    pub(crate) name: &'static str,
-    pub(crate) severity: Severity,
+pub struct CodeInfo {
+    pub name: &'static str,
+    pub severity: Severity,
     /// The name of a page in docs/runbooks.
-    pub(crate) runbook: Option<&'static str>,
-    pub(crate) cause: &'static str,
-    pub(crate) next_step: &'static str,
+    pub runbook: Option<&'static str>,
+    pub cause: &'static str,
+    pub next_step: &'static str,
 }
 
 macro_rules! codes {
     ($($code:ident = $name:literal, $severity:ident, $runbook:expr, $cause:literal, $next_step:literal;)*) => {
         /// Findings are shown in this order: by severity, and causes before their effects.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub(crate) enum Code {
+        pub enum Code {
             $($code,)*
         }
 
         impl Code {
-            pub(super) const ALL: &[Code] = &[$(Code::$code,)*];
+            pub const ALL: &[Code] = &[$(Code::$code,)*];
 
-            pub(crate) fn info(self) -> CodeInfo {
+            pub fn info(self) -> CodeInfo {
                 match self {
                     $(Code::$code => CodeInfo {
                         name: $name,
@@ -162,12 +178,12 @@ codes! {
 }
 
 impl Code {
-    pub(super) fn named(name: &str) -> Option<Code> {
+    pub fn named(name: &str) -> Option<Code> {
         Code::ALL.iter().copied().find(|code| code.info().name == name)
     }
 
     /// The name in the `problems` of `ottla cluster health`.
-    pub(crate) fn problem_kind(self) -> String {
+    pub fn problem_kind(self) -> String {
         match self {
             Code::BrokersDown => "fenced_brokers".to_owned(),
             Code::LogDirectoryFailed => "offline_log_directories".to_owned(),
@@ -176,7 +192,7 @@ impl Code {
     }
 
     /// The name in the `reasons` and `warnings` of `/health/cluster`.
-    pub(crate) fn reason_code(self) -> String {
+    pub fn reason_code(self) -> String {
         let name = match self {
             Code::NodeStarting => "starting",
             Code::LogDirectoryFailed => "log_directory_offline",

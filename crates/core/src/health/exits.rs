@@ -19,20 +19,20 @@ const RUNBOOKS: [&str; 5] =
     ["controller-log-corrupt", "duplicate-log", "files-missing", "metadata-log-diverged", "two-quorums"];
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct ExitNotice {
-    pub(crate) node: NodeId,
-    pub(crate) is_broker: bool,
+pub struct ExitNotice {
+    pub node: NodeId,
+    pub is_broker: bool,
     /// The sender's inter-broker listener.
-    pub(crate) listener: String,
-    pub(crate) cause: String,
+    pub listener: String,
+    pub cause: String,
 }
 
 impl ExitNotice {
-    pub(crate) const CAUSE_BYTES_MAX: usize = 1500;
+    pub const CAUSE_BYTES_MAX: usize = 1500;
     /// The most addresses that are taken from one source.
-    pub(crate) const RECIPIENTS_MAX: usize = 9;
+    pub const RECIPIENTS_MAX: usize = 9;
 
-    pub(crate) fn decode(json: &[u8]) -> Option<ExitNotice> {
+    pub fn decode(json: &[u8]) -> Option<ExitNotice> {
         if json.len() > NOTICE_BYTES_MAX {
             return None;
         }
@@ -42,7 +42,7 @@ impl ExitNotice {
     }
 
     /// The addresses of the brokers to notify. A node that is only a controller has no credentials for a secured listener.
-    pub(crate) fn recipients(&self, image: &MetadataImage) -> Vec<(String, u16)> {
+    pub fn recipients(&self, image: &MetadataImage) -> Vec<(String, u16)> {
         let others = image.brokers().unfenced().filter(|it| it.id != self.node);
         others
             .filter_map(|it| it.endpoint(&self.listener))
@@ -64,10 +64,10 @@ impl ExitNotice {
 
 /// The last notice of each node, and the incarnation that counted as running when it arrived.
 #[derive(Default)]
-pub(crate) struct ExitNotices(Mutex<BTreeMap<NodeId, (ExitNotice, Option<Uuid>)>>);
+pub struct ExitNotices(Mutex<BTreeMap<NodeId, (ExitNotice, Option<Uuid>)>>);
 
 impl ExitNotices {
-    pub(crate) fn record(&self, notice: ExitNotice, image: &MetadataImage) {
+    pub fn record(&self, notice: ExitNotice, image: &MetadataImage) {
         let mut notices = self.0.lock();
         if notices.len() >= NOTICES_MAX && !notices.contains_key(&notice.node) {
             notices.pop_last();
@@ -76,13 +76,13 @@ impl ExitNotices {
         notices.insert(notice.node, (notice, incarnation));
     }
 
-    pub(crate) fn forget_restarted(&self, image: &MetadataImage) {
+    pub fn forget_restarted(&self, image: &MetadataImage) {
         self.0.lock().retain(|_, (notice, then)| {
             notice.running_incarnation(image).is_none_or(|now| Some(now) == *then)
         });
     }
 
-    pub(crate) fn add_to(&self, conditions: &mut Conditions) {
+    pub fn add_to(&self, conditions: &mut Conditions) {
         for (notice, _) in self.0.lock().values() {
             conditions.add(Code::NodeExited, &format!("node {}: {}", notice.node, notice.cause));
         }
@@ -90,10 +90,10 @@ impl ExitNotices {
 }
 
 /// The node that a detail of [`ExitNotices::add_to`] is about.
-pub(super) fn node_of(detail: &str) -> Option<NodeId> {
+pub fn node_of(detail: &str) -> Option<NodeId> {
     detail.strip_prefix("node ")?.split_once(':')?.0.parse().ok()
 }
 
-pub(super) fn runbook_of(detail: &str) -> Option<&'static str> {
+pub fn runbook_of(detail: &str) -> Option<&'static str> {
     RUNBOOKS.into_iter().find(|page| detail.contains(&format!("docs/runbooks/{page}.md")))
 }

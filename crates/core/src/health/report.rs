@@ -14,14 +14,14 @@ use crate::telemetry::text::shortened;
 use crate::types::{NodeId, PartitionIndex, ProducerId};
 
 /// The most producers in one query.
-pub(crate) const PRODUCERS_MAX: usize = 1000;
+pub const PRODUCERS_MAX: usize = 1000;
 const QUERY_BYTES_MAX: usize = 32 * PRODUCERS_MAX;
 const DETAILS_MAX: usize = 20;
 const DETAIL_BYTES_MAX: usize = 2000;
 
 /// The part of a [`NodeReport`] that is requested.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum ReportQuery {
+pub enum ReportQuery {
     Controller,
     Metadata,
     Conditions,
@@ -31,47 +31,47 @@ pub(crate) enum ReportQuery {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum QuorumProblem {
+pub enum QuorumProblem {
     NoLeader,
     Lagging(Vec<NodeId>),
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct NodeReport {
-    pub(crate) has_controller: bool,
+pub struct NodeReport {
+    pub has_controller: bool,
     /// The caller lacks the permission for the fields below.
-    pub(crate) is_denied: bool,
-    pub(crate) metadata: Option<MetadataProblems>,
-    pub(crate) conditions: Conditions,
+    pub is_denied: bool,
+    pub metadata: Option<MetadataProblems>,
+    pub conditions: Conditions,
     /// The partitions of `__transaction_state` that were searched for the producers.
-    pub(crate) searched: Vec<PartitionIndex>,
+    pub searched: Vec<PartitionIndex>,
     /// Each producer with each partition of its current transaction.
-    pub(crate) transactions: Vec<(ProducerId, String)>,
+    pub transactions: Vec<(ProducerId, String)>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct MetadataProblems {
-    pub(crate) brokers_down: BTreeSet<NodeId>,
-    pub(crate) offline: Vec<String>,
-    pub(crate) under_min_isr: Vec<String>,
-    pub(crate) under_replicated: Vec<String>,
+pub struct MetadataProblems {
+    pub brokers_down: BTreeSet<NodeId>,
+    pub offline: Vec<String>,
+    pub under_min_isr: Vec<String>,
+    pub under_replicated: Vec<String>,
 }
 
 /// What is wrong on one node, by the name of its code.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Conditions(pub(super) BTreeMap<String, Occurrences>);
+pub struct Conditions(pub BTreeMap<String, Occurrences>);
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Occurrences {
-    pub(super) details: Vec<String>,
-    pub(super) omitted: usize,
+pub struct Occurrences {
+    pub details: Vec<String>,
+    pub omitted: usize,
 }
 
 impl ReportQuery {
-    pub(crate) fn request(&self) -> DescribeClusterRequest {
+    pub fn request(&self) -> DescribeClusterRequest {
         let mut request = DescribeClusterRequest::default();
         let tags = &mut request.unknown_tagged_fields;
         tags.insert(NODE_REPORT_TAG, serde_json::to_vec(self).unwrap_or_default().into());
@@ -84,7 +84,7 @@ impl ReportQuery {
     }
 
     /// Returns `None` unless the request has a query that this release understands.
-    pub(crate) fn of(request: &DescribeClusterRequest) -> Option<ReportQuery> {
+    pub fn of(request: &DescribeClusterRequest) -> Option<ReportQuery> {
         let json =
             request.unknown_tagged_fields.get(&NODE_REPORT_TAG).filter(|it| it.len() <= QUERY_BYTES_MAX)?;
         serde_json::from_slice(json).ok()
@@ -92,11 +92,11 @@ impl ReportQuery {
 }
 
 impl NodeReport {
-    pub(crate) fn of(response: &DescribeClusterResponse) -> Option<NodeReport> {
+    pub fn of(response: &DescribeClusterResponse) -> Option<NodeReport> {
         serde_json::from_slice(response.unknown_tagged_fields.get(&NODE_REPORT_TAG)?).ok()
     }
 
-    pub(crate) fn add_to(&self, response: &mut DescribeClusterResponse) {
+    pub fn add_to(&self, response: &mut DescribeClusterResponse) {
         let json = serde_json::to_vec(self).unwrap_or_default();
         response.unknown_tagged_fields.insert(NODE_REPORT_TAG, json.into());
     }
@@ -104,14 +104,7 @@ impl NodeReport {
 
 impl MetadataProblems {
     /// Records a partition's problems. `replicas` excludes those that a reassignment adds.
-    pub(crate) fn classify(
-        &mut self,
-        name: &str,
-        has_leader: bool,
-        isr: usize,
-        replicas: usize,
-        min_isr: usize,
-    ) {
+    pub fn classify(&mut self, name: &str, has_leader: bool, isr: usize, replicas: usize, min_isr: usize) {
         if !has_leader {
             self.offline.push(name.to_owned());
             return;
@@ -126,7 +119,7 @@ impl MetadataProblems {
 }
 
 impl Conditions {
-    pub(crate) fn add(&mut self, code: Code, detail: &str) {
+    pub fn add(&mut self, code: Code, detail: &str) {
         let occurrences = self.0.entry(code.info().name.to_owned()).or_default();
         if occurrences.details.len() < DETAILS_MAX {
             occurrences.details.push(shortened(detail, DETAIL_BYTES_MAX).into_owned());
@@ -135,12 +128,12 @@ impl Conditions {
         }
     }
 
-    pub(super) fn has(&self, code: Code) -> bool {
+    pub fn has(&self, code: Code) -> bool {
         self.0.contains_key(code.info().name)
     }
 
     /// Reads the response to [`ReportQuery::Conditions`]. A missing report is a condition too.
-    pub(crate) fn of(response: &DescribeClusterResponse) -> Conditions {
+    pub fn of(response: &DescribeClusterResponse) -> Conditions {
         let mut conditions = Conditions::default();
         match NodeReport::of(response) {
             Some(report) if report.is_denied => {

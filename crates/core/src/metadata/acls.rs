@@ -38,17 +38,20 @@ impl Acls {
         self.by_id.iter()
     }
 
-    pub(crate) fn get(&self, id: Uuid) -> Option<&Arc<Acl>> {
+    #[doc(hidden)]
+    pub fn get(&self, id: Uuid) -> Option<&Arc<Acl>> {
         self.by_id.get(&id)
     }
 
     /// All entries, sorted by resource type, resource name and pattern type.
-    pub(crate) fn by_resource(&self) -> impl Iterator<Item = &(Arc<Acl>, Uuid)> {
+    #[doc(hidden)]
+    pub fn by_resource(&self) -> impl Iterator<Item = &(Arc<Acl>, Uuid)> {
         self.by_resource.iter()
     }
 
     /// The entries with exactly this resource name, of either pattern type.
-    pub(crate) fn of_resource(&self, kind: i8, name: Arc<str>) -> impl Iterator<Item = &(Arc<Acl>, Uuid)> {
+    #[doc(hidden)]
+    pub fn of_resource(&self, kind: i8, name: Arc<str>) -> impl Iterator<Item = &(Arc<Acl>, Uuid)> {
         let first = Acl {
             resource_type: kind,
             resource_name: Arc::clone(&name),
@@ -63,7 +66,8 @@ impl Acls {
     }
 
     /// True if an equal entry exists under any id.
-    pub(crate) fn contains(&self, acl: &Acl) -> bool {
+    #[doc(hidden)]
+    pub fn contains(&self, acl: &Acl) -> bool {
         let next = self.by_resource.range((Arc::new(acl.clone()), Uuid::nil())..).next();
         next.is_some_and(|(found, _)| **found == *acl)
     }

@@ -8,9 +8,10 @@ use crate::schema::metadata::FeatureLevelRecord;
 use crate::types::uuid_from_base64;
 use crate::wire::batch::checksum;
 
-const STATIC: &[u8] = include_bytes!("../../tests/fixtures/storage-tool/static.bootstrap.checkpoint");
-const STANDALONE: &[u8] = include_bytes!("../../tests/fixtures/storage-tool/standalone.bootstrap.checkpoint");
-const QUORUM: &[u8] = include_bytes!("../../tests/fixtures/storage-tool/standalone.quorum.checkpoint");
+const STATIC: &[u8] = include_bytes!("../../../../tests/fixtures/storage-tool/static.bootstrap.checkpoint");
+const STANDALONE: &[u8] =
+    include_bytes!("../../../../tests/fixtures/storage-tool/standalone.bootstrap.checkpoint");
+const QUORUM: &[u8] = include_bytes!("../../../../tests/fixtures/storage-tool/standalone.quorum.checkpoint");
 const FIXTURES: [&[u8]; 3] = [STATIC, STANDALONE, QUORUM];
 
 /// The file with every batch's times set to 1.
@@ -45,7 +46,7 @@ fn kafkas_files_are_read() {
     assert_eq!(voters.len(), 1);
     assert_eq!(voters[0].endpoints[0].host, "127.0.0.1");
     assert_eq!(voters[0].endpoints[0].port, 31301);
-    let meta = include_str!("../../tests/fixtures/storage-tool/standalone.meta.properties");
+    let meta = include_str!("../../../../tests/fixtures/storage-tool/standalone.meta.properties");
     let directory = meta.lines().find_map(|line| line.strip_prefix("directory.id=")).expect("a directory id");
     assert_eq!(uuid_from_base64(directory), Some(voters[0].voter_directory_id));
     assert_ne!(voters[0].voter_directory_id, Uuid::nil());

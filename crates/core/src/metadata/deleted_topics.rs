@@ -24,9 +24,9 @@ use crate::types::{Ms, NodeId, Offset, TopicId, TopicName, uuid_from_base64};
 
 /// At level 1 while any deleted topic is kept. That stops older releases, which would delete its logs and remote segments. The controller
 /// sets the level, and ApiVersions does not report it.
-pub(crate) const FEATURE: &str = "ottla.topic.restore.version";
+pub const FEATURE: &str = "ottla.topic.restore.version";
 /// Kafka's resource types are powers of two.
-pub(crate) const RESOURCE_TYPE: ResourceType = ResourceType::Unknown(101);
+pub const RESOURCE_TYPE: ResourceType = ResourceType::Unknown(101);
 
 const HEADER_KEY: &str = "topic";
 const RECORDS_PREFIX: &str = "records.";
@@ -35,26 +35,26 @@ const PIECE_BYTES: usize = 24_000;
 
 /// A deleted topic in its grace period.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct DeletedTopic {
-    pub(crate) id: TopicId,
-    pub(crate) name: TopicName,
-    pub(crate) deleted_at: Ms,
-    pub(crate) expires_at: Ms,
+pub struct DeletedTopic {
+    pub id: TopicId,
+    pub name: TopicName,
+    pub deleted_at: Ms,
+    pub expires_at: Ms,
     /// The metadata offset at which the deletion was decided.
-    pub(crate) offset: Offset,
-    pub(crate) partition_count: i32,
-    pub(crate) replication_factor: i32,
+    pub offset: Offset,
+    pub partition_count: i32,
+    pub replication_factor: i32,
 }
 
 /// The state of a topic at its deletion.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct KeptState {
-    pub(crate) configs: Props,
-    pub(crate) partitions: Vec<PartitionRecord>,
+pub struct KeptState {
+    pub configs: Props,
+    pub partitions: Vec<PartitionRecord>,
 }
 
 impl DeletedTopic {
-    pub(crate) fn new(topic: &Topic, deleted_at: Ms, grace_ms: Ms, offset: Offset) -> DeletedTopic {
+    pub fn new(topic: &Topic, deleted_at: Ms, grace_ms: Ms, offset: Offset) -> DeletedTopic {
         DeletedTopic {
             id: topic.id,
             name: topic.name.clone(),
@@ -81,11 +81,7 @@ impl DeletedTopic {
     }
 
     /// The records that store this entry with the state that `topic` has in `image`.
-    pub(crate) fn records(
-        &self,
-        image: &MetadataImage,
-        topic: &Topic,
-    ) -> Result<Vec<MetadataRecord>, EncodeError> {
+    pub fn records(&self, image: &MetadataImage, topic: &Topic) -> Result<Vec<MetadataRecord>, EncodeError> {
         let own = ConfigResource::topic(topic.name.clone());
         let configs =
             image.configs().of(&own).iter().map(|(key, value)| config_record(&own, key, Some(value)));
@@ -140,7 +136,7 @@ impl DeletedTopic {
     }
 
     /// Decodes what [`DeletedTopic::records`] has stored. Returns `None` if it is incomplete or malformed.
-    pub(crate) fn state(&self, image: &MetadataImage) -> Option<KeptState> {
+    pub fn state(&self, image: &MetadataImage) -> Option<KeptState> {
         let mut bytes = Vec::new();
         for (key, piece) in image.configs().of(&resource_of(self.id)).iter() {
             if key.starts_with(RECORDS_PREFIX) {
@@ -160,7 +156,7 @@ impl DeletedTopic {
     }
 
     /// True if `broker` has registered after an unclean shutdown, or was unregistered, since the deletion. It may have lost records then.
-    pub(crate) fn has_unclean_replica_on(&self, image: &MetadataImage, broker: NodeId) -> bool {
+    pub fn has_unclean_replica_on(&self, image: &MetadataImage, broker: NodeId) -> bool {
         let marked = image.configs().of(&brokers_resource()).get(&*broker.to_string());
         marked.is_some_and(|offset| offset.parse().is_ok_and(|offset: Offset| offset > self.offset))
     }
@@ -168,22 +164,26 @@ impl DeletedTopic {
 
 impl MetadataImage {
     /// True if any deleted topic can be restored.
-    pub(crate) fn has_deleted_topics(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_deleted_topics(&self) -> bool {
         self.features.level(FEATURE) > 0
     }
 
     /// The deleted topics that can be restored, in no particular order.
-    pub(crate) fn deleted_topics(&self) -> impl Iterator<Item = DeletedTopic> {
+    #[doc(hidden)]
+    pub fn deleted_topics(&self) -> impl Iterator<Item = DeletedTopic> {
         let resources = self.configs.by_resource.range(brokers_resource()..);
         let resources = resources.take_while(|(resource, _)| resource.kind == RESOURCE_TYPE);
         resources.filter_map(|(resource, values)| DeletedTopic::parse(resource, values))
     }
 
-    pub(crate) fn has_or_can_restore(&self, id: TopicId) -> bool {
+    #[doc(hidden)]
+    pub fn has_or_can_restore(&self, id: TopicId) -> bool {
         self.topics.get_by_id(id).is_some() || self.deleted_topic(id).is_some()
     }
 
-    pub(crate) fn deleted_topic(&self, id: TopicId) -> Option<DeletedTopic> {
+    #[doc(hidden)]
+    pub fn deleted_topic(&self, id: TopicId) -> Option<DeletedTopic> {
         let resource = self.has_deleted_topics().then(|| resource_of(id))?;
         DeletedTopic::parse(&resource, self.configs.of(&resource))
     }
@@ -191,14 +191,15 @@ impl MetadataImage {
 
 impl MetadataDelta {
     /// The topics that entered or left their grace period.
-    pub(crate) fn deleted_topics_changed(&self) -> impl Iterator<Item = TopicId> {
+    #[doc(hidden)]
+    pub fn deleted_topics_changed(&self) -> impl Iterator<Item = TopicId> {
         let changed = self.configs.iter().filter(|resource| resource.kind == RESOURCE_TYPE);
         changed.filter_map(|resource| uuid_from_base64(&resource.name)).map(TopicId)
     }
 }
 
 /// The topic that `record` deletes, or whose grace period it ends.
-pub(crate) fn removed_by(record: &MetadataRecord) -> Option<TopicId> {
+pub fn removed_by(record: &MetadataRecord) -> Option<TopicId> {
     match record {
         MetadataRecord::RemoveTopic(record) => Some(TopicId(record.topic_id)),
         MetadataRecord::Config(record)
@@ -213,21 +214,21 @@ pub(crate) fn removed_by(record: &MetadataRecord) -> Option<TopicId> {
 }
 
 /// The records that remove the entry of the deleted topic `id`.
-pub(crate) fn removal(image: &MetadataImage, id: TopicId) -> Vec<MetadataRecord> {
+pub fn removal(image: &MetadataImage, id: TopicId) -> Vec<MetadataRecord> {
     clear(image, &resource_of(id))
 }
 
 /// The record which notes that `broker` may have lost records of the topics that were deleted before `offset`.
-pub(crate) fn unclean_broker(broker: NodeId, offset: Offset) -> MetadataRecord {
+pub fn unclean_broker(broker: NodeId, offset: Offset) -> MetadataRecord {
     config_record(&brokers_resource(), &broker.to_string(), Some(&offset.to_string()))
 }
 
 /// The records that remove every [`unclean_broker`] note.
-pub(crate) fn unclean_brokers_removal(image: &MetadataImage) -> Vec<MetadataRecord> {
+pub fn unclean_brokers_removal(image: &MetadataImage) -> Vec<MetadataRecord> {
     clear(image, &brokers_resource())
 }
 
-pub(crate) fn config_record(resource: &ConfigResource, key: &str, value: Option<&str>) -> MetadataRecord {
+pub fn config_record(resource: &ConfigResource, key: &str, value: Option<&str>) -> MetadataRecord {
     ConfigRecord {
         resource_type: resource.kind.code(),
         resource_name: resource.name.to_string(),

@@ -96,17 +96,20 @@ impl MetadataImage {
     }
 
     /// Access control entries.
-    pub(crate) fn acls(&self) -> &Acls {
+    #[doc(hidden)]
+    pub fn acls(&self) -> &Acls {
         &self.acls
     }
 
     /// Client quotas.
-    pub(crate) fn quotas(&self) -> &Quotas {
+    #[doc(hidden)]
+    pub fn quotas(&self) -> &Quotas {
         &self.quotas
     }
 
     /// Delegation tokens.
-    pub(crate) fn tokens(&self) -> &Tokens {
+    #[doc(hidden)]
+    pub fn tokens(&self) -> &Tokens {
         &self.tokens
     }
 

@@ -21,8 +21,8 @@ use crate::types::{NodeId, ProducerId, Rng, TopicId, murmur2, uuid_from_base64, 
 
 /// At level 1 while any mirroring state is stored. That stops older releases, which would accept writes to mirrored topics. The controller
 /// sets the level, and ApiVersions does not report it.
-pub(crate) const FEATURE: &str = "ottla.mirror.version";
-pub(crate) const RESOURCE_TYPE: ResourceType = ResourceType::Unknown(102);
+pub const FEATURE: &str = "ottla.mirror.version";
+pub const RESOURCE_TYPE: ResourceType = ResourceType::Unknown(102);
 
 const LAST_PIECE: &str = "end";
 /// Less than the longest string of a metadata record.
@@ -30,7 +30,7 @@ const PIECE_BYTES: usize = 32_000;
 
 /// Names one stored value. The first string is the name of a mirror, which has no slash.
 #[derive(Clone, Copy)]
-pub(crate) enum MirrorKey<'a> {
+pub enum MirrorKey<'a> {
     /// A [`Mirror`].
     Mirror(&'a str),
     /// The secret client properties of a mirror.
@@ -72,7 +72,7 @@ impl<'a> MirrorKey<'a> {
     }
 
     /// The records that store `json`. There are none if `image` has that value.
-    pub(crate) fn store(self, image: &MetadataImage, json: &str) -> Vec<MetadataRecord> {
+    pub fn store(self, image: &MetadataImage, json: &str) -> Vec<MetadataRecord> {
         let resource = self.resource();
         let old = image.configs.of(&resource);
         let (mut records, mut rest) = (Vec::new(), json);
@@ -91,7 +91,7 @@ impl<'a> MirrorKey<'a> {
     }
 
     /// The records that remove the value, if there is one.
-    pub(crate) fn remove(self, image: &MetadataImage) -> Vec<MetadataRecord> {
+    pub fn remove(self, image: &MetadataImage) -> Vec<MetadataRecord> {
         let resource = self.resource();
         image.configs.of(&resource).keys().map(|key| config_record(&resource, key, None)).collect()
     }
@@ -102,7 +102,7 @@ fn joined(pieces: &ConfigMap) -> String {
 }
 
 /// The records that store the entry of a mirrored topic.
-pub(crate) fn topic_records(image: &MetadataImage, entry: &MirroredTopic) -> Vec<MetadataRecord> {
+pub fn topic_records(image: &MetadataImage, entry: &MirroredTopic) -> Vec<MetadataRecord> {
     MirrorKey::Topic(entry.id).store(image, &to_json(entry))
 }
 
@@ -144,63 +144,75 @@ impl Mirrors {
 
 impl MetadataImage {
     /// True if a mirror exists. Stopped topics outlive their mirror.
-    pub(crate) fn has_mirrors(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_mirrors(&self) -> bool {
         !self.mirrors.by_name.is_empty()
     }
 
     /// True from the creation of the first mirror until the state is purged.
-    pub(crate) fn has_mirroring_state(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_mirroring_state(&self) -> bool {
         self.features.level(FEATURE) > 0
     }
 
     /// The mirrors, in the order of their names.
-    pub(crate) fn mirrors(&self) -> impl Iterator<Item = Arc<Mirror>> {
+    #[doc(hidden)]
+    pub fn mirrors(&self) -> impl Iterator<Item = Arc<Mirror>> {
         self.mirrors.by_name.values().map(|(mirror, _)| Arc::clone(mirror))
     }
 
-    pub(crate) fn mirror(&self, name: &str) -> Option<Arc<Mirror>> {
+    #[doc(hidden)]
+    pub fn mirror(&self, name: &str) -> Option<Arc<Mirror>> {
         self.mirrors.by_name.get(name).map(|(mirror, _)| Arc::clone(mirror))
     }
 
     /// True if `mirror` would copy a new source topic with this name.
-    pub(crate) fn mirror_selects(&self, mirror: &str, topic: &str) -> bool {
+    #[doc(hidden)]
+    pub fn mirror_selects(&self, mirror: &str, topic: &str) -> bool {
         let found = self.mirrors.by_name.get(mirror).filter(|_| !topic.starts_with("__"));
         found.is_some_and(|(mirror, topics)| mirror.new_topics.is_some() && topics.matches(topic))
     }
 
     /// Parses the client properties on each call.
-    pub(crate) fn mirror_source(&self, name: &str) -> Option<SourceAccess> {
+    #[doc(hidden)]
+    pub fn mirror_source(&self, name: &str) -> Option<SourceAccess> {
         let bootstrap_servers = self.mirror(name)?.bootstrap_servers.clone();
         let json = joined(self.configs.of(&MirrorKey::Source(name).resource()));
         Some(SourceAccess { bootstrap_servers, config: from_json(json.as_bytes()).ok()? })
     }
 
     /// The entry of an existing topic.
-    pub(crate) fn mirrored_topic(&self, id: TopicId) -> Option<Arc<MirroredTopic>> {
+    #[doc(hidden)]
+    pub fn mirrored_topic(&self, id: TopicId) -> Option<Arc<MirroredTopic>> {
         self.mirror_entry(id).filter(|_| self.topics.get_by_id(id).is_some()).cloned()
     }
 
     /// The entries of the existing topics, in the order of their ids.
-    pub(crate) fn mirrored_topics(&self) -> impl Iterator<Item = Arc<MirroredTopic>> {
+    #[doc(hidden)]
+    pub fn mirrored_topics(&self) -> impl Iterator<Item = Arc<MirroredTopic>> {
         self.mirror_entries().filter(|entry| self.topics.get_by_id(entry.id).is_some()).cloned()
     }
 
     /// The entry of a topic that exists or can be restored.
-    pub(crate) fn mirror_entry(&self, id: TopicId) -> Option<&Arc<MirroredTopic>> {
+    #[doc(hidden)]
+    pub fn mirror_entry(&self, id: TopicId) -> Option<&Arc<MirroredTopic>> {
         self.mirrors.topics.get(&id)
     }
 
-    pub(crate) fn mirror_entries(&self) -> impl Iterator<Item = &Arc<MirroredTopic>> {
+    #[doc(hidden)]
+    pub fn mirror_entries(&self) -> impl Iterator<Item = &Arc<MirroredTopic>> {
         self.mirrors.topics.values()
     }
 
     /// The ids of the ACLs that `mirror` has added. An operator may have deleted some of them.
-    pub(crate) fn mirrored_acl_ids(&self, mirror: &str) -> Vec<Uuid> {
+    #[doc(hidden)]
+    pub fn mirrored_acl_ids(&self, mirror: &str) -> Vec<Uuid> {
         self.mirror_values(format!("acl/{mirror}/")).filter_map(|(id, _)| uuid_from_base64(id)).collect()
     }
 
     /// The existing ACLs that `mirror` has added.
-    pub(crate) fn mirrored_acls(&self, mirror: &str) -> Vec<SourceAcl> {
+    #[doc(hidden)]
+    pub fn mirrored_acls(&self, mirror: &str) -> Vec<SourceAcl> {
         let acls = self.mirrored_acl_ids(mirror).into_iter().filter_map(|id| self.acls.get(id));
         acls.map(|acl| SourceAcl {
             resource_type: acl.resource_type,
@@ -214,22 +226,26 @@ impl MetadataImage {
         .collect()
     }
 
-    pub(crate) fn mirrored_groups(&self, mirror: &str) -> Vec<(String, GroupLocation)> {
+    #[doc(hidden)]
+    pub fn mirrored_groups(&self, mirror: &str) -> Vec<(String, GroupLocation)> {
         let groups = self.mirror_values(format!("group/{mirror}/"));
         groups.filter_map(|(group, pieces)| Some((group.to_owned(), location(pieces)?))).collect()
     }
 
-    pub(crate) fn group_location(&self, mirror: &str, group: &str) -> Option<GroupLocation> {
+    #[doc(hidden)]
+    pub fn group_location(&self, mirror: &str, group: &str) -> Option<GroupLocation> {
         location(self.configs.of(&MirrorKey::Group(mirror, group).resource()))
     }
 
     /// The producer ids below this one may have been issued both here and by a source.
-    pub(crate) fn producer_ids_before_mirroring(&self) -> ProducerId {
+    #[doc(hidden)]
+    pub fn producer_ids_before_mirroring(&self) -> ProducerId {
         self.mirrors.earlier_producer_ids
     }
 
     /// The broker that syncs `mirror`. With rendezvous hashing, fencing another broker does not change it.
-    pub(crate) fn mirror_coordinator(&self, mirror: &str) -> Option<NodeId> {
+    #[doc(hidden)]
+    pub fn mirror_coordinator(&self, mirror: &str) -> Option<NodeId> {
         self.mirrors.by_name.get(mirror)?;
         let seed = u64::from(u32::from_be_bytes(murmur2(mirror.as_bytes()).to_be_bytes())) << 32;
         let weight = |id: NodeId| Rng::new(seed | u64::from(id.unsigned_abs())).next_u64();
@@ -263,12 +279,14 @@ fn location(pieces: &ConfigMap) -> Option<GroupLocation> {
 }
 
 impl MetadataDelta {
-    pub(crate) fn mirroring_changed(&self) -> bool {
+    #[doc(hidden)]
+    pub fn mirroring_changed(&self) -> bool {
         self.mirror_keys().next().is_some() || self.mirrored_topics_changed().next().is_some()
     }
 
     /// The topics whose entry was added, changed or removed, and the mirrored topics that were deleted.
-    pub(crate) fn mirrored_topics_changed(&self) -> impl Iterator<Item = TopicId> {
+    #[doc(hidden)]
+    pub fn mirrored_topics_changed(&self) -> impl Iterator<Item = TopicId> {
         let stored = self.mirror_keys().filter_map(|key| match key {
             MirrorKey::Topic(id) if !self.topics_deleted.contains_key(&id) => Some(id),
             _ => None,
@@ -276,7 +294,8 @@ impl MetadataDelta {
         stored.chain(self.topics_deleted.keys().copied().filter(|id| self.before.mirror_entry(*id).is_some()))
     }
 
-    pub(crate) fn mirror_keys(&self) -> impl Iterator<Item = MirrorKey<'_>> {
+    #[doc(hidden)]
+    pub fn mirror_keys(&self) -> impl Iterator<Item = MirrorKey<'_>> {
         let changed = self.configs.iter().filter(|resource| resource.kind == RESOURCE_TYPE);
         changed.filter_map(|resource| MirrorKey::parse(&resource.name))
     }

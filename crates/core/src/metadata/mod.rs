@@ -12,19 +12,19 @@ pub mod apply;
 pub mod brokers;
 pub mod checkpoint_file;
 pub mod configs;
-pub(crate) mod deleted_topics;
+pub mod deleted_topics;
 pub mod delta;
 pub mod features;
 pub mod image;
-pub(crate) mod mirrors;
-pub(crate) mod pending_deletions;
+pub mod mirrors;
+pub mod pending_deletions;
 pub mod producer_ids;
 pub mod quotas;
 pub mod scram;
 pub mod snapshot;
 pub mod supported;
-#[cfg(test)]
-pub(crate) mod test_image;
+#[cfg(any(test, feature = "sim"))]
+pub mod test_image;
 mod tiered_topics;
 pub mod tokens;
 pub mod topics;

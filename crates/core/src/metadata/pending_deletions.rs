@@ -23,14 +23,14 @@ fn orders_remote_deletion(configs: &Props) -> bool {
 }
 
 /// The topics whose settings order the deletion of their remote segments.
-pub(crate) fn topics_with_tiering_off(image: &MetadataImage) -> impl Iterator<Item = TopicName> {
+pub fn topics_with_tiering_off(image: &MetadataImage) -> impl Iterator<Item = TopicName> {
     let names = image.topics().iter().map(|topic| topic.name.clone());
     names.filter(|name| orders_remote_deletion(&image.configs().props(&ConfigResource::topic(&**name))))
 }
 
 /// The records that suspend every pending deletion. They also advance the epochs of deleted topics by `epochs_skipped`, because their logs
 /// may have the epochs of a lost restore.
-pub(crate) fn suspend(
+pub fn suspend(
     image: &MetadataImage,
     epochs_skipped: LeaderEpoch,
 ) -> Result<Vec<MetadataRecord>, EncodeError> {

@@ -21,7 +21,8 @@ impl Quotas {
     }
 
     /// The quotas of exactly this entity.
-    pub(crate) fn get(&self, entity: &QuotaEntity) -> Option<&Arc<BTreeMap<Arc<str>, f64>>> {
+    #[doc(hidden)]
+    pub fn get(&self, entity: &QuotaEntity) -> Option<&Arc<BTreeMap<Arc<str>, f64>>> {
         self.by_entity.get(entity)
     }
 

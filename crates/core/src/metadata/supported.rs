@@ -11,10 +11,10 @@ use super::{deleted_topics, mirrors};
 pub const KRAFT_VERSION: &str = "kraft.version";
 
 /// Nodes that can validate records against the schema registry register with this feature. Its level stays 0.
-pub(crate) const SCHEMA_VALIDATION: &str = "ottla.schema.validation.version";
+pub const SCHEMA_VALIDATION: &str = "ottla.schema.validation.version";
 
 /// The features whose level the controller sets by itself. Clients do not see them.
-pub(crate) const PRIVATE_FEATURES: [&str; 3] = [mirrors::FEATURE, SCHEMA_VALIDATION, deleted_topics::FEATURE];
+pub const PRIVATE_FEATURES: [&str; 3] = [mirrors::FEATURE, SCHEMA_VALIDATION, deleted_topics::FEATURE];
 
 /// A feature and its levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

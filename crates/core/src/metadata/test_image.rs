@@ -6,7 +6,7 @@ use super::{MetadataDelta, MetadataImage};
 use crate::schema::metadata::{MetadataRecord, PartitionRecord, TopicRecord};
 
 /// What `records` make of an empty image.
-pub(crate) fn image_of(records: &[MetadataRecord]) -> MetadataImage {
+pub fn image_of(records: &[MetadataRecord]) -> MetadataImage {
     let mut image = MetadataImage::empty();
     for record in records {
         image.apply(record, &mut MetadataDelta::default()).unwrap();
@@ -15,7 +15,7 @@ pub(crate) fn image_of(records: &[MetadataRecord]) -> MetadataImage {
 }
 
 /// A topic with so many partitions, each with a replica on broker 1.
-pub(crate) fn topic_records(name: &str, topic_id: Uuid, partitions: i32) -> Vec<MetadataRecord> {
+pub fn topic_records(name: &str, topic_id: Uuid, partitions: i32) -> Vec<MetadataRecord> {
     let mut records: Vec<MetadataRecord> = vec![TopicRecord { name: name.into(), topic_id }.into()];
     records.extend((0..partitions).map(|partition_id| {
         PartitionRecord { partition_id, topic_id, replicas: vec![1], ..Default::default() }.into()

@@ -10,13 +10,15 @@ const ENABLE: &str = "remote.storage.enable";
 
 impl MetadataImage {
     /// Whether `remote.storage.enable` is in effect for `topic`.
-    pub(crate) fn is_tiered(&self, topic: &str) -> bool {
+    #[doc(hidden)]
+    pub fn is_tiered(&self, topic: &str) -> bool {
         is_true(self.configs().of(&ConfigResource::topic(topic)).get(ENABLE).map(|it| &**it))
             && !is_always_false(topic, ENABLE)
     }
 
     /// The name, id and partition count of each tiered topic, including the deleted ones that can be restored.
-    pub(crate) fn tiered_topics(&self) -> impl Iterator<Item = (TopicName, TopicId, i32)> {
+    #[doc(hidden)]
+    pub fn tiered_topics(&self) -> impl Iterator<Item = (TopicName, TopicId, i32)> {
         let live = self.topics().iter().filter(|topic| self.is_tiered(&topic.name));
         let deleted = self.deleted_topics().filter(|topic| {
             topic.state(self).is_some_and(|state| is_true(state.configs.get(ENABLE).map(String::as_str)))

@@ -31,7 +31,8 @@ pub struct Token {
 
 impl Tokens {
     /// The token with this id.
-    pub(crate) fn get(&self, id: &str) -> Option<&Arc<Token>> {
+    #[doc(hidden)]
+    pub fn get(&self, id: &str) -> Option<&Arc<Token>> {
         self.by_id.get(id)
     }
 

@@ -7,9 +7,9 @@ use crate::schema::metadata::MetadataRecord;
 /// Lowest `metadata.version` that Kafka 4 can run with: 3.3-IV3.
 pub const METADATA_VERSION_MIN: i16 = 7;
 /// 3.5-IV2: SCRAM credentials (KIP-900).
-pub(crate) const SCRAM_CREDENTIALS: i16 = 11;
+pub const SCRAM_CREDENTIALS: i16 = 11;
 /// 3.6-IV2: delegation tokens.
-pub(crate) const DELEGATION_TOKENS: i16 = 14;
+pub const DELEGATION_TOKENS: i16 = 14;
 /// 3.7-IV0: controllers register (KIP-919).
 pub const CONTROLLER_REGISTRATION: i16 = 15;
 /// 3.7-IV2: registrations name log directories, and partitions those of their replicas (KIP-858).
@@ -19,7 +19,7 @@ pub const ELIGIBLE_LEADER_REPLICAS: i16 = 23;
 /// 4.3-IV0: cordoned log directories (KIP-1066).
 pub const CORDONED_LOG_DIRS: i16 = 30;
 /// 4.4-IV1: CIDR ranges as ACL hosts (KIP-1276).
-pub(crate) const CIDR_ACLS: i16 = 32;
+pub const CIDR_ACLS: i16 = 32;
 /// 4.4-IV2: registrations of controllers can be taken back (KIP-1312).
 pub const CONTROLLER_UNREGISTRATION: i16 = 33;
 /// The newest level that this release knows: 4.4-IV2.

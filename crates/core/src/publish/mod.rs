@@ -1,5 +1,7 @@
 //! Publishing images: to readers, who take the newest at any time, and to subscribers, who see every change in order.
 
+mod removed_topics;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -7,7 +9,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::removed_topics::RemovedTopics;
+use self::removed_topics::RemovedTopics;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::types::Offset;
 
@@ -25,7 +27,8 @@ pub struct Publisher {
     shown: Arc<AtomicI64>,
     subscribers: Arc<Mutex<Vec<Subscriber>>>,
     records: Arc<crate::telemetry::Meter>,
-    pub(crate) removed_topics: RemovedTopics,
+    #[doc(hidden)]
+    pub removed_topics: RemovedTopics,
 }
 
 /// Ends all subscriptions when it is dropped. Subscribers own what owns the publisher: without this, nothing of a node would be
@@ -64,7 +67,8 @@ impl Publisher {
         self.image.load_full()
     }
 
-    pub(super) fn records_per_second(&self) -> f64 {
+    #[doc(hidden)]
+    pub fn records_per_second(&self) -> f64 {
         self.records.per_second()
     }
 
@@ -107,7 +111,8 @@ impl Publisher {
     /// Makes `image` the newest, after the subscribers have seen it: who reads that a topic is there must find its
     /// partitions led. Meanwhile a partition may be led that readers do not see yet, and nobody is sent to it. An empty
     /// delta only moves the offset.
-    pub(super) fn publish(&self, delta: &MetadataDelta, image: MetadataImage) {
+    #[doc(hidden)]
+    pub fn publish(&self, delta: &MetadataDelta, image: MetadataImage) {
         let offset = image.offset();
         let before = self.shown.swap(offset, Ordering::AcqRel);
         self.records.mark(if delta.is_snapshot { 0 } else { u64::try_from(offset - before).unwrap_or(0) });

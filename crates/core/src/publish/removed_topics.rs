@@ -16,11 +16,11 @@ const TOPICS_MAX: usize = 1 << 16;
 
 /// Clones share the list.
 #[derive(Clone, Default)]
-pub(crate) struct RemovedTopics(Arc<watch::Sender<VecDeque<TopicId>>>);
+pub struct RemovedTopics(Arc<watch::Sender<VecDeque<TopicId>>>);
 
 impl RemovedTopics {
     /// Adds the `removed` topics that `image` cannot restore. Only tiered storage needs them.
-    pub(super) fn add(&self, mut removed: Vec<TopicId>, image: &MetadataImage) {
+    pub fn add(&self, mut removed: Vec<TopicId>, image: &MetadataImage) {
         removed.retain(|id| !image.has_or_can_restore(*id));
         if !removed.is_empty() && image.topics().get(REMOTE_LOG_METADATA).is_some() {
             self.0.send_modify(|ids| {
@@ -30,7 +30,7 @@ impl RemovedTopics {
         }
     }
 
-    pub(crate) fn watch(&self) -> watch::Receiver<VecDeque<TopicId>> {
+    pub fn watch(&self) -> watch::Receiver<VecDeque<TopicId>> {
         self.0.subscribe()
     }
 }

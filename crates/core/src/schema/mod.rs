@@ -28,7 +28,7 @@ pub mod groups;
 pub mod layout;
 pub mod messages;
 pub mod metadata;
-pub(crate) mod mirror;
+pub mod mirror;
 pub mod quorum;
 pub mod remote_log;
 pub mod requests;
@@ -40,15 +40,15 @@ use kafka_protocol::protocol::StrBytes;
 
 /// A tagged field of DescribeCluster that Kafka ignores. In a request, it asks what is wrong with the broker's remote storage. The
 /// response has the field, in UTF-8, if something is.
-pub(crate) const REMOTE_STORAGE_PROBLEM_TAG: i32 = 10_000;
+pub const REMOTE_STORAGE_PROBLEM_TAG: i32 = 10_000;
 /// The same for the partitions that the broker leads with a missing or corrupt log.
-pub(crate) const UNREADABLE_PARTITIONS_TAG: i32 = 10_001;
+pub const UNREADABLE_PARTITIONS_TAG: i32 = 10_001;
 /// The same for a query and the node's report, both in JSON.
-pub(crate) const NODE_REPORT_TAG: i32 = 10_002;
+pub const NODE_REPORT_TAG: i32 = 10_002;
 /// Only in a request: the id of the sending broker and a description of its hung disk, as a JSON array.
-pub(crate) const HUNG_DISK_TAG: i32 = 10_003;
+pub const HUNG_DISK_TAG: i32 = 10_003;
 /// In a request, why the sending node exits. In the response, the brokers that it should notify too. Both are JSON.
-pub(crate) const EXIT_NOTICE_TAG: i32 = 10_004;
+pub const EXIT_NOTICE_TAG: i32 = 10_004;
 
 /// A copy of `text`, as messages of the wire have it.
 pub fn text(text: &str) -> StrBytes {

@@ -25,7 +25,7 @@ const ROUTINE_APIS: [i16; 2] = [27, 60];
 
 /// Clones share the log. The default records nothing.
 #[derive(Clone, Default)]
-pub(crate) struct AuditLog {
+pub struct AuditLog {
     /// `None` if the log is disabled.
     writer: Option<Arc<AuditWriter>>,
     includes_all_grants: bool,
@@ -33,18 +33,18 @@ pub(crate) struct AuditLog {
 }
 
 /// The end of a TLS or SASL authentication.
-pub(crate) struct AuthenticationEvent<'a> {
-    pub(crate) listener: &'a str,
-    pub(crate) address: IpAddr,
+pub struct AuthenticationEvent<'a> {
+    pub listener: &'a str,
+    pub address: IpAddr,
     /// The SASL mechanism, or `SSL`.
-    pub(crate) mechanism: &'a str,
+    pub mechanism: &'a str,
     /// The principal, or why the authentication failed.
-    pub(crate) outcome: Result<&'a Principal, &'a str>,
+    pub outcome: Result<&'a Principal, &'a str>,
 }
 
 impl AuditLog {
     /// Blocks.
-    pub(crate) fn from_config(env: &Env, layers: &Layers) -> Result<AuditLog, SecurityConfigError> {
+    pub fn from_config(env: &Env, layers: &Layers) -> Result<AuditLog, SecurityConfigError> {
         let tasks = Some(env.tasks.clone());
         let path = layers.file_value(PATH_KEY).unwrap_or_default().trim();
         if path.is_empty() {
@@ -63,7 +63,7 @@ impl AuditLog {
         })
     }
 
-    pub(crate) fn authentication(&self, event: &AuthenticationEvent<'_>) {
+    pub fn authentication(&self, event: &AuthenticationEvent<'_>) {
         let Some(writer) = &self.writer else { return };
         // Any client can cause these events, even the successful ones.
         writer.record(Priority::Low, || AuditEvent::Authentication {
@@ -78,11 +78,7 @@ impl AuditLog {
 
     /// Records what a request has changed. A right on the cluster, or none at all, allows many changes, so the authorization
     /// event does not name their targets. A target must not contain a secret.
-    pub(crate) fn changes(
-        &self,
-        context: AuthorizationContext<'_>,
-        targets: impl IntoIterator<Item: Display>,
-    ) {
+    pub fn changes(&self, context: AuthorizationContext<'_>, targets: impl IntoIterator<Item: Display>) {
         let Some(writer) = &self.writer else { return };
         for target in targets {
             writer.record(Priority::High, || AuditEvent::Change {
@@ -93,7 +89,7 @@ impl AuditLog {
     }
 
     /// Writes the queued events. Blocks.
-    pub(crate) fn flush(&self) {
+    pub fn flush(&self) {
         if let Some(writer) = &self.writer {
             writer.flush();
         }
@@ -137,7 +133,7 @@ fn audited_request(context: AuthorizationContext<'_>) -> AuditedRequest<'_> {
 }
 
 /// True if a grant of `operation` in a request of this API is always recorded.
-pub(crate) fn is_administrative(api_key: i16, operation: Operation) -> bool {
+pub fn is_administrative(api_key: i16, operation: Operation) -> bool {
     use Operation::{Alter, AlterConfigs, Create, CreateTokens, Delete};
     matches!(operation, Create | Delete | Alter | AlterConfigs | CreateTokens)
         && !ROUTINE_APIS.contains(&api_key)

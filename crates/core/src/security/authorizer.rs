@@ -14,7 +14,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 use self::logger::AuthorizerLogger;
-pub(crate) use self::logger::StandardAcl;
+pub use self::logger::StandardAcl;
 use super::acl::{AclIndex, Match, Operation, Resource, ResourceType};
 use super::audit::AuditLog;
 use super::{Principal, SecurityConfigError};
@@ -29,12 +29,12 @@ const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.Standard
 
 /// The request on whose behalf an operation is authorized.
 #[derive(Clone, Copy)]
-pub(crate) struct AuthorizationContext<'a> {
-    pub(crate) principal: &'a Principal,
-    pub(crate) address: IpAddr,
-    pub(crate) api_key: i16,
-    pub(crate) listener: &'a str,
-    pub(crate) client_id: &'a str,
+pub struct AuthorizationContext<'a> {
+    pub principal: &'a Principal,
+    pub address: IpAddr,
+    pub api_key: i16,
+    pub listener: &'a str,
+    pub client_id: &'a str,
 }
 
 impl AuthorizationContext<'_> {
@@ -46,7 +46,7 @@ impl AuthorizationContext<'_> {
 
 /// Whether a decision is worth logging.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     /// A denial fails the request or a part of it.
     Enforce,
     /// A denial only filters a list or rules out a shortcut.
@@ -95,7 +95,7 @@ impl Decision<'_> {
     }
 }
 
-pub(crate) struct Authorizer {
+pub struct Authorizer {
     super_users: BTreeSet<String>,
     allows_without_acls: bool,
     is_loaded: AtomicBool,
@@ -108,7 +108,7 @@ pub(crate) struct Authorizer {
 
 impl Authorizer {
     /// `None` if `authorizer.class.name` is empty.
-    pub(crate) fn from_config(
+    pub fn from_config(
         layers: &Layers,
         audit: AuditLog,
     ) -> Result<Option<Arc<Authorizer>>, SecurityConfigError> {
@@ -153,7 +153,7 @@ impl Authorizer {
     }
 
     /// Takes the ACLs of `image`. It is called for every metadata change.
-    pub(crate) fn update(&self, image: &MetadataImage) {
+    pub fn update(&self, image: &MetadataImage) {
         let mut indexed = self.indexed.lock();
         let acls = image.acls();
         // Images share their ACLs until these change, so the comparison is that of two pointers as a rule.
@@ -177,11 +177,11 @@ impl Authorizer {
     }
 
     /// The node has caught up with the metadata log. Until then only super users are allowed anything.
-    pub(crate) fn set_loaded(&self) {
+    pub fn set_loaded(&self) {
         self.is_loaded.store(true, Ordering::Release);
     }
 
-    pub(crate) fn authorize(
+    pub fn authorize(
         &self,
         context: AuthorizationContext<'_>,
         operation: Operation,
@@ -198,7 +198,7 @@ impl Authorizer {
     }
 
     /// True if the operation is allowed on at least one resource of this type.
-    pub(crate) fn authorize_any(
+    pub fn authorize_any(
         &self,
         context: AuthorizationContext<'_>,
         operation: Operation,

@@ -8,20 +8,20 @@ use crate::config::{Layers, broker};
 /// A security setting that cannot be honoured. It never contains a secret.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("Invalid configuration {key}: {why}")]
-pub(crate) struct SecurityConfigError {
-    pub(crate) key: String,
-    pub(crate) why: String,
+pub struct SecurityConfigError {
+    pub key: String,
+    pub why: String,
 }
 
 impl SecurityConfigError {
-    pub(crate) fn new(key: impl Into<String>, why: impl Into<String>) -> SecurityConfigError {
+    pub fn new(key: impl Into<String>, why: impl Into<String>) -> SecurityConfigError {
         SecurityConfigError { key: key.into(), why: why.into() }
     }
 }
 
 /// Looks a key up for the listener and mechanism, then for the listener, then without a prefix.
 #[derive(Clone)]
-pub(crate) struct ListenerConfig {
+pub struct ListenerConfig {
     layers: Arc<Layers>,
     listener: Arc<str>,
     /// The most specific first; the last one is empty.
@@ -29,7 +29,7 @@ pub(crate) struct ListenerConfig {
 }
 
 impl ListenerConfig {
-    pub(crate) fn new(layers: Arc<Layers>, listener: &str) -> ListenerConfig {
+    pub fn new(layers: Arc<Layers>, listener: &str) -> ListenerConfig {
         let prefixes = vec![format!("listener.name.{}.", listener.to_ascii_lowercase()), String::new()];
         ListenerConfig { layers, listener: listener.into(), prefixes }
     }
@@ -50,7 +50,7 @@ impl ListenerConfig {
     }
 
     /// The full key that sets `key`, and its value. `None` where the default applies.
-    pub(crate) fn explicit(&self, key: &str) -> Option<(String, &str)> {
+    pub fn explicit(&self, key: &str) -> Option<(String, &str)> {
         self.prefixes.iter().find_map(|prefix| {
             let full = format!("{prefix}{key}");
             let (value, _) = self.layers.lookup(&full)?;
@@ -59,7 +59,7 @@ impl ListenerConfig {
     }
 
     /// The value or the default, which may be empty.
-    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+    pub fn get(&self, key: &str) -> Option<&str> {
         self.explicit(key).map(|(_, value)| value).or_else(|| broker::property(key)?.default_text())
     }
 
@@ -68,7 +68,7 @@ impl ListenerConfig {
         self.get(key).filter(|value| !value.is_empty())
     }
 
-    pub(crate) fn list(&self, key: &str) -> Vec<String> {
+    pub fn list(&self, key: &str) -> Vec<String> {
         self.text(key).map(split_list).unwrap_or_default()
     }
 
@@ -80,7 +80,7 @@ impl ListenerConfig {
     }
 
     /// An error that names the key as the operator wrote it.
-    pub(crate) fn error(&self, key: &str, why: impl Into<String>) -> SecurityConfigError {
+    pub fn error(&self, key: &str, why: impl Into<String>) -> SecurityConfigError {
         SecurityConfigError::new(self.explicit(key).map_or_else(|| key.to_owned(), |(full, _)| full), why)
     }
 }

@@ -9,7 +9,7 @@ const COMPILED_BYTES_MAX: usize = 1 << 20;
 const NAME_BYTES_MAX: usize = 32 << 10;
 
 /// Java's `Matcher.matches`.
-pub(crate) struct WholeMatch(Regex);
+pub struct WholeMatch(Regex);
 
 /// Java's `Matcher.replaceAll` and `Matcher.replaceFirst`.
 pub(super) struct Substitution {
@@ -23,14 +23,14 @@ enum Piece {
 }
 
 impl WholeMatch {
-    pub(crate) fn new(pattern: &str) -> Result<WholeMatch, String> {
+    pub fn new(pattern: &str) -> Result<WholeMatch, String> {
         let source = translate(pattern)?;
         // An unbalanced pattern such as `a)(b` would become valid inside the group.
         compile(&source)?;
         compile(&format!(r"\A(?:{source})\z")).map(WholeMatch)
     }
 
-    pub(crate) fn is_match(&self, name: &str) -> bool {
+    pub fn is_match(&self, name: &str) -> bool {
         self.0.is_match(name)
     }
 }

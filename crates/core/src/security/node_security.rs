@@ -14,23 +14,23 @@ use crate::env::Disk;
 
 /// The default enforces nothing.
 #[derive(Default)]
-pub(crate) struct NodeSecurity {
+pub struct NodeSecurity {
     /// `None` allows everything.
-    pub(crate) authorizer: Option<Arc<Authorizer>>,
-    pub(crate) audit: AuditLog,
-    pub(crate) quotas: Arc<ClientQuotas>,
-    pub(crate) rejections: RejectionLog,
+    pub authorizer: Option<Arc<Authorizer>>,
+    pub audit: AuditLog,
+    pub quotas: Arc<ClientQuotas>,
+    pub rejections: RejectionLog,
     /// `None` if delegation tokens are disabled.
-    pub(crate) token_key: Option<TokenKey>,
+    pub token_key: Option<TokenKey>,
     /// Where config providers find the files that dynamic settings refer to.
-    pub(crate) disk: Option<Arc<dyn Disk>>,
+    pub disk: Option<Arc<dyn Disk>>,
     /// By listener name.
-    pub(crate) listeners: BTreeMap<Arc<str>, ListenerSecurity>,
+    pub listeners: BTreeMap<Arc<str>, ListenerSecurity>,
 }
 
 /// The handshakes of one listener.
 #[derive(Clone, Default)]
-pub(crate) struct ListenerSecurity {
-    pub(crate) tls: Option<Arc<TlsContext>>,
-    pub(crate) sasl: Option<Arc<SaslServer>>,
+pub struct ListenerSecurity {
+    pub tls: Option<Arc<TlsContext>>,
+    pub sasl: Option<Arc<SaslServer>>,
 }

@@ -5,34 +5,34 @@ use std::sync::Arc;
 
 /// An authenticated identity, such as `User:alice`. Its name is foreign text: escape it in logs.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Principal {
+pub struct Principal {
     text: Arc<str>,
     /// True if the client logged in with a delegation token. It may not request further tokens then.
-    pub(crate) is_token_authenticated: bool,
+    pub is_token_authenticated: bool,
 }
 
 impl Principal {
     /// From the `Type:name` form.
-    pub(crate) fn new(text: impl Into<Arc<str>>) -> Principal {
+    pub fn new(text: impl Into<Arc<str>>) -> Principal {
         Principal { text: text.into(), is_token_authenticated: false }
     }
 
-    pub(crate) fn user(name: &str) -> Principal {
+    pub fn user(name: &str) -> Principal {
         Principal::new(format!("User:{name}"))
     }
 
     /// The `Type:name` form, which ACLs and `super.users` use.
-    pub(crate) fn text(&self) -> &Arc<str> {
+    pub fn text(&self) -> &Arc<str> {
         &self.text
     }
 
     /// The part before the first colon.
-    pub(crate) fn kind(&self) -> &str {
+    pub fn kind(&self) -> &str {
         self.text.split_once(':').map_or("User", |(kind, _)| kind)
     }
 
     /// The part after the first colon, which quotas use.
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         self.text.split_once(':').map_or(&self.text, |(_, name)| name)
     }
 }

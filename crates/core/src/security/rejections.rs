@@ -20,7 +20,7 @@ const ENTRIES_MAX: usize = 1000;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
-pub(crate) struct RejectionLog(Mutex<State>);
+pub struct RejectionLog(Mutex<State>);
 
 struct State {
     entries: BTreeMap<u64, Entry>,
@@ -77,7 +77,7 @@ fn key_of(it: &ListedRejection) -> u64 {
 
 impl RejectionLog {
     /// Counts one request, or `count` records. Its texts must be bounded. If it `wants_line` and a log line is due, the entry is returned.
-    pub(crate) fn record(&self, mut rejection: ListedRejection, wants_line: bool) -> Option<ListedRejection> {
+    pub fn record(&self, mut rejection: ListedRejection, wants_line: bool) -> Option<ListedRejection> {
         let (key, now) = (key_of(&rejection), Instant::now());
         let state = &mut *self.0.lock();
         let previous = state.entries.remove(&key).filter(|entry| entry.is_recent(now));
@@ -91,7 +91,7 @@ impl RejectionLog {
         due
     }
 
-    pub(crate) fn recent(&self) -> Vec<ListedRejection> {
+    pub fn recent(&self) -> Vec<ListedRejection> {
         let (state, now) = (self.0.lock(), Instant::now());
         let recent = state.entries.values().filter(|entry| entry.is_recent(now));
         recent
@@ -100,18 +100,18 @@ impl RejectionLog {
     }
 
     /// True if [`RejectionLog::recent`] may lack evicted entries.
-    pub(crate) fn is_partial(&self) -> bool {
+    pub fn is_partial(&self) -> bool {
         self.0.lock().evicted_at.is_some_and(|at| at.elapsed() < RETENTION)
     }
 }
 
-pub(crate) fn resource_of(it: &ListedRejection) -> Resource<'_> {
+pub fn resource_of(it: &ListedRejection) -> Resource<'_> {
     ResourceType::from_code(it.resource_type)
         .map_or(Resource::Cluster, |kind| Resource::of(kind, &it.resource_name))
 }
 
 /// The words that follow the name of a request, such as ` for group billing`.
-pub(crate) fn target_text(it: &ListedRejection, partition: Option<PartitionIndex>) -> String {
+pub fn target_text(it: &ListedRejection, partition: Option<PartitionIndex>) -> String {
     let preposition = if it.request == "Produce" { "to" } else { "for" };
     match (resource_of(it), partition) {
         (Resource::Topic(name), Some(index)) => format!(" {preposition} {name}-{index}"),

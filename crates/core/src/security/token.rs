@@ -7,22 +7,22 @@ use crate::config::Layers;
 
 /// `delegation.token.secret.key`.
 #[derive(Clone)]
-pub(crate) struct TokenKey(Hmac<Sha512>);
+pub struct TokenKey(Hmac<Sha512>);
 
 impl TokenKey {
     /// `None` if delegation tokens are disabled.
-    pub(crate) fn from_config(layers: &Layers) -> Option<TokenKey> {
+    pub fn from_config(layers: &Layers) -> Option<TokenKey> {
         let secret = layers.file_value("delegation.token.secret.key")?.trim();
         Hmac::new_from_slice(secret.as_bytes()).ok().filter(|_| !secret.is_empty()).map(TokenKey)
     }
 
     /// The token's HMAC. Its Base64 form is the SCRAM password.
-    pub(crate) fn hmac(&self, token_id: &str) -> [u8; 64] {
+    pub fn hmac(&self, token_id: &str) -> [u8; 64] {
         self.0.clone().chain_update(token_id).finalize().into_bytes().into()
     }
 
     /// Compares in constant time.
-    pub(crate) fn is_hmac_of(&self, token_id: &str, hmac: &[u8]) -> bool {
+    pub fn is_hmac_of(&self, token_id: &str, hmac: &[u8]) -> bool {
         self.0.clone().chain_update(token_id).verify_slice(hmac).is_ok()
     }
 }

@@ -7,7 +7,7 @@ const TOO_MANY_OPEN_FILES: i32 = 24;
 
 /// Decides which of the calls that need a new descriptor fail. Descriptors that are already open keep working.
 #[derive(Clone, Copy, Default)]
-pub(super) struct DescriptorShortage {
+pub(crate) struct DescriptorShortage {
     /// How many calls still succeed first.
     after: u64,
     /// How many calls fail after those.
@@ -17,21 +17,21 @@ pub(super) struct DescriptorShortage {
 }
 
 impl DescriptorShortage {
-    pub(super) fn set(&mut self, after: u64, times: u64) {
+    pub(crate) fn set(&mut self, after: u64, times: u64) {
         (self.after, self.times) = (after, times);
     }
 
-    pub(super) fn failures(&self) -> u64 {
+    pub(crate) fn failures(&self) -> u64 {
         self.failures
     }
 
     /// Counts a disk call. Unless its caller has opted to fail, a real disk waits the shortage out, which here takes no time.
-    pub(super) fn allocate_for_disk(&mut self) -> io::Result<()> {
+    pub(crate) fn allocate_for_disk(&mut self) -> io::Result<()> {
         if crate::env::shortage::may_fail() { self.allocate() } else { Ok(()) }
     }
 
     /// Counts a call that needs a descriptor.
-    pub(super) fn allocate(&mut self) -> io::Result<()> {
+    pub(crate) fn allocate(&mut self) -> io::Result<()> {
         if self.after > 0 {
             self.after -= 1;
         } else if self.times > 0 {

@@ -287,17 +287,20 @@ impl SimDisk {
     }
 
     /// Sets above how many logs a node tries [`Disk::sync_all`].
-    pub(crate) fn set_synced_one_by_one_max(&self, logs: usize) {
+    #[doc(hidden)]
+    pub fn set_synced_one_by_one_max(&self, logs: usize) {
         self.state.lock().synced_one_by_one_max = Some(logs);
     }
 
     /// Lets [`Disk::sync_all`] succeed although a sync fault hits one of the files, which [`File::confirm_sync`] then reports.
-    pub(crate) fn let_syncfs_miss_errors(&self) {
+    #[doc(hidden)]
+    pub fn let_syncfs_miss_errors(&self) {
         self.state.lock().syncfs_misses_errors = true;
     }
 
     /// How many calls of [`Disk::sync_all`] have succeeded.
-    pub(crate) fn syncfs_calls(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn syncfs_calls(&self) -> u64 {
         self.state.lock().syncfs_calls
     }
 
@@ -318,8 +321,8 @@ impl SimDisk {
     }
 
     /// Fails every write, as a full copy-on-write file system does.
-    #[cfg(test)]
-    pub(crate) fn reject_overwrites(&self) {
+    #[doc(hidden)]
+    pub fn reject_overwrites(&self) {
         self.state.lock().has_room_to_overwrite = false;
     }
 
@@ -335,12 +338,14 @@ impl SimDisk {
 
     /// Lets `after` more calls that need a file descriptor succeed, and fails the next `times` with `EMFILE`: opening or locking a file,
     /// and listing, syncing or removing a directory. `u64::MAX` fails all of them, and 0 ends the shortage.
-    pub(crate) fn run_out_of_descriptors(&self, after: u64, times: u64) {
+    #[doc(hidden)]
+    pub fn run_out_of_descriptors(&self, after: u64, times: u64) {
         self.state.lock().descriptors.set(after, times);
     }
 
     /// How many calls have failed with `EMFILE`.
-    pub(crate) fn descriptor_failures(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn descriptor_failures(&self) -> u64 {
         self.state.lock().descriptors.failures()
     }
 
@@ -435,8 +440,8 @@ impl SimDisk {
     }
 
     /// How many there are that can use it, this one included.
-    #[cfg(test)]
-    pub(super) fn users(&self) -> usize {
+    #[doc(hidden)]
+    pub fn users(&self) -> usize {
         Arc::strong_count(&self.state)
     }
 

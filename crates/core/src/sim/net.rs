@@ -201,12 +201,14 @@ impl SimNet {
     }
 
     /// The object store on this network.
-    pub(crate) fn store(&self) -> Arc<SimStore> {
+    #[doc(hidden)]
+    pub fn store(&self) -> Arc<SimStore> {
         Arc::clone(&self.state.lock().store)
     }
 
     /// The same host with another login for simulated clients.
-    pub(super) fn with_login(&self, login: Option<SaslLogin>) -> SimNet {
+    #[doc(hidden)]
+    pub fn with_login(&self, login: Option<SaslLogin>) -> SimNet {
         SimNet { login: login.map(Arc::new), ..self.clone() }
     }
 
@@ -266,13 +268,15 @@ impl SimNet {
 
     /// Delays everything between this host and `other` by half of `ms` in each direction, and connecting by all of it. The latency is
     /// a property of the link, so [`SimNet::mend_all`] keeps it.
-    pub(crate) fn set_round_trip(&self, other: &SimNet, ms: u64) {
+    #[doc(hidden)]
+    pub fn set_round_trip(&self, other: &SimNet, ms: u64) {
         let (latencies, one_way) = (&mut self.state.lock().latencies, Duration::from_millis(ms / 2));
         latencies.extend([((self.own, other.own), one_way), ((other.own, self.own), one_way)]);
     }
 
     /// Holds up, or releases, all traffic between different hosts on connections to `port`.
-    pub(crate) fn set_port_blocked(&self, port: u16, is_blocked: bool) {
+    #[doc(hidden)]
+    pub fn set_port_blocked(&self, port: u16, is_blocked: bool) {
         let mut state = self.state.lock();
         if is_blocked {
             state.blocked_ports.insert(port);
@@ -284,22 +288,26 @@ impl SimNet {
 
     /// Lets `after` more calls of `accept` and `connect` on this host succeed, and fails the next `times` with `EMFILE`. A connection
     /// that is not accepted stays in the backlog. `u64::MAX` fails all of them, and 0 ends the shortage.
-    pub(crate) fn run_out_of_descriptors(&self, after: u64, times: u64) {
+    #[doc(hidden)]
+    pub fn run_out_of_descriptors(&self, after: u64, times: u64) {
         self.state.lock().descriptors.entry(self.own).or_default().set(after, times);
     }
 
     /// How many calls on this host have failed with `EMFILE`.
-    pub(crate) fn descriptor_failures(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn descriptor_failures(&self) -> u64 {
         self.state.lock().descriptors.get(&self.own).map_or(0, DescriptorShortage::failures)
     }
 
     /// On this host, the name of `named` resolves to the address that `actual` has now.
-    pub(crate) fn set_stale_name(&self, named: &SimNet, actual: &SimNet) {
+    #[doc(hidden)]
+    pub fn set_stale_name(&self, named: &SimNet, actual: &SimNet) {
         self.state.lock().stale_names.insert((self.own, named.own), actual.own);
     }
 
     /// Corrects all names on all hosts. Returns how many connections have reached the wrong host; those stay open.
-    pub(crate) fn refresh_names(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn refresh_names(&self) -> u64 {
         let mut state = self.state.lock();
         state.stale_names.clear();
         std::mem::take(&mut state.misdirected)

@@ -11,8 +11,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use crate::env::object_store::{ObjectInfo, ObjectStore, StoreFuture, UploadPart};
-use crate::tiered::CLUSTER_MARKER;
+use crate::env::object_store::{CLUSTER_MARKER, ObjectInfo, ObjectStore, StoreFuture, UploadPart};
 use crate::types::Rng;
 
 /// The time that a request without a fault needs in each direction.
@@ -20,7 +19,7 @@ const LATENCY: Duration = Duration::from_millis(1);
 
 /// A kind of request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Method {
+pub enum Method {
     Get,
     Size,
     Put,
@@ -34,7 +33,7 @@ pub(crate) enum Method {
 
 /// What a fault does to a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Effect {
+pub enum Effect {
     /// It fails and changes nothing.
     Fail,
     /// It takes effect, and the caller gets an error.
@@ -47,16 +46,17 @@ pub(crate) enum Effect {
 
 /// A fault of one in `one_in` of the matching requests.
 #[derive(Clone, Debug)]
-pub(crate) struct StoreFault {
+pub struct StoreFault {
     /// `None` matches every method.
-    pub(crate) method: Option<Method>,
-    pub(crate) key_contains: &'static str,
-    pub(crate) one_in: u64,
-    pub(crate) effect: Effect,
+    pub method: Option<Method>,
+    pub key_contains: &'static str,
+    pub one_in: u64,
+    pub effect: Effect,
 }
 
 /// The store. Every bucket name means the same bucket.
-pub(crate) struct SimStore {
+#[doc(hidden)]
+pub struct SimStore {
     state: Mutex<State>,
 }
 
@@ -72,7 +72,7 @@ struct State {
 }
 
 impl SimStore {
-    pub(super) fn new() -> SimStore {
+    pub(crate) fn new() -> SimStore {
         let state = State {
             rng: Rng::new(0),
             objects: BTreeMap::new(),
@@ -85,19 +85,17 @@ impl SimStore {
     }
 
     /// The keys of all objects except the cluster marker, sorted.
-    pub(crate) fn keys(&self) -> Vec<String> {
+    pub fn keys(&self) -> Vec<String> {
         self.state.lock().objects.keys().filter(|key| !key.ends_with(CLUSTER_MARKER)).cloned().collect()
     }
 
     /// The content of an object.
-    #[cfg(test)]
-    pub(crate) fn object(&self, key: &str) -> Option<Bytes> {
+    pub fn object(&self, key: &str) -> Option<Bytes> {
         self.state.lock().objects.get(key).cloned()
     }
 
     /// Replaces or removes an object without the brokers' knowledge.
-    #[cfg(test)]
-    pub(crate) fn set_object(&self, key: &str, content: Option<Bytes>) {
+    pub fn set_object(&self, key: &str, content: Option<Bytes>) {
         let objects = &mut self.state.lock().objects;
         match content {
             Some(content) => objects.insert(key.to_owned(), content),
@@ -106,23 +104,22 @@ impl SimStore {
     }
 
     /// The number of open multipart uploads that hold data.
-    pub(crate) fn open_uploads(&self) -> usize {
+    pub fn open_uploads(&self) -> usize {
         self.state.lock().uploads.values().filter(|parts| !parts.is_empty()).count()
     }
 
     /// Every request so far, with its key and, for a read, its range.
-    pub(crate) fn requests(&self) -> Vec<(Method, String, Range<u64>)> {
+    pub fn requests(&self) -> Vec<(Method, String, Range<u64>)> {
         self.state.lock().requests.clone()
     }
 
     /// Removes the reads so far from [`SimStore::requests`].
-    #[cfg(test)]
-    pub(crate) fn forget_reads(&self) {
+    pub fn forget_reads(&self) {
         self.state.lock().requests.retain(|(method, ..)| *method != Method::Get);
     }
 
     /// Replaces the faults. The first one that strikes a request applies.
-    pub(crate) fn set_faults(&self, faults: Vec<StoreFault>) {
+    pub fn set_faults(&self, faults: Vec<StoreFault>) {
         self.state.lock().faults = faults;
     }
 

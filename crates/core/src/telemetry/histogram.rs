@@ -8,7 +8,7 @@ const EXPORTED_POWERS: std::ops::RangeInclusive<u32> = 6..=26;
 
 /// Counts durations. Histograms can be added and subtracted, so a window is the difference of two copies.
 #[derive(Clone, Debug)]
-pub(crate) struct Histogram {
+pub struct Histogram {
     buckets: [u64; BUCKETS],
     sum_us: u64,
 }
@@ -31,41 +31,41 @@ fn lower_bound(bucket: usize) -> u64 {
 }
 
 impl Histogram {
-    pub(crate) fn record(&mut self, duration: Duration) {
+    pub fn record(&mut self, duration: Duration) {
         self.record_repeated(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX), 1);
     }
 
     #[inline]
-    pub(crate) fn record_repeated(&mut self, us: u64, count: u64) {
+    pub fn record_repeated(&mut self, us: u64, count: u64) {
         self.buckets[bucket_of(us)] += count;
         self.sum_us = self.sum_us.wrapping_add(us.wrapping_mul(count));
     }
 
-    pub(crate) fn add(&mut self, other: &Histogram) {
+    pub fn add(&mut self, other: &Histogram) {
         self.buckets.iter_mut().zip(other.buckets).for_each(|(own, other)| *own += other);
         self.sum_us = self.sum_us.wrapping_add(other.sum_us);
     }
 
     /// Returns what was recorded after `earlier` was copied from this histogram.
-    pub(crate) fn since(&self, earlier: &Histogram) -> Histogram {
+    pub fn since(&self, earlier: &Histogram) -> Histogram {
         let buckets = std::array::from_fn(|at| self.buckets[at].saturating_sub(earlier.buckets[at]));
         Histogram { buckets, sum_us: self.sum_us.wrapping_sub(earlier.sum_us) }
     }
 
-    pub(crate) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 
-    pub(crate) fn sum_seconds(&self) -> f64 {
+    pub fn sum_seconds(&self) -> f64 {
         self.sum_us as f64 / 1e6
     }
 
-    pub(crate) fn mean_ms(&self) -> f64 {
+    pub fn mean_ms(&self) -> f64 {
         self.sum_us as f64 / 1e3 / self.count().max(1) as f64
     }
 
     /// Estimates a quantile by interpolation within its bucket. An empty histogram gives 0.
-    pub(crate) fn quantile_ms(&self, quantile: f64) -> f64 {
+    pub fn quantile_ms(&self, quantile: f64) -> f64 {
         let mut rank = quantile * self.count() as f64;
         for (bucket, &count) in self.buckets.iter().enumerate().filter(|(_, count)| **count > 0) {
             if rank <= count as f64 {
@@ -78,13 +78,13 @@ impl Histogram {
     }
 
     /// The upper bound in microseconds and the count of each bucket that is not empty.
-    pub(crate) fn used_buckets(&self) -> impl Iterator<Item = (u64, u64)> {
+    pub fn used_buckets(&self) -> impl Iterator<Item = (u64, u64)> {
         let buckets = self.buckets.iter().enumerate().filter(|(_, count)| **count > 0);
         buckets.map(|(bucket, count)| (lower_bound(bucket + 1), *count))
     }
 
     /// The upper bound in seconds and the count of each exported bucket. The counts are not cumulative.
-    pub(crate) fn exported_buckets(&self) -> Vec<(f64, u64)> {
+    pub fn exported_buckets(&self) -> Vec<(f64, u64)> {
         let mut start = 0;
         let bucket = |power: u32| {
             let end = bucket_of(1 << power);

@@ -8,7 +8,7 @@ use tracing::dispatcher::{DefaultGuard, Dispatch, set_default};
 use tracing::level_filters::LevelFilter;
 
 /// Takes what this thread logs, from `info` up, for as long as it lives.
-pub(crate) struct Lines {
+pub struct Lines {
     written: Written,
     _takes: DefaultGuard,
     _other: Dispatch,
@@ -29,7 +29,7 @@ impl io::Write for Written {
 }
 
 impl Lines {
-    pub(crate) fn take() -> Lines {
+    pub fn take() -> Lines {
         // Where there is only one, an event that another thread comes to first counts as one that nobody wants.
         let other = Dispatch::new(tracing_subscriber::fmt().with_max_level(LevelFilter::OFF).finish());
         let written = Written::default();
@@ -44,7 +44,7 @@ impl Lines {
     }
 
     /// The lines so far that have these words in them.
-    pub(crate) fn with(&self, words: &str) -> Vec<String> {
+    pub fn with(&self, words: &str) -> Vec<String> {
         let written = String::from_utf8_lossy(&self.written.0.lock()).into_owned();
         written.lines().filter(|line| line.contains(words)).map(str::to_owned).collect()
     }

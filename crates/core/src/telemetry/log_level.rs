@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 
-pub(crate) const ROOT: &str = "root";
+pub const ROOT: &str = "root";
 
 /// The name of each logger, and the targets of its events.
 const LOGGERS: &[(&str, &[&str])] = &[
@@ -80,7 +80,7 @@ pub fn set_with(change: impl Fn(LevelFilter) -> Result<(), String> + Send + Sync
 }
 
 /// [`set_with`] for a log that also has a level for each target.
-pub(crate) fn register(root: LevelFilter, apply: Apply) {
+pub fn register(root: LevelFilter, apply: Apply) {
     let _is_first = LEVELS.set(Levels { apply, set: Mutex::new([(ROOT, root)].into()) });
 }
 
@@ -104,12 +104,12 @@ pub fn set(level: Level) -> Result<(), String> {
 }
 
 /// The registered spelling of a logger's name.
-pub(crate) fn logger(name: &str) -> Option<&'static str> {
+pub fn logger(name: &str) -> Option<&'static str> {
     LOGGERS.iter().map(|(known, _)| *known).chain([ROOT]).find(|known| *known == name)
 }
 
 /// Every logger with its level, which is inherited unless it is set.
-pub(crate) fn all() -> Vec<(&'static str, Level)> {
+pub fn all() -> Vec<(&'static str, Level)> {
     let (root, set) = (current(), LEVELS.get().map(|levels| levels.set.lock().clone()).unwrap_or_default());
     let by_target = targets(&set);
     let level = |target: &str| {
@@ -125,7 +125,7 @@ fn targets(set: &BTreeMap<&'static str, LevelFilter>) -> Vec<(&'static str, Leve
 }
 
 /// Sets the levels of several loggers at once. `None` makes a logger inherit its level again.
-pub(crate) fn change(changes: &[(&'static str, Option<Level>)]) -> Result<(), String> {
+pub fn change(changes: &[(&'static str, Option<Level>)]) -> Result<(), String> {
     let levels = LEVELS.get().ok_or("the log of this process has a fixed level")?;
     let mut set = levels.set.lock();
     let mut changed = set.clone();

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::types::Ms;
 
 /// A reading of the monotonic clock or the wall clock.
-pub(crate) trait ClockReading: Copy {
+pub trait ClockReading: Copy {
     /// Returns `None` if the clock was set back.
     fn since(self, earlier: Self) -> Option<Duration>;
 }
@@ -27,7 +27,7 @@ impl ClockReading for Ms {
 }
 
 /// A window starts with the first line after the previous window has expired.
-pub(crate) struct LogLimiter<T = Instant> {
+pub struct LogLimiter<T = Instant> {
     lines_max: u64,
     window: Duration,
     start: Option<T>,
@@ -36,12 +36,12 @@ pub(crate) struct LogLimiter<T = Instant> {
 }
 
 impl<T: ClockReading> LogLimiter<T> {
-    pub(crate) const fn new(lines_max: u64, window: Duration) -> Self {
+    pub const fn new(lines_max: u64, window: Duration) -> Self {
         LogLimiter { lines_max, window, start: None, admitted: 0, suppressed: 0 }
     }
 
     /// Counts a line, and returns whether it may be logged.
-    pub(crate) fn admit(&mut self, now: T) -> bool {
+    pub fn admit(&mut self, now: T) -> bool {
         self.admit_if(true, now)
     }
 
@@ -57,7 +57,7 @@ impl<T: ClockReading> LogLimiter<T> {
     }
 
     /// A clock that is set back also ends the window, so that it cannot silence the log.
-    pub(crate) fn has_expired(&self, now: T) -> bool {
+    pub fn has_expired(&self, now: T) -> bool {
         self.start.and_then(|start| now.since(start)).is_none_or(|age| age >= self.window)
     }
 
@@ -67,7 +67,7 @@ impl<T: ClockReading> LogLimiter<T> {
     }
 
     /// The number of lines that the latest window has suppressed.
-    pub(crate) fn suppressed(&self) -> u64 {
+    pub fn suppressed(&self) -> u64 {
         self.suppressed
     }
 }

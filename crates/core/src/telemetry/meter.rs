@@ -10,22 +10,22 @@ const WINDOW: Duration = Duration::from_secs(30);
 
 /// A number that only grows.
 #[derive(Default, Debug)]
-pub(crate) struct Counter(AtomicU64);
+pub struct Counter(AtomicU64);
 
 impl Counter {
     #[inline]
-    pub(crate) fn add(&self, count: u64) {
+    pub fn add(&self, count: u64) {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
 
-    pub(crate) fn get(&self) -> u64 {
+    pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
 /// Measures events per second.
 #[derive(Default)]
-pub(crate) struct Meter(Mutex<Option<Windows>>);
+pub struct Meter(Mutex<Option<Windows>>);
 
 struct Windows {
     /// When the current window began, and its count.
@@ -44,14 +44,14 @@ impl Windows {
 }
 
 impl Meter {
-    pub(crate) fn mark(&self, count: u64) {
+    pub fn mark(&self, count: u64) {
         let (mut windows, now) = (self.0.lock(), Instant::now());
         let windows = windows.get_or_insert(Windows { current: (now, 0), previous: None });
         windows.advance(now);
         windows.current.1 += count;
     }
 
-    pub(crate) fn per_second(&self) -> f64 {
+    pub fn per_second(&self) -> f64 {
         let (mut windows, now) = (self.0.lock(), Instant::now());
         let Some(windows) = &mut *windows else { return 0.0 };
         windows.advance(now);

@@ -4,12 +4,12 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 
 /// True for characters that move the cursor, start an escape sequence, break a line or reorder the text around them.
-pub(crate) fn is_unsafe(c: char) -> bool {
+pub fn is_unsafe(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Replaces unsafe characters with escapes such as `\n` and `\u{1b}`.
-pub(crate) fn escaped(text: &str) -> Cow<'_, str> {
+pub fn escaped(text: &str) -> Cow<'_, str> {
     if !text.contains(is_unsafe) {
         return Cow::Borrowed(text);
     }
@@ -21,17 +21,17 @@ pub(crate) fn escaped(text: &str) -> Cow<'_, str> {
 }
 
 /// Converts an output type to JSON, with the keys in alphabetical order. Using no other serializer keeps the generated code small.
-pub(crate) fn json_value(output: &impl serde::Serialize) -> serde_json::Value {
+pub fn json_value(output: &impl serde::Serialize) -> serde_json::Value {
     serde_json::to_value(output).expect("output types have only maps with string keys")
 }
 
 /// Serializes JSON on one line. Unlike `serde_json` alone, it also escapes DEL, the C1 controls and the bidirectional overrides.
-pub(crate) fn json_line(value: &serde_json::Value) -> String {
+pub fn json_line(value: &serde_json::Value) -> String {
     json_escaped(value.to_string())
 }
 
 /// Replaces the unsafe characters in one line of JSON with JSON's escapes.
-pub(crate) fn json_escaped(json: String) -> String {
+pub fn json_escaped(json: String) -> String {
     if !json.contains(is_unsafe) {
         return json;
     }
@@ -44,7 +44,7 @@ pub(crate) fn json_escaped(json: String) -> String {
 }
 
 /// Cuts `text` to about `bytes_max` bytes. A hash of the whole text ends the result, so different texts stay different.
-pub(crate) fn shortened(text: &str, bytes_max: usize) -> Cow<'_, str> {
+pub fn shortened(text: &str, bytes_max: usize) -> Cow<'_, str> {
     if text.len() <= bytes_max {
         return Cow::Borrowed(text);
     }
@@ -53,12 +53,12 @@ pub(crate) fn shortened(text: &str, bytes_max: usize) -> Cow<'_, str> {
 }
 
 /// A count with its noun, such as `1 partition` and `2 partitions`.
-pub(crate) fn counted(count: usize, noun: &str) -> String {
+pub fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Node ids as Kafka prints them, such as `[1,2,3]`.
-pub(crate) fn id_list<'a>(ids: impl IntoIterator<Item = &'a i32>) -> String {
+pub fn id_list<'a>(ids: impl IntoIterator<Item = &'a i32>) -> String {
     format!("[{}]", ids.into_iter().map(i32::to_string).collect::<Vec<_>>().join(","))
 }
 

@@ -9,7 +9,7 @@ const MARGIN: Ms = 3;
 
 /// How long to wait for a recurring event, such as a heartbeat, before treating its source as failed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Allowance {
+pub struct Allowance {
     min: Ms,
     max: Ms,
     window_began: Ms,
@@ -19,19 +19,19 @@ pub(crate) struct Allowance {
 
 impl Allowance {
     /// A timeout that starts at `min` and never exceeds `max`.
-    pub(crate) fn new(min: Ms, max: Ms) -> Allowance {
+    pub fn new(min: Ms, max: Ms) -> Allowance {
         Allowance { min, max: max.max(min), window_began: 0, peaks: [0; 2] }
     }
 
     /// The timeout at `now`.
-    pub(crate) fn get(&self, now: Ms) -> Ms {
+    pub fn get(&self, now: Ms) -> Ms {
         let [current, previous] = self.peaks_at(now);
         (current.max(previous) * MARGIN).clamp(self.min, self.max)
     }
 
     /// Records an event that took `delay`. One event at most doubles the timeout, and a delay above the maximum is an outage and is
     /// ignored, so that a single failure does not slow down the detection of the next one much.
-    pub(crate) fn observe(&mut self, delay: Ms, now: Ms) {
+    pub fn observe(&mut self, delay: Ms, now: Ms) {
         if delay > self.max {
             return;
         }

@@ -11,20 +11,20 @@ const CYCLE_MS: Ms = 146_097 * 86_400_000;
 
 /// A date and time of day, in UTC.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Civil {
-    pub(crate) year: i64,
+pub struct Civil {
+    pub year: i64,
     /// 1 to 12.
-    pub(crate) month: i64,
+    pub month: i64,
     /// 1 to 31.
-    pub(crate) day: i64,
-    pub(crate) hour: i64,
-    pub(crate) minute: i64,
-    pub(crate) second: i64,
-    pub(crate) millisecond: i64,
+    pub day: i64,
+    pub hour: i64,
+    pub minute: i64,
+    pub second: i64,
+    pub millisecond: i64,
 }
 
 /// The date and time of day of a time since the Unix epoch, in the Gregorian calendar.
-pub(crate) fn civil(ms: Ms) -> Civil {
+pub fn civil(ms: Ms) -> Civil {
     let (year, time) = year_and_time(ms);
     Civil {
         year,
@@ -38,7 +38,7 @@ pub(crate) fn civil(ms: Ms) -> Civil {
 }
 
 /// Formats a time as Java's `Date` does, in UTC: `Fri Nov 20 15:29:32 UTC 2026`.
-pub(crate) fn java_date(ms: Ms) -> String {
+pub fn java_date(ms: Ms) -> String {
     let (year, time) = year_and_time(ms);
     format!("{} UTC {year}", time.strftime("%a %b %d %H:%M:%S"))
 }

@@ -13,19 +13,20 @@ mod threshold;
 mod time_text;
 mod transaction_version;
 
-pub(crate) use allowance::Allowance;
-pub(crate) use calendar::{Civil, civil, java_date};
+pub use allowance::Allowance;
+pub use calendar::{Civil, civil, java_date};
 pub use error_code::ErrorCode;
 pub use ids::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicName,
     TopicPartition, uuid_from_base64, uuid_to_base64,
 };
-pub(crate) use murmur2::murmur2;
-pub(crate) use planted::WriteBug;
+pub use murmur2::murmur2;
+pub use planted::WriteBug;
 pub use planted::{Bug, TieringBug};
 pub use rng::Rng;
-pub(crate) use threshold::Threshold;
-pub(crate) use time_text::{TimeSpec, parse_duration, parse_iso_duration};
+pub use threshold::Threshold;
+pub(crate) use time_text::parse_iso_duration;
+pub use time_text::{TimeSpec, parse_duration};
 pub use transaction_version::TransactionVersion;
 
 /// The topic of the metadata log; it has one partition. No other topic may have this name: its log would lie in the directory of the

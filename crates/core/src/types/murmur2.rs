@@ -1,7 +1,7 @@
 //! MurmurHash2 with Kafka's seed.
 
 /// The hash of Kafka's default partitioner.
-pub(crate) fn murmur2(data: &[u8]) -> u32 {
+pub fn murmur2(data: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
     let mut hash = 0x9747_b28c ^ data.len() as u32;
     let (words, tail) = data.as_chunks::<4>();

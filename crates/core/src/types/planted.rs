@@ -88,13 +88,15 @@ impl TieringBug {
 
     /// True if this bug is planted in what runs on the calling thread.
     #[cfg(any(test, feature = "sim"))]
-    pub(crate) fn is_planted(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_planted(self) -> bool {
         PLANTED_IN_TIERING.get() == Some(self)
     }
 
     #[cfg(not(any(test, feature = "sim")))]
+    #[doc(hidden)]
     #[inline(always)]
-    pub(crate) fn is_planted(self) -> bool {
+    pub fn is_planted(self) -> bool {
         false
     }
 
@@ -107,7 +109,7 @@ impl TieringBug {
 
 /// A broken ordering rule of the write path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum WriteBug {
+pub enum WriteBug {
     /// An append stays in memory although it is acknowledged before it is durable.
     DefersAcknowledgedAppends,
     /// A segment is synced without writing its tail.
@@ -142,30 +144,26 @@ pub(crate) enum WriteBug {
 
 impl WriteBug {
     /// True if this bug is planted in what runs on the calling thread.
-    #[cfg(test)]
-    pub(crate) fn is_planted(self) -> bool {
+    #[cfg(any(test, feature = "sim"))]
+    pub fn is_planted(self) -> bool {
         PLANTED_IN_WRITES.get() == Some(self)
     }
 
-    #[cfg(not(test))]
+    #[cfg(not(any(test, feature = "sim")))]
     #[inline(always)]
-    pub(crate) fn is_planted(self) -> bool {
+    pub fn is_planted(self) -> bool {
         false
     }
 
-    #[cfg(test)]
-    pub(crate) fn plant(self) {
+    #[cfg(any(test, feature = "sim"))]
+    pub fn plant(self) {
         PLANTED_IN_WRITES.set(Some(self));
     }
 }
 
-#[cfg(test)]
-thread_local! {
-    static PLANTED_IN_WRITES: std::cell::Cell<Option<WriteBug>> = const { std::cell::Cell::new(None) };
-}
-
 #[cfg(any(test, feature = "sim"))]
 thread_local! {
+    static PLANTED_IN_WRITES: std::cell::Cell<Option<WriteBug>> = const { std::cell::Cell::new(None) };
     static PLANTED_IN_TIERING: std::cell::Cell<Option<TieringBug>> = const { std::cell::Cell::new(None) };
     static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }

@@ -4,7 +4,7 @@
 
 /// A constant that the simulator may lower.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Threshold {
+pub enum Threshold {
     /// Closed segments of a log whose files stay open.
     OpenClosedSegments,
     /// Batches at the end of a log that are found without the index.
@@ -54,7 +54,7 @@ pub(crate) enum Threshold {
 impl Threshold {
     /// The value that was set for the calling thread, or else `default`.
     #[cfg(any(test, feature = "sim"))]
-    pub(crate) fn or<T: From<u16>>(self, default: T) -> T {
+    pub fn or<T: From<u16>>(self, default: T) -> T {
         LOWERED.with_borrow(|lowered| {
             lowered.iter().find(|(which, _)| *which == self).map_or(default, |(_, value)| T::from(*value))
         })
@@ -62,13 +62,13 @@ impl Threshold {
 
     #[cfg(not(any(test, feature = "sim")))]
     #[inline(always)]
-    pub(crate) fn or<T: From<u16>>(self, default: T) -> T {
+    pub fn or<T: From<u16>>(self, default: T) -> T {
         default
     }
 
     /// Sets these values, and resets all others, for everything that runs on the calling thread.
     #[cfg(any(test, feature = "sim"))]
-    pub(crate) fn set_all(lowered: Vec<(Threshold, u16)>) {
+    pub fn set_all(lowered: Vec<(Threshold, u16)>) {
         LOWERED.set(lowered);
     }
 }

@@ -13,14 +13,14 @@ use super::calendar::UNIX_EPOCH;
 
 /// A point in time as a user gives it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum TimeSpec {
+pub enum TimeSpec {
     At(Ms),
     Ago(Ms),
 }
 
 impl TimeSpec {
     /// Parses an ISO 8601 date or time, which is in UTC unless it has an offset, or an age.
-    pub(crate) fn parse(text: &str) -> Option<TimeSpec> {
+    pub fn parse(text: &str) -> Option<TimeSpec> {
         // `6M` means six months in Grafana and Elasticsearch. As six minutes, it would make `delete-records` delete nearly everything.
         // Only the `T` of ISO 8601 before it shows that minutes are meant.
         let may_mean_months = text.split(['T', 't']).next().is_some_and(|date| date.contains('M'));
@@ -30,7 +30,7 @@ impl TimeSpec {
     }
 
     /// Returns milliseconds since the Unix epoch.
-    pub(crate) fn resolve(self, now: Ms) -> Ms {
+    pub fn resolve(self, now: Ms) -> Ms {
         match self {
             TimeSpec::At(time) => time,
             TimeSpec::Ago(age) => now.saturating_sub(age).max(0),
@@ -69,7 +69,7 @@ fn irregular_datetime(text: &str) -> Option<Ms> {
 }
 
 /// Parses `90s`, `1h30m`, `7d` or `P1DT12H`, in either case. A day has 24 hours. Months, years and negative durations are rejected.
-pub(crate) fn parse_duration(text: &str) -> Option<Ms> {
+pub fn parse_duration(text: &str) -> Option<Ms> {
     // jiff would read the time of day 08:00:00 as eight hours, and `2,160h` as 2.16 hours.
     if text.contains([':', ',']) {
         return None;

@@ -13,14 +13,14 @@ pub const HEADER_BYTES: usize = 61;
 /// Bytes before the part that `batchLength` counts: base offset and the length itself.
 pub const LOG_OVERHEAD_BYTES: usize = 12;
 /// Where the checksummed part begins.
-pub(crate) const CHECKSUMMED_FROM: usize = 21;
+pub const CHECKSUMMED_FROM: usize = 21;
 /// The only record format that Kafka 4 takes in.
 pub const MAGIC: i8 = 2;
 
 /// The codec's number in the attributes.
-pub(crate) const COMPRESSION_MASK: i16 = 0x07;
+pub const COMPRESSION_MASK: i16 = 0x07;
 /// Attribute: the timestamps are append times.
-pub(crate) const LOG_APPEND_TIME: i16 = 0x08;
+pub const LOG_APPEND_TIME: i16 = 0x08;
 /// Attribute: part of a transaction.
 pub(crate) const TRANSACTIONAL: i16 = 0x10;
 /// Attribute: control records.

@@ -21,8 +21,8 @@ use lz4_flex::block::DecompressError;
 use twox_hash::XxHash32;
 use zstd::zstd_safe::{CParameter, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
-pub(crate) use encoder::{ENCODER_BYTES, Encoder};
-pub(crate) use history::HISTORY_BYTES_MAX;
+pub use encoder::{ENCODER_BYTES, Encoder};
+pub use history::HISTORY_BYTES_MAX;
 use history::{History, LongFrame};
 use window::Window;
 
@@ -226,7 +226,7 @@ impl Scratch {
 }
 
 /// An upper bound on the memory for decompressing up to `limit` bytes of `input` [with bounded history](Inflate::with_bounded_history).
-pub(crate) fn decoder_memory(codec: Codec, input: &[u8], limit: usize) -> usize {
+pub fn decoder_memory(codec: Codec, input: &[u8], limit: usize) -> usize {
     // A payload of several frames or blocks can use the library's buffer and the ring.
     let worst = limit.min(HISTORY_BYTES_MAX) + LIBRARY_HISTORY_BYTES_MAX;
     let history = match codec {
@@ -327,12 +327,14 @@ pub struct Inflate<'s, 'i> {
 impl<'i> Inflate<'_, 'i> {
     /// Fails on a match that reaches back more than [`HISTORY_BYTES_MAX`]. By default such a frame is decoded again with its whole
     /// window, which is right for batches that are already in a log.
-    pub(crate) fn with_bounded_history(self) -> Self {
+    #[doc(hidden)]
+    pub fn with_bounded_history(self) -> Self {
         Inflate { bounds_history: true, ..self }
     }
 
     /// The number of bytes decompressed so far.
-    pub(crate) fn produced(&self) -> usize {
+    #[doc(hidden)]
+    pub fn produced(&self) -> usize {
         self.produced
     }
 

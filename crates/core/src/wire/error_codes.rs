@@ -5,7 +5,7 @@ use crate::schema::responses;
 
 /// Calls `visit` with each untagged field whose name ends in `error_code`. It stops where `body` ends, which may be before records that
 /// are sent from a file.
-pub(crate) fn for_each(api_key: i16, version: i16, body: &[u8], visit: &mut dyn FnMut(i16)) {
+pub fn for_each(api_key: i16, version: i16, body: &[u8], visit: &mut dyn FnMut(i16)) {
     if let Some(layout) = responses::layout(api_key) {
         Reader { left: body, version, flexible: layout.flexible.has(version), visit }.structure(layout.body);
     }

@@ -116,7 +116,7 @@ pub fn cost(api_key: i16, version: i16, body: &[u8], limits: &Limits) -> Result<
 }
 
 /// [`cost`], and replaces `body` with a decodable copy if any of its strings is not UTF-8.
-pub(crate) fn admit_request(
+pub fn admit_request(
     api_key: i16,
     version: i16,
     body: &mut Bytes,
@@ -178,7 +178,7 @@ pub fn check_layout(
 }
 
 /// The offset of the untagged top-level field `name` in `body`. `None` if this version has no such field or `body` ends before it.
-pub(crate) fn field_offset(layout: &MessageLayout, version: i16, body: &[u8], name: &str) -> Option<usize> {
+pub fn field_offset(layout: &MessageLayout, version: i16, body: &[u8], name: &str) -> Option<usize> {
     let fields = layout.body.fields.iter().filter(|it| it.versions.has(version) && !it.tagged.has(version));
     let preceding = fields.clone().position(|field| field.name == name)?;
     // Nothing is decoded, so nothing needs a budget.

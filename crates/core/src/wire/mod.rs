@@ -6,11 +6,11 @@
 pub mod batch;
 pub mod compress;
 pub mod control;
-pub(crate) mod error_codes;
+pub mod error_codes;
 pub mod frame;
 pub mod guard;
 pub mod header;
 mod lossy_text;
-pub(crate) mod record_stream;
+pub mod record_stream;
 pub mod records;
 pub mod versions;

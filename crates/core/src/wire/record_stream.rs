@@ -12,7 +12,8 @@ const VARINT_BYTES_MAX: usize = 10;
 
 /// Why the records of a payload cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum StreamError {
+#[doc(hidden)]
+pub enum StreamError {
     #[error("{0}")]
     Record(#[from] RecordError),
     #[error("{0}")]
@@ -21,23 +22,23 @@ pub(crate) enum StreamError {
 
 /// What [`StreamedRecord::check_fields`] found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct FieldsPresent {
-    pub(crate) has_key: bool,
-    pub(crate) has_value: bool,
+pub struct FieldsPresent {
+    pub has_key: bool,
+    pub has_value: bool,
 }
 
 /// A record that has been read up to its key.
-pub(crate) struct StreamedRecord<'a, 's, 'i> {
+pub struct StreamedRecord<'a, 's, 'i> {
     inflate: &'a mut Inflate<'s, 'i>,
     /// The unread bytes of the record.
     remaining: usize,
-    pub(crate) timestamp_delta: i64,
-    pub(crate) offset_delta: i32,
+    pub timestamp_delta: i64,
+    pub offset_delta: i32,
 }
 
 /// Calls `visit` for each of the `count` records that must fill the stream. Returns the value with which `visit` breaks, if it does.
 /// The part of a record that `visit` does not read is skipped unchecked.
-pub(crate) fn for_each_record<B>(
+pub fn for_each_record<B>(
     mut inflate: Inflate<'_, '_>,
     count: i32,
     mut visit: impl FnMut(&mut StreamedRecord<'_, '_, '_>) -> Result<ControlFlow<B>, StreamError>,
@@ -63,7 +64,7 @@ pub(crate) fn for_each_record<B>(
 
 impl<'a, 's, 'i> StreamedRecord<'a, 's, 'i> {
     /// Starts on the record at the front of the stream.
-    pub(crate) fn next(inflate: &'a mut Inflate<'s, 'i>) -> Result<Self, StreamError> {
+    pub fn next(inflate: &'a mut Inflate<'s, 'i>) -> Result<Self, StreamError> {
         let mut record =
             StreamedRecord { inflate, remaining: usize::MAX, timestamp_delta: 0, offset_delta: 0 };
         record.remaining = record.length()?;
@@ -74,15 +75,12 @@ impl<'a, 's, 'i> StreamedRecord<'a, 's, 'i> {
     }
 
     /// The encoded size of key, value and headers, until they are read.
-    pub(crate) fn fields_bytes(&self) -> usize {
+    pub fn fields_bytes(&self) -> usize {
         self.remaining
     }
 
     /// Reads and checks key, value and headers. The key is passed to `on_key` in pieces.
-    pub(crate) fn check_fields(
-        &mut self,
-        mut on_key: impl FnMut(&[u8]),
-    ) -> Result<FieldsPresent, StreamError> {
+    pub fn check_fields(&mut self, mut on_key: impl FnMut(&[u8])) -> Result<FieldsPresent, StreamError> {
         let has_key = self.nullable(&mut on_key)?;
         let has_value = self.nullable(|_| {})?;
         for _ in 0..self.length()? {
@@ -99,7 +97,7 @@ impl<'a, 's, 'i> StreamedRecord<'a, 's, 'i> {
     /// Reads and checks key, value and headers, and returns the first `bytes_max` bytes of the key and of the value. `on_header` gets
     /// the first `header_bytes_max` bytes of each header's name and value.
     #[cfg(feature = "schema-registry")]
-    pub(crate) fn read_prefixes(
+    pub fn read_prefixes(
         &mut self,
         bytes_max: [usize; 2],
         header_bytes_max: usize,
@@ -125,7 +123,7 @@ impl<'a, 's, 'i> StreamedRecord<'a, 's, 'i> {
     }
 
     /// Passes the encoded key, value and headers to `sink` in pieces, unchecked.
-    pub(crate) fn copy_fields(
+    pub fn copy_fields(
         &mut self,
         sink: impl FnMut(&[u8]) -> Result<(), CompressError>,
     ) -> Result<(), StreamError> {

@@ -81,7 +81,8 @@ impl<'a> Record<'a> {
     /// No errors are carried along, and where the next record begins hangs on this one's length alone: a processor is
     /// at the next ones while it still looks at this one's fields.
     #[inline(always)]
-    pub(crate) fn take_usual(bytes: &'a [u8]) -> Option<(Record<'a>, &'a [u8])> {
+    #[doc(hidden)]
+    pub fn take_usual(bytes: &'a [u8]) -> Option<(Record<'a>, &'a [u8])> {
         let mut cursor = Cursor(bytes);
         let (&attributes, fields) = cursor.short_nullable()??.split_first()?;
         let mut body = Cursor(fields);
@@ -99,7 +100,8 @@ impl<'a> Record<'a> {
     /// The thorough way: takes every record, and says what is wrong with what is none.
     #[cold]
     #[inline(never)]
-    pub(crate) fn take_any(bytes: &'a [u8]) -> Result<(Record<'a>, &'a [u8]), RecordError> {
+    #[doc(hidden)]
+    pub fn take_any(bytes: &'a [u8]) -> Result<(Record<'a>, &'a [u8]), RecordError> {
         let mut cursor = Cursor(bytes);
         let length = cursor.varint()?;
         let length = usize::try_from(length).map_err(|_| RecordError::NegativeLength(length))?;
@@ -226,7 +228,7 @@ impl<'a> Iterator for Records<'a> {
 
 /// Bytes that are eaten from the front.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Cursor<'a>(pub(crate) &'a [u8]);
+pub struct Cursor<'a>(pub &'a [u8]);
 
 impl<'a> Cursor<'a> {
     #[inline]
@@ -245,7 +247,7 @@ impl<'a> Cursor<'a> {
 
     /// A zigzag varint of at most 5 bytes.
     #[inline(always)]
-    pub(crate) fn varint(&mut self) -> Result<i32, RecordError> {
+    pub fn varint(&mut self) -> Result<i32, RecordError> {
         Ok(from_zigzag(self.raw(5)? as u32))
     }
 
@@ -417,12 +419,7 @@ pub fn put_record<'h>(
 }
 
 /// Appends the start of a record. Its encoded key, value and headers, `fields_bytes` in all, must follow.
-pub(crate) fn put_record_head(
-    out: &mut Vec<u8>,
-    timestamp_delta: i64,
-    offset_delta: i32,
-    fields_bytes: usize,
-) {
+pub fn put_record_head(out: &mut Vec<u8>, timestamp_delta: i64, offset_delta: i32, fields_bytes: usize) {
     let length = 1 + varlong_bytes(timestamp_delta) + varint_bytes(offset_delta) + fields_bytes;
     put_varint(out, length as i32);
     out.push(0);
@@ -436,6 +433,7 @@ pub(crate) fn put_record_head(
 /// last offset delta that of the last record. All lies in one buffer; [`BatchBuilder::finish`] fills in the header.
 ///
 /// ```
+/// # use ottla_core as ottla;
 /// use ottla::wire::records::BatchBuilder;
 ///
 /// let mut builder = BatchBuilder::new(0);
@@ -556,7 +554,8 @@ impl BatchBuilder {
     }
 
     /// Accounts for a record in the header and returns its timestamp delta. The caller encodes the record.
-    pub(crate) fn count_record(&mut self, offset_delta: i32, timestamp: Ms) -> i64 {
+    #[doc(hidden)]
+    pub fn count_record(&mut self, offset_delta: i32, timestamp: Ms) -> i64 {
         assert!(offset_delta > self.last_offset_delta, "offsets in a batch only grow");
         let base = *self.base_timestamp.get_or_insert(timestamp);
         self.max_timestamp = self.max_timestamp.max(timestamp);
@@ -566,7 +565,8 @@ impl BatchBuilder {
     }
 
     /// Finishes a batch whose records were passed to [`BatchBuilder::count_record`] and encoded into `payload` with `codec`.
-    pub(crate) fn finish_with_payload(mut self, codec: Codec, payload: &[u8]) -> Vec<u8> {
+    #[doc(hidden)]
+    pub fn finish_with_payload(mut self, codec: Codec, payload: &[u8]) -> Vec<u8> {
         self.out.extend_from_slice(payload);
         self.attributes |= i16::from(codec.number());
         self.compression(Compression::new(Codec::None)).finish()

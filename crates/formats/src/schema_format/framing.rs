@@ -8,22 +8,22 @@ use std::fmt;
 use super::limits::PAYLOAD_DEPTH_MAX;
 use super::schema::SchemaType;
 
-pub(crate) const KEY_HEADER: &str = "__key_schema_id";
-pub(crate) const VALUE_HEADER: &str = "__value_schema_id";
+pub const KEY_HEADER: &str = "__key_schema_id";
+pub const VALUE_HEADER: &str = "__value_schema_id";
 
 const VARINT_BYTES_MAX: usize = 5;
 /// The longest schema id with its index path.
-pub(crate) const FRAMING_BYTES_MAX: usize = 17 + (1 + PAYLOAD_DEPTH_MAX) * VARINT_BYTES_MAX;
+pub const FRAMING_BYTES_MAX: usize = 17 + (1 + PAYLOAD_DEPTH_MAX) * VARINT_BYTES_MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum SchemaRef {
+pub enum SchemaRef {
     Id(i32),
     Guid(uuid::Uuid),
 }
 
 impl SchemaRef {
     /// Its size with the magic byte.
-    pub(crate) fn encoded_bytes(self) -> usize {
+    pub fn encoded_bytes(self) -> usize {
         match self {
             SchemaRef::Id(_) => 5,
             SchemaRef::Guid(_) => 17,
@@ -41,7 +41,7 @@ impl fmt::Display for SchemaRef {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum FramingError {
+pub enum FramingError {
     #[error("no schema id (unknown magic byte)")]
     UnknownMagicByte,
     #[error("too short for a schema id")]
@@ -51,23 +51,23 @@ pub(crate) enum FramingError {
 }
 
 /// A key or value whose schema id has been read. The rest depends on the schema's format.
-pub(crate) struct Framed<'a> {
-    pub(crate) schema: SchemaRef,
+pub struct Framed<'a> {
+    pub schema: SchemaRef,
     after_id: &'a [u8],
     /// The payload, if the id came from a header.
     bare: Option<&'a [u8]>,
 }
 
 /// A payload, and how it was framed.
-pub(crate) struct Unframed<'a> {
+pub struct Unframed<'a> {
     /// The index path of the Protobuf message. It is empty for other formats.
-    pub(crate) message: Vec<u32>,
-    pub(crate) payload: &'a [u8],
+    pub message: Vec<u32>,
+    pub payload: &'a [u8],
 }
 
 impl<'a> Framed<'a> {
     /// `header` is the value of the record's last [`KEY_HEADER`] or [`VALUE_HEADER`], and `data` is its key or value.
-    pub(crate) fn read(header: Option<&'a [u8]>, data: &'a [u8]) -> Result<Framed<'a>, FramingError> {
+    pub fn read(header: Option<&'a [u8]>, data: &'a [u8]) -> Result<Framed<'a>, FramingError> {
         let read = match header.unwrap_or(data) {
             [] => None,
             [0, rest @ ..] => {
@@ -82,7 +82,7 @@ impl<'a> Framed<'a> {
         Ok(Framed { schema, after_id, bare: header.map(|_| data) })
     }
 
-    pub(crate) fn unframe(&self, schema_type: SchemaType) -> Result<Unframed<'a>, FramingError> {
+    pub fn unframe(&self, schema_type: SchemaType) -> Result<Unframed<'a>, FramingError> {
         let mut rest = self.after_id;
         let message = match schema_type {
             SchemaType::Protobuf => read_index_path(&mut rest).ok_or(FramingError::IndexPath)?,
@@ -93,7 +93,7 @@ impl<'a> Framed<'a> {
 }
 
 /// The bytes before a payload, or the value of its header. Only Protobuf uses `message`, where an empty path means the first message.
-pub(crate) fn write(schema: SchemaRef, schema_type: SchemaType, message: &[u32]) -> Vec<u8> {
+pub fn write(schema: SchemaRef, schema_type: SchemaType, message: &[u32]) -> Vec<u8> {
     let mut out = match schema {
         SchemaRef::Id(id) => [&[0][..], &id.to_be_bytes()].concat(),
         SchemaRef::Guid(guid) => [&[1][..], guid.as_bytes()].concat(),

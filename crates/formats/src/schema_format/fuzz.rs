@@ -242,7 +242,8 @@ mod tests {
     #[allow(clippy::disallowed_methods)] // The seeds are real files.
     fn the_seeds_are_valid_and_have_the_properties() {
         for file in
-            std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/schema-fuzz")).unwrap()
+            std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/schema-fuzz"))
+                .unwrap()
         {
             let path = file.unwrap().path();
             let (schema_type, targets): (_, &[Target]) = match path.extension().unwrap().to_str() {

@@ -116,7 +116,7 @@ pub(crate) fn write_string(out: &mut String, mut text: &str) {
 }
 
 /// Indents JSON by two spaces. Other text is returned as it is, and so is JSON that indentation would make far larger.
-pub(crate) fn pretty(text: &str) -> String {
+pub fn pretty(text: &str) -> String {
     if check_syntax(text).is_err() {
         return text.to_owned();
     }

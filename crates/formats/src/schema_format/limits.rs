@@ -2,12 +2,12 @@
 
 use super::schema::{PayloadError, SchemaError};
 
-pub(crate) const SCHEMA_BYTES_MAX: usize = 1 << 20;
+pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
 /// Direct and indirect references of one schema.
-pub(crate) const REFERENCES_MAX: usize = 1_000;
-pub(crate) const REFERENCED_BYTES_MAX: usize = 8 << 20;
+pub const REFERENCES_MAX: usize = 1_000;
+pub const REFERENCED_BYTES_MAX: usize = 8 << 20;
 /// The longest chain of references.
-pub(crate) const REFERENCE_DEPTH_MAX: usize = 32;
+pub const REFERENCE_DEPTH_MAX: usize = 32;
 /// Nested arrays and objects in the text of an Avro or JSON schema.
 pub(crate) const SCHEMA_DEPTH_MAX: usize = 120;
 /// Nested records, arrays and maps in a payload. Protobuf's own libraries stop at the same depth.
@@ -19,34 +19,34 @@ pub(crate) const INCOMPATIBILITIES_MAX: usize = 50;
 
 /// The work that an operation may still do. A step stands for about 10 ns, so the same input has the same result on every machine.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub struct Budget {
     steps: u64,
 }
 
 #[derive(Debug)]
-pub(crate) struct BudgetExhausted;
+pub struct BudgetExhausted;
 
 impl Budget {
-    pub(crate) fn new(steps: u64) -> Budget {
+    pub fn new(steps: u64) -> Budget {
         Budget { steps }
     }
 
     /// For all the comparisons of one request.
-    pub(crate) fn for_comparison() -> Budget {
+    pub fn for_comparison() -> Budget {
         Budget::new(200_000_000)
     }
 
     /// For payloads of this total size.
-    pub(crate) fn for_payload(bytes: usize) -> Budget {
+    pub fn for_payload(bytes: usize) -> Budget {
         Budget::new(2_000_000 + 200 * bytes as u64)
     }
 
-    pub(crate) fn remaining(&self) -> u64 {
+    pub fn remaining(&self) -> u64 {
         self.steps
     }
 
     #[inline]
-    pub(crate) fn spend(&mut self, steps: u64) -> Result<(), BudgetExhausted> {
+    pub fn spend(&mut self, steps: u64) -> Result<(), BudgetExhausted> {
         let remaining = self.steps.checked_sub(steps);
         self.steps = remaining.unwrap_or(0);
         remaining.map(drop).ok_or(BudgetExhausted)

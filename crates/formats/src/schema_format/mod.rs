@@ -3,25 +3,21 @@
 //! Schemas and payloads are foreign input. Nothing here reads a file or the network, and [`limits`] bounds the memory, the stack and the work.
 
 mod avro;
-pub(crate) mod framing;
+pub mod framing;
 #[cfg(any(test, fuzzing))]
-#[cfg_attr(not(fuzzing), allow(unreachable_pub))]
 pub mod fuzz;
 mod json_schema;
-pub(crate) mod json_text;
-pub(crate) mod limits;
+pub mod json_text;
+pub mod limits;
 mod protobuf;
 mod schema;
 
 use std::sync::Arc;
 
-pub(crate) use limits::Budget;
-pub(crate) use schema::*;
+pub use limits::Budget;
+pub use schema::*;
 
-pub(crate) fn parse(
-    schema_type: SchemaType,
-    source: SchemaSource<'_>,
-) -> Result<Arc<dyn Schema>, SchemaError> {
+pub fn parse(schema_type: SchemaType, source: SchemaSource<'_>) -> Result<Arc<dyn Schema>, SchemaError> {
     let referenced_bytes = source.references.iter().map(|it| it.text.len()).sum();
     for (count, limit, unit) in [
         (source.text.len(), limits::SCHEMA_BYTES_MAX, "bytes"),

@@ -7,17 +7,17 @@ use std::sync::Arc;
 use super::limits::Budget;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum SchemaType {
+pub enum SchemaType {
     Avro,
     Json,
     Protobuf,
 }
 
 impl SchemaType {
-    pub(crate) const ALL: [SchemaType; 3] = [SchemaType::Json, SchemaType::Protobuf, SchemaType::Avro];
+    pub const ALL: [SchemaType; 3] = [SchemaType::Json, SchemaType::Protobuf, SchemaType::Avro];
 
     /// The value of `schemaType` in requests and records.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             SchemaType::Avro => "AVRO",
             SchemaType::Json => "JSON",
@@ -25,30 +25,30 @@ impl SchemaType {
         }
     }
 
-    pub(crate) fn from_name(name: &str) -> Option<SchemaType> {
+    pub fn from_name(name: &str) -> Option<SchemaType> {
         SchemaType::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(name))
     }
 }
 
 /// A schema's text and everything that it refers to. A parser reads nothing else.
 #[derive(Clone, Copy)]
-pub(crate) struct SchemaSource<'a> {
-    pub(crate) text: &'a str,
+pub struct SchemaSource<'a> {
+    pub text: &'a str,
     /// Direct and indirect references, each name once and after the schemas that it refers to.
-    pub(crate) references: &'a [ReferencedSchema],
+    pub references: &'a [ReferencedSchema],
     /// Skips the checks that older registries lack, such as those of Avro defaults, so that their schemas stay usable.
-    pub(crate) is_stored: bool,
+    pub is_stored: bool,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct ReferencedSchema {
+pub struct ReferencedSchema {
     /// The Avro full name, the import path or the `$ref` URL.
-    pub(crate) name: String,
-    pub(crate) text: Arc<str>,
+    pub name: String,
+    pub text: Arc<str>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PrintStyle {
+pub enum PrintStyle {
     /// The text that is stored, and that gives a schema its identity.
     Canonical,
     /// The stored text with `normalize=true`.
@@ -61,13 +61,13 @@ pub(crate) enum PrintStyle {
 
 /// `compatibilityPolicy`, which only JSON Schema uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CompatibilityPolicy {
+pub enum CompatibilityPolicy {
     Strict,
     Lenient,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum SchemaError {
+pub enum SchemaError {
     #[error("{0}")]
     Invalid(String),
     /// The message names the limit.
@@ -77,15 +77,15 @@ pub(crate) enum SchemaError {
 
 /// One reason why a reader cannot read a writer's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Incompatibility {
+pub struct Incompatibility {
     /// Confluent's `errorType`, such as `READER_FIELD_MISSING_DEFAULT_VALUE`.
-    pub(crate) kind: &'static str,
+    pub kind: &'static str,
     /// A sentence that names the field, in terms of the reader's and the writer's schema.
-    pub(crate) description: String,
+    pub description: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum PayloadError {
+pub enum PayloadError {
     /// `field` is a path such as `items[2].price`, and is empty for the whole payload. `reason` quotes no value, because it is logged.
     Invalid { field: String, reason: String },
     /// The payload may be valid. The caller can try again with a larger [`Budget`].
@@ -103,7 +103,7 @@ impl fmt::Display for PayloadError {
 }
 
 /// A parsed schema. `message` is the index path of a Protobuf message, and the other formats ignore it.
-pub(crate) trait Schema: Any + Send + Sync {
+pub trait Schema: Any + Send + Sync {
     fn schema_type(&self) -> SchemaType;
 
     fn print(&self, style: PrintStyle) -> String;

@@ -56,7 +56,7 @@ pub(super) enum LoginError {
 }
 
 #[derive(Clone)]
-pub(crate) struct Authenticator {
+pub struct Authenticator {
     pub(super) security: Arc<NodeSecurity>,
     pub(super) listener_name: &'static str,
     seeds: Seeds,
@@ -65,7 +65,7 @@ pub(crate) struct Authenticator {
 }
 
 impl Authenticator {
-    pub(crate) fn new(security: Arc<NodeSecurity>, seeds: Seeds) -> Arc<Authenticator> {
+    pub fn new(security: Arc<NodeSecurity>, seeds: Seeds) -> Arc<Authenticator> {
         let (checks, limit) = (Arc::new(Semaphore::new(CHECKS_MAX)), Arc::new(Mutex::new(LoginLimit::new())));
         Arc::new(Authenticator { security, listener_name: LISTENER_NAME, seeds, checks, limit })
     }

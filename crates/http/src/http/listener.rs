@@ -32,7 +32,7 @@ const CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// What a listener serves, and to how many clients.
-pub(crate) struct HttpService {
+pub struct HttpService {
     pub(super) authenticator: Arc<Authenticator>,
     pub(super) respond: Box<dyn Fn(Client, Request) -> BoxFuture<'static, Response> + Send + Sync>,
     /// Beyond this, a new connection closes the oldest, so that idle clients cannot lock others out.
@@ -44,13 +44,13 @@ pub(crate) struct HttpService {
 }
 
 /// A bound socket.
-pub(crate) struct HttpListener {
+pub struct HttpListener {
     listener: Box<dyn Listener>,
-    pub(crate) address: SocketAddr,
+    pub address: SocketAddr,
 }
 
 impl HttpListener {
-    pub(crate) async fn bind(env: &Env, endpoint: &HttpEndpoint) -> io::Result<HttpListener> {
+    pub async fn bind(env: &Env, endpoint: &HttpEndpoint) -> io::Result<HttpListener> {
         let (host, port) = (&endpoint.host, endpoint.port);
         let listener = match endpoint.may_move {
             false => env.net.listen(host, port).await?,
@@ -63,7 +63,7 @@ impl HttpListener {
     }
 
     /// Serves requests until the node's tasks end.
-    pub(crate) fn start(mut self, env: &Env, service: HttpService, proxies: TrustedProxies) {
+    pub fn start(mut self, env: &Env, service: HttpService, proxies: TrustedProxies) {
         if service.serves_probes {
             self.listener.reserve_for_http();
         }

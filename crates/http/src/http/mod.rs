@@ -15,13 +15,13 @@ mod routes;
 mod schema_registry;
 mod unsent;
 
-pub(crate) use authenticator::Authenticator;
-pub(crate) use console::{Backend, Console};
-pub(crate) use listener::HttpListener;
-pub(crate) use proxies::TrustedProxies;
-pub(crate) use routes::monitoring_service;
+pub use authenticator::Authenticator;
+pub use console::{Backend, Console};
+pub use listener::HttpListener;
+pub use proxies::TrustedProxies;
+pub use routes::monitoring_service;
 #[cfg(feature = "schema-registry")]
-pub(crate) use schema_registry::registry_service;
+pub use schema_registry::registry_service;
 
 /// The name under which the listener has its settings, as in `listener.name.http.ssl.client.auth`. Kafka listeners have upper-case names.
-pub(crate) const LISTENER_NAME: &str = "http";
+pub const LISTENER_NAME: &str = "http";

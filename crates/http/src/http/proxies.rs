@@ -29,10 +29,10 @@ pub(super) fn is_proxied(headers: &HeaderMap) -> bool {
 }
 
 /// The addresses whose `X-Forwarded-For` header counts.
-pub(crate) struct TrustedProxies(Vec<HostRange>);
+pub struct TrustedProxies(Vec<HostRange>);
 
 impl TrustedProxies {
-    pub(crate) fn from_config(layers: &Layers) -> Result<TrustedProxies, SecurityConfigError> {
+    pub fn from_config(layers: &Layers) -> Result<TrustedProxies, SecurityConfigError> {
         TrustedProxies::parse(layers.file_value(TRUSTED_KEY).unwrap_or_default())
     }
 

@@ -41,7 +41,7 @@ struct Shared {
 }
 
 /// The console, the metrics and the health checks.
-pub(crate) fn monitoring_service(
+pub fn monitoring_service(
     authenticator: &Arc<Authenticator>,
     monitor: &Arc<Monitor>,
     console: Option<Arc<Console>>,

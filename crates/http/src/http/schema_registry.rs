@@ -56,7 +56,7 @@ struct RegistryServer {
 }
 
 /// The registry shares the login limits of `authenticator`.
-pub(crate) fn registry_service(
+pub fn registry_service(
     broker: &Arc<Broker>,
     authenticator: &Authenticator,
     settings: RegistryListenerSettings,

@@ -410,7 +410,7 @@ mod tests {
     use super::*;
 
     fn page() -> String {
-        let mut page = "# Metrics\n\n<!-- Generated from src/monitoring/catalog.rs by `cargo dev regen`. -->\n\n\
+        let mut page = "# Metrics\n\n<!-- Generated from crates/http/src/monitoring/catalog.rs by `cargo dev regen`. -->\n\n\
             `/metrics` serves these series. [Monitoring](../guides/monitoring.md) explains the setup and the limits.\n"
             .to_owned();
         for (title, intro, metrics) in SECTIONS {
@@ -427,7 +427,7 @@ mod tests {
     #[test]
     #[allow(clippy::disallowed_methods)] // The page is not a node's storage.
     fn the_metrics_page_is_fresh() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/metrics.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
         if std::env::var_os("UPDATE_EXPECT").is_some() {
             std::fs::write(path, page()).unwrap();
         }

@@ -141,7 +141,7 @@ async fn local_evidence(broker: &Broker, healthy_at: &mut Option<Offset>) -> Evi
     let mut conditions = Conditions::default();
     broker.replicas.add_known_conditions(&mut conditions);
     if let Some(report) = node_report::mirror_report(broker).await {
-        conditions.add_mirrors(report, broker.clock.now());
+        crate::admin::health::add_mirrors(&mut conditions, report, broker.clock.now());
     }
     Evidence {
         controller,
@@ -152,7 +152,7 @@ async fn local_evidence(broker: &Broker, healthy_at: &mut Option<Offset>) -> Evi
 }
 
 /// Logs problems of the cluster that last for two checks, repeats them every minute, and logs their end. Never returns.
-pub(crate) async fn log_changes(broker: &Broker) {
+pub async fn log_changes(broker: &Broker) {
     let (mut was_unhealthy, mut logged) = (false, None::<(Vec<Code>, Instant)>);
     let mut healthy_at = None;
     loop {

@@ -27,7 +27,7 @@ pub(super) struct InSyncCheck {
 
 impl Monitor {
     /// Records the incarnation with which this process registers as a controller.
-    pub(crate) fn set_controller_incarnation(&self, incarnation: Uuid) {
+    pub fn set_controller_incarnation(&self, incarnation: Uuid) {
         self.in_sync.controller_incarnation.get_or_init(|| incarnation);
     }
 

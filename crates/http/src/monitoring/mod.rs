@@ -5,7 +5,7 @@
 
 mod catalog;
 mod collect;
-pub(crate) mod diagnosis;
+pub mod diagnosis;
 mod disks;
 mod exposition;
 pub(crate) mod health;
@@ -34,7 +34,7 @@ use crate::security::NodeSecurity;
 
 /// Kafka's broker states, with the numbers of its `BrokerState` metric.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum NodeState {
+pub enum NodeState {
     Starting = 1,
     Recovery = 2,
     Running = 3,
@@ -43,9 +43,9 @@ pub(crate) enum NodeState {
 }
 
 /// The source of a node's metrics and health.
-pub(crate) struct Monitor {
+pub struct Monitor {
     pub(crate) security: Arc<NodeSecurity>,
-    pub(crate) requests: Arc<RequestStats>,
+    pub requests: Arc<RequestStats>,
     state: Mutex<NodeState>,
     /// Set once the log directories are open.
     broker: OnceLock<Arc<Broker>>,
@@ -60,7 +60,7 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    pub(crate) fn new(env: &Env, security: Arc<NodeSecurity>) -> Arc<Monitor> {
+    pub fn new(env: &Env, security: Arc<NodeSecurity>) -> Arc<Monitor> {
         Arc::new(Monitor {
             security,
             requests: Arc::new(RequestStats::new(env.seeds.rng())),
@@ -77,7 +77,7 @@ impl Monitor {
     }
 
     /// Starts the background measurements of `broker`.
-    pub(crate) fn attach(self: &Arc<Self>, env: &Env, broker: &Arc<Broker>) {
+    pub fn attach(self: &Arc<Self>, env: &Env, broker: &Arc<Broker>) {
         let broker = self.broker.get_or_init(|| Arc::clone(broker));
         self.disks.start(env, broker);
         if broker.config.is_broker {
@@ -98,7 +98,7 @@ impl Monitor {
         *self.state.lock()
     }
 
-    pub(crate) fn set_state(&self, state: NodeState) {
+    pub fn set_state(&self, state: NodeState) {
         *self.state.lock() = state;
     }
 

@@ -19,16 +19,16 @@ use crate::wire::batch::{BatchHeader, HEADER_BYTES};
 use crate::wire::compress::{Codec, HISTORY_BYTES_MAX, decoder_memory};
 
 /// The most that is decompressed of one batch on a thread that serves sockets, or under a partition's lock.
-pub(crate) const INLINE_BYTES_MAX: usize = 3 << 19;
+pub const INLINE_BYTES_MAX: usize = 3 << 19;
 /// The output limit in the medium queue.
-pub(crate) const MEDIUM_BYTES_MAX: usize = 8 << 20;
+pub const MEDIUM_BYTES_MAX: usize = 8 << 20;
 /// The memory for all running jobs of the medium queue. A job that needs more than its queue has runs alone.
 const MEDIUM_MEMORY: usize = 10 << 20;
 /// The memory for all running jobs of the large queue.
 const LARGE_MEMORY: usize = HISTORY_BYTES_MAX;
 
 /// See the module.
-pub(crate) struct DecompressionBudget {
+pub struct DecompressionBudget {
     tasks: Tasks,
     medium: Queue,
     large: Queue,
@@ -64,7 +64,7 @@ impl DecompressionBudget {
 
     /// Runs `job` on `batch` on the blocking pool. The job gets an output limit, and returns `None` to be run again without one.
     /// `extra_bytes` is what it needs besides the decoder. Returns `None` if the node is shutting down.
-    pub(crate) async fn run<B, R>(
+    pub async fn run<B, R>(
         &self,
         batch: B,
         extra_bytes: usize,
@@ -93,8 +93,8 @@ impl DecompressionBudget {
     }
 
     /// Occupies the large queue until the result is dropped.
-    #[cfg(test)]
-    pub(crate) fn occupy_large_queue(&self) -> tokio::sync::OwnedSemaphorePermit {
+    #[cfg(any(test, feature = "sim"))]
+    pub fn occupy_large_queue(&self) -> tokio::sync::OwnedSemaphorePermit {
         Arc::clone(&self.large.memory).try_acquire_many_owned(LARGE_MEMORY as u32).expect("the queue is idle")
     }
 }

@@ -18,18 +18,18 @@ use crate::storage::WaitsFor;
 use crate::types::{BrokerEpoch, ErrorCode, NodeId, Offset};
 
 /// One partition that a fetch reads.
-pub(crate) struct FetchTarget {
-    pub(crate) key: FetchKey,
-    pub(crate) wanted: Wanted,
-    pub(crate) found: Result<Arc<Partition>, ErrorCode>,
+pub struct FetchTarget {
+    pub key: FetchKey,
+    pub wanted: Wanted,
+    pub found: Result<Arc<Partition>, ErrorCode>,
     /// The partition's slot in the session, or its position in a full request.
-    pub(crate) slot: usize,
+    pub slot: usize,
     /// The last result, while the partition has reported no change since.
     idle: Option<IdleRead>,
 }
 
 impl FetchTarget {
-    pub(crate) fn new(
+    pub fn new(
         slot: usize,
         key: FetchKey,
         wanted: Wanted,
@@ -71,41 +71,41 @@ impl IdleRead {
 }
 
 /// The partitions of one fetch. They are read once, and those that are not idle are read again whenever a waiting fetch is woken.
-pub(crate) struct FetchPlan {
-    pub(crate) targets: Vec<FetchTarget>,
-    pub(crate) bytes_max: u32,
-    pub(crate) isolation: Isolation,
+pub struct FetchPlan {
+    pub targets: Vec<FetchTarget>,
+    pub bytes_max: u32,
+    pub isolation: Isolation,
     /// Set if a follower fetches: its id and the epoch of its registration.
-    pub(crate) follower: Option<(NodeId, BrokerEpoch)>,
+    pub follower: Option<(NodeId, BrokerEpoch)>,
     /// Whether the consumer can read from followers (KIP-392).
-    pub(crate) from_any_replica: bool,
+    pub from_any_replica: bool,
     /// The consumer's rack, if consumers are sent to replicas in their racks.
-    pub(crate) rack: Option<String>,
+    pub rack: Option<String>,
     /// The session of a follower that skips idle partitions.
-    pub(crate) news: Option<Arc<SessionNews>>,
+    pub news: Option<Arc<SessionNews>>,
     /// Set if the targets are the due partitions of a session: its id, and its next epoch when this fetch began.
-    pub(crate) session: Option<(i32, i32)>,
+    pub session: Option<(i32, i32)>,
     /// Set if a consumer's fetch skips idle partitions: the metadata offset at which they were read.
-    pub(crate) metadata_offset: Option<Offset>,
+    pub metadata_offset: Option<Offset>,
 }
 
 /// The connection that fetches.
 #[derive(Clone, Copy)]
-pub(crate) struct FetchClient<'a> {
-    pub(crate) waiter: &'a Arc<FetchWaiter>,
-    pub(crate) listener: &'a str,
+pub struct FetchClient<'a> {
+    pub waiter: &'a Arc<FetchWaiter>,
+    pub listener: &'a str,
     /// Whether the partitions wake the waiter when records arrive after this pass.
-    pub(crate) waits: bool,
+    pub waits: bool,
 }
 
 /// The result of one pass, in the order of the targets.
-pub(crate) struct FetchReads {
-    pub(crate) reads: Vec<PartitionRead>,
-    pub(crate) bytes: i64,
+pub struct FetchReads {
+    pub reads: Vec<PartitionRead>,
+    pub bytes: i64,
     /// An error must be returned at once, or waiting would bring no more records.
     is_urgent: bool,
     /// Some reads were deferred because they need the disk.
-    pub(crate) is_cold: bool,
+    pub is_cold: bool,
     /// The reads that were deferred because they need remote storage, by target.
     remote: Vec<(usize, PendingRead)>,
 }
@@ -122,17 +122,17 @@ struct Attempt {
 }
 
 impl FetchReads {
-    pub(crate) fn satisfy(&self, min_bytes: i64) -> bool {
+    pub fn satisfy(&self, min_bytes: i64) -> bool {
         self.is_urgent || (self.bytes >= min_bytes && !self.has_only_remote())
     }
 
     /// Whether the fetch has nothing to return until a remote read finishes.
-    pub(crate) fn has_only_remote(&self) -> bool {
+    pub fn has_only_remote(&self) -> bool {
         !self.remote.is_empty() && self.bytes == 0 && !self.is_urgent
     }
 
     /// Until when the response should wait for remote reads that the cache may be about to serve.
-    pub(crate) fn remote_deadline(&self) -> Option<Instant> {
+    pub fn remote_deadline(&self) -> Option<Instant> {
         self.remote
             .iter()
             .map(|(_, read)| read.worth_waiting_until)
@@ -143,7 +143,7 @@ impl FetchReads {
 
 impl FetchPlan {
     /// Makes the next pass read the targets whose slots have changed.
-    pub(crate) fn invalidate(&mut self, has_changed: impl Fn(usize) -> bool) {
+    pub fn invalidate(&mut self, has_changed: impl Fn(usize) -> bool) {
         self.targets
             .iter_mut()
             .filter(|target| has_changed(target.slot))
@@ -151,7 +151,7 @@ impl FetchPlan {
     }
 
     /// Returns a result for every target, without touching idle partitions. The first pass defers what is not in memory.
-    pub(crate) fn read_all(&mut self, client: FetchClient<'_>, is_first: bool) -> FetchReads {
+    pub fn read_all(&mut self, client: FetchClient<'_>, is_first: bool) -> FetchReads {
         let waits_for = if is_first { WaitsFor::Nothing } else { WaitsFor::Disk };
         let reads = Vec::with_capacity(self.targets.len());
         let mut result = FetchReads { reads, bytes: 0, is_urgent: false, is_cold: false, remote: Vec::new() };
@@ -177,7 +177,7 @@ impl FetchPlan {
 
     /// Completes the first pass. Only as many cold partitions as fill the response are read from the disk: a follower that is behind on
     /// thousands has space for ten.
-    pub(crate) async fn read_cold(&self, client: FetchClient<'_>, tasks: &Tasks, reads: &mut FetchReads) {
+    pub async fn read_cold(&self, client: FetchClient<'_>, tasks: &Tasks, reads: &mut FetchReads) {
         let cold = self.targets.iter().zip(&reads.reads).filter(|(_, read)| read.is_cold);
         let cold: Vec<_> = cold
             .filter_map(|(target, _)| Some((Arc::clone(target.found.as_ref().ok()?), target.wanted)))
@@ -218,7 +218,7 @@ impl FetchPlan {
 
     /// Adds the remote reads that finish before [`FetchReads::remote_deadline`]. Without this, a consumer whose other partitions always
     /// have records could miss every prepared result.
-    pub(crate) async fn read_remote(&self, client: FetchClient<'_>, reads: &mut FetchReads) {
+    pub async fn read_remote(&self, client: FetchClient<'_>, reads: &mut FetchReads) {
         let Some(deadline) = reads.remote_deadline() else { return };
         for (index, pending) in std::mem::take(&mut reads.remote) {
             if timeout_at(deadline, pending.done.cancelled()).await.is_ok() {

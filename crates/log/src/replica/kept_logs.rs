@@ -13,17 +13,17 @@ use uuid::Uuid;
 use super::manager::{ReplicaManager, TopicReplicas};
 use super::partition::Partition;
 use crate::metadata::{MetadataDelta, MetadataImage};
-use crate::quorum::Publisher;
+use crate::publish::Publisher;
 use crate::storage::{LogFate, Manager as LogManager};
 use crate::types::{NodeId, Offset, PartitionIndex, Rng, TopicId, TopicPartition};
 
 /// The topics whose purge a starting broker has read in the metadata log. Absence from the metadata is no reason to remove a kept log,
 /// because the metadata may be older than the log.
-pub(crate) struct PurgedTopics(Arc<Mutex<BTreeSet<TopicId>>>);
+pub struct PurgedTopics(Arc<Mutex<BTreeSet<TopicId>>>);
 
 impl PurgedTopics {
     /// Collects them until the result is dropped. Call it before the metadata log is opened.
-    pub(crate) fn collect(publisher: &Publisher) -> PurgedTopics {
+    pub fn collect(publisher: &Publisher) -> PurgedTopics {
         let purged = PurgedTopics(Arc::default());
         let ids = Arc::downgrade(&purged.0);
         publisher.subscribe(Box::new(move |delta, image| {
@@ -111,7 +111,8 @@ impl ReplicaManager {
 
     /// Catches up on the deletions, restores and purges that happened while this broker was down. Call it before the logs are recovered,
     /// which goes by their names, with an image that is as new as the broker's registration. Blocks.
-    pub(crate) fn sort_logs_at_start(&self, image: &MetadataImage, PurgedTopics(purged): PurgedTopics) {
+    #[doc(hidden)]
+    pub fn sort_logs_at_start(&self, image: &MetadataImage, PurgedTopics(purged): PurgedTopics) {
         let purged = std::mem::take(&mut *purged.lock());
         self.logs.ignore_unknown_kept(|id| image.has_or_can_restore(id) || purged.contains(&id));
         let image = Some((image.clone(), self.rng.lock().split()));

@@ -166,7 +166,8 @@ impl ReplicaManager {
         self.topic(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?.partition(index)
     }
 
-    pub(crate) fn stats(&self) -> &super::stats::ReplicaStats {
+    #[doc(hidden)]
+    pub fn stats(&self) -> &super::stats::ReplicaStats {
         &self.shared.stats
     }
 

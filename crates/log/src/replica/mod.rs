@@ -36,9 +36,9 @@ mod throttle;
 mod tiering;
 mod upkeep;
 
-pub(crate) use crate::storage::MirrorLogError;
-pub(crate) use decompression::{INLINE_BYTES_MAX, MEDIUM_BYTES_MAX};
-pub(crate) use fetch_plan::{FetchClient, FetchPlan, FetchReads, FetchTarget};
+pub use crate::storage::MirrorLogError;
+pub use decompression::{INLINE_BYTES_MAX, MEDIUM_BYTES_MAX};
+pub use fetch_plan::{FetchClient, FetchPlan, FetchReads, FetchTarget};
 pub use following::assignment::{Endpoints, FetcherSettings};
 pub use following::leader_endpoint::{
     Asked, BoundsAnswer, EndpointError, FetchedFrom, FetchedPartition, FollowerFetchAnswer,
@@ -46,13 +46,13 @@ pub use following::leader_endpoint::{
 };
 pub use following::remote_leader::{FollowerIdentity, ask_to_give_way, remote_endpoints};
 pub use following::{follower, leader_messages};
-pub(crate) use kept_logs::PurgedTopics;
+pub use kept_logs::PurgedTopics;
 pub use leading::alter_partition::{AlterPartition, IsrChange};
 pub use leading::follower_waits::FollowerWaits;
-pub(crate) use leading::hung_disk::DiskWatchdog;
+pub use leading::hung_disk::DiskWatchdog;
 pub use leading::lease::Lease;
 pub use leading::predecessors::AskToGiveWay;
-pub(crate) use leading::probes::{METADATA_WAIT, ProbeTiming, Prober};
+pub use leading::probes::{METADATA_WAIT, ProbeTiming, Prober};
 pub use leading::session_shards::ShardedSessions;
 pub use leading::{fetch_session, leader};
 pub use manager::{ReplicaManager, TopicReplicas};
@@ -60,16 +60,14 @@ pub use partition::{
     Acks, Append, AppendError, Appended, Deleted, FollowerRead, Isolation, OffsetAsker, OffsetAt,
     OffsetQuery, Partition, PartitionRead, Rack, Read, TxnBegin, TxnEnd, Verification,
 };
-pub(crate) use partition::{IdleTransaction, ReplicaStatus};
+pub use partition::{IdleTransaction, ReplicaStatus};
 pub use purgatory::{FetchWaiter, ProduceWait, ProduceWaitSlot, WaitingFetches};
 pub use roles::SettingsOf;
 pub use settings::PartitionSettings;
 pub use state::SessionNews;
-pub(crate) use stats::Traffic;
+pub use stats::Traffic;
 pub use throttle::UNLIMITED as UNLIMITED_RATE;
-pub(crate) use tiering::{
-    Activity, RemoteLogMetadata, TierOffset, Tiering, TieringError, TopicTieringStatus,
-};
+pub use tiering::{Activity, RemoteLogMetadata, TierOffset, Tiering, TieringError, TopicTieringStatus};
 pub use upkeep::assignments::AssignReplicasToDirs;
 pub use upkeep::cleaner::CleanerSettings;
 pub use upkeep::damage::Reader;

@@ -72,12 +72,14 @@ impl FetchWaiter {
     }
 
     /// Counts a fetch, and returns its sequence number on the connection.
-    pub(crate) fn next_fetch(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn next_fetch(&self) -> u64 {
         self.fetch_count.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Takes the slots that [`WaitingFetches::watch`] has reported. Call it after [`FetchWaiter::arm`], or a wake-up may be lost.
-    pub(crate) fn take_changed(&self) -> Vec<usize> {
+    #[doc(hidden)]
+    pub fn take_changed(&self) -> Vec<usize> {
         std::mem::take(&mut self.changed.lock())
     }
 

@@ -14,8 +14,8 @@ use super::manager::{ReplicaManager, Slot, TopicReplicas};
 use super::partition::Partition;
 use super::settings::PartitionSettings;
 use super::upkeep::damage::may_be_fetched_again;
-use crate::admin::health::Code;
 use crate::config::schema_validation::SchemaValidation;
+use crate::health::Code;
 use crate::metadata::topics::directory;
 use crate::metadata::{
     ConfigResource, MetadataDelta, MetadataImage, Partition as Registration, ResourceType, Topic,

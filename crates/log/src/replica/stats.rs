@@ -13,7 +13,7 @@ use crate::types::{TopicId, TopicName};
 
 /// One of the counters that each topic has.
 #[derive(Clone, Copy)]
-pub(crate) enum Traffic {
+pub enum Traffic {
     BytesIn,
     MessagesIn,
     ProduceRequests,
@@ -36,15 +36,15 @@ pub(crate) type TrafficTotals = [u64; TRAFFIC_KINDS];
 
 /// The traffic of one topic on this broker. Its partitions share it, so a reassignment does not lower a counter.
 #[derive(Default)]
-pub(crate) struct TopicTraffic([Counter; TRAFFIC_KINDS]);
+pub struct TopicTraffic([Counter; TRAFFIC_KINDS]);
 
 impl TopicTraffic {
     #[inline]
-    pub(crate) fn add(&self, kind: Traffic, count: u64) {
+    pub fn add(&self, kind: Traffic, count: u64) {
         self.0[kind as usize].add(count);
     }
 
-    pub(crate) fn get(&self, kind: Traffic) -> u64 {
+    pub fn get(&self, kind: Traffic) -> u64 {
         self.0[kind as usize].get()
     }
 
@@ -53,14 +53,14 @@ impl TopicTraffic {
     }
 }
 
-pub(crate) struct ReplicaStats {
+pub struct ReplicaStats {
     topics: Mutex<BTreeMap<TopicId, (TopicName, Arc<TopicTraffic>)>>,
     /// Counts for the broker's totals only: deleted topics, and names that clients made up.
-    pub(crate) other_topics: TopicTraffic,
-    pub(crate) isr_shrinks: Counter,
-    pub(crate) isr_expands: Counter,
+    pub other_topics: TopicTraffic,
+    pub isr_shrinks: Counter,
+    pub isr_expands: Counter,
     /// By log directory.
-    pub(crate) fsyncs: BTreeMap<PathBuf, Mutex<Histogram>>,
+    pub fsyncs: BTreeMap<PathBuf, Mutex<Histogram>>,
 }
 
 impl ReplicaStats {
@@ -91,7 +91,7 @@ impl ReplicaStats {
     }
 
     /// Returns the broker's totals, and those of each topic.
-    pub(crate) fn traffic(&self) -> (TrafficTotals, Vec<(TopicName, TrafficTotals)>) {
+    pub fn traffic(&self) -> (TrafficTotals, Vec<(TopicName, TrafficTotals)>) {
         let topics = self.topics.lock();
         let each: Vec<_> =
             topics.values().map(|(name, traffic)| (Arc::clone(name), traffic.totals())).collect();

@@ -76,7 +76,7 @@ pub(super) fn stored_segments(files: Files<'_>) -> Result<Vec<Segment>, StorageE
 }
 
 /// Fails with [`StorageError::Corrupt`] at the first records that are lost in the partition directory `dir`. Changes no file. Blocks.
-pub(crate) fn check_for_lost_records(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+pub fn check_for_lost_records(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
     let checkpointed = |file: &str| {
         let offsets = checkpoint::read_offsets(disk, &dir.with_file_name(file)).unwrap_or_default();
         offsets.into_iter().find(|(tp, _)| dir.ends_with(tp.to_string())).map_or(0, |(_, offset)| offset)

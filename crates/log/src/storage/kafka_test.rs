@@ -8,7 +8,7 @@ use super::validate::{AppendOrigin, validate};
 use super::*;
 use crate::env::Env;
 use crate::env::disk::OpenMode;
-use crate::sim::storage::aborted_transactions;
+use crate::storage::test_log::aborted_transactions;
 use crate::types::{Offset, TopicId, TopicPartition, uuid_from_base64};
 use crate::wire::batch::batches;
 use crate::wire::records::BatchBuilder;
@@ -80,7 +80,7 @@ fn kafkas_directory_after_an_orderly_stop_and_after_a_kill() {
     for clean in [true, false] {
         let temporary = tempfile::tempdir().unwrap();
         let dir = temporary.path().join("data");
-        let fixture = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/kafka-data/clean");
+        let fixture = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/kafka-data/clean");
         copy(&fixture, &dir);
         let disk = Env::os().disk;
         if !clean {

@@ -49,25 +49,29 @@ pub mod validate;
 pub use cleaner::{CleanerMemory, CleanerStep, Cleaning, Dirty};
 pub use config::{CleanupPolicy, Compaction, LogConfig};
 pub use fault::{ReadError, StorageError};
-pub(crate) use gaps::check_for_lost_records;
-pub(crate) use journal::{FRAMES_IN_FLIGHT_MAX, JournalConfig, Round};
+pub use gaps::check_for_lost_records;
+pub use journal::JournalConfig;
+pub(crate) use journal::{FRAMES_IN_FLIGHT_MAX, Round};
+pub use log::MirrorLogError;
+pub(crate) use log::SourceBatches;
 pub(crate) use log::TimestampLookup;
+pub use log::WriteMode;
 pub use log::{
     AppendBy, AppendError, AppendInfo, Checked, Cold, IndexJob, IndexMade, Log, Missing, ReadOutcome,
     SegmentCheck, SyncDone, SyncJob, TimestampFound, TxnIndexJob, TxnIndexMade, WaitsFor,
 };
-pub(crate) use log::{Integrity, LocalSegment, LocalStart, LogRead, SegmentExport, VerifyJob, WriteMode};
-pub(crate) use log::{MirrorLogError, SourceBatches};
-pub(crate) use manager::REMOTE_STORAGE_DIR;
+pub(crate) use log::{Integrity, LocalSegment, LocalStart, LogRead, SegmentExport, VerifyJob};
+pub(crate) use manager::LogFate;
+pub use manager::REMOTE_STORAGE_DIR;
 pub use manager::{
     ConfigOf, Damage, Due, Examined, Manager, ManagerConfig, RecoveryProgress, Retired, StoppedDir,
 };
-pub(crate) use manager::{DirSurvey, LogFate, LogSurvey};
+pub use manager::{DirSurvey, LogSurvey};
 pub use segment::AbortedTxn;
 pub use slice::{FileSlice, first_damage};
 
-#[cfg(test)]
-pub(crate) mod test_log;
+#[cfg(any(test, feature = "sim"))]
+pub mod test_log;
 
 #[cfg(test)]
 #[path = "kafka_test.rs"]

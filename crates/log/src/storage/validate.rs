@@ -346,7 +346,7 @@ pub fn validate(
 }
 
 /// Sees each record of a batch once while it is validated, so that further checks need no pass and no decompression of their own.
-pub(crate) trait RecordVisitor {
+pub trait RecordVisitor {
     fn visit(&mut self, record: &Record<'_>);
 
     /// Takes the place of [`RecordVisitor::visit`] for a large compressed record, and must read and check all its fields.
@@ -369,7 +369,7 @@ impl RecordVisitor for () {
 }
 
 /// How [`validate_with`] decompresses a batch, and what that took.
-pub(crate) struct Decompression {
+pub struct Decompression {
     /// Applies if it is below the topic's limit. [`ValidateError::DecompressedTooLarge`] names the limit that was exceeded.
     limit: usize,
     /// `None` uses the buffers of the thread.
@@ -380,7 +380,7 @@ pub(crate) struct Decompression {
 
 impl Decompression {
     /// Uses the buffers of the calling thread, which keeps them for its next batch.
-    pub(crate) fn up_to(limit: usize) -> Decompression {
+    pub fn up_to(limit: usize) -> Decompression {
         Decompression { limit, scratch: None, produced: 0 }
     }
 
@@ -409,7 +409,7 @@ impl Decompression {
 }
 
 /// [`validate`] with control over the decompression.
-pub(crate) fn validate_with(
+pub fn validate_with(
     input: &[u8],
     config: &ValidateConfig,
     origin: AppendOrigin,

@@ -111,7 +111,7 @@ impl Cache {
         }
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "sim"))]
     pub(super) fn capacity(&self) -> u64 {
         self.0.lock().capacity
     }

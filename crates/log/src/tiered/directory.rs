@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
-use super::marker::CLUSTER_MARKER;
 use crate::env::disk::{OpenMode, read_exact_at};
+use crate::env::object_store::CLUSTER_MARKER;
 use crate::env::object_store::{ObjectInfo, ObjectStore, StoreFuture, UploadPart};
 use crate::env::{Disk, Tasks};
 
@@ -127,7 +127,7 @@ impl ObjectStore for DirectoryStore {
                 let key = Some(format!("{prefix}{}", entry.name)).filter(|key| *key > after)?;
                 // An unreadable file must be listed too, or its segment would look incomplete.
                 let metadata = directory.disk.metadata(&directory.path.join(&entry.name));
-                Some(ObjectInfo { key, modified: metadata.map_or(0, |it| it.modified) })
+                Some(ObjectInfo::new(key, metadata.map_or(0, |it| it.modified)))
             });
             Ok(files.take(limit).collect())
         })

@@ -10,16 +10,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::store::{RemoteError, RemoteStore};
 use crate::env::Disk;
 use crate::env::disk::{read_file, replace_file};
+use crate::env::object_store::CLUSTER_MARKER;
 use crate::telemetry::text::{escaped, shortened};
 
-/// The marker's key after the prefix. It has one cluster id on each line.
-pub(crate) const CLUSTER_MARKER: &str = "ottla-cluster-id";
 /// The file in each log directory with the URL of the store whose marker the broker last saw.
 const NOTE_FILE: &str = "remote-storage-url";
 const BYTES_MAX: u64 = 16 << 10;
 
 /// The cluster and the broker that use a store.
-pub(crate) struct StoreOwner {
+pub struct StoreOwner {
     cluster_id: Arc<str>,
     disk: Arc<dyn Disk>,
     notes: Vec<PathBuf>,
@@ -27,7 +26,7 @@ pub(crate) struct StoreOwner {
 }
 
 impl StoreOwner {
-    pub(crate) fn new(cluster_id: Arc<str>, disk: Arc<dyn Disk>, log_dirs: &[PathBuf]) -> Arc<StoreOwner> {
+    pub fn new(cluster_id: Arc<str>, disk: Arc<dyn Disk>, log_dirs: &[PathBuf]) -> Arc<StoreOwner> {
         let notes = log_dirs.iter().map(|dir| dir.join(NOTE_FILE)).collect();
         Arc::new(StoreOwner { cluster_id, disk, notes, is_noted: AtomicBool::new(false) })
     }
@@ -74,7 +73,7 @@ impl RemoteStore {
     }
 
     /// Fails unless the store has this cluster's marker now. Uploads, evictions and deletions depend on it.
-    pub(crate) async fn verify_marker(&self) -> Result<(), RemoteError> {
+    pub async fn verify_marker(&self) -> Result<(), RemoteError> {
         if self.is_marked().await? { Ok(()) } else { Err(self.unmarked()) }
     }
 

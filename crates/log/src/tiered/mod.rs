@@ -19,10 +19,10 @@ mod store;
 mod view;
 
 pub(crate) use limit::Limit;
-#[cfg(all(any(test, feature = "sim"), not(fuzzing)))]
-pub(crate) use marker::CLUSTER_MARKER;
-pub(crate) use marker::StoreOwner;
+pub use marker::StoreOwner;
 pub(crate) use reader::{RemoteBatches, RemoteReader};
-pub(crate) use segment::{METADATA_TOPIC, PartitionKey, RemoteSegment, SegmentState};
-pub(crate) use store::{ListedObject, RemoteError, RemoteStore, StoreSettings};
-pub(crate) use view::{DELETED_SEGMENTS_KEPT, Lineage, Piece, View};
+pub use segment::{METADATA_TOPIC, PartitionKey, RemoteSegment, SegmentState};
+pub(crate) use store::{ListedObject, RemoteError};
+pub use store::{RemoteStore, StoreSettings};
+pub use view::{DELETED_SEGMENTS_KEPT, View};
+pub(crate) use view::{Lineage, Piece};

@@ -66,7 +66,7 @@ impl RemoteReader {
         self.cache.set_capacity(capacity);
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "sim"))]
     pub(crate) fn cache_capacity(&self) -> u64 {
         self.cache.capacity()
     }

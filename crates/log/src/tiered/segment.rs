@@ -12,18 +12,18 @@ use crate::storage::leader_epochs::EpochEntry;
 use crate::types::{Ms, NodeId, Offset, PartitionIndex, TopicId, TopicName, murmur2};
 
 /// The topic that records the remote segments of all partitions.
-pub(crate) const METADATA_TOPIC: &str = crate::config::internal_topics::REMOTE_LOG_METADATA;
+pub const METADATA_TOPIC: &str = crate::config::internal_topics::REMOTE_LOG_METADATA;
 
 /// A partition of one incarnation of a topic.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct PartitionKey {
-    pub(crate) topic_id: TopicId,
-    pub(crate) partition: PartitionIndex,
-    pub(crate) topic: TopicName,
+pub struct PartitionKey {
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    pub topic: TopicName,
 }
 
 impl PartitionKey {
-    pub(crate) fn from_entry(entry: &TopicIdPartitionEntry) -> PartitionKey {
+    pub fn from_entry(entry: &TopicIdPartitionEntry) -> PartitionKey {
         PartitionKey {
             topic_id: TopicId(entry.id),
             partition: entry.partition,
@@ -31,12 +31,12 @@ impl PartitionKey {
         }
     }
 
-    pub(crate) fn to_entry(&self) -> TopicIdPartitionEntry {
+    pub fn to_entry(&self) -> TopicIdPartitionEntry {
         TopicIdPartitionEntry { name: self.topic.to_string(), id: self.topic_id.0, partition: self.partition }
     }
 
     /// The partition of [`METADATA_TOPIC`] that holds this partition's records, as Kafka's partitioner chooses it.
-    pub(crate) fn metadata_partition(&self, partitions: u32) -> PartitionIndex {
+    pub fn metadata_partition(&self, partitions: u32) -> PartitionIndex {
         let (high, low) = self.topic_id.0.as_u64_pair();
         let fold = |half: u64| (half ^ (half >> 32)) as i32;
         let values = [fold(low), fold(high), self.partition];
@@ -53,7 +53,7 @@ impl std::fmt::Display for PartitionKey {
 
 /// Where a segment is in its life. The numbers are Kafka's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum SegmentState {
+pub enum SegmentState {
     CopyStarted = 0,
     /// The only state in which the segment is read.
     CopyFinished = 1,
@@ -62,14 +62,14 @@ pub(crate) enum SegmentState {
 }
 
 impl SegmentState {
-    pub(crate) fn from_code(code: i8) -> Option<SegmentState> {
+    pub fn from_code(code: i8) -> Option<SegmentState> {
         use SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
         [CopyStarted, CopyFinished, DeleteStarted, DeleteFinished]
             .into_iter()
             .find(|state| *state as i8 == code)
     }
 
-    pub(crate) fn may_become(self, next: SegmentState) -> bool {
+    pub fn may_become(self, next: SegmentState) -> bool {
         let is_abandoned = (self, next) == (SegmentState::CopyStarted, SegmentState::DeleteStarted);
         self == next || self as i8 + 1 == next as i8 || is_abandoned
     }
@@ -77,29 +77,29 @@ impl SegmentState {
 
 /// One upload of a segment. Each attempt has a new id.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct RemoteSegment {
-    pub(crate) partition: Arc<PartitionKey>,
-    pub(crate) id: Uuid,
-    pub(crate) start: Offset,
+pub struct RemoteSegment {
+    pub partition: Arc<PartitionKey>,
+    pub id: Uuid,
+    pub start: Offset,
     /// Exclusive. Kafka's records have the last offset.
-    pub(crate) end: Offset,
-    pub(crate) size: u64,
-    pub(crate) max_timestamp: Ms,
+    pub end: Offset,
+    pub size: u64,
+    pub max_timestamp: Ms,
     /// In ascending order.
-    pub(crate) epochs: Vec<EpochEntry>,
-    pub(crate) state: SegmentState,
+    pub epochs: Vec<EpochEntry>,
+    pub state: SegmentState,
     /// Whether the segment is known to have no abort marker.
-    pub(crate) is_txn_index_empty: bool,
-    pub(crate) broker: NodeId,
+    pub is_txn_index_empty: bool,
+    pub broker: NodeId,
     /// When the upload started.
-    pub(crate) created: Ms,
+    pub created: Ms,
     /// What Aiven's plugin recorded about the objects: see `layout`.
-    pub(crate) custom_metadata: Option<Bytes>,
+    pub custom_metadata: Option<Bytes>,
 }
 
 impl RemoteSegment {
     /// Returns `None` if the record cannot describe a segment.
-    pub(crate) fn from_record(
+    pub fn from_record(
         partition: &Arc<PartitionKey>,
         record: &RemoteLogSegmentMetadataRecord,
     ) -> Option<RemoteSegment> {
@@ -127,7 +127,7 @@ impl RemoteSegment {
         })
     }
 
-    pub(crate) fn to_record(&self) -> RemoteLogSegmentMetadataRecord {
+    pub fn to_record(&self) -> RemoteLogSegmentMetadataRecord {
         let epochs = self
             .epochs
             .iter()
@@ -151,7 +151,7 @@ impl RemoteSegment {
     }
 
     /// Each epoch of the segment with the offset at which it ends there.
-    pub(crate) fn epoch_ranges(&self) -> impl Iterator<Item = (EpochEntry, Offset)> {
+    pub fn epoch_ranges(&self) -> impl Iterator<Item = (EpochEntry, Offset)> {
         let ends = self.epochs.iter().skip(1).map(|next| next.start_offset).chain([self.end]);
         self.epochs.iter().copied().zip(ends)
     }

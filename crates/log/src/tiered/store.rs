@@ -36,7 +36,7 @@ const MESSAGE_BYTES_MAX: usize = 600;
 
 /// Why an operation on a remote segment failed. The text names the object.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum RemoteError {
+pub enum RemoteError {
     /// A request failed or timed out. The same request may succeed later.
     #[error("{0}")]
     Unavailable(String),
@@ -47,18 +47,18 @@ pub(crate) enum RemoteError {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct StoreSettings {
+pub struct StoreSettings {
     /// `remote.storage.request.timeout.ms`.
-    pub(crate) timeout: Duration,
+    pub timeout: Duration,
     /// `remote.storage.chunk.bytes`: the size of a download.
-    pub(crate) chunk_bytes: u64,
+    pub chunk_bytes: u64,
 }
 
 /// An object under a partition's directory.
-pub(crate) struct ListedObject {
-    pub(crate) key: String,
+pub struct ListedObject {
+    pub key: String,
     /// `None` if the object does not belong to a segment.
-    pub(crate) segment: Option<Uuid>,
+    pub segment: Option<Uuid>,
 }
 
 impl ListedObject {
@@ -72,7 +72,7 @@ impl ListedObject {
 }
 
 /// The object store of a broker.
-pub(crate) struct RemoteStore {
+pub struct RemoteStore {
     objects: Arc<dyn ObjectStore>,
     pub(super) config: StoreConfig,
     pub(super) owner: Arc<StoreOwner>,
@@ -86,7 +86,7 @@ pub(crate) struct RemoteStore {
 
 impl RemoteStore {
     /// Creates the client without sending a request. Blocks.
-    pub(crate) fn open(
+    pub fn open(
         env: &Env,
         mut config: StoreConfig,
         settings: StoreSettings,
@@ -117,15 +117,15 @@ impl RemoteStore {
     }
 
     /// The URL under which the segments are stored.
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         self.url_of(&self.config.prefix)
     }
 
-    pub(crate) fn partition_url(&self, partition: &PartitionKey) -> String {
+    pub fn partition_url(&self, partition: &PartitionKey) -> String {
         self.url_of(&layout::directory(&self.config.prefix, partition))
     }
 
-    pub(crate) fn timeout(&self) -> Duration {
+    pub fn timeout(&self) -> Duration {
         self.settings.timeout
     }
 
@@ -330,7 +330,7 @@ impl RemoteStore {
         let parts = stream::iter(0..segment.size.div_ceil(part_bytes)).map(|index| async move {
             let position = index * part_bytes;
             let (bytes, _permit) = read_part(position).await?;
-            let part = UploadPart { index: index as usize, position, bytes };
+            let part = UploadPart::new(index as usize, position, bytes);
             self.request("PUT", key, self.objects.put_part(key, upload, part)).await
         });
         let tags = parts.buffered(PARTS_IN_FLIGHT).try_collect().await?;
@@ -360,7 +360,7 @@ impl RemoteStore {
     }
 
     /// Deletes a segment's objects, and aborts its upload if one is open.
-    pub(crate) async fn delete(&self, segment: &RemoteSegment) -> Result<(), RemoteError> {
+    pub async fn delete(&self, segment: &RemoteSegment) -> Result<(), RemoteError> {
         for object in [Object::UploadMarker, Object::Manifest, Object::Indexes, Object::Log] {
             self.delete_object(&self.key(segment, object)).await?;
         }
@@ -368,14 +368,14 @@ impl RemoteStore {
     }
 
     /// Whether the plugin recorded the segment's objects outside the partition's directory.
-    pub(crate) fn is_relocated(&self, segment: &RemoteSegment) -> bool {
+    pub fn is_relocated(&self, segment: &RemoteSegment) -> bool {
         !self
             .key(segment, Object::Log)
             .starts_with(&layout::directory(&self.config.prefix, &segment.partition))
     }
 
     /// [`RemoteStore::delete_object`] for many objects, several at a time.
-    pub(crate) async fn delete_objects(&self, keys: Vec<String>) -> Result<(), RemoteError> {
+    pub async fn delete_objects(&self, keys: Vec<String>) -> Result<(), RemoteError> {
         let deletions = stream::iter(keys).map(|key| async move { self.delete_object(&key).await });
         deletions.buffered(DELETIONS_IN_FLIGHT).try_collect().await
     }
@@ -405,7 +405,7 @@ impl RemoteStore {
     }
 
     /// The next page of a partition's objects after the key `after`. An empty page is the last one.
-    pub(crate) async fn list(
+    pub async fn list(
         &self,
         partition: &PartitionKey,
         after: &str,

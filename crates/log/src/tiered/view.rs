@@ -16,7 +16,7 @@ use crate::storage::retention::SegmentInfo;
 use crate::types::{LeaderEpoch, Offset};
 
 /// How many deleted segments of a partition are remembered. A replica that has missed more deletions loads its view again.
-pub(crate) const DELETED_SEGMENTS_KEPT: usize = 128;
+pub const DELETED_SEGMENTS_KEPT: usize = 128;
 
 /// The history of a replica's log.
 #[derive(Clone, Debug)]
@@ -64,11 +64,11 @@ impl Piece {
 
 /// Cloning is cheap, so readers work on a snapshot.
 #[derive(Clone, Debug)]
-pub(crate) struct View {
+pub struct View {
     /// The offset in `__remote_log_metadata` of the last change that the view has.
-    pub(crate) version: Offset,
+    pub version: Offset,
     /// The version up to which the coordinator had forgotten deleted segments at the last update.
-    pub(crate) forgotten_to: Offset,
+    pub forgotten_to: Offset,
     /// By end offset and id.
     segments: OrdMap<(Offset, Uuid), Arc<RemoteSegment>>,
     /// No segment spans more offsets, which bounds the search for an offset.
@@ -93,7 +93,7 @@ impl Default for View {
 
 impl View {
     /// Applies one page of changes.
-    pub(crate) fn apply(&mut self, partition: &Arc<PartitionKey>, page: &RemoteLogResponse) {
+    pub fn apply(&mut self, partition: &Arc<PartitionKey>, page: &RemoteLogResponse) {
         if page.is_reset {
             *self = View::default();
         }
@@ -116,7 +116,7 @@ impl View {
     }
 
     /// The segments that may still have objects, ordered by end offset.
-    pub(crate) fn segments(&self) -> impl Iterator<Item = &Arc<RemoteSegment>> {
+    pub fn segments(&self) -> impl Iterator<Item = &Arc<RemoteSegment>> {
         self.segments.values()
     }
 

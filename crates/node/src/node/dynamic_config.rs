@@ -68,7 +68,7 @@ pub(super) fn subscribe(
 
 /// A warning where `min.insync.replicas` of the file does not count. While eligible leader replicas are on (KIP-966) a cluster keeps
 /// the value of its first start, and acks=all would go on with fewer replicas than the file asks for now.
-fn overruled(before: &Layers, now: &Layers) -> Option<String> {
+pub fn overruled(before: &Layers, now: &Layers) -> Option<String> {
     let key = "min.insync.replicas";
     let (in_file, (counts, source)) = (now.file_value(key)?.trim(), now.lookup(key)?);
     let is_new = source == Source::DynamicDefaultBroker && before.lookup(key) != now.lookup(key);
@@ -79,7 +79,7 @@ fn overruled(before: &Layers, now: &Layers) -> Option<String> {
 
 /// A warning for each key without effect that was just set, as at the start for those in the file. Whoever set it was told that all is
 /// well, as by Kafka.
-pub(crate) fn without_effect(before: &Layers, now: &Layers) -> Vec<String> {
+pub fn without_effect(before: &Layers, now: &Layers) -> Vec<String> {
     let is_set = |key: &str| now.lookup(key).is_some_and(|(_, source)| source != Source::StaticBroker);
     let is_new = |key: &str| is_set(key) && before.lookup(key) != now.lookup(key);
     let ignored = now.dynamic_keys().into_iter().filter_map(|key| {
@@ -129,7 +129,7 @@ pub(super) fn follow_replication(
 
 /// True if a log directory takes no new partitions. One that is named beside it may be out of `log.dirs` by now: who empties disks
 /// takes them out one after the other.
-fn is_cordoned(layers: &Layers, dir: &Path) -> bool {
+pub fn is_cordoned(layers: &Layers, dir: &Path) -> bool {
     let named = layers.lookup("cordoned.log.dirs").map(|(names, _)| split_list(names)).unwrap_or_default();
     named.iter().any(|name| name == "*" || Path::new(name) == dir)
 }
@@ -181,7 +181,3 @@ async fn most(env: &Env, config: &BrokerConfig) -> Most {
         per_ip_overrides,
     }
 }
-
-#[cfg(test)]
-#[path = "dynamic_config_test.rs"]
-mod tests;

@@ -26,7 +26,7 @@ const METADATA_TIMEOUT: Duration = Duration::from_millis(500);
 type Address = (String, u16);
 
 /// Takes at most [`EXIT_DELAY_MAX`], and ignores failures.
-pub(crate) async fn send(env: &Env, setup: &Setup, cause: &str) {
+pub async fn send(env: &Env, setup: &Setup, cause: &str) {
     let notice = ExitNotice {
         node: setup.config.node_id,
         is_broker: setup.config.is_broker,

@@ -92,14 +92,14 @@ pub(super) fn shared_place(image: &MetadataImage, me: NodeId) -> Option<String> 
 }
 
 /// How connections are taken in, for all listeners of the node alike.
-pub(super) struct Reception {
+pub struct Reception {
     env: Env,
     broker: Arc<Broker>,
-    pub(super) security: Arc<NodeSecurity>,
+    pub security: Arc<NodeSecurity>,
     /// `None` on a node without metrics.
     pub(super) stats: Option<Arc<crate::api::stats::RequestStats>>,
     settings: ConnectionSettings,
-    pub(super) limits: Arc<ConnectionLimits>,
+    pub limits: Arc<ConnectionLimits>,
     /// Those of the controllers' listeners.
     vital_limits: Arc<ConnectionLimits>,
 }
@@ -180,12 +180,12 @@ impl Reception {
     }
 
     /// Takes in no connection and no request any more.
-    pub(super) fn close(&self) {
+    pub fn close(&self) {
         self.settings.stopping.give();
     }
 
     /// True if no connection is left.
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.limits.connections() + self.vital_limits.connections() == 0
     }
 }

@@ -51,7 +51,3 @@ async fn serve_groups(broker: Weak<Broker>, request: MirrorGroupsRequest) -> Mir
     };
     MirrorGroups::handle(&cx, request).await
 }
-
-#[cfg(test)]
-#[path = "mirroring_test.rs"]
-mod tests;

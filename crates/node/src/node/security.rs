@@ -86,7 +86,7 @@ pub(super) async fn start(env: &Env, setup: &Setup, publisher: &Publisher) -> Re
 }
 
 /// Returns the errors with which [`start`] would fail. It does not open the audit log, so it writes nothing.
-pub(crate) async fn check(env: &Env, setup: &Setup) -> Vec<NodeError> {
+pub async fn check(env: &Env, setup: &Setup) -> Vec<NodeError> {
     let tls = TlsSettings::of(&setup.layers);
     let mut builder = Builder { env, setup, layers: Arc::new(setup.layers.clone()), tls, credentials: None };
     let listeners = load_listeners(&mut builder).await.err();

@@ -96,11 +96,3 @@ pub(super) fn start(
     }
     broker.tasks.spawn("remote topic deletion records", deleter.record_deletions());
 }
-
-#[cfg(test)]
-impl super::Node {
-    /// The replicas, for tests that check the health and the gauges of tiered storage.
-    pub(crate) fn replicas(&self) -> Arc<crate::replica::ReplicaManager> {
-        Arc::clone(&self.broker.replicas)
-    }
-}

@@ -174,6 +174,13 @@ fn tarball(binary: &Path, notices: &str, out: &Path) -> Fallible<PathBuf> {
     Ok(archive)
 }
 
+/// Returns the description of the `ottla` package.
+fn description() -> Fallible<String> {
+    let manifest = fs::read_to_string(root().join("Cargo.toml"))?;
+    let quoted = manifest.lines().find_map(|line| line.strip_prefix("description = "));
+    Ok(quoted.ok_or("Cargo.toml has no description")?.trim_matches('"').to_owned())
+}
+
 fn debian_package(binary: &Path, notices: &str, out: &Path) -> Fallible<PathBuf> {
     // In Debian's ordering a pre-release sorts before the release only with a tilde.
     let (version, architecture) = (VERSION.replace('-', "~"), architecture_of(binary)?.debian);
@@ -192,7 +199,7 @@ fn debian_package(binary: &Path, notices: &str, out: &Path) -> Fallible<PathBuf>
         "Package: ottla\nVersion: {version}\nArchitecture: {architecture}\nMaintainer: The ottla project\n\
          Installed-Size: {}\nDepends: passwd\nSection: net\nPriority: optional\nDescription: Kafka server\n {}.\n",
         fs::metadata(binary)?.len().div_ceil(1024),
-        env!("CARGO_PKG_DESCRIPTION"),
+        description()?,
     );
     staging.write("DEBIAN/control", control.as_bytes(), 0o644)?;
     staging.write("DEBIAN/conffiles", format!("/{CONFIG}\n").as_bytes(), 0o644)?;

@@ -145,10 +145,7 @@ pub(crate) fn run(args: &Args) -> bool {
                 cluster::run(options)
             }
             None if args.mirror => mirror::run(seed),
-            #[cfg(feature = "schema-registry")]
             None if args.registry => cluster::schema_registry::run(seed),
-            #[cfg(not(feature = "schema-registry"))]
-            None if args.registry => panic!("--registry needs the schema-registry feature"),
             None => runner::run(&options),
         };
         let mut outcome = once();

@@ -24,12 +24,12 @@ fn error(text: &str) -> String {
 
 #[test]
 fn the_shipped_examples_are_valid() {
-    let page = include_str!("../../../docs/reference/apply.md");
+    let page = include_str!("../../../../../docs/reference/apply.md");
     let manifest = parse(page.split("```").nth(1).unwrap().trim_start_matches("yaml").as_bytes()).unwrap();
     assert_eq!(manifest.topics.unwrap()["orders"].1.config["retention.ms"].1, "604800000");
     assert_eq!(manifest.users.unwrap()["billing"].1.password, "hunter2");
     assert_eq!((manifest.acls.unwrap().len(), manifest.quotas.unwrap().len()), (3, 1));
-    assert!(parse(include_bytes!("../../../docker/resources.yaml")).unwrap().topics.is_some());
+    assert!(parse(include_bytes!("../../../../../docker/resources.yaml")).unwrap().topics.is_some());
 }
 
 #[test]

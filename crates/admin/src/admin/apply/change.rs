@@ -11,22 +11,22 @@ use crate::admin::users::{self, ScramMechanism};
 use crate::admin::{AdminClient, AdminError};
 use crate::env::Env;
 
-pub(crate) struct Change {
+pub struct Change {
     /// `create`, `update`, `set` or `delete`.
-    pub(crate) action: &'static str,
+    pub action: &'static str,
     /// The entry that causes the change, unless the cause is that the file has none.
-    pub(crate) at: Option<Position>,
-    pub(crate) differences: Vec<Difference>,
+    pub at: Option<Position>,
+    pub differences: Vec<Difference>,
     pub(super) request: Request,
 }
 
 /// A value that differs. `None` means that it is not set.
-pub(crate) struct Difference {
-    pub(crate) key: String,
-    pub(crate) from: Option<String>,
-    pub(crate) to: Option<String>,
+pub struct Difference {
+    pub key: String,
+    pub from: Option<String>,
+    pub to: Option<String>,
     /// The consequence, if the new value can delete records of an existing topic.
-    pub(crate) data_loss: Option<&'static str>,
+    pub data_loss: Option<&'static str>,
     pub(super) at: Option<Position>,
 }
 
@@ -60,7 +60,7 @@ pub(super) enum Request {
 
 impl Change {
     /// The type and the name of what changes.
-    pub(crate) fn subject(&self) -> (&'static str, String) {
+    pub fn subject(&self) -> (&'static str, String) {
         match &self.request {
             Request::CreateTopic(name, _)
             | Request::AddPartitions(name, _)
@@ -82,7 +82,7 @@ impl Change {
     }
 
     /// True if the change needs a confirmation.
-    pub(crate) fn deletes(&self) -> bool {
+    pub fn deletes(&self) -> bool {
         self.is_destructive() || self.differences.iter().any(|it| it.to.is_none())
     }
 
@@ -91,7 +91,7 @@ impl Change {
         self.action == "delete" || self.differences.iter().any(|it| it.data_loss.is_some())
     }
 
-    pub(crate) async fn execute(&self, client: &AdminClient, env: &Env) -> Result<(), AdminError> {
+    pub async fn execute(&self, client: &AdminClient, env: &Env) -> Result<(), AdminError> {
         self.send(client, env, false).await
     }
 

@@ -32,7 +32,7 @@ pub(super) type Section<K, V> = BTreeMap<K, (Position, V)>;
 
 /// A section that the file lacks is `None`, and is not pruned. This holds passwords, so it does not implement `Debug`.
 #[derive(Default)]
-pub(crate) struct Manifest {
+pub struct Manifest {
     pub(super) topics: Option<Section<String, TopicSpec>>,
     pub(super) users: Option<Section<String, UserSpec>>,
     pub(super) acls: Option<BTreeMap<Acl, Position>>,
@@ -51,14 +51,14 @@ pub(super) struct UserSpec {
 }
 
 /// Where `passwordEnv` and `passwordFile` are looked up.
-pub(crate) struct Secrets<'a> {
-    pub(crate) environment: &'a BTreeMap<String, String>,
-    pub(crate) disk: &'a dyn Disk,
-    pub(crate) directory: &'a Path,
+pub struct Secrets<'a> {
+    pub environment: &'a BTreeMap<String, String>,
+    pub disk: &'a dyn Disk,
+    pub directory: &'a Path,
 }
 
 impl Manifest {
-    pub(crate) fn parse(content: &[u8], secrets: &Secrets<'_>) -> Result<Manifest, ApplyError> {
+    pub fn parse(content: &[u8], secrets: &Secrets<'_>) -> Result<Manifest, ApplyError> {
         let documents = document::parse(content)?;
         if documents.is_empty() {
             let why = "The file is empty. To read from a pipe, pass - as the file";

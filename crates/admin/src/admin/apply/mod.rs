@@ -9,17 +9,17 @@ mod lockout;
 mod manifest;
 mod plan;
 
-pub(crate) use change::{Change, Difference};
-pub(crate) use manifest::{Manifest, Secrets};
-pub(crate) use plan::{Plan, Planner};
+pub use change::{Change, Difference};
+pub use manifest::{Manifest, Secrets};
+pub use plan::{Plan, Planner};
 
 use super::AdminError;
 
 /// A place in the file. Both numbers start at 1.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Position {
-    pub(crate) line: usize,
-    pub(crate) column: usize,
+pub struct Position {
+    pub line: usize,
+    pub column: usize,
 }
 
 impl Position {
@@ -30,9 +30,9 @@ impl Position {
 
 /// A failure before the first change. It has a position if the file is the cause.
 #[derive(Debug)]
-pub(crate) struct ApplyError {
-    pub(crate) at: Option<Position>,
-    pub(crate) cause: AdminError,
+pub struct ApplyError {
+    pub at: Option<Position>,
+    pub cause: AdminError,
 }
 
 impl From<AdminError> for ApplyError {

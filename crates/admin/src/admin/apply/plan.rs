@@ -24,10 +24,10 @@ use crate::security::sasl::jaas;
 use crate::types::ErrorCode;
 
 #[derive(Default)]
-pub(crate) struct Plan {
-    pub(crate) changes: Vec<Change>,
+pub struct Plan {
+    pub changes: Vec<Change>,
     /// What is kept although the file omits it.
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
 }
 
 impl Plan {
@@ -42,18 +42,18 @@ impl Plan {
     }
 }
 
-pub(crate) struct Planner<'a> {
-    pub(crate) env: &'a Env,
-    pub(crate) client: &'a AdminClient,
-    pub(crate) settings: &'a ClientSettings,
+pub struct Planner<'a> {
+    pub env: &'a Env,
+    pub client: &'a AdminClient,
+    pub settings: &'a ClientSettings,
     /// The caller's principal, if the command line names it.
-    pub(crate) principal: Option<&'a str>,
-    pub(crate) prune: bool,
+    pub principal: Option<&'a str>,
+    pub prune: bool,
 }
 
 impl Planner<'_> {
     /// Changes nothing. Only the sections of the manifest are described, so the caller needs no permission for the others.
-    pub(crate) async fn plan(&self, manifest: &Manifest) -> Result<Plan, ApplyError> {
+    pub async fn plan(&self, manifest: &Manifest) -> Result<Plan, ApplyError> {
         let (mut plan, login) = (Plan::default(), self.settings.username(self.env)?);
         if let Some(wanted) = &manifest.topics {
             self.topics(&mut plan, wanted).await?;

@@ -25,7 +25,7 @@ const ANY_OTHER_HOST: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 /// May a principal carry out an operation on a resource?
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct AccessQuestion {
+pub struct AccessQuestion {
     principal: String,
     operation: Operation,
     kind: ResourceType,
@@ -35,7 +35,7 @@ pub(crate) struct AccessQuestion {
 
 impl AccessQuestion {
     /// Parses words such as `User:alice`, `Read` and `topic:orders`. An empty host counts as none.
-    pub(crate) fn parse(
+    pub fn parse(
         principal: &str,
         operation: &str,
         resource: &str,
@@ -114,7 +114,7 @@ impl AccessQuestion {
 }
 
 /// Needs Describe on the cluster.
-pub(crate) async fn explain_access(
+pub async fn explain_access(
     client: &AdminClient,
     question: &AccessQuestion,
 ) -> Result<Explanation, AdminError> {

@@ -13,7 +13,7 @@ use crate::admin::{AdminClient, AdminError};
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(10);
 const ALL_CLEAR_CODES: [&str; 2] = ["HEALTHY", "NO_PROBLEM_FOUND"];
 
-pub(crate) async fn explain_cluster(client: &AdminClient) -> Result<Explanation, AdminError> {
+pub async fn explain_cluster(client: &AdminClient) -> Result<Explanation, AdminError> {
     let diagnosis = diagnose(client).await?;
     let mut findings = diagnosis.findings();
     if diagnosis.status() == Status::Healthy {
@@ -36,7 +36,7 @@ pub(crate) async fn explain_cluster(client: &AdminClient) -> Result<Explanation,
 }
 
 /// Runs `explaining`, which trusts the metadata, and adds the findings that say why the metadata may be stale.
-pub(crate) async fn with_controller_check(
+pub async fn with_controller_check(
     client: &AdminClient,
     subject: String,
     explaining: Pin<Box<dyn Future<Output = Result<Explanation, AdminError>> + '_>>,

@@ -67,7 +67,7 @@ fn finding(
 }
 
 /// A group that lags is watched for a few seconds, to see whether its offsets move.
-pub(crate) async fn explain_group(client: &AdminClient, group: &str) -> Result<Explanation, AdminError> {
+pub async fn explain_group(client: &AdminClient, group: &str) -> Result<Explanation, AdminError> {
     let subject = format!("Group {group}");
     let described = groups::describe(client, group).await;
     if has_code(&described, ErrorCode::GroupIdNotFound) {

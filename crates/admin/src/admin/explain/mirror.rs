@@ -11,7 +11,7 @@ use crate::telemetry::text::counted;
 use crate::types::{Offset, PartitionIndex};
 
 /// Describes a mirrored topic, or one of its partitions. The state and the lag need Describe on the cluster.
-pub(crate) async fn findings(
+pub async fn findings(
     client: &AdminClient,
     mirror: &str,
     topic: &str,
@@ -119,7 +119,7 @@ pub(super) fn open_transaction(last_stable_offset: Offset) -> Finding {
 }
 
 /// Without members, this is the normal state of a standby cluster's group.
-pub(crate) fn held_group(mirror: &str, members: usize) -> Finding {
+pub fn held_group(mirror: &str, members: usize) -> Finding {
     Finding::new(
         "GROUP_HELD_BY_MIRROR",
         if members == 0 { Severity::Info } else { Severity::Warning },

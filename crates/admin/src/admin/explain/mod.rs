@@ -2,57 +2,50 @@
 
 mod access;
 mod cluster;
-pub(crate) mod group;
-pub(crate) mod mirror;
+pub mod group;
+pub mod mirror;
 mod partition;
 pub(super) mod probe;
 mod rejected;
 mod topic;
 
-pub(crate) use access::{AccessQuestion, explain_access};
-pub(crate) use cluster::{explain_cluster, with_controller_check};
-pub(crate) use partition::explain_partition;
-pub(crate) use topic::explain_topic;
+pub use access::{AccessQuestion, explain_access};
+pub use cluster::{explain_cluster, with_controller_check};
+pub use ottla_core::health::Severity;
+pub use partition::explain_partition;
+pub use topic::explain_topic;
 
 /// The answer to one question.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Explanation {
+pub struct Explanation {
     /// What is explained, such as `Partition orders-0`.
-    pub(crate) subject: String,
+    pub subject: String,
     /// The most severe first. There is always at least one.
-    pub(crate) findings: Vec<Finding>,
+    pub findings: Vec<Finding>,
 }
 
 /// One cause. Its texts may contain foreign text, which the CLI and the console must escape.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Finding {
+pub struct Finding {
     /// A stable name for scripts, such as `OPEN_TRANSACTION`.
-    pub(crate) code: &'static str,
-    pub(crate) severity: Severity,
+    pub code: &'static str,
+    pub severity: Severity,
     /// One sentence.
-    pub(crate) cause: String,
+    pub cause: String,
     /// The facts that show the cause, with their numbers.
-    pub(crate) evidence: Vec<String>,
-    pub(crate) next_step: String,
+    pub evidence: Vec<String>,
+    pub next_step: String,
 }
 
 /// A finding in the output of the commands and of `/health/cluster`. A field may be added, but not renamed or removed.
 #[derive(serde::Serialize)]
-pub(crate) struct FindingJson<'a> {
+pub struct FindingJson<'a> {
     code: &'a str,
     severity: &'a str,
     cause: &'a str,
     evidence: &'a [String],
     next_step: &'a str,
     runbook: Option<&'a str>,
-}
-
-/// Whether the operator must act.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Severity {
-    Problem,
-    Warning,
-    Info,
 }
 
 impl Explanation {
@@ -74,7 +67,7 @@ impl Finding {
         Finding { code, severity, cause: cause.into(), evidence, next_step: next_step.into() }
     }
 
-    pub(crate) fn json(&self) -> FindingJson<'_> {
+    pub fn json(&self) -> FindingJson<'_> {
         let Finding { code, severity, cause, evidence, next_step } = self;
         FindingJson { code, severity: severity.name(), cause, evidence, next_step, runbook: self.runbook() }
     }
@@ -94,15 +87,5 @@ impl Finding {
             evidence,
             "Resolve what the evidence names if you can, then ask again.",
         )
-    }
-}
-
-impl Severity {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Severity::Problem => "problem",
-            Severity::Warning => "warning",
-            Severity::Info => "info",
-        }
     }
 }

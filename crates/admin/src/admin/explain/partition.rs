@@ -22,7 +22,7 @@ const THROTTLE_RATES: [&str; 2] =
     ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
 
 /// Needs Describe on the topic. Settings and producers are shown if the user may see them.
-pub(crate) async fn explain_partition(
+pub async fn explain_partition(
     client: &AdminClient,
     topic: &str,
     partition: PartitionIndex,

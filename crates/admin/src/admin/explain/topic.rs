@@ -51,7 +51,7 @@ struct HeldPartition<'a> {
 }
 
 /// Needs Describe on the topic. Settings are shown with DescribeConfigs.
-pub(crate) async fn explain_topic(client: &AdminClient, topic: &str) -> Result<Explanation, AdminError> {
+pub async fn explain_topic(client: &AdminClient, topic: &str) -> Result<Explanation, AdminError> {
     let (partitions, brokers) = probe::topic_metadata(client, topic).await?;
     let mut led = BTreeMap::<NodeId, Vec<PartitionIndex>>::new();
     for partition in &partitions {

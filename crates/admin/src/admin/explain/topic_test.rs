@@ -48,6 +48,6 @@ fn every_reason_has_its_own_documented_code() {
         findings("t", 21, &[report(&[], HoldReason::ALL.into_iter().map(|reason| Hold::new(reason, 1)))]);
     let codes: BTreeSet<_> = found.iter().map(|finding| finding.code).collect();
     assert_eq!(codes.len(), HoldReason::ALL.len());
-    let page = include_str!("../../../docs/reference/explain.md");
+    let page = include_str!("../../../../../docs/reference/explain.md");
     assert!(codes.iter().all(|code| page.contains(&format!("| `{code}` |"))));
 }

@@ -12,13 +12,13 @@ use crate::schema::messages::describe_group_activity::{
 use crate::types::{ErrorCode, Ms};
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct GroupActivity {
-    pub(crate) now_ms: Ms,
-    pub(crate) control: Option<GroupControl>,
+pub struct GroupActivity {
+    pub now_ms: Ms,
+    pub control: Option<GroupControl>,
     /// The mirror that withholds the group's partitions, unless an operator does too.
-    pub(crate) holding_mirror: Option<String>,
+    pub holding_mirror: Option<String>,
     /// The newest first. The history starts when the broker becomes the group's coordinator.
-    pub(crate) rebalances: Vec<Rebalance>,
+    pub rebalances: Vec<Rebalance>,
     pub(crate) waiting_for: Vec<(Member, AwaitedStep)>,
     pub(crate) rejected_commits: Vec<RejectedCommits>,
     pub(crate) last_commits: BTreeMap<Partition, Ms>,
@@ -28,31 +28,31 @@ pub(crate) struct GroupActivity {
 
 /// An operator withholds the group's partitions.
 #[derive(Clone, Debug)]
-pub(crate) struct GroupControl {
+pub struct GroupControl {
     /// False while a pause or seek is in progress.
-    pub(crate) is_paused: bool,
-    pub(crate) since_ms: Ms,
-    pub(crate) principal: String,
+    pub is_paused: bool,
+    pub since_ms: Ms,
+    pub principal: String,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Rebalance {
-    pub(crate) time_ms: Ms,
+pub struct Rebalance {
+    pub time_ms: Ms,
     /// The generation or group epoch that the rebalance leads to.
-    pub(crate) epoch: i32,
-    pub(crate) cause: RebalanceCause,
-    pub(crate) member: Option<Member>,
+    pub epoch: i32,
+    pub cause: RebalanceCause,
+    pub member: Option<Member>,
     /// The client's own words.
-    pub(crate) reason: Option<String>,
+    pub reason: Option<String>,
     /// `None` while the rebalance is in progress.
-    pub(crate) duration_ms: Option<Ms>,
+    pub duration_ms: Option<Ms>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Member {
-    pub(crate) id: String,
-    pub(crate) client_id: String,
-    pub(crate) host: String,
+pub struct Member {
+    pub id: String,
+    pub client_id: String,
+    pub host: String,
 }
 
 #[derive(Clone, Debug)]
@@ -85,13 +85,13 @@ impl fmt::Display for Member {
 }
 
 impl GroupActivity {
-    pub(crate) fn is_paused(&self) -> bool {
+    pub fn is_paused(&self) -> bool {
         self.control.as_ref().is_some_and(|it| it.is_paused)
     }
 }
 
 /// Returns `None` if the coordinator is Apache Kafka or an older release.
-pub(crate) async fn activity(client: &AdminClient, group: &str) -> Result<Option<GroupActivity>, AdminError> {
+pub async fn activity(client: &AdminClient, group: &str) -> Result<Option<GroupActivity>, AdminError> {
     let request = DescribeGroupActivityRequest { group_id: group.to_owned() };
     let attempts = client.retrying(async || {
         let response = call_coordinator(client, group, &request).await?;

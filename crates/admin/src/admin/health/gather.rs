@@ -23,7 +23,7 @@ use crate::types::{ErrorCode, NodeId};
 const LOST_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Fails only if the bootstrap server does not return the metadata.
-pub(crate) async fn diagnose(client: &AdminClient) -> Result<Diagnosis, AdminError> {
+pub async fn diagnose(client: &AdminClient) -> Result<Diagnosis, AdminError> {
     let mut failed_checks = Vec::new();
     let reading = async {
         let nodes = cluster::describe(client, EndpointType::Broker).await?.nodes;
@@ -58,7 +58,7 @@ async fn probe_controllers(client: &AdminClient, problem: QuorumProblem, diagnos
 }
 
 /// The brokers' reports have only the reasons of rejections. This adds the details that the user may see.
-pub(crate) async fn describe_rejections(client: &AdminClient, diagnosis: &mut Diagnosis) {
+pub async fn describe_rejections(client: &AdminClient, diagnosis: &mut Diagnosis) {
     let Some(items) = diagnosis.items.get_mut(&Code::RequestsRejected) else { return };
     let recent = rejections::recent(client).await;
     let details = recent.entries.iter().map(|it| format!("{} {}", it.summary(), it.advice()));
@@ -66,7 +66,7 @@ pub(crate) async fn describe_rejections(client: &AdminClient, diagnosis: &mut Di
 }
 
 /// Needs no permission, except against Kafka and older releases.
-pub(crate) async fn controller_state(client: &AdminClient) -> ControllerState {
+pub async fn controller_state(client: &AdminClient) -> ControllerState {
     let response = within(client, CHECK_TIMEOUT, query(client, Target::Any, &ReportQuery::Controller)).await;
     let limit = match response.map(|response| NodeReport::of(&response)) {
         Err(error) => return ControllerState::Unknown(error.to_string()),

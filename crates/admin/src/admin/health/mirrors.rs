@@ -13,14 +13,12 @@ const SWITCH_MS: Ms = 60_000;
 /// A failback saves records while its topics are fenced. This is the command's default timeout.
 const FENCE_MS: Ms = 300_000;
 
-impl Conditions {
-    /// Each leader reports its stalls. Only the mirror's coordinator reports the rest, so that it is listed once.
-    pub(crate) fn add_mirrors(&mut self, report: BrokerMirrorReport, now: Ms) {
-        for view in merge(vec![report]).mirrors {
-            for (code, detail) in problems(&view, now) {
-                if code == Code::MirrorStalled || view.sync.is_some() {
-                    self.add(code, &detail);
-                }
+/// Each leader reports its stalls. Only the mirror's coordinator reports the rest, so that it is listed once.
+pub fn add_mirrors(conditions: &mut Conditions, report: BrokerMirrorReport, now: Ms) {
+    for view in merge(vec![report]).mirrors {
+        for (code, detail) in problems(&view, now) {
+            if code == Code::MirrorStalled || view.sync.is_some() {
+                conditions.add(code, &detail);
             }
         }
     }
@@ -28,7 +26,7 @@ impl Conditions {
 
 impl Diagnosis {
     /// The part of the diagnosis that concerns these mirrors.
-    pub(crate) fn of_mirrors(views: &[MirrorView], now: Ms) -> Diagnosis {
+    pub fn of_mirrors(views: &[MirrorView], now: Ms) -> Diagnosis {
         let mut diagnosis = Diagnosis::default();
         for view in views {
             for (code, detail) in problems(view, now) {

@@ -42,9 +42,9 @@ const SETTINGS: [(&str, &str); 9] = [
 ];
 
 /// A topic for saved records. It is not created if it would be empty.
-pub(crate) struct Saved {
-    pub(crate) topic: String,
-    pub(crate) records: u64,
+pub struct Saved {
+    pub topic: String,
+    pub records: u64,
 }
 
 pub(super) fn saved_topic_name(topic: &str, kind: &str, epoch: LeaderEpoch) -> String {

@@ -23,17 +23,17 @@ use crate::schema::mirror::{
 };
 use crate::types::{ErrorCode, Offset, TopicId};
 
-pub(crate) struct FailbackTopic {
-    pub(crate) name: String,
+pub struct FailbackTopic {
+    pub name: String,
     /// `None` if the topic already was a copy.
-    pub(crate) result: ItemResult<Option<Truncation>>,
+    pub result: ItemResult<Option<Truncation>>,
 }
 
-pub(crate) struct Truncation {
+pub struct Truncation {
     /// The end of the shared records, by partition.
-    pub(crate) offsets: Vec<Offset>,
+    pub offsets: Vec<Offset>,
     /// The committed and the uncommitted diverged records.
-    pub(crate) saved: [Saved; 2],
+    pub saved: [Saved; 2],
 }
 
 /// A local topic and its stopped copy in the other cluster.
@@ -86,10 +86,7 @@ pub(super) fn pair<'a>(
 }
 
 /// The mirrors and topics of `other` whose source is the cluster of `client`.
-pub(crate) async fn failback_candidates(
-    client: &AdminClient,
-    other: &AdminClient,
-) -> Result<Overview, AdminError> {
+pub async fn failback_candidates(client: &AdminClient, other: &AdminClient) -> Result<Overview, AdminError> {
     let id = cluster::describe(client, EndpointType::Broker).await?.id;
     let mut theirs = describe(other, &MirrorQuery::default()).await?;
     for mirror in &mut theirs.mirrors {
@@ -106,7 +103,7 @@ pub(crate) async fn failback_candidates(
 }
 
 /// `client` is connected to the former source. `other` and `source` both lead to the cluster that took over.
-pub(crate) async fn failback(
+pub async fn failback(
     env: &Env,
     client: &AdminClient,
     other: &AdminClient,
@@ -140,7 +137,7 @@ pub(crate) async fn failback(
 }
 
 /// Makes the selected `Fenced` topics ordinary topics again.
-pub(crate) async fn cancel_failback(
+pub async fn cancel_failback(
     client: &AdminClient,
     request: &SwitchRequest,
 ) -> Result<MirrorCommandResult, AdminError> {

@@ -12,7 +12,7 @@ use crate::schema::mirror::{
 };
 
 /// Creates a mirror, and waits until its topics exist.
-pub(crate) async fn create(
+pub async fn create(
     client: &AdminClient,
     name: &str,
     source: &SourceAccess,
@@ -39,7 +39,7 @@ pub(crate) async fn create(
 }
 
 /// Replaces the settings of `mirror`, and returns the warnings. The source is contacted only if the change needs more of it.
-pub(crate) async fn alter(
+pub async fn alter(
     client: &AdminClient,
     mirror: &Mirror,
     source: Option<SourceAccess>,
@@ -62,7 +62,7 @@ pub(crate) async fn alter(
 }
 
 /// Pauses, resumes or forwards the named topics or the whole mirror, and waits until the brokers have applied that.
-pub(crate) async fn change_state(
+pub async fn change_state(
     client: &AdminClient,
     before: &MirrorView,
     names: Option<Vec<String>>,

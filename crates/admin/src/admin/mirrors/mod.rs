@@ -16,19 +16,19 @@ mod waiting;
 
 use std::time::Duration;
 
-pub(crate) use failback::{FailbackTopic, cancel_failback, failback, failback_candidates};
-pub(crate) use manage::{alter, change_state, create};
-pub(crate) use overview::{Lag, MirrorView, Overview, TopicView, merge};
-pub(crate) use requests::{change, describe, describe_one};
-pub(crate) use switch::{SwitchedTopic, failover, promote};
+pub use failback::{FailbackTopic, cancel_failback, failback, failback_candidates};
+pub use manage::{alter, change_state, create};
+pub use overview::{Lag, MirrorView, Overview, TopicView, merge};
+pub use requests::{change, describe, describe_one};
+pub use switch::{SwitchedTopic, failover, promote};
 
 /// The arguments of a promotion, a failover or a failback.
-pub(crate) struct SwitchRequest {
-    pub(crate) mirror: String,
+pub struct SwitchRequest {
+    pub mirror: String,
     /// Topic names. `None` selects the whole mirror.
-    pub(crate) topics: Option<Vec<String>>,
-    pub(crate) dry_run: bool,
-    pub(crate) timeout: Duration,
+    pub topics: Option<Vec<String>>,
+    pub dry_run: bool,
+    pub timeout: Duration,
     /// Receives a line of progress every few seconds.
-    pub(crate) on_progress: fn(&str),
+    pub on_progress: fn(&str),
 }

@@ -11,47 +11,47 @@ use crate::types::{Ms, NodeId, Offset};
 const PARTITIONS_MAX: usize = 2_000_000;
 
 #[derive(Default)]
-pub(crate) struct Overview {
+pub struct Overview {
     /// Ordered by name, as are their topics.
-    pub(crate) mirrors: Vec<MirrorView>,
+    pub mirrors: Vec<MirrorView>,
     /// The stopped topics of deleted mirrors.
     pub(crate) detached_topics: Vec<TopicView>,
     /// The error of each broker that returned no report.
-    pub(crate) unreachable: BTreeMap<NodeId, String>,
+    pub unreachable: BTreeMap<NodeId, String>,
 }
 
-pub(crate) struct MirrorView {
-    pub(crate) mirror: Mirror,
-    pub(crate) coordinator: Option<NodeId>,
+pub struct MirrorView {
+    pub mirror: Mirror,
+    pub coordinator: Option<NodeId>,
     /// `None` if the coordinator did not report.
-    pub(crate) sync: Option<SyncStatus>,
-    pub(crate) topics: Vec<TopicView>,
+    pub sync: Option<SyncStatus>,
+    pub topics: Vec<TopicView>,
 }
 
-pub(crate) struct TopicView {
-    pub(crate) name: String,
-    pub(crate) topic: MirroredTopic,
+pub struct TopicView {
+    pub name: String,
+    pub topic: MirroredTopic,
     /// By partition index. `None` if no leader reported.
-    pub(crate) partitions: Vec<Option<PartitionStatus>>,
+    pub partitions: Vec<Option<PartitionStatus>>,
     /// Every broker that reported has applied this state.
     pub(crate) is_settled: bool,
 }
 
 /// How far some partitions were behind at their last contact with the source. A value is `None` if it is unknown for any of them.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Lag {
-    pub(crate) records: Option<i64>,
-    pub(crate) ms: Option<Ms>,
+pub struct Lag {
+    pub records: Option<i64>,
+    pub ms: Option<Ms>,
     /// The copied share of the offsets, from 0 to 1.
-    pub(crate) progress: Option<f64>,
+    pub progress: Option<f64>,
     /// Also `None` while the lag does not shrink.
-    pub(crate) eta_ms: Option<Ms>,
-    pub(crate) bytes_per_second: Option<i64>,
-    pub(crate) contact_age_ms: Option<Ms>,
+    pub eta_ms: Option<Ms>,
+    pub bytes_per_second: Option<i64>,
+    pub contact_age_ms: Option<Ms>,
 }
 
 impl Lag {
-    pub(crate) fn of(partitions: &[&Option<PartitionStatus>]) -> Lag {
+    pub fn of(partitions: &[&Option<PartitionStatus>]) -> Lag {
         let known: Option<Vec<_>> = partitions.iter().map(|it| it.as_ref()).collect();
         let Some(known) = known.filter(|it| !it.is_empty()) else { return Lag::default() };
         let total = |field: fn(&PartitionStatus) -> Option<i64>, combine: fn(i64, i64) -> i64| {
@@ -83,21 +83,21 @@ impl Lag {
 }
 
 impl Overview {
-    pub(crate) fn topics(&self) -> impl Iterator<Item = &TopicView> {
+    pub fn topics(&self) -> impl Iterator<Item = &TopicView> {
         self.mirrors.iter().flat_map(|it| &it.topics).chain(&self.detached_topics)
     }
 }
 
 impl MirrorView {
     /// The state that all topics share, or `MIXED`.
-    pub(crate) fn state(&self) -> &'static str {
+    pub fn state(&self) -> &'static str {
         let first = self.topics.first().map(|it| it.topic.state);
         let state = first.or(self.mirror.new_topics).unwrap_or(TopicState::Stopped);
         if self.topics.iter().all(|it| it.topic.state == state) { state.name() } else { "MIXED" }
     }
 
     /// The lag of the topics that are not stopped.
-    pub(crate) fn lag(&self) -> Lag {
+    pub fn lag(&self) -> Lag {
         Lag::of_topics(&self.topics)
     }
 
@@ -106,7 +106,7 @@ impl MirrorView {
     }
 
     /// The errors of the coordinator and of the topics.
-    pub(crate) fn errors(&self) -> Vec<String> {
+    pub fn errors(&self) -> Vec<String> {
         let mut errors = match &self.sync {
             Some(sync) => sync.errors.clone(),
             None => vec!["The mirror's coordinator has not reported, so its groups are unknown".to_owned()],
@@ -117,12 +117,12 @@ impl MirrorView {
 }
 
 impl TopicView {
-    pub(crate) fn lag(&self) -> Lag {
+    pub fn lag(&self) -> Lag {
         Lag::of_topics(std::slice::from_ref(self))
     }
 
     /// The failure, or else each distinct error of the partitions.
-    pub(crate) fn errors(&self) -> Vec<String> {
+    pub fn errors(&self) -> Vec<String> {
         let name = &self.name;
         match (self.topic.state, &self.topic.failure) {
             (TopicState::Stopped, _) => return Vec::new(),
@@ -156,7 +156,7 @@ impl TopicView {
 }
 
 /// Takes the states from the newest metadata, and each partition from the leader with the highest epoch.
-pub(crate) fn merge(mut reports: Vec<BrokerMirrorReport>) -> Overview {
+pub fn merge(mut reports: Vec<BrokerMirrorReport>) -> Overview {
     reports.sort_by_key(|it| it.metadata_offset);
     let Some(newest) = reports.last() else { return Overview::default() };
     let (mut mirrors, mut topics) = (BTreeMap::new(), BTreeMap::new());

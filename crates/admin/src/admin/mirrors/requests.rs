@@ -46,7 +46,7 @@ pub(super) async fn reports(
 }
 
 /// Merges the reports of the brokers that respond. Fails if none does, or if the query names a mirror that does not exist.
-pub(crate) async fn describe(client: &AdminClient, query: &MirrorQuery) -> Result<Overview, AdminError> {
+pub async fn describe(client: &AdminClient, query: &MirrorQuery) -> Result<Overview, AdminError> {
     let (reports, errors) = reports(client, query).await?;
     let unreachable = errors.into_iter().map(|(broker, error)| (broker, error.to_string())).collect();
     let overview = Overview { unreachable, ..merge(reports) };
@@ -75,7 +75,7 @@ async fn report(
 }
 
 /// One mirror, with the named topics or all of them.
-pub(crate) async fn describe_one(
+pub async fn describe_one(
     client: &AdminClient,
     mirror: &str,
     topics: Option<&[String]>,
@@ -85,7 +85,7 @@ pub(crate) async fn describe_one(
 }
 
 /// Sends a change to the controller, in as many requests as it needs.
-pub(crate) async fn change(
+pub async fn change(
     client: &AdminClient,
     mirror: &str,
     change: MirrorChange,

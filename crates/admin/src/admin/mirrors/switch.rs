@@ -23,18 +23,18 @@ const OUTCOME_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 const LAST_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(crate) struct SwitchedTopic {
-    pub(crate) name: String,
-    pub(crate) state: TopicState,
+pub struct SwitchedTopic {
+    pub name: String,
+    pub state: TopicState,
     /// The end of the copied records, by partition.
-    pub(crate) end_offsets: Option<Vec<Offset>>,
+    pub end_offsets: Option<Vec<Offset>>,
     /// The offsets that the source had at the last contact, and that the copy lacks.
-    pub(crate) missing_records: Option<i64>,
-    pub(crate) contact_age_ms: Option<Ms>,
-    pub(crate) aborted: Vec<AbortedTransaction>,
-    pub(crate) waiting_for: Vec<String>,
+    pub missing_records: Option<i64>,
+    pub contact_age_ms: Option<Ms>,
+    pub aborted: Vec<AbortedTransaction>,
+    pub waiting_for: Vec<String>,
     /// Set if the topic is not writable, or in a dry run if it could not become so now.
-    pub(crate) error: Option<KafkaError>,
+    pub error: Option<KafkaError>,
 }
 
 impl SwitchedTopic {
@@ -95,7 +95,7 @@ async fn send(
 }
 
 /// Waits until all selected topics are ready, and makes them writable without losing a record.
-pub(crate) async fn promote(
+pub async fn promote(
     client: &AdminClient,
     request: &SwitchRequest,
 ) -> Result<Vec<SwitchedTopic>, AdminError> {
@@ -229,7 +229,7 @@ fn not_promoted(view: &MirrorView, reasons: &[String]) -> Result<Vec<SwitchedTop
 }
 
 /// Makes the selected topics writable as they are. Nothing here contacts the source.
-pub(crate) async fn failover(
+pub async fn failover(
     client: &AdminClient,
     request: &SwitchRequest,
 ) -> Result<Vec<SwitchedTopic>, AdminError> {

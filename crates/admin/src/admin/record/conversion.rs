@@ -6,15 +6,15 @@ use super::{NewRecord, StoredRecord};
 use crate::admin::AdminError;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub(crate) enum RecordPart {
+pub enum RecordPart {
     Key,
     Value,
 }
 
 impl RecordPart {
-    pub(crate) const BOTH: [RecordPart; 2] = [RecordPart::Key, RecordPart::Value];
+    pub const BOTH: [RecordPart; 2] = [RecordPart::Key, RecordPart::Value];
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         if self == RecordPart::Key { "key" } else { "value" }
     }
 
@@ -29,17 +29,17 @@ impl RecordPart {
 
 /// The schema with which a key or value was decoded. A record names it by id or by GUID.
 #[derive(serde::Serialize)]
-pub(crate) struct SchemaLabel {
-    pub(crate) id: Option<i32>,
-    pub(crate) guid: Option<String>,
+pub struct SchemaLabel {
+    pub id: Option<i32>,
+    pub guid: Option<String>,
     #[serde(rename = "type")]
-    pub(crate) schema_type: &'static str,
+    pub schema_type: &'static str,
     /// The name of the Avro record or Protobuf message, or the title of the JSON schema.
-    pub(crate) name: Option<String>,
+    pub name: Option<String>,
 }
 
 #[derive(Default)]
-pub(crate) enum Decoded {
+pub enum Decoded {
     /// The part is null, or the decoder was not asked for it.
     #[default]
     Skipped,
@@ -49,11 +49,11 @@ pub(crate) enum Decoded {
 }
 
 impl Decoded {
-    pub(crate) fn json(&self) -> Option<&str> {
+    pub fn json(&self) -> Option<&str> {
         if let Decoded::Json(json, _) = self { Some(json) } else { None }
     }
 
-    pub(crate) fn error(&self) -> Option<&str> {
+    pub fn error(&self) -> Option<&str> {
         match self {
             Decoded::NoSchemaId => Some("it has no schema id"),
             Decoded::Failed(why) => Some(why),
@@ -64,7 +64,7 @@ impl Decoded {
 
 /// Records are borrowed from a batch in synchronous code. A reader therefore stops at a record that is not ready, loads its schemas,
 /// and continues with the same response.
-pub(crate) trait Decoder {
+pub trait Decoder {
     fn is_ready(&self, topic: &str, record: &StoredRecord<'_>) -> bool;
 
     /// Makes the record ready at which the reader stopped. Returns false if there is none.
@@ -77,7 +77,7 @@ pub(crate) trait Decoder {
     fn problem(&self) -> Option<AdminError>;
 }
 
-pub(crate) trait Encoder {
+pub trait Encoder {
     fn part(&self) -> RecordPart;
 
     /// Replaces the JSON text in its part of `record`, unless that is null. `name` is that of the [`SchemaLabel`] of the input.

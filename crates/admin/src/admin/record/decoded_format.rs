@@ -12,11 +12,7 @@ use super::{NewRecord, StoredRecord, format};
 use crate::telemetry::text::{json_escaped, json_value};
 use crate::types::TopicPartition;
 
-pub(crate) fn to_line(
-    partition: &TopicPartition,
-    record: &StoredRecord<'_>,
-    decoded: &[Decoded; 2],
-) -> String {
+pub fn to_line(partition: &TopicPartition, record: &StoredRecord<'_>, decoded: &[Decoded; 2]) -> String {
     let kept = |part: RecordPart| part.of(record).filter(|_| decoded[part as usize].json().is_none());
     let [key, value] = RecordPart::BOTH.map(kept);
     let plain = format::to_value(partition, &StoredRecord { key, value, ..*record });
@@ -36,7 +32,7 @@ pub(crate) fn to_line(
 }
 
 /// Parses a line of the JSON format, and encodes the parts that have an encoder.
-pub(crate) fn from_json(line: &[u8], encoders: &[Box<dyn Encoder>]) -> Result<NewRecord, String> {
+pub fn from_json(line: &[u8], encoders: &[Box<dyn Encoder>]) -> Result<NewRecord, String> {
     let (mut fields, mut encoded) = (format::parse_fields(line)?, Vec::new());
     for encoder in encoders {
         let name = encoder.part().name();

@@ -14,7 +14,7 @@ use crate::types::TopicPartition;
 
 /// A record in the JSON format. Only `ottla log dump` omits the topic and partition, and shows control records.
 #[derive(Serialize)]
-pub(crate) struct JsonRecord<'a> {
+pub struct JsonRecord<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     topic: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -25,7 +25,7 @@ pub(crate) struct JsonRecord<'a> {
     value: Option<JsonBytes<'a>>,
     headers: Vec<JsonHeader<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) control_type: Option<String>,
+    pub control_type: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -86,7 +86,7 @@ pub(super) fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
 }
 
 /// The fields of `record`, without its topic and partition.
-pub(crate) fn to_json<'a>(record: &StoredRecord<'a>) -> JsonRecord<'a> {
+pub fn to_json<'a>(record: &StoredRecord<'a>) -> JsonRecord<'a> {
     let headers = record
         .headers
         .map(|(key, value)| JsonHeader { key: bytes_to_json(key), value: value.map(bytes_to_json) });
@@ -103,7 +103,7 @@ pub(crate) fn to_json<'a>(record: &StoredRecord<'a>) -> JsonRecord<'a> {
 }
 
 /// A record as one line of the JSON format, without the line break.
-pub(crate) fn to_line(partition: &TopicPartition, record: &StoredRecord<'_>) -> String {
+pub fn to_line(partition: &TopicPartition, record: &StoredRecord<'_>) -> String {
     json_line(&to_value(partition, record))
 }
 
@@ -114,7 +114,7 @@ pub(super) fn to_value(partition: &TopicPartition, record: &StoredRecord<'_>) ->
 }
 
 /// Parses a line of the JSON format. Unknown fields are rejected, so that arbitrary JSON does not turn into tombstones.
-pub(crate) fn from_json(line: &[u8]) -> Result<NewRecord, String> {
+pub fn from_json(line: &[u8]) -> Result<NewRecord, String> {
     from_fields(line, &parse_fields(line)?)
 }
 
@@ -182,7 +182,7 @@ pub(super) fn from_fields(line: &[u8], fields: &Map<String, Value>) -> Result<Ne
 }
 
 /// Writes `bytes` with escapes in place of control characters and invalid UTF-8.
-pub(crate) fn write_escaped(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
+pub fn write_escaped(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
     bytes
         .utf8_chunks()
         .try_for_each(|chunk| write!(out, "{}{}", escaped(chunk.valid()), chunk.invalid().escape_ascii()))

@@ -28,11 +28,11 @@ const DECOMPRESSED_BYTES_MAX: usize = 32 << 20;
 
 /// A range of offsets in each partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Cursor(pub(crate) BTreeMap<PartitionIndex, Range<Offset>>);
+pub struct Cursor(pub BTreeMap<PartitionIndex, Range<Offset>>);
 
 impl Cursor {
     /// The inverse of `to_string`.
-    pub(crate) fn parse(text: &str) -> Result<Cursor, AdminError> {
+    pub fn parse(text: &str) -> Result<Cursor, AdminError> {
         let entry = |entry: &str| {
             let (partition, range) = entry.split_once('_')?;
             let (start, end) = range.split_once('_')?;
@@ -46,7 +46,7 @@ impl Cursor {
     }
 
     /// Drops the offsets that the logs no longer have. A partition that `extent` lacks keeps its range.
-    pub(crate) fn within(mut self, extent: &Cursor) -> Cursor {
+    pub fn within(mut self, extent: &Cursor) -> Cursor {
         for (partition, range) in &mut self.0 {
             if let Some(log) = extent.0.get(partition) {
                 *range = range.start.clamp(log.start, log.end)..range.end.clamp(log.start, log.end);
@@ -56,7 +56,7 @@ impl Cursor {
     }
 
     /// The number of offsets in all ranges.
-    pub(crate) fn offsets(&self) -> i64 {
+    pub fn offsets(&self) -> i64 {
         self.0.values().fold(0, |sum, range| sum.saturating_add(range.end - range.start))
     }
 }
@@ -70,35 +70,35 @@ impl fmt::Display for Cursor {
 }
 
 /// How to read a topic.
-pub(crate) struct Scan<'a> {
-    pub(crate) client: &'a AdminClient,
-    pub(crate) topic: &'a str,
-    pub(crate) read_committed: bool,
-    pub(crate) is_backward: bool,
+pub struct Scan<'a> {
+    pub client: &'a AdminClient,
+    pub topic: &'a str,
+    pub read_committed: bool,
+    pub is_backward: bool,
     /// The most records that a step returns.
-    pub(crate) records_max: usize,
+    pub records_max: usize,
     /// A step ends when it has read this many bytes of records, once it has advanced at all.
-    pub(crate) bytes_max: usize,
+    pub bytes_max: usize,
     /// A record is offered for selection only once this can decode it.
-    pub(crate) decoder: Option<Box<dyn Decoder>>,
+    pub decoder: Option<Box<dyn Decoder>>,
 }
 
 /// The result of one step.
-pub(crate) struct Step<T> {
+pub struct Step<T> {
     /// In the order of the scan within each partition, and merged by timestamp as far as the step has read.
-    pub(crate) records: Vec<T>,
-    pub(crate) rest: Cursor,
+    pub records: Vec<T>,
+    pub rest: Cursor,
     /// Why partitions could not be read. Their ranges remain in `rest`.
-    pub(crate) errors: Vec<AdminError>,
+    pub errors: Vec<AdminError>,
 }
 
 /// Turns a record that is wanted into an item of the result.
-pub(crate) type Select<'a, T> = &'a dyn Fn(&TopicPartition, &StoredRecord<'_>) -> Option<T>;
+pub type Select<'a, T> = &'a dyn Fn(&TopicPartition, &StoredRecord<'_>) -> Option<T>;
 
 impl Scan<'_> {
     /// The offsets of one or all partitions from the time `since`, or else from the log start, to the end. Partitions without a
     /// leader are returned separately.
-    pub(crate) async fn extent(
+    pub async fn extent(
         &self,
         partition: Option<PartitionIndex>,
         since: Option<Ms>,
@@ -128,11 +128,7 @@ impl Scan<'_> {
         if leaders.0.contains_key(self.topic) { Ok(leaders) } else { Err(missing_topic(self.topic)) }
     }
 
-    pub(crate) async fn step<T>(
-        &self,
-        cursor: &Cursor,
-        select: Select<'_, T>,
-    ) -> Result<Step<T>, AdminError> {
+    pub async fn step<T>(&self, cursor: &Cursor, select: Select<'_, T>) -> Result<Step<T>, AdminError> {
         let (leaders, started) = (self.leaders().await?, Instant::now());
         let count = leaders.partitions(self.topic).count();
         let ranges =
@@ -209,7 +205,7 @@ impl Scan<'_> {
 
 /// The timestamp of the first record in each range, or `None` if a range has only transaction markers. A partition that cannot be
 /// read is left out.
-pub(crate) async fn first_timestamps(
+pub async fn first_timestamps(
     client: &AdminClient,
     ranges: BTreeMap<Partition, Range<Offset>>,
 ) -> Result<BTreeMap<Partition, Option<Ms>>, AdminError> {

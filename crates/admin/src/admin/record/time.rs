@@ -4,7 +4,7 @@ use crate::admin::AdminError;
 use crate::types::{Ms, TimeSpec};
 
 /// Parses an ISO 8601 date or time (UTC unless it has an offset), milliseconds since 1970, or an age.
-pub(crate) fn parse_time(text: &str, now: Ms) -> Result<Ms, AdminError> {
+pub fn parse_time(text: &str, now: Ms) -> Result<Ms, AdminError> {
     parse(text, now).ok_or_else(|| {
         AdminError::Usage(format!(
             "Invalid time {text}: use 2026-01-31T08:00:00Z, milliseconds since 1970, or an age such as 15m"
@@ -13,7 +13,7 @@ pub(crate) fn parse_time(text: &str, now: Ms) -> Result<Ms, AdminError> {
 }
 
 /// Warns of a number that looks like a date, or like a timestamp in another unit than milliseconds.
-pub(crate) fn unit_warning(text: &str) -> Option<String> {
+pub fn unit_warning(text: &str) -> Option<String> {
     let number = text.parse::<u64>().ok().filter(|number| *number > 0)?;
     let digits = number.to_string();
     let advice = match (compact_date(&digits), digits.len()) {

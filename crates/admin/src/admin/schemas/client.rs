@@ -18,13 +18,13 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b
 
 /// What is set for a subject, a context or the whole registry.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Setting {
+pub enum Setting {
     Compatibility,
     Mode,
 }
 
 impl Setting {
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         if self == Setting::Mode { "mode" } else { "compatibility" }
     }
 
@@ -45,7 +45,7 @@ fn segment(subject: &str) -> Result<String, AdminError> {
 }
 
 /// Turns the error for a missing subject, version or schema into `None`.
-pub(crate) fn if_found<T>(result: Result<T, AdminError>) -> Result<Option<T>, AdminError> {
+pub fn if_found<T>(result: Result<T, AdminError>) -> Result<Option<T>, AdminError> {
     match result {
         Err(AdminError::Kafka(error)) if error.code == ErrorCode::ResourceNotFound => Ok(None),
         other => other.map(Some),
@@ -56,14 +56,14 @@ fn list<T>(json: &Value, item: fn(&Value) -> Option<T>) -> Result<Vec<T>, AdminE
     json.as_array().and_then(|items| items.iter().map(item).collect()).ok_or_else(malformed)
 }
 
-pub(crate) struct SchemaClient {
+pub struct SchemaClient {
     transport: Box<dyn Transport>,
     retry_time: Duration,
 }
 
 impl SchemaClient {
     /// Requests are repeated for `retry_time` while the registry is unavailable.
-    pub(crate) fn new(transport: Box<dyn Transport>, retry_time: Duration) -> SchemaClient {
+    pub fn new(transport: Box<dyn Transport>, retry_time: Duration) -> SchemaClient {
         SchemaClient { transport, retry_time }
     }
 
@@ -80,14 +80,14 @@ impl SchemaClient {
         }
     }
 
-    pub(crate) async fn subjects(&self, with_deleted: bool) -> Result<Vec<String>, AdminError> {
+    pub async fn subjects(&self, with_deleted: bool) -> Result<Vec<String>, AdminError> {
         let mut names =
             list(&self.call("GET", &format!("/subjects?deleted={with_deleted}"), "").await?, string)?;
         names.sort();
         Ok(names)
     }
 
-    pub(crate) async fn versions(&self, subject: &str, with_deleted: bool) -> Result<Vec<i32>, AdminError> {
+    pub async fn versions(&self, subject: &str, with_deleted: bool) -> Result<Vec<i32>, AdminError> {
         let path = format!("/subjects/{}/versions?deleted={with_deleted}", segment(subject)?);
         let mut versions = list(&self.call("GET", &path, "").await?, number)?;
         versions.sort_unstable();
@@ -95,11 +95,7 @@ impl SchemaClient {
     }
 
     /// A number also finds a version that is soft-deleted.
-    pub(crate) async fn version(
-        &self,
-        subject: &str,
-        version: Option<i32>,
-    ) -> Result<SchemaEntry, AdminError> {
+    pub async fn version(&self, subject: &str, version: Option<i32>) -> Result<SchemaEntry, AdminError> {
         let version = version
             .filter(|it| *it != -1)
             .map_or_else(|| "latest".to_owned(), |it| format!("{it}?deleted=true"));
@@ -109,11 +105,7 @@ impl SchemaClient {
     }
 
     /// Each context has its own ids. As for a deserializer, `likely_subject` selects the context; it may be empty.
-    pub(crate) async fn schema(
-        &self,
-        schema: SchemaRef,
-        likely_subject: &str,
-    ) -> Result<SchemaEntry, AdminError> {
+    pub async fn schema(&self, schema: SchemaRef, likely_subject: &str) -> Result<SchemaEntry, AdminError> {
         let query = |subject: &str| match subject {
             "" => String::new(),
             _ => format!("?subject={}", utf8_percent_encode(subject, RESERVED)),
@@ -136,7 +128,7 @@ impl SchemaClient {
     }
 
     /// Returns the id and, if the registry reports it, the version. The mode IMPORT takes both from `imported`.
-    pub(crate) async fn register(
+    pub async fn register(
         &self,
         subject: &str,
         document: &SchemaDocument,
@@ -157,7 +149,7 @@ impl SchemaClient {
     }
 
     /// Why `document` is incompatible with one version, or else with those that a registration checks. Empty if it is compatible.
-    pub(crate) async fn incompatibilities(
+    pub async fn incompatibilities(
         &self,
         subject: &str,
         document: &SchemaDocument,
@@ -174,7 +166,7 @@ impl SchemaClient {
     }
 
     /// Deletes one version, or else the subject. A permanent deletion must follow a soft one.
-    pub(crate) async fn delete(
+    pub async fn delete(
         &self,
         subject: &str,
         version: Option<i32>,
@@ -187,17 +179,13 @@ impl SchemaClient {
     }
 
     /// The value in effect, which a subject may inherit.
-    pub(crate) async fn setting(
-        &self,
-        setting: Setting,
-        subject: Option<&str>,
-    ) -> Result<String, AdminError> {
+    pub async fn setting(&self, setting: Setting, subject: Option<&str>) -> Result<String, AdminError> {
         let json = self.call("GET", &(setting.path(subject)? + "?defaultToGlobal=true"), "").await?;
         string(&json[if setting == Setting::Mode { "mode" } else { "compatibilityLevel" }])
             .ok_or_else(malformed)
     }
 
-    pub(crate) async fn set(
+    pub async fn set(
         &self,
         setting: Setting,
         subject: Option<&str>,
@@ -210,7 +198,7 @@ impl SchemaClient {
     }
 
     /// Removes the mode, or the whole configuration to which the compatibility level belongs.
-    pub(crate) async fn reset(&self, setting: Setting, subject: Option<&str>) -> Result<(), AdminError> {
+    pub async fn reset(&self, setting: Setting, subject: Option<&str>) -> Result<(), AdminError> {
         if_found(self.call("DELETE", &setting.path(subject)?, "").await).map(drop)
     }
 }

@@ -34,7 +34,7 @@ struct CacheEntry {
     loaded_at: Instant,
 }
 
-pub(crate) struct RecordDecoder {
+pub struct RecordDecoder {
     client: SchemaClient,
     parts: Vec<RecordPart>,
     context: String,
@@ -52,7 +52,7 @@ pub(super) fn header_name(part: RecordPart) -> &'static [u8] {
 
 impl RecordDecoder {
     /// A failure of the registry fails the reader, which then stays before the record. `context` may be empty.
-    pub(crate) fn for_command(client: SchemaClient, parts: &[RecordPart], context: &str) -> RecordDecoder {
+    pub fn for_command(client: SchemaClient, parts: &[RecordPart], context: &str) -> RecordDecoder {
         RecordDecoder {
             client,
             parts: parts.to_vec(),
@@ -65,7 +65,7 @@ impl RecordDecoder {
     }
 
     /// Once the registry has failed or used up its time, it gets no further request, and records stay undecoded.
-    pub(crate) fn for_page(client: SchemaClient, context: &str) -> RecordDecoder {
+    pub fn for_page(client: SchemaClient, context: &str) -> RecordDecoder {
         let decoder = RecordDecoder::for_command(client, &RecordPart::BOTH, context);
         RecordDecoder { wait_left: Cell::new(Some(PAGE_WAIT_MAX)), ..decoder }
     }

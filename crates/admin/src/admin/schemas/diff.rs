@@ -12,7 +12,7 @@ const CONTEXT_LINES: usize = 3;
 const SEARCH_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The lines of a unified diff without its file names, or none if the formats, the references and the texts are equal.
-pub(crate) fn unified(old: &SchemaDocument, new: &SchemaDocument) -> Vec<String> {
+pub fn unified(old: &SchemaDocument, new: &SchemaDocument) -> Vec<String> {
     let texts = [old, new].map(|document| {
         let mut lines = vec![document.indented().trim_end().to_owned()];
         lines.extend(document.references.iter().map(|it| format!("// reference {it}")));

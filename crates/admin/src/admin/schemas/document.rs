@@ -7,15 +7,15 @@ use crate::schema_format::limits::REFERENCES_MAX;
 use crate::schema_format::{SchemaType, json_text};
 
 #[derive(Clone)]
-pub(crate) struct SchemaReference {
-    pub(crate) name: String,
-    pub(crate) subject: String,
-    pub(crate) version: i32,
+pub struct SchemaReference {
+    pub name: String,
+    pub subject: String,
+    pub version: i32,
 }
 
 impl SchemaReference {
     /// A reference that names no context is in that of the subject that has it.
-    pub(crate) fn subject_from(&self, referrer: &str) -> String {
+    pub fn subject_from(&self, referrer: &str) -> String {
         subject::qualified(subject::context(referrer), &self.subject)
     }
 }
@@ -26,14 +26,14 @@ impl std::fmt::Display for SchemaReference {
     }
 }
 
-pub(crate) struct SchemaDocument {
-    pub(crate) schema_type: SchemaType,
-    pub(crate) text: String,
-    pub(crate) references: Vec<SchemaReference>,
+pub struct SchemaDocument {
+    pub schema_type: SchemaType,
+    pub text: String,
+    pub references: Vec<SchemaReference>,
 }
 
 impl SchemaDocument {
-    pub(crate) fn to_json(&self) -> Value {
+    pub fn to_json(&self) -> Value {
         let reference =
             |it: &SchemaReference| json!({"name": it.name, "subject": it.subject, "version": it.version});
         let references: Value = self.references.iter().map(reference).collect();
@@ -41,18 +41,18 @@ impl SchemaDocument {
     }
 
     /// The text for people. A registry stores Avro and JSON schemas on one line.
-    pub(crate) fn indented(&self) -> String {
+    pub fn indented(&self) -> String {
         json_text::pretty(&self.text)
     }
 }
 
 /// A registered schema. A response by id or GUID may lack the subject and the version.
-pub(crate) struct SchemaEntry {
-    pub(crate) subject: Option<String>,
-    pub(crate) version: Option<i32>,
-    pub(crate) id: Option<i32>,
-    pub(crate) guid: Option<String>,
-    pub(crate) document: SchemaDocument,
+pub struct SchemaEntry {
+    pub subject: Option<String>,
+    pub version: Option<i32>,
+    pub id: Option<i32>,
+    pub guid: Option<String>,
+    pub document: SchemaDocument,
 }
 
 impl SchemaEntry {
@@ -86,7 +86,7 @@ pub(super) fn number(json: &Value) -> Option<i32> {
 }
 
 /// The format of a schema's text, or why it is unclear. Almost any object is a valid JSON schema, so that is never the fallback.
-pub(crate) fn detect_type(text: &str) -> Result<SchemaType, String> {
+pub fn detect_type(text: &str) -> Result<SchemaType, String> {
     // JSON after a comment or in a Markdown fence must not get the errors of the Protobuf parser.
     let first_line =
         text.lines().map(str::trim).find(|it| !it.is_empty() && !it.starts_with(['/', '*', '#', '`']));

@@ -11,7 +11,7 @@ use crate::admin::record::conversion::{Encoder, RecordPart};
 use crate::schema_format::framing::{self, SchemaRef};
 use crate::schema_format::{Budget, Schema, SchemaType};
 
-pub(crate) struct RecordEncoder {
+pub struct RecordEncoder {
     part: RecordPart,
     id: SchemaRef,
     schema: Arc<dyn Schema>,
@@ -21,7 +21,7 @@ pub(crate) struct RecordEncoder {
 
 impl RecordEncoder {
     /// `selector` is an id or `SUBJECT[:VERSION]`, in `context`.
-    pub(crate) async fn new(
+    pub async fn new(
         client: &SchemaClient,
         part: RecordPart,
         context: &str,

@@ -25,7 +25,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
 /// The registry's properties without their prefix. The `ssl.*` keys of the Kafka connection are not among them.
-pub(crate) fn registry_settings(settings: &ClientSettings) -> ClientSettings {
+pub fn registry_settings(settings: &ClientSettings) -> ClientSettings {
     let mut registry = settings.clone();
     registry.props.retain(|key, _| {
         ["basic.auth.", "bearer.auth.", "default.api."].iter().any(|it| key.starts_with(it))
@@ -98,7 +98,7 @@ impl Endpoint {
     }
 }
 
-pub(crate) struct HttpTransport {
+pub struct HttpTransport {
     client: Arc<dyn HttpClient>,
     endpoints: Vec<Endpoint>,
     /// The index of the endpoint in use. It moves on after a failure.
@@ -107,7 +107,7 @@ pub(crate) struct HttpTransport {
 
 impl HttpTransport {
     /// `settings` come from [`registry_settings`]. It blocks to read certificates, and sends nothing.
-    pub(crate) fn new(env: &Env, settings: &ClientSettings) -> Result<HttpTransport, AdminError> {
+    pub fn new(env: &Env, settings: &ClientSettings) -> Result<HttpTransport, AdminError> {
         let mut endpoints = Vec::new();
         for url in settings.get("url").unwrap_or("").trim_end_matches(',').split(',') {
             endpoints.push(Endpoint::new(url, settings).map_err(AdminError::Usage)?);

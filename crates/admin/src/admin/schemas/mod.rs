@@ -4,17 +4,18 @@
 
 mod client;
 mod decoder;
-pub(crate) mod diff;
+pub mod diff;
 mod document;
 mod encoder;
-pub(crate) mod http;
+pub mod http;
 mod references;
 #[cfg(test)]
 mod schemas_test;
-pub(crate) mod subject;
+pub mod subject;
 mod transport;
 
-pub(crate) use client::{SchemaClient, Setting, if_found};
-pub(crate) use decoder::RecordDecoder;
-pub(crate) use document::{SchemaDocument, SchemaEntry, SchemaReference, detect_type};
-pub(crate) use encoder::RecordEncoder;
+pub use client::{SchemaClient, Setting, if_found};
+pub use decoder::RecordDecoder;
+pub(crate) use document::SchemaReference;
+pub use document::{SchemaDocument, SchemaEntry, detect_type};
+pub use encoder::RecordEncoder;

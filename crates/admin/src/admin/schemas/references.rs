@@ -27,7 +27,7 @@ struct Resolved<'a> {
 
 impl SchemaClient {
     /// Parses a schema of `subject` on the calling thread.
-    pub(crate) async fn parse(
+    pub async fn parse(
         &self,
         subject: &str,
         document: &SchemaDocument,
@@ -75,7 +75,7 @@ impl SchemaClient {
     }
 
     /// Parses references of the form `NAME=SUBJECT[:VERSION]`, and looks up the latest version where there is none.
-    pub(crate) async fn references(
+    pub async fn references(
         &self,
         referrer: &str,
         texts: &[String],

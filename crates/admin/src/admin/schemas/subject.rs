@@ -12,7 +12,7 @@ pub(super) fn context(subject: &str) -> &str {
 }
 
 /// Puts `subject` into `default_context`, unless it names a context itself.
-pub(crate) fn qualified(default_context: &str, subject: &str) -> String {
+pub fn qualified(default_context: &str, subject: &str) -> String {
     let name = default_context.trim_matches(':');
     match name.strip_prefix('.').unwrap_or(name) {
         name if name.is_empty() || !context(subject).is_empty() => subject.to_owned(),
@@ -21,7 +21,7 @@ pub(crate) fn qualified(default_context: &str, subject: &str) -> String {
 }
 
 /// The subject under the topic name strategy.
-pub(crate) fn of_topic(context: &str, topic: &str, part: RecordPart) -> String {
+pub fn of_topic(context: &str, topic: &str, part: RecordPart) -> String {
     qualified(context, &format!("{topic}-{}", part.name()))
 }
 

@@ -12,7 +12,7 @@ use crate::types::ErrorCode;
 pub(super) const RESPONSE_BYTES_MAX: usize = 32 << 20;
 const MESSAGE_BYTES_MAX: usize = 4000;
 
-pub(crate) trait Transport {
+pub trait Transport {
     /// Sends one request, and returns the JSON of a successful response. `path` includes the query.
     fn send<'a>(
         &'a self,

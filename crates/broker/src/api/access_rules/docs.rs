@@ -45,7 +45,7 @@ fn rows(rule: &AccessRule) -> Vec<String> {
 #[test]
 fn the_acl_page_lists_the_enforced_rules() {
     // Cargo runs tests in the root of the package.
-    let path = "docs/reference/acls.md";
+    let path = "../../docs/reference/acls.md";
     let page = std::fs::read_to_string(path).unwrap();
     let (before, rest) = page.split_once(BEGIN).unwrap();
     let (found, after) = rest.split_once(END).unwrap();

@@ -24,11 +24,11 @@ const LIFETIME_MIN: Duration = Duration::from_secs(60);
 type SeriesKey = (Arc<str>, Arc<str>);
 
 /// The series of one client, for a scrape.
-pub(crate) struct PushedSeries {
-    pub(crate) instance_id: Uuid,
-    pub(crate) client_id: Arc<str>,
-    pub(crate) gauges: Vec<(SeriesKey, f64)>,
-    pub(crate) counters: Vec<(SeriesKey, f64)>,
+pub struct PushedSeries {
+    pub instance_id: Uuid,
+    pub client_id: Arc<str>,
+    pub gauges: Vec<(SeriesKey, f64)>,
+    pub counters: Vec<(SeriesKey, f64)>,
 }
 
 /// What the checks of a push need to know about it.
@@ -125,13 +125,13 @@ impl State {
 }
 
 /// The receiver of KIP-714 on one broker.
-pub(crate) struct ClientMetrics {
+pub struct ClientMetrics {
     state: Mutex<State>,
     rng: Mutex<Rng>,
     /// Held while a push is decoded, which bounds the memory and the CPU time of all pushes together.
     pub(super) decoding: tokio::sync::Mutex<()>,
     /// Data points that exceeded a limit.
-    pub(crate) dropped_points: Counter,
+    pub dropped_points: Counter,
 }
 
 impl ClientMetrics {
@@ -210,7 +210,7 @@ impl ClientMetrics {
     }
 
     /// Returns the number of instances, and the series of those that have any.
-    pub(crate) fn snapshot(&self) -> (usize, Vec<PushedSeries>) {
+    pub fn snapshot(&self) -> (usize, Vec<PushedSeries>) {
         let mut state = self.state.lock();
         state.evict(INSTANCES_MAX);
         let pushed =

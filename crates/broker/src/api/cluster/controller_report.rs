@@ -17,7 +17,7 @@ enum KnownMetadata {
 }
 
 /// Probes the controllers that `problem` concerns. Takes at most 2 s.
-pub(crate) async fn check(broker: &Broker, problem: &QuorumProblem) -> Conditions {
+pub async fn check(broker: &Broker, problem: &QuorumProblem) -> Conditions {
     let (config, mut conditions) = (&broker.config, Conditions::default());
     let Some(listener) = config.controller_listener_names.first().filter(|_| broker.controller.has_remote())
     else {

@@ -35,18 +35,18 @@ pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeRepo
     report
 }
 
-pub(crate) fn has_controller(broker: &Broker) -> bool {
+pub fn has_controller(broker: &Broker) -> bool {
     let has_heartbeats = broker.config.is_controller || broker.replicas.lease().check().is_ok();
     // A hung disk can cost a broker its lease while the controller is healthy.
     broker.quorum.status().leader.is_some() && (has_heartbeats || broker.replicas.has_hung_disk())
 }
 
 /// Takes at most 4 s.
-pub(crate) async fn conditions(broker: &Broker, security: &NodeSecurity) -> Conditions {
+pub async fn conditions(broker: &Broker, security: &NodeSecurity) -> Conditions {
     let ((mut conditions, mut idle), mirrors) =
         join(broker.replicas.check_conditions(broker.image()), mirror_report(broker)).await;
     match mirrors {
-        Some(report) => conditions.add_mirrors(report, broker.clock.now()),
+        Some(report) => crate::admin::health::add_mirrors(&mut conditions, report, broker.clock.now()),
         None => conditions.add(Code::Incomplete, "the check of its mirrored partitions timed out"),
     }
     #[cfg(feature = "schema-registry")]
@@ -76,7 +76,7 @@ pub(crate) async fn conditions(broker: &Broker, security: &NodeSecurity) -> Cond
 }
 
 /// Returns `None` if a disk hangs.
-pub(crate) async fn mirror_report(broker: &Broker) -> Option<BrokerMirrorReport> {
+pub async fn mirror_report(broker: &Broker) -> Option<BrokerMirrorReport> {
     match broker.mirroring() {
         Some(mirroring) => mirroring.report_in_time().await,
         None => Some(BrokerMirrorReport::default()),
@@ -84,7 +84,7 @@ pub(crate) async fn mirror_report(broker: &Broker) -> Option<BrokerMirrorReport>
 }
 
 /// Returns `None` if the node stops.
-pub(crate) async fn metadata_problems(broker: &Broker) -> Option<MetadataProblems> {
+pub async fn metadata_problems(broker: &Broker) -> Option<MetadataProblems> {
     let (image, layers) = (broker.image(), broker.layers.load_full());
     broker.tasks.run_blocking(move || scan_metadata(&image, &layers)).await
 }

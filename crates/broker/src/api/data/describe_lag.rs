@@ -28,7 +28,7 @@ impl Api for DescribeLag {
 }
 
 /// Sends `request` to `leader`, which may be this broker. The result is empty if the leader does not respond.
-pub(crate) async fn ask_leader_for_lag(
+pub async fn ask_leader_for_lag(
     broker: &Broker,
     leader: NodeId,
     request: &DescribeLagRequest,

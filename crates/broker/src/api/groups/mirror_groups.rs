@@ -14,7 +14,8 @@ use crate::schema::messages::mirror::{MirrorGroupsRequest, MirrorResponse};
 use crate::types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
 /// Key 10043.
-pub(crate) struct MirrorGroups;
+#[doc(hidden)]
+pub struct MirrorGroups;
 
 impl Api for MirrorGroups {
     type Request = MirrorGroupsRequest;

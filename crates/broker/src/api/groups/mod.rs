@@ -14,7 +14,7 @@ mod heartbeat;
 mod join_group;
 mod leave_group;
 mod list_groups;
-pub(crate) mod mirror_groups;
+pub mod mirror_groups;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;

@@ -47,12 +47,12 @@ fn switch(cx: &RequestContext, request: &ActAsUserRequest) -> Result<(), ErrorCo
 }
 
 /// True if the node has an authorizer, or a broker listener that requires authentication.
-pub(crate) fn is_secured(config: &BrokerConfig, security: &NodeSecurity) -> bool {
+pub fn is_secured(config: &BrokerConfig, security: &NodeSecurity) -> bool {
     let mut listeners =
         config.broker_listeners.iter().filter_map(|it| security.listeners.get(it.listener.as_str()));
     security.authorizer.is_some() || listeners.any(requires_authentication)
 }
 
-pub(crate) fn requires_authentication(listener: &ListenerSecurity) -> bool {
+pub fn requires_authentication(listener: &ListenerSecurity) -> bool {
     listener.sasl.is_some() || listener.tls.as_ref().is_some_and(|tls| tls.requires_certificate())
 }

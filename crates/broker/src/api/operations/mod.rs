@@ -1,6 +1,6 @@
 //! The private RPCs behind the console, `ottla explain`, and the commands that go beyond Kafka.
 
-pub(crate) mod act_as_user;
+pub mod act_as_user;
 pub(super) mod alter_mirror;
 pub(super) mod check_mirror_source;
 pub(super) mod consumer_start;

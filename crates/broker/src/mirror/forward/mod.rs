@@ -42,7 +42,7 @@ fn key_of(partition: &Partition) -> PartitionKey {
     (partition.topic_id(), partition.index())
 }
 
-pub(crate) struct Forwarder {
+pub struct Forwarder {
     context: Arc<MirrorContext>,
     memory: Mutex<BTreeMap<String, Arc<Semaphore>>>,
     queues: RwLock<FastMap<PartitionKey, QueueHandle>>,
@@ -99,7 +99,7 @@ impl Forwarder {
     }
 
     /// True if no batch of the partition is in flight to the source. Once the partition has left `Forwarding`, that stays so.
-    pub(crate) fn is_idle(&self, topic: TopicId, partition: PartitionIndex) -> bool {
+    pub fn is_idle(&self, topic: TopicId, partition: PartitionIndex) -> bool {
         self.queues
             .read()
             .get(&(topic, partition))
@@ -107,24 +107,19 @@ impl Forwarder {
     }
 
     /// True if this broker has recently sent the batch to the source.
-    pub(crate) fn was_forwarded(
-        &self,
-        topic: TopicId,
-        partition: PartitionIndex,
-        header: BatchHeader<'_>,
-    ) -> bool {
+    pub fn was_forwarded(&self, topic: TopicId, partition: PartitionIndex, header: BatchHeader<'_>) -> bool {
         self.recent.lock().contains((topic, partition), header)
     }
 
     /// True if the partition is mirrored, or still has held batches that a direct append would overtake.
     #[inline]
-    pub(crate) fn handles(&self, partition: &Partition) -> bool {
+    pub fn handles(&self, partition: &Partition) -> bool {
         partition.mirrored().is_some()
             || (self.has_queues.load(Ordering::SeqCst) && self.queues.read().contains_key(&key_of(partition)))
     }
 
     /// Fails if the batch can be neither forwarded nor held.
-    pub(crate) fn admit(&self, partition: &Partition, records: &[u8]) -> Result<(), AppendError> {
+    pub fn admit(&self, partition: &Partition, records: &[u8]) -> Result<(), AppendError> {
         if !partition.is_leader() {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
@@ -169,7 +164,7 @@ impl Forwarder {
 
     /// The budget for [`ProducedBatch::memory_bytes`]. Each mirror has its own, so that a dead source cannot block the others.
     /// Stopped topics share one.
-    pub(crate) fn memory(&self, partition: &Partition) -> Arc<Semaphore> {
+    pub fn memory(&self, partition: &Partition) -> Arc<Semaphore> {
         let topic = partition.mirrored();
         let mirror = topic.as_ref().map_or("", |it| it.mirror.as_str());
         let mut budgets = self.memory.lock();

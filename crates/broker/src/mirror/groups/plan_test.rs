@@ -1,7 +1,7 @@
 use super::*;
 use crate::coordinator::group::mirror::Accuracy::{Clamped, Exact, Provisional};
 use crate::coordinator::group::mirror::MirrorPhase::{Following, Moved, Released};
-use crate::coordinator::group::mirror::tests::{OTHER_TOPIC, TOPIC, image, state};
+use crate::coordinator::group::mirror::fixture::{OTHER_TOPIC, TOPIC, image, state};
 use crate::schema::mirror::TopicState::{Forwarding, Mirroring, Paused, Sealing};
 
 fn offsets(offset: Offset, epoch: i32) -> ByPartition<Position> {

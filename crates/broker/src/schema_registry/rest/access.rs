@@ -15,14 +15,14 @@ pub(super) const GLOBAL_SCOPE: &str = "";
 const DENIED: i32 = 40301;
 
 /// An authenticated client.
-pub(crate) struct Caller {
-    pub(crate) security: Arc<NodeSecurity>,
-    pub(crate) principal: Principal,
-    pub(crate) address: IpAddr,
+pub struct Caller {
+    pub security: Arc<NodeSecurity>,
+    pub principal: Principal,
+    pub address: IpAddr,
     /// -1 for HTTP.
-    pub(crate) api_key: i16,
-    pub(crate) listener: Arc<str>,
-    pub(crate) client_id: Arc<str>,
+    pub api_key: i16,
+    pub listener: Arc<str>,
+    pub client_id: Arc<str>,
 }
 
 /// A missing right. It is logged only when it becomes the response, because a newer state may allow the request.

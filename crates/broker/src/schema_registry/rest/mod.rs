@@ -16,10 +16,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-pub(crate) use self::access::Caller;
+pub use self::access::Caller;
 use self::request::RestRequest;
-pub(crate) use self::request::{BODY_BYTES_MAX, body_too_large};
-pub(crate) use self::response::RestResponse;
+pub use self::request::{BODY_BYTES_MAX, body_too_large};
+pub use self::response::RestResponse;
 use self::response::{HandlerResult, Outcome, RestError};
 use self::routes::{Consistency, Cost};
 use super::SchemaRegistry;
@@ -32,7 +32,7 @@ struct RestCall {
     request: RestRequest,
 }
 
-pub(crate) async fn handle(
+pub async fn handle(
     registry: &Arc<SchemaRegistry>,
     caller: Caller,
     method: &str,

@@ -10,13 +10,13 @@ use crate::schema_registry::state::{DEFAULT_CONTEXT, Deleted, RegistryError, qua
 use crate::telemetry::text::{escaped, shortened};
 
 /// Enough for the largest schema with JSON's escapes.
-pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
+pub const BODY_BYTES_MAX: usize = 4 << 20;
 /// The path with its query.
 const TARGET_BYTES_MAX: usize = 16 << 10;
 const PARAMETERS_MAX: usize = 128;
 const ALL_CONTEXTS: &str = ":*:";
 
-pub(crate) fn body_too_large(bytes_max: usize) -> RegistryError {
+pub fn body_too_large(bytes_max: usize) -> RegistryError {
     RegistryError::new(
         RegistryError::TOO_LARGE,
         format!("The request body exceeds the limit of {bytes_max} bytes"),

@@ -11,9 +11,9 @@ use crate::schema_registry::state::{
 
 const LIST_BYTES_MAX: usize = 32 << 20;
 
-pub(crate) struct RestResponse {
-    pub(crate) status: u16,
-    pub(crate) body: Vec<u8>,
+pub struct RestResponse {
+    pub status: u16,
+    pub body: Vec<u8>,
 }
 
 impl RestResponse {

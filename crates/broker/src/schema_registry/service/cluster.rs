@@ -23,15 +23,15 @@ pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// How long a forwarded write waits for a replaced leader, which still reports the outcome after a graceful handover.
 const HANDOVER_WAIT: Duration = Duration::from_secs(1);
 
-pub(crate) struct RegistryCluster {
-    pub(crate) config: Arc<BrokerConfig>,
+pub struct RegistryCluster {
+    pub config: Arc<BrokerConfig>,
     /// True if `schema.registry.listener` is set.
-    pub(crate) accepts_writes: bool,
-    pub(crate) metadata: Publisher,
-    pub(crate) controller: ActiveController,
-    pub(crate) brokers: ToBrokers,
-    pub(crate) replicas: Arc<ReplicaManager>,
-    pub(crate) groups: Arc<Coordinator<GroupShard>>,
+    pub accepts_writes: bool,
+    pub metadata: Publisher,
+    pub controller: ActiveController,
+    pub brokers: ToBrokers,
+    pub replicas: Arc<ReplicaManager>,
+    pub groups: Arc<Coordinator<GroupShard>>,
 }
 
 /// One leadership of `_schemas-0`. `node` is negative while the partition is offline.

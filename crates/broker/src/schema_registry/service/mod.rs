@@ -24,10 +24,10 @@ use arc_swap::{ArcSwapOption, Guard};
 
 pub(crate) use self::cache::SchemaCache;
 use self::catch_up::ReaderHandle;
-pub(crate) use self::cluster::RegistryCluster;
+pub use self::cluster::RegistryCluster;
 use self::compute::ComputeQueue;
 use self::submit::Submissions;
-pub(crate) use self::topic::SCHEMAS_TOPIC;
+pub use self::topic::SCHEMAS_TOPIC;
 use self::writer::Writer;
 use super::state::{RegistryError, RegistryState};
 use super::validation::ValidationState;
@@ -37,7 +37,7 @@ use crate::types::{ErrorCode, Offset};
 
 const CACHE_BYTES_MAX: usize = 64 << 20;
 
-pub(crate) struct SchemaRegistry {
+pub struct SchemaRegistry {
     pub(crate) env: Env,
     pub(crate) validation: ValidationState,
     this: Weak<SchemaRegistry>,
@@ -53,22 +53,22 @@ pub(crate) struct SchemaRegistry {
 }
 
 /// The source of the registry's metrics and health.
-pub(crate) struct RegistryStatus {
-    pub(crate) is_started: bool,
-    pub(crate) is_leader: bool,
-    pub(crate) next_offset: Offset,
+pub struct RegistryStatus {
+    pub is_started: bool,
+    pub is_leader: bool,
+    pub next_offset: Offset,
     /// Why the reader fails, once that has lasted longer than a failover.
-    pub(crate) error: Option<String>,
+    pub error: Option<String>,
     /// Commands that clients sent to this broker, and that succeeded.
-    pub(crate) writes: u64,
+    pub writes: u64,
     /// Commands that failed with a server error.
-    pub(crate) failed_writes: u64,
-    pub(crate) reloads: u64,
-    pub(crate) cache_bytes: usize,
+    pub failed_writes: u64,
+    pub reloads: u64,
+    pub cache_bytes: usize,
 }
 
 impl SchemaRegistry {
-    pub(crate) fn new(env: &Env, cluster: RegistryCluster) -> Arc<SchemaRegistry> {
+    pub fn new(env: &Env, cluster: RegistryCluster) -> Arc<SchemaRegistry> {
         let workers = tokio::runtime::Handle::current().metrics().num_workers();
         Arc::new_cyclic(|this| SchemaRegistry {
             env: env.clone(),
@@ -87,7 +87,7 @@ impl SchemaRegistry {
     }
 
     /// The newest state on this broker, which may be behind the leader's. It takes no lock, and is `None` until the log is loaded.
-    pub(crate) fn snapshot(&self) -> Option<Arc<RegistryState>> {
+    pub fn snapshot(&self) -> Option<Arc<RegistryState>> {
         self.state.load_full()
     }
 
@@ -124,7 +124,7 @@ impl SchemaRegistry {
         self.produce_queue.run(job).await
     }
 
-    pub(crate) fn status(&self) -> RegistryStatus {
+    pub fn status(&self) -> RegistryStatus {
         let progress = self.reader.progress.borrow();
         RegistryStatus {
             is_started: self.reader.is_started(),

@@ -6,9 +6,9 @@ use crate::schema_format::SchemaError;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct RegistryError {
+pub struct RegistryError {
     /// The first three digits are the HTTP status.
-    pub(crate) code: i32,
+    pub code: i32,
     pub(crate) message: String,
 }
 
@@ -32,11 +32,11 @@ impl RegistryError {
     pub(crate) const INVALID_SUBJECT: i32 = 42208;
     pub(crate) const TOO_LARGE: i32 = 42209;
     pub(crate) const STORE: i32 = 50001;
-    pub(crate) const TIMEOUT: i32 = 50002;
+    pub const TIMEOUT: i32 = 50002;
     pub(crate) const FORWARDING: i32 = 50003;
     pub(crate) const NO_LEADER: i32 = 50004;
 
-    pub(crate) fn new(code: i32, message: impl Into<String>) -> RegistryError {
+    pub fn new(code: i32, message: impl Into<String>) -> RegistryError {
         RegistryError { code, message: message.into() }
     }
 

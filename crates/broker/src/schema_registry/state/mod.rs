@@ -33,7 +33,7 @@ pub(crate) use candidate::lookup;
 pub(crate) use command::*;
 pub(crate) use compatibility::test_compatibility;
 pub(crate) use decide::decide;
-pub(crate) use error::RegistryError;
+pub use error::RegistryError;
 pub(crate) use query::Deleted;
 pub(crate) use references::SchemaParser;
 pub(crate) use register::find_registered;

@@ -29,16 +29,16 @@ impl Deleted {
 }
 
 impl RegistryState {
-    pub(crate) fn subject_count(&self) -> usize {
+    pub fn subject_count(&self) -> usize {
         self.subjects.len()
     }
 
-    pub(crate) fn version_count(&self) -> usize {
+    pub fn version_count(&self) -> usize {
         self.version_count
     }
 
     /// An estimate of the state's memory, which writes may not raise above the limit.
-    pub(crate) fn stored_bytes(&self) -> usize {
+    pub fn stored_bytes(&self) -> usize {
         self.stored_bytes
     }
 

@@ -33,7 +33,7 @@ pub(super) type VersionIndex<T> = OrdMap<(T, Arc<str>, i32), Arc<SchemaVersion>>
 
 /// A clone takes constant time and shares its memory.
 #[derive(Clone, Default)]
-pub(crate) struct RegistryState {
+pub struct RegistryState {
     /// One record for each encoding of the key, in log order.
     pub(super) records: OrdMap<Key, Vec<StoredRecord>>,
     pub(super) stored_bytes: usize,

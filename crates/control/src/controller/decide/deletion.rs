@@ -25,13 +25,13 @@ const EXPIRED_TOPICS_MAX: usize = 1000;
 
 /// Names a deleted topic. Requests are authorized by name, so `id` only chooses among the topics of that name.
 #[derive(Clone, Debug)]
-pub(crate) struct DeletedTopicRef {
-    pub(crate) name: String,
-    pub(crate) id: Option<TopicId>,
+pub struct DeletedTopicRef {
+    pub name: String,
+    pub id: Option<TopicId>,
 }
 
 impl DeletedTopicRef {
-    pub(crate) fn find(&self, image: &MetadataImage) -> Result<DeletedTopic, ApiError> {
+    pub fn find(&self, image: &MetadataImage) -> Result<DeletedTopic, ApiError> {
         let is_wanted = |it: &DeletedTopic| *it.name == *self.name && self.id.is_none_or(|id| id == it.id);
         let mut found: Vec<DeletedTopic> = image.deleted_topics().filter(is_wanted).collect();
         let (count, name) = (found.len(), excerpt(&self.name));
@@ -159,7 +159,7 @@ pub(super) fn check_settings(facts: &Facts<'_>, current: &Props, values: &Props)
 }
 
 /// Ends the grace period of a topic early.
-pub(crate) fn purge(
+pub fn purge(
     facts: &Facts<'_>,
     wanted: &DeletedTopicRef,
 ) -> Result<(Vec<MetadataRecord>, DeletedTopic), ApiError> {

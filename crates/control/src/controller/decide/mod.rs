@@ -3,21 +3,21 @@
 //! Nothing here changes anything: the records do, when they are applied, here and everywhere alike. Words and codes
 //! of errors are Kafka's, since clients and scripts read them.
 
-pub(crate) mod access;
+pub mod access;
 pub mod brokers;
 pub mod change;
 pub mod configs;
-pub(crate) mod deletion;
+pub mod deletion;
 pub mod directories;
 pub mod elections;
 pub mod elr;
 pub mod features;
 mod internal_topics;
-pub(crate) mod mirrors;
+pub mod mirrors;
 pub mod partitions;
 pub mod producer_ids;
 pub mod reassign;
-pub(crate) mod restore;
+pub mod restore;
 pub mod topics;
 
 use uuid::Uuid;

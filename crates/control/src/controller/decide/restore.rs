@@ -20,22 +20,22 @@ use super::{Facts, configs, mirrors, topics};
 
 /// What to restore, and what to change about it.
 #[derive(Clone, Debug)]
-pub(crate) struct Restore {
-    pub(crate) topic: DeletedTopicRef,
-    pub(crate) new_name: Option<String>,
+pub struct Restore {
+    pub topic: DeletedTopicRef,
+    pub new_name: Option<String>,
     /// Replaces the topic's `retention.ms`.
-    pub(crate) retention_ms: Option<Ms>,
+    pub retention_ms: Option<Ms>,
 }
 
 /// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Restored {
-    pub(crate) deleted: DeletedTopic,
+pub struct Restored {
+    pub deleted: DeletedTopic,
     /// The age at which the restored topic's records are deleted; -1 if they never are.
-    pub(crate) retention_ms: Ms,
+    pub retention_ms: Ms,
 }
 
-pub(crate) fn restore(
+pub fn restore(
     facts: &Facts<'_>,
     wanted: &Restore,
     now: Ms,

@@ -30,13 +30,13 @@ const PRINCIPAL_BYTES_MAX: usize = 64 << 10;
 const PRINCIPAL_VERSION: i16 = 0;
 
 /// A client's request as a broker forwards it.
-pub(crate) struct ClientRequest<'a> {
+pub struct ClientRequest<'a> {
     /// The header and the body.
-    pub(crate) data: Bytes,
+    pub data: Bytes,
     /// In the `Type:name` form.
-    pub(crate) principal: &'a str,
-    pub(crate) is_token_authenticated: bool,
-    pub(crate) address: IpAddr,
+    pub principal: &'a str,
+    pub is_token_authenticated: bool,
+    pub address: IpAddr,
 }
 
 impl ClientRequest<'_> {
@@ -51,13 +51,13 @@ impl ClientRequest<'_> {
 }
 
 /// The time within which the broker needs the response, if it sent one.
-pub(crate) fn timeout_of(envelope: &EnvelopeRequest) -> Option<Duration> {
+pub fn timeout_of(envelope: &EnvelopeRequest) -> Option<Duration> {
     let bytes = envelope.unknown_tagged_fields.get(&TAG_TIMEOUT)?;
     u64::try_from(i32::from_be_bytes(*bytes.first_chunk()?)).ok().map(Duration::from_millis)
 }
 
 /// The offset of the controller's image when it responded.
-pub(crate) fn offset_of(envelope: &EnvelopeResponse) -> Option<Offset> {
+pub fn offset_of(envelope: &EnvelopeResponse) -> Option<Offset> {
     let bytes = envelope.unknown_tagged_fields.get(&TAG_OFFSET)?;
     Some(i64::from_be_bytes(*bytes.first_chunk()?))
 }
@@ -126,7 +126,7 @@ pub fn principal_from_wire(bytes: Bytes) -> Option<Arc<str>> {
 }
 
 /// The principal in an Envelope, and whether it authenticated with a delegation token.
-pub(crate) fn decode_principal(mut bytes: Bytes) -> Option<(Arc<str>, bool)> {
+pub fn decode_principal(mut bytes: Bytes) -> Option<(Arc<str>, bool)> {
     if bytes.len() > PRINCIPAL_BYTES_MAX || bytes.try_get_i16().ok()? != PRINCIPAL_VERSION {
         return None;
     }

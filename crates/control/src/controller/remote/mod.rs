@@ -20,6 +20,7 @@ use super::active::Asker;
 use super::command::{ApiError, Command, Reply};
 use super::service::ControllerError;
 use crate::client::{CallError, Terms, ToController};
+use crate::env::net::BoxFuture;
 use crate::schema::api::{EnvelopeRequest, EnvelopeResponse};
 use crate::schema::text;
 use crate::types::{ErrorCode, Offset};
@@ -38,7 +39,19 @@ const ADMIN_LANES: [&str; 4] = ["admin-0", "admin-1", "admin-2", "admin-3"];
 const ADMIN_ANSWER_MAX: Duration = Duration::from_secs(10);
 
 /// Has the active controller carry out a command. The offset is where its metadata log was afterwards, for admin commands.
-pub(super) async fn submit(
+///
+/// The box keeps the codecs of all commands in this crate. A future is otherwise compiled again in each crate that polls it.
+#[inline(never)]
+pub(super) fn submit<'a>(
+    to: &'a ToController,
+    asker: Option<&'a Asker>,
+    command: &'a Command,
+    deadline: Instant,
+) -> BoxFuture<'a, Result<(Reply, Option<Offset>), ControllerError>> {
+    Box::pin(send_command(to, asker, command, deadline))
+}
+
+async fn send_command(
     to: &ToController,
     asker: Option<&Asker>,
     command: &Command,

@@ -11,15 +11,15 @@
 //! `control` pauses, resumes and seeks running groups, and `activity` keeps their recent rebalances. `mirror` holds groups that
 //! follow another cluster.
 
-pub(crate) mod activity;
+pub mod activity;
 pub mod assign;
 pub mod classic;
 pub mod command;
 pub mod config;
 pub mod consumer;
-pub(crate) mod control;
+pub mod control;
 pub mod describe;
-pub(crate) mod mirror;
+pub mod mirror;
 pub mod modern;
 pub mod offsets;
 pub mod pending;
@@ -28,7 +28,7 @@ pub mod shard;
 pub mod share;
 pub mod state;
 pub mod streams;
-pub(crate) mod summary;
+pub mod summary;
 mod timers;
 
 pub use command::{Command, Reply};

@@ -167,12 +167,14 @@ impl Soft {
     }
 
     /// Names the client that sent the next command.
-    pub(crate) fn set_sender(&mut self, sender: consumer::access::TopicAccess) {
+    #[doc(hidden)]
+    pub fn set_sender(&mut self, sender: consumer::access::TopicAccess) {
         self.consumers.subscribers.set_sender(sender);
     }
 
     /// Passes the reason that the client gave for the next command, a JoinGroup or LeaveGroup (KIP-800).
-    pub(crate) fn set_reason(&mut self, reason: Arc<str>) {
+    #[doc(hidden)]
+    pub fn set_reason(&mut self, reason: Arc<str>) {
         self.activity.request_reason = Some(reason);
     }
 

@@ -7,10 +7,10 @@ use super::shard::{Soft, handle_list};
 use super::state::{Group, GroupId, Hard};
 use crate::types::{Offset, PartitionIndex, TopicName};
 
-pub(crate) struct GroupSummary {
-    pub(crate) group: ListedGroup,
-    pub(crate) members: usize,
-    pub(crate) offsets: Vec<(TopicName, Vec<(PartitionIndex, Offset)>)>,
+pub struct GroupSummary {
+    pub group: ListedGroup,
+    pub members: usize,
+    pub offsets: Vec<(TopicName, Vec<(PartitionIndex, Offset)>)>,
 }
 
 pub(super) fn member_count(hard: &Hard, soft: &Soft, id: &GroupId) -> usize {
@@ -22,7 +22,7 @@ pub(super) fn member_count(hard: &Hard, soft: &Soft, id: &GroupId) -> usize {
     }
 }
 
-pub(crate) fn summarize(hard: &Hard, soft: &Soft) -> Vec<GroupSummary> {
+pub fn summarize(hard: &Hard, soft: &Soft) -> Vec<GroupSummary> {
     let summary = |group: ListedGroup| {
         let members = member_count(hard, soft, &group.id);
         let topics = hard.offsets.of(&group.id).into_iter().flatten();
@@ -38,14 +38,14 @@ pub(crate) fn summarize(hard: &Hard, soft: &Soft) -> Vec<GroupSummary> {
 }
 
 /// A group as the console lists it.
-pub(crate) struct GroupOverview {
-    pub(crate) summary: GroupSummary,
-    pub(crate) subscribed: BTreeSet<TopicName>,
-    pub(crate) is_paused: bool,
+pub struct GroupOverview {
+    pub summary: GroupSummary,
+    pub subscribed: BTreeSet<TopicName>,
+    pub is_paused: bool,
 }
 
 /// [`summarize`], with the topics that each group's members subscribe to. Classic and streams groups are only asked about `topic`.
-pub(crate) fn overview(hard: &Hard, soft: &Soft, topic: Option<&TopicName>) -> Vec<GroupOverview> {
+pub fn overview(hard: &Hard, soft: &Soft, topic: Option<&TopicName>) -> Vec<GroupOverview> {
     let overview = |summary: GroupSummary| {
         let id = &summary.group.id;
         let classic_reads = |topic: &&TopicName| {

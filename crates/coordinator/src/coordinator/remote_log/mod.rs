@@ -9,7 +9,7 @@ mod record;
 mod shard;
 mod state;
 
-pub(crate) use shard::{Command, RemoteLogShard};
+pub use shard::{Command, RemoteLogShard};
 
 #[cfg(test)]
 #[path = "remote_log_test.rs"]

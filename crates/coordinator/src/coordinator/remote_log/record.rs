@@ -12,7 +12,7 @@ use crate::schema::remote_log::{
 const FRAME_VERSION: u8 = 1;
 
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) enum Record {
+pub enum Record {
     Segment(RemoteLogSegmentMetadataRecord),
     Update(RemoteLogSegmentMetadataUpdateRecord),
     PartitionDelete(RemotePartitionDeleteMetadataRecord),

@@ -21,7 +21,7 @@ pub(super) enum PartitionDeletion {
 }
 
 #[expect(clippy::large_enum_variant, reason = "nearly every command is a request")]
-pub(crate) enum Command {
+pub enum Command {
     Request(RemoteLogRequest),
     /// Rejects further uploads of the partition.
     StartDeletion(Arc<PartitionKey>),
@@ -30,7 +30,8 @@ pub(crate) enum Command {
 }
 
 /// Its configuration is the id of this broker.
-pub(crate) struct RemoteLogShard;
+#[doc(hidden)]
+pub struct RemoteLogShard;
 
 impl Shard for RemoteLogShard {
     type Record = Record;

@@ -19,7 +19,7 @@ const PAGE_SEGMENTS: usize = 2000;
 const DELETED_EPOCHS_KEPT: usize = 16;
 
 #[derive(Default)]
-pub(crate) struct State {
+pub struct State {
     partitions: BTreeMap<Arc<PartitionKey>, RemotePartition>,
 }
 
@@ -41,12 +41,12 @@ impl State {
         self.partitions.get(key)
     }
 
-    pub(crate) fn partitions(&self) -> Vec<Arc<PartitionKey>> {
+    pub fn partitions(&self) -> Vec<Arc<PartitionKey>> {
         self.partitions.keys().cloned().collect()
     }
 
     /// Whether the deletion of the partition's topic is recorded.
-    pub(crate) fn is_being_deleted(&self, key: &PartitionKey) -> bool {
+    pub fn is_being_deleted(&self, key: &PartitionKey) -> bool {
         self.partition(key).is_some_and(|partition| partition.is_being_deleted)
     }
 

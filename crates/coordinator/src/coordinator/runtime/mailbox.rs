@@ -187,7 +187,8 @@ impl<S: Shard> Coordinator<S> {
     }
 
     /// Like [`Coordinator::request`], but the shard's task calls `prepare` immediately before it decides the command.
-    pub(crate) async fn request_prepared(
+    #[doc(hidden)]
+    pub async fn request_prepared(
         &self,
         partition: PartitionIndex,
         command: S::Command,
@@ -199,7 +200,8 @@ impl<S: Shard> Coordinator<S> {
     }
 
     /// Calls `read` with the state of a shard. Returns `None` unless the shard is loaded here.
-    pub(crate) async fn inspect<R: Send + 'static>(
+    #[doc(hidden)]
+    pub async fn inspect<R: Send + 'static>(
         &self,
         partition: PartitionIndex,
         read: impl FnOnce(&S::Hard, &S::Soft) -> R + Send + 'static,
@@ -212,7 +214,8 @@ impl<S: Shard> Coordinator<S> {
 
     /// Like [`Coordinator::request`], for the commands of private RPCs, which must not become part of the public [`Shard::Command`].
     /// The result of `decide` is returned once its records and all earlier ones are replicated.
-    pub(crate) async fn call<R: Send + 'static>(
+    #[doc(hidden)]
+    pub async fn call<R: Send + 'static>(
         &self,
         partition: PartitionIndex,
         decide: impl FnOnce(&S::Hard, &mut S::Soft, &mut Cx<'_, S::Config>, &mut Output<S>) -> R + Send + 'static,

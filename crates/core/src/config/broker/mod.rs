@@ -12,7 +12,7 @@ mod quorum;
 mod replication;
 mod schema_registry;
 mod security;
-pub(crate) mod security_check;
+pub mod security_check;
 mod security_usage;
 mod share;
 mod tiered;

@@ -64,7 +64,7 @@ const HARMLESS_IF_MISSING: &[&str] = &[
 ];
 
 /// Checks the settings of the file. Returns the warnings to log.
-pub(crate) fn check_file(
+pub fn check_file(
     layers: &Layers,
     config: &BrokerConfig,
     stated: &Props,
@@ -112,7 +112,7 @@ pub(crate) fn check_change(key: &str, value: &str) -> Result<(), ConfigError> {
 }
 
 /// True if `key` selects Java code, and `value` selects none or what is built in.
-pub(crate) fn is_built_in(key: &str, value: &str) -> bool {
+pub fn is_built_in(key: &str, value: &str) -> bool {
     let is_among = |values: &[&str]| values.iter().any(|known| known.eq_ignore_ascii_case(value.trim()));
     PLUGINS.iter().any(|(name, values)| *name == key && (value.trim().is_empty() || is_among(values)))
 }

@@ -24,7 +24,7 @@ pub(crate) struct GssError(String);
 /// # Safety
 ///
 /// No other thread may use the process's environment meanwhile.
-pub(crate) unsafe fn use_config_file(path: &str) {
+pub unsafe fn use_config_file(path: &str) {
     // SAFETY: The caller guarantees it.
     unsafe { std::env::set_var("KRB5_CONFIG", path) };
 }

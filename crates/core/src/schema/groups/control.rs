@@ -29,7 +29,7 @@ message! {
 }
 
 /// Appends the key and the value to `out`, and returns where the value begins.
-pub(crate) fn encode(
+pub fn encode(
     key: &GroupControlKey,
     value: Option<&GroupControlValue>,
     out: &mut Vec<u8>,
@@ -44,7 +44,7 @@ pub(crate) fn encode(
 }
 
 /// Returns `None` for a record of another type.
-pub(crate) fn decode(
+pub fn decode(
     mut key: Bytes,
     value: Option<Bytes>,
 ) -> Result<Option<(GroupControlKey, Option<GroupControlValue>)>, DecodeError> {

@@ -10,7 +10,8 @@
 mod classic;
 mod consumer;
 #[allow(unreachable_pub, dead_code)] // The macros declare public items, not all of which are used.
-pub(crate) mod control;
+#[doc(hidden)]
+pub mod control;
 mod share;
 mod streams;
 

@@ -55,7 +55,7 @@ wire_message! { response ControlGroupResponse }
 
 /// The steps of an operation. Each may be repeated after a lost response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ControlAction {
+pub enum ControlAction {
     /// Fails if the group cannot be steered, and otherwise returns a new token. It changes nothing.
     Check = 0,
     /// Starts to revoke all partitions. The hold expires unless the client renews it.
@@ -73,7 +73,7 @@ pub(crate) enum ControlAction {
 }
 
 impl ControlAction {
-    pub(crate) fn from_id(id: i8) -> Option<ControlAction> {
+    pub fn from_id(id: i8) -> Option<ControlAction> {
         use ControlAction::{Cancel, Check, Hold, Pause, Resume, Seek, Wait};
         [Check, Hold, Wait, Pause, Seek, Cancel, Resume].into_iter().find(|action| *action as i8 == id)
     }

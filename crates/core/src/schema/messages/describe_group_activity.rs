@@ -89,14 +89,14 @@ wire_message! { response DescribeGroupActivityResponse }
 
 /// What a member has yet to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AwaitedStep {
+pub enum AwaitedStep {
     Rejoin = 0,
     Sync = 1,
     Revoke = 2,
 }
 
 impl AwaitedStep {
-    pub(crate) fn from_id(id: i8) -> AwaitedStep {
+    pub fn from_id(id: i8) -> AwaitedStep {
         let steps = [AwaitedStep::Sync, AwaitedStep::Revoke];
         steps.into_iter().find(|step| *step as i8 == id).unwrap_or(AwaitedStep::Rejoin)
     }
@@ -106,13 +106,13 @@ macro_rules! rebalance_causes {
     ($($id:literal $variant:ident $code:literal $summary:literal;)*) => {
         /// Why a group rebalanced.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub(crate) enum RebalanceCause {
+        pub enum RebalanceCause {
             $($variant = $id,)*
         }
 
         impl RebalanceCause {
             /// A cause that only a newer release knows is [`RebalanceCause::Other`].
-            pub(crate) fn from_id(id: i8) -> RebalanceCause {
+            pub fn from_id(id: i8) -> RebalanceCause {
                 match id {
                     $($id => RebalanceCause::$variant,)*
                     _ => RebalanceCause::Other,
@@ -120,13 +120,13 @@ macro_rules! rebalance_causes {
             }
 
             /// A stable name for scripts.
-            pub(crate) fn code(self) -> &'static str {
+            pub fn code(self) -> &'static str {
                 match self {
                     $(RebalanceCause::$variant => $code,)*
                 }
             }
 
-            pub(crate) fn summary(self) -> &'static str {
+            pub fn summary(self) -> &'static str {
                 match self {
                     $(RebalanceCause::$variant => $summary,)*
                 }

@@ -3,9 +3,9 @@
 //! The response has no setting, path or error message, because those need more than `Describe` on the topic.
 
 /// The most partitions that one request may name.
-pub(crate) const PARTITIONS_MAX: usize = 1000;
+pub const PARTITIONS_MAX: usize = 1000;
 /// The value of an age that is not known. Other negative ages are in the future.
-pub(crate) const UNKNOWN_AGE: i64 = i64::MIN;
+pub const UNKNOWN_AGE: i64 = i64::MIN;
 
 message! {
     /// With `includes_holds`, the leader of each partition also reports what keeps its segments. That may read the disk.
@@ -86,7 +86,7 @@ wire_message! { response DescribePartitionActivityResponse }
 
 /// Why retention, compaction or tiering has not freed space. The numbers are sent, so they never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum HoldReason {
+pub enum HoldReason {
     /// The next check deletes `count` segments.
     RetentionDue = 1,
     NoDeletePolicy = 2,
@@ -118,7 +118,7 @@ pub(crate) enum HoldReason {
 }
 
 impl HoldReason {
-    pub(crate) const ALL: [HoldReason; 21] = [
+    pub const ALL: [HoldReason; 21] = [
         HoldReason::RetentionDue,
         HoldReason::NoDeletePolicy,
         HoldReason::RetentionUnlimited,
@@ -144,17 +144,17 @@ impl HoldReason {
 }
 
 impl Hold {
-    pub(crate) fn new(reason: HoldReason, bytes: u64) -> Hold {
+    pub fn new(reason: HoldReason, bytes: u64) -> Hold {
         Hold { reason: reason as i8, bytes: bytes as i64, ..Hold::default() }
     }
 
     /// `None` for a reason of a newer release.
-    pub(crate) fn reason(&self) -> Option<HoldReason> {
+    pub fn reason(&self) -> Option<HoldReason> {
         HoldReason::ALL.into_iter().find(|reason| *reason as i8 == self.reason)
     }
 }
 
 /// The age of a timestamp. Storage uses negative timestamps and `i64::MAX` for unknown ones.
-pub(crate) fn age_of(timestamp: i64, now: i64) -> i64 {
+pub fn age_of(timestamp: i64, now: i64) -> i64 {
     if (0..i64::MAX).contains(&timestamp) { now.saturating_sub(timestamp) } else { UNKNOWN_AGE }
 }

@@ -1,7 +1,7 @@
 //! [`ExplainAccessRequest`], a private RPC: how the authorizer decides an operation, for `ottla explain access`.
 
 /// The longest principal or resource name in a request. An ACL cannot have a longer one.
-pub(crate) const NAME_BYTES_MAX: usize = i16::MAX as usize;
+pub const NAME_BYTES_MAX: usize = i16::MAX as usize;
 /// The most ALLOWs, and the most DENYs, of each [`Relation`] in a response.
 pub(crate) const RELATED_MAX: usize = 5;
 
@@ -45,7 +45,7 @@ wire_message! { response ExplainAccessResponse }
 
 /// What decided. The numbers are sent, so they never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Basis {
+pub enum Basis {
     NoAuthorizer = 1,
     SuperUser = 2,
     AllowAcl = 3,
@@ -56,21 +56,21 @@ pub(crate) enum Basis {
 }
 
 impl Basis {
-    pub(crate) fn from_code(code: i8) -> Option<Basis> {
+    pub fn from_code(code: i8) -> Option<Basis> {
         use Basis::{AllowAcl, DefaultAllow, DefaultDeny, DenyAcl, NoAuthorizer, SuperUser};
         [NoAuthorizer, SuperUser, AllowAcl, DenyAcl, DefaultAllow, DefaultDeny]
             .into_iter()
             .find(|basis| *basis as i8 == code)
     }
 
-    pub(crate) fn allows(self) -> bool {
+    pub fn allows(self) -> bool {
         !matches!(self, Basis::DenyAcl | Basis::DefaultDeny)
     }
 }
 
 /// How an ACL bears on a decision. From `OtherHost` to `LiteralStar`, it would match but for that one difference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Relation {
+pub enum Relation {
     Decides = 1,
     AlsoMatches = 2,
     OtherHost = 3,
@@ -84,7 +84,7 @@ pub(crate) enum Relation {
 }
 
 impl RelatedAcl {
-    pub(crate) fn is(&self, relation: Relation) -> bool {
+    pub fn is(&self, relation: Relation) -> bool {
         self.relation == relation as i8
     }
 }

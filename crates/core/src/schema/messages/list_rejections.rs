@@ -36,13 +36,13 @@ structure! {
 }
 
 /// The reasons that schema validation adds to the names of errors.
-pub(crate) const SCHEMA_REGISTRY_UNAVAILABLE: &str = "SCHEMA_REGISTRY_UNAVAILABLE";
-pub(crate) const SCHEMA_UNCHECKED: &str = "SCHEMA_UNCHECKED";
-pub(crate) const SCHEMA_VIOLATION: &str = "SCHEMA_VIOLATION";
+pub const SCHEMA_REGISTRY_UNAVAILABLE: &str = "SCHEMA_REGISTRY_UNAVAILABLE";
+pub const SCHEMA_UNCHECKED: &str = "SCHEMA_UNCHECKED";
+pub const SCHEMA_VIOLATION: &str = "SCHEMA_VIOLATION";
 
 impl ListedRejection {
     /// True if `count` is a number of records that `schema.validation.mode=report` has accepted.
-    pub(crate) fn is_report_only(&self) -> bool {
+    pub fn is_report_only(&self) -> bool {
         matches!(self.reason.as_str(), SCHEMA_UNCHECKED | SCHEMA_VIOLATION)
     }
 }

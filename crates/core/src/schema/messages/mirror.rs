@@ -24,11 +24,11 @@ macro_rules! json_request {
         wire_message! { request $name, key $key, response MirrorResponse }
 
         impl $name {
-            pub(crate) fn new(body: &impl Serialize, timeout_ms: i32) -> $name {
+            pub fn new(body: &impl Serialize, timeout_ms: i32) -> $name {
                 $name { json: to_json(body).into(), timeout_ms }
             }
 
-            pub(crate) fn body<T: DeserializeOwned>(&self) -> Result<T, String> {
+            pub fn body<T: DeserializeOwned>(&self) -> Result<T, String> {
                 if self.json.len() > REQUEST_BYTES_MAX {
                     return Err(format!("the request is larger than {REQUEST_BYTES_MAX} bytes"));
                 }
@@ -70,16 +70,16 @@ message! {
 wire_message! { response MirrorResponse }
 
 impl MirrorResponse {
-    pub(crate) fn ok(body: &impl Serialize) -> MirrorResponse {
+    pub fn ok(body: &impl Serialize) -> MirrorResponse {
         MirrorResponse { json: to_json(body).into(), ..MirrorResponse::default() }
     }
 
-    pub(crate) fn error(code: ErrorCode, message: &str) -> MirrorResponse {
+    pub fn error(code: ErrorCode, message: &str) -> MirrorResponse {
         let error_message = message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned();
         MirrorResponse { error_code: code.code(), error_message, json: Bytes::new() }
     }
 
-    pub(crate) fn result<T: DeserializeOwned>(&self) -> Result<T, (ErrorCode, String)> {
+    pub fn result<T: DeserializeOwned>(&self) -> Result<T, (ErrorCode, String)> {
         match ErrorCode::from_code(self.error_code).unwrap_or(ErrorCode::UnknownServerError) {
             ErrorCode::None => from_json(&self.json).map_err(|why| (ErrorCode::UnknownServerError, why)),
             code if self.error_message.is_empty() => Err((code, code.name().to_owned())),

@@ -50,31 +50,44 @@ pub mod write_txn_markers_response;
 
 // The private RPCs for operating a cluster. The macros declare public items, not all of which are used.
 #[allow(unreachable_pub, dead_code)]
-pub(crate) mod act_as_user;
+#[doc(hidden)]
+pub mod act_as_user;
 #[allow(unreachable_pub, dead_code)]
-pub(crate) mod consumer_start;
+#[doc(hidden)]
+pub mod consumer_start;
 #[allow(unreachable_pub, dead_code)]
-pub(crate) mod control_group;
+#[doc(hidden)]
+pub mod control_group;
 #[allow(unreachable_pub, dead_code)]
-pub(crate) mod describe_group_activity;
+#[doc(hidden)]
+pub mod describe_group_activity;
 #[allow(unreachable_pub, dead_code)]
-pub(crate) mod describe_node_activity;
+#[doc(hidden)]
+pub mod describe_node_activity;
 #[allow(unreachable_pub, dead_code)]
-pub(crate) mod describe_partition_activity;
+#[doc(hidden)]
+pub mod describe_partition_activity;
 #[allow(unreachable_pub, dead_code)]
-pub(crate) mod explain_access;
+#[doc(hidden)]
+pub mod explain_access;
 #[allow(unreachable_pub, dead_code)]
-pub(crate) mod list_deleted_topics;
+#[doc(hidden)]
+pub mod list_deleted_topics;
 #[allow(unreachable_pub, dead_code)]
-pub(crate) mod list_group_summaries;
+#[doc(hidden)]
+pub mod list_group_summaries;
 #[allow(unreachable_pub, dead_code)]
-pub(crate) mod list_rejections;
+#[doc(hidden)]
+pub mod list_rejections;
 #[allow(unreachable_pub, dead_code)]
-pub(crate) mod mirror;
+#[doc(hidden)]
+pub mod mirror;
 #[allow(unreachable_pub, dead_code)]
-pub(crate) mod restore_topic;
+#[doc(hidden)]
+pub mod restore_topic;
 #[allow(unreachable_pub, dead_code)]
-pub(crate) mod schema_registry;
+#[doc(hidden)]
+pub mod schema_registry;
 
 pub use add_raft_voter_request::AddRaftVoterRequest;
 pub use add_raft_voter_response::AddRaftVoterResponse;

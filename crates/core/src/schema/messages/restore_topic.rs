@@ -3,7 +3,7 @@
 use uuid::Uuid;
 
 /// The `retention_ms` of a request that leaves the topic's `retention.ms` as it was.
-pub(crate) const RETENTION_UNCHANGED: i64 = i64::MIN;
+pub const RETENTION_UNCHANGED: i64 = i64::MIN;
 
 message! {
     /// `topic_id` may be nil if only one deleted topic has the name. An empty `new_name` keeps the name. With `purge`, the topic is

@@ -45,11 +45,11 @@ message! {
 
 impl SchemaLogRequest {
     /// Reads committed batches from the leader of `_schemas`.
-    pub(crate) const READ: i8 = 0;
+    pub const READ: i8 = 0;
     /// Runs a command on the leader of `_schemas`.
-    pub(crate) const WRITE: i8 = 1;
+    pub const WRITE: i8 = 1;
     /// Asks a group coordinator for the group of an outside registry.
-    pub(crate) const FIND_REGISTRY_GROUP: i8 = 2;
+    pub const FIND_REGISTRY_GROUP: i8 = 2;
 }
 
 message! {

@@ -8,14 +8,14 @@ use super::{AbortedTransaction, Failure, GroupLocation, MirrorOptions, SourceCon
 use crate::types::{LeaderEpoch, Ms, Offset, TopicId};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct MirrorCommand {
-    pub(crate) mirror: String,
-    pub(crate) validate_only: bool,
-    pub(crate) change: MirrorChange,
+pub struct MirrorCommand {
+    pub mirror: String,
+    pub validate_only: bool,
+    pub change: MirrorChange,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum MirrorChange {
+pub enum MirrorChange {
     Create {
         source: SourceAccess,
         source_cluster_id: String,
@@ -45,13 +45,13 @@ pub(crate) enum MirrorChange {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SourceAccess {
-    pub(crate) bootstrap_servers: String,
-    pub(crate) config: SourceConfig,
+pub struct SourceAccess {
+    pub bootstrap_servers: String,
+    pub config: SourceConfig,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum TopicAction {
+pub enum TopicAction {
     Pause,
     /// Resumes a paused topic, or tries a failed one again.
     Resume {
@@ -69,13 +69,13 @@ pub(crate) enum TopicAction {
 
 /// A local topic in the generation on which a change is based.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct TopicVersion {
-    pub(crate) id: TopicId,
-    pub(crate) generation: i64,
+pub struct TopicVersion {
+    pub id: TopicId,
+    pub generation: i64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum BrokerChange {
+pub enum BrokerChange {
     AddTopics(Vec<SourceTopic>),
     Topics(Vec<(TopicVersion, TopicChange)>),
     /// Only ACLs that this mirror has added are removed.
@@ -92,7 +92,7 @@ pub(crate) enum BrokerChange {
 
 impl BrokerChange {
     /// The words before each changed name in the audit log. `None` for leader epochs and group locations, which are routine.
-    pub(crate) fn audit_action(&self) -> Option<&'static str> {
+    pub fn audit_action(&self) -> Option<&'static str> {
         match self {
             BrokerChange::AddTopics(_) => Some("create topic"),
             BrokerChange::Topics(changes) => {
@@ -107,18 +107,18 @@ impl BrokerChange {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct SourceTopic {
-    pub(crate) name: String,
-    pub(crate) source_id: Option<TopicId>,
-    pub(crate) partition_count: i32,
-    pub(crate) replication_factor: i16,
+pub struct SourceTopic {
+    pub name: String,
+    pub source_id: Option<TopicId>,
+    pub partition_count: i32,
+    pub replication_factor: i16,
     /// The highest leader epoch of its partitions.
-    pub(crate) leader_epoch: LeaderEpoch,
-    pub(crate) configs: BTreeMap<String, String>,
+    pub leader_epoch: LeaderEpoch,
+    pub configs: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum TopicChange {
+pub enum TopicChange {
     /// Increases the partition count to this.
     Grow(i32),
     /// `None` removes a setting.
@@ -141,30 +141,31 @@ pub(crate) enum TopicChange {
 
 /// An ACL binding, with the codes of Kafka's protocol.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct SourceAcl {
-    pub(crate) resource_type: i8,
-    pub(crate) resource_name: String,
-    pub(crate) pattern_type: i8,
-    pub(crate) principal: String,
-    pub(crate) host: String,
-    pub(crate) operation: i8,
-    pub(crate) permission_type: i8,
+#[doc(hidden)]
+pub struct SourceAcl {
+    pub resource_type: i8,
+    pub resource_name: String,
+    pub pattern_type: i8,
+    pub principal: String,
+    pub host: String,
+    pub operation: i8,
+    pub permission_type: i8,
 }
 
 /// Applies only if the stored location is `from`. `None` stands for a group that the mirror does not track.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct GroupChange {
-    pub(crate) group: String,
-    pub(crate) from: Option<GroupLocation>,
-    pub(crate) to: Option<GroupLocation>,
+pub struct GroupChange {
+    pub group: String,
+    pub from: Option<GroupLocation>,
+    pub to: Option<GroupLocation>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct MirrorCommandResult {
+pub struct MirrorCommandResult {
     /// The names of the topics or groups that changed. One that already was as requested is in neither list.
-    pub(crate) changed: Vec<String>,
+    pub changed: Vec<String>,
     /// The reason, by name, for each item that could not change. The others are applied regardless.
-    pub(crate) rejected: BTreeMap<String, String>,
+    pub rejected: BTreeMap<String, String>,
     /// The change did not fit into one metadata batch. Sending the command again continues it.
-    pub(crate) has_more: bool,
+    pub has_more: bool,
 }

@@ -10,19 +10,19 @@ const COMPILED_BYTES_MAX: usize = 16 << 20;
 
 /// A compiled [`NameFilter`].
 #[derive(Clone, Debug)]
-pub(crate) struct NameMatcher {
+pub struct NameMatcher {
     include: RegexSet,
     exclude: RegexSet,
 }
 
 impl NameFilter {
-    pub(crate) fn compile(&self) -> Result<NameMatcher, String> {
+    pub fn compile(&self) -> Result<NameMatcher, String> {
         Ok(NameMatcher { include: whole_names(&self.include)?, exclude: whole_names(&self.exclude)? })
     }
 }
 
 impl NameMatcher {
-    pub(crate) fn matches(&self, name: &str) -> bool {
+    pub fn matches(&self, name: &str) -> bool {
         (self.include.is_empty() || self.include.is_match(name)) && !self.exclude.is_match(name)
     }
 }

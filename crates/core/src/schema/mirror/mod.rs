@@ -7,17 +7,17 @@ mod filter;
 mod state;
 mod status;
 
-pub(crate) use commands::*;
-pub(crate) use filter::NameMatcher;
-pub(crate) use state::*;
-pub(crate) use status::*;
+pub use commands::*;
+pub use filter::NameMatcher;
+pub use state::*;
+pub use status::*;
 
 /// Serialization cannot fail for these types, because the keys of their maps are strings or numbers.
-pub(crate) fn to_json(value: &impl serde::Serialize) -> String {
+pub fn to_json(value: &impl serde::Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }
 
 /// The error does not quote the input, which may hold a secret.
-pub(crate) fn from_json<T: serde::de::DeserializeOwned>(json: &[u8]) -> Result<T, String> {
+pub fn from_json<T: serde::de::DeserializeOwned>(json: &[u8]) -> Result<T, String> {
     serde_json::from_slice(json).map_err(|error| format!("unsupported JSON at column {}", error.column()))
 }

@@ -8,27 +8,27 @@ use super::TopicVersion;
 use crate::types::{LeaderEpoch, Ms, Offset, ProducerId, TopicId};
 
 /// The most aborted transactions that the entry of one topic lists.
-pub(crate) const ABORTED_MAX: usize = 10_000;
+pub const ABORTED_MAX: usize = 10_000;
 
 /// A link to a source cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Mirror {
-    pub(crate) name: String,
-    pub(crate) bootstrap_servers: String,
+pub struct Mirror {
+    pub name: String,
+    pub bootstrap_servers: String,
     /// Some advertised addresses of the source, which stand in for bootstrap servers that are down.
     #[serde(default)]
-    pub(crate) source_brokers: Vec<String>,
-    pub(crate) source_cluster_id: String,
-    pub(crate) options: MirrorOptions,
+    pub source_brokers: Vec<String>,
+    pub source_cluster_id: String,
+    pub options: MirrorOptions,
     /// The state in which new source topics start: mirroring, paused or forwarding. `None` after a switch of the whole mirror, which ends
     /// discovery and the ACL sync.
-    pub(crate) new_topics: Option<TopicState>,
-    pub(crate) created_at: Ms,
+    pub new_topics: Option<TopicState>,
+    pub created_at: Ms,
 }
 
 /// The client properties for the source. They are secret: no response or log line contains a value.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SourceConfig(pub(crate) BTreeMap<String, String>);
+pub struct SourceConfig(pub BTreeMap<String, String>);
 
 impl std::fmt::Debug for SourceConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -38,29 +38,29 @@ impl std::fmt::Debug for SourceConfig {
 
 /// What a mirror copies, and how.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MirrorOptions {
-    pub(crate) topics: NameFilter,
-    pub(crate) groups: NameFilter,
-    pub(crate) copy_acls: bool,
+pub struct MirrorOptions {
+    pub topics: NameFilter,
+    pub groups: NameFilter,
+    pub copy_acls: bool,
     /// Bytes per second for the whole mirror.
-    pub(crate) throttle: Option<u64>,
+    pub throttle: Option<u64>,
     /// Keeps records that the source deletes, until the local retention expires.
-    pub(crate) keep_deleted: bool,
+    pub keep_deleted: bool,
     /// The timestamp of the first record to copy. `None` copies from the log start offset.
-    pub(crate) start_at: Option<Ms>,
+    pub start_at: Option<Ms>,
 }
 
 /// Regular expressions that must match a whole name. An empty `include` matches every name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct NameFilter {
-    pub(crate) include: Vec<String>,
-    pub(crate) exclude: Vec<String>,
+pub struct NameFilter {
+    pub include: Vec<String>,
+    pub exclude: Vec<String>,
 }
 
 /// The state of a mirrored topic. Only `Stopped` accepts local appends from clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub(crate) enum TopicState {
+pub enum TopicState {
     /// Leaders copy from the source.
     Mirroring,
     /// Leaders do not copy.
@@ -83,7 +83,7 @@ pub(crate) enum TopicState {
 
 impl TopicState {
     /// The name in JSON and in messages.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             TopicState::Mirroring => "MIRRORING",
             TopicState::Paused => "PAUSED",
@@ -98,61 +98,61 @@ impl TopicState {
     }
 
     /// True if leaders fetch from the source.
-    pub(crate) fn is_copying(self) -> bool {
+    pub fn is_copying(self) -> bool {
         matches!(self, TopicState::Mirroring | TopicState::Forwarding | TopicState::Draining)
     }
 
     /// True until the switch: the log gets no batch of a local leader epoch.
-    pub(crate) fn is_copy(self) -> bool {
+    pub fn is_copy(self) -> bool {
         !matches!(self, TopicState::Sealing | TopicState::Stopped)
     }
 }
 
 /// The mirroring state of a local topic, which has the source topic's name and an id of its own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MirroredTopic {
-    pub(crate) id: TopicId,
-    pub(crate) mirror: String,
-    pub(crate) source_cluster_id: String,
+pub struct MirroredTopic {
+    pub id: TopicId,
+    pub mirror: String,
+    pub source_cluster_id: String,
     /// `None` if the source has no topic ids.
-    pub(crate) source_id: Option<TopicId>,
-    pub(crate) state: TopicState,
+    pub source_id: Option<TopicId>,
+    pub state: TopicState,
     /// Increases with each change of `state`. A broker's command or report for another generation is void.
-    pub(crate) generation: i64,
+    pub generation: i64,
     /// When the topic joined the mirror.
     #[serde(default)]
-    pub(crate) created_at: Ms,
-    pub(crate) changed_at: Ms,
+    pub created_at: Ms,
+    pub changed_at: Ms,
     /// In `Draining`, `Paused` and `Failed`: the state to return to.
-    pub(crate) previous: Option<TopicState>,
+    pub previous: Option<TopicState>,
     /// In `Draining`: when the promotion is abandoned.
-    pub(crate) deadline: Option<Ms>,
-    pub(crate) failure: Option<Failure>,
+    pub deadline: Option<Ms>,
+    pub failure: Option<Failure>,
     /// The operator has accepted that the copy skips the records which the source deleted before this generation.
-    pub(crate) accepts_gap: bool,
+    pub accepts_gap: bool,
     /// In `Sealing` and `Stopped`.
-    pub(crate) switch: Option<Switch>,
+    pub switch: Option<Switch>,
     /// By partition. In `Stopped`, the end of the copied records. In `Truncating`, the offset to truncate to. Otherwise empty.
-    pub(crate) offsets: Vec<Offset>,
+    pub offsets: Vec<Offset>,
 }
 
 impl MirroredTopic {
-    pub(crate) fn version(&self) -> TopicVersion {
+    pub fn version(&self) -> TopicVersion {
         TopicVersion { id: self.id, generation: self.generation }
     }
 
     /// The state in which the topic copies, or would copy after an interruption.
-    pub(crate) fn running_state(&self) -> TopicState {
+    pub fn running_state(&self) -> TopicState {
         self.previous.unwrap_or(self.state)
     }
 
     /// The next generation, in a `state` from which the topic can return.
-    pub(crate) fn interrupted(&self, state: TopicState, now: Ms) -> MirroredTopic {
+    pub fn interrupted(&self, state: TopicState, now: Ms) -> MirroredTopic {
         MirroredTopic { previous: Some(self.running_state()), ..self.entering(state, now) }
     }
 
     /// The next generation of an entry that may be outdated. It neither copies nor truncates until an operator says so.
-    pub(crate) fn suspended(&self, now: Ms) -> MirroredTopic {
+    pub fn suspended(&self, now: Ms) -> MirroredTopic {
         match self.state {
             state if state.is_copying() => self.interrupted(TopicState::Paused, now),
             TopicState::Truncating => self.entering(TopicState::Fenced, now),
@@ -161,7 +161,7 @@ impl MirroredTopic {
     }
 
     /// The next generation, in `state` and without the fields that belong to the present state.
-    pub(crate) fn entering(&self, state: TopicState, now: Ms) -> MirroredTopic {
+    pub fn entering(&self, state: TopicState, now: Ms) -> MirroredTopic {
         MirroredTopic {
             state,
             generation: self.generation + 1,
@@ -179,31 +179,31 @@ impl MirroredTopic {
 
 /// How a topic stopped being a copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Switch {
-    pub(crate) is_failover: bool,
+pub struct Switch {
+    pub is_failover: bool,
     /// Every copied batch has a lower leader epoch, and no local batch has.
-    pub(crate) first_local_epoch: LeaderEpoch,
+    pub first_local_epoch: LeaderEpoch,
     /// In `Stopped`: the transactions that a failover aborted.
-    pub(crate) aborted: Vec<AbortedTransaction>,
+    pub aborted: Vec<AbortedTransaction>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AbortedTransaction {
-    pub(crate) partition: i32,
-    pub(crate) producer_id: ProducerId,
-    pub(crate) first_offset: Offset,
+pub struct AbortedTransaction {
+    pub partition: i32,
+    pub producer_id: ProducerId,
+    pub first_offset: Offset,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Failure {
-    pub(crate) cause: FailureCause,
+pub struct Failure {
+    pub cause: FailureCause,
     /// Names the partition and the offsets.
-    pub(crate) message: String,
+    pub message: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub(crate) enum FailureCause {
+pub enum FailureCause {
     SourceTruncated,
     SourceDeleted,
     SourceRecreated,
@@ -220,7 +220,7 @@ pub(crate) enum FailureCause {
 /// Which cluster a consumer group reads from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub(crate) enum GroupLocation {
+pub enum GroupLocation {
     /// Its offsets are copied from the source, and its local members wait.
     Source,
     /// It has moved. Its offsets are not overwritten.

@@ -2,7 +2,7 @@
 
 /// What a client does with a resource.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Operation {
+pub enum Operation {
     All = 2,
     Read = 3,
     Write = 4,
@@ -21,7 +21,7 @@ pub(crate) enum Operation {
 
 impl Operation {
     /// `None` for ANY, MATCH, UNKNOWN and codes that Kafka does not have.
-    pub(crate) fn from_code(code: i8) -> Option<Operation> {
+    pub fn from_code(code: i8) -> Option<Operation> {
         Some(match code {
             2 => Operation::All,
             3 => Operation::Read,
@@ -42,7 +42,7 @@ impl Operation {
     }
 
     /// The name of Kafka's constant.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Operation::All => "ALL",
             Operation::Read => "READ",
@@ -64,7 +64,7 @@ impl Operation {
 
 /// The kind of a resource.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum ResourceType {
+pub enum ResourceType {
     Topic = 2,
     Group = 3,
     Cluster = 4,
@@ -75,7 +75,7 @@ pub(crate) enum ResourceType {
 
 impl ResourceType {
     /// `None` for ANY, MATCH, UNKNOWN and codes that Kafka does not have.
-    pub(crate) fn from_code(code: i8) -> Option<ResourceType> {
+    pub fn from_code(code: i8) -> Option<ResourceType> {
         Some(match code {
             2 => ResourceType::Topic,
             3 => ResourceType::Group,
@@ -88,7 +88,7 @@ impl ResourceType {
     }
 
     /// The name of Kafka's constant.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             ResourceType::Topic => "TOPIC",
             ResourceType::Group => "GROUP",
@@ -100,7 +100,7 @@ impl ResourceType {
     }
 
     /// The name that Kafka's authorizer log uses.
-    pub(crate) fn title(self) -> &'static str {
+    pub fn title(self) -> &'static str {
         match self {
             ResourceType::Topic => "Topic",
             ResourceType::Group => "Group",
@@ -114,14 +114,14 @@ impl ResourceType {
 
 /// How an ACL matches resource names.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum PatternType {
+pub enum PatternType {
     Literal = 3,
     Prefixed = 4,
 }
 
 impl PatternType {
     /// `None` for ANY, MATCH, UNKNOWN and codes that Kafka does not have.
-    pub(crate) fn from_code(code: i8) -> Option<PatternType> {
+    pub fn from_code(code: i8) -> Option<PatternType> {
         Some(match code {
             3 => PatternType::Literal,
             4 => PatternType::Prefixed,
@@ -140,14 +140,14 @@ impl PatternType {
 
 /// What a matching ACL decides.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Permission {
+pub enum Permission {
     Deny = 2,
     Allow = 3,
 }
 
 impl Permission {
     /// `None` for ANY, MATCH, UNKNOWN and codes that Kafka does not have.
-    pub(crate) fn from_code(code: i8) -> Option<Permission> {
+    pub fn from_code(code: i8) -> Option<Permission> {
         Some(match code {
             2 => Permission::Deny,
             3 => Permission::Allow,

@@ -5,7 +5,7 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The form of an ACL's host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum HostKind {
+pub enum HostKind {
     /// `*`.
     Any,
     /// Any text without a slash. Kafka also stores host names, which match no client.
@@ -15,7 +15,7 @@ pub(crate) enum HostKind {
 }
 
 /// Validates the host of a new ACL. The error is the message of an INVALID_REQUEST.
-pub(crate) fn check_host(host: &str) -> Result<HostKind, String> {
+pub fn check_host(host: &str) -> Result<HostKind, String> {
     match host {
         "" => Err("Host pattern cannot be null or empty".to_owned()),
         "*" => Ok(HostKind::Any),
@@ -32,7 +32,7 @@ pub(crate) fn check_host(host: &str) -> Result<HostKind, String> {
 
 /// A set of client addresses, as a prefix of their [`AddressKey`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct HostRange {
+pub struct HostRange {
     key: AddressKey,
     bits: u8,
 }
@@ -41,7 +41,7 @@ pub(crate) struct HostRange {
 pub(crate) type AddressKey = [u8; 17];
 
 /// An IPv4-mapped IPv6 address counts as the IPv4 address, as it does in Java.
-pub(crate) fn address_key(address: IpAddr) -> AddressKey {
+pub fn address_key(address: IpAddr) -> AddressKey {
     let mut key = [0; 17];
     match address.to_canonical() {
         IpAddr::V4(address) => {
@@ -58,7 +58,7 @@ pub(crate) fn address_key(address: IpAddr) -> AddressKey {
 
 impl HostRange {
     /// `None` if the host matches no client.
-    pub(crate) fn parse(host: &str) -> Option<HostRange> {
+    pub fn parse(host: &str) -> Option<HostRange> {
         if host == "*" {
             return Some(HostRange { key: [0; 17], bits: 0 });
         }
@@ -82,7 +82,7 @@ impl HostRange {
         &self.key[..usize::from(self.bits / 8)]
     }
 
-    pub(crate) fn contains(&self, address: &AddressKey) -> bool {
+    pub fn contains(&self, address: &AddressKey) -> bool {
         let (whole, rest) = (usize::from(self.bits / 8), self.bits % 8);
         address.starts_with(self.whole_bytes())
             && (rest == 0 || (address[whole] ^ self.key[whole]) >> (8 - rest) == 0)

@@ -6,14 +6,15 @@ mod index;
 mod relation;
 mod trie;
 
-pub(crate) use codes::{Operation, PatternType, Permission, ResourceType};
-pub(crate) use host::{HostKind, HostRange, JavaAddress, address_key, check_host};
+pub use codes::{Operation, PatternType, Permission, ResourceType};
+pub(crate) use host::JavaAddress;
+pub use host::{HostKind, HostRange, address_key, check_host};
 pub(crate) use index::{AclIndex, Match};
-pub(crate) use relation::AccessQuery;
+pub use relation::AccessQuery;
 
 /// What an operation acts on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Resource<'a> {
+pub enum Resource<'a> {
     Topic(&'a str),
     Group(&'a str),
     Cluster,
@@ -25,7 +26,7 @@ pub(crate) enum Resource<'a> {
 
 impl<'a> Resource<'a> {
     /// The cluster has only one name, so `name` is ignored for it.
-    pub(crate) fn of(kind: ResourceType, name: &'a str) -> Resource<'a> {
+    pub fn of(kind: ResourceType, name: &'a str) -> Resource<'a> {
         match kind {
             ResourceType::Topic => Resource::Topic(name),
             ResourceType::Group => Resource::Group(name),
@@ -36,7 +37,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    pub(crate) fn kind(self) -> ResourceType {
+    pub fn kind(self) -> ResourceType {
         match self {
             Resource::Topic(_) => ResourceType::Topic,
             Resource::Group(_) => ResourceType::Group,
@@ -47,7 +48,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    pub(crate) fn name(self) -> &'a str {
+    pub fn name(self) -> &'a str {
         match self {
             Resource::Cluster => "kafka-cluster",
             Resource::Topic(name)

@@ -10,11 +10,11 @@ use crate::schema::messages::explain_access::Relation;
 
 /// An operation that a client might attempt.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct AccessQuery<'a> {
-    pub(crate) principal: &'a str,
-    pub(crate) address: IpAddr,
-    pub(crate) operation: Operation,
-    pub(crate) resource: Resource<'a>,
+pub struct AccessQuery<'a> {
+    pub principal: &'a str,
+    pub address: IpAddr,
+    pub operation: Operation,
+    pub resource: Resource<'a>,
 }
 
 impl AccessQuery<'_> {

@@ -15,12 +15,12 @@ use crate::security::acl::{AccessQuery, AclIndex};
 use crate::security::audit::AuditLog;
 
 impl Authorizer {
-    pub(crate) fn is_super_user(&self, principal: &str) -> bool {
+    pub fn is_super_user(&self, principal: &str) -> bool {
         self.super_users.contains(principal)
     }
 
     /// `None` until the ACLs are loaded. It scans every ACL.
-    pub(crate) fn explain(&self, query: &AccessQuery<'_>) -> Option<ExplainAccessResponse> {
+    pub fn explain(&self, query: &AccessQuery<'_>) -> Option<ExplainAccessResponse> {
         let principal = Principal::new(query.principal);
         let fixed = self.rule_without_acls(context(&principal, query));
         // An update holds this lock while it replaces the index, so the two agree.
@@ -34,7 +34,7 @@ impl Authorizer {
     }
 
     /// The decision of an authorizer that has only these ACLs, and no super users.
-    pub(crate) fn explain_with(acls: &[Arc<Acl>], query: &AccessQuery<'_>) -> Option<ExplainAccessResponse> {
+    pub fn explain_with(acls: &[Arc<Acl>], query: &AccessQuery<'_>) -> Option<ExplainAccessResponse> {
         let mut index = AclIndex::default();
         (1..).zip(acls).for_each(|(id, acl)| index.insert(Uuid::from_u128(id), acl));
         let authorizer = Authorizer::new(BTreeSet::new(), false, AuditLog::default());

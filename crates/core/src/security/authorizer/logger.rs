@@ -134,7 +134,7 @@ impl fmt::Display for Rule<'_> {
 }
 
 /// Displays an ACL as Kafka does.
-pub(crate) struct StandardAcl<'a>(pub(crate) &'a Acl);
+pub struct StandardAcl<'a>(pub &'a Acl);
 
 impl fmt::Display for StandardAcl<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -297,7 +297,7 @@ async fn a_key_set_file_can_be_replaced() {
 #[tokio::test]
 async fn https_trusts_the_certificates_in_the_jaas_options() {
     let env = Env::os();
-    let fixture = |name: &str| format!("{}/tests/fixtures/tls/{name}", env!("CARGO_MANIFEST_DIR"));
+    let fixture = |name: &str| format!("{}/../../tests/fixtures/tls/{name}", env!("CARGO_MANIFEST_DIR"));
     let pem = |name: &str| {
         String::from_utf8(read_file(&*env.disk, fixture(name).as_ref(), 1 << 20).unwrap()).unwrap()
     };

@@ -58,7 +58,7 @@ impl ConnectionRates {
 
 /// What a listener does with a connection that it has accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ConnectionThrottle {
+pub enum ConnectionThrottle {
     /// The listener pauses for this long, which may be zero, and then serves the connection.
     Delay(Duration),
     /// The address exceeds its quota. The connection is held for this long, so that the client does not retry at once, and closed.
@@ -68,7 +68,7 @@ pub(crate) enum ConnectionThrottle {
 impl ClientQuotas {
     /// Records a new connection. A listener that `is_for_nodes` is exempt from the broker-wide rate, so that clients cannot delay
     /// replication. A rejected connection counts against no rate.
-    pub(crate) fn record_connection(
+    pub fn record_connection(
         &self,
         layers: &Layers,
         listener: &Arc<str>,

@@ -28,12 +28,12 @@ pub(super) struct QuotaMeter {
 }
 
 /// As in Kafka, `user` or `client_id` is empty if all of them share the budget.
-pub(crate) struct QuotaReading {
-    pub(crate) user: String,
-    pub(crate) client_id: String,
-    pub(crate) per_second: f64,
+pub struct QuotaReading {
+    pub user: String,
+    pub client_id: String,
+    pub per_second: f64,
     /// The average of the recent requests.
-    pub(crate) throttle_ms: f64,
+    pub throttle_ms: f64,
 }
 
 impl QuotaMeter {
@@ -44,7 +44,7 @@ impl QuotaMeter {
 
 impl ClientQuotas {
     /// Counts a request if its client has a quota of this kind.
-    pub(crate) fn meter(
+    pub fn meter(
         &self,
         limits: &ClientLimits,
         kind: QuotaKind,
@@ -77,7 +77,7 @@ impl ClientQuotas {
     }
 
     /// The active budgets of one kind: the most throttled first, and then the busiest.
-    pub(crate) fn readings(&self, kind: QuotaKind) -> Vec<QuotaReading> {
+    pub fn readings(&self, kind: QuotaKind) -> Vec<QuotaReading> {
         let now = Instant::now();
         let mut readings: Vec<QuotaReading> = Vec::new();
         for usage in [&self.of_users, &self.of_client_ids] {

@@ -20,10 +20,10 @@ use parking_lot::Mutex;
 
 use self::budgets::{BudgetKey, Budgets};
 use self::connections::ConnectionRates;
-pub(crate) use self::connections::ConnectionThrottle;
+pub use self::connections::ConnectionThrottle;
 use self::meters::QuotaMeter;
 use self::rate::{SampledRate, TokenBucket, Windows};
-pub(crate) use self::resolve::QuotaKind;
+pub use self::resolve::QuotaKind;
 use self::resolve::{BudgetOwner, QuotaTable};
 use crate::config::Layers;
 use crate::env::Env;
@@ -32,7 +32,7 @@ use crate::metadata::quotas::Quotas;
 
 /// The quotas of one node. The default has none.
 #[derive(Default)]
-pub(crate) struct ClientQuotas {
+pub struct ClientQuotas {
     env: Option<Env>,
     windows: Windows,
     controller_windows: Windows,
@@ -65,10 +65,10 @@ struct Limit {
 
 /// The quotas that apply to one request, by [`QuotaKind`]. The default has none.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct ClientLimits([Option<Limit>; 4]);
+pub struct ClientLimits([Option<Limit>; 4]);
 
 impl ClientLimits {
-    pub(crate) fn has(&self, kind: QuotaKind) -> bool {
+    pub fn has(&self, kind: QuotaKind) -> bool {
         self.get(kind).is_some()
     }
 
@@ -78,7 +78,7 @@ impl ClientLimits {
 }
 
 impl ClientQuotas {
-    pub(crate) fn new(env: &Env, layers: &Layers) -> Arc<ClientQuotas> {
+    pub fn new(env: &Env, layers: &Layers) -> Arc<ClientQuotas> {
         let number = |key: String| u32::try_from(layers.number(&key)).unwrap_or(1).max(1);
         let windows = |prefix: &str| Windows {
             count: number(format!("{prefix}quota.window.num")),
@@ -93,7 +93,7 @@ impl ClientQuotas {
     }
 
     /// Takes the quotas of `image`. It is called for every metadata change. A changed quota keeps its recorded usage, as in Kafka.
-    pub(crate) fn update(&self, image: &MetadataImage) {
+    pub fn update(&self, image: &MetadataImage) {
         let mut source = self.source.lock();
         // Images share what did not change, so this usually compares two pointers.
         if *source == *image.quotas() {
@@ -117,12 +117,12 @@ impl ClientQuotas {
 
     /// True if any user or client id has a quota.
     #[inline]
-    pub(crate) fn is_enabled(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.has_client_quotas.load(Ordering::Relaxed)
     }
 
     /// The quotas of a client, if it has any. `user` is the name of its principal, without the type.
-    pub(crate) fn limits_of(&self, user: &str, client_id: &str) -> Option<ClientLimits> {
+    pub fn limits_of(&self, user: &str, client_id: &str) -> Option<ClientLimits> {
         let table = self.table.load();
         let limits = QuotaKind::ALL.map(|kind| {
             let (per_second, owner) = table.resolve(kind, user, client_id)?;
@@ -139,12 +139,12 @@ impl ClientQuotas {
     }
 
     /// Records the size of a Produce request and returns the throttle time.
-    pub(crate) fn record_produce(&self, limits: &ClientLimits, bytes: u64) -> Duration {
+    pub fn record_produce(&self, limits: &ClientLimits, bytes: u64) -> Duration {
         self.record(limits.get(QuotaKind::Produce), bytes as f64)
     }
 
     /// Records bytes of a fetch response that are sent in any case, and returns the throttle time.
-    pub(crate) fn record_fetch(&self, limits: &ClientLimits, bytes: u64) -> Duration {
+    pub fn record_fetch(&self, limits: &ClientLimits, bytes: u64) -> Duration {
         self.record(limits.get(QuotaKind::Fetch), bytes as f64)
     }
 
@@ -153,7 +153,7 @@ impl ClientQuotas {
     /// # Errors
     ///
     /// The throttle time, if the bytes exceed the quota or the client exceeds its request quota. Nothing is recorded then.
-    pub(crate) fn try_record_fetch(&self, limits: &ClientLimits, bytes: u64) -> Result<(), Duration> {
+    pub fn try_record_fetch(&self, limits: &ClientLimits, bytes: u64) -> Result<(), Duration> {
         let mut throttle = self.record_request_time(limits, Duration::ZERO);
         if let Some(limit) = limits.get(QuotaKind::Fetch) {
             self.usage(limit).rates.with(limit.key, self.windows, |rate, now| {
@@ -168,19 +168,19 @@ impl ClientQuotas {
     }
 
     /// The most that an idle client can fetch without being throttled. A larger response would never be sent.
-    pub(crate) fn fetch_bytes_max(&self, limits: &ClientLimits) -> u32 {
+    pub fn fetch_bytes_max(&self, limits: &ClientLimits) -> u32 {
         let burst = |limit: Limit| (limit.per_second * self.windows.span_min().as_secs_f64()) as u32;
         limits.get(QuotaKind::Fetch).map_or(u32::MAX, burst)
     }
 
     /// Records the time that a request kept a thread busy. The throttle time is at most one window, so that one long pause of the
     /// process does not punish a client for long.
-    pub(crate) fn record_request_time(&self, limits: &ClientLimits, time: Duration) -> Duration {
+    pub fn record_request_time(&self, limits: &ClientLimits, time: Duration) -> Duration {
         self.record(limits.get(QuotaKind::Request), time.as_secs_f64() * 100.0).min(self.windows.size)
     }
 
     /// Records partitions that are created or deleted in any case, and returns the throttle time. A negative number is a refund.
-    pub(crate) fn record_mutations(&self, limits: &ClientLimits, partitions: i64) -> Duration {
+    pub fn record_mutations(&self, limits: &ClientLimits, partitions: i64) -> Duration {
         self.with_bucket(limits, |take| take(partitions)).unwrap_or_default()
     }
 
@@ -189,11 +189,7 @@ impl ClientQuotas {
     /// # Errors
     ///
     /// The time until the debt is repaid. Nothing is recorded then.
-    pub(crate) fn try_record_mutations(
-        &self,
-        limits: &ClientLimits,
-        partitions: i64,
-    ) -> Result<(), Duration> {
+    pub fn try_record_mutations(&self, limits: &ClientLimits, partitions: i64) -> Result<(), Duration> {
         let admit = |take: &mut dyn FnMut(i64) -> Duration| match take(0) {
             Duration::ZERO => {
                 take(partitions);

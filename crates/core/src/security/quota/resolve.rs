@@ -10,7 +10,7 @@ const CONNECTION_RATE_KEY: &str = "connection_creation_rate";
 
 /// A quota of users and client ids.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum QuotaKind {
+pub enum QuotaKind {
     Produce,
     Fetch,
     Request,
@@ -22,7 +22,7 @@ impl QuotaKind {
         [QuotaKind::Produce, QuotaKind::Fetch, QuotaKind::Request, QuotaKind::ControllerMutation];
 
     /// The key in AlterClientQuotas.
-    pub(crate) fn key(self) -> &'static str {
+    pub fn key(self) -> &'static str {
         match self {
             QuotaKind::Produce => "producer_byte_rate",
             QuotaKind::Fetch => "consumer_byte_rate",

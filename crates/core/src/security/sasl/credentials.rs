@@ -27,9 +27,9 @@ const VERIFIED_USERS_MAX: usize = 4096;
 
 /// A successful check of a credential. It does not contain the password or the token.
 #[derive(Clone)]
-pub(crate) struct Login {
-    pub(crate) principal: Principal,
-    pub(crate) mechanism: &'static str,
+pub struct Login {
+    pub principal: Principal,
+    pub mechanism: &'static str,
     expires_at: Option<Ms>,
     scram: Option<UsedCredential>,
 }
@@ -44,16 +44,16 @@ struct UsedCredential {
 
 impl Login {
     /// A login with a client certificate, which every TLS handshake checks again.
-    pub(crate) fn of_certificate(principal: Principal) -> Login {
+    pub fn of_certificate(principal: Principal) -> Login {
         Login { principal, mechanism: "SSL", expires_at: None, scram: None }
     }
 
-    pub(crate) fn is_by_certificate(&self) -> bool {
+    pub fn is_by_certificate(&self) -> bool {
         self.mechanism == "SSL"
     }
 
     /// False once the credential has expired, or was changed or deleted.
-    pub(crate) fn is_valid(&self, now: Ms) -> bool {
+    pub fn is_valid(&self, now: Ms) -> bool {
         self.expires_at.is_none_or(|at| now < at) && self.has_current_credential()
     }
 
@@ -95,16 +95,16 @@ impl VerifiedPasswords {
 }
 
 impl SaslServer {
-    pub(crate) fn accepts_password(&self) -> bool {
+    pub fn accepts_password(&self) -> bool {
         self.enabled.iter().any(|it| it.name == "PLAIN" || it.name.starts_with("SCRAM-"))
     }
 
-    pub(crate) fn accepts_token(&self) -> bool {
+    pub fn accepts_token(&self) -> bool {
         self.find("OAUTHBEARER").is_some()
     }
 
     /// Tries PLAIN and SCRAM, as far as they are enabled. SCRAM costs a key derivation, so the caller limits the rate.
-    pub(crate) async fn check_password(
+    pub async fn check_password(
         &self,
         seeds: &Seeds,
         user: &str,
@@ -136,7 +136,7 @@ impl SaslServer {
     }
 
     /// Validates a token with OAUTHBEARER.
-    pub(crate) async fn check_token(&self, token: &str) -> Result<Login, AuthenticationError> {
+    pub async fn check_token(&self, token: &str) -> Result<Login, AuthenticationError> {
         let mut server = self
             .begin("OAUTHBEARER")
             .ok_or_else(|| AuthenticationError::public("OAUTHBEARER is not enabled"))?;

@@ -15,11 +15,11 @@ pub(crate) type JaasOptions = BTreeMap<String, String>;
 /// A failed authentication. Neither text contains a secret.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{detail}")]
-pub(crate) struct AuthenticationError {
+pub struct AuthenticationError {
     /// For the client. It is the same for an unknown user and a wrong password.
-    pub(crate) message: String,
+    pub message: String,
     /// For the log. Foreign text in it is shortened and escaped.
-    pub(crate) detail: String,
+    pub detail: String,
 }
 
 impl AuthenticationError {
@@ -45,7 +45,7 @@ pub(crate) trait ServerMechanism: Send + Sync {
 }
 
 /// One authentication of one client.
-pub(crate) trait ServerExchange: Send {
+pub trait ServerExchange: Send {
     fn step<'a>(&'a mut self, message: &'a [u8]) -> BoxFuture<'a, Result<ServerStep, AuthenticationError>>;
 
     /// Whether the client waits for a response to its last message even after SaslHandshake v0.
@@ -54,7 +54,7 @@ pub(crate) trait ServerExchange: Send {
     }
 }
 
-pub(crate) enum ServerStep {
+pub enum ServerStep {
     /// The client must send another message.
     Challenge(Bytes),
     Authenticated {
@@ -66,7 +66,7 @@ pub(crate) enum ServerStep {
 }
 
 /// The login of this node at other nodes.
-pub(crate) trait ClientMechanism: Send + Sync {
+pub trait ClientMechanism: Send + Sync {
     /// Returns the exchange with the node at `host`, and its first message.
     fn begin<'a>(
         &'a self,
@@ -79,7 +79,7 @@ pub(crate) trait ClientMechanism: Send + Sync {
     }
 }
 
-pub(crate) trait ClientExchange: Send {
+pub trait ClientExchange: Send {
     /// Takes the server's response. Returns the next message, or `None` if the authentication is complete.
     fn step(&mut self, response: &[u8]) -> Result<Option<Bytes>, AuthenticationError>;
 }

@@ -8,8 +8,8 @@ mod credentials;
 pub mod fuzz;
 #[cfg(feature = "gssapi")]
 mod gssapi;
-pub(crate) mod jaas;
-pub(crate) mod mechanism;
+pub mod jaas;
+pub mod mechanism;
 mod plain;
 mod scram;
 mod secret;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-pub(crate) use self::credentials::Login;
+pub use self::credentials::Login;
 use self::credentials::VerifiedPasswords;
 use self::jaas::{LoginContext, ModuleKind};
 use self::mechanism::{ClientMechanism, ServerExchange, ServerMechanism};
@@ -32,7 +32,7 @@ use crate::env::Env;
 use crate::metadata::MetadataImage;
 
 /// The enabled mechanisms of one listener.
-pub(crate) struct SaslServer {
+pub struct SaslServer {
     /// In the order of `sasl.enabled.mechanisms`.
     enabled: Vec<EnabledMechanism>,
     receive_bytes_max: usize,
@@ -49,7 +49,7 @@ struct EnabledMechanism {
 
 impl SaslServer {
     /// SCRAM credentials and delegation tokens are read from `image` at each login.
-    pub(crate) async fn new(
+    pub async fn new(
         env: &Env,
         config: &ListenerConfig,
         image: Arc<ArcSwap<MetadataImage>>,
@@ -101,22 +101,22 @@ impl SaslServer {
         }))
     }
 
-    pub(crate) fn mechanisms(&self) -> Vec<String> {
+    pub fn mechanisms(&self) -> Vec<String> {
         self.enabled.iter().map(|mechanism| mechanism.name.to_owned()).collect()
     }
 
     /// `None` if the mechanism is not enabled.
-    pub(crate) fn begin(&self, mechanism: &str) -> Option<Box<dyn ServerExchange>> {
+    pub fn begin(&self, mechanism: &str) -> Option<Box<dyn ServerExchange>> {
         Some(self.find(mechanism)?.server.begin())
     }
 
     /// `connections.max.reauth.ms` of a mechanism, if it is positive.
-    pub(crate) fn max_reauth_ms(&self, mechanism: &str) -> Option<i64> {
+    pub fn max_reauth_ms(&self, mechanism: &str) -> Option<i64> {
         self.find(mechanism)?.max_reauth_ms
     }
 
     /// `sasl.server.max.receive.size`.
-    pub(crate) fn receive_bytes_max(&self) -> usize {
+    pub fn receive_bytes_max(&self) -> usize {
         self.receive_bytes_max
     }
 
@@ -146,7 +146,7 @@ fn check_is_set_up(
 }
 
 /// The login with which this node connects to other nodes through the listener of `config`.
-pub(crate) async fn client(
+pub async fn client(
     env: &Env,
     config: &ListenerConfig,
     mechanism: &str,

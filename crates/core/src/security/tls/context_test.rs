@@ -1,58 +1,13 @@
 //! Stores, verification and reloads, with the files that keytool and OpenSSL wrote in `tests/fixtures/tls`.
 
+use super::peers_test::{CLIENT, Pairs, SERVER, bytes, config, context, node, path, set, text, trusting};
 use super::*;
-use crate::config::Layers;
 
-pub(super) type Pairs = Vec<(&'static str, String)>;
-
-pub(super) const SERVER: TlsUsage = TlsUsage { accepts: true, connects: false, has_sasl: false };
-pub(super) const CLIENT: TlsUsage = TlsUsage { accepts: false, connects: true, has_sasl: false };
 const INTER_BROKER: TlsUsage = TlsUsage { connects: true, ..SERVER };
-
-fn path(name: &str) -> String {
-    format!("{}/tests/fixtures/tls/{name}", env!("CARGO_MANIFEST_DIR"))
-}
-
-fn bytes(name: &str) -> Vec<u8> {
-    crate::env::disk::read_file(&*Env::os().disk, path(name).as_ref(), 1 << 20).unwrap()
-}
-
-fn text(name: &str) -> String {
-    String::from_utf8(bytes(name)).unwrap()
-}
-
-fn set(key: &'static str, value: &str) -> Pairs {
-    vec![(key, value.to_owned())]
-}
-
-pub(super) fn trusting(name: &str) -> Pairs {
-    set("ssl.truststore.location", &path(name))
-}
-
-/// The certificate `name` with its key, and the test CA as the trust store.
-pub(super) fn node(name: &str) -> Pairs {
-    let key = match name {
-        "client" | "odd-name" => "client.key",
-        "weak" => "weak.key",
-        _ => "server.key",
-    };
-    let chain = set("ssl.keystore.certificate.chain", &text(&format!("{name}.pem")));
-    [set("ssl.keystore.key", &text(key)), chain, trusting("ca.pem")].concat()
-}
 
 fn keystore(name: &str, store_password: &str, key_password: &str) -> Pairs {
     let passwords = [set("ssl.keystore.password", store_password), set("ssl.key.password", key_password)];
     [set("ssl.keystore.location", &path(name)), passwords.concat()].concat()
-}
-
-/// Later pairs replace earlier ones.
-fn config(pairs: &[Pairs]) -> ListenerConfig {
-    let props = pairs.concat().into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-    ListenerConfig::new(Arc::new(Layers::new(props)), "SECURE")
-}
-
-pub(super) fn context(pairs: &[Pairs], usage: TlsUsage) -> Arc<TlsContext> {
-    TlsContext::new(&Env::os(), &config(pairs), usage).unwrap()
 }
 
 fn start_error(pairs: &[Pairs], usage: TlsUsage) -> String {

@@ -12,7 +12,7 @@ pub(super) fn to_io_error(error: &Error) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, explain(error))
 }
 
-pub(crate) fn explain(error: &Error) -> String {
+pub fn explain(error: &Error) -> String {
     match error {
         Error::InvalidMessage(InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion) => {
             "the peer sent plaintext instead of TLS; check that both sides use SSL or SASL_SSL on this port".into()

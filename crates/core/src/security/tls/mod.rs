@@ -30,10 +30,10 @@ use tokio::sync::Semaphore;
 
 use self::certificate::Certificate;
 use self::configs::{Configs, Inputs};
-pub(crate) use self::failure::explain;
-pub(crate) use self::source::stores_as_pem;
+pub use self::failure::explain;
+pub use self::source::stores_as_pem;
 pub(crate) use self::store::decode_private_key;
-pub(crate) use self::stream::PLAINTEXT_OFFSET;
+pub use self::stream::PLAINTEXT_OFFSET;
 use self::stream::ScratchPool;
 use super::{ListenerConfig, Principal, SecurityConfigError};
 use crate::config::property::one_line;
@@ -41,17 +41,17 @@ use crate::env::{Conn, Env};
 
 /// What a node does with the TLS settings of a listener.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TlsUsage {
+pub struct TlsUsage {
     /// The node accepts connections on it. A broker without the controller role only connects to the controller listener.
-    pub(crate) accepts: bool,
+    pub accepts: bool,
     /// The node connects to other nodes through it.
-    pub(crate) connects: bool,
+    pub connects: bool,
     /// SASL authenticates the clients, so only a listener-prefixed `ssl.client.auth` applies (KIP-684).
-    pub(crate) has_sasl: bool,
+    pub has_sasl: bool,
 }
 
 /// The certificates and TLS settings of one listener.
-pub(crate) struct TlsContext {
+pub struct TlsContext {
     env: Env,
     usage: TlsUsage,
     configs: ArcSwap<Configs>,
@@ -61,7 +61,7 @@ pub(crate) struct TlsContext {
 
 impl TlsContext {
     /// Reads the key stores. Blocks.
-    pub(crate) fn new(
+    pub fn new(
         env: &Env,
         config: &ListenerConfig,
         usage: TlsUsage,
@@ -79,7 +79,7 @@ impl TlsContext {
     /// Runs the server's handshake. Returns the principal of the client's certificate, if it sent one.
     ///
     /// The error is `UnexpectedEof` if the client closed the connection, as a health check does, and `InvalidData` if it was rejected.
-    pub(crate) async fn accept(&self, conn: Box<dyn Conn>) -> io::Result<(Box<dyn Conn>, Option<Principal>)> {
+    pub async fn accept(&self, conn: Box<dyn Conn>) -> io::Result<(Box<dyn Conn>, Option<Principal>)> {
         let configs = self.configs.load_full();
         let (conn, certificate) =
             handshake::accept(Arc::clone(&configs.server), conn, &self.scratch, &self.stalled_bytes).await?;
@@ -96,17 +96,17 @@ impl TlsContext {
     }
 
     /// True if `ssl.client.auth=required` is in effect.
-    pub(crate) fn requires_certificate(&self) -> bool {
+    pub fn requires_certificate(&self) -> bool {
         self.configs.load().requires_certificate()
     }
 
     /// True if both listeners trust the same issuers.
-    pub(crate) fn has_truststore_of(&self, other: &TlsContext) -> bool {
+    pub fn has_truststore_of(&self, other: &TlsContext) -> bool {
         self.configs.load().has_truststore_of(&other.configs.load())
     }
 
     /// The settings of [`TlsContext::connect`], for a library that opens its own connections.
-    pub(crate) fn client_config(&self) -> rustls::ClientConfig {
+    pub fn client_config(&self) -> rustls::ClientConfig {
         rustls::ClientConfig::clone(&self.configs.load().client)
     }
 
@@ -117,19 +117,19 @@ impl TlsContext {
     }
 
     /// When the certificates in use expire, by subject, as Unix times in seconds.
-    pub(crate) fn certificate_expiries(&self) -> std::collections::BTreeMap<String, i64> {
+    pub fn certificate_expiries(&self) -> std::collections::BTreeMap<String, i64> {
         self.configs.load().identities.expiries()
     }
 
     /// Checks a dynamic change to `config`, and changes nothing. Blocks.
-    pub(crate) fn validate(&self, config: &ListenerConfig) -> Result<(), SecurityConfigError> {
+    pub fn validate(&self, config: &ListenerConfig) -> Result<(), SecurityConfigError> {
         // Unlike replaced files, a dynamic setting cannot be undone by a broker that it has locked out.
         self.replacement(config)?.map_or(Ok(()), |new| self.check_trusts_controllers(config, &new))
     }
 
     /// Uses `config` for new connections if a setting or a file has changed, and returns whether one has. After an error the
     /// previous certificates stay in use. Blocks.
-    pub(crate) fn reload(&self, config: &ListenerConfig) -> Result<bool, SecurityConfigError> {
+    pub fn reload(&self, config: &ListenerConfig) -> Result<bool, SecurityConfigError> {
         let Some(configs) = self.replacement(config)? else { return Ok(false) };
         // The files of both stores may be renewed at once, on all nodes.
         self.check_trusts_controllers(config, &configs)
@@ -140,7 +140,7 @@ impl TlsContext {
     }
 
     /// Uses `config` for new connections with the checks of a start, whatever was in use before. Blocks.
-    pub(crate) fn reset(&self, config: &ListenerConfig) -> Result<(), SecurityConfigError> {
+    pub fn reset(&self, config: &ListenerConfig) -> Result<(), SecurityConfigError> {
         let inputs = Inputs::read(&self.env, config, self.usage)?;
         if !inputs.are_those_of(&self.configs.load()) {
             self.configs.store(Arc::new(first_configs(&self.env, config, self.usage, inputs)?));
@@ -237,5 +237,8 @@ fn log_warnings(config: &ListenerConfig, configs: &Configs) {
 
 #[cfg(test)]
 mod context_test;
+#[cfg(any(test, feature = "sim"))]
+#[allow(clippy::unwrap_used)] // Only tests use it.
+pub mod peers_test;
 #[cfg(test)]
-pub(crate) mod stream_test;
+mod stream_test;

@@ -22,7 +22,7 @@ const KEYSTORE_CHAIN: &str = "ssl.keystore.certificate.chain";
 const TRUSTSTORE_CERTIFICATES: &str = "ssl.truststore.certificates";
 
 /// The stores of `config` as inline settings, which need no file and no password. Blocks.
-pub(crate) fn stores_as_pem(env: &Env, config: &ListenerConfig) -> Result<Props, SecurityConfigError> {
+pub fn stores_as_pem(env: &Env, config: &ListenerConfig) -> Result<Props, SecurityConfigError> {
     let block = |label: &str, der: &[u8]| {
         format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", STANDARD.encode(der))
     };

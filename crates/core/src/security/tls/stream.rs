@@ -27,7 +27,7 @@ const RECORD_BYTES_MAX: usize = 5 + FRAGMENT_BYTES + 2048;
 const WRITE_BYTES_MAX: usize = 256 << 10;
 /// How far into its allocation plaintext should start. rustls copies it to 5 bytes past a page boundary, and on AMD Zen 3 a copy is 25 times
 /// slower if its destination lies 1 to 31 bytes further into a page than its source. The same holds for the copy of the record.
-pub(crate) const PLAINTEXT_OFFSET: usize = 64;
+pub const PLAINTEXT_OFFSET: usize = 64;
 /// Holds the records of one write with their headers and tags, and one fragment that is being gathered.
 const SCRATCH_BYTES: usize = PLAINTEXT_OFFSET + WRITE_BYTES_MAX + 4096 + FRAGMENT_BYTES;
 /// The most undecrypted input: a handshake message of rustls's maximum size and the start of a record.

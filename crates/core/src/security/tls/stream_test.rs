@@ -3,7 +3,8 @@
 use std::future::poll_fn;
 use std::io::IoSlice;
 
-use super::context_test::{CLIENT, SERVER, context, node, sockets, trusting};
+use super::context_test::sockets;
+use super::peers_test::{CLIENT, Peers, SERVER, context, node, trusting};
 use super::stream::is_transient;
 use super::*;
 use crate::env::transport_test::receive;
@@ -30,26 +31,6 @@ async fn write(conn: &dyn Conn, mut parts: &mut [IoSlice<'_>]) {
             Ok(written) => IoSlice::advance_slices(&mut parts, written),
             Err(e) => assert!(is_transient(&e), "{e}"),
         }
-    }
-}
-
-/// A client and a server that it trusts.
-pub(crate) struct Peers {
-    client: Arc<TlsContext>,
-    server: Arc<TlsContext>,
-}
-
-impl Peers {
-    pub(crate) fn new(protocol: &str) -> Peers {
-        let client =
-            context(&[trusting("ca.pem"), vec![("ssl.enabled.protocols", protocol.to_owned())]], CLIENT);
-        Peers { client, server: context(&[node("server")], SERVER) }
-    }
-
-    /// Runs the handshake between the client's and the server's end of a connection.
-    pub(crate) async fn secure(&self, [near, far]: [Box<dyn Conn>; 2]) -> [Box<dyn Conn>; 2] {
-        let (client, server) = tokio::join!(self.client.connect(near, "localhost"), self.server.accept(far));
-        [client.unwrap(), server.unwrap().0]
     }
 }
 

@@ -26,7 +26,7 @@ const ACCEPTED_UNLIKE_JAVA: [&str; 1] = ["renewed root"];
 type Case = BTreeMap<String, String>;
 
 fn cases() -> BTreeMap<String, Case> {
-    serde_json::from_str(include_str!("../../../tests/fixtures/tls/chains.json")).unwrap()
+    serde_json::from_str(include_str!("../../../../../tests/fixtures/tls/chains.json")).unwrap()
 }
 
 fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {

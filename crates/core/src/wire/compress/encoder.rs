@@ -14,13 +14,13 @@ use super::{
 /// Input is compressed in chunks of this size. A payload that fits into one is compressed exactly as [`compress`] does it.
 const CHUNK_BYTES: usize = 1 << 20;
 /// An upper bound on the memory of an [`Encoder`] for a payload of several chunks, without its output.
-pub(crate) const ENCODER_BYTES: usize = 4 << 20;
+pub const ENCODER_BYTES: usize = 4 << 20;
 /// Without these a zstd stream of unknown length takes 800 MiB at level 22.
 const ZSTD_MEMORY_LIMITS: [CParameter; 3] =
     [CParameter::WindowLog(20), CParameter::HashLog(17), CParameter::ChainLog(17)];
 
 /// Compresses a stream into one payload of limited size.
-pub(crate) struct Encoder {
+pub struct Encoder {
     compression: Compression,
     /// The largest output; beyond it every call fails with [`CompressError::TooLarge`].
     limit: usize,
@@ -38,11 +38,11 @@ enum Stream {
 }
 
 impl Encoder {
-    pub(crate) fn new(compression: Compression, limit: usize) -> Encoder {
+    pub fn new(compression: Compression, limit: usize) -> Encoder {
         Encoder { compression, limit, chunk: Vec::new(), stream: None }
     }
 
-    pub(crate) fn write(&mut self, mut input: &[u8]) -> Result<(), CompressError> {
+    pub fn write(&mut self, mut input: &[u8]) -> Result<(), CompressError> {
         while !input.is_empty() {
             if self.chunk.len() == CHUNK_BYTES {
                 self.write_chunk()?;
@@ -55,7 +55,7 @@ impl Encoder {
     }
 
     /// Returns the payload.
-    pub(crate) fn finish(mut self) -> Result<Vec<u8>, CompressError> {
+    pub fn finish(mut self) -> Result<Vec<u8>, CompressError> {
         let failed = CompressError::Compressor(self.compression.codec);
         if self.stream.is_some() {
             self.write_chunk()?;

@@ -14,7 +14,7 @@ use zstd::zstd_safe::zstd_sys::{ZSTD_DCtx, ZSTD_createDCtx, ZSTD_freeDCtx, ZSTD_
 use super::{Codec, CompressError, malformed};
 
 /// How far back a match may reach in a produced batch. This is twice the window of zstd level 19.
-pub(crate) const HISTORY_BYTES_MAX: usize = 16 << 20;
+pub const HISTORY_BYTES_MAX: usize = 16 << 20;
 /// The most that one step decodes: the largest zstd block.
 pub(super) const STEP_BYTES: usize = 128 << 10;
 

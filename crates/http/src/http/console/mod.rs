@@ -44,15 +44,15 @@ const REQUESTS_MAX: usize = 32;
 const SCANS_MAX: usize = 8;
 
 /// The parts of a node that exist only once its logs are open.
-pub(crate) struct Backend {
-    pub(crate) broker: Arc<Broker>,
-    pub(crate) connections: Arc<ConnectionSettings>,
+pub struct Backend {
+    pub broker: Arc<Broker>,
+    pub connections: Arc<ConnectionSettings>,
     /// Connects to inter-broker listeners with the node's credentials.
-    pub(crate) to_brokers: Arc<dyn Net>,
+    pub to_brokers: Arc<dyn Net>,
 }
 
 /// The console of one node.
-pub(crate) struct Console {
+pub struct Console {
     env: Env,
     /// Its `allowed_hosts` include the node's own names.
     settings: ConsoleSettings,
@@ -73,7 +73,7 @@ pub(crate) struct Console {
 
 impl Console {
     /// Returns `None` if the console is disabled. `address` is the one that the HTTP listener has bound.
-    pub(crate) fn new(
+    pub fn new(
         env: &Env,
         config: &BrokerConfig,
         http: &HttpSettings,
@@ -103,12 +103,12 @@ impl Console {
         }))
     }
 
-    pub(crate) fn attach(&self, backend: Backend) {
+    pub fn attach(&self, backend: Backend) {
         self.backend.get_or_init(|| Arc::new(backend));
     }
 
     /// The address to open in a browser.
-    pub(crate) fn url(&self) -> &str {
+    pub fn url(&self) -> &str {
         &self.url
     }
 

@@ -207,13 +207,15 @@ impl ReplicaManager {
     }
 
     /// The `num.replica.fetchers` in use; 0 before anything is fetched.
-    #[cfg(test)]
-    pub(crate) fn fetchers(&self) -> u32 {
+    #[cfg(any(test, feature = "sim"))]
+    #[doc(hidden)]
+    pub fn fetchers(&self) -> u32 {
         self.fetchers.get().map_or(0, |fetchers| fetchers.state.lock().slots)
     }
 
     /// The fetches per second of the slowest fetcher that has partitions, or 0 if none has any.
-    pub(crate) fn min_fetch_rate(&self) -> f64 {
+    #[doc(hidden)]
+    pub fn min_fetch_rate(&self) -> f64 {
         let Some(state) = self.fetchers.get().map(|fetchers| fetchers.state.lock()) else { return 0.0 };
         let busy: std::collections::BTreeSet<_> =
             state.followed.values().map(|it| (it.leader, it.slot)).collect();

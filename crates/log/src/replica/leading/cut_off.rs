@@ -13,14 +13,16 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 impl ReplicaManager {
     /// `NOT_LEADER_OR_FOLLOWER` if this broker may have been replaced as the leader of the partition without knowing it.
-    pub(crate) fn check_lease(&self, topic: &str, index: PartitionIndex) -> Result<(), ErrorCode> {
+    #[doc(hidden)]
+    pub fn check_lease(&self, topic: &str, index: PartitionIndex) -> Result<(), ErrorCode> {
         self.lease()
             .check()
             .or_else(|expired| self.partition(topic, index).map_err(|_| expired)?.check_not_replaced())
     }
 
     /// The same for a topic that is named by its id.
-    pub(crate) fn check_lease_by_id(&self, topic: TopicId, index: PartitionIndex) -> Result<(), ErrorCode> {
+    #[doc(hidden)]
+    pub fn check_lease_by_id(&self, topic: TopicId, index: PartitionIndex) -> Result<(), ErrorCode> {
         self.lease().check().or_else(|expired| {
             self.topic_by_id(topic)
                 .ok_or(expired)?
@@ -31,13 +33,15 @@ impl ReplicaManager {
     }
 
     /// True if other brokers may have newer metadata than this one can get.
-    pub(crate) fn may_be_cut_off(&self) -> bool {
+    #[doc(hidden)]
+    pub fn may_be_cut_off(&self) -> bool {
         let lease = self.lease();
         lease.check().is_err() && !lease.is_outage_likely() && self.shared.brokers.load().len() > 1
     }
 
     /// Fails the produces that wait at partitions whose leader is cut off, so that clients do not wait for their own timeout.
-    pub(crate) async fn fail_produces_when_cut_off(self: Arc<Self>) {
+    #[doc(hidden)]
+    pub async fn fail_produces_when_cut_off(self: Arc<Self>) {
         let mut cut_off = BTreeSet::new();
         loop {
             tokio::time::sleep(CHECK_EVERY).await;

@@ -89,14 +89,14 @@ impl Place {
 
 /// What a consumer's reads depend on besides the partitions. Idle partitions are skipped only while it stays the same.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct ReadConditions {
+pub struct ReadConditions {
     /// The connection, which receives the partitions' reports and determines the principal and the listener.
-    pub(crate) connection: u64,
+    pub connection: u64,
     /// Covers ACLs, topics and the brokers' racks.
-    pub(crate) metadata_offset: Offset,
-    pub(crate) version: i16,
-    pub(crate) isolation_level: i8,
-    pub(crate) rack: Option<String>,
+    pub metadata_offset: Offset,
+    pub version: i16,
+    pub isolation_level: i8,
+    pub rack: Option<String>,
 }
 
 /// Who fetches.
@@ -148,13 +148,15 @@ impl Session {
     }
 
     /// Reserves the session for one principal.
-    pub(crate) fn set_owner(&mut self, principal: Arc<str>) {
+    #[doc(hidden)]
+    pub fn set_owner(&mut self, principal: Arc<str>) {
         self.owner = Some(principal);
     }
 
     /// True if the session belongs to another principal, or if only one of the session and the request is a follower's. A consumer
     /// that could change a follower's fetch offsets could advance the high watermark.
-    pub(crate) fn is_foreign_to(&self, principal: &str, fetcher: Fetcher) -> bool {
+    #[doc(hidden)]
+    pub fn is_foreign_to(&self, principal: &str, fetcher: Fetcher) -> bool {
         self.owner
             .as_deref()
             .is_some_and(|owner| owner != principal || self.fetcher.is_follower != fetcher.is_follower)
@@ -166,7 +168,8 @@ impl Session {
     }
 
     /// The epoch of the next request. A waiting fetch that sees it change has been superseded.
-    pub(crate) fn next_epoch(&self) -> i32 {
+    #[doc(hidden)]
+    pub fn next_epoch(&self) -> i32 {
         self.epoch
     }
 
@@ -206,22 +209,26 @@ impl Session {
     }
 
     /// [`Session::wanted`] with the slots.
-    pub(crate) fn due(&self) -> impl ExactSizeIterator<Item = (usize, &FetchKey, &Wanted)> {
+    #[doc(hidden)]
+    pub fn due(&self) -> impl ExactSizeIterator<Item = (usize, &FetchKey, &Wanted)> {
         self.due.values().map(|&slot| (slot, &self.places[slot].key, &self.places[slot].wanted))
     }
 
-    pub(crate) fn slot_of(&self, key: &FetchKey) -> Option<usize> {
+    #[doc(hidden)]
+    pub fn slot_of(&self, key: &FetchKey) -> Option<usize> {
         self.slots.get(key).copied()
     }
 
     /// Makes a partition due. An outdated slot costs at most one needless read.
-    pub(crate) fn mark_due(&mut self, slot: usize) {
+    #[doc(hidden)]
+    pub fn mark_due(&mut self, slot: usize) {
         if let Some(place) = self.places.get(slot) {
             self.due.insert(place.turn, slot);
         }
     }
 
-    pub(crate) fn mark_all_due(&mut self) {
+    #[doc(hidden)]
+    pub fn mark_all_due(&mut self) {
         if self.due.len() < self.places.len() {
             self.due = self.places.iter().enumerate().map(|(slot, place)| (place.turn, slot)).collect();
         }
@@ -229,7 +236,8 @@ impl Session {
 
     /// Makes every partition due unless the conditions are known and equal those of the last request. `sequence` shows whether another
     /// fetch has used the connection in between, and so has taken this session's reports.
-    pub(crate) fn check_conditions(&mut self, conditions: Option<ReadConditions>, sequence: u64, now: Ms) {
+    #[doc(hidden)]
+    pub fn check_conditions(&mut self, conditions: Option<ReadConditions>, sequence: u64, now: Ms) {
         let is_unchanged = self.last_fetch.as_ref().is_some_and(|(last, last_sequence)| {
             conditions.as_ref() == Some(last) && sequence == last_sequence + 1
         });
@@ -274,7 +282,8 @@ impl Session {
 
     /// Records a partition's result, and returns whether an incremental response must include it. `slot` saves the lookup if it is
     /// still that of `key`. An idle partition is no longer due.
-    pub(crate) fn record_result(&mut self, slot: usize, key: &FetchKey, told: &Told, is_idle: bool) -> bool {
+    #[doc(hidden)]
+    pub fn record_result(&mut self, slot: usize, key: &FetchKey, told: &Told, is_idle: bool) -> bool {
         let is_valid = self.places.get(slot).is_some_and(|place| place.key == *key);
         let Some(slot) = is_valid.then_some(slot).or_else(|| self.slot_of(key)) else { return false };
         let place = &mut self.places[slot];

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::client::ToBrokers;
 use crate::metadata::MetadataImage;
-use crate::quorum::Publisher;
+use crate::publish::Publisher;
 use crate::replica::ReplicaManager;
 use crate::schema::HUNG_DISK_TAG;
 use crate::schema::api::DescribeClusterRequest;
@@ -44,12 +44,14 @@ impl HangNotices {
 }
 
 impl ReplicaManager {
-    pub(crate) fn has_hung_disk(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_hung_disk(&self) -> bool {
         self.shared.conditions.hangs.own.borrow().is_some()
     }
 
     /// Repeats the notice during each hang, for as long as the node runs.
-    pub(crate) async fn send_hang_notices(self: Arc<Self>, brokers: ToBrokers, publisher: Publisher) {
+    #[doc(hidden)]
+    pub async fn send_hang_notices(self: Arc<Self>, brokers: ToBrokers, publisher: Publisher) {
         let mut own = self.shared.conditions.hangs.own.subscribe();
         while own.wait_for(Option::is_some).await.is_ok() {
             let Some(hang) = own.borrow().clone() else { continue };
@@ -65,7 +67,8 @@ impl ReplicaManager {
     }
 
     /// Records the notice of a registered broker, and ignores any other.
-    pub(crate) fn on_hang_notice(&self, notice: &[u8], image: &MetadataImage) {
+    #[doc(hidden)]
+    pub fn on_hang_notice(&self, notice: &[u8], image: &MetadataImage) {
         if notice.len() <= NOTICE_BYTES_MAX
             && let Ok((id, hang)) = serde_json::from_slice::<(NodeId, String)>(notice)
             && image.brokers().get(id).is_some()

@@ -12,11 +12,11 @@ use tokio::task::JoinHandle;
 
 use super::alter_partition::{AlterPartition, CHANGES_MAX, IsrChange};
 use super::leader::Proposal;
-use crate::admin::health::Code;
 use crate::config::topic::Durability;
 use crate::env::Tasks;
+use crate::health::Code;
 use crate::metadata::MetadataImage;
-use crate::quorum::Publisher;
+use crate::publish::Publisher;
 use crate::replica::{Partition, ReplicaManager};
 use crate::storage::dir::LogDir;
 use crate::types::{Allowance, ErrorCode, LeaderEpoch, Ms, PartitionIndex, TopicId};
@@ -33,11 +33,11 @@ const HUNG_AFTER_MS_MAX: Ms = 15_000;
 const STARVED_DELAY_MS: Ms = 100;
 
 /// Watches the log directories of one broker.
-pub(crate) struct DiskWatchdog {
-    pub(crate) replicas: Arc<ReplicaManager>,
-    pub(crate) publisher: Publisher,
-    pub(crate) controller: Arc<dyn AlterPartition>,
-    pub(crate) tasks: Tasks,
+pub struct DiskWatchdog {
+    pub replicas: Arc<ReplicaManager>,
+    pub publisher: Publisher,
+    pub controller: Arc<dyn AlterPartition>,
+    pub tasks: Tasks,
 }
 
 /// What is known about one log directory.
@@ -88,7 +88,7 @@ impl Hang {
 }
 
 impl DiskWatchdog {
-    pub(crate) async fn run(self) {
+    pub async fn run(self) {
         let mut watches: Vec<DirWatch> = self.replicas.logs().dirs().iter().map(DirWatch::new).collect();
         loop {
             if watches.iter().all(DirWatch::is_idle) {

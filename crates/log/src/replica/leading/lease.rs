@@ -84,7 +84,8 @@ impl Lease {
     }
 
     /// The time on the lease's clock. A lease must be counted from a reading that was taken before its request was sent.
-    pub(crate) fn now(&self) -> Duration {
+    #[doc(hidden)]
+    pub fn now(&self) -> Duration {
         self.clock.as_ref().and_then(|clock| clock.since_boot()).unwrap_or_else(|| self.began.elapsed())
     }
 
@@ -111,7 +112,8 @@ impl Lease {
     }
 
     /// [`Lease::extend_knowing`] with a time on the clock of [`Lease::now`].
-    pub(crate) fn renew(&self, until: Duration, known: Offset) {
+    #[doc(hidden)]
+    pub fn renew(&self, until: Duration, known: Offset) {
         let needed = self.needed.lock();
         let (offset, asked_until) = *needed;
         if known >= offset || Instant::now() >= asked_until {
@@ -149,24 +151,28 @@ impl Lease {
     }
 
     /// Ends the lease, and ignores confirmations from now on. Other brokers take over as soon as this one closes its listeners.
-    pub(crate) fn retire(&self) {
+    #[doc(hidden)]
+    pub fn retire(&self) {
         self.is_retired.store(true, Ordering::Release);
         self.end();
     }
 
     /// Undoes [`Lease::retire`] for the partitions that need no lease.
-    #[cfg(test)]
-    pub(crate) fn reinstate(&self) {
+    #[cfg(any(test, feature = "sim"))]
+    #[doc(hidden)]
+    pub fn reinstate(&self) {
         self.is_retired.store(false, Ordering::Release);
     }
 
     /// Records that a heartbeat is being sent, whose response is expected within `expected`.
-    pub(crate) fn heartbeat_sent(&self, expected: Duration) {
+    #[doc(hidden)]
+    pub fn heartbeat_sent(&self, expected: Duration) {
         self.overdue_at.fetch_min(nanos(self.now() + expected), Ordering::AcqRel);
     }
 
     /// Records a response of the active controller.
-    pub(crate) fn controller_responded(&self) {
+    #[doc(hidden)]
+    pub fn controller_responded(&self) {
         self.overdue_at.store(UNLIMITED, Ordering::Release);
     }
 

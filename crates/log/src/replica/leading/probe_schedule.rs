@@ -43,7 +43,7 @@ struct Schedule {
 
 impl Prober {
     /// Probes other brokers for as long as the node runs.
-    pub(crate) async fn run(self, tasks: Tasks) {
+    pub async fn run(self, tasks: Tasks) {
         let prober = Arc::new(self);
         let mut schedule = Schedule {
             prober: Arc::clone(&prober),

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use super::confirmations::Confirmation;
 use crate::client::{CallError, ToBrokers};
 use crate::config::BrokerConfig;
-use crate::quorum::Publisher;
+use crate::publish::Publisher;
 use crate::replica::{FollowerIdentity, ReplicaManager};
 use crate::schema::messages::replica_synced::{ReplicaSyncedRequest, ReplicaSyncedResponse};
 use crate::types::{Allowance, Ms, NodeId, Offset};
@@ -23,11 +23,11 @@ const LANE: &str = "leadership-probe";
 /// The version of ReplicaSynced that carries probes.
 const VERSION: i16 = 0;
 /// How long a replaced leader waits for the metadata that says so before it yields all its partitions.
-pub(crate) const METADATA_WAIT: Duration = Duration::from_millis(500);
+pub const METADATA_WAIT: Duration = Duration::from_millis(500);
 
 /// How often brokers probe, and for how long they promise.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ProbeTiming {
+pub struct ProbeTiming {
     pub(super) interval: Duration,
     /// Expires before the controller can fence a broker that has gone silent, so it does not delay a failover.
     promise_ms_min: Ms,
@@ -61,12 +61,12 @@ pub(super) struct ProbeDemand {
 }
 
 /// Sends this broker's probes.
-pub(crate) struct Prober {
-    pub(crate) replicas: Arc<ReplicaManager>,
-    pub(crate) publisher: Publisher,
-    pub(crate) brokers: ToBrokers,
-    pub(crate) me: FollowerIdentity,
-    pub(crate) timing: ProbeTiming,
+pub struct Prober {
+    pub replicas: Arc<ReplicaManager>,
+    pub publisher: Publisher,
+    pub brokers: ToBrokers,
+    pub me: FollowerIdentity,
+    pub timing: ProbeTiming,
 }
 
 impl Prober {
@@ -180,16 +180,14 @@ impl Prober {
 
 impl ReplicaManager {
     /// Honours the promises that the previous process of this broker may have made. To be called before any metadata is applied.
-    pub(crate) fn inherit_promises(&self, timing: ProbeTiming) {
+    #[doc(hidden)]
+    pub fn inherit_promises(&self, timing: ProbeTiming) {
         self.shared.predecessors.promise_to_all(Instant::now() + millis(timing.promise_ms_min));
     }
 
     /// Responds to the probe of a registered broker of this cluster.
-    pub(crate) fn on_probe(
-        &self,
-        request: &ReplicaSyncedRequest,
-        timing: ProbeTiming,
-    ) -> ReplicaSyncedResponse {
+    #[doc(hidden)]
+    pub fn on_probe(&self, request: &ReplicaSyncedRequest, timing: ProbeTiming) -> ReplicaSyncedResponse {
         let promised_ms = request.promise_ms.min(timing.promise_ms_max);
         let (predecessors, id) = (&self.shared.predecessors, request.broker_id);
         predecessors.has_given_way(id, request.metadata_offset.max(request.yielded_to));

@@ -29,7 +29,8 @@ impl ShardedSessions {
         ShardedSessions { shards: (0..count).map(shard).collect(), next: AtomicUsize::new(0) }
     }
 
-    pub(crate) fn count(&self) -> usize {
+    #[doc(hidden)]
+    pub fn count(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().count()).sum()
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Partition, Role, State};
-use crate::admin::health::Code;
+use crate::health::Code;
 use crate::replica::manager::{ReplicaManager, Slot, TopicReplicas};
 use crate::schema::messages::describe_partition_activity::{
     FollowerActivity, Hold, HoldReason, ReplicaActivity,
@@ -20,7 +20,8 @@ const TOMBSTONE_BYTES_MAX: u64 = 64 << 20;
 
 impl ReplicaManager {
     /// Describes this broker's replicas of `partitions`. It opens their logs. Blocks.
-    pub(crate) fn describe_activity(
+    #[doc(hidden)]
+    pub fn describe_activity(
         &self,
         topic: &TopicReplicas,
         partitions: &BTreeSet<PartitionIndex>,

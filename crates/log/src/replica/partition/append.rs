@@ -53,10 +53,11 @@ pub struct Append {
     pub in_epoch: Option<LeaderEpoch>,
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "sim"))]
 impl Append {
     /// A client's, outside of transactions.
-    pub(crate) fn of_client(acks: Acks, now: Ms) -> Append {
+    #[doc(hidden)]
+    pub fn of_client(acks: Acks, now: Ms) -> Append {
         let (origin, verification) = (AppendOrigin::Client, Verification::default());
         Append { acks, origin, now, index: 0, verification, in_epoch: None }
     }
@@ -125,7 +126,8 @@ impl Partition {
     }
 
     /// [`Partition::append`] for a batch that has been validated. Leadership errors take precedence over an error in `checked`.
-    pub(crate) fn append_validated(
+    #[doc(hidden)]
+    pub fn append_validated(
         self: &Arc<Self>,
         records: &[u8],
         checked: Result<AppendPlan, AppendError>,

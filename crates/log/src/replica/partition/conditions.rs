@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Partition, Role, State};
-use crate::admin::health::{Code, Conditions, ExitNotices};
 use crate::config::topic::Durability;
 use crate::env::shortage;
+use crate::health::{Code, Conditions, ExitNotices};
 use crate::metadata::topics::directory;
 use crate::metadata::{MetadataImage, NO_LEADER, Partition as Registration};
 use crate::replica::leading::hang_notices::HangNotices;
@@ -38,15 +38,15 @@ pub(in crate::replica) struct ConditionState {
 }
 
 /// An open transaction without recent records, in a partition that this broker leads.
-pub(crate) struct IdleTransaction {
-    pub(crate) partition: Arc<Partition>,
-    pub(crate) producer: ProducerId,
-    pub(crate) start_offset: Offset,
+pub struct IdleTransaction {
+    pub partition: Arc<Partition>,
+    pub producer: ProducerId,
+    pub start_offset: Offset,
 }
 
 impl IdleTransaction {
     /// Returns `None` if the partition stays locked. Blocks.
-    pub(crate) fn is_still_open(&self) -> Option<bool> {
+    pub fn is_still_open(&self) -> Option<bool> {
         let mut state = self.partition.state.try_lock_for(RECHECK_LOCK_WAIT)?;
         let open = open_transactions(&mut state);
         Some(open.iter().any(|&(producer, start, _)| producer == self.producer && start == self.start_offset))
@@ -71,12 +71,14 @@ fn open_transactions(state: &mut State) -> Vec<(ProducerId, Offset, Ms)> {
 }
 
 impl ReplicaManager {
-    pub(crate) fn exit_notices(&self) -> &ExitNotices {
+    #[doc(hidden)]
+    pub fn exit_notices(&self) -> &ExitNotices {
         &self.shared.conditions.exits
     }
 
     /// Adds the conditions that need no scan.
-    pub(crate) fn add_known_conditions(&self, conditions: &mut Conditions) {
+    #[doc(hidden)]
+    pub fn add_known_conditions(&self, conditions: &mut Conditions) {
         for dir in self.logs.dirs() {
             if dir.is_failed() {
                 conditions.add(Code::LogDirectoryFailed, &dir.path().to_string_lossy());
@@ -97,7 +99,8 @@ impl ReplicaManager {
         }
     }
 
-    pub(crate) async fn check_conditions(
+    #[doc(hidden)]
+    pub async fn check_conditions(
         self: &Arc<Self>,
         image: Arc<MetadataImage>,
     ) -> (Conditions, Vec<IdleTransaction>) {

@@ -8,14 +8,16 @@ use crate::types::NodeId;
 
 impl Partition {
     /// The number of followers that skip the partition.
-    #[cfg(test)]
-    pub(crate) fn passed_by(&self) -> usize {
+    #[cfg(any(test, feature = "sim"))]
+    #[doc(hidden)]
+    pub fn passed_by(&self) -> usize {
         self.lock().leader.idle_count()
     }
 
     /// The number of reads since the last call.
-    #[cfg(test)]
-    pub(crate) fn take_read_count(&self) -> usize {
+    #[cfg(any(test, feature = "sim"))]
+    #[doc(hidden)]
+    pub fn take_read_count(&self) -> usize {
         std::mem::take(&mut self.lock().read_count)
     }
 

@@ -95,7 +95,8 @@ impl Partition {
     }
 
     /// `NOT_LEADER_OR_FOLLOWER` unless the controller lease holds, or this broker leads and the other replicas confirm that.
-    pub(crate) fn check_not_replaced(&self) -> Result<(), ErrorCode> {
+    #[doc(hidden)]
+    pub fn check_not_replaced(&self) -> Result<(), ErrorCode> {
         let Err(expired) = self.shared.lease.check() else { return Ok(()) };
         // Metadata and FindCoordinator call this, and must respond while a hung write holds the lock.
         let state = match self.shared.lease.are_requests_blocked() {
@@ -118,7 +119,8 @@ impl Partition {
 
     /// True if another replica may have led, and acknowledged records, since the controller lease expired. A follower whose port refuses
     /// connections counts as promising, but that says nothing about what it did before it stopped.
-    pub(crate) fn may_be_stale(&self) -> bool {
+    #[doc(hidden)]
+    pub fn may_be_stale(&self) -> bool {
         self.shared.lease.check().is_err()
             && !matches!(&self.lock().role, Role::Leader(leader) if leader.followers().is_empty())
     }

@@ -14,7 +14,8 @@ use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset, ProducerId};
 
 impl Partition {
     /// `Sealing`: aborts the open transactions, and is done when the whole log is committed. May read the disk.
-    pub(crate) fn seal_mirror(self: &Arc<Self>, now: Ms) -> Result<Option<StepDone>, MirrorLogError> {
+    #[doc(hidden)]
+    pub fn seal_mirror(self: &Arc<Self>, now: Ms) -> Result<Option<StepDone>, MirrorLogError> {
         let (mut state, topic, epoch) = self.lock_in(TopicState::Sealing)?;
         if topic.switch.as_ref().is_none_or(|switch| epoch < switch.first_local_epoch) {
             return Ok(None);
@@ -42,7 +43,8 @@ impl Partition {
     }
 
     /// `Fenced`: done when the whole log is committed, so that a consumer can save every diverged record.
-    pub(crate) fn fence_mirror(&self) -> Result<Option<StepDone>, MirrorLogError> {
+    #[doc(hidden)]
+    pub fn fence_mirror(&self) -> Result<Option<StepDone>, MirrorLogError> {
         let (mut state, topic, _) = self.lock_in(TopicState::Fenced)?;
         let end = self.agreed_end(&mut state)?;
         Ok(end.map(|offset| StepDone { generation: topic.generation, offset, aborted: Vec::new() }))
@@ -50,7 +52,8 @@ impl Partition {
 
     /// `Truncating`: removes the diverged records. Done when every replica has removed them, because an election or a tail recovery
     /// could bring them back from any replica. Blocks.
-    pub(crate) fn truncate_mirror(self: &Arc<Self>) -> Result<Option<StepDone>, MirrorLogError> {
+    #[doc(hidden)]
+    pub fn truncate_mirror(self: &Arc<Self>) -> Result<Option<StepDone>, MirrorLogError> {
         let (mut state, topic, _) = self.lock_in(TopicState::Truncating)?;
         if let Some(offset) = state.diverged_from() {
             self.truncate_as_leader(&mut state, |log| log.truncate_diverged(offset))?;

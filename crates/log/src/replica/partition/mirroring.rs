@@ -15,16 +15,16 @@ use crate::wire::batch::HEADER_BYTES;
 
 /// The progress of a leader's copy.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct MirrorPosition {
-    pub(crate) leader_epoch: LeaderEpoch,
-    pub(crate) log_start: Offset,
-    pub(crate) log_end: Offset,
+pub struct MirrorPosition {
+    pub leader_epoch: LeaderEpoch,
+    pub log_start: Offset,
+    pub log_end: Offset,
     /// The offset to fetch from. It is above `log_end` between [`Partition::start_mirror_at`] and the next batch.
-    pub(crate) next_offset: Offset,
-    pub(crate) high_watermark: Offset,
+    pub next_offset: Offset,
+    pub high_watermark: Offset,
     /// The leader epoch of the batch that ends at `next_offset`.
-    pub(crate) last_epoch: Option<LeaderEpoch>,
-    pub(crate) has_open_transaction: bool,
+    pub last_epoch: Option<LeaderEpoch>,
+    pub has_open_transaction: bool,
 }
 
 impl Partition {
@@ -49,7 +49,8 @@ impl Partition {
     }
 
     /// The topic's mirroring entry, unless the topic is writable. Takes no lock.
-    pub(crate) fn mirrored(&self) -> Option<Arc<MirroredTopic>> {
+    #[doc(hidden)]
+    pub fn mirrored(&self) -> Option<Arc<MirroredTopic>> {
         self.mirrored.load_full()
     }
 
@@ -79,7 +80,8 @@ impl Partition {
     }
 
     /// Blocks if the log has not been opened yet.
-    pub(crate) fn mirror_position(&self) -> Result<MirrorPosition, MirrorLogError> {
+    #[doc(hidden)]
+    pub fn mirror_position(&self) -> Result<MirrorPosition, MirrorLogError> {
         let mut state = self.lock();
         let leader_epoch = state.leadership().map_err(|_| MirrorLogError::NotLeader)?;
         let has_open_transaction = state.log().has_open_transaction()?;
@@ -99,7 +101,8 @@ impl Partition {
     }
 
     /// The transactions that a failover would abort now.
-    pub(crate) fn mirror_open_transactions(&self) -> Vec<AbortedTransaction> {
+    #[doc(hidden)]
+    pub fn mirror_open_transactions(&self) -> Vec<AbortedTransaction> {
         let mut state = self.lock();
         let producers = state.log_if_any().and_then(|log| log.active_producers().ok()).unwrap_or_default();
         let open = producers.into_iter().filter_map(|(producer_id, entry)| {
@@ -110,13 +113,15 @@ impl Partition {
     }
 
     /// The header of the last stored batch. Blocks.
-    pub(crate) fn last_batch_header(&self) -> Result<Option<[u8; HEADER_BYTES]>, MirrorLogError> {
+    #[doc(hidden)]
+    pub fn last_batch_header(&self) -> Result<Option<[u8; HEADER_BYTES]>, MirrorLogError> {
         Ok(self.lock().log_if_any().ok_or(MirrorLogError::NotLeader)?.last_header()?)
     }
 
     /// Stores the source's batches unchanged, and returns their size. It skips batches that the log has, and a partial one at the end.
     /// The batches before an invalid one are stored too.
-    pub(crate) fn append_mirrored(
+    #[doc(hidden)]
+    pub fn append_mirrored(
         self: &Arc<Self>,
         leader_epoch: LeaderEpoch,
         bytes: &[u8],
@@ -169,7 +174,8 @@ impl Partition {
     /// Continues the copy at `offset`, which becomes the log start offset if the log is empty. No record is deleted.
     ///
     /// If the source has no batch there yet, an empty batch moves the log end offset, so that the move is committed like any append.
-    pub(crate) fn start_mirror_at(
+    #[doc(hidden)]
+    pub fn start_mirror_at(
         self: &Arc<Self>,
         leader_epoch: LeaderEpoch,
         offset: Offset,
@@ -196,7 +202,8 @@ impl Partition {
 
     /// Raises the log start offset to the source's, once the high watermark has reached it. An offset beyond the copy is ignored: the
     /// copy has missed records, and may hold the only ones that are left.
-    pub(crate) fn follow_source_start(
+    #[doc(hidden)]
+    pub fn follow_source_start(
         &self,
         leader_epoch: LeaderEpoch,
         source_start: Offset,
@@ -209,7 +216,8 @@ impl Partition {
     }
 
     /// Waits until the source's records below `end` are committed here. Fails if the leadership or the copying ended before that.
-    pub(crate) async fn until_committed(&self, end: Offset) -> Result<(), ErrorCode> {
+    #[doc(hidden)]
+    pub async fn until_committed(&self, end: Offset) -> Result<(), ErrorCode> {
         let mut high_watermark = self.watch_high_watermark();
         high_watermark
             .wait_for(|&committed| committed >= end)

@@ -56,11 +56,11 @@ use crate::types::{
 
 pub use append::{Acks, Append, AppendError, Appended, Verification};
 pub(super) use conditions::ConditionState;
-pub(crate) use conditions::IdleTransaction;
+pub use conditions::IdleTransaction;
 pub use queries::{Deleted, OffsetAsker, OffsetAt, OffsetQuery};
 pub(super) use read::Deferred;
 pub use read::{FollowerRead, Isolation, PartitionRead, Rack, Read};
-pub(crate) use status::ReplicaStatus;
+pub use status::ReplicaStatus;
 pub use transactions::{TxnBegin, TxnEnd};
 
 /// How long the end of a sync is waited for when the log is to be closed. A disk that hangs longer has failed.
@@ -110,7 +110,7 @@ pub(super) struct State {
     lost_index: Lost,
     /// The log's way to another log directory.
     pub(super) moving: Option<Arc<Move>>,
-    #[cfg(test)]
+    #[cfg(any(test, feature = "sim"))]
     read_count: usize,
 }
 
@@ -170,7 +170,7 @@ impl Partition {
             lost_lists: Lost::Nothing,
             lost_index: Lost::Nothing,
             moving: None,
-            #[cfg(test)]
+            #[cfg(any(test, feature = "sim"))]
             read_count: 0,
         };
         let settings = ArcSwap::from_pointee(settings);

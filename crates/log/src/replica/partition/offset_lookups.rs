@@ -55,12 +55,14 @@ impl OffsetLookups {
 }
 
 impl Partition {
-    pub(crate) fn record_offset_lookup(&self, client: i64, offset: Offset) {
+    #[doc(hidden)]
+    pub fn record_offset_lookup(&self, client: i64, offset: Offset) {
         self.lock().offset_lookups.record(client, offset, self.shared.now());
     }
 
     /// The lowest offset that `client` was given in the last `within_ms`. `None` unless this leader knows all lookups of that time.
-    pub(crate) fn lowest_offset_lookup(&self, client: i64, within_ms: Ms) -> Option<Offset> {
+    #[doc(hidden)]
+    pub fn lowest_offset_lookup(&self, client: i64, within_ms: Ms) -> Option<Offset> {
         self.lock().offset_lookups.lowest_since(client, self.shared.now().saturating_sub(within_ms))
     }
 }

@@ -188,7 +188,7 @@ impl Partition {
             self.verify(read.offset, read.bytes_max, 0, false);
         }
         let mut state = self.lock();
-        #[cfg(test)]
+        #[cfg(any(test, feature = "sim"))]
         {
             state.read_count += 1;
         }
@@ -266,7 +266,8 @@ impl Partition {
 
     /// Whole, intact batches from `from` on, up to the log end offset, for a coordinator that loads its state. Corruption starts the
     /// repair and fails the read that begins at it. Blocks.
-    pub(crate) fn read_batches(self: &Arc<Self>, from: Offset, bytes_max: u32) -> Result<Vec<u8>, ErrorCode> {
+    #[doc(hidden)]
+    pub fn read_batches(self: &Arc<Self>, from: Offset, bytes_max: u32) -> Result<Vec<u8>, ErrorCode> {
         // The second round is for bytes that became corrupt after they were verified.
         for distrust in [false, true] {
             self.verify(from, bytes_max, 0, distrust);

@@ -17,7 +17,8 @@ impl Partition {
     }
 
     #[inline]
-    pub(crate) fn schema_validation(&self) -> Option<Arc<SchemaValidation>> {
+    #[doc(hidden)]
+    pub fn schema_validation(&self) -> Option<Arc<SchemaValidation>> {
         if self.has_schema_validation.load(Ordering::Acquire) {
             self.schema_validation.load_full()
         } else {
@@ -27,7 +28,8 @@ impl Partition {
 
     /// True if an append would treat the batch as a retry, and write nothing. Fails unless this broker is the leader.
     #[cfg(feature = "schema-registry")]
-    pub(crate) fn is_duplicate(
+    #[doc(hidden)]
+    pub fn is_duplicate(
         &self,
         header: crate::wire::batch::BatchHeader<'_>,
     ) -> Result<bool, super::AppendError> {

@@ -17,34 +17,36 @@ const MARKERS_MAX: usize = 16;
 
 /// A replica at one moment.
 #[derive(Clone, Copy)]
-pub(crate) struct ReplicaStatus {
-    pub(crate) log_start_offset: Offset,
-    pub(crate) log_end_offset: Offset,
-    pub(crate) high_watermark: Offset,
+pub struct ReplicaStatus {
+    pub log_start_offset: Offset,
+    pub log_end_offset: Offset,
+    pub high_watermark: Offset,
     /// `None` for a log that is not open, until [`Partition::measure_unopened_log`] has run.
-    pub(crate) bytes: Option<u64>,
-    pub(crate) is_leader: bool,
+    pub bytes: Option<u64>,
+    pub is_leader: bool,
     /// The size of the ISR on the leader, and 0 on a follower.
-    pub(crate) isr_size: u16,
+    pub isr_size: u16,
     /// The number of replicas, without those that a reassignment is adding.
-    pub(crate) replication_factor: u16,
+    pub replication_factor: u16,
     /// `min.insync.replicas`, capped at the replication factor.
-    pub(crate) min_isr: u16,
+    pub min_isr: u16,
     /// How far a follower is behind the leader's high watermark.
-    pub(crate) follower_lag: u32,
+    pub follower_lag: u32,
     /// How far the last stable offset is behind the high watermark. `None` for a log that is not open.
-    pub(crate) stable_lag: Option<Offset>,
+    pub stable_lag: Option<Offset>,
     /// On the leader, when the producer of the first open transaction last wrote.
-    pub(crate) open_txn_write_time: Option<Ms>,
+    pub open_txn_write_time: Option<Ms>,
 }
 
 impl Partition {
-    pub(crate) fn traffic(&self) -> &TopicTraffic {
+    #[doc(hidden)]
+    pub fn traffic(&self) -> &TopicTraffic {
         &self.traffic
     }
 
     /// Returns `None` if the replica is gone or its lock is stuck. Does not read the disk.
-    pub(crate) fn status(&self) -> Option<ReplicaStatus> {
+    #[doc(hidden)]
+    pub fn status(&self) -> Option<ReplicaStatus> {
         let state = self.state.try_lock().or_else(|| self.state.try_lock_for(LOCK_WAIT))?;
         let log = state.log.get()?;
         let small = |count: usize| u16::try_from(count).unwrap_or(u16::MAX);
@@ -68,7 +70,8 @@ impl Partition {
     }
 
     /// Adds up the segment files of a log without opening it, which would cost memory and file descriptors. Blocks.
-    pub(crate) fn measure_unopened_log(&self) {
+    #[doc(hidden)]
+    pub fn measure_unopened_log(&self) {
         let dir = self.log_dir.load();
         let (disk, path) = (dir.disk(), dir.path_of(&self.name()));
         let segments =
@@ -80,7 +83,8 @@ impl Partition {
 
     /// The timestamp of the first batch of records at or after `offset`. `None` if only transaction markers follow, or if the batch
     /// cannot be read. Blocks.
-    pub(crate) fn first_timestamp_from(&self, mut offset: Offset) -> Option<Ms> {
+    #[doc(hidden)]
+    pub fn first_timestamp_from(&self, mut offset: Offset) -> Option<Ms> {
         let is_remote = |log: &mut Log| log.is_remote(offset.max(log.log_start_offset())).unwrap_or(false);
         if self.remote.get().is_some() && self.lock().log_if_any().is_some_and(is_remote) {
             // A scrape must not download records. The segment's newest timestamp understates the lag by at most one segment.

@@ -9,7 +9,8 @@ const EXAMPLES_MAX: usize = 20;
 
 impl ReplicaManager {
     /// Counts and names the partitions that this broker leads with a missing, corrupt or outdated log, if there are any.
-    pub(crate) fn unreadable_partitions(&self, image: &MetadataImage) -> Option<String> {
+    #[doc(hidden)]
+    pub fn unreadable_partitions(&self, image: &MetadataImage) -> Option<String> {
         let mut names = Vec::new();
         for topic in self.topics() {
             for (index, slot) in (0..).zip(&topic.partitions) {

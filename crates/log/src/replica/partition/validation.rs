@@ -17,7 +17,8 @@ const ENTROPY_CODED_WEIGHT: usize = 8;
 impl Partition {
     /// Validates a client's batch on this thread, and adds the bytes that this decompressed to `work`. Returns `None` if the batch
     /// needs [`Partition::validate_large`].
-    pub(crate) fn validate_small(
+    #[doc(hidden)]
+    pub fn validate_small(
         &self,
         records: &[u8],
         now: Ms,
@@ -39,7 +40,8 @@ impl Partition {
 
     /// Validates a client's batch on the blocking pool. `decompressed_bytes_max` applies if it is below the topic's limit. Returns
     /// `None` if the node is shutting down.
-    pub(crate) async fn validate_large(
+    #[doc(hidden)]
+    pub async fn validate_large(
         &self,
         records: Bytes,
         now: Ms,
@@ -52,7 +54,8 @@ impl Partition {
             .await
     }
 
-    pub(crate) fn large_batch_validator(
+    #[doc(hidden)]
+    pub fn large_batch_validator(
         &self,
         records: &[u8],
         now: Ms,
@@ -67,22 +70,23 @@ impl Partition {
     }
 
     /// The node's budget for decompressing large batches.
-    pub(crate) fn decompression(&self) -> &DecompressionBudget {
+    #[doc(hidden)]
+    pub fn decompression(&self) -> &DecompressionBudget {
         &self.shared.decompression
     }
 }
 
 /// Validates one batch on the blocking pool.
-pub(crate) struct LargeBatchValidator {
+pub struct LargeBatchValidator {
     config: ValidateConfig,
     now: Ms,
     /// The memory that an attempt needs besides the decoder.
-    pub(crate) extra_bytes: usize,
+    pub extra_bytes: usize,
 }
 
 impl LargeBatchValidator {
     /// Returns `None` if the batch decompresses to more than `limit` bytes, and the topic allows that.
-    pub(crate) fn attempt(
+    pub fn attempt(
         &self,
         records: &[u8],
         limit: usize,

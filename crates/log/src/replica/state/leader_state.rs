@@ -100,7 +100,7 @@ impl LeaderState {
         }
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "sim"))]
     pub(in crate::replica) fn idle_count(&self) -> usize {
         self.idle.len()
     }

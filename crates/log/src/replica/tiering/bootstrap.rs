@@ -20,7 +20,8 @@ use crate::types::{ErrorCode, LeaderEpoch, Offset, TopicId};
 
 impl ReplicaManager {
     /// Serves the LocalStart RPC. Blocks.
-    pub(crate) fn local_start(&self, request: &LocalStartRequest) -> Result<LocalStartResponse, ErrorCode> {
+    #[doc(hidden)]
+    pub fn local_start(&self, request: &LocalStartRequest) -> Result<LocalStartResponse, ErrorCode> {
         let partition = self
             .topic_by_id(TopicId(request.topic_id))
             .ok_or(ErrorCode::UnknownTopicId)?

@@ -18,7 +18,7 @@ const SEARCH_BYTES: usize = 256 << 10;
 
 /// A bound of the tiers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum TierOffset {
+pub enum TierOffset {
     /// The local log start offset (KIP-405).
     EarliestLocal,
     /// The last uploaded offset (KIP-1005).
@@ -32,12 +32,14 @@ impl Partition {
         self.remote.get().filter(|remote| remote.config().is_enabled)
     }
 
-    pub(crate) fn is_tiered(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_tiered(&self) -> bool {
         self.tiered().is_some()
     }
 
     /// Looks up a bound of the tiers. A partition that is not tiered has only the first one, which is its log start offset.
-    pub(crate) async fn find_tier_offset(
+    #[doc(hidden)]
+    pub async fn find_tier_offset(
         self: &Arc<Self>,
         asker: OffsetAsker,
         wanted: TierOffset,
@@ -72,7 +74,8 @@ impl Partition {
 
     /// [`Partition::find_offset_for`] for a query that reads segments. A search by timestamp starts in the remote tier, and fails with
     /// REQUEST_TIMED_OUT at `deadline`.
-    pub(crate) async fn search_offset(
+    #[doc(hidden)]
+    pub async fn search_offset(
         self: &Arc<Self>,
         asker: OffsetAsker,
         query: OffsetQuery,

@@ -42,17 +42,17 @@ use crate::storage::StorageError;
 use crate::tiered::{Limit, PartitionKey, RemoteError, RemoteReader, RemoteStore};
 use crate::types::{ErrorCode, Ms, Offset};
 
-pub(crate) use lookup::TierOffset;
+pub use lookup::TierOffset;
 pub(crate) use reads::PendingRead;
 pub(super) use reads::RemoteRead;
 pub(super) use remote_log::RemoteLog;
-pub(crate) use status::{Activity, TopicTieringStatus};
+pub use status::{Activity, TopicTieringStatus};
 
 /// The cache releases what has not been read for so long.
 const CACHE_IDLE: Duration = Duration::from_secs(300);
 
 /// The way to the leaders of `__remote_log_metadata`.
-pub(crate) trait RemoteLogMetadata: Send + Sync {
+pub trait RemoteLogMetadata: Send + Sync {
     /// Sends a request to the responsible leader, and retries for some seconds while there is none.
     fn call<'a>(&'a self, request: &'a RemoteLogRequest) -> BoxFuture<'a, Result<RemoteLogResponse, String>>;
     /// Serves a request that another broker has sent here.
@@ -62,7 +62,7 @@ pub(crate) trait RemoteLogMetadata: Send + Sync {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TieringError {
+pub enum TieringError {
     #[error(transparent)]
     Remote(#[from] RemoteError),
     #[error("__remote_log_metadata is unavailable: {0}")]
@@ -95,10 +95,10 @@ impl TieringError {
 
 /// The broker's settings that tasks read each time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TieringSettings {
-    pub(crate) interval: Duration,
-    pub(crate) fetch_wait: Duration,
-    pub(crate) list_offsets_timeout: Duration,
+pub struct TieringSettings {
+    pub interval: Duration,
+    pub fetch_wait: Duration,
+    pub list_offsets_timeout: Duration,
     pub(crate) pending_reads_max: usize,
     pub(crate) orphan_grace_ms: Ms,
     /// `follower.fetch.last.tiered.offset.enable`.
@@ -129,7 +129,7 @@ struct Backend {
 }
 
 /// What the tiered partitions of a broker share. It exists also while tiered storage is off, because topics may still have it on.
-pub(crate) struct Tiering {
+pub struct Tiering {
     /// The reason if there is none.
     backend: Result<Backend, String>,
     is_enabled: bool,
@@ -151,7 +151,7 @@ pub(crate) struct Tiering {
 
 impl Tiering {
     /// `store` is the reason if this broker has no usable store.
-    pub(crate) fn new(
+    pub fn new(
         env: &Env,
         layers: Arc<ArcSwap<Layers>>,
         store: Result<Arc<RemoteStore>, String>,
@@ -186,7 +186,7 @@ impl Tiering {
     }
 
     /// Applies the broker's dynamic settings.
-    pub(crate) fn configure(&self, layers: &Layers, now: Ms) {
+    pub fn configure(&self, layers: &Layers, now: Ms) {
         let count = |key| layers.number(key) as usize;
         self.settings.store(Arc::new(TieringSettings::from(layers)));
         self.copiers.resize(count("remote.log.manager.copier.thread.pool.size"));
@@ -201,15 +201,15 @@ impl Tiering {
         }
     }
 
-    pub(crate) fn settings(&self) -> TieringSettings {
+    pub fn settings(&self) -> TieringSettings {
         **self.settings.load()
     }
 
-    pub(crate) fn metadata(&self) -> &dyn RemoteLogMetadata {
+    pub fn metadata(&self) -> &dyn RemoteLogMetadata {
         &*self.metadata
     }
 
-    pub(crate) fn store(&self) -> Option<&Arc<RemoteStore>> {
+    pub fn store(&self) -> Option<&Arc<RemoteStore>> {
         self.backend.as_ref().ok().map(|backend| &backend.store)
     }
 
@@ -245,11 +245,13 @@ async fn wait_for_quota(quota: &Quota, partition: &Partition) {
 
 impl ReplicaManager {
     /// Call this before any metadata is applied.
-    pub(crate) fn set_tiering(&self, tiering: Tiering) {
+    #[doc(hidden)]
+    pub fn set_tiering(&self, tiering: Tiering) {
         self.shared.tiering.get_or_init(|| Arc::new(tiering));
     }
 
-    pub(crate) fn tiering(&self) -> Option<&Arc<Tiering>> {
+    #[doc(hidden)]
+    pub fn tiering(&self) -> Option<&Arc<Tiering>> {
         self.shared.tiering.get()
     }
 
@@ -260,7 +262,8 @@ impl ReplicaManager {
     }
 
     /// Starts the periodic tasks, if the broker has a store.
-    pub(crate) fn start_tiering(self: &Arc<Self>) {
+    #[doc(hidden)]
+    pub fn start_tiering(self: &Arc<Self>) {
         let Some(tiering) = self.tiering().filter(|it| it.backend.is_ok()).cloned() else { return };
         self.env.tasks.spawn("remote storage probe", Arc::clone(&tiering).watch_store());
         self.env.tasks.spawn("remote log coverage", Arc::clone(self).watch_coverage(Arc::clone(&tiering)));
@@ -332,10 +335,12 @@ impl Partition {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "sim"))]
+#[allow(clippy::unwrap_used)] // Only tests use it.
 impl Partition {
     /// The dynamic settings of tiered storage that are in effect.
-    pub(crate) fn describe_tiering(&self) -> String {
+    #[doc(hidden)]
+    pub fn describe_tiering(&self) -> String {
         let remote = self.remote.get().unwrap();
         let (tiering, reader) = (&remote.tiering, &remote.tiering.backend().unwrap().reader);
         let pools = [tiering.copiers.size(), tiering.cleaners.size(), reader.downloads.size()];

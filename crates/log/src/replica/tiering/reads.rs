@@ -148,7 +148,8 @@ impl Partition {
     }
 
     /// Reads batches from `offset` on, for a caller that can wait. They are empty if the remote tier has none.
-    pub(crate) async fn read_remote_batches(
+    #[doc(hidden)]
+    pub async fn read_remote_batches(
         self: &Arc<Self>,
         offset: Offset,
         bytes_max: usize,

@@ -71,7 +71,8 @@ impl LocalState {
 
 impl Partition {
     /// The bytes in remote storage, which only the leader measures. `None` if the partition is not tiered.
-    pub(crate) fn remote_bytes(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn remote_bytes(&self) -> Option<u64> {
         Some(self.remote.get()?.state.lock().gauges.remote_bytes)
     }
 
@@ -109,11 +110,7 @@ impl Partition {
 
 impl Tiering {
     /// Brings a partition's view up to date.
-    pub(crate) async fn load_view(
-        &self,
-        key: &Arc<PartitionKey>,
-        mut view: View,
-    ) -> Result<View, TieringError> {
+    pub async fn load_view(&self, key: &Arc<PartitionKey>, mut view: View) -> Result<View, TieringError> {
         loop {
             let (partition, version, forgotten_to) = (key.to_entry(), view.version, view.forgotten_to);
             let page = self

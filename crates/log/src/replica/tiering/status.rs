@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::remote_log::{LocalState, RemoteLog};
 use super::{Tiering, TieringError};
-use crate::admin::health::{Code, Conditions};
+use crate::health::{Code, Conditions};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
 use crate::telemetry::{Counter, Repeats};
@@ -24,7 +24,7 @@ const STRAY_LOCATIONS_MAX: usize = 1000;
 
 /// What can fail, the most general first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Activity {
+pub enum Activity {
     Probe,
     Copy,
     Cleanup,
@@ -49,35 +49,35 @@ impl Activity {
 
 /// The counters of one topic on this broker. A request is one segment, or one read of a partition.
 #[derive(Default)]
-pub(crate) struct TopicCounters {
-    pub(crate) copy_bytes: Counter,
-    pub(crate) copy_requests: Counter,
-    pub(crate) copy_errors: Counter,
-    pub(crate) fetch_bytes: Counter,
-    pub(crate) fetch_requests: Counter,
-    pub(crate) fetch_errors: Counter,
-    pub(crate) delete_requests: Counter,
-    pub(crate) delete_errors: Counter,
+pub struct TopicCounters {
+    pub copy_bytes: Counter,
+    pub copy_requests: Counter,
+    pub copy_errors: Counter,
+    pub fetch_bytes: Counter,
+    pub fetch_requests: Counter,
+    pub fetch_errors: Counter,
+    pub delete_requests: Counter,
+    pub delete_errors: Counter,
 }
 
 /// Only the leader reports these, so they can be summed over the brokers.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct PartitionGauges {
-    pub(crate) copy_lag_bytes: u64,
-    pub(crate) copy_lag_segments: u64,
-    pub(crate) remote_bytes: u64,
+pub struct PartitionGauges {
+    pub copy_lag_bytes: u64,
+    pub copy_lag_segments: u64,
+    pub remote_bytes: u64,
 }
 
-pub(crate) struct TopicTieringStatus {
-    pub(crate) topic: TopicName,
-    pub(crate) counters: Arc<TopicCounters>,
-    pub(crate) gauges: PartitionGauges,
+pub struct TopicTieringStatus {
+    pub topic: TopicName,
+    pub counters: Arc<TopicCounters>,
+    pub gauges: PartitionGauges,
 }
 
-pub(crate) struct TieringStatus {
-    pub(crate) is_healthy: bool,
-    pub(crate) cache_bytes: u64,
-    pub(crate) topics: Vec<TopicTieringStatus>,
+pub struct TieringStatus {
+    pub is_healthy: bool,
+    pub cache_bytes: u64,
+    pub topics: Vec<TopicTieringStatus>,
 }
 
 type ProblemKey = (Activity, Option<Arc<PartitionKey>>);
@@ -104,7 +104,7 @@ impl Monitor {
 
 impl Tiering {
     /// Records the result of an activity, and logs a failure. A missing or corrupt object gets its own line.
-    pub(crate) fn report(
+    pub fn report(
         &self,
         activity: Activity,
         partition: Option<&Arc<PartitionKey>>,
@@ -145,7 +145,7 @@ impl Tiering {
     }
 
     /// Records stray segments at `url` for the diagnosis of the cluster.
-    pub(crate) fn report_strays(&self, url: String) {
+    pub fn report_strays(&self, url: String) {
         let mut strays = self.monitor.strays.lock();
         strays.retain(|_, at| at.elapsed() <= STRAY_MEMORY);
         if strays.len() < STRAY_LOCATIONS_MAX {
@@ -217,7 +217,8 @@ impl RemoteLog {
 
 impl ReplicaManager {
     /// What is wrong with tiered storage on this broker, if anything.
-    pub(crate) fn tiering_problem(&self) -> Option<String> {
+    #[doc(hidden)]
+    pub fn tiering_problem(&self) -> Option<String> {
         let tiering = self.tiering()?;
         if let Err(why) = &tiering.backend {
             let has_topics =
@@ -256,7 +257,8 @@ impl ReplicaManager {
     }
 
     /// `None` unless tiered storage is on, or a topic needs it.
-    pub(crate) fn tiering_status(&self) -> Option<TieringStatus> {
+    #[doc(hidden)]
+    pub fn tiering_status(&self) -> Option<TieringStatus> {
         let tiering = self.tiering().filter(|it| it.is_enabled || it.has_topics.load(Ordering::Relaxed))?;
         let mut topics = Vec::new();
         for topic in self.topics() {

@@ -87,7 +87,8 @@ impl ReplicaManager {
     }
 
     /// [`ReplicaManager::close`], which also returns the first failure.
-    pub(crate) fn try_close(&self) -> Result<(), StorageError> {
+    #[doc(hidden)]
+    pub fn try_close(&self) -> Result<(), StorageError> {
         self.cleaner.stop();
         self.checkpoint_high_watermarks();
         self.leave_moves();

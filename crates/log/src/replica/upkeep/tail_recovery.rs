@@ -112,7 +112,8 @@ impl ReplicaManager {
 
 impl Partition {
     /// Waits until the partition has taken the role that the metadata assigns.
-    pub(crate) async fn until_role_is_taken(&self) {
+    #[doc(hidden)]
+    pub async fn until_role_is_taken(&self) {
         let recoveries = &self.shared.tail_recoveries;
         loop {
             let ended = recoveries.ended.notified();

@@ -15,7 +15,8 @@ pub(in crate::storage) type UnsyncedSegments = BTreeMap<(TopicPartition, Offset)
 
 impl LogDir {
     /// Lets logs use a journal from now on. `salt` must be unpredictable for clients.
-    pub(crate) fn enable_journal(&self, config: JournalConfig, salt: u64) {
+    #[doc(hidden)]
+    pub fn enable_journal(&self, config: JournalConfig, salt: u64) {
         self.journal.get_or_init(|| Journal::new(Arc::clone(&self.disk), self.path.clone(), config, salt));
     }
 
@@ -36,13 +37,15 @@ impl LogDir {
     }
 
     /// Makes all journaled appends durable. Returns false if there were none. Blocks.
-    pub(crate) fn commit_journal(&self) -> Result<bool, StorageError> {
+    #[doc(hidden)]
+    pub fn commit_journal(&self) -> Result<bool, StorageError> {
         self.with_journal(Journal::commit)
     }
 
     /// Begins a commit that a later one has to end.
     #[cfg(any(test, feature = "sim"))]
-    pub(crate) fn begin_journal_commit(&self) -> Result<(), StorageError> {
+    #[doc(hidden)]
+    pub fn begin_journal_commit(&self) -> Result<(), StorageError> {
         self.with_journal(Journal::begin_commit).map(drop)
     }
 
@@ -57,7 +60,8 @@ impl LogDir {
     }
 
     /// The memory that the tails of this directory's segments hold.
-    pub(crate) fn tail_memory_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn tail_memory_bytes(&self) -> usize {
         self.journal().map_or(0, |journal| journal.tails().used_bytes())
     }
 
@@ -87,14 +91,16 @@ impl LogDir {
 
     /// Begins a checkpoint, and returns the logs whose segments it needs synced. Their owner should sync them, so that their recovery
     /// points advance; [`LogDir::end_journal_checkpoint`] syncs whatever is left. One checkpoint runs at a time. Blocks.
-    pub(crate) fn begin_journal_checkpoint(&self) -> Result<Vec<TopicPartition>, StorageError> {
+    #[doc(hidden)]
+    pub fn begin_journal_checkpoint(&self) -> Result<Vec<TopicPartition>, StorageError> {
         unless_full(self.with_journal(Journal::seal))?;
         let logs = self.journal().map(Journal::sealed_logs).unwrap_or_default();
         Ok(logs.into_iter().filter(|(tp, log)| self.needs_sync(tp, log)).map(|(tp, _)| tp).collect())
     }
 
     /// Ends the checkpoint and frees its part of the journal. Blocks.
-    pub(crate) fn end_journal_checkpoint(&self) -> Result<(), StorageError> {
+    #[doc(hidden)]
+    pub fn end_journal_checkpoint(&self) -> Result<(), StorageError> {
         self.with_journal(|journal| {
             self.sync_journaled(journal.sealed_logs())?;
             // Without the journal's copy, only the recovery point distinguishes corruption of these records from a torn write.

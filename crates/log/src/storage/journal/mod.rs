@@ -52,15 +52,15 @@ pub(crate) type Round = u64;
 
 /// The limits of a journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct JournalConfig {
+pub struct JournalConfig {
     /// `log.journal.bytes`: the size of both files together.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// `log.journal.max.append.bytes`: the most that one log may have in one commit.
-    pub(crate) append_bytes_max: u32,
+    pub append_bytes_max: u32,
     /// The directory's share of `log.tail.bytes`.
-    pub(crate) tail_bytes: u64,
+    pub tail_bytes: u64,
     /// Entries of this age cause a checkpoint.
-    pub(crate) checkpoint_after_ms: Ms,
+    pub checkpoint_after_ms: Ms,
 }
 
 impl JournalConfig {

@@ -14,7 +14,7 @@ const BACKOFF_APPENDS: u16 = 256;
 
 /// When an append has to reach the kernel.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum WriteMode {
+pub enum WriteMode {
     /// Before the append returns, because it may be acknowledged then and has to survive a kill.
     #[default]
     Immediate,
@@ -56,7 +56,8 @@ impl Deferral {
 
 impl Log {
     /// Sets the mode of the following appends.
-    pub(crate) fn set_write_mode(&mut self, mode: WriteMode) {
+    #[doc(hidden)]
+    pub fn set_write_mode(&mut self, mode: WriteMode) {
         self.deferral.mode = mode;
     }
 

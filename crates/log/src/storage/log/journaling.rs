@@ -81,7 +81,8 @@ impl JournalProgress {
 impl Log {
     /// Returns true if the next commit of the journal makes the whole log durable; [`Log::journal_committed`] has to follow it. Otherwise
     /// the log needs a [`super::SyncJob`]. From now on, appends are journaled as they are written where that is possible.
-    pub(crate) fn journal_tail(&mut self) -> bool {
+    #[doc(hidden)]
+    pub fn journal_tail(&mut self) -> bool {
         self.journal.is_wanted = true;
         if self.dir.journal().is_none_or(|journal| journal.is_stalled()) || self.is_offline() {
             return false;
@@ -102,7 +103,8 @@ impl Log {
     }
 
     /// Advances [`Log::synced_end_offset`] over what the journal has committed.
-    pub(crate) fn journal_committed(&mut self) -> Result<(), StorageError> {
+    #[doc(hidden)]
+    pub fn journal_committed(&mut self) -> Result<(), StorageError> {
         if self.is_offline() {
             return Err(StorageError::Offline { path: self.path.to_path_buf() });
         }

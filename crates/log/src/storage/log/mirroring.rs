@@ -19,7 +19,7 @@ const MAGIC_AT: usize = 16;
 
 /// Why an operation on a copy failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum MirrorLogError {
+pub enum MirrorLogError {
     #[error("the leader, the leader epoch or the mirroring state has changed")]
     NotLeader,
     #[error("the local leader epoch is not above the source's epoch {0} yet")]

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::sim::storage::aborted_transactions;
 use crate::storage::AbortedTxn;
 use crate::storage::producer_state::ProducerError;
+use crate::storage::test_log::aborted_transactions;
 use crate::wire::control::{EndTxnMarker, end_txn_batch};
 
 const RUNS: u64 = 60;

@@ -72,7 +72,8 @@ impl Manager {
     }
 
     /// Fails if [`Manager::close`] may have left a directory that Kafka cannot open. Blocks.
-    pub(crate) fn verify_closed(&self) -> Result<(), StorageError> {
+    #[doc(hidden)]
+    pub fn verify_closed(&self) -> Result<(), StorageError> {
         // An offline directory keeps its journal.
         if let Some((path, _)) = self.unusable.first() {
             return Err(StorageError::Offline { path: path.clone() });

@@ -5,7 +5,7 @@ use crate::storage::files::FUTURE;
 use crate::types::{CLUSTER_METADATA, PartitionIndex, TopicPartition};
 
 /// The directory in the first log directory that is the object store of a single node without `remote.storage.url`.
-pub(crate) const REMOTE_STORAGE_DIR: &str = "remote-storage";
+pub const REMOTE_STORAGE_DIR: &str = "remote-storage";
 /// Kafka's cache of remote indexes.
 const KAFKA_INDEX_CACHE_DIR: &str = "remote-log-index-cache";
 

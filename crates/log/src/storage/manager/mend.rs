@@ -122,12 +122,14 @@ impl StoppedDir {
     }
 
     /// See [`super::Manager::set_local_only`].
-    pub(crate) fn set_local_only(&mut self) {
+    #[doc(hidden)]
+    pub fn set_local_only(&mut self) {
         self.is_local_only = true;
     }
 
     /// The partitions that had durable records here, and whose directories are gone or empty. Blocks.
-    pub(crate) fn missing_logs(&self) -> Result<Vec<TopicPartition>, StorageError> {
+    #[doc(hidden)]
+    pub fn missing_logs(&self) -> Result<Vec<TopicPartition>, StorageError> {
         let (disk, path) = (&**self.dir.disk(), self.dir.path());
         let mut entries = disk.list(path).at(path)?;
         entries.retain(|entry| !entry.is_dir || !missing::has_no_files(&self.dir, &path.join(&entry.name)));
@@ -136,7 +138,8 @@ impl StoppedDir {
     }
 
     /// Creates the directory of a missing log, whose offsets [`StoppedDir::mend`] then fills. Blocks.
-    pub(crate) fn recreate(&self, tp: &TopicPartition, id: TopicId) -> Result<(), StorageError> {
+    #[doc(hidden)]
+    pub fn recreate(&self, tp: &TopicPartition, id: TopicId) -> Result<(), StorageError> {
         let path = self.path_of(tp);
         self.dir.disk().create_dir_all(&path).at(&path)?;
         self.give_id(tp, id)?;
@@ -144,12 +147,14 @@ impl StoppedDir {
     }
 
     /// True if a crash has left a journal, whose records the segments may lack.
-    pub(crate) fn has_journal(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_journal(&self) -> bool {
         has_journal(&self.dir)
     }
 
     /// Replays and removes the journal, as a start does. Blocks.
-    pub(crate) fn replay_journal(&self) -> Result<(), StorageError> {
+    #[doc(hidden)]
+    pub fn replay_journal(&self) -> Result<(), StorageError> {
         if self.has_journal() { replay(&self.dir, &self.recovery_points) } else { Ok(()) }
     }
 
@@ -210,7 +215,8 @@ impl StoppedDir {
     }
 
     /// True if repairing `damage` would fill offsets that no local segment precedes. A tiered log may have offloaded them. Blocks.
-    pub(crate) fn fills_head(&self, tp: &TopicPartition, damage: &[Damage]) -> Result<bool, StorageError> {
+    #[doc(hidden)]
+    pub fn fills_head(&self, tp: &TopicPartition, damage: &[Damage]) -> Result<bool, StorageError> {
         let bases = Files::new(&**self.dir.disk(), &self.path_of(tp)).list(LOG)?;
         Ok(damage.iter().any(|damage| bases.first().is_none_or(|first| damage.segment < *first)))
     }

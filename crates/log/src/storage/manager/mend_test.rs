@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use super::*;
 use crate::env::disk::read_file;
 use crate::sim::disk::SimDisk;
-use crate::sim::storage::aborted_transactions;
+use crate::storage::test_log::aborted_transactions;
 use crate::storage::test_log::make_log;
 use crate::storage::validate::{AppendOrigin, validate};
 use crate::storage::{AppendBy, Log, LogConfig, Manager, ManagerConfig};

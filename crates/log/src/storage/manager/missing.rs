@@ -46,7 +46,8 @@ pub(super) fn missing_logs(entries: &[DirEntry], points: &Offsets, is_clean: boo
 
 impl Manager {
     /// Declares that this broker has no remote storage, so no log can have offloaded its first segments.
-    pub(crate) fn set_local_only(&mut self) {
+    #[doc(hidden)]
+    pub fn set_local_only(&mut self) {
         self.is_local_only = true;
     }
 

@@ -59,13 +59,13 @@ use super::{LogConfig, checkpoint};
 use crate::types::{BrokerEpoch, CLUSTER_METADATA, Ms, Offset, PartitionIndex, TopicId, TopicPartition};
 use doubles::twice;
 
-pub(crate) use dir_name::REMOTE_STORAGE_DIR;
+pub use dir_name::REMOTE_STORAGE_DIR;
 pub(super) use dir_name::is_log_dir_name;
 pub(crate) use kept::LogFate;
 pub use mend::{Damage, Examined, StoppedDir};
 pub use recovery::{ConfigOf, RecoveryProgress};
 pub use removal::Retired;
-pub(crate) use survey::{DirSurvey, LogSurvey};
+pub use survey::{DirSurvey, LogSurvey};
 pub use upkeep::Due;
 
 /// Intervals of the manager's work.
@@ -186,7 +186,8 @@ impl Manager {
 
     /// Sets the test for topics with `remote.storage.enable`. Call it before any log is opened: recovery would otherwise raise the log start
     /// offset of a tiered log to its first local segment.
-    pub(crate) fn set_tiered_topics(&self, is_tiered: impl Fn(&str) -> bool + Send + Sync + 'static) {
+    #[doc(hidden)]
+    pub fn set_tiered_topics(&self, is_tiered: impl Fn(&str) -> bool + Send + Sync + 'static) {
         self.is_tiered.get_or_init(|| Box::new(is_tiered));
     }
 

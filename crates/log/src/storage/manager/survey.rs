@@ -12,29 +12,29 @@ use crate::storage::journal::replay::has_journal_files;
 use crate::types::{TopicId, TopicPartition};
 
 /// The contents of one log directory.
-pub(crate) struct DirSurvey {
-    pub(crate) logs: Vec<LogSurvey>,
+pub struct DirSurvey {
+    pub logs: Vec<LogSurvey>,
     /// Subdirectories whose names are not those of logs.
-    pub(crate) unknown_directories: Vec<PathBuf>,
+    pub unknown_directories: Vec<PathBuf>,
     /// The logs of deleted topics that were kept for a restore.
-    pub(crate) kept_logs: Vec<PathBuf>,
-    pub(crate) has_journal: bool,
-    pub(crate) was_shut_down_cleanly: bool,
+    pub kept_logs: Vec<PathBuf>,
+    pub has_journal: bool,
+    pub was_shut_down_cleanly: bool,
 }
 
 /// The log of one partition.
-pub(crate) struct LogSurvey {
-    pub(crate) partition: TopicPartition,
-    pub(crate) path: PathBuf,
+pub struct LogSurvey {
+    pub partition: TopicPartition,
+    pub path: PathBuf,
     /// The size of its segments.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// The id in `partition.metadata`, or the error that keeps a node from opening the log.
-    pub(crate) topic_id: Result<Option<TopicId>, StorageError>,
+    pub topic_id: Result<Option<TopicId>, StorageError>,
 }
 
 impl DirSurvey {
     /// Reads directory listings, small files and the first bytes of each log. Blocks.
-    pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<DirSurvey, StorageError> {
+    pub fn read(disk: &dyn Disk, dir: &Path) -> Result<DirSurvey, StorageError> {
         let (mut logs, mut unknown_directories, mut kept_logs) = (Vec::new(), Vec::new(), Vec::new());
         for entry in disk.list(dir).at(dir)?.into_iter().filter(|entry| entry.is_dir) {
             let path = dir.join(&entry.name);

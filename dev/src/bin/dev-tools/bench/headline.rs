@@ -61,7 +61,7 @@ pub(super) fn measure(args: &Args) -> io::Result<bool> {
     let is_custom = !args.set.is_empty()
         || args.sync_delay_ms.is_some()
         || std::env::var_os("OTTLA_BIN").is_some()
-        || args.here;
+        || cfg!(debug_assertions);
     if is_custom && !args.quick {
         return Err(io::Error::other(
             "headline publishes this checkout's release build with default settings: remove --set, --sync-delay-ms and OTTLA_BIN, or add --quick",

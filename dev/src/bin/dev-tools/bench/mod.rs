@@ -4,7 +4,6 @@
 //! for release. Numbers of a machine mean little alone: what counts is the ratio out of one run of both.
 //! docs/benchmarks.md says what each scenario does and what the columns mean.
 
-mod baseline;
 mod broker;
 mod chart;
 mod client;
@@ -31,10 +30,7 @@ use rustix::fs::{FlockOperation, flock};
 use serde_json::{Map, Value, json};
 
 use crate::install;
-use crate::process::{
-    build_for_tests, build_release, built_for_tests, passes, passes_aside, quietly, target,
-};
-use crate::tally::Outcome;
+use crate::process::{quietly, target};
 use broker::{Kind, Site};
 use overrides::Overrides;
 use report::Runs;
@@ -100,9 +96,6 @@ pub(crate) struct Args {
     /// parts: writes the counts to benches/instructions.tsv
     #[arg(long)]
     update: bool,
-    /// Loads from this build, whatever it is; for the test of this command
-    #[arg(long, hide = true)]
-    here: bool,
     /// parts: only does the work of one, so often. What is counted is this process
     #[arg(long, hide = true, value_name = "TIMES")]
     work: Option<u64>,
@@ -172,16 +165,6 @@ pub(crate) fn run(args: &Args) -> bool {
     if let Some(times) = args.work {
         return args.scenarios.get(1).is_some_and(|part| parts::work(part, times));
     }
-    if args.scenarios == ["parts"] && !args.here {
-        let mut again = Command::new(built_for_tests("dev"));
-        again.args(std::env::args_os().skip(1)).arg("--here");
-        return build_for_tests() && passes(again);
-    }
-    // That scenario generates no load, so any build of this program can measure a given binary.
-    let has_binary = args.scenarios == ["scale"] && std::env::var_os("OTTLA_BIN").is_some();
-    if cfg!(debug_assertions) && !args.here && !has_binary && args.scenarios != ["chart"] {
-        return again_for_release();
-    }
     let done = match args.scenarios.as_slice() {
         [only] if only == "parts" => parts::run(args.check, args.update),
         [only] if only == "headline" => headline::measure(args),
@@ -193,26 +176,6 @@ pub(crate) fn run(args: &Args) -> bool {
         println!("{error}");
         false
     })
-}
-
-/// Compares the instruction counts of hot parts with the baseline, if this machine and its build settings are the baseline's.
-pub(crate) fn check_parts() -> Outcome {
-    if let Some(why) = parts::cannot_compare() {
-        return Outcome::Skipped(why);
-    }
-    let mut check = Command::new(built_for_tests("dev"));
-    check.args(["bench", "parts", "--check", "--here"]);
-    let mut grown = Vec::new();
-    let mut read = |line: &str| {
-        grown.extend(line.split(' ').next().filter(|_| line.ends_with(parts::GROWN)).map(str::to_owned));
-    };
-    if build_for_tests() && passes_aside(check, &mut read) {
-        Outcome::Passed
-    } else if grown.is_empty() {
-        Outcome::Failed("the instructions could not be counted".to_owned())
-    } else {
-        Outcome::Failed(format!("above benches/instructions.tsv: {}", grown.join(", ")))
-    }
 }
 
 fn list() {
@@ -227,14 +190,6 @@ fn list() {
         "headline"
     );
     println!("{:18} regenerates those tables and the chart from benches/headline.json", "chart");
-}
-
-/// A load generator must not be the bottleneck: builds this program and the broker for release, and hands
-/// over to it.
-fn again_for_release() -> bool {
-    let mut again = Command::new(target().join("release/dev"));
-    again.args(std::env::args_os().skip(1));
-    build_release() && passes(again)
 }
 
 fn chosen(names: &[String]) -> io::Result<Vec<&'static Scenario>> {

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
@@ -27,16 +27,14 @@ use ottla::wire::guard::{self, Limits};
 use ottla::wire::header::RequestHeader;
 use ottla::wire::records::BatchBuilder;
 
-use super::baseline::{self, PLATFORM};
 use super::client::frame;
-use crate::process::{found, quietly, root, target};
+use crate::instruction_counts::{self, GROWN, PLATFORM, file};
+use crate::process::{found, quietly, target};
 
 /// A count may grow by this share of the committed one before `--check` fails. The same build gives the same counts to
 /// the instruction; but the compiler cuts and inlines differently when something else changes, which moved small parts
 /// by up to 7%.
 const TOLERANCE: f64 = 0.1;
-/// Ends the line of a part whose count is above its tolerance.
-pub(super) const GROWN: &str = "  TOO MANY";
 /// What a partition of the coordinators takes.
 const MAX_BATCH_BYTES: usize = 1 << 20;
 const NOW: Ms = 1_700_000_000_000;
@@ -313,16 +311,6 @@ fn count(part: &Part, times: u64) -> io::Result<u64> {
     collected.ok_or_else(|| bad(format!("valgrind gave no count: {said}")))
 }
 
-/// Where the committed counts are. They are those of the `test-release` profile.
-fn file() -> PathBuf {
-    root().join("benches/instructions.tsv")
-}
-
-/// Why counts cannot be compared here; `None` if they can.
-pub(crate) fn cannot_compare() -> Option<String> {
-    baseline::why_incomparable(&std::fs::read_to_string(file()).unwrap_or_default())
-}
-
 /// `name<TAB>instructions`; lines with `#` are comments.
 fn read(path: &Path) -> io::Result<BTreeMap<String, u64>> {
     let mut counts = BTreeMap::new();
@@ -353,7 +341,7 @@ pub(crate) fn run(compare: bool, update: bool) -> io::Result<bool> {
     version.arg("--version");
     println!("{}", quietly(version).map_err(bad)?.trim());
     let committed = read(&file()).unwrap_or_default();
-    let incomparable = cannot_compare();
+    let incomparable = instruction_counts::why_incomparable();
     if let Some(why) = &incomparable {
         println!("The comparison with the committed counts is skipped: {why}");
     }
@@ -381,7 +369,7 @@ pub(crate) fn run(compare: bool, update: bool) -> io::Result<bool> {
         );
     }
     if update {
-        std::fs::write(file(), written(&counts, &baseline::platform()))?;
+        std::fs::write(file(), written(&counts, &instruction_counts::platform()))?;
         println!("written: {}", file().display());
     }
     Ok(good)
@@ -406,7 +394,7 @@ mod tests {
         names.sort_unstable();
         assert_eq!(committed.keys().map(String::as_str).collect::<Vec<_>>(), names);
         let text = std::fs::read_to_string(file()).unwrap();
-        let platform = baseline::platform_of(&text);
+        let platform = instruction_counts::platform_of(&text);
         assert!(platform.starts_with("rustc "), "{platform}");
         assert_eq!(text, written(&committed, platform));
     }

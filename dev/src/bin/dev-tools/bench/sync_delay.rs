@@ -12,7 +12,7 @@ use super::client::until;
 use crate::install;
 use crate::process::{quietly, target};
 
-const SOURCE: &str = "src/bin/dev/bench/sync_delay.c";
+const SOURCE: &str = "dev/src/bin/dev-tools/bench/sync_delay.c";
 /// The library creates this file in the broker's working directory.
 const MARKER: &str = "sync-delayed";
 /// Every broker syncs its metadata at startup, so the marker normally exists before its first response.

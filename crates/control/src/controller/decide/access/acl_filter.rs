@@ -17,19 +17,19 @@ pub(crate) const MATCH: i8 = 2;
 /// Selects ACLs. `None` and [`ANY`] match everything. Strings are compared as they are stored, so `User:*` and a CIDR range select
 /// only the ACLs that spell them that way.
 #[derive(Clone, Debug)]
-pub(crate) struct AclFilter {
-    pub(crate) resource_type: i8,
-    pub(crate) resource_name: Option<String>,
-    pub(crate) pattern_type: i8,
-    pub(crate) principal: Option<String>,
-    pub(crate) host: Option<String>,
-    pub(crate) operation: i8,
-    pub(crate) permission_type: i8,
+pub struct AclFilter {
+    pub resource_type: i8,
+    pub resource_name: Option<String>,
+    pub pattern_type: i8,
+    pub principal: Option<String>,
+    pub host: Option<String>,
+    pub operation: i8,
+    pub permission_type: i8,
 }
 
 impl AclFilter {
     /// Rejects codes that Kafka does not define.
-    pub(crate) fn validate(&self) -> Result<(), ApiError> {
+    pub fn validate(&self) -> Result<(), ApiError> {
         let is_pattern_known = (self.resource_type == ANY
             || ResourceType::from_code(self.resource_type).is_some())
             && ([ANY, MATCH].contains(&self.pattern_type)
@@ -43,10 +43,7 @@ impl AclFilter {
     }
 
     /// A superset of the matching ACLs, ordered by resource. A filter that names one resource needs no scan.
-    pub(crate) fn candidates<'a>(
-        &self,
-        acls: &'a Acls,
-    ) -> Box<dyn Iterator<Item = &'a (Arc<Acl>, Uuid)> + 'a> {
+    pub fn candidates<'a>(&self, acls: &'a Acls) -> Box<dyn Iterator<Item = &'a (Arc<Acl>, Uuid)> + 'a> {
         match &self.resource_name {
             Some(name) if self.resource_type != ANY && self.pattern_type != MATCH => {
                 Box::new(acls.of_resource(self.resource_type, name.as_str().into()))
@@ -55,7 +52,7 @@ impl AclFilter {
         }
     }
 
-    pub(crate) fn matches(&self, acl: &Acl) -> bool {
+    pub fn matches(&self, acl: &Acl) -> bool {
         let code_matches = |wanted: i8, code: i8| wanted == ANY || wanted == code;
         let text_matches = |wanted: &Option<String>, text: &str| wanted.as_deref().is_none_or(|w| w == text);
         code_matches(self.resource_type, acl.resource_type)

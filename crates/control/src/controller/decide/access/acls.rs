@@ -25,10 +25,10 @@ const DELETED_BYTES_MAX: usize = 32 << 20;
 const DELETED_ACL_OVERHEAD: usize = 200;
 
 /// The ACLs that one filter deleted.
-pub(crate) type FilterResult = Result<Vec<Arc<Acl>>, ApiError>;
+pub type FilterResult = Result<Vec<Arc<Acl>>, ApiError>;
 
 /// Returns a result for each ACL. Creating an ACL that exists succeeds and writes nothing.
-pub(crate) fn create(
+pub fn create(
     facts: &mut AccessFacts<'_>,
     acls: &[Acl],
 ) -> Result<AccessDecision<Vec<Result<(), ApiError>>>, ApiError> {
@@ -98,7 +98,7 @@ pub(crate) fn validate(acl: &Acl, metadata_version: i16) -> Result<(), ApiError>
 }
 
 /// Returns a result for each filter. A request that exceeds a limit deletes nothing.
-pub(crate) fn delete(
+pub fn delete(
     facts: &AccessFacts<'_>,
     filters: &[AclFilter],
 ) -> Result<AccessDecision<Vec<FilterResult>>, ApiError> {

@@ -3,11 +3,11 @@
 //! The API handler has authorized the request. Each decision validates it against the controller's working copy of the image and
 //! returns the records to commit with a reply of its own type.
 
-pub(crate) mod acl_filter;
-pub(crate) mod acls;
-pub(crate) mod quotas;
-pub(crate) mod scram;
-pub(crate) mod tokens;
+pub mod acl_filter;
+pub mod acls;
+pub mod quotas;
+pub mod scram;
+pub mod tokens;
 
 use crate::config::Layers;
 use crate::controller::command::ApiError;
@@ -21,8 +21,8 @@ use super::{RECORDS_PER_COMMAND_MAX, check_size, too_large};
 const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 /// The inputs of a decision.
-pub(crate) struct AccessFacts<'a> {
-    pub(crate) image: &'a MetadataImage,
+pub struct AccessFacts<'a> {
+    pub image: &'a MetadataImage,
     /// The controller's static configuration.
     pub(crate) layers: &'a Layers,
     /// The wall clock.
@@ -33,14 +33,14 @@ pub(crate) struct AccessFacts<'a> {
 }
 
 /// The records to commit, and the reply to return once they are committed.
-pub(crate) struct AccessDecision<T> {
+pub struct AccessDecision<T> {
     pub(crate) records: Vec<MetadataRecord>,
     pub(crate) reply: T,
 }
 
 impl<T> AccessDecision<T> {
     /// Fails with `POLICY_VIOLATION` if the records do not fit into one metadata batch.
-    pub(crate) fn new(records: Vec<MetadataRecord>, reply: T) -> Result<AccessDecision<T>, ApiError> {
+    pub fn new(records: Vec<MetadataRecord>, reply: T) -> Result<AccessDecision<T>, ApiError> {
         check_size(&records)?;
         Ok(AccessDecision { records, reply })
     }
@@ -63,7 +63,7 @@ fn invalid_request(message: impl Into<String>) -> ApiError {
 }
 
 /// The start of a client's string, so that an error message that quotes it still fits into a protocol string.
-pub(crate) fn excerpt(text: &str) -> &str {
+pub fn excerpt(text: &str) -> &str {
     const CHARS_MAX: usize = 256;
     text.char_indices().nth(CHARS_MAX).map_or(text, |(end, _)| &text[..end])
 }

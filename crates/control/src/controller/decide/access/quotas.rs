@@ -8,23 +8,23 @@ use crate::controller::command::ApiError;
 use crate::metadata::quotas::QuotaEntity;
 use crate::schema::metadata::{ClientQuotaRecord, EntityData, MetadataRecord};
 
-pub(crate) const USER: &str = "user";
-pub(crate) const CLIENT_ID: &str = "client-id";
-pub(crate) const IP: &str = "ip";
+pub const USER: &str = "user";
+pub const CLIENT_ID: &str = "client-id";
+pub const IP: &str = "ip";
 
 /// The changes to one entity.
-pub(crate) struct QuotaAlteration {
+pub struct QuotaAlteration {
     /// Sorted by entity type.
-    pub(crate) entity: QuotaEntity,
+    pub entity: QuotaEntity,
     /// A value of `None` removes the quota.
-    pub(crate) ops: Vec<(String, Option<f64>)>,
+    pub ops: Vec<(String, Option<f64>)>,
 }
 
 /// One result for each distinct entity.
-pub(crate) type QuotaResults = BTreeMap<QuotaEntity, Result<(), ApiError>>;
+pub type QuotaResults = BTreeMap<QuotaEntity, Result<(), ApiError>>;
 
 /// An entity is changed completely or not at all.
-pub(crate) fn alter(
+pub fn alter(
     facts: &AccessFacts<'_>,
     alterations: &[QuotaAlteration],
     validate_only: bool,

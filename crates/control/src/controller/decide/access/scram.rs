@@ -19,24 +19,24 @@ const ITERATIONS_MAX: i32 = 16384;
 const FIELD_BYTES_MAX: usize = 1024;
 
 /// A change to one credential. It holds a password equivalent, so it does not implement `Debug`.
-pub(crate) struct ScramAlteration {
-    pub(crate) user: String,
-    pub(crate) mechanism: i8,
+pub struct ScramAlteration {
+    pub user: String,
+    pub mechanism: i8,
     /// `None` deletes the credential.
-    pub(crate) upsertion: Option<ScramUpsertion>,
+    pub upsertion: Option<ScramUpsertion>,
 }
 
-pub(crate) struct ScramUpsertion {
-    pub(crate) iterations: i32,
-    pub(crate) salt: Bytes,
-    pub(crate) salted_password: Bytes,
+pub struct ScramUpsertion {
+    pub iterations: i32,
+    pub salt: Bytes,
+    pub salted_password: Bytes,
 }
 
 /// One result for each distinct user.
-pub(crate) type ScramResults = BTreeMap<String, Result<(), ApiError>>;
+pub type ScramResults = BTreeMap<String, Result<(), ApiError>>;
 
 /// As in Kafka, a request may alter each user once, whatever the mechanism.
-pub(crate) fn alter(
+pub fn alter(
     facts: &AccessFacts<'_>,
     alterations: &[ScramAlteration],
 ) -> Result<AccessDecision<ScramResults>, ApiError> {

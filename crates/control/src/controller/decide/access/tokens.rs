@@ -23,16 +23,16 @@ const PRINCIPAL_OVERHEAD: usize = 32;
 const REMOVALS_MAX: usize = 1000;
 
 /// A token to create. Principals have the `Type:name` form.
-pub(crate) struct NewToken {
-    pub(crate) owner: Arc<str>,
-    pub(crate) requester: Arc<str>,
-    pub(crate) renewers: Vec<Arc<str>>,
+pub struct NewToken {
+    pub owner: Arc<str>,
+    pub requester: Arc<str>,
+    pub renewers: Vec<Arc<str>>,
     /// Zero or less means `delegation.token.max.lifetime.ms`.
-    pub(crate) max_lifetime_ms: Ms,
+    pub max_lifetime_ms: Ms,
 }
 
 /// Fails if the cluster's `metadata.version` has no token records.
-pub(crate) fn check_supported(image: &MetadataImage) -> Result<(), ApiError> {
+pub fn check_supported(image: &MetadataImage) -> Result<(), ApiError> {
     if image.features().metadata_version() < DELEGATION_TOKENS {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
@@ -40,10 +40,7 @@ pub(crate) fn check_supported(image: &MetadataImage) -> Result<(), ApiError> {
 }
 
 /// Returns the new token and its id.
-pub(crate) fn create(
-    facts: &AccessFacts<'_>,
-    new: NewToken,
-) -> Result<AccessDecision<(String, Token)>, ApiError> {
+pub fn create(facts: &AccessFacts<'_>, new: NewToken) -> Result<AccessDecision<(String, Token)>, ApiError> {
     check_supported(facts.image)?;
     let NewToken { owner, requester, renewers, max_lifetime_ms } = new;
     let max_timestamp = deadline(facts, "delegation.token.max.lifetime.ms", max_lifetime_ms);
@@ -64,7 +61,7 @@ pub(crate) fn create(
 }
 
 /// Returns the new expiry. A period of zero or less means `delegation.token.expiry.time.ms`, which is also its upper bound.
-pub(crate) fn renew(
+pub fn renew(
     facts: &AccessFacts<'_>,
     id: &str,
     caller: &str,
@@ -80,7 +77,7 @@ pub(crate) fn renew(
 }
 
 /// Returns the new expiry. A negative period removes the token at once.
-pub(crate) fn expire(
+pub fn expire(
     facts: &AccessFacts<'_>,
     id: &str,
     caller: &str,
@@ -107,7 +104,7 @@ pub(crate) fn remove_expired(facts: &AccessFacts<'_>) -> Result<AccessDecision<u
 }
 
 /// The owner, the requester and the renewers.
-pub(crate) fn principals(token: &Token) -> impl Iterator<Item = &Arc<str>> {
+pub fn principals(token: &Token) -> impl Iterator<Item = &Arc<str>> {
     [&token.owner, &token.requester].into_iter().chain(&token.renewers)
 }
 

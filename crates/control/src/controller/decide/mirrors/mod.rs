@@ -24,7 +24,7 @@ use crate::types::{ErrorCode, Ms, Rng};
 /// Leaves space for the mirror's name in the string of a metadata record.
 const GROUP_ID_BYTES_MAX: usize = 32_000;
 
-pub(crate) fn alter(
+pub fn alter(
     facts: &Facts<'_>,
     command: &MirrorCommand,
     now: Ms,

@@ -14,12 +14,7 @@ use crate::schema::messages::describe_group_activity::{
 use crate::types::{Ms, PartitionIndex, TopicName};
 
 /// Returns `None` if the group does not exist. The caller must remove the topics that its client may not describe.
-pub(crate) fn describe(
-    hard: &Hard,
-    soft: &Soft,
-    id: &GroupId,
-    now: Ms,
-) -> Option<DescribeGroupActivityResponse> {
+pub fn describe(hard: &Hard, soft: &Soft, id: &GroupId, now: Ms) -> Option<DescribeGroupActivityResponse> {
     let group = hard.groups.get(id)?;
     let mut response = DescribeGroupActivityResponse {
         now_ms: now,

@@ -8,7 +8,7 @@ mod epochs;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(crate) use describe::describe;
+pub use describe::describe;
 
 use super::classic;
 use super::command::OffsetCommit;

@@ -23,16 +23,13 @@ type MayDescribe = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// Decides which topics one client may describe, by the ACLs at the time of the call.
 #[derive(Clone)]
-pub(crate) struct TopicAccess {
+pub struct TopicAccess {
     client: Client,
     may_describe: Arc<AssertUnwindSafe<MayDescribe>>,
 }
 
 impl TopicAccess {
-    pub(crate) fn new(
-        client: Client,
-        may_describe: impl Fn(&str) -> bool + Send + Sync + 'static,
-    ) -> TopicAccess {
+    pub fn new(client: Client, may_describe: impl Fn(&str) -> bool + Send + Sync + 'static) -> TopicAccess {
         TopicAccess { client, may_describe: Arc::new(AssertUnwindSafe(Box::new(may_describe))) }
     }
 

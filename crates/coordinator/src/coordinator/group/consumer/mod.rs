@@ -6,7 +6,7 @@
 //! are [`heartbeat`], and for members that speak the classic protocol [`classic_members`]; [`convert`] takes whole groups
 //! from one protocol to the other.
 
-pub(crate) mod access;
+pub mod access;
 mod classic_members;
 mod convert;
 pub(super) mod describe;

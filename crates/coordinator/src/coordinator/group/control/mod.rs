@@ -13,14 +13,14 @@
 pub(super) mod classic;
 pub(super) mod fence;
 mod ownership;
-pub(crate) mod positions;
+pub mod positions;
 pub(super) mod state;
 pub(super) mod steerable;
 mod steps;
 
 pub(super) use ownership::owners;
 pub(super) use state::{Control, Phase};
-pub(crate) use steps::{ControlOutcome, ControlRequest, handle};
+pub use steps::{ControlOutcome, ControlRequest, handle};
 pub(super) use steps::{expired, forget, loaded, log_paused_groups, reassign_for_mirror};
 
 #[cfg(test)]

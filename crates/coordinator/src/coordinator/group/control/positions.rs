@@ -25,27 +25,27 @@ const RECORDS_BYTES_MAX: usize = 64 << 20;
 const RECORD_BYTES: usize = 350;
 
 /// What the leaders have reported.
-pub(crate) type Starts = BTreeMap<TopicIdPartition, StartResult>;
+pub type Starts = BTreeMap<TopicIdPartition, StartResult>;
 /// A client id and a host.
 type Client = (Arc<str>, Arc<str>);
 
 /// What a step needs to know from the leaders.
-pub(crate) struct Survey {
+pub struct Survey {
     /// For how long the group has had members, if this coordinator saw the first one join.
-    pub(crate) active_ms: Option<Ms>,
-    pub(crate) partitions: Vec<SurveyedPartition>,
+    pub active_ms: Option<Ms>,
+    pub partitions: Vec<SurveyedPartition>,
 }
 
-pub(crate) struct SurveyedPartition {
-    pub(crate) topic: TopicName,
-    pub(crate) topic_id: TopicId,
-    pub(crate) index: PartitionIndex,
-    pub(crate) leader: NodeId,
-    pub(crate) owner: Option<Client>,
+pub struct SurveyedPartition {
+    pub topic: TopicName,
+    pub topic_id: TopicId,
+    pub index: PartitionIndex,
+    pub leader: NodeId,
+    pub owner: Option<Client>,
     committed: Option<CommittedOffset>,
 }
 
-pub(crate) fn survey(
+pub fn survey(
     hard: &Hard,
     soft: &Soft,
     cx: &Cx<'_, GroupConfigs>,
@@ -178,7 +178,7 @@ pub(super) fn store(
 }
 
 impl SurveyedPartition {
-    pub(crate) fn key(&self) -> TopicIdPartition {
+    pub fn key(&self) -> TopicIdPartition {
         (self.topic_id, self.index)
     }
 

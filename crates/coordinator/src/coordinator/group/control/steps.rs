@@ -30,25 +30,25 @@ pub(super) const FENCE_MS: Ms = 300_000;
 
 /// One step, from a client that is authorized for it.
 #[derive(Clone, Debug)]
-pub(crate) struct ControlRequest {
-    pub(crate) group: GroupId,
-    pub(crate) action: ControlAction,
-    pub(crate) token: i64,
-    pub(crate) principal: Arc<str>,
+pub struct ControlRequest {
+    pub group: GroupId,
+    pub action: ControlAction,
+    pub token: i64,
+    pub principal: Arc<str>,
     /// The new offsets of a seek. The partitions exist.
-    pub(crate) topics: Vec<CommitTopic>,
-    pub(crate) starts: Starts,
+    pub topics: Vec<CommitTopic>,
+    pub starts: Starts,
 }
 
 #[derive(Debug)]
-pub(crate) struct ControlOutcome {
-    pub(crate) token: i64,
-    pub(crate) was_paused: bool,
+pub struct ControlOutcome {
+    pub token: i64,
+    pub was_paused: bool,
     /// The members that keep the step from taking effect.
-    pub(crate) owners: Vec<AwaitedMember>,
-    pub(crate) warnings: Vec<OffsetWarning>,
+    pub owners: Vec<AwaitedMember>,
+    pub warnings: Vec<OffsetWarning>,
     /// False for a step that only checks or waits, or that had already taken effect.
-    pub(crate) has_changed: bool,
+    pub has_changed: bool,
 }
 
 /// A change to one group.
@@ -60,7 +60,7 @@ struct Steering<'a, 'c> {
     out: &'a mut Output<GroupShard>,
 }
 
-pub(crate) fn handle(
+pub fn handle(
     hard: &Hard,
     soft: &mut Soft,
     cx: &mut Cx<'_, GroupConfigs>,

@@ -25,7 +25,7 @@ struct MirrorCall<'a, 'c> {
     out: &'a mut Output<GroupShard>,
 }
 
-pub(crate) fn handle(
+pub fn handle(
     hard: &Hard,
     soft: &mut Soft,
     cx: &mut Cx<'_, GroupConfigs>,

@@ -1,53 +1,18 @@
-use serde_json::json;
-use uuid::Uuid;
-
 use super::Accuracy::{self, Clamped, Exact, Provisional};
 use super::GroupMirror;
 use super::MirrorPhase::{self, Following, Moved};
+use super::fixture::{TOPIC, image, state};
 use super::rpc::{GroupWrite, GroupsResult, LocalGroup, Position, ShardCall};
 use crate::coordinator::group::command::{FetchTopic, OffsetFetch};
-use crate::coordinator::group::control::test_shard::{TOKEN, TOPIC_ID, TestShard, heartbeat, join};
+use crate::coordinator::group::control::test_shard::{TOKEN, TestShard, heartbeat, join};
 use crate::coordinator::group::{Command, GroupShard, Reply, offsets};
 use crate::coordinator::shard::{Entry, Producer, Shard as _};
-use crate::metadata::mirrors::MirrorKey;
-use crate::metadata::test_image::image_of;
-use crate::metadata::{MetadataDelta, MetadataImage};
+use crate::metadata::MetadataDelta;
 use crate::schema::messages::control_group::ControlAction::{Hold, Pause, Resume, Seek};
-use crate::schema::metadata::{PartitionRecord, RegisterBrokerRecord, TopicRecord};
-use crate::schema::mirror::MirrorOptions;
 use crate::schema::mirror::TopicState::{self, Mirroring, Sealing, Truncating};
-use crate::types::{ErrorCode, Offset, TopicId};
+use crate::types::{ErrorCode, Offset};
 
-pub(crate) const TOPIC: TopicId = TOPIC_ID;
-/// A second topic, which is always being copied.
-pub(crate) const OTHER_TOPIC: TopicId = TopicId(Uuid::from_u128(8));
 const PRODUCER: Producer = Producer { id: 9, epoch: 0 };
-
-/// Broker 1 coordinates the mirror `dr`. Each topic has two partitions in leader epoch 100, and would be truncated to offset 30.
-pub(crate) fn image(state: TopicState) -> MetadataImage {
-    let mut records = vec![RegisterBrokerRecord { broker_id: 1, fenced: false, ..Default::default() }.into()];
-    let mirror = json!({
-        "name": "dr", "bootstrap_servers": "", "source_cluster_id": "", "options": MirrorOptions::default(), "created_at": 0,
-    });
-    records.extend(MirrorKey::Mirror("dr").store(&MetadataImage::empty(), &mirror.to_string()));
-    for (name, id, state) in [("t", TOPIC, state), ("other", OTHER_TOPIC, Mirroring)] {
-        records.push(TopicRecord { name: name.into(), topic_id: id.0 }.into());
-        let partition =
-            PartitionRecord { topic_id: id.0, replicas: vec![1], leader_epoch: 100, ..Default::default() };
-        records
-            .extend([0, 1].map(|partition_id| PartitionRecord { partition_id, ..partition.clone() }.into()));
-        let entry = json!({
-            "id": id, "mirror": "dr", "source_cluster_id": "", "state": state, "generation": state as i64,
-            "changed_at": 0, "accepts_gap": false, "offsets": [30, 30],
-        });
-        records.extend(MirrorKey::Topic(id).store(&MetadataImage::empty(), &entry.to_string()));
-    }
-    image_of(&records)
-}
-
-pub(crate) fn state(phase: MirrorPhase, accuracy: Accuracy) -> GroupMirror {
-    GroupMirror { mirror: "dr".to_owned(), phase, accuracy, topics: [TOPIC].into() }
-}
 
 impl TestShard {
     fn mirrored() -> TestShard {

@@ -7,12 +7,16 @@
 
 mod calls;
 pub(super) mod hold;
-pub(crate) mod rpc;
+pub mod rpc;
 pub(super) mod state;
 
-pub(crate) use calls::handle;
-pub(crate) use state::{Accuracy, GroupMirror, MirrorPhase};
+pub use calls::handle;
+pub use state::{Accuracy, GroupMirror, MirrorPhase};
+
+#[cfg(any(test, feature = "sim"))]
+#[path = "fixture_test.rs"]
+pub mod fixture;
 
 #[cfg(test)]
 #[path = "mirror_test.rs"]
-pub(crate) mod tests;
+mod tests;

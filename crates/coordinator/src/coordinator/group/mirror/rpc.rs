@@ -8,10 +8,10 @@ use super::GroupMirror;
 use crate::schema::mirror::TopicVersion;
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
-pub(crate) type ByPartition<T> = BTreeMap<TopicId, BTreeMap<PartitionIndex, T>>;
+pub type ByPartition<T> = BTreeMap<TopicId, BTreeMap<PartitionIndex, T>>;
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum GroupsCall {
+pub enum GroupsCall {
     CreateOffsetsTopic,
     /// Returns the bounds of the partitions that the broker leads.
     Bounds(Vec<TopicId>),
@@ -24,7 +24,7 @@ pub(crate) enum GroupsCall {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum ShardCall {
+pub enum ShardCall {
     /// Returns the names of the groups that have a record of the mirror.
     List,
     Describe(Vec<String>),
@@ -35,23 +35,23 @@ pub(crate) enum ShardCall {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct GroupsResult {
+pub struct GroupsResult {
     /// The log start offset and the high watermark.
-    pub(crate) bounds: ByPartition<(Offset, Offset)>,
-    pub(crate) names: Vec<String>,
-    pub(crate) groups: BTreeMap<String, LocalGroup>,
+    pub bounds: ByPartition<(Offset, Offset)>,
+    pub names: Vec<String>,
+    pub groups: BTreeMap<String, LocalGroup>,
     /// The reason, by group, for each write that did not apply.
-    pub(crate) rejected: BTreeMap<String, String>,
+    pub rejected: BTreeMap<String, String>,
     /// Set if a shard or a broker is missing from the result.
-    pub(crate) error: Option<String>,
+    pub error: Option<String>,
 }
 
 impl GroupsResult {
-    pub(crate) fn failed(error: String) -> GroupsResult {
+    pub fn failed(error: String) -> GroupsResult {
         GroupsResult { error: Some(error), ..GroupsResult::default() }
     }
 
-    pub(crate) fn merge(mut self, other: GroupsResult) -> GroupsResult {
+    pub fn merge(mut self, other: GroupsResult) -> GroupsResult {
         for (topic, bounds) in other.bounds {
             self.bounds.entry(topic).or_default().extend(bounds);
         }
@@ -64,34 +64,34 @@ impl GroupsResult {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Position {
-    pub(crate) offset: Offset,
-    pub(crate) epoch: LeaderEpoch,
+pub struct Position {
+    pub offset: Offset,
+    pub epoch: LeaderEpoch,
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(crate) metadata: String,
+    pub metadata: String,
 }
 
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct LocalGroup {
+pub struct LocalGroup {
     /// The log offset of the group's newest offset or mirror record.
-    pub(crate) version: Option<Offset>,
-    pub(crate) state: Option<GroupMirror>,
+    pub version: Option<Offset>,
+    pub state: Option<GroupMirror>,
     /// Clients that wait to join count as one member.
-    pub(crate) members: u32,
+    pub members: u32,
     /// True if the group follows this mirror, or can begin to without losing a commit.
-    pub(crate) may_follow: bool,
+    pub may_follow: bool,
     /// True if the group has moved here, and all its clients have left again.
-    pub(crate) may_return: bool,
+    pub may_return: bool,
     /// The offsets on the mirror's topics. For a group that has moved, only those that were committed since.
-    pub(crate) offsets: ByPartition<Position>,
+    pub offsets: ByPartition<Position>,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct GroupWrite {
+pub struct GroupWrite {
     /// [`LocalGroup::version`], as read before the source's offsets.
-    pub(crate) version: Option<Offset>,
-    pub(crate) topics: Vec<TopicVersion>,
-    pub(crate) state: GroupMirror,
+    pub version: Option<Offset>,
+    pub topics: Vec<TopicVersion>,
+    pub state: GroupMirror,
     /// The offsets that have changed.
-    pub(crate) offsets: ByPartition<Position>,
+    pub offsets: ByPartition<Position>,
 }

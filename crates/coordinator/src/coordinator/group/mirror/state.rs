@@ -18,7 +18,7 @@ pub(in super::super) const MIRROR_TOPIC: &str = "<mirror>";
 const RECORD_TYPE: i16 = 10_001;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum MirrorPhase {
+pub enum MirrorPhase {
     /// The offsets follow the source, and members are assigned nothing.
     Following,
     /// There is nothing left to follow. No client has committed here, so the group may follow again.
@@ -29,7 +29,7 @@ pub(crate) enum MirrorPhase {
 
 /// How the least accurate offset of a group relates to the source's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Accuracy {
+pub enum Accuracy {
     Exact,
     /// It is behind, and the log start offset may pass it.
     Clamped,
@@ -38,12 +38,12 @@ pub(crate) enum Accuracy {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct GroupMirror {
-    pub(crate) mirror: String,
-    pub(crate) phase: MirrorPhase,
-    pub(crate) accuracy: Accuracy,
+pub struct GroupMirror {
+    pub mirror: String,
+    pub phase: MirrorPhase,
+    pub accuracy: Accuracy,
     /// The mirrored topics that the group reads.
-    pub(crate) topics: BTreeSet<TopicId>,
+    pub topics: BTreeSet<TopicId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -56,12 +56,12 @@ pub(in super::super) struct StoredMirror {
 }
 
 impl GroupMirror {
-    pub(crate) fn is_following(&self) -> bool {
+    pub fn is_following(&self) -> bool {
         self.phase == MirrorPhase::Following
     }
 
     /// True until each of the group's topics is switched or deleted.
-    pub(crate) fn has_copies(&self, image: &MetadataImage) -> bool {
+    pub fn has_copies(&self, image: &MetadataImage) -> bool {
         let mut topics = self.topics.iter().filter_map(|id| image.mirrored_topic(*id));
         topics.any(|it| it.mirror == self.mirror && it.state.is_copy())
     }

@@ -72,12 +72,12 @@ impl LoginModule {
 }
 
 /// Checks a value of `sasl.jaas.config` without using it. The error quotes no option.
-pub(crate) fn check_property(text: &str) -> Result<(), String> {
+pub fn check_property(text: &str) -> Result<(), String> {
     LoginModule::from_property(text).map(drop)
 }
 
 /// The class and the options of a value of `sasl.jaas.config`. The error quotes no option.
-pub(crate) fn parse_property(text: &str) -> Result<(&'static str, JaasOptions), String> {
+pub fn parse_property(text: &str) -> Result<(&'static str, JaasOptions), String> {
     LoginModule::from_property(text).map(|module| (module.kind.class(), module.options))
 }
 
@@ -229,7 +229,7 @@ fn expanded(mut entry: ModuleEntry, layers: &Layers) -> Result<ModuleEntry, Stri
 }
 
 /// The user of a PLAIN or SCRAM `sasl.jaas.config`. A login with a delegation token has none.
-pub(crate) fn username(text: &str) -> Option<String> {
+pub fn username(text: &str) -> Option<String> {
     let module = LoginModule::from_property(text).ok()?;
     let is_token = module.options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let has_user = matches!(module.kind, ModuleKind::Plain | ModuleKind::Scram) && !is_token;
@@ -237,10 +237,7 @@ pub(crate) fn username(text: &str) -> Option<String> {
 }
 
 /// Writes a login module as the value of `sasl.jaas.config`.
-pub(crate) fn property_text<'a>(
-    class: &str,
-    options: impl IntoIterator<Item = (&'a str, &'a str)>,
-) -> String {
+pub fn property_text<'a>(class: &str, options: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let quote =
         |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"));
     let options: Vec<String> =
@@ -249,7 +246,7 @@ pub(crate) fn property_text<'a>(
 }
 
 /// The first module of the `KafkaClient` section of a JAAS file, as the value of `sasl.jaas.config`.
-pub(crate) fn client_property(disk: &dyn crate::env::Disk, path: &str) -> Result<Option<String>, String> {
+pub fn client_property(disk: &dyn crate::env::Disk, path: &str) -> Result<Option<String>, String> {
     let content = disk::read_file(disk, path.as_ref(), FILE_BYTES_MAX).map_err(|e| e.to_string())?;
     let file = syntax::parse_file(&crate::config::encoding::decode(&content)).map_err(|e| e.to_string())?;
     let module = file.get("KafkaClient").and_then(|modules| modules.first());

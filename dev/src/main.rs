@@ -1,0 +1,5 @@
+//! The binary behind the `cargo dev` alias.
+
+fn main() -> std::process::ExitCode {
+    ottla_dev::main()
+}

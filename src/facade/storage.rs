@@ -1,0 +1,51 @@
+//! One broker's logs on disk, in Kafka's formats.
+
+pub(crate) use ottla_log::storage::*;
+pub use ottla_log::storage::{
+    AbortedTxn, AppendBy, AppendError, AppendInfo, Checked, CleanerMemory, CleanerStep, Cleaning,
+    CleanupPolicy, Cold, Compaction, ConfigOf, Damage, Dirty, Due, Examined, FileSlice, IndexJob, IndexMade,
+    Log, LogConfig, Manager, ManagerConfig, Missing, ReadError, ReadOutcome, RecoveryProgress, Retired,
+    SegmentCheck, StoppedDir, StorageError, SyncDone, SyncJob, TimestampFound, TxnIndexJob, TxnIndexMade,
+    WaitsFor, first_damage,
+};
+
+/// Kafka's small text files: offset checkpoints, `partition.metadata`, `.kafka_cleanshutdown`.
+pub mod checkpoint {
+    pub use ottla_log::storage::checkpoint::{
+        CLEAN_SHUTDOWN, CLEANED, HIGH_WATERMARK, LOG_START, Offsets, PARTITION_METADATA, RECENT_POINTS,
+        RECOVERY_POINT, partition_metadata_content, read_clean_shutdown, read_offsets,
+        read_partition_metadata, read_recent_points, read_text, write_clean_shutdown, write_offsets,
+        write_recent_points,
+    };
+}
+
+/// One log directory: its lock, its failure, and what its logs tell it so that nobody has to scan them.
+pub mod dir {
+    pub use ottla_log::storage::dir::{DirNews, LOCK_FILE, LogDir};
+}
+
+/// Which leader epoch began at which offset: what followers and consumers ask to find where logs diverge.
+pub mod leader_epochs {
+    pub use ottla_log::storage::leader_epochs::{EpochEntry, LeaderEpochs};
+}
+
+/// What a partition knows of its idempotent and transactional producers (KIP-98).
+pub mod producer_state {
+    pub use ottla_log::storage::producer_state::{
+        BATCHES_RETAINED, BatchMetadata, ProducerEntry, ProducerError, ProducerState, ReplayError,
+        SnapshotError, Verdict, VerificationGuard,
+    };
+}
+
+/// Which segments may go, by age, by size and by log start offset (pure).
+pub mod retention {
+    pub use ottla_log::storage::retention::{SegmentInfo, deletable};
+}
+
+/// What a leader checks in a batch that somebody produces, and what it rewrites in its header.
+pub mod validate {
+    pub use ottla_log::storage::validate::{
+        AppendOrigin, AppendPlan, Payload, RECORD_ERRORS_MAX, RecordIssue, RefusedRecord, StoredError,
+        TimestampType, ValidateConfig, ValidateError, check_stored, codec_allowed, validate,
+    };
+}
