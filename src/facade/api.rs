@@ -11,8 +11,7 @@ pub mod access {
     pub use ottla_broker::api::access::{CreateAcls, DeleteAcls, DescribeAcls};
 }
 
-/// Makes topics that a client asked about and that are not there (`auto.create.topics.enable`), and the internal topics of
-/// coordinators when they are first needed.
+/// Automatic creation of requested topics (`auto.create.topics.enable`) and of internal topics.
 pub mod auto_create {
     pub use ottla_broker::api::auto_create::auto_create;
 }
@@ -43,7 +42,7 @@ pub mod data {
     };
 }
 
-/// Groups: joining, staying, leaving; committed offsets; what operators ask about them.
+/// The group APIs: membership, committed offsets and administration.
 pub mod groups {
     pub use ottla_broker::api::groups::{
         ConsumerGroupDescribe, ConsumerGroupHeartbeat, DeleteGroups, DescribeGroups, FindCoordinator,
@@ -66,8 +65,7 @@ pub mod registry {
     };
 }
 
-/// Share groups (KIP-932): members' heartbeats, fetches and acknowledgements, what administrators ask of them, and the calls
-/// between brokers by which their state is kept.
+/// The share group APIs (KIP-932): heartbeats, fetches, acknowledgements, administration and share state.
 pub mod share {
     pub use ottla_broker::api::share::{
         AlterShareGroupOffsets, DeleteShareGroupOffsets, DeleteShareGroupState, DescribeShareGroupOffsets,
@@ -84,7 +82,7 @@ pub mod topics {
     };
 }
 
-/// Transactions, as their coordinators see them: who a producer is, what it writes to, how it ends.
+/// The transaction APIs: producer ids, the partitions of a transaction, and its commit or abort.
 pub mod transactions {
     pub use ottla_broker::api::transactions::{
         AddOffsetsToTxn, AddPartitionsToTxn, AskCoordinator, DescribeTransactions, EndTxn, InitProducerId,

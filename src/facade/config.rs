@@ -7,7 +7,7 @@ pub use ottla_core::config::{
     TimestampType, TopicConfig, Voter,
 };
 
-/// Checks of AlterConfigs and IncrementalAlterConfigs, and what they make of a resource's settings.
+/// Validates AlterConfigs and IncrementalAlterConfigs, and computes a resource's new settings.
 pub mod alter {
     pub use ottla_core::config::alter::{
         Op, Resource, TEXT_BYTES_MAX, apply, too_long, validate, validate_broker_keys, validate_topic,
@@ -71,7 +71,7 @@ pub mod layers {
     };
 }
 
-/// What a configuration key is: its type, default, bounds, who may change it when, and whether it has an effect here.
+/// The definition of a configuration key: its type, default, bounds and update mode, and whether it has an effect.
 pub mod property {
     pub use ottla_core::config::property::{
         Check, ConfigError, Kind, Property, Secret, ShareOffsetReset, Unset, Update, Value, one_line,
@@ -79,7 +79,7 @@ pub mod property {
     };
 }
 
-/// What a node is given to run with: made by whoever starts it, once configuration and directories are checked.
+/// The validated configuration and directories with which a node starts.
 pub mod setup {
     pub use ottla_core::config::setup::{LogDirectory, Setup};
 }
@@ -92,7 +92,7 @@ pub mod topic {
     };
 }
 
-/// Parsed values by key: what the typed views are made from.
+/// Parsed values by key, from which the typed views are built.
 pub mod values {
     pub use ottla_core::config::values::Values;
 }

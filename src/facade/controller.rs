@@ -11,7 +11,7 @@ pub mod active {
     pub use ottla_control::controller::active::{ActiveController, Asker};
 }
 
-/// What can be asked of the active controller, and what it answers.
+/// The commands and replies of the active controller.
 pub mod command {
     pub(crate) use ottla_control::controller::command::*;
     pub use ottla_control::controller::command::{
@@ -36,7 +36,7 @@ pub mod decide {
     /// Dynamic configuration: changed key by key, or replaced as a whole.
     pub mod configs {}
 
-    /// Log directories of brokers: which replicas lie in them, and what follows when one fails or is full (KIP-858).
+    /// The log directories of brokers: their replicas, and the effect of a failed or full directory (KIP-858).
     pub mod directories {}
 
     /// Elections of partition leaders: on request, and by themselves from time to time.
@@ -63,18 +63,18 @@ pub mod decide {
     /// Reassignments: partitions moved to other brokers (KIP-455).
     pub mod reassign {}
 
-    /// Topics: made and deleted.
+    /// Topic creation and deletion.
     pub mod topics {
         pub use ottla_control::controller::decide::topics::invalid_name;
     }
 }
 
-/// Whether the process of a broker is gone, which nobody needs to wait for to be silent.
+/// Detects that a broker's process has exited, without waiting for its session to expire.
 pub mod gone {
     pub use ottla_control::controller::gone::suspect;
 }
 
-/// Who is alive, and who may lead on what it knows: sessions of brokers, kept by their heartbeats.
+/// Broker sessions and leader leases, renewed by heartbeats.
 pub mod liveness {
     pub use ottla_control::controller::liveness::{LEASE_ALONE_MS, Liveness};
 }
@@ -84,7 +84,7 @@ pub mod placement {
     pub use ottla_control::controller::placement::{UsableBroker, place};
 }
 
-/// Commands over the wire: each as Kafka's own request for it, and its answer back as a reply.
+/// Sends each command to a remote controller as a Kafka request, and converts the response.
 pub mod remote {
 
     /// Brokers and controllers: registrations, heartbeats, producer ids.
@@ -105,8 +105,7 @@ pub mod remote {
         };
     }
 
-    /// The Envelope around a request that is passed on (KIP-590): the request as its client would have sent it, who the client is
-    /// and where.
+    /// The Envelope of a forwarded request (KIP-590), with the client's principal.
     pub mod envelope {
         pub use ottla_control::controller::remote::envelope::{
             TAG_OFFSET, VERSION, address_from_wire, principal_from_wire, unwrap, wrap,

@@ -4,12 +4,12 @@
 pub mod group {
     pub use ottla_coordinator::coordinator::group::{Command, GroupConfigs, GroupShard, Reply};
 
-    /// Who is to read what: the assignors that the broker has (KIP-848).
+    /// The server-side partition assignors (KIP-848).
     pub mod assign {
         pub use ottla_coordinator::coordinator::group::assign::{Assignor, Candidate, Sizes, assign};
     }
 
-    /// Classic groups, live: who is in, who is awaited, what generation stands.
+    /// The runtime state of classic groups: members, pending joins and the generation.
     pub mod classic {
         pub use ottla_coordinator::coordinator::group::classic::{ClassicGroup, Member, MemberId, State};
 
@@ -26,7 +26,7 @@ pub mod group {
         }
     }
 
-    /// What the group coordinator is asked, and what it answers: the requests' content without their wire form.
+    /// The commands and replies of the group coordinator, independent of the wire format.
     pub mod command {
         pub use ottla_coordinator::coordinator::group::command::{
             Beaten, Command, CommitPartition, CommitTopic, ConsumerHeartbeat, DescribedConsumer,
@@ -37,7 +37,7 @@ pub mod group {
         };
     }
 
-    /// The broker's settings that the group coordinator looks at.
+    /// The broker settings of the group coordinator.
     pub mod config {
         pub use ottla_coordinator::coordinator::group::config::{
             Bounded, ConsumerConfigs, GroupConfigs, MigrationPolicy,
@@ -51,7 +51,7 @@ pub mod group {
             Subscription,
         };
 
-        /// What the topic does not say of consumer groups: when to look at their topics again.
+        /// The state of consumer groups that is not stored: when to refresh their topic metadata.
         pub mod live {
             pub use ottla_coordinator::coordinator::group::consumer::live::{Live, LiveGroup};
         }
@@ -123,7 +123,7 @@ pub mod group {
         pub use ottla_coordinator::coordinator::group::shard::{GroupShard, Soft};
     }
 
-    /// Share groups (KIP-932): members read the same partitions, and nobody has to give anything up first.
+    /// Share groups (KIP-932): members read the same partitions, so a rebalance revokes nothing first.
     pub mod share {
         pub use ottla_coordinator::coordinator::group::share::{
             Change, Member, ShareGroup, ShareGroupConfigs, ShareGroupRecord, Topics,
@@ -157,14 +157,14 @@ pub mod group {
             ASSIGNOR, Change, Status, StreamsConfigs, StreamsGroup, StreamsRecord, Topology,
         };
 
-        /// What streams groups are asked, and what they answer.
+        /// The commands and replies of streams groups.
         pub mod command {
             pub use ottla_coordinator::coordinator::group::streams::command::{
                 DescribedStreamsGroup, EndpointPartitions, StreamsBeat, StreamsHeartbeat,
             };
         }
 
-        /// Descriptions of topologies, for those who want to see them drawn (KIP-1331).
+        /// Topology descriptions of streams groups (KIP-1331).
         pub mod description {
             pub use ottla_coordinator::coordinator::group::streams::description::{
                 BYTES_MAX, Described, Known,
@@ -181,7 +181,7 @@ pub mod group {
             pub use ottla_coordinator::coordinator::group::streams::live::{Live, Offsets};
         }
 
-        /// A member of a streams group, as the topic has it: who it is, and what it has.
+        /// The stored state of a streams group member: its identity and its assignment.
         pub mod member {
             pub use ottla_coordinator::coordinator::group::streams::member::{
                 Current, Endpoint, Member, Metadata,
@@ -252,7 +252,7 @@ pub mod runtime {
         pub use ottla_coordinator::coordinator::runtime::loader::{LoadError, Loaded, load};
     }
 
-    /// The way into the shards: who leads what, and where to queue.
+    /// The runtime of the coordinator shards: their leadership and their queues.
     pub mod mailbox {
         pub use ottla_coordinator::coordinator::runtime::mailbox::{Coordinator, Settings, TxnEnded};
     }
@@ -271,7 +271,7 @@ pub mod share {
         Command, Reply, ShareConfigs, ShareKey, ShareShard, StateBatch,
     };
 
-    /// What the share coordinator is asked, and what it answers: the requests' content without their wire form.
+    /// The commands and replies of the share coordinator, independent of the wire format.
     pub mod command {
         pub use ottla_coordinator::coordinator::share::command::{
             Command, Delete, Each, Found, Initialize, Of, Read, Reply, Summarize, Summary, Write,
@@ -307,7 +307,7 @@ pub mod txn {
         Command, EPOCH_LAST, EPOCH_MAX, Reply, TxnConfigs, TxnShard,
     };
 
-    /// What the transaction coordinator is asked, and what it answers: the requests' content without their wire form.
+    /// The commands and replies of the transaction coordinator, independent of the wire format.
     pub mod command {
         pub use ottla_coordinator::coordinator::txn::command::{
             AddPartitions, Command, EndTxn, InitProducerId, ListTransactions, Listed, Markers,
@@ -315,7 +315,7 @@ pub mod txn {
         };
     }
 
-    /// The broker's settings that the transaction coordinator looks at.
+    /// The broker settings of the transaction coordinator.
     pub mod config {
         pub use ottla_coordinator::coordinator::txn::config::TxnConfigs;
     }

@@ -1,4 +1,4 @@
-//! The outside world: the only code that may touch the operating system, time or chance.
+//! The environment: the only code that may use the operating system, time or randomness.
 
 pub(crate) use ottla_core::env::*;
 pub use ottla_core::env::{

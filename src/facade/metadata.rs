@@ -85,7 +85,7 @@ pub mod tokens {
 pub mod topics {
     pub use ottla_core::metadata::topics::{NO_LEADER, Partition, ReplicaInDir, Topic, Topics};
 
-    /// Where a replica lies, when that is not a directory's id (KIP-858).
+    /// The reserved directory ids of a replica (KIP-858).
     pub mod directory {
         pub use ottla_core::metadata::topics::directory::{LOST, MIGRATING, UNASSIGNED};
     }

@@ -30,7 +30,7 @@ pub mod leader {
     };
 }
 
-/// A follower's requests and their answers as Kafka's messages.
+/// A follower's requests and their responses as Kafka messages.
 pub mod leader_messages {
     pub use ottla_log::replica::leader_messages::{
         bounds_answer, bounds_requests, fetch_answer, fetch_request, synced_request, synced_told,

@@ -102,7 +102,7 @@ pub mod messages {
         pub use ottla_core::schema::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
     }
 
-    /// `DefaultPrincipalData`: who a client is, as a broker tells it to the controller inside an Envelope (KIP-590).
+    /// `DefaultPrincipalData`: the client's principal inside an Envelope (KIP-590).
     pub mod default_principal_data {
         pub use ottla_core::schema::messages::default_principal_data::DefaultPrincipalData;
     }
@@ -119,7 +119,7 @@ pub mod messages {
         };
     }
 
-    /// `DescribeLagRequest`, a private RPC between brokers: a group coordinator asks a leader how far consumers are behind.
+    /// `DescribeLagRequest`, a private RPC with which a group coordinator gets consumer lag from a leader.
     pub mod describe_lag {
         pub use ottla_core::schema::messages::describe_lag::{
             DescribeLagRequest, DescribeLagResponse, LagQuery, LagResult,

@@ -1,4 +1,4 @@
-//! Sockets: connections in, requests to `api`, answers out in the order in which they were asked for.
+//! Listeners and connections: requests go to `api`, and responses are sent in request order.
 
 pub use ottla_broker::server::{
     ConnectionLimits, ConnectionPermit, ConnectionSettings, Entrance, ListenerSettings, Most, Place,

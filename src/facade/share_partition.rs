@@ -1,4 +1,4 @@
-//! The leader's side of share groups (KIP-932): who holds which records of the partitions that this broker leads.
+//! The leader's side of share groups (KIP-932): the acquired records of the partitions that this broker leads.
 
 pub use ottla_coordinator::share_partition::{
     DeadLetters, Fetch, FetchFrom, Found, GroupSettings, SettingsOf, SharePartition, SharePartitions,

@@ -19,12 +19,12 @@ pub mod checkpoint {
     };
 }
 
-/// One log directory: its lock, its failure, and what its logs tell it so that nobody has to scan them.
+/// One log directory: its lock, its failure state, and the changes that its logs report.
 pub mod dir {
     pub use ottla_log::storage::dir::{DirNews, LOCK_FILE, LogDir};
 }
 
-/// Which leader epoch began at which offset: what followers and consumers ask to find where logs diverge.
+/// The start offset of each leader epoch, from which followers and consumers find where logs diverge.
 pub mod leader_epochs {
     pub use ottla_log::storage::leader_epochs::{EpochEntry, LeaderEpochs};
 }
@@ -42,7 +42,7 @@ pub mod retention {
     pub use ottla_log::storage::retention::{SegmentInfo, deletable};
 }
 
-/// What a leader checks in a batch that somebody produces, and what it rewrites in its header.
+/// The leader's validation of a produced batch, and the header fields that it rewrites.
 pub mod validate {
     pub use ottla_log::storage::validate::{
         AppendOrigin, AppendPlan, Payload, RECORD_ERRORS_MAX, RecordIssue, RefusedRecord, StoredError,

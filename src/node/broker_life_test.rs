@@ -22,7 +22,7 @@ use crate::sim::client::Client;
 use crate::sim::node::{CONTROLLER_PORT, DATA_DIR, Machine, PORT};
 use crate::types::ErrorCode;
 
-/// Ends the node. With its next start the cluster begins anew, at this `metadata.version`.
+/// Kills the node. Its next start bootstraps a new cluster at this `metadata.version`.
 async fn begin_anew(machine: &mut Machine, feature_level: i16) {
     machine.kill().await;
     let dir = Path::new(DATA_DIR);
