@@ -20,7 +20,7 @@ pub(crate) struct Missing {
 }
 
 /// Where everything goes.
-pub fn compat() -> PathBuf {
+pub(crate) fn compat() -> PathBuf {
     target().join("compat")
 }
 

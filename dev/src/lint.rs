@@ -141,16 +141,7 @@ impl Tree {
         self.checked.iter().filter(|file| file.extension().is_some_and(|extension| extension == "py"))
     }
 
-    /// Where the compiler's progress goes.
-    fn progress(&self) -> Stdio {
-        if self.shows_progress { Stdio::inherit() } else { Stdio::piped() }
-    }
-
-    fn run(&self, command: &Command) -> Result<Output, String> {
-        self.run_with(command, Stdio::piped())
-    }
-
-    fn run_with(&self, command: &Command, stderr: Stdio) -> Result<Output, String> {
+    fn run(&self, command: &Command, stderr: Stdio) -> Result<Output, String> {
         let output = giving_way(command).current_dir(&self.dir).stdin(Stdio::null()).stderr(stderr).output();
         output.map_err(|e| format!("{}: {e}", command.get_program().display()))
     }
@@ -160,7 +151,7 @@ impl Tree {
         if files.is_empty() {
             return Ok(Vec::new());
         }
-        let output = self.run(linter.args(files))?;
+        let output = self.run(linter.args(files), Stdio::piped())?;
         match lines(&output.stdout) {
             _ if output.status.success() => Ok(Vec::new()),
             findings if findings.is_empty() => Err(failure(&output)),
@@ -178,7 +169,7 @@ fn failure(output: &Output) -> String {
 }
 
 fn rustfmt(tree: &Tree) -> Result<Vec<String>, String> {
-    let output = tree.run(&cargo(&["fmt", "--all", "--check", "--", "--files-with-diff"]))?;
+    let output = tree.run(&cargo(&["fmt", "--all", "--check", "--", "--files-with-diff"]), Stdio::piped())?;
     let unformatted: BTreeSet<String> = lines(&output.stdout).into_iter().collect();
     // A file that cannot be parsed is reported on standard error.
     if !output.status.success() && (unformatted.is_empty() || !output.stderr.is_empty()) {
@@ -194,7 +185,8 @@ fn clippy(tree: &Tree) -> Result<Vec<String>, String> {
     clippy.args(TEST_BUILD);
     // A denied lint in an exempt file must not stop the build.
     clippy.args(["--message-format=json", "--", "--cap-lints=warn"]);
-    let output = tree.run_with(&clippy, tree.progress())?;
+    let progress = if tree.shows_progress { Stdio::inherit() } else { Stdio::piped() };
+    let output = tree.run(&clippy, progress)?;
     // The library is compiled twice, with and without its tests, and reports most findings both times.
     let mut findings = BTreeSet::new();
     for line in lines(&output.stdout) {
