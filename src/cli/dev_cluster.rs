@@ -25,7 +25,7 @@ use crate::config::{file, schema_registry};
 use crate::env::Env;
 use crate::env::disk::replace_secret_file;
 use crate::node::READY_LINE;
-use crate::types::uuid_to_base64;
+use crate::types::{CollectBTree, uuid_to_base64};
 
 /// The most nodes; more would only be in each other's way.
 const NODES_MAX: u16 = 9;
@@ -201,7 +201,7 @@ fn properties(args: &DevClusterArgs, member: &Member) -> Props {
         ("share.coordinator.state.topic.replication.factor", &replicas),
         ("share.coordinator.state.topic.min.isr", in_sync),
     ];
-    let mut props = all.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    let mut props = all.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect_btree();
     schema_registry::listen_on_loopback(&mut props, http_port(schema_registry::DEFAULT_PORT));
     props
 }

@@ -6,6 +6,7 @@ use super::docker_variables::non_blank;
 use super::{Environment, docker_bitnami};
 use crate::config::{Props, system_properties};
 use crate::env::Disk;
+use crate::types::CollectBTree;
 
 /// Variables that have a `…_FILE` form, in addition to [`docker_bitnami::SCRIPT_VARIABLES`].
 const FILE_VARIABLES: [&str; 9] = [
@@ -68,7 +69,7 @@ pub(super) fn resolve(disk: &dyn Disk, given: &Environment, warnings: &mut Vec<S
         .into_iter()
         .filter_map(|name| non_blank(&environment, name))
         .flat_map(system_properties::parse)
-        .collect();
+        .collect_btree();
     if let Some(path) = docker_bitnami::jaas_file(disk) {
         system.insert("java.security.auth.login.config".to_owned(), path.display().to_string());
     }

@@ -42,7 +42,7 @@ use crate::config::property::one_line;
 use crate::config::{BrokerConfig, ConfigError, Layers, Props};
 use crate::config::{mistakes, remote_storage};
 use crate::env::{Env, IoBackend};
-use crate::types::uuid_to_base64;
+use crate::types::{CollectBTree, uuid_to_base64};
 
 /// The process's environment. Variables that are not UTF-8 are left out.
 pub type Environment = BTreeMap<String, String>;
@@ -181,7 +181,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 fn run_command(args: Vec<OsString>) -> ExitCode {
     let mut environment: Environment = std::env::vars_os()
         .filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)))
-        .collect();
+        .collect_btree();
     let args = by_other_names(args);
     if let Some(tool) = args.first().and_then(|program| kafka_tools::find(Path::new(program))) {
         return tool(&Env::os(), &environment, args);

@@ -33,7 +33,7 @@ use crate::node::{Node, READY_LINE, exit_notice};
 use crate::quorum::METADATA_LOG_DIR;
 use crate::storage::checkpoint::PARTITION_METADATA;
 use crate::storage::dir::LOCK_FILE;
-use crate::types::{Ms, uuid_to_base64};
+use crate::types::{CollectBTree, Ms, uuid_to_base64};
 
 /// The line with the address of the console begins with this.
 pub(super) const CONSOLE_LINE: &str = "The console is at ";
@@ -346,7 +346,8 @@ fn developer_defaults(port: u16, data_dir: &Path) -> Result<Props, CliError> {
         ("share.coordinator.state.topic.replication.factor", "1"),
         ("share.coordinator.state.topic.min.isr", "1"),
     ];
-    let mut props = defaults.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    let mut props =
+        defaults.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect_btree();
     schema_registry::listen_on_loopback(&mut props, schema_registry::DEFAULT_PORT);
     Ok(props)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::admin::acls::{self, Acl, OPERATIONS, PATTERN_TYPES, Pattern, supported_operations};
 use crate::admin::{AdminClient, AdminError};
+use crate::types::CollectBTree;
 
 const CLUSTER_NAME: &str = "kafka-cluster";
 
@@ -156,7 +157,7 @@ impl EntryArgs {
             ));
         }
         let acls: BTreeSet<_> =
-            self.patterns(resources)?.iter().flat_map(|pattern| self.acls_on(pattern)).collect();
+            self.patterns(resources)?.iter().flat_map(|pattern| self.acls_on(pattern)).collect_btree();
         for Acl { pattern: Pattern { resource_type, .. }, operation, .. } in &acls {
             let supported = supported_operations(resource_type);
             if !supported.contains(operation) {

@@ -8,7 +8,7 @@ use crate::admin::data_loss::LossCheck;
 use crate::admin::items::item_error;
 use crate::admin::{AdminClient, AdminError};
 use crate::config::{Props, broker, remote_storage};
-use crate::types::NodeId;
+use crate::types::{CollectBTree, NodeId};
 
 #[derive(clap::Args)]
 pub(in crate::cli) struct ConfigsArgs {
@@ -124,7 +124,7 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ConfigsArgs) -> Result<
                 _ => ConfigOperation::Set,
             };
             let settings = values::settings(cx.out, settings)?;
-            warn_of_broker_keys(cx, resource, settings.iter().cloned().collect());
+            warn_of_broker_keys(cx, resource, settings.iter().cloned().collect_btree());
             let changes =
                 settings.into_iter().map(|(key, value)| ConfigChange { key, operation, value: Some(value) });
             let changes: Vec<_> = changes.collect();
@@ -133,7 +133,11 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ConfigsArgs) -> Result<
             alter(cx, &client, &resource, changes, *dry_run, ["set", "Set"]).await
         }
         Action::Delete { resource, keys, confirmation } => {
-            warn_of_broker_keys(cx, resource, keys.iter().map(|key| (key.clone(), String::new())).collect());
+            warn_of_broker_keys(
+                cx,
+                resource,
+                keys.iter().map(|key| (key.clone(), String::new())).collect_btree(),
+            );
             let changes = keys.iter().map(|key| ConfigChange {
                 key: key.clone(),
                 operation: ConfigOperation::Delete,

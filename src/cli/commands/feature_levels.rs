@@ -6,6 +6,7 @@ use crate::cli::releases;
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::supported::KRAFT_VERSION;
 use crate::metadata::versions::METADATA_VERSION_MAX;
+use crate::types::CollectBTree;
 
 /// 3.9-IV0, the first `metadata.version` whose release has `kraft.version` 1.
 const DYNAMIC_QUORUM: i16 = 21;
@@ -40,7 +41,7 @@ pub(in crate::cli) fn distinct(features: &[(String, i16)]) -> Result<FeatureLeve
 /// The default level of every feature in the release of `metadata_version`, including levels of 0.
 pub(in crate::cli) fn of_release(metadata_version: i16) -> Result<FeatureLevels, AdminError> {
     let all = releases::levels(METADATA_VERSION_MAX, &[]).map_err(AdminError::Usage)?;
-    let mut levels: FeatureLevels = all.into_iter().map(|(name, _)| (name.to_owned(), 0)).collect();
+    let mut levels: FeatureLevels = all.into_iter().map(|(name, _)| (name.to_owned(), 0)).collect_btree();
     for (name, level) in releases::levels(metadata_version, &[]).map_err(AdminError::Usage)? {
         levels.insert(name.to_owned(), level);
     }

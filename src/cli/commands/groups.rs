@@ -17,7 +17,7 @@ use crate::admin::items::{ItemResult, Partition, PartitionResults, by_topic, ite
 use crate::admin::text::last_argument;
 use crate::admin::{AdminClient, AdminError, KafkaError};
 use crate::telemetry::text::{counted, json_value};
-use crate::types::{ErrorCode, Ms, NodeId, TimeSpec};
+use crate::types::{CollectBTree, ErrorCode, Ms, NodeId, TimeSpec};
 
 const PAUSED: &str = "Paused";
 
@@ -367,7 +367,7 @@ async fn selected_targets(
             group.id
         )));
     }
-    Ok(partitions.into_iter().map(|it| (it, to)).collect())
+    Ok(partitions.into_iter().map(|it| (it, to)).collect_btree())
 }
 
 /// Shows the new offsets, and asks whether `action` may go ahead.
@@ -426,7 +426,7 @@ async fn reset(
     let offsets: BTreeMap<_, _> = plan
         .iter()
         .filter_map(|(partition, (_, new))| Some((partition.clone(), new.clone().ok()?)))
-        .collect();
+        .collect_btree();
     let mut results = PartitionResults::new();
     if !confirmation.dry_run && !offsets.is_empty() {
         confirm_offsets(cx, &plan, &offsets, confirmation, &format!("Reset the offsets of group {id}"))?;
@@ -487,7 +487,7 @@ async fn delete_offsets(
         let expected = |topic: &str| {
             if is_consumed(topic) { Err(KafkaError::from(ErrorCode::GroupSubscribedToTopic)) } else { Ok(()) }
         };
-        partitions.iter().map(|it| (it.clone(), expected(&it.0))).collect()
+        partitions.iter().map(|it| (it.clone(), expected(&it.0))).collect_btree()
     } else {
         group_offsets::delete(client, &group, &partitions).await?
     };

@@ -18,7 +18,7 @@ use crate::admin::reassignment::{self, ClusterStorage, Move, PartitionErrors};
 use crate::admin::throttles::Throttles;
 use crate::admin::{AdminClient, AdminError, KafkaError, log_dirs};
 use crate::telemetry::text::{counted, id_list};
-use crate::types::{ErrorCode, NodeId, TopicPartition};
+use crate::types::{CollectBTree, ErrorCode, NodeId, TopicPartition};
 
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
@@ -219,7 +219,7 @@ pub(super) async fn carry_out(
 
 /// The bytes that the new replicas have, and the bytes that they need.
 pub(super) async fn copied_bytes(client: &AdminClient, moves: &[Move]) -> Result<(u64, u64), AdminError> {
-    let involved: BTreeSet<_> = moves.iter().flat_map(|it| it.from.iter().chain(&it.to)).collect();
+    let involved: BTreeSet<_> = moves.iter().flat_map(|it| it.from.iter().chain(&it.to)).collect_btree();
     let mut brokers = client.retrying(async || client.broker_ids().await).await?;
     brokers.retain(|broker| involved.contains(broker));
     let (sizes, mut done, mut total) = (replica_sizes(client, brokers).await, 0, 0);
@@ -268,7 +268,7 @@ fn warn_if_stalled(out: &Output, it: &Move, online: &[NodeId]) {
 /// Waits until the metadata shows the new replicas with their preferred leaders, and returns the number of elections.
 async fn elect_leaders(client: &AdminClient, moves: &[&Move], elects_all: bool) -> Result<usize, AdminError> {
     let (moved, mut elected): (BTreeSet<_>, BTreeSet<TopicPartition>) =
-        (moves.iter().map(|it| &it.partition).collect(), BTreeSet::new());
+        (moves.iter().map(|it| &it.partition).collect_btree(), BTreeSet::new());
     let settled = client.retrying(async || {
         let pending = |why: String| Err(KafkaError::new(ErrorCode::RequestTimedOut, why).into());
         let states = partition_states(client).await?;

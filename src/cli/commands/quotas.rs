@@ -7,6 +7,7 @@ use crate::admin::items::item_error;
 use crate::admin::quotas::{self, QuotaEntity};
 use crate::admin::{AdminClient, AdminError};
 use crate::telemetry::text::json_value;
+use crate::types::CollectBTree;
 
 #[derive(clap::Args)]
 pub(in crate::cli) struct QuotasArgs {
@@ -75,7 +76,7 @@ impl EntityArgs {
             .into_iter()
             .filter(|(_, name, is_default)| name.is_some() || *is_default)
             .map(|(kind, name, _)| (kind.to_owned(), name.clone()))
-            .collect()
+            .collect_btree()
     }
 
     fn required(&self) -> Result<QuotaEntity, AdminError> {

@@ -14,7 +14,7 @@ use crate::admin::{AdminClient, AdminError};
 use crate::cli::Environment;
 use crate::env::Env;
 use crate::telemetry::text::{counted, id_list};
-use crate::types::{NodeId, PartitionIndex, TopicPartition};
+use crate::types::{CollectBTree, NodeId, PartitionIndex, TopicPartition};
 
 #[derive(clap::Args)]
 pub(in crate::cli) struct ReassignArgs {
@@ -158,7 +158,7 @@ async fn cancel(out: &Output, client: &AdminClient, args: &CancelArgs) -> Result
         .await?;
         if args.remove_throttles {
             let topics =
-                partition_states(client).await?.into_keys().map(|partition| partition.topic).collect();
+                partition_states(client).await?.into_keys().map(|partition| partition.topic).collect_btree();
             Throttles::existing(client, topics).await?.restore(client).await?;
         }
     }

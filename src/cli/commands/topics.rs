@@ -19,7 +19,7 @@ use crate::config::internal_topics::{
     CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE,
 };
 use crate::telemetry::text::{counted, json_value};
-use crate::types::{ErrorCode, TimeSpec};
+use crate::types::{CollectBTree, ErrorCode, TimeSpec};
 
 #[derive(clap::Args)]
 pub(in crate::cli) struct TopicsArgs {
@@ -239,7 +239,7 @@ async fn describe(cx: &Context<'_>, client: &AdminClient, names: &[String]) -> R
             all.into_iter()
                 .filter(|it| it.is_override)
                 .map(|it| (it.key, it.value))
-                .collect::<BTreeMap<_, _>>()
+                .collect_btree::<BTreeMap<_, _>>()
         });
         items.push(json_value(&json::Topic {
             summary: summary(cx, topic),
@@ -389,7 +389,7 @@ async fn delete_records(
     let before: BTreeMap<_, _> = plan
         .iter()
         .filter_map(|(partition, offset)| Some((partition.clone(), offset.clone().ok()?)))
-        .collect();
+        .collect_btree();
     if !before.is_empty() && !args.confirmation.dry_run {
         cx.out.confirm(
             args.confirmation,

@@ -15,7 +15,7 @@ use crate::cli::Environment;
 use crate::cli::commands::{Context, values};
 use crate::config::layers::java_double;
 use crate::env::Env;
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum EntityType {
@@ -206,7 +206,7 @@ fn quota_entity(entities: &[Entity]) -> QuotaEntity {
         .filter_map(|(kind, name)| {
             Some((kind.quota_type().to_owned(), Some(name.clone()?).filter(|it| !it.is_empty())))
         })
-        .collect()
+        .collect_btree()
 }
 
 /// Splits `k1=v1,k2=[v1,v2]` at the commas outside of brackets, and removes the brackets.

@@ -16,7 +16,7 @@ use crate::cli::commands::groups::{ResetArgs, partitions_to_reset};
 use crate::cli::commands::values::{self, TopicSelection};
 use crate::env::Env;
 use crate::env::disk::read_file;
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// List, describe and delete consumer groups, and reset their offsets
 #[derive(clap::Parser)]
@@ -367,7 +367,7 @@ async fn reset(
                     .await?
                     .into_iter()
                     .map(|it| (it, to))
-                    .collect()
+                    .collect_btree()
             }
         };
         let plan = group_offsets::plan_reset(client, &group, &targets).await?;
@@ -431,7 +431,11 @@ fn read_offsets(
     for warning in &file.warnings {
         cx.out.warn_once(warning);
     }
-    Ok(file.offsets.into_iter().map(|(partition, offset)| (partition, ResetTo::Offset(offset))).collect())
+    Ok(file
+        .offsets
+        .into_iter()
+        .map(|(partition, offset)| (partition, ResetTo::Offset(offset)))
+        .collect_btree())
 }
 
 async fn delete_offsets(

@@ -15,7 +15,7 @@ use crate::env::Env;
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::supported::supported;
 use crate::metadata::versions::{ELIGIBLE_LEADER_REPLICAS, METADATA_VERSION_MAX};
-use crate::types::NodeId;
+use crate::types::{CollectBTree, NodeId};
 
 /// Describe and change feature levels
 #[derive(clap::Parser)]
@@ -152,7 +152,7 @@ async fn execute(context: &Context<'_>, args: &Args) -> Result<(), AdminError> {
             .await
         }
         Action::Disable { feature, options } => {
-            let levels: FeatureLevels = feature.iter().map(|name| (name.clone(), 0)).collect();
+            let levels: FeatureLevels = feature.iter().map(|name| (name.clone(), 0)).collect_btree();
             update(context, bootstrap, "disable", &levels, options.upgrade_type(), options.dry_run).await
         }
     }

@@ -23,7 +23,7 @@ use crate::cli::commands::output::Output;
 use crate::cli::commands::partition_file::{self, Assignments};
 use crate::cli::commands::{Context, moves};
 use crate::env::Env;
-use crate::types::{ErrorCode, NodeId, TopicName, TopicPartition};
+use crate::types::{CollectBTree, ErrorCode, NodeId, TopicName, TopicPartition};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -190,7 +190,7 @@ fn log_dir_moves(targets: &Assignments) -> Vec<(&TopicPartition, NodeId, &str)> 
 }
 
 fn log_dir_brokers(targets: &Assignments) -> BTreeSet<NodeId> {
-    log_dir_moves(targets).into_iter().map(|(_, broker, _)| broker).collect()
+    log_dir_moves(targets).into_iter().map(|(_, broker, _)| broker).collect_btree()
 }
 
 async fn generate(
@@ -354,7 +354,7 @@ async fn clear_throttles(
 ) -> Result<(), AdminError> {
     let (brokers, states) = (client.broker_ids().await?, partition_states(client).await?);
     let topics: BTreeSet<TopicName> =
-        targets.keys().filter(|it| states.contains_key(*it)).map(|it| it.topic.clone()).collect();
+        targets.keys().filter(|it| states.contains_key(*it)).map(|it| it.topic.clone()).collect_btree();
     out.line(&format!(
         "Clearing broker-level throttles on broker{} {}",
         plural(brokers.len()),

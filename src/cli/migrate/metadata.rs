@@ -9,6 +9,7 @@ use crate::env::Disk;
 use crate::metadata::supported::{KRAFT_VERSION, PRIVATE_FEATURES};
 use crate::metadata::{MetadataImage, ResourceType};
 use crate::quorum::{METADATA_LOG_DIR, StoredMetadata};
+use crate::types::CollectBTree;
 
 pub(super) fn check(disk: &dyn Disk, config: &BrokerConfig, report: &mut Report) -> Option<StoredMetadata> {
     let dir = config.metadata_log_dir.join(METADATA_LOG_DIR);
@@ -38,7 +39,7 @@ pub(super) fn check(disk: &dyn Disk, config: &BrokerConfig, report: &mut Report)
     let position =
         MetadataLog { start_offset: stored.start_offset, end_offset: stored.end_offset, epoch: stored.epoch };
     report.fact("Metadata log", CarriedOver::MetadataLog(position));
-    let levels = feature_levels(&stored).map(|(name, level)| (name.to_owned(), level)).collect();
+    let levels = feature_levels(&stored).map(|(name, level)| (name.to_owned(), level)).collect_btree();
     report.fact("Feature levels", CarriedOver::Features(levels));
     let configured = || config.controller_quorum_voters.iter().map(|voter| voter.id).collect();
     let voters = stored.voters.clone().unwrap_or_else(configured);
@@ -77,7 +78,7 @@ fn report_contents(image: &MetadataImage, report: &mut Report) {
         CarriedOver::Reassignments(partitions.filter(|(_, it)| it.is_reassigning()).count()),
     );
     report.fact("ACLs", CarriedOver::Acls(image.acls().iter().count()));
-    let users: BTreeSet<&str> = image.scram().iter().map(|((user, _), _)| &**user).collect();
+    let users: BTreeSet<&str> = image.scram().iter().map(|((user, _), _)| &**user).collect_btree();
     report.fact("SCRAM users", CarriedOver::ScramUsers(users.len()));
     report.fact(
         "Client quotas",

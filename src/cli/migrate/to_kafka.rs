@@ -18,6 +18,7 @@ use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::supported::KRAFT_VERSION;
 use crate::quorum::StoredMetadata;
 use crate::storage::DirSurvey;
+use crate::types::CollectBTree;
 
 /// The prefixes of the broker settings that only ottla has.
 const OTTLA_PREFIXES: [&str; 13] = [
@@ -188,7 +189,7 @@ fn check_deleted_topics(stored: &StoredMetadata, report: &mut Report) {
     }
     let defaults =
         stored.image.configs().iter().filter(|(resource, _)| resource.kind == ResourceType::Broker);
-    let keys: BTreeSet<_> = defaults.flat_map(|(_, values)| values.keys()).collect();
+    let keys: BTreeSet<_> = defaults.flat_map(|(_, values)| values.keys()).collect_btree();
     for key in keys.into_iter().filter(|key| key.starts_with("topic.deletion.")) {
         report.warn("NO_EFFECT", format!("The dynamic configuration {key} has no effect in Kafka."));
     }

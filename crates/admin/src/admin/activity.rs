@@ -12,7 +12,7 @@ use crate::schema::messages::describe_node_activity::{
     DescribeNodeActivityRequest, DescribeNodeActivityResponse, LatencyBucket,
 };
 use crate::schema::messages::list_group_summaries::{ListGroupSummariesRequest, SummarizedGroup};
-use crate::types::{Ms, NodeId, TopicPartition};
+use crate::types::{CollectBTree, Ms, NodeId, TopicPartition};
 
 /// The counters of one broker. Rates and percentiles follow from the difference of two samples.
 #[derive(Clone, Default)]
@@ -147,7 +147,9 @@ impl AdminClient {
             ..Default::default()
         };
         let sizes = self.node_activity(broker, &request).await?.remote_sizes.into_iter();
-        Ok(sizes.map(|it| (TopicPartition::new(it.topic, it.partition), it.bytes.cast_unsigned())).collect())
+        Ok(sizes
+            .map(|it| (TopicPartition::new(it.topic, it.partition), it.bytes.cast_unsigned()))
+            .collect_btree())
     }
 
     async fn node_activity(
@@ -172,7 +174,8 @@ impl AdminClient {
             without_lag: false,
             limit: to_wire(query.skip.saturating_add(query.limit)),
         };
-        let requests = self.broker_ids().await?.into_iter().map(|broker| (broker, request.clone())).collect();
+        let requests =
+            self.broker_ids().await?.into_iter().map(|broker| (broker, request.clone())).collect_btree();
         let mut page = self.merge_summaries(requests, query.order).await;
         page.groups = page.groups.into_iter().skip(query.skip).take(query.limit).collect();
         if !request.with_details {
@@ -202,9 +205,9 @@ impl AdminClient {
             limit: i32::MAX,
             ..Default::default()
         };
-        let requests = coordinators.into_iter().map(|broker| (broker, request.clone())).collect();
+        let requests = coordinators.into_iter().map(|broker| (broker, request.clone())).collect_btree();
         let page = self.merge_summaries(requests, GroupOrder::Name).await;
-        page.groups.into_iter().filter(|it| !it.is_restricted).map(|it| (it.id, it.is_paused)).collect()
+        page.groups.into_iter().filter(|it| !it.is_restricted).map(|it| (it.id, it.is_paused)).collect_btree()
     }
 
     async fn merge_summaries(

@@ -8,6 +8,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::types::CollectBTree;
+
 /// Balancing starts if a move gains more than this share of a broker's mean bytes.
 const START_PERCENT: u64 = 10;
 /// It then continues down to this share, so that ordinary growth does not start it again.
@@ -205,7 +207,7 @@ impl<'a> Planner<'a> {
         let mut leaders = Leaders {
             counts: vec![0; count],
             followers: vec![BTreeMap::new(); count],
-            unsettled: (0..count).filter(|broker| self.load[*broker] > 0).collect(),
+            unsettled: (0..count).filter(|broker| self.load[*broker] > 0).collect_btree(),
         };
         for (position, &index) in order.iter().enumerate() {
             leaders.insert(position, &self.partitions[index].replicas);

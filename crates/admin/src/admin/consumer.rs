@@ -14,7 +14,7 @@ use super::record::conversion::Decoder;
 use super::record::{BATCH_BYTES_MAX, StoredRecord};
 use super::{AdminClient, AdminError};
 use crate::schema::api::fetch_response::PartitionData;
-use crate::types::{ErrorCode, Ms, Offset, PartitionIndex, TopicPartition};
+use crate::types::{CollectBTree, ErrorCode, Ms, Offset, PartitionIndex, TopicPartition};
 
 /// The interval of heartbeats, commits and checks for new partitions.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -237,7 +237,8 @@ impl<'a> Consumer<'a> {
         self.committed.clear();
         let (mut assigned, mut committed) = (subscribed.clone(), Positions::new());
         if let Some(member) = &mut self.member {
-            let topics: BTreeSet<_> = self.leaders.0.keys().chain(&self.options.topics).cloned().collect();
+            let topics: BTreeSet<_> =
+                self.leaders.0.keys().chain(&self.options.topics).cloned().collect_btree();
             assigned = member.join(topics.into_iter().collect()).await?;
             committed = member.committed(&assigned).await?;
         }

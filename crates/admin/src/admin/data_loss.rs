@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use super::configs::{self, ConfigChange, ConfigEntry, ConfigKind, ConfigOperation};
 use super::{AdminClient, units};
 use crate::config::topic::{TOPIC_PROPERTIES, broker_synonyms, property};
+use crate::types::CollectBTree;
 
 /// A broker that is down must not hold up a change that frees disk space.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -125,7 +126,7 @@ fn broker_losses(brokers: &[Vec<ConfigEntry>], changes: &[ConfigChange]) -> Loss
         let new = BrokerValues::from([change.value.clone()]);
         Some((change.key.clone(), on_any_broker(key, &inherited(key, brokers), &new, None)?))
     });
-    losses.collect()
+    losses.collect_btree()
 }
 
 /// What a topic without an override inherits from brokers with these settings, in the unit of the topic key. The topic's own synonyms
@@ -142,7 +143,7 @@ pub fn inherited(key: &str, brokers: &[Vec<ConfigEntry>]) -> BrokerValues {
             broker_synonyms(key).iter().find_map(|it| Some((*it, configs::value(entries, it)?)))?;
         Some(units::milliseconds(synonym, text).map_or_else(|| text.to_owned(), |ms| ms.to_string()))
     });
-    values.collect()
+    values.collect_btree()
 }
 
 /// The [`consequence`] of the first pair of values that has one.

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::leaders::Leaders;
 use super::{AdminClient, AdminError, CoordinatorKind, KafkaError};
-use crate::types::{ErrorCode, NodeId, TopicPartition};
+use crate::types::{CollectBTree, ErrorCode, NodeId, TopicPartition};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -43,7 +43,7 @@ pub(super) async fn while_leader<T>(
     let replaced = async {
         loop {
             sleep(CHECK_INTERVAL).await;
-            let topics: BTreeSet<String> = partitions.iter().map(|it| it.topic.to_string()).collect();
+            let topics: BTreeSet<String> = partitions.iter().map(|it| it.topic.to_string()).collect_btree();
             let found = Leaders::fetch(client, Some(&Vec::from_iter(topics)), false).await;
             if found.is_ok_and(|leaders| partitions.iter().all(|it| leaders.of(it).ok() != Some(leader))) {
                 return;

@@ -20,7 +20,7 @@ use crate::schema::messages::control_group::{
 };
 pub(crate) use crate::schema::messages::describe_group_activity::{AwaitedStep, RebalanceCause};
 use crate::telemetry::text::counted;
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// How long members get to revoke their partitions by default.
 pub const REVOKE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -97,7 +97,7 @@ impl<'a> GroupOperation<'a> {
     ) -> Result<GroupOperation<'a>, AdminError> {
         let operation =
             GroupOperation { client, group, token: 0, was_paused: false, warnings: Mutex::default() };
-        let topics = seek_topics(&partitions.iter().map(|it| (it.clone(), 0)).collect());
+        let topics = seek_topics(&partitions.iter().map(|it| (it.clone(), 0)).collect_btree());
         let ControlGroupResponse { token, was_paused, .. } =
             operation.send(ControlAction::Check, &topics).await?;
         Ok(GroupOperation { token, was_paused, ..operation })

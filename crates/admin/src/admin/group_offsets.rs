@@ -18,7 +18,7 @@ use crate::schema::api::{
     OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
 };
 use crate::schema::text;
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// How far a group has consumed one partition.
 #[derive(Default)]
@@ -194,7 +194,7 @@ pub async fn plan_reset(
         let current = committed.get(partition).and_then(|it| it.offset);
         (partition.clone(), (current, new_offset(partition, current)))
     });
-    Ok(plan.collect())
+    Ok(plan.collect_btree())
 }
 
 pub async fn commit(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{AdminClient, AdminError, KafkaError, Target};
-use crate::types::{ErrorCode, NodeId};
+use crate::types::{CollectBTree, ErrorCode, NodeId};
 
 /// A topic name and a partition index.
 pub type Partition = (String, i32);
@@ -101,8 +101,8 @@ async fn leaders(
     topics: &[String],
 ) -> Result<BTreeMap<String, ItemResult<BTreeMap<i32, NodeId>>>, AdminError> {
     let topics = super::topics::describe(client, Some(topics)).await?.into_iter().map(|topic| {
-        let leaders = topic.partitions.iter().map(|it| (it.index, it.leader.unwrap_or(-1))).collect();
+        let leaders = topic.partitions.iter().map(|it| (it.index, it.leader.unwrap_or(-1))).collect_btree();
         (topic.name, topic.error.map_or(Ok(leaders), Err))
     });
-    Ok(topics.collect())
+    Ok(topics.collect_btree())
 }

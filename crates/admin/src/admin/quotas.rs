@@ -8,6 +8,7 @@ use crate::schema::api::alter_client_quotas_request::{EntityData, EntryData, OpD
 use crate::schema::api::describe_client_quotas_request::ComponentData;
 use crate::schema::api::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use crate::schema::text;
+use crate::types::CollectBTree;
 
 /// The name for each entity type (`user`, `client-id` or `ip`). The default entity of a type has no name.
 pub type QuotaEntity = BTreeMap<String, Option<String>>;
@@ -39,9 +40,9 @@ pub async fn list(
             .entity
             .iter()
             .map(|it| (it.entity_type.to_string(), it.entity_name.as_deref().map(str::to_owned)));
-        (entity.collect(), entry.values.iter().map(|it| (it.key.to_string(), it.value)).collect())
+        (entity.collect_btree(), entry.values.iter().map(|it| (it.key.to_string(), it.value)).collect_btree())
     });
-    Ok(quotas.collect())
+    Ok(quotas.collect_btree())
 }
 
 /// Sets the quotas that have a value in `changes`, and removes the others.

@@ -9,7 +9,7 @@ use super::partition_states::{PartitionStates, node_ids};
 use super::{AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use crate::schema::api::{AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest};
-use crate::types::{NodeId, TopicPartition};
+use crate::types::{CollectBTree, NodeId, TopicPartition};
 
 /// A controller limits the number of records that one request may write.
 pub(super) const PARTITIONS_PER_REQUEST: usize = 1_000;
@@ -69,7 +69,8 @@ pub fn plan(
     storage: &ClusterStorage,
     drained: Option<NodeId>,
 ) -> Result<Vec<Move>, AdminError> {
-    let online: BTreeSet<NodeId> = nodes.iter().filter(|node| !node.is_fenced).map(|node| node.id).collect();
+    let online: BTreeSet<NodeId> =
+        nodes.iter().filter(|node| !node.is_fenced).map(|node| node.id).collect_btree();
     if let Some(id) = drained.filter(|id| !known_brokers(nodes, states).contains(id)) {
         return Err(AdminError::Other(format!(
             "Broker {id} does not exist. List the brokers with `ottla cluster describe`"
@@ -98,7 +99,7 @@ pub fn plan(
 /// The brokers that are in `nodes` or have a replica, in order.
 fn known_brokers(nodes: &[ClusterNode], states: &PartitionStates) -> Vec<NodeId> {
     let replicas = states.values().flat_map(|state| state.replicas.iter().copied());
-    Vec::from_iter(nodes.iter().map(|node| node.id).chain(replicas).collect::<BTreeSet<_>>())
+    Vec::from_iter(nodes.iter().map(|node| node.id).chain(replicas).collect_btree::<BTreeSet<_>>())
 }
 
 /// Assigns every partition of `states` to the online `nodes`. Without `drained`, it also balances them.
@@ -109,9 +110,9 @@ pub fn assign(
     drained: Option<NodeId>,
 ) -> Result<Vec<Move>, AdminError> {
     let online: BTreeMap<_, _> =
-        nodes.iter().filter(|node| !node.is_fenced).map(|node| (node.id, &node.rack)).collect();
+        nodes.iter().filter(|node| !node.is_fenced).map(|node| (node.id, &node.rack)).collect_btree();
     let ids = known_brokers(nodes, states);
-    let racks = Vec::from_iter(nodes.iter().map(|node| &node.rack).collect::<BTreeSet<_>>());
+    let racks = Vec::from_iter(nodes.iter().map(|node| &node.rack).collect_btree::<BTreeSet<_>>());
     let brokers = ids.iter().map(|id| PlanBroker {
         rack: online.get(id).and_then(|rack| racks.binary_search(rack).ok()).unwrap_or(racks.len()),
         placement: if !online.contains_key(id) || Some(*id) == drained {

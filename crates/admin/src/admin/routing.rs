@@ -6,7 +6,7 @@ use super::{Address, AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::metadata_request::MetadataRequestTopic;
 use crate::schema::api::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
 use crate::schema::text;
-use crate::types::NodeId;
+use crate::types::{CollectBTree, NodeId};
 
 /// The key types of FindCoordinator.
 #[derive(Clone, Copy)]
@@ -40,7 +40,7 @@ impl AdminClient {
         }
         let response = self.call(Target::Any, 4..=12, &request).await?;
         *self.brokers.lock() =
-            response.brokers.iter().map(|it| (it.node_id.0, address(&it.host, it.port))).collect();
+            response.brokers.iter().map(|it| (it.node_id.0, address(&it.host, it.port))).collect_btree();
         Ok(response)
     }
 

@@ -9,7 +9,7 @@ use crate::schema::api::describe_configs_request::DescribeConfigsResource;
 use crate::schema::api::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use crate::schema::api::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use crate::schema::text;
-use crate::types::{ErrorCode, NodeId, TopicName};
+use crate::types::{CollectBTree, ErrorCode, NodeId, TopicName};
 
 /// The values of a resource's leader and follower keys. `None` means that the key is not set.
 type Values = [Option<String>; 2];
@@ -108,7 +108,7 @@ impl Throttles {
                 .await?
                 .into_iter()
                 .map(|id| (Resource::Broker(id), Values::default()))
-                .collect(),
+                .collect_btree(),
         );
         for resource in topics.into_iter().map(Resource::Topic) {
             if resource.read(client).await? != Values::default() {
@@ -124,15 +124,15 @@ impl Throttles {
         brokers.retain(|id| moves.iter().any(|it| it.from.contains(id) || it.to.contains(id)));
         let topics = moves.iter().map(|it| Resource::Topic(it.partition.topic.clone()));
         let resources = topics.chain(brokers.into_iter().map(Resource::Broker));
-        Ok(Throttles(resources.map(|resource| (resource, Values::default())).collect()))
+        Ok(Throttles(resources.map(|resource| (resource, Values::default())).collect_btree()))
     }
 
     /// Limits the copying for `moves` to `rate` bytes per second on each broker. [`Throttles::restore`] must follow even after an error.
     pub async fn apply(&mut self, client: &AdminClient, moves: &[Move], rate: u64) -> Result<(), AdminError> {
         let mut wanted = BTreeMap::<Resource, Values>::new();
         // A dead broker stays in the metadata for a while, and must not block its own drain. The destinations still limit the rate.
-        let mut reachable: BTreeSet<_> = moves.iter().flat_map(Move::adding).collect();
-        for broker in moves.iter().flat_map(|it| &it.from).collect::<BTreeSet<_>>() {
+        let mut reachable: BTreeSet<_> = moves.iter().flat_map(Move::adding).collect_btree();
+        for broker in moves.iter().flat_map(|it| &it.from).collect_btree::<BTreeSet<_>>() {
             reachable.extend(client.link(Target::Broker(*broker)).await.is_ok().then_some(*broker));
         }
         for it in moves.iter().filter(|it| it.adding().next().is_some()) {

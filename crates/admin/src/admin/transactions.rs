@@ -13,7 +13,7 @@ use crate::schema::api::{
 };
 use crate::schema::mirror::{MirrorQuery, TopicState};
 use crate::schema::text;
-use crate::types::{ErrorCode, NodeId};
+use crate::types::{CollectBTree, ErrorCode, NodeId};
 
 pub struct TransactionListing {
     pub id: String,
@@ -89,7 +89,11 @@ pub async fn describe(client: &AdminClient, id: &str) -> Result<Transaction, Adm
             state: state.transaction_state.to_string(),
             timeout_ms: state.transaction_timeout_ms,
             start_time_ms: Some(state.transaction_start_time_ms).filter(|ms| *ms >= 0),
-            partitions: state.topics.into_iter().map(|it| (it.topic.to_string(), it.partitions)).collect(),
+            partitions: state
+                .topics
+                .into_iter()
+                .map(|it| (it.topic.to_string(), it.partitions))
+                .collect_btree(),
         })
     });
     attempts.await
@@ -159,7 +163,7 @@ async fn mirrored_copies(client: &AdminClient) -> BTreeSet<String> {
     let overview = Box::pin(mirrors::describe(client, &MirrorQuery::default())).await.unwrap_or_default();
     let copies =
         overview.topics().filter(|it| !matches!(it.topic.state, TopicState::Stopped | TopicState::Fenced));
-    copies.map(|it| it.name.clone()).collect()
+    copies.map(|it| it.name.clone()).collect_btree()
 }
 
 /// Writes an abort marker for the open transaction of `producer`, without its coordinator.

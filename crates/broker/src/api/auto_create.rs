@@ -19,7 +19,7 @@ use crate::coordinator::routing::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTI
 use crate::metadata::MetadataImage;
 use crate::schema::api::CreateTopicsRequest;
 use crate::tiered::METADATA_TOPIC;
-use crate::types::{ErrorCode, Ms};
+use crate::types::{CollectBTree, ErrorCode, Ms};
 
 /// How long a client that asks for a topic is kept waiting for it to be made. It repeats the request anyway.
 const WAIT: Duration = Duration::from_secs(5);
@@ -43,7 +43,7 @@ async fn create_missing<'a>(cx: &RequestContext, is_for_client: bool, names: imp
     let missing: BTreeSet<&str> = {
         let image = cx.broker.image();
         let missing = names.filter(|name| image.topics().get(name).is_none() && invalid_name(name).is_none());
-        missing.filter(|name| !is_left_to_mirror(cx, &image, name)).collect()
+        missing.filter(|name| !is_left_to_mirror(cx, &image, name)).collect_btree()
     };
     if missing.is_empty() {
         return;

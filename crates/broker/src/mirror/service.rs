@@ -17,7 +17,7 @@ use crate::replica::ReplicaManager;
 use crate::schema::mirror::{
     BrokerMirrorReport, MirrorQuery, MirrorReport, SourceCheck, SourceCheckResult, TopicReport,
 };
-use crate::types::Ms;
+use crate::types::{CollectBTree, Ms};
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -144,7 +144,7 @@ impl Mirroring {
     /// The report without its mirrors, whose status lists every group.
     pub(super) fn leader_report(&self, image: &MetadataImage, query: &MirrorQuery) -> BrokerMirrorReport {
         let names: Option<BTreeSet<&str>> =
-            query.topics.as_ref().map(|it| it.iter().map(String::as_str).collect());
+            query.topics.as_ref().map(|it| it.iter().map(String::as_str).collect_btree());
         let entries =
             image.mirrored_topics().filter(|it| query.mirror.as_ref().is_none_or(|name| *name == it.mirror));
         let topics = entries.filter_map(|entry| {

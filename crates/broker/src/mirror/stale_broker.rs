@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::source::in_time;
 use crate::admin::{AdminClient, AdminError, Target};
 use crate::schema::api::MetadataRequest;
-use crate::types::NodeId;
+use crate::types::{CollectBTree, NodeId};
 
 const WITNESSES_MAX: usize = 8;
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,7 +58,7 @@ async fn compare_brokers(client: &AdminClient, limit: Duration) -> Result<(), Ad
     for (&witness, response) in brokers.iter().zip(responses) {
         match response {
             Ok(response) => {
-                let listed: BTreeSet<NodeId> = response.brokers.iter().map(|it| it.node_id.0).collect();
+                let listed: BTreeSet<NodeId> = response.brokers.iter().map(|it| it.node_id.0).collect_btree();
                 if brokers.iter().all(|it| listed.contains(it)) {
                     confirmations += 1;
                 } else if listed.contains(&witness) {

@@ -15,7 +15,7 @@ use crate::schema::quorum::{
     Endpoint, KRaftVersionFeature, KRaftVersionRecord, LeaderChangeMessage, LeaderChangeMessageVoter,
     VotersRecord, VotersVoter,
 };
-use crate::types::{LeaderEpoch, Ms, NodeId, Offset, uuid_from_base64, uuid_to_base64};
+use crate::types::{CollectBTree, LeaderEpoch, Ms, NodeId, Offset, uuid_from_base64, uuid_to_base64};
 use crate::wire::batch::Batch;
 use crate::wire::control::ControlType;
 use crate::wire::records::{BatchBuilder, RecordError, Records as RecordsOf};
@@ -231,8 +231,9 @@ pub(super) fn membership_of(mut value: Bytes) -> Result<Membership, BatchContent
             let endpoints = voter.endpoints.into_iter().map(|e| (e.name, e.host, e.port)).collect();
             (RaftId(voter.voter_id), Voter { directory: voter.voter_directory_id, endpoints })
         })
-        .collect();
-    Membership::new(vec![voters.keys().copied().collect()], voters).map_err(|_| BatchContentError::Voters)
+        .collect_btree();
+    Membership::new(vec![voters.keys().copied().collect_btree()], voters)
+        .map_err(|_| BatchContentError::Voters)
 }
 
 /// What a whole, checked batch holds. `owner` is the buffer that `batch` lies in, so that values need no copies.

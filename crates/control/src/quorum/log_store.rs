@@ -21,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use uuid::Uuid;
 
 use crate::env::{Clock, Disk, Tasks};
-use crate::types::{NodeId, Offset, Threshold};
+use crate::types::{CollectBTree, NodeId, Offset, Threshold};
 
 use super::log::{Contents, Kept, MemoryLog, MetadataLog, MetadataLogError, is_full};
 use super::lost_state::LostState;
@@ -414,7 +414,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let mut state = self.shared.vote.lock();
             for entry in &entries {
                 if let Payload::Membership(membership) = &entry.payload.content {
-                    state.voters = membership.nodes().map(|(id, voter)| (id.0, voter.clone())).collect();
+                    state.voters =
+                        membership.nodes().map(|(id, voter)| (id.0, voter.clone())).collect_btree();
                 }
             }
             (state.vote.map_or(self.shared.me, |v| v.leader_id.voted_for.0), state.voters.clone())

@@ -27,7 +27,7 @@ use crate::env::{Clock, Tasks};
 use crate::schema::messages::raft::{
     RaftAppendEntriesRequest, RaftHead, RaftSnapshotRequest, RaftTransferLeaderRequest, RaftVoteRequest,
 };
-use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId, Threshold};
+use crate::types::{CollectBTree, ErrorCode, LeaderEpoch, Ms, NodeId, Threshold};
 
 use super::Heard;
 use super::election::Rounds;
@@ -183,7 +183,7 @@ impl Links {
             let directory = known.get(&id.0).filter(|directory| !directory.is_nil())?;
             Some((*id, Voter { directory: *directory, ..voter.clone() }))
         });
-        named.collect()
+        named.collect_btree()
     }
 
     /// Keeps the directory that a voter was first heard with.

@@ -34,7 +34,7 @@ use crate::env::disk::{put_in_place, read_file, write_beside};
 use crate::env::net::BoxFuture;
 use crate::metadata::FeatureRange;
 use crate::telemetry::Repeats;
-use crate::types::{CLUSTER_METADATA, LeaderEpoch, Ms, NodeId, TopicId};
+use crate::types::{CLUSTER_METADATA, CollectBTree, LeaderEpoch, Ms, NodeId, TopicId};
 
 /// How often the size and age of the log are looked at for a snapshot.
 const SNAPSHOT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -134,7 +134,7 @@ impl Quorum {
         let leader_lease = leader_lease(&config);
         let raft_config = raft_config(&config).validate().map_err(|e| stopped(&e))?;
         let raft_nodes: BTreeMap<RaftId, Voter> =
-            config.voters.iter().map(|(id, voter)| (RaftId(*id), voter.clone())).collect();
+            config.voters.iter().map(|(id, voter)| (RaftId(*id), voter.clone())).collect_btree();
         let links = Arc::new(links(env, &config, &log, voter_state));
         let network = Network(Arc::clone(&links));
         let me = RaftId(config.node_id);
@@ -151,7 +151,7 @@ impl Quorum {
         let voters: BTreeMap<NodeId, Voter> = raft
             .with_raft_state(|state| {
                 let nodes = state.membership_state.effective().membership().nodes();
-                nodes.map(|(id, voter)| (id.0, voter.clone())).collect()
+                nodes.map(|(id, voter)| (id.0, voter.clone())).collect_btree()
             })
             .await
             .map_err(|e| stopped(&e))?;
@@ -342,7 +342,7 @@ fn links(env: &Env, config: &QuorumConfig, log: &LogStore, voter_state: VoterSta
         &config.cluster_id,
         config.node_id,
         config.directory_id,
-        configured.collect(),
+        configured.collect_btree(),
         log.clone(),
         Recovery::new(log.clone(), voter_state),
         Arc::clone(&env.clock),

@@ -13,7 +13,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use parking_lot::Mutex;
 
 use crate::env::{Clock, Disk, Tasks};
-use crate::types::LeaderEpoch;
+use crate::types::{CollectBTree, LeaderEpoch};
 
 use super::applier::Applier;
 use super::log::is_full;
@@ -150,7 +150,7 @@ impl StateMachine {
     fn tell_voters(&self) {
         let membership = self.membership.membership();
         let voters = membership.voter_ids().filter_map(|id| Some((id.0, membership.get_node(&id)?.clone())));
-        self.shared.log.set_voters(voters.collect());
+        self.shared.log.set_voters(voters.collect_btree());
     }
 
     fn apply_entry(&mut self, entry: &Entry) -> io::Result<Applied> {

@@ -14,7 +14,7 @@ use openraft::entry::RaftPayload;
 use openraft::impls::leader_id_std;
 use uuid::Uuid;
 
-use crate::types::{NodeId, Offset};
+use crate::types::{CollectBTree, NodeId, Offset};
 
 openraft::declare_raft_types!(
     /// The metadata quorum's types.
@@ -250,7 +250,7 @@ impl RaftPayload for EntryPayload {
 /// A set of voters with one configuration.
 pub(super) fn membership(voters: impl IntoIterator<Item = (NodeId, Voter)>) -> Membership {
     let nodes: std::collections::BTreeMap<RaftId, Voter> =
-        voters.into_iter().map(|(id, voter)| (RaftId(id), voter)).collect();
-    let ids: BTreeSet<RaftId> = nodes.keys().copied().collect();
+        voters.into_iter().map(|(id, voter)| (RaftId(id), voter)).collect_btree();
+    let ids: BTreeSet<RaftId> = nodes.keys().copied().collect_btree();
     Membership::new(vec![ids], nodes).expect("every voter is among the nodes")
 }

@@ -21,7 +21,7 @@ use uuid::Uuid;
 use super::types::{Membership, Payload, RaftId, StoredMembership, TypeConfig, Voter};
 use super::{Quorum, VoterPart};
 use crate::env::Env;
-use crate::types::NodeId;
+use crate::types::{CollectBTree, NodeId};
 
 /// How long to wait before the directories of voters are written down again after that failed.
 const NAMING_PAUSE: Duration = Duration::from_secs(1);
@@ -283,12 +283,12 @@ impl VoterPart {
             return Err(VoterChangeError::Busy);
         }
         let others = current.voter_ids().filter(|voter| *voter != id);
-        let voters: BTreeSet<RaftId> = others.chain((role == VoterRole::Voter).then_some(id)).collect();
+        let voters: BTreeSet<RaftId> = others.chain((role == VoterRole::Voter).then_some(id)).collect_btree();
         if voters.is_empty() {
             return Err(VoterChangeError::Invalid("The last voter cannot be removed.".to_owned()));
         }
         let kept = current.nodes().filter(|(node, _)| **node != id || role != VoterRole::Removed);
-        let nodes: BTreeMap<RaftId, Voter> = kept.map(|(node, voter)| (*node, voter.clone())).collect();
+        let nodes: BTreeMap<RaftId, Voter> = kept.map(|(node, voter)| (*node, voter.clone())).collect_btree();
         let next =
             Membership::new(vec![voters], nodes).map_err(|e| VoterChangeError::Invalid(e.to_string()))?;
         let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *current.log_id() };

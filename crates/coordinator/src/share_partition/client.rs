@@ -24,7 +24,7 @@ use crate::coordinator::share::command::{
 };
 use crate::coordinator::share::{ShareKey, ShareShard};
 use crate::metadata::MetadataImage;
-use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Rng, TopicId};
+use crate::types::{CollectBTree, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Rng, TopicId};
 
 /// How long a coordinator may take to answer, and how long one is looked for.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -190,8 +190,11 @@ impl StateClient {
         let mut done = Vec::with_capacity(of.partitions.len());
         let mut open = of;
         loop {
-            let asked: BTreeMap<(TopicId, PartitionIndex), Q> =
-                open.partitions.iter().map(|(topic, index, what)| ((*topic, *index), what.clone())).collect();
+            let asked: BTreeMap<(TopicId, PartitionIndex), Q> = open
+                .partitions
+                .iter()
+                .map(|(topic, index, what)| ((*topic, *index), what.clone()))
+                .collect_btree();
             let group = Arc::clone(&open.group);
             let mut again = Vec::new();
             for (topic, index, answer) in self.ask_once(open, deadline).await {

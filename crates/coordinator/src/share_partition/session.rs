@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::state::MemberId;
 use crate::replica::FetchWaiter;
-use crate::types::{ErrorCode, PartitionIndex, TopicId};
+use crate::types::{CollectBTree, ErrorCode, PartitionIndex, TopicId};
 
 /// Begins a session.
 pub const INITIAL_EPOCH: i32 = 0;
@@ -97,7 +97,7 @@ impl Sessions {
         session.add(added);
         // In this order: a member that gives a partition up may name it once more, with what it says of the last records.
         if !forgotten.is_empty() {
-            let forgotten: BTreeSet<_> = forgotten.iter().collect();
+            let forgotten: BTreeSet<_> = forgotten.iter().collect_btree();
             session.partitions.retain(|partition| !forgotten.contains(partition));
         }
         Ok(session.take_turns())
@@ -165,7 +165,7 @@ impl Session {
         if added.is_empty() {
             return;
         }
-        let mut known: BTreeSet<_> = self.partitions.iter().copied().collect();
+        let mut known: BTreeSet<_> = self.partitions.iter().copied().collect_btree();
         self.partitions.extend(added.iter().filter(|partition| known.insert(**partition)));
     }
 }

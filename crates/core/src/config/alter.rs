@@ -12,7 +12,7 @@ use super::broker::security_check;
 use super::layers::{Layers, Props};
 use super::property::{ConfigError, Kind, Property, Update, Value, one_line, split_list};
 use super::{broker, client_metrics, group, remote_storage, schema_validation, topic};
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// Bytes of a value, or of its key, at most: Kafka's records and older answers of DescribeConfigs have no room for more.
 pub const TEXT_BYTES_MAX: usize = i16::MAX as usize;
@@ -100,10 +100,10 @@ pub fn apply(
                 };
                 list.retain(|member| !member.is_empty());
                 if append {
-                    let mut known: BTreeSet<String> = list.iter().cloned().collect();
+                    let mut known: BTreeSet<String> = list.iter().cloned().collect_btree();
                     list.extend(members.into_iter().filter(|member| known.insert(member.clone())));
                 } else {
-                    let gone: BTreeSet<String> = members.into_iter().collect();
+                    let gone: BTreeSet<String> = members.into_iter().collect_btree();
                     list.retain(|member| !gone.contains(member));
                 }
                 Some(list.join(","))
@@ -264,7 +264,7 @@ fn validate_group(layers: &Layers, next: &Props) -> Result<(), ConfigError> {
             .ok_or_else(|| ConfigError::Unknown { resource: "group", key: key.clone() })?;
         let parsed = property.parse(text)?;
         let tags = split_list(text);
-        if key == RACK_TAGS && tags.iter().collect::<BTreeSet<_>>().len() < tags.len() {
+        if key == RACK_TAGS && tags.iter().collect_btree::<BTreeSet<_>>().len() < tags.len() {
             return Err(ConfigError::Conflict(format!("{key} must not contain duplicate tag keys.")));
         }
         let Value::Number(n) = parsed else { continue };

@@ -15,6 +15,7 @@ use super::topic::{self, TOPIC_PROPERTIES, TopicConfig};
 use super::values::Values;
 use super::{broker, providers};
 use crate::env::Disk;
+use crate::types::CollectBTree;
 
 /// Values by key, as stated.
 pub type Props = BTreeMap<String, String>;
@@ -264,7 +265,7 @@ impl Layers {
 
     /// Keys that have a dynamic value, for this broker or for all.
     pub fn dynamic_keys(&self) -> BTreeSet<&str> {
-        self.broker.keys().chain(self.cluster.keys()).map(String::as_str).collect()
+        self.broker.keys().chain(self.cluster.keys()).map(String::as_str).collect_btree()
     }
 
     /// The strongest value that is set for a broker key, and who set it; `None` where the default holds.

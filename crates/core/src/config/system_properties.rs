@@ -1,6 +1,7 @@
 //! The Java system properties in `KAFKA_OPTS`. Kafka takes its JAAS file and its allow-lists from them.
 
 use super::Props;
+use crate::types::CollectBTree;
 
 /// The `-Dname=value` options among JVM options; the last of a name wins. Quotes keep blanks in a value, and are not part of it.
 pub fn parse(options: &str) -> Props {
@@ -12,7 +13,10 @@ pub fn parse(options: &str) -> Props {
     // A compose file in list form passes the quotes of `KAFKA_OPTS="-Da=b -Dc=d"` on.
     let options = options.trim();
     let inner = |quote| options.strip_prefix(quote)?.strip_suffix(quote).filter(|rest| !rest.contains(quote));
-    words(inner('"').or_else(|| inner('\'')).unwrap_or(options)).into_iter().filter_map(property).collect()
+    words(inner('"').or_else(|| inner('\'')).unwrap_or(options))
+        .into_iter()
+        .filter_map(property)
+        .collect_btree()
 }
 
 fn words(text: &str) -> Vec<String> {

@@ -1,10 +1,11 @@
 //! Settings for tests.
 
 use super::Props;
+use crate::types::CollectBTree;
 
 /// The settings `pairs`, of which the last one counts.
 pub fn props(pairs: &[(&str, &str)]) -> Props {
-    pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect_btree()
 }
 
 /// What the file of a broker says that is its own controller, with `more` over it.

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::property::{ConfigError, Property, Unset, Value};
+use crate::types::CollectBTree;
 
 /// Parsed values of every key of a table.
 #[derive(Clone, Debug)]
@@ -17,7 +18,7 @@ impl Values {
     pub fn of(table: &'static [Property], set: &BTreeMap<String, String>) -> Values {
         let value =
             |p: &Property| set.get(p.name).and_then(|text| p.parse(text).ok()).unwrap_or(p.default_value());
-        Values(table.iter().map(|p| (p.name, value(p))).collect())
+        Values(table.iter().map(|p| (p.name, value(p))).collect_btree())
     }
 
     /// `set` over the table's defaults; the error of the first value, by name, that is wrong or missing.

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use imbl::OrdMap;
 
 use crate::config::{Layers, Props};
-use crate::types::NodeId;
+use crate::types::{CollectBTree, NodeId};
 
 /// Kinds of things that have a configuration; numbers are `ConfigResource.Type`'s.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -124,7 +124,7 @@ impl Configs {
 
     /// The same, as the layers of a configuration take it.
     pub fn props(&self, resource: &ConfigResource) -> Props {
-        self.of(resource).iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
+        self.of(resource).iter().map(|(key, value)| (key.to_string(), value.to_string())).collect_btree()
     }
 
     /// The configuration of the broker `node` by layers: that of its file, under what is set for all brokers and for

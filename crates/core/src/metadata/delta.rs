@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
-use crate::types::{NodeId, PartitionIndex, TopicId, TopicName};
+use crate::types::{CollectBTree, NodeId, PartitionIndex, TopicId, TopicName};
 
 use super::configs::ConfigResource;
 use super::image::MetadataImage;
@@ -124,5 +124,5 @@ fn changed<'a, K: Ord + Clone, V: PartialEq>(
     let differing = before.diff(after).map(|item| match item {
         DiffItem::Add(key, _) | DiffItem::Remove(key, _) | DiffItem::Update { new: (key, _), .. } => key,
     });
-    differing.cloned().collect()
+    differing.cloned().collect_btree()
 }

@@ -21,6 +21,7 @@ use super::{Principal, SecurityConfigError};
 use crate::config::Layers;
 use crate::metadata::MetadataImage;
 use crate::metadata::acls::{Acl, Acls};
+use crate::types::CollectBTree;
 
 const CLASS_KEY: &str = "authorizer.class.name";
 const SUPER_USERS_KEY: &str = "super.users";
@@ -134,7 +135,7 @@ impl Authorizer {
             _ => return Err(SecurityConfigError::new(ALLOW_EVERYONE_KEY, "expected true or false")),
         };
         Ok(Some(Arc::new(Authorizer::new(
-            super_users.map(str::to_owned).collect(),
+            super_users.map(str::to_owned).collect_btree(),
             allows_without_acls,
             audit,
         ))))

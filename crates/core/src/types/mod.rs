@@ -4,6 +4,7 @@
 
 mod allowance;
 mod calendar;
+mod collect_btree;
 mod error_code;
 mod ids;
 mod murmur2;
@@ -15,6 +16,7 @@ mod transaction_version;
 
 pub use allowance::Allowance;
 pub use calendar::{Civil, civil, java_date};
+pub use collect_btree::CollectBTree;
 pub use error_code::ErrorCode;
 pub use ids::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicName,

@@ -22,7 +22,9 @@ use crate::metadata::{
 };
 use crate::schema::mirror::TopicState;
 use crate::storage::{Log, StorageError};
-use crate::types::{ErrorCode, NodeId, Offset, PartitionIndex, TopicId, TopicName, TopicPartition};
+use crate::types::{
+    CollectBTree, ErrorCode, NodeId, Offset, PartitionIndex, TopicId, TopicName, TopicPartition,
+};
 
 /// How many damaged places of one log are cut away at the start, each before the last one.
 const CUTS_MAX: usize = 16;
@@ -107,7 +109,7 @@ impl ReplicaManager {
         let new = partitions.len()..topic.partitions.len();
         partitions.extend(new.clone().map(|_| Slot::Elsewhere));
         let new = new.filter_map(|at| PartitionIndex::try_from(at).ok());
-        let touched: BTreeSet<PartitionIndex> = changed.iter().copied().chain(new).collect();
+        let touched: BTreeSet<PartitionIndex> = changed.iter().copied().chain(new).collect_btree();
         let mut settings = None;
         let mut left = Vec::new();
         for index in touched {
@@ -416,7 +418,7 @@ impl ReplicaManager {
             self.topics()
         } else {
             let changed = delta.configs.iter().filter(|resource| resource.kind == ResourceType::Topic);
-            let names: BTreeSet<_> = changed.map(|resource| Arc::clone(&resource.name)).collect();
+            let names: BTreeSet<_> = changed.map(|resource| Arc::clone(&resource.name)).collect_btree();
             names.iter().filter_map(|name| self.topic(name)).collect()
         };
         for topic in topics {

@@ -24,7 +24,7 @@ use super::upkeep::tail_recovery::TailRecoveries;
 use crate::env::{Env, Tasks};
 use crate::metadata::Brokers;
 use crate::storage::dir::LogDir;
-use crate::types::{BrokerEpoch, Ms, NodeId};
+use crate::types::{BrokerEpoch, CollectBTree, Ms, NodeId};
 
 /// Default of `replica.lag.time.max.ms`.
 const LAG_MS_MAX: Ms = 30_000;
@@ -82,7 +82,7 @@ impl Shared {
         let syncer = || Lanes::new(tasks.clone(), "sync lane", SYNC_LANES, Partition::sync);
         Arc::new(Shared {
             node_id,
-            syncers: dirs.iter().map(|dir| (dir.path().to_owned(), syncer())).collect(),
+            syncers: dirs.iter().map(|dir| (dir.path().to_owned(), syncer())).collect_btree(),
             journal_syncers: dirs
                 .iter()
                 .map(|dir| JournalSyncer::new(tasks.clone(), Arc::clone(dir), Weak::clone(replicas)))

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::storage::dir::LogDir;
 use crate::telemetry::{Counter, Histogram};
-use crate::types::{TopicId, TopicName};
+use crate::types::{CollectBTree, TopicId, TopicName};
 
 /// One of the counters that each topic has.
 #[derive(Clone, Copy)]
@@ -70,7 +70,7 @@ impl ReplicaStats {
             other_topics: TopicTraffic::default(),
             isr_shrinks: Counter::default(),
             isr_expands: Counter::default(),
-            fsyncs: dirs.iter().map(|dir| (dir.path().to_owned(), Mutex::default())).collect(),
+            fsyncs: dirs.iter().map(|dir| (dir.path().to_owned(), Mutex::default())).collect_btree(),
         }
     }
 

@@ -18,7 +18,7 @@ use crate::metadata::versions::CONTROLLER_REGISTRATION;
 use crate::metadata::{self, FeatureRange};
 use crate::quorum::{self, Publisher, Quorum, QuorumConfig};
 use crate::schema::metadata::MetadataRecord;
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// `bootstrap.checkpoint` holds feature levels and credentials; this is room for thousands of them.
 const BOOTSTRAP_BYTES_MAX: u64 = 16 << 20;
@@ -90,7 +90,7 @@ pub(super) fn quorum_voters(setup: &Setup) -> BTreeMap<i32, quorum::Voter> {
         (id, quorum::Voter { directory, endpoints: vec![(listener.clone(), host, port)] })
     };
     let voters = config.controller_quorum_voters.iter();
-    let mut voters: BTreeMap<_, _> = voters.map(|v| voter(v.id, v.host.clone(), v.port)).collect();
+    let mut voters: BTreeMap<_, _> = voters.map(|v| voter(v.id, v.host.clone(), v.port)).collect_btree();
     if voters.is_empty() && config.begins_alone() {
         // Its log says the same, unless it is of a time when snapshots left out the voters of the format.
         let (host, port) = config.advertised_controller();

@@ -35,7 +35,9 @@ use crate::coordinator::txn::{Command, EPOCH_MAX, Reply};
 use crate::metadata::MetadataImage;
 use crate::schema::api::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use crate::schema::api::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use crate::types::{ErrorCode, LeaderEpoch, NodeId, PartitionIndex, Rng, TopicName, TransactionVersion};
+use crate::types::{
+    CollectBTree, ErrorCode, LeaderEpoch, NodeId, PartitionIndex, Rng, TopicName, TransactionVersion,
+};
 
 /// The version of WriteTxnMarkers that brokers use.
 const VERSION: i16 = 2;
@@ -376,7 +378,7 @@ fn outcome(response: &WriteTxnMarkersResponse, producer: WireProducerId, partiti
             .iter()
             .map(|partition| ((&**topic.name, partition.partition_index), partition.error_code))
     });
-    let errors: BTreeMap<(&str, PartitionIndex), i16> = all.collect();
+    let errors: BTreeMap<(&str, PartitionIndex), i16> = all.collect_btree();
     every(partitions, |topic, partition| {
         let code = errors.get(&(topic, partition)).copied();
         code.map_or(ErrorCode::UnknownServerError, ErrorCode::from_answer)

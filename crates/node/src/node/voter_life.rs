@@ -30,7 +30,7 @@ use crate::schema::api::{
 };
 use crate::schema::messages::add_raft_voter_request::Listener as AddedListener;
 use crate::schema::text;
-use crate::types::{CLUSTER_METADATA, ErrorCode, LeaderEpoch, NodeId};
+use crate::types::{CLUSTER_METADATA, CollectBTree, ErrorCode, LeaderEpoch, NodeId};
 
 /// How one question is asked. A second time does no harm: who has a vote already is told so.
 const TERMS: Terms = Terms { lane: "voters", is_idempotent: true, answer_max: Duration::from_secs(10) };
@@ -144,7 +144,7 @@ impl VoterLife {
         let told = self.ask().await?;
         match told.directory {
             Some(known) if known.is_nil() || known == self.directory => {
-                if told.listeners != self.listeners.iter().cloned().collect() {
+                if told.listeners != self.listeners.iter().cloned().collect_btree() {
                     self.update(told.epoch).await?;
                     tracing::info!("Updated this controller's endpoints in the voter set");
                 }
@@ -193,7 +193,7 @@ impl VoterLife {
         Ok(Told {
             epoch: partition.leader_epoch,
             directory: voter.map(|voter| voter.replica_directory_id),
-            listeners: listeners.map(|l| (l.name.to_string(), l.host.to_string(), l.port)).collect(),
+            listeners: listeners.map(|l| (l.name.to_string(), l.host.to_string(), l.port)).collect_btree(),
         })
     }
 

@@ -7,7 +7,7 @@ use crate::cli::commands::json;
 use crate::cli::commands::output::{Confirmation, Output};
 use crate::cli::commands::report::partition_name;
 use crate::telemetry::text::counted;
-use crate::types::{PartitionIndex, TopicPartition};
+use crate::types::{CollectBTree, PartitionIndex, TopicPartition};
 
 #[derive(clap::Args)]
 pub(super) struct ElectArgs {
@@ -49,7 +49,7 @@ pub(super) async fn run(out: &Output, client: &AdminClient, args: &ElectArgs) ->
     }
     let results = match args.confirmation.dry_run {
         false => elections::elect(client, election, &partitions).await?,
-        true => states.keys().map(|it| (it.clone(), Ok(true))).collect(),
+        true => states.keys().map(|it| (it.clone(), Ok(true))).collect_btree(),
     };
     let mut items = Vec::new();
     for (it, result) in results.iter().filter(|(_, result)| !matches!(result, Ok(false))) {

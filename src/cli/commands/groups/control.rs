@@ -15,7 +15,7 @@ use crate::cli::commands::output::Confirmation;
 use crate::cli::commands::values::{self, TopicSelection};
 use crate::cli::commands::{Context, json};
 use crate::telemetry::text::json_value;
-use crate::types::{ErrorCode, Ms};
+use crate::types::{CollectBTree, ErrorCode, Ms};
 
 #[derive(clap::Args, Clone, Copy)]
 pub(super) struct RevokeTimeout {
@@ -150,7 +150,7 @@ async fn seek_targets(
     to: ResetTo,
 ) -> Result<BTreeMap<Partition, ResetTo>, AdminError> {
     let assigned = group.members.iter().flat_map(|it| &it.assignment).map(|it| &it.0);
-    let names: BTreeSet<String> = group.subscribed_topics.iter().chain(assigned).cloned().collect();
+    let names: BTreeSet<String> = group.subscribed_topics.iter().chain(assigned).cloned().collect_btree();
     if !selection.is_empty() || names.is_empty() || matches!(to, ResetTo::Shift(_) | ResetTo::Current) {
         return selected_targets(client, group, selection, to).await;
     }
@@ -164,7 +164,7 @@ async fn seek_targets(
             group.id
         )));
     }
-    Ok(partitions.into_iter().map(|it| (it, to)).collect())
+    Ok(partitions.into_iter().map(|it| (it, to)).collect_btree())
 }
 
 pub(super) async fn history(cx: &Context<'_>, client: &AdminClient, id: &str) -> Result<(), AdminError> {

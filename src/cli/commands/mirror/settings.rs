@@ -8,6 +8,7 @@ use crate::admin::{AdminError, ClientSettings, source_config, units};
 use crate::cli::commands::connection::ConnectionArgs;
 use crate::cli::commands::{Context, client_properties};
 use crate::schema::mirror::{MirrorOptions, NameFilter, SourceAccess};
+use crate::types::CollectBTree;
 
 #[derive(clap::Args)]
 pub(super) struct SourceArgs {
@@ -142,7 +143,7 @@ impl TopicsArg {
         &self,
         topics: &mut dyn Iterator<Item = &TopicView>,
     ) -> Result<Option<Vec<String>>, AdminError> {
-        let names: BTreeSet<_> = topics.map(|it| &it.name).collect();
+        let names: BTreeSet<_> = topics.map(|it| &it.name).collect_btree();
         let mut selected = BTreeSet::new();
         for pattern in patterns(&self.topics) {
             // The name `a.b` must not switch the topic `a-b` too.

@@ -21,7 +21,7 @@ use crate::metadata::versions::{CIDR_ACLS, SCRAM_CREDENTIALS};
 use crate::schema::api::DescribeClusterRequest;
 use crate::security::acl::Operation;
 use crate::security::sasl::jaas;
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 #[derive(Default)]
 pub struct Plan {
@@ -93,7 +93,7 @@ impl Planner<'_> {
                 entries.map_err(|error| ApplyError { at: Some(*at), cause: AdminError::Kafka(error) })?;
             let overrides = entries.iter().filter(|it| it.is_override);
             let current: BTreeMap<String, String> =
-                overrides.map(|it| (it.key.clone(), it.value.clone().unwrap_or_default())).collect();
+                overrides.map(|it| (it.key.clone(), it.value.clone().unwrap_or_default())).collect_btree();
             let mut changed = differences(&spec.config, &current, self.prune);
             let changes: Vec<_> = changed.iter().map(Difference::config_change).collect();
             let losses = check.topic(&entries, &changes).await;
@@ -235,8 +235,10 @@ impl Planner<'_> {
         login: Option<&str>,
     ) -> Result<(), ApplyError> {
         let listed = users::list(self.client, &[]).await?;
-        let mut remaining: BTreeMap<String, BTreeMap<ScramMechanism, i32>> =
-            listed.into_iter().map(|it| (it.name, it.credentials.into_iter().collect())).collect();
+        let mut remaining: BTreeMap<String, BTreeMap<ScramMechanism, i32>> = listed
+            .into_iter()
+            .map(|it| (it.name, it.credentials.into_iter().collect_btree()))
+            .collect_btree();
         for (user, (at, spec)) in wanted {
             let credentials = remaining.entry(user.clone()).or_default();
             let mut mechanisms = spec.mechanisms.clone();

@@ -16,7 +16,7 @@ use crate::admin::text::last_argument;
 use crate::admin::{AdminClient, AdminError};
 use crate::security::acl::Resource;
 use crate::telemetry::text::counted;
-use crate::types::{ErrorCode, Ms};
+use crate::types::{CollectBTree, ErrorCode, Ms};
 
 /// A longer list ends with a count.
 const EVIDENCE_MAX: usize = 10;
@@ -153,7 +153,7 @@ fn not_found() -> Finding {
 
 fn no_problem(facts: &Facts, offsets: &partitions::GroupOffsets) -> Finding {
     let group = &facts.group;
-    let topics: BTreeSet<_> = offsets.partitions.keys().map(|it| &it.0).collect();
+    let topics: BTreeSet<_> = offsets.partitions.keys().map(|it| &it.0).collect_btree();
     let mut evidence = vec![
         format!(
             "The {} group is {} with {}.",

@@ -18,7 +18,7 @@ use crate::schema::messages::describe_partition_activity::{
     DescribePartitionActivityRequest, DescribePartitionActivityResponse,
 };
 use crate::schema::text;
-use crate::types::{ErrorCode, NodeId, PartitionIndex};
+use crate::types::{CollectBTree, ErrorCode, NodeId, PartitionIndex};
 
 /// For a request that reads only memory. A broker that hangs is often the very cause that is being looked for.
 pub(super) const QUICK: Duration = Duration::from_secs(4);
@@ -135,7 +135,7 @@ impl Settings {
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
         let response = within(client, QUICK, client.call(target, 1..=4, &request)).await;
         let entries = response.into_iter().flat_map(|it| it.results).flat_map(|it| it.configs);
-        Settings(entries.filter_map(|it| Some((it.name.to_string(), it.value?.to_string()))).collect())
+        Settings(entries.filter_map(|it| Some((it.name.to_string(), it.value?.to_string()))).collect_btree())
     }
 
     pub(super) fn get(&self, key: &str) -> Option<&str> {

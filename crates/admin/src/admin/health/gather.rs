@@ -17,7 +17,7 @@ use crate::admin::{AdminClient, AdminError, KafkaError, Target, rejections};
 use crate::schema::api::describe_configs_request::DescribeConfigsResource;
 use crate::schema::api::{DescribeClusterResponse, DescribeConfigsRequest};
 use crate::schema::text;
-use crate::types::{ErrorCode, NodeId};
+use crate::types::{CollectBTree, ErrorCode, NodeId};
 
 /// The wait for a controller that the bootstrap server has already lost contact with.
 const LOST_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -141,7 +141,7 @@ async fn visible_metadata(
         .iter()
         .filter(|(_, state)| state.leader < 0 || state.isr.len() < state.replicas.len())
         .collect();
-    let topics = degraded.iter().map(|(partition, _)| &*partition.topic).collect();
+    let topics = degraded.iter().map(|(partition, _)| &*partition.topic).collect_btree();
     let min_isrs = within(client, CHECK_TIMEOUT, min_isr_of(client, topics)).await.unwrap_or_else(|error| {
         failed_checks.push(format!("min.insync.replicas: {error}"));
         BTreeMap::new()

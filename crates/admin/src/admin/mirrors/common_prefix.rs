@@ -7,7 +7,7 @@ use crate::admin::{AdminClient, AdminError, KafkaError};
 use crate::schema::api::OffsetForLeaderEpochRequest;
 use crate::schema::api::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use crate::schema::text;
-use crate::types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex};
+use crate::types::{CollectBTree, ErrorCode, LeaderEpoch, Offset, PartitionIndex};
 
 /// Each round steps back over an epoch that only one of the logs has.
 const ROUNDS_MAX: usize = 1000;
@@ -43,7 +43,8 @@ async fn epoch_ends(
 /// The leaders' log end offsets, which include uncommitted records.
 pub(super) async fn log_ends(client: &AdminClient, topic: &str) -> Result<Vec<Offset>, AdminError> {
     let metadata = only(client.metadata(Some(&[topic.to_owned()])).await?.topics)?;
-    let epochs: Epochs = metadata.partitions.iter().map(|it| (it.partition_index, it.leader_epoch)).collect();
+    let epochs: Epochs =
+        metadata.partitions.iter().map(|it| (it.partition_index, it.leader_epoch)).collect_btree();
     Ok(epoch_ends(client, topic, &epochs).await?.into_values().map(|(_, end)| end).collect())
 }
 
@@ -60,7 +61,7 @@ pub(super) async fn common_prefix(
     first_local_epoch: LeaderEpoch,
 ) -> Result<Vec<Offset>, AdminError> {
     let last_shared = first_local_epoch.saturating_sub(1);
-    let all: Epochs = (0..).zip(ends).map(|(index, _)| (index, last_shared)).collect();
+    let all: Epochs = (0..).zip(ends).map(|(index, _)| (index, last_shared)).collect_btree();
     for ((index, (_, end)), log_end) in epoch_ends(client, topic, &all).await?.into_iter().zip(ends) {
         if (0..*log_end).contains(&end) {
             return Err(AdminError::Other(format!(

@@ -21,7 +21,7 @@ use crate::schema::mirror::{
     MirrorChange, MirrorCommandResult, MirrorOptions, MirrorQuery, MirroredTopic, NameFilter, SourceAccess,
     Switch, TopicState,
 };
-use crate::types::{ErrorCode, Offset, TopicId};
+use crate::types::{CollectBTree, ErrorCode, Offset, TopicId};
 
 pub struct FailbackTopic {
     pub name: String,
@@ -228,8 +228,8 @@ impl Failback<'_> {
         ours: &Overview,
         theirs: &'a Overview,
     ) -> (Results, Vec<Pair<'a>>) {
-        let locals: BTreeMap<_, _> = locals.iter().map(|it| (&it.name, it)).collect();
-        let ours: BTreeMap<_, _> = ours.topics().map(|it| (&it.name, &it.topic)).collect();
+        let locals: BTreeMap<_, _> = locals.iter().map(|it| (&it.name, it)).collect_btree();
+        let ours: BTreeMap<_, _> = ours.topics().map(|it| (&it.name, &it.topic)).collect_btree();
         let (mut results, mut pairs, mut waiter) = (Results::new(), Vec::new(), self.waiter());
         for name in self.request.topics.iter().flatten() {
             results.insert(

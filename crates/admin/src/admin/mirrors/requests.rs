@@ -14,7 +14,7 @@ use crate::schema::mirror::{
     BrokerMirrorReport, MirrorChange, MirrorCommand, MirrorCommandResult, MirrorQuery, SourceCheck,
     SourceCheckResult,
 };
-use crate::types::{ErrorCode, NodeId};
+use crate::types::{CollectBTree, ErrorCode, NodeId};
 
 /// A frozen broker keeps its connections open, and would use up the client's whole timeout.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -48,7 +48,7 @@ pub(super) async fn reports(
 /// Merges the reports of the brokers that respond. Fails if none does, or if the query names a mirror that does not exist.
 pub async fn describe(client: &AdminClient, query: &MirrorQuery) -> Result<Overview, AdminError> {
     let (reports, errors) = reports(client, query).await?;
-    let unreachable = errors.into_iter().map(|(broker, error)| (broker, error.to_string())).collect();
+    let unreachable = errors.into_iter().map(|(broker, error)| (broker, error.to_string())).collect_btree();
     let overview = Overview { unreachable, ..merge(reports) };
     match &query.mirror {
         Some(name) if overview.mirrors.is_empty() => Err(rejected((

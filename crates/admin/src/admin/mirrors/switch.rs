@@ -11,7 +11,7 @@ use super::waiting::{Waiter, summary};
 use super::{MirrorView, SwitchRequest, TopicView, change, describe_one};
 use crate::admin::{AdminClient, AdminError, KafkaError};
 use crate::schema::mirror::{AbortedTransaction, MirrorChange, MirrorCommandResult, TopicAction, TopicState};
-use crate::types::{ErrorCode, Ms, Offset};
+use crate::types::{CollectBTree, ErrorCode, Ms, Offset};
 
 const DRAIN_MIN_MS: Ms = 5000;
 const DRAIN_MS_PER_PARTITION: Ms = 2;
@@ -110,7 +110,7 @@ pub async fn promote(
                 "Promoting the whole mirror needs Describe on all of its topics. Select some with --topics";
             return Err(KafkaError::new(ErrorCode::TopicAuthorizationFailed, why).into());
         }
-        let distinct: BTreeSet<_> = blockers(&view).into_values().flatten().collect();
+        let distinct: BTreeSet<_> = blockers(&view).into_values().flatten().collect_btree();
         let mut reasons = Vec::from_iter(distinct);
         if reasons.is_empty() && is_whole {
             reasons = discovery_blockers(client, &view).await?;

@@ -10,15 +10,19 @@ use serde_json::Value;
 use super::conversion::{Decoded, Encoder, RecordPart};
 use super::{NewRecord, StoredRecord, format};
 use crate::telemetry::text::{json_escaped, json_value};
-use crate::types::TopicPartition;
+use crate::types::{CollectBTree, TopicPartition};
 
 pub fn to_line(partition: &TopicPartition, record: &StoredRecord<'_>, decoded: &[Decoded; 2]) -> String {
     let kept = |part: RecordPart| part.of(record).filter(|_| decoded[part as usize].json().is_none());
     let [key, value] = RecordPart::BOTH.map(kept);
     let plain = format::to_value(partition, &StoredRecord { key, value, ..*record });
     // The fields are joined as text, because a `Value` would sort the decoded keys and round the numbers.
-    let mut fields: BTreeMap<String, String> =
-        plain.as_object().into_iter().flatten().map(|(name, it)| (name.clone(), it.to_string())).collect();
+    let mut fields: BTreeMap<String, String> = plain
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(name, it)| (name.clone(), it.to_string()))
+        .collect_btree();
     for (name, decoded) in RecordPart::BOTH.map(RecordPart::name).into_iter().zip(decoded) {
         if let Decoded::Json(json, label) = decoded {
             fields.insert(name.to_owned(), json.clone());

@@ -15,7 +15,7 @@ use crate::admin::items::{Partition, by_topic};
 use crate::admin::leaders::{Leaders, check_partition, missing_partition, missing_topic};
 use crate::admin::{AdminClient, AdminError};
 use crate::schema::api::fetch_response::PartitionData;
-use crate::types::{Ms, Offset, PartitionIndex, TopicPartition};
+use crate::types::{CollectBTree, Ms, Offset, PartitionIndex, TopicPartition};
 
 /// A step starts no fetch after this time.
 const STEP_TIME: Duration = Duration::from_secs(2);
@@ -120,7 +120,7 @@ impl Scan<'_> {
             let start = starts.get(partition).copied().filter(|start| (0..end).contains(start));
             (partition.partition, start.unwrap_or(end)..end)
         });
-        Ok((Cursor(ranges.collect()), offline.iter().map(|it| it.partition).collect()))
+        Ok((Cursor(ranges.collect_btree()), offline.iter().map(|it| it.partition).collect()))
     }
 
     async fn leaders(&self) -> Result<Leaders, AdminError> {
@@ -138,7 +138,7 @@ impl Scan<'_> {
         let new_reader = |(index, range): (&i32, &Range<Offset>)| {
             (*index, PartitionReader::new(self, *index, range.clone(), width))
         };
-        let mut readers: BTreeMap<_, _> = ranges.map(new_reader).collect();
+        let mut readers: BTreeMap<_, _> = ranges.map(new_reader).collect_btree();
         let mut budget = Budget { bytes_left: self.bytes_max, has_advanced: false, started };
         let (mut errors, mut buffer) = (Vec::new(), Vec::new());
         while !(budget.is_spent() || budget.has_advanced && started.elapsed() >= STEP_TIME) {
@@ -157,7 +157,7 @@ impl Scan<'_> {
             let late =
                 |_| AdminError::Unreachable(format!("A leader of {} did not respond in time", self.topic));
             let results = timeout(FETCH_TIMEOUT, join_all(fetches)).await;
-            let mut silent: BTreeSet<_> = active.iter().map(|it| it.partition.partition).collect();
+            let mut silent: BTreeSet<_> = active.iter().map(|it| it.partition.partition).collect_btree();
             let mut has_moved = false;
             for result in results.map_err(late)?.into_iter().flatten() {
                 let read = async {
@@ -183,7 +183,11 @@ impl Scan<'_> {
         }
         let records = self.merge(&mut readers);
         let rest = readers.into_iter().map(|(index, reader)| (index, reader.rest(self)));
-        Ok(Step { records, rest: Cursor(rest.filter(|(_, range)| !range.is_empty()).collect()), errors })
+        Ok(Step {
+            records,
+            rest: Cursor(rest.filter(|(_, range)| !range.is_empty()).collect_btree()),
+            errors,
+        })
     }
 
     fn merge<T>(&self, readers: &mut BTreeMap<PartitionIndex, PartitionReader<T>>) -> Vec<T> {
@@ -191,7 +195,7 @@ impl Scan<'_> {
             let timestamp = reader.found.front()?.timestamp;
             Some((if self.is_backward { !timestamp } else { timestamp }, reader.partition.partition))
         };
-        let mut heads: BTreeSet<_> = readers.values().filter_map(rank).collect();
+        let mut heads: BTreeSet<_> = readers.values().filter_map(rank).collect_btree();
         let mut records = Vec::new();
         while records.len() < self.records_max
             && let Some(reader) = heads.pop_first().and_then(|(_, index)| readers.get_mut(&index))

@@ -26,7 +26,7 @@ use crate::schema::api::{
 use crate::schema::text;
 use crate::security::acl::{Operation, Resource};
 use crate::security::token::TokenKey;
-use crate::types::{ErrorCode, Ms};
+use crate::types::{CollectBTree, ErrorCode, Ms};
 
 /// Kafka's ids of the security protocols that may leave a client unauthenticated.
 const PLAINTEXT: i16 = 0;
@@ -248,7 +248,10 @@ fn describe(
     check_token_channel(cx)?;
     let key = token_key(cx)?;
     let owners: Option<BTreeSet<String>> = request.owners.as_ref().map(|owners| {
-        owners.iter().map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name)).collect()
+        owners
+            .iter()
+            .map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name))
+            .collect_btree()
     });
     let image = cx.broker.image();
     let mut described = Vec::new();

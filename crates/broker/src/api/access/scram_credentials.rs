@@ -24,7 +24,7 @@ use crate::schema::api::{
 };
 use crate::schema::text;
 use crate::security::acl::Operation;
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// Key 50.
 pub(crate) struct DescribeUserScramCredentials;
@@ -130,7 +130,7 @@ impl Api for AlterUserScramCredentials {
                 let error = code_and_message(Some(&error));
                 let deleted = request.deletions.iter().map(|deletion| deletion.name.as_str());
                 let upserted = request.upsertions.iter().map(|upsertion| upsertion.name.as_str());
-                let users: BTreeSet<&str> = deleted.chain(upserted).collect();
+                let users: BTreeSet<&str> = deleted.chain(upserted).collect_btree();
                 users.into_iter().map(|user| result(user, error.clone())).collect()
             }
         };

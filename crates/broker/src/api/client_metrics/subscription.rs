@@ -10,7 +10,7 @@ use crate::config::property::split_list;
 use crate::metadata::MetadataImage;
 use crate::metadata::configs::{ConfigMap, ResourceType};
 use crate::security::java_regex::WholeMatch;
-use crate::types::uuid_to_base64;
+use crate::types::{CollectBTree, uuid_to_base64};
 
 const DEFAULT_INTERVAL_MS: i32 = 300_000;
 const ALL_METRICS: &str = "*";
@@ -107,8 +107,10 @@ impl Rules {
             |config: &Arc<ConfigMap>| config.get("interval.ms").and_then(|ms| ms.trim().parse().ok());
         let interval_ms = matching().map(|it| interval(it).unwrap_or(DEFAULT_INTERVAL_MS)).min();
         let interval_ms = interval_ms.unwrap_or(DEFAULT_INTERVAL_MS);
-        let mut prefixes: BTreeSet<String> =
-            matching().filter_map(|config| config.get("metrics")).flat_map(|list| split_list(list)).collect();
+        let mut prefixes: BTreeSet<String> = matching()
+            .filter_map(|config| config.get("metrics"))
+            .flat_map(|list| split_list(list))
+            .collect_btree();
         if prefixes.contains(ALL_METRICS) {
             prefixes = [ALL_METRICS.to_owned()].into();
         }

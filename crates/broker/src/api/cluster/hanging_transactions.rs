@@ -15,7 +15,7 @@ use crate::config::internal_topics::TRANSACTION_STATE;
 use crate::coordinator::txn::command::ListTransactions;
 use crate::coordinator::txn::{Command, Reply};
 use crate::replica::IdleTransaction;
-use crate::types::{NodeId, PartitionIndex, ProducerId};
+use crate::types::{CollectBTree, NodeId, PartitionIndex, ProducerId};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -23,9 +23,9 @@ pub(super) async fn check(broker: &Broker, mut idle: Vec<IdleTransaction>, condi
     if idle.is_empty() {
         return;
     }
-    let mut producers: BTreeSet<ProducerId> = idle.iter().map(|it| it.producer).collect();
+    let mut producers: BTreeSet<ProducerId> = idle.iter().map(|it| it.producer).collect_btree();
     if producers.len() > PRODUCERS_MAX {
-        producers = producers.into_iter().take(PRODUCERS_MAX).collect();
+        producers = producers.into_iter().take(PRODUCERS_MAX).collect_btree();
         idle.retain(|it| producers.contains(&it.producer));
         conditions
             .add(Code::LimitedEvidence, &format!("only {PRODUCERS_MAX} open transactions were checked"));

@@ -13,6 +13,7 @@ use crate::metadata::{ConfigResource, MetadataImage, NO_LEADER};
 use crate::schema::mirror::BrokerMirrorReport;
 use crate::security::NodeSecurity;
 use crate::security::acl::{Operation, Resource};
+use crate::types::CollectBTree;
 
 pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeReport {
     let broker = &*cx.broker;
@@ -68,7 +69,7 @@ pub async fn conditions(broker: &Broker, security: &NodeSecurity) -> Conditions 
         .into_iter()
         .filter(|it| !it.is_report_only())
         .map(|it| it.reason)
-        .collect();
+        .collect_btree();
     if !reasons.is_empty() {
         conditions.add(Code::RequestsRejected, &Vec::from_iter(reasons).join(", "));
     }

@@ -19,7 +19,7 @@ use crate::schema::api::describe_configs_response::{
 };
 use crate::schema::api::{DescribeConfigsRequest, DescribeConfigsResponse};
 use crate::security::acl::Operation;
-use crate::types::{ErrorCode, NodeId};
+use crate::types::{CollectBTree, ErrorCode, NodeId};
 
 /// Resources that are described before other tasks get their turn.
 const AT_ONCE: usize = 100;
@@ -97,7 +97,7 @@ struct Wanted(Option<BTreeSet<StrBytes>>);
 
 impl Wanted {
     fn of(keys: Option<Vec<StrBytes>>) -> Wanted {
-        Wanted(keys.filter(|keys| !keys.is_empty()).map(|keys| keys.into_iter().collect()))
+        Wanted(keys.filter(|keys| !keys.is_empty()).map(|keys| keys.into_iter().collect_btree()))
     }
 
     fn has(&self, key: &str) -> bool {

@@ -8,7 +8,7 @@ use crate::api::errors::invalid_request;
 use crate::config::Layers;
 use crate::controller::command::ApiError;
 use crate::security::ListenerConfig;
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// Loads the TLS settings that `layers` give to each listener with a key among `keys`. This opens files, so the caller must be authorized.
 ///
@@ -42,7 +42,7 @@ async fn resolve(cx: &RequestContext, layers: Layers, keys: &[String]) -> Result
     let disk = cx.security().disk.clone().ok_or(ErrorCode::UnknownServerError)?;
     let resolved = cx.broker.tasks.run_blocking(move || layers.with_resolved_references(&*disk)).await;
     let (layers, failures) = resolved.ok_or(ErrorCode::UnknownServerError)?;
-    let keys: BTreeSet<&String> = keys.iter().collect();
+    let keys: BTreeSet<&String> = keys.iter().collect_btree();
     match failures.into_iter().find(|(key, _)| keys.contains(key)) {
         Some((_, error)) => Err(invalid_request(error.to_string())),
         None => Ok(layers),

@@ -9,7 +9,7 @@ use crate::metadata::{MetadataImage, ResourceType};
 use crate::schema::api::list_config_resources_response::ConfigResource;
 use crate::schema::api::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use crate::security::acl::{Operation, Resource};
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// Every kind, in the order of an answer.
 const KINDS: &[ResourceType] = &[
@@ -37,8 +37,8 @@ impl Api for ListConfigResources {
         }
         let wanted: BTreeSet<i8> = match cx.version {
             0 => BTreeSet::from([ResourceType::ClientMetrics.code()]),
-            _ if request.resource_types.is_empty() => KINDS.iter().map(|kind| kind.code()).collect(),
-            _ => request.resource_types.into_iter().collect(),
+            _ if request.resource_types.is_empty() => KINDS.iter().map(|kind| kind.code()).collect_btree(),
+            _ => request.resource_types.into_iter().collect_btree(),
         };
         if wanted.iter().any(|&code| ResourceType::from_code(code).is_none()) {
             return ListConfigResourcesResponse::default()

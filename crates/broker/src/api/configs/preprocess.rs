@@ -23,7 +23,7 @@ use crate::config::{Layers, Props};
 use crate::controller::command::{ApiError, Command, ConfigChange, ConfigOp, Reply};
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 use crate::security::acl::{self, Operation};
-use crate::types::{ErrorCode, NodeId};
+use crate::types::{CollectBTree, ErrorCode, NodeId};
 
 /// What became of the resources that the controller was asked for.
 type Outcomes = BTreeMap<ConfigResource, Result<(), ApiError>>;
@@ -225,7 +225,7 @@ async fn persist(
 
 fn outcomes_of(reply: Reply) -> Result<Outcomes, ApiError> {
     match reply {
-        Reply::AlterConfigs(outcomes) => Ok(outcomes.into_iter().collect()),
+        Reply::AlterConfigs(outcomes) => Ok(outcomes.into_iter().collect_btree()),
         other => Err(unexpected(&other)),
     }
 }
@@ -305,7 +305,7 @@ fn check_cordons(
     let Some(change) = changes.iter().find(adds) else { return Ok(()) };
     let current = broker.image.configs().props(resource);
     let current: BTreeSet<String> =
-        current.get(key).map(|dirs| split_list(dirs)).into_iter().flatten().collect();
+        current.get(key).map(|dirs| split_list(dirs)).into_iter().flatten().collect_btree();
     let wanted = split_list(change.value.as_deref().unwrap_or_default());
     if wanted.iter().all(|dir| current.contains(dir)) {
         return Ok(());

@@ -34,7 +34,7 @@ use crate::schema::api::produce_response::{
 use crate::schema::api::{ProduceRequest, ProduceResponse};
 use crate::schema::text;
 use crate::storage::validate::{AppendOrigin, AppendPlan, codec_allowed};
-use crate::types::{ErrorCode, Ms, NodeId, TopicId, TopicName};
+use crate::types::{CollectBTree, ErrorCode, Ms, NodeId, TopicId, TopicName};
 
 /// From this version on topics are named by id (KIP-516).
 const TOPIC_ID_FROM: i16 = 13;
@@ -511,7 +511,7 @@ fn name_leaders(cx: &RequestContext, image: &MetadataImage, response: &mut Produ
 fn tell_endpoints(cx: &RequestContext, response: &mut ProduceResponse) {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     let named = partitions.map(|partition| partition.current_leader.leader_id.0).filter(|id| *id >= 0);
-    let leaders: BTreeSet<NodeId> = named.collect();
+    let leaders: BTreeSet<NodeId> = named.collect_btree();
     if leaders.is_empty() {
         return;
     }
@@ -549,7 +549,7 @@ pub(super) fn describe(cx: &RequestContext, answer: &mut PartitionProduceRespons
 
 /// Puts errors into the answers of partitions, which are named by their place in the produce.
 fn fail(response: &mut ProduceResponse, failures: Vec<(usize, ErrorCode)>) {
-    let failures: BTreeMap<usize, ErrorCode> = failures.into_iter().collect();
+    let failures: BTreeMap<usize, ErrorCode> = failures.into_iter().collect_btree();
     let partitions = response.responses.iter_mut().flat_map(|topic| &mut topic.partition_responses);
     for (index, answer) in partitions.enumerate() {
         if let Some(error) = failures.get(&index)

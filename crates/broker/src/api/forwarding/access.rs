@@ -19,6 +19,7 @@ use crate::schema::api::{
     CreateDelegationTokenResponse, DeleteAclsRequest, DeleteAclsResponse, ExpireDelegationTokenRequest,
     ExpireDelegationTokenResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
+use crate::types::CollectBTree;
 
 /// From this version on CreateDelegationToken returns the requester.
 const REQUESTER_FROM: i16 = 3;
@@ -62,7 +63,7 @@ impl Forwardable for AlterUserScramCredentialsRequest {
         let (code, message) = code_and_message(Some(error));
         let deleted = self.deletions.into_iter().map(|deletion| deletion.name);
         let users: BTreeSet<StrBytes> =
-            deleted.chain(self.upsertions.into_iter().map(|upsertion| upsertion.name)).collect();
+            deleted.chain(self.upsertions.into_iter().map(|upsertion| upsertion.name)).collect_btree();
         let results = users.into_iter().map(|user| {
             let result = AlterUserScramCredentialsResult::default().with_user(user);
             result.with_error_code(code).with_error_message(message.clone())

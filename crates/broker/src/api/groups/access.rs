@@ -10,7 +10,7 @@ use crate::coordinator::group::modern::Partitions;
 use crate::metadata::{MetadataImage, Topic};
 use crate::security::acl::{Operation, Resource};
 use crate::security::authorizer::{AuthorizationContext, Purpose};
-use crate::types::{ErrorCode, TopicId};
+use crate::types::{CollectBTree, ErrorCode, TopicId};
 
 /// Fails with `GROUP_AUTHORIZATION_FAILED` unless the operation is allowed.
 pub(in crate::api) fn check_group(
@@ -38,7 +38,7 @@ pub(in crate::api) fn check_describe_all<'a>(
     if !cx.has_authorizer() {
         return Ok(());
     }
-    let distinct: BTreeSet<&str> = topics.collect();
+    let distinct: BTreeSet<&str> = topics.collect_btree();
     distinct.into_iter().try_for_each(|topic| check_topic(cx, Operation::Describe, topic))
 }
 

@@ -15,7 +15,7 @@ use crate::schema::api::consumer_group_describe_response::{
 };
 use crate::schema::api::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 use crate::security::acl::Resource;
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// A member that speaks the classic protocol, on the wire.
 const CLASSIC: i8 = 0;
@@ -36,7 +36,7 @@ impl Api for ConsumerGroupDescribe {
         cx: &RequestContext,
         request: ConsumerGroupDescribeRequest,
     ) -> ConsumerGroupDescribeResponse {
-        let mut ids: BTreeSet<GroupId> = request.group_ids.iter().map(|group| kept(group)).collect();
+        let mut ids: BTreeSet<GroupId> = request.group_ids.iter().map(|group| kept(group)).collect_btree();
         let said = |reply| match reply {
             Reply::ConsumerDescribe(described) => Ok(described),
             other => Err(mismatched(&other)),
@@ -51,7 +51,9 @@ impl Api for ConsumerGroupDescribe {
                 );
                 found
             }
-            false => ids.into_iter().map(|id| (id, Err(ErrorCode::UnsupportedVersion.into()))).collect(),
+            false => {
+                ids.into_iter().map(|id| (id, Err(ErrorCode::UnsupportedVersion.into()))).collect_btree()
+            }
         };
         let image = cx.broker.image();
         for result in found.values_mut() {

@@ -8,7 +8,7 @@ use crate::coordinator::group::{Command, Reply};
 use crate::schema::api::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use crate::schema::api::{DescribeGroupsRequest, DescribeGroupsResponse};
 use crate::security::acl::Resource;
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// From this version on a group that is not there is an error; before, it is `Dead` (KIP-1043).
 const NOT_FOUND_FROM: i16 = 6;
@@ -24,7 +24,7 @@ impl Api for DescribeGroups {
     const DESCRIBES: bool = true;
 
     async fn handle(cx: &RequestContext, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
-        let mut ids = request.groups.iter().map(|group| kept(group)).collect();
+        let mut ids = request.groups.iter().map(|group| kept(group)).collect_btree();
         let denied = take_denied(cx, &mut ids);
         let said = |reply| match reply {
             Reply::Describe(all) => Ok(all.into_iter().map(|one| (one.id.clone(), Ok(one))).collect()),

@@ -11,7 +11,7 @@ use crate::coordinator::group::mirror::rpc::{GroupsCall, GroupsResult, ShardCall
 use crate::coordinator::routing::CONSUMER_OFFSETS;
 use crate::replica::{Isolation, OffsetQuery, ReplicaManager};
 use crate::schema::messages::mirror::{MirrorGroupsRequest, MirrorResponse};
-use crate::types::{ErrorCode, NodeId, PartitionIndex, TopicId};
+use crate::types::{CollectBTree, ErrorCode, NodeId, PartitionIndex, TopicId};
 
 /// Key 10043.
 #[doc(hidden)]
@@ -68,7 +68,7 @@ fn bounds(replicas: &ReplicaManager, topics: &[TopicId]) -> GroupsResult {
             let end = partition.find_offset(OffsetQuery::Latest(Isolation::ReadUncommitted), -1).ok()??;
             Some((partition.index(), (partition.log_offsets().0, end.offset)))
         });
-        result.bounds.insert(id, led.collect());
+        result.bounds.insert(id, led.collect_btree());
     }
     result
 }

@@ -19,7 +19,7 @@ use crate::schema::api::streams_group_describe_response as wire;
 use crate::schema::api::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 use crate::schema::groups as record;
 use crate::security::acl::Resource;
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// Nobody has described the topology (KIP-1331).
 const NOT_STORED: i8 = 1;
@@ -40,7 +40,7 @@ impl Api for StreamsGroupDescribe {
         cx: &RequestContext,
         request: StreamsGroupDescribeRequest,
     ) -> StreamsGroupDescribeResponse {
-        let mut ids: BTreeSet<GroupId> = request.group_ids.iter().map(|group| kept(group)).collect();
+        let mut ids: BTreeSet<GroupId> = request.group_ids.iter().map(|group| kept(group)).collect_btree();
         let said = |reply| match reply {
             Reply::StreamsDescribe(described) => Ok(described),
             other => Err(mismatched(&other)),
@@ -55,7 +55,9 @@ impl Api for StreamsGroupDescribe {
                 );
                 found
             }
-            false => ids.into_iter().map(|id| (id, Err(ErrorCode::UnsupportedVersion.into()))).collect(),
+            false => {
+                ids.into_iter().map(|id| (id, Err(ErrorCode::UnsupportedVersion.into()))).collect_btree()
+            }
         };
         for result in found.values_mut() {
             if let Ok(group) = result

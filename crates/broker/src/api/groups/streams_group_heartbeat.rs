@@ -30,7 +30,7 @@ use crate::schema::api::streams_group_heartbeat_response as answer;
 use crate::schema::api::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use crate::schema::groups as record;
 use crate::security::acl::{Operation, Resource};
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// From this version on clients know of missing tags and can describe their topology (KIP-1331).
 const MORE_KNOWN_FROM: i16 = 1;
@@ -147,7 +147,7 @@ fn topic_names(topology: &ask_for::Topology) -> impl Iterator<Item = &TopicName>
 fn check_names(topology: &ask_for::Topology) -> Result<(), Refusal> {
     let listed = |wrong: &dyn Fn(&str) -> bool| -> Option<String> {
         let wrong: std::collections::BTreeSet<&str> =
-            topic_names(topology).map(|n| &***n).filter(|n| wrong(n)).collect();
+            topic_names(topology).map(|n| &***n).filter(|n| wrong(n)).collect_btree();
         (!wrong.is_empty()).then(|| wrong.into_iter().collect::<Vec<_>>().join(","))
     };
     let refuse = |why: String| Err(Refusal::new(ErrorCode::StreamsInvalidTopology, why));
@@ -176,7 +176,7 @@ fn heartbeat(cx: &RequestContext, request: &StreamsGroupHeartbeatRequest) -> Str
         said.as_ref().map(|said| said.iter().map(of).collect())
     };
     let tags = |tags: &Vec<ask_for::KeyValue>| -> BTreeMap<_, _> {
-        tags.iter().map(|tag| (kept(&tag.key), kept(&tag.value))).collect()
+        tags.iter().map(|tag| (kept(&tag.key), kept(&tag.value))).collect_btree()
     };
     StreamsHeartbeat {
         group: kept(&request.group_id),

@@ -16,7 +16,7 @@ use crate::schema::messages::consumer_start::{
     ConsumerStartRequest, ConsumerStartResponse, StartQuery, StartResult,
 };
 use crate::schema::text;
-use crate::types::{Ms, NodeId, TopicId};
+use crate::types::{CollectBTree, Ms, NodeId, TopicId};
 
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 const LANE: &str = "consumer start";
@@ -76,7 +76,10 @@ pub(super) async fn find_starts(broker: &Broker, survey: &Survey, began: Instant
     let results = join_all(calls).await;
     let found =
         by_leader.values().zip(results).flat_map(|(partitions, results)| partitions.iter().zip(results));
-    found.filter(|(_, result)| result.log_start_offset >= 0).map(|(it, result)| (it.key(), result)).collect()
+    found
+        .filter(|(_, result)| result.log_start_offset >= 0)
+        .map(|(it, result)| (it.key(), result))
+        .collect_btree()
 }
 
 async fn ask_leader(

@@ -10,7 +10,7 @@ use crate::controller::ApiError;
 use crate::schema::messages::mirror::{DescribeMirrorsRequest, MirrorResponse};
 use crate::schema::mirror::{BrokerMirrorReport, MirrorQuery, SyncStatus};
 use crate::security::acl::{Operation, Resource};
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// Key 10041.
 pub(crate) struct DescribeMirrors;
@@ -59,7 +59,7 @@ fn omit_denied(cx: &RequestContext, report: &mut BrokerMirrorReport) {
         let denied =
             sync.groups.extract_if(.., |it| !cx.is_allowed(Operation::Describe, Resource::Group(&it.group)));
         let read: BTreeSet<String> =
-            denied.filter(|it| it.source_members > 0).flat_map(|it| it.topics).collect();
+            denied.filter(|it| it.source_members > 0).flat_map(|it| it.topics).collect_btree();
         sync.read_by_hidden_groups = read.into_iter().filter(|topic| is_visible(topic)).collect();
         for group in &mut sync.groups {
             group.topics.retain(|topic| is_visible(topic));

@@ -17,7 +17,7 @@ use crate::schema::messages::list_group_summaries::{
     ListGroupSummariesRequest, ListGroupSummariesResponse, SummarizedGroup,
 };
 use crate::security::acl::{Operation, Resource};
-use crate::types::{ErrorCode, Ms, NodeId, Offset, PartitionIndex, TopicId, TopicName};
+use crate::types::{CollectBTree, ErrorCode, Ms, NodeId, Offset, PartitionIndex, TopicId, TopicName};
 
 /// The most groups in one response.
 const GROUPS_MAX: usize = 100_000;
@@ -94,7 +94,7 @@ impl<'a> Filter<'a> {
             request,
             image: cx.broker.image(),
             lowercase_name: request.name_contains.to_lowercase(),
-            ids: request.group_ids.iter().map(|id| &**id).collect(),
+            ids: request.group_ids.iter().map(|id| &**id).collect_btree(),
             lists_all: cx.is_allowed(Operation::Describe, Resource::Cluster),
         }
     }
@@ -175,7 +175,7 @@ async fn measure_lag(broker: &Broker, rows: &mut [Row], with_time: bool) {
         for (query, result) in
             request.partitions.into_iter().zip(results).filter(|(_, it)| it.high_watermark >= 0)
         {
-            let timestamps = query.offsets.into_iter().zip(result.timestamps).collect();
+            let timestamps = query.offsets.into_iter().zip(result.timestamps).collect_btree();
             let end = PartitionEnd { high_watermark: result.high_watermark, timestamps };
             ends.insert((TopicId(query.topic_id), query.partition), end);
         }

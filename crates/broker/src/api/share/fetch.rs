@@ -24,7 +24,7 @@ use crate::security::acl::{Operation, Resource};
 use crate::share_partition::session::{FINAL_EPOCH, INITIAL_EPOCH, SessionKey, TopicIdPartition};
 use crate::share_partition::state::Mode;
 use crate::share_partition::{Fetch, Found, SharePartition};
-use crate::types::{ErrorCode, TopicId};
+use crate::types::{CollectBTree, ErrorCode, TopicId};
 
 /// How often one partition is looked at again because what was found was for nobody.
 const LOOKS_MAX: usize = 16;
@@ -117,7 +117,7 @@ async fn answer(
         // The quota is checked before records are acquired: withholding them afterwards would use up a delivery attempt.
         Vec::new()
     } else {
-        let named = added.into_iter().collect();
+        let named = added.into_iter().collect_btree();
         let pass = Pass::new(cx, &session, request, mode, wanted, named);
         pass.run(request).await
     };
@@ -125,7 +125,7 @@ async fn answer(
     if epoch == FINAL_EPOCH {
         cx.broker.share.end_session(&session, None);
     }
-    let mut outcomes: BTreeMap<TopicIdPartition, ErrorCode> = outcomes.into_iter().collect();
+    let mut outcomes: BTreeMap<TopicIdPartition, ErrorCode> = outcomes.into_iter().collect_btree();
     for answer in &mut answers {
         answer.acknowledge_error = outcomes.remove(&answer.at).unwrap_or(ErrorCode::None);
     }
@@ -315,7 +315,7 @@ impl<'a> Pass<'a> {
             // What was found is for nobody.
             return None;
         }
-        let told: BTreeSet<_> = answers.iter().map(|answer| answer.at).collect();
+        let told: BTreeSet<_> = answers.iter().map(|answer| answer.at).collect_btree();
         let empty = looked_at.into_iter().filter(|at| self.named.contains(at) && !told.contains(at));
         answers.extend(empty.map(PartitionAnswer::of));
         Some(answers)

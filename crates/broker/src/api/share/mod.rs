@@ -34,7 +34,7 @@ use crate::coordinator::routing::SHARE_GROUP_STATE;
 use crate::metadata::Endpoint;
 use crate::schema::text;
 use crate::security::acl::Operation;
-use crate::types::{ErrorCode, NodeId, TopicId};
+use crate::types::{CollectBTree, ErrorCode, NodeId, TopicId};
 
 /// The feature that gates share groups, and the level from which they are there.
 const FEATURE: (&str, i16) = ("share.version", 1);
@@ -57,8 +57,8 @@ fn denied_topics(cx: &RequestContext, topics: impl Iterator<Item = TopicId>) -> 
         let topic = image.topics().get_by_id(id).ok_or(ErrorCode::UnknownTopicId)?;
         check_topic(cx, Operation::Read, &topic.name)
     };
-    let distinct: BTreeSet<TopicId> = topics.collect();
-    distinct.into_iter().filter_map(|id| Some((id, check(id).err()?))).collect()
+    let distinct: BTreeSet<TopicId> = topics.collect_btree();
+    distinct.into_iter().filter_map(|id| Some((id, check(id).err()?))).collect_btree()
 }
 
 /// True if a member can be known by `id`.

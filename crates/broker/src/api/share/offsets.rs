@@ -15,7 +15,7 @@ use crate::coordinator::share::command::{Initialize, Of, Summary};
 use crate::replica::{Isolation, OffsetQuery};
 use crate::schema::api;
 use crate::security::acl::{Operation, Resource};
-use crate::types::{ErrorCode, PartitionIndex, TopicId};
+use crate::types::{CollectBTree, ErrorCode, PartitionIndex, TopicId};
 
 /// From this version on the lag is told (KIP-1226).
 const LAG_FROM: i16 = 1;
@@ -80,7 +80,8 @@ async fn forget(
         Ok(_) => return Err(ErrorCode::UnknownServerError),
         Err(refused) => return Err(refused.error_code()),
     };
-    let mut outcomes: BTreeMap<TopicId, ErrorCode> = gone.keys().map(|&id| (id, ErrorCode::None)).collect();
+    let mut outcomes: BTreeMap<TopicId, ErrorCode> =
+        gone.keys().map(|&id| (id, ErrorCode::None)).collect_btree();
     let partitions = gone.iter().flat_map(|(&id, (_, indexes))| indexes.iter().map(move |&p| (id, p)));
     for (topic, _, outcome) in cx.broker.share.states().delete(Arc::clone(group), partitions.collect()).await
     {
@@ -174,7 +175,7 @@ async fn describe(
     };
     let summaries = cx.broker.share.states().summarize(Arc::clone(group), asked).await;
     let summaries: BTreeMap<_, _> =
-        summaries.into_iter().map(|(id, index, summary)| ((id, index), summary)).collect();
+        summaries.into_iter().map(|(id, index, summary)| ((id, index), summary)).collect_btree();
     let mut topics = Vec::with_capacity(wanted.len());
     for (topic_name, id, indexes) in wanted {
         let partitions = indexes.into_iter().map(|index| {
@@ -262,7 +263,7 @@ impl Api for AlterShareGroupOffsets {
 
 /// The topics that the client may not read.
 fn denied_names<'a>(cx: &RequestContext, topics: impl Iterator<Item = &'a str>) -> BTreeSet<&'a str> {
-    topics.filter(|topic| check_topic(cx, Operation::Read, topic).is_err()).collect()
+    topics.filter(|topic| check_topic(cx, Operation::Read, topic).is_err()).collect_btree()
 }
 
 fn refusal(error: ErrorCode, group: &str) -> StrBytes {
@@ -296,7 +297,7 @@ async fn alter(
         if there.is_empty() {
             continue;
         }
-        let mut indexes: BTreeSet<_> = there.iter().map(|p| p.partition_index).collect();
+        let mut indexes: BTreeSet<_> = there.iter().map(|p| p.partition_index).collect_btree();
         if !known.contains_key(&topic.id) {
             // The others begin with them, where the group says. Left to its members, they would pass for partitions that were added to
             // the topic since, and be read from their first record on.
@@ -319,7 +320,7 @@ async fn alter(
     let of = Of { group: Arc::clone(&group), partitions: partitions.collect() };
     let outcomes = cx.broker.share.states().initialize(of).await;
     let outcomes: BTreeMap<_, _> =
-        outcomes.into_iter().map(|(topic, index, outcome)| ((topic, index), outcome)).collect();
+        outcomes.into_iter().map(|(topic, index, outcome)| ((topic, index), outcome)).collect_btree();
     let begun: Vec<_> = outcomes.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(&of, _)| of).collect();
     cx.audit_changes(begun.iter().filter_map(|partition| {
         let (topic, offset) = (image.topics().get_by_id(partition.0)?, wanted.get(partition)?);

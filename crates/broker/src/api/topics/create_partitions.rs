@@ -16,7 +16,7 @@ use crate::schema::api::create_partitions_request::CreatePartitionsTopic;
 use crate::schema::api::create_partitions_response::CreatePartitionsTopicResult;
 use crate::schema::api::{CreatePartitionsRequest, CreatePartitionsResponse};
 use crate::security::acl::{Operation, Resource};
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// Key 37.
 pub struct CreatePartitions;
@@ -72,7 +72,7 @@ impl Forwardable for CreatePartitionsRequest {
     }
 
     fn error_response(self, _version: i16, error: &ApiError) -> CreatePartitionsResponse {
-        let names: BTreeSet<WireTopicName> = self.topics.into_iter().map(|topic| topic.name).collect();
+        let names: BTreeSet<WireTopicName> = self.topics.into_iter().map(|topic| topic.name).collect_btree();
         let results = names.into_iter().map(|name| result(name, Err(error)));
         CreatePartitionsResponse::default().with_results(results.collect())
     }

@@ -19,7 +19,7 @@ use crate::schema::api::create_topics_request::CreatableTopic;
 use crate::schema::api::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use crate::schema::api::{CreateTopicsRequest, CreateTopicsResponse};
 use crate::security::acl::{Operation, Resource};
-use crate::types::{CLUSTER_METADATA, ErrorCode};
+use crate::types::{CLUSTER_METADATA, CollectBTree, ErrorCode};
 
 /// From this version on the answer tells what the topic came to be (KIP-525).
 const DESCRIBED_FROM: i16 = 5;
@@ -90,7 +90,7 @@ impl Forwardable for CreateTopicsRequest {
     }
 
     fn error_response(self, _version: i16, error: &ApiError) -> CreateTopicsResponse {
-        let names: BTreeSet<WireTopicName> = self.topics.into_iter().map(|topic| topic.name).collect();
+        let names: BTreeSet<WireTopicName> = self.topics.into_iter().map(|topic| topic.name).collect_btree();
         CreateTopicsResponse::default()
             .with_topics(names.into_iter().map(|name| failed(name, error)).collect())
     }

@@ -15,7 +15,7 @@ use crate::schema::api::describe_topic_partitions_response::{
 };
 use crate::schema::api::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 use crate::security::acl::{Operation, Resource};
-use crate::types::{ErrorCode, NodeId, PartitionIndex};
+use crate::types::{CollectBTree, ErrorCode, NodeId, PartitionIndex};
 
 /// Key 75.
 pub struct DescribeTopicPartitions;
@@ -70,7 +70,7 @@ impl View<'_> {
         };
         let all = request.topics.is_empty();
         let named: BTreeSet<&WireTopicName> =
-            request.topics.iter().map(|topic| &topic.name).filter(|name| **name >= from).collect();
+            request.topics.iter().map(|topic| &topic.name).filter(|name| **name >= from).collect_btree();
         let cursor_is_named = all || request.cursor.is_none() || named.contains(&from);
         let Some(first) = usize::try_from(first).ok().filter(|_| cursor_is_named) else {
             return refuse(&request);

@@ -20,7 +20,7 @@ use crate::schema::api::list_partition_reassignments_response::{
 };
 use crate::schema::api::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 use crate::security::acl::Operation;
-use crate::types::{NodeId, PartitionIndex};
+use crate::types::{CollectBTree, NodeId, PartitionIndex};
 
 /// Key 46.
 pub struct ListPartitionReassignments;
@@ -40,7 +40,9 @@ impl Api for ListPartitionReassignments {
         }
         let image = cx.broker.image();
         let wanted = request.topics.map(|topics| {
-            topics.into_iter().map(|topic| (topic.name.0, topic.partition_indexes.into_iter().collect()))
+            topics
+                .into_iter()
+                .map(|topic| (topic.name.0, topic.partition_indexes.into_iter().collect_btree()))
         });
         let topics = match wanted {
             None => all(&image),

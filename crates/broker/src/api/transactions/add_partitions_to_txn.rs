@@ -22,7 +22,7 @@ use crate::schema::api::add_partitions_to_txn_response::{
 };
 use crate::schema::api::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use crate::security::acl::{Operation, Resource};
-use crate::types::{ErrorCode, PartitionIndex, TopicName, TransactionVersion};
+use crate::types::{CollectBTree, ErrorCode, PartitionIndex, TopicName, TransactionVersion};
 
 /// From this version on requests come from brokers, and several transactions in one.
 const BATCHED_FROM: i16 = 4;
@@ -84,7 +84,7 @@ fn denied(
     }
     let names = asked.topics.iter().filter(|topic| !topic.partitions.is_empty()).map(|topic| &**topic.name);
     let denied: BTreeSet<&str> =
-        names.filter(|name| !cx.authorize(Operation::Write, Resource::Topic(name))).collect();
+        names.filter(|name| !cx.authorize(Operation::Write, Resource::Topic(name))).collect_btree();
     if denied.is_empty() {
         return None;
     }

@@ -15,7 +15,7 @@ use crate::schema::api::list_transactions_response::TransactionState;
 use crate::schema::api::{ListTransactionsRequest, ListTransactionsResponse};
 use crate::schema::text;
 use crate::security::acl::{Operation, Resource};
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// Key 66.
 pub struct ListTransactions;
@@ -36,8 +36,9 @@ impl Api for ListTransactions {
         };
         let filters = &request.state_filters;
         let unknown = filters.iter().filter(|name| !State::is_name(name)).cloned().collect();
-        let states: BTreeSet<State> = filters.iter().filter_map(|name| State::from_name(name)).collect();
-        let producer_ids: BTreeSet<i64> = request.producer_id_filters.iter().map(|id| id.0).collect();
+        let states: BTreeSet<State> =
+            filters.iter().filter_map(|name| State::from_name(name)).collect_btree();
+        let producer_ids: BTreeSet<i64> = request.producer_id_filters.iter().map(|id| id.0).collect_btree();
         let list = List {
             states: (!filters.is_empty()).then_some(states),
             producer_ids: (!producer_ids.is_empty()).then_some(producer_ids),

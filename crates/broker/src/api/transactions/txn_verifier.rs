@@ -27,7 +27,7 @@ use crate::schema::api::add_partitions_to_txn_request::{
 use crate::schema::api::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use crate::schema::text;
 use crate::types::{
-    ErrorCode, NodeId, PartitionIndex, ProducerEpoch, ProducerId, TopicName, TransactionVersion,
+    CollectBTree, ErrorCode, NodeId, PartitionIndex, ProducerEpoch, ProducerId, TopicName, TransactionVersion,
 };
 
 /// The version of AddPartitionsToTxn that brokers ask in; from 4 on it names several transactions.
@@ -100,7 +100,7 @@ pub(super) struct Question {
 
 impl Question {
     fn all(&self, error: ErrorCode) -> Refusals {
-        self.partitions.iter().map(|place| (place.clone(), error)).collect()
+        self.partitions.iter().map(|place| (place.clone(), error)).collect_btree()
     }
 }
 

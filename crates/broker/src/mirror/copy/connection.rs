@@ -21,7 +21,7 @@ use crate::schema::api::{
     BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, MetadataRequest, TopicName,
 };
 use crate::schema::text;
-use crate::types::{ErrorCode, FastMap, Ms, Offset, PartitionIndex};
+use crate::types::{CollectBTree, ErrorCode, FastMap, Ms, Offset, PartitionIndex};
 
 /// The last version of Fetch that names topics, and the first with the last fetched epoch.
 const FETCH_BY_NAME: i16 = 12;
@@ -170,7 +170,7 @@ impl SourceConnection {
         }
         if version == FETCH_BY_NAME {
             let unconfirmed =
-                self.unconfirmed(result.partitions.keys().map(|key| key.0.clone()).collect()).await?;
+                self.unconfirmed(result.partitions.keys().map(|key| key.0.clone()).collect_btree()).await?;
             for (_, fetched) in result
                 .partitions
                 .iter_mut()
@@ -269,7 +269,7 @@ impl SourceConnection {
         };
         // From version 5 on, a new leader returns OFFSET_NOT_AVAILABLE while its high watermark is stale.
         let response = response_to(self.client.call(self.target(), 5..=7, &request)).await?;
-        let unconfirmed = self.unconfirmed(self.ids.keys().cloned().collect()).await?;
+        let unconfirmed = self.unconfirmed(self.ids.keys().cloned().collect_btree()).await?;
         let mut offsets = FastMap::default();
         for topic in response.topics {
             for partition in topic.partitions {

@@ -17,7 +17,7 @@ use crate::schema::mirror::{
     BrokerChange, BrokerMirrorReport, Failure, Mirror, MirrorQuery, SourceAccess, TopicChange, TopicVersion,
 };
 use crate::telemetry::Repeats;
-use crate::types::Ms;
+use crate::types::{CollectBTree, Ms};
 
 const SHARE_INTERVAL: Duration = Duration::from_secs(2);
 /// A broker with more lag than this needs its whole share of the throttle.
@@ -146,7 +146,7 @@ impl MirrorCopy {
             let brokers = copying
                 .filter_map(|it| image.topics().get_by_id(it.id))
                 .flat_map(|topic| topic.partitions.iter().map(|it| it.leader).filter(|&leader| leader >= 0))
-                .collect::<BTreeSet<_>>()
+                .collect_btree::<BTreeSet<_>>()
                 .len();
             let mut modest = Vec::new();
             if std::mem::take(&mut throttle.lock().has_limited) && brokers > 1 {

@@ -18,7 +18,7 @@ use crate::admin::AdminClient;
 use crate::mirror::{source, stale_broker};
 use crate::schema::api::metadata_response::MetadataResponseTopic;
 use crate::schema::mirror::{Failure, FailureCause, TopicState};
-use crate::types::{ErrorCode, FastMap, Ms, NodeId, TopicId};
+use crate::types::{CollectBTree, ErrorCode, FastMap, Ms, NodeId, TopicId};
 
 const CONNECT_RETRY: Duration = Duration::from_secs(1);
 /// How often all routes are read. That moves partitions away from a leader that hangs.
@@ -107,7 +107,7 @@ impl Router {
                 refresh_at = now + REFRESH_MS;
                 let routes =
                     topics.iter().flat_map(|it| it.partitions.values()).filter_map(|it| it.lock().route);
-                let leaders: BTreeSet<_> = routes.map(broker_key).collect();
+                let leaders: BTreeSet<_> = routes.map(broker_key).collect_btree();
                 self.brokers.lock().retain(|key, _| leaders.contains(key));
             }
             sleep(SCAN_PAUSE).await;

@@ -28,7 +28,7 @@ use crate::metadata::MetadataImage;
 use crate::schema::mirror::{
     BrokerChange, GroupChange, GroupLocation, GroupStatus, NameMatcher, SourceAccess, SyncStatus, TopicState,
 };
-use crate::types::{Ms, TopicId};
+use crate::types::{CollectBTree, Ms, TopicId};
 
 /// The pause between rounds over all groups. It grows with their duration, up to [`INTERVAL_MAX`].
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -134,7 +134,7 @@ impl GroupSync {
         topics
             .iter()
             .filter_map(|id| Some((*id, blockers.get(&Some(*id)).or(blockers.get(&None))?.clone())))
-            .collect()
+            .collect_btree()
     }
 
     /// Holds the local groups of `Truncating` topics, and lowers their offsets to the truncation points.
@@ -151,7 +151,7 @@ impl GroupSync {
             .mirrored_topics()
             .filter(|it| it.mirror == self.mirror && is_wanted(it.state))
             .map(|it| it.id)
-            .collect()
+            .collect_btree()
     }
 
     fn brokers<'a>(&'a self, image: &'a MetadataImage) -> LocalBrokers<'a> {

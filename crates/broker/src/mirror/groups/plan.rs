@@ -7,7 +7,7 @@ use crate::coordinator::group::mirror::rpc::{ByPartition, GroupWrite, LocalGroup
 use crate::coordinator::group::mirror::{Accuracy, GroupMirror, MirrorPhase};
 use crate::metadata::MetadataImage;
 use crate::schema::mirror::{GroupLocation, TopicState};
-use crate::types::{Offset, PartitionIndex, TopicId};
+use crate::types::{CollectBTree, Offset, PartitionIndex, TopicId};
 
 /// By partition, the last offset that was known to be the same in both clusters after a group had moved.
 pub(super) type AgreedOffsets = BTreeMap<(TopicId, PartitionIndex), Offset>;
@@ -50,7 +50,7 @@ impl Planner<'_> {
     /// The mirrored topics that the group reads in either cluster.
     pub(super) fn topics(&self, local: &LocalGroup, source: Option<&SourceGroup>) -> BTreeSet<TopicId> {
         let topics = local.state.iter().map(|it| &it.topics).chain(source.map(|it| &it.topics)).flatten();
-        topics.copied().filter(|it| self.state(*it).is_some()).collect()
+        topics.copied().filter(|it| self.state(*it).is_some()).collect_btree()
     }
 
     /// `None` for a group that the mirror has no reason to track.

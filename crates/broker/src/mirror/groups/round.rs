@@ -12,7 +12,7 @@ use crate::admin::AdminError;
 use crate::coordinator::group::mirror::rpc::LocalGroup;
 use crate::coordinator::group::mirror::{GroupMirror, MirrorPhase};
 use crate::schema::mirror::{GroupLocation, GroupStatus, NameMatcher};
-use crate::types::{ErrorCode, TopicId};
+use crate::types::{CollectBTree, ErrorCode, TopicId};
 
 const BATCH_GROUPS: usize = 500;
 const CONCURRENT_BATCHES: usize = 8;
@@ -144,7 +144,7 @@ impl SyncedGroup<'_> {
         let topics = planner.topics(local, source);
         let failure = source_error.map(|it| format!("it cannot be read at the source: {it}")).or(rejection);
         let mut blockers: BTreeMap<_, _> =
-            plan.undecided.iter().map(|(id, why)| (Some(*id), (*why).to_owned())).collect();
+            plan.undecided.iter().map(|(id, why)| (Some(*id), (*why).to_owned())).collect_btree();
         // A user who may describe the cluster lists all groups, including those that it has no right to.
         let is_denied = matches!(source_error, Some(AdminError::Kafka(it)) if it.code == ErrorCode::GroupAuthorizationFailed);
         if let Some(why) = failure.as_ref().filter(|_| local.may_follow || local.may_return) {

@@ -8,6 +8,7 @@ use std::ops::Bound;
 
 use crate::schema::mirror::{NameMatcher, SourceAcl};
 use crate::security::acl::{Operation, PatternType, Permission, ResourceType};
+use crate::types::CollectBTree;
 
 pub(super) const ACLS_MAX: usize = 100_000;
 const EVERYONE: &str = "User:*";
@@ -61,9 +62,9 @@ impl Scope {
             source.iter().filter(|it| is_on(it, kind)).partition(|it| self.contains(it));
         let allows = inside.iter().filter(|it| is_allow(it));
         let allowed_prefixes: BTreeSet<String> =
-            allows.clone().filter_map(|it| prefix(it)).map(str::to_owned).collect();
+            allows.clone().filter_map(|it| prefix(it)).map(str::to_owned).collect_btree();
         let allowed_names: BTreeSet<String> =
-            allows.filter(|it| prefix(it).is_none()).map(|it| it.resource_name.clone()).collect();
+            allows.filter(|it| prefix(it).is_none()).map(|it| it.resource_name.clone()).collect_btree();
         wanted.extend(inside.into_iter().filter(|it| !self.is_switched(it)).cloned());
         wanted.extend(owned.iter().filter(|it| is_on(it, kind) && self.is_switched(it)).cloned());
         for acl in outside {
@@ -113,7 +114,7 @@ pub(super) fn wanted(
     topics.select(ResourceType::Topic, source, owned, &mut wanted)?;
     // A mirror has no filter for transactional ids, so it takes those of the principals that use its topics.
     let users: BTreeSet<String> =
-        wanted.iter().filter(|it| is_allow(it)).map(|it| it.principal.clone()).collect();
+        wanted.iter().filter(|it| is_allow(it)).map(|it| it.principal.clone()).collect_btree();
     let is_user = |acl: &SourceAcl| {
         acl.principal == EVERYONE || users.contains(EVERYONE) || users.contains(&acl.principal)
     };
@@ -122,7 +123,7 @@ pub(super) fn wanted(
     wanted.extend(transactional.filter(|it| is_user(it) || (allows_everyone && !is_allow(it))).cloned());
     groups.select(ResourceType::Group, source, owned, &mut wanted)?;
     // An operation of a later Kafka has no effect here.
-    Ok(wanted.into_iter().filter(|it| Operation::from_code(it.operation).is_some()).collect())
+    Ok(wanted.into_iter().filter(|it| Operation::from_code(it.operation).is_some()).collect_btree())
 }
 
 pub(super) fn is_allow(acl: &SourceAcl) -> bool {

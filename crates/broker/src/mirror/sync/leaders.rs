@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::{LocalTopic, MirrorCoordinator};
 use crate::metadata::Partition;
 use crate::schema::mirror::{MirrorQuery, PartitionStatus, StepDone, TopicState, TopicVersion};
-use crate::types::{NodeId, PartitionIndex, TopicId};
+use crate::types::{CollectBTree, NodeId, PartitionIndex, TopicId};
 
 const POLL_MIN: Duration = Duration::from_millis(20);
 const POLL_MAX: Duration = Duration::from_millis(250);
@@ -46,7 +46,7 @@ impl MirrorCoordinator {
                 .iter()
                 .map(|it| it.entry.version())
                 .map(|it| (it, first_seen.get(&it).copied().unwrap_or(now)))
-                .collect();
+                .collect_btree();
             let age = first_seen.values().max().map_or(Duration::ZERO, |since| now - *since);
             let next_poll = now + (age / POLLS_PER_AGE).clamp(POLL_MIN, POLL_MAX);
             for (leader, names) in names_by_leader(&pending) {
@@ -94,7 +94,7 @@ impl MirrorCoordinator {
 fn names_by_leader(topics: &[LocalTopic]) -> BTreeMap<NodeId, Vec<String>> {
     let mut names: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
     for local in topics {
-        let leaders: BTreeSet<NodeId> = local.topic.partitions.iter().map(|it| it.leader).collect();
+        let leaders: BTreeSet<NodeId> = local.topic.partitions.iter().map(|it| it.leader).collect_btree();
         for leader in leaders.range(0..) {
             names.entry(*leader).or_default().push(local.name().to_owned());
         }

@@ -14,7 +14,7 @@ use crate::admin::{AdminClient, Target};
 use crate::mirror::source::SourceError;
 use crate::mirror::stale_broker;
 use crate::schema::mirror::{StepDone, TopicChange, TopicState};
-use crate::types::{Offset, WriteBug};
+use crate::types::{CollectBTree, Offset, WriteBug};
 
 const FINAL_SYNC: &str = "the final sync with the source has not finished";
 
@@ -39,7 +39,7 @@ impl MirrorCoordinator {
                 }
                 drained.extend(step.done.is_ok().then(|| step.local.clone()));
             }
-            tried = drained.iter().map(|it| it.entry.version()).collect();
+            tried = drained.iter().map(|it| it.entry.version()).collect_btree();
             let ready =
                 if drained.is_empty() { BTreeMap::new() } else { Box::pin(self.final_sync(&drained)).await };
             // This uses the newest poll: a leader withdraws its result when it sees a write to the source.
@@ -96,7 +96,7 @@ impl MirrorCoordinator {
     pub(super) fn promoted_topics(&self) -> Vec<LocalTopic> {
         let mut topics = self.topics(&self.context.image(), |state| state == TopicState::Stopped);
         topics.retain(|it| it.entry.switch.as_ref().is_some_and(|switch| !switch.is_failover));
-        let names: BTreeSet<&str> = topics.iter().map(LocalTopic::name).collect();
+        let names: BTreeSet<&str> = topics.iter().map(LocalTopic::name).collect_btree();
         self.findings.lock().written_after_promotion.retain(|name, _| names.contains(name.as_str()));
         topics
     }

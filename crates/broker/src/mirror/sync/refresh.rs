@@ -13,6 +13,7 @@ use crate::admin::{AdminClient, users};
 use crate::mirror::source::{SourceError, printable};
 use crate::mirror::stale_broker;
 use crate::schema::mirror::{BrokerChange, Mirror, MirrorOptions, SourceAccess, SourceAcl, TopicState};
+use crate::types::CollectBTree;
 
 const INTERVAL_KEY: &str = "mirror.metadata.refresh.interval.ms";
 /// Bounds the rate of rounds while the metadata keeps changing.
@@ -130,7 +131,8 @@ impl MirrorCoordinator {
         let users = ask(Box::pin(users::list(client, &[]))).await?;
         let image = self.context.image();
         let missing = users.iter().filter(|it| !it.credentials.is_empty() && !has_user(&image, &it.name));
-        self.findings.lock().missing_users = missing.take(LISTED_MAX).map(|it| printable(&it.name)).collect();
+        self.findings.lock().missing_users =
+            missing.take(LISTED_MAX).map(|it| printable(&it.name)).collect_btree();
         Ok(())
     }
 }

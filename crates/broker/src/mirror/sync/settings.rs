@@ -15,7 +15,7 @@ use crate::schema::api::DescribeConfigsRequest;
 use crate::schema::api::describe_configs_request::DescribeConfigsResource;
 use crate::schema::api::describe_configs_response::DescribeConfigsResult;
 use crate::schema::text;
-use crate::types::{ErrorCode, NodeId};
+use crate::types::{CollectBTree, ErrorCode, NodeId};
 
 /// These decide what is deleted. The copy always gets the effective value, so that no local default can apply.
 const CLEANUP_KEYS: [&str; 6] = [
@@ -65,8 +65,11 @@ pub(super) async fn read(
     layers: &Layers,
     topics: &[(&str, &ListedTopic)],
 ) -> SettingsByTopic {
-    let defaults: Props =
-        layers.topic_entries(&Props::new()).into_iter().filter_map(|it| Some((it.name, it.value?))).collect();
+    let defaults: Props = layers
+        .topic_entries(&Props::new())
+        .into_iter()
+        .filter_map(|it| Some((it.name, it.value?)))
+        .collect_btree();
     let (mut by_leader, mut all) = (BTreeMap::<NodeId, Vec<_>>::new(), SettingsByTopic::new());
     for &(name, topic) in topics {
         match topic.leaders.iter().flatten().next() {
@@ -101,7 +104,7 @@ async fn read_at(
         // DescribeConfigs has no topic ids. The retention of a topic that was recreated meanwhile could delete the copy.
         let after = list_named(client, broker, &names).await?;
         let results: BTreeMap<&str, _> =
-            response.results.iter().map(|it| (it.resource_name.as_str(), it)).collect();
+            response.results.iter().map(|it| (it.resource_name.as_str(), it)).collect_btree();
         for &(name, before) in topics {
             let result = results.get(name).filter(|_| after.get(name).is_some_and(|it| it.id == before.id));
             let result = result.ok_or_else(|| "the source's brokers disagree about the topic".to_owned());

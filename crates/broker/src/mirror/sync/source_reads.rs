@@ -13,7 +13,7 @@ use crate::schema::api::metadata_request::MetadataRequestTopic;
 use crate::schema::api::metadata_response::MetadataResponseTopic;
 use crate::schema::api::{ListOffsetsRequest, MetadataRequest, MetadataResponse};
 use crate::schema::text;
-use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use crate::types::{CollectBTree, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
 /// Longer than the timeout of a connection attempt, whose error names the address.
 const TIMEOUT: Duration = Duration::from_secs(12);
@@ -49,7 +49,7 @@ impl Listing {
             let name = topic.name.as_ref().filter(|name| is_ordinary_name(name))?.to_string();
             Some((name, ListedTopic::new(topic, &brokers)))
         });
-        Ok(Listing { topics: topics.collect(), brokers })
+        Ok(Listing { topics: topics.collect_btree(), brokers })
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&ListedTopic> {

@@ -10,6 +10,7 @@ use crate::config::Props;
 use crate::metadata::configs::ConfigMap;
 use crate::metadata::{ConfigResource, MetadataImage};
 use crate::schema::mirror::{BrokerChange, SourceTopic, TopicChange, TopicState};
+use crate::types::CollectBTree;
 
 const TOPICS_PER_COMMAND: usize = 1000;
 /// Bounds the partitions that one source can create in this cluster.
@@ -107,7 +108,7 @@ impl MirrorCoordinator {
                     .rejected,
             );
         }
-        self.findings.lock().skipped_topics = skipped.into_iter().take(LISTED_MAX).collect();
+        self.findings.lock().skipped_topics = skipped.into_iter().take(LISTED_MAX).collect_btree();
         Ok(())
     }
 
@@ -145,7 +146,8 @@ impl MirrorCoordinator {
         let (mut changes, mut problems, mut budget) =
             (Vec::new(), Reasons::new(), self.partition_budget(&image));
         let entries = layers.topic_entries(&Props::new()).into_iter();
-        let defaults: ConfigMap = entries.filter_map(|it| Some((it.name.into(), it.value?.into()))).collect();
+        let defaults: ConfigMap =
+            entries.filter_map(|it| Some((it.name.into(), it.value?.into()))).collect_btree();
         for copy in copies {
             let (Some(listed), Some(wanted)) = (copy.original(listing), settings.remove(copy.name())) else {
                 continue;
@@ -179,6 +181,9 @@ fn definition(name: String, listed: &ListedTopic, settings: Settings) -> SourceT
         partition_count: listed.leaders.len() as i32,
         replication_factor: listed.replication_factor,
         leader_epoch: listed.highest_epoch,
-        configs: settings.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect(),
+        configs: settings
+            .into_iter()
+            .filter_map(|(key, value)| Some((key.to_owned(), value?)))
+            .collect_btree(),
     }
 }

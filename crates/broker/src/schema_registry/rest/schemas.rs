@@ -11,6 +11,7 @@ use super::access::Denial;
 use super::response::{HandlerResult, RestError, respond, respond_with_list};
 use crate::schema_registry::state::{Guid, RegistryError, RegistryState, SchemaVersion, split_subject};
 use crate::security::acl::Operation;
+use crate::types::CollectBTree;
 
 const LISTED_SCHEMAS_MAX: usize = 1000;
 
@@ -99,7 +100,7 @@ pub(super) fn get_text(call: &RestCall, state: &RegistryState) -> HandlerResult 
 
 pub(super) fn list_subjects(call: &RestCall, state: &RegistryState) -> HandlerResult {
     let versions = listed_usages(call, state, call.request.flag("deleted"))?;
-    let subjects: BTreeSet<&str> = versions.iter().map(|it| &*it.subject).collect();
+    let subjects: BTreeSet<&str> = versions.iter().map(|it| &*it.subject).collect_btree();
     call.respond_with_page(&mut subjects.into_iter().map(Value::from))
 }
 
@@ -112,7 +113,7 @@ pub(super) fn list_versions(call: &RestCall, state: &RegistryState) -> HandlerRe
 
 pub(super) fn list_ids(call: &RestCall, state: &RegistryState) -> HandlerResult {
     let versions = listed_usages(call, state, true)?;
-    let ids: BTreeSet<(&str, i32)> = versions.iter().map(|it| (it.context(), it.id)).collect();
+    let ids: BTreeSet<(&str, i32)> = versions.iter().map(|it| (it.context(), it.id)).collect_btree();
     call.respond_with_page(&mut ids.into_iter().map(|(context, id)| json!({"context": context, "id": id})))
 }
 

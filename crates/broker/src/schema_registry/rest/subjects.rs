@@ -14,6 +14,7 @@ use crate::schema_registry::state::{
     find_registered, lookup, parse_version, test_compatibility,
 };
 use crate::security::acl::Operation;
+use crate::types::CollectBTree;
 
 type VersionResult = Result<Arc<SchemaVersion>, RestError>;
 
@@ -106,8 +107,10 @@ pub(super) fn list_referrers(call: &RestCall, state: &RegistryState) -> HandlerR
     let version = requested_version(call, state, Deleted::included_if(is_numbered))?;
     let includes_deleted = call.request.flag("deleted");
     let referrers = state.referrers(&version).filter(|it| includes_deleted || !it.deleted);
-    let ids: BTreeSet<i32> =
-        referrers.filter(|it| call.caller.may(Operation::Describe, &it.subject)).map(|it| it.id).collect();
+    let ids: BTreeSet<i32> = referrers
+        .filter(|it| call.caller.may(Operation::Describe, &it.subject))
+        .map(|it| it.id)
+        .collect_btree();
     call.respond_with_page(&mut ids.into_iter().map(Value::from))
 }
 

@@ -13,7 +13,7 @@ use crate::coordinator::group::{Command, Reply};
 use crate::coordinator::routing::CONSUMER_OFFSETS;
 use crate::schema::messages::schema_registry::SchemaLogRequest;
 use crate::schema_registry::state::RegistryError;
-use crate::types::NodeId;
+use crate::types::{CollectBTree, NodeId};
 
 const PROTOCOL_TYPE: &str = "sr";
 const STATES_WITH_MEMBERS: [&str; 3] = ["PreparingRebalance", "CompletingRebalance", "Stable"];
@@ -25,7 +25,7 @@ impl RegistryCluster {
     pub(super) async fn check_no_outside_registry(&self) -> Result<(), RegistryError> {
         let image = self.metadata.image();
         let Some(offsets) = image.topics().get(CONSUMER_OFFSETS) else { return Ok(()) };
-        let coordinators: BTreeSet<NodeId> = offsets.partitions.iter().map(|it| it.leader).collect();
+        let coordinators: BTreeSet<NodeId> = offsets.partitions.iter().map(|it| it.leader).collect_btree();
         let groups = join_all(coordinators.into_iter().map(|node| self.registry_group_on(node))).await;
         let Some(group) = groups.into_iter().find(|it| !it.is_empty()) else { return Ok(()) };
         let group = String::from_utf8_lossy(&group);

@@ -6,6 +6,7 @@ use md5::{Digest, Md5};
 use serde_json::Value;
 
 use super::command::JsonObject;
+use crate::types::CollectBTree;
 
 /// The property that holds a schema's own version number.
 const VERSION_PROPERTY: &str = "confluent:version";
@@ -168,7 +169,7 @@ fn merge(base: &mut Value, upper: &Value) {
         match (&mut base[field.as_str()], value) {
             (Value::Object(old), Value::Object(new)) => old.extend(new.clone()),
             (Value::Array(old), Value::Array(new)) => {
-                let replaced: BTreeSet<_> = new.iter().map(name).collect();
+                let replaced: BTreeSet<_> = new.iter().map(name).collect_btree();
                 old.retain(|it| !replaced.contains(&name(it)));
                 old.extend_from_slice(new);
             }

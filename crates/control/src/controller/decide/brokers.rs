@@ -12,7 +12,7 @@ use crate::schema::metadata::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord, UnregisterBrokerRecord,
     UnregisterControllerRecord,
 };
-use crate::types::{BrokerEpoch, ErrorCode, NodeId};
+use crate::types::{BrokerEpoch, CollectBTree, ErrorCode, NodeId};
 
 use super::super::command::{ApiError, BrokerHeartbeat, BrokerRegistration, ControllerRegistration, Reply};
 use super::change::{Change, Electorate, LEADER_STAYS};
@@ -94,7 +94,7 @@ fn check_directories(facts: &Facts<'_>, wanted: &BrokerRegistration) -> Result<(
     if wanted.log_dirs.iter().any(|id| id.as_u128() < 100 || *id == directory::LOST) {
         return invalid("Reserved directory ID in request".to_owned());
     }
-    let distinct: BTreeSet<_> = wanted.log_dirs.iter().collect();
+    let distinct: BTreeSet<_> = wanted.log_dirs.iter().collect_btree();
     if distinct.len() != wanted.log_dirs.len() {
         return invalid("Duplicate directory ID in request".to_owned());
     }

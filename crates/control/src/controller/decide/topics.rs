@@ -8,7 +8,7 @@ use crate::config::ConfigError;
 use crate::metadata::snapshot::partition_record;
 use crate::metadata::{ConfigResource, Partition, ResourceType};
 use crate::schema::metadata::{ConfigRecord, MetadataRecord, TopicRecord};
-use crate::types::{CLUSTER_METADATA, ErrorCode, NodeId, PartitionIndex, Rng, TopicId};
+use crate::types::{CLUSTER_METADATA, CollectBTree, ErrorCode, NodeId, PartitionIndex, Rng, TopicId};
 
 use super::super::command::{ApiError, CreatedConfigs, CreatedTopic, NewTopic, Reply};
 use super::super::placement;
@@ -113,7 +113,7 @@ pub(super) fn create_one(
         return Err(ApiError::new(ErrorCode::InvalidConfig, message));
     }
     let values: BTreeMap<String, String> =
-        topic.configs.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
+        topic.configs.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect_btree();
     let resource = ConfigResource::new(ResourceType::Topic, topic.name.as_str());
     configs::validate(facts, &resource, &values)?;
 

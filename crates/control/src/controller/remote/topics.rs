@@ -24,7 +24,7 @@ use crate::schema::api::{
     CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest,
     DeleteTopicsResponse, ElectLeadersRequest, ElectLeadersResponse,
 };
-use crate::types::{ErrorCode, NodeId, PartitionIndex, TopicId, TopicName};
+use crate::types::{CollectBTree, ErrorCode, NodeId, PartitionIndex, TopicId, TopicName};
 
 /// The version that CreateTopics is asked in.
 pub const CREATE_VERSION: i16 = 7;
@@ -116,9 +116,9 @@ pub fn delete_request(topics: &[TopicRef], timeout_ms: i32) -> DeleteTopicsReque
 /// Back from the answer, in the order of the topics `asked` for; what it lacks has failed.
 pub fn delete_reply(asked: &[TopicRef], response: DeleteTopicsResponse) -> Reply {
     let answers = || response.responses.iter();
-    let by_id: BTreeMap<TopicId, _> = answers().map(|one| (TopicId(one.topic_id), one)).collect();
+    let by_id: BTreeMap<TopicId, _> = answers().map(|one| (TopicId(one.topic_id), one)).collect_btree();
     let by_name: BTreeMap<&str, _> =
-        answers().filter_map(|one| Some((&***one.name.as_ref()?, one))).collect();
+        answers().filter_map(|one| Some((&***one.name.as_ref()?, one))).collect_btree();
     let of = |topic: &TopicRef| {
         let one = match topic {
             TopicRef::Name(name) => by_name.get(&**name),

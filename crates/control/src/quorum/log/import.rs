@@ -21,7 +21,7 @@ use crate::env::disk::{OpenMode, replace_file};
 use crate::env::{Disk, File};
 use crate::quorum::types::log_id;
 use crate::quorum::{quorum_state, snapshot};
-use crate::types::Offset;
+use crate::types::{CollectBTree, Offset};
 use crate::wire::batch::Batch;
 use crate::wire::records::{BatchBuilder, Records};
 
@@ -78,7 +78,7 @@ impl MetadataLog {
             .zip(ends)
             .filter(|(slot, end)| end - slot.base > 1)
             .map(|(slot, _)| slot.held.segment)
-            .collect()
+            .collect_btree()
     }
 
     /// Replaces a segment atomically. This log must be opened again afterwards, because positions change.

@@ -24,7 +24,7 @@ use super::{consumer, control, describe, mirror, offsets, share, streams};
 use crate::coordinator::shard::{Cx, Entry, Output, Shard, TEXT_BYTES_MAX, Ticket};
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::schema::messages::describe_group_activity::RebalanceCause;
-use crate::types::{ErrorCode, Ms, Offset};
+use crate::types::{CollectBTree, ErrorCode, Ms, Offset};
 
 /// The group coordinator's state machine.
 #[derive(Debug)]
@@ -552,7 +552,7 @@ fn changed_topics<'a>(delta: &'a MetadataDelta, image: &'a MetadataImage) -> BTr
     let changed = delta.partitions.keys().filter_map(|id| image.topics().get_by_id(*id));
     let names = changed.map(|topic| &topic.name);
     let names = names.chain(delta.topics_created.values()).chain(delta.topics_deleted.values());
-    names.map(|name| &**name).collect()
+    names.map(|name| &**name).collect_btree()
 }
 
 fn handle_join(

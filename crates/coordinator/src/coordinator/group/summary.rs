@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::command::{ListGroups, ListedGroup};
 use super::shard::{Soft, handle_list};
 use super::state::{Group, GroupId, Hard};
-use crate::types::{Offset, PartitionIndex, TopicName};
+use crate::types::{CollectBTree, Offset, PartitionIndex, TopicName};
 
 pub struct GroupSummary {
     pub group: ListedGroup,
@@ -56,11 +56,13 @@ pub fn overview(hard: &Hard, soft: &Soft, topic: Option<&TopicName>) -> Vec<Grou
         let subscribed = match hard.groups.get(id) {
             _ if summary.members == 0 => BTreeSet::new(),
             Some(Group::Consumer(group)) => group.subscribed_topics(),
-            Some(Group::Share(group)) => group.subscribed().cloned().collect(),
+            Some(Group::Share(group)) => group.subscribed().cloned().collect_btree(),
             Some(Group::Streams(group)) => {
-                topic.filter(|it| group.is_subscribed_to(it)).into_iter().cloned().collect()
+                topic.filter(|it| group.is_subscribed_to(it)).into_iter().cloned().collect_btree()
             }
-            Some(Group::Classic(_)) | None => topic.filter(classic_reads).into_iter().cloned().collect(),
+            Some(Group::Classic(_)) | None => {
+                topic.filter(classic_reads).into_iter().cloned().collect_btree()
+            }
         };
         GroupOverview { subscribed, is_paused: hard.is_paused(id), summary }
     };

@@ -14,7 +14,9 @@ use super::state::{Hard, State, Transaction, TransactionalId};
 use super::transitions::{self, Next, Now, Step};
 use super::waiting::{Then, Waiting};
 use crate::coordinator::shard::{Cx, Entry, Output, Producer, Shard, Ticket};
-use crate::types::{ErrorCode, Ms, Offset, PartitionIndex, ProducerEpoch, ProducerId, TransactionVersion};
+use crate::types::{
+    CollectBTree, ErrorCode, Ms, Offset, PartitionIndex, ProducerEpoch, ProducerId, TransactionVersion,
+};
 
 /// Transactions that are aborted, and ids that are forgotten, before anything else is looked at.
 const SWEPT_AT_ONCE: usize = 256;
@@ -100,7 +102,7 @@ impl Shard for TxnShard {
 
     fn loaded(hard: &Hard, soft: &mut Soft, cx: &mut Cx<'_, TxnConfigs>) {
         let ongoing = hard.transactions.iter().filter(|(_, of)| of.state == State::Ongoing);
-        soft.ongoing = ongoing.map(|(id, _)| (id.clone(), cx.monotonic)).collect();
+        soft.ongoing = ongoing.map(|(id, _)| (id.clone(), cx.monotonic)).collect_btree();
         if !soft.ongoing.is_empty() {
             soft.abort_at = Some(cx.monotonic + cx.config.abort_timed_out_interval_ms);
         }

@@ -14,6 +14,7 @@ use super::mechanism::{
 use super::secret::Secret;
 use crate::env::net::BoxFuture;
 use crate::security::Principal;
+use crate::types::CollectBTree;
 
 pub(super) const AUTHORIZATION_ID_DIFFERS: &str =
     "Authentication failed: Client requested an authorization id that is different from username";
@@ -35,7 +36,7 @@ impl PlainServer {
         let users = options
             .iter()
             .filter_map(|(key, password)| Some((key.strip_prefix("user_")?.to_owned(), digest_of(password))));
-        PlainServer { password_digests: Arc::new(users.collect()) }
+        PlainServer { password_digests: Arc::new(users.collect_btree()) }
     }
 
     fn authenticate(&self, message: &[u8]) -> Result<Principal, AuthenticationError> {

@@ -14,6 +14,7 @@ use x509_parser::signature_algorithm::RsaSsaPssParams;
 
 use super::distinguished_name;
 use crate::config::property::one_line;
+use crate::types::CollectBTree;
 
 /// MD2, MD5 and SHA-1 with RSA, and SHA-1 with ECDSA and DSA, and as the digest of RSA-PSS.
 const BROKEN_SIGNATURES: [&str; 6] = [
@@ -108,7 +109,7 @@ impl<'a> Certificate<'a> {
                 .map_or_else(|_| name.to_string(), |address| format!("IP:{address}")),
             other => other.to_string(),
         };
-        names.map(text).collect()
+        names.map(text).collect_btree()
     }
 
     /// The most specific common name. Every string type is decoded, so that none evades name constraints.

@@ -12,6 +12,7 @@ use rustls::{CertificateError, DistinguishedName, OtherError};
 use super::certificate::{Certificate, Purpose, date};
 use super::host_name::Host;
 use super::path::{self, PathError, PathErrorKind};
+use crate::types::CollectBTree;
 
 /// The longest chain that is sent or accepted, as Java's `jdk.tls.maxCertificateChainLength`.
 pub(super) const CHAIN_MAX: usize = 10;
@@ -110,7 +111,7 @@ impl Trust {
                 // AWS-LC follows only the first certificate of a cross-signed CA. Without the dead end, it finds the next one.
                 let intermediates = 1..encoded.len() - 1;
                 let subjects: BTreeSet<_> =
-                    certificates[intermediates.clone()].iter().map(Certificate::subject_der).collect();
+                    certificates[intermediates.clone()].iter().map(Certificate::subject_der).collect_btree();
                 match dead_end {
                     Some(at) if intermediates.contains(&at) && subjects.len() < intermediates.len() => {
                         encoded.remove(at)

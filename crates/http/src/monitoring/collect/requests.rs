@@ -9,7 +9,7 @@ use crate::monitoring::catalog as metric;
 use crate::monitoring::exposition::Exposition;
 use crate::monitoring::exposition::Label::{Foreign, Number, Text};
 use crate::monitoring::snapshot::Snapshot;
-use crate::types::uuid_to_base64;
+use crate::types::{CollectBTree, uuid_to_base64};
 
 pub(super) fn write(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Result {
     write_counts(snapshot, out)?;
@@ -71,7 +71,8 @@ fn write_connections(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Resu
     out.single(metric::REQUEST_QUEUE_SIZE, snapshot.load.queued_tasks)?;
     out.single(metric::RESPONSE_QUEUE_SIZE, stats.queued_responses.load(Ordering::Relaxed))?;
     let (connections, listeners) = (stats.connections(), &snapshot.broker.config.listeners);
-    let mut by_listener: BTreeMap<&str, u64> = listeners.iter().map(|it| (it.listener.as_str(), 0)).collect();
+    let mut by_listener: BTreeMap<&str, u64> =
+        listeners.iter().map(|it| (it.listener.as_str(), 0)).collect_btree();
     let mut software = out.family(metric::CONNECTIONS_SOFTWARE)?;
     for ([listener, name, version], count) in &connections {
         software.sample(&[Text(listener), Number(0), Foreign(name), Foreign(version)], *count)?;

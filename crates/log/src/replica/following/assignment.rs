@@ -17,7 +17,7 @@ use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
 use crate::replica::shared::Shared;
 use crate::storage::dir::DirNews;
-use crate::types::{LeaderEpoch, Ms, NodeId, PartitionIndex, TopicId};
+use crate::types::{CollectBTree, LeaderEpoch, Ms, NodeId, PartitionIndex, TopicId};
 
 /// Most bytes that are asked for at once. One batch may come on top, and an answer that is not taken would come again and again.
 const RESPONSE_BYTES_MAX: i32 = (ANSWER_BYTES_MAX / 2) as i32;
@@ -218,7 +218,7 @@ impl ReplicaManager {
     pub fn min_fetch_rate(&self) -> f64 {
         let Some(state) = self.fetchers.get().map(|fetchers| fetchers.state.lock()) else { return 0.0 };
         let busy: std::collections::BTreeSet<_> =
-            state.followed.values().map(|it| (it.leader, it.slot)).collect();
+            state.followed.values().map(|it| (it.leader, it.slot)).collect_btree();
         busy.iter()
             .filter_map(|key| state.inboxes.get(key))
             .map(|it| it.fetches.per_second())

@@ -13,7 +13,7 @@ use super::leader_endpoint::Asked;
 use crate::replica::partition::Partition;
 use crate::replica::throttle::LOOK_FOR_ROOM_MS;
 use crate::replica::tiering::bootstrap;
-use crate::types::{ErrorCode, LeaderEpoch, Threshold};
+use crate::types::{CollectBTree, ErrorCode, LeaderEpoch, Threshold};
 
 /// Logs that are cut side by side.
 const CUTS_AT_ONCE: usize = 64;
@@ -71,7 +71,7 @@ impl Fetcher {
         let now = self.fetchers.shared.now();
         let unsettled = self.unsettled.iter().filter_map(|key| self.followed.get_key_value(key));
         let asked: BTreeMap<_, _> =
-            unsettled.filter(|(_, f)| wanted(&f.partition, f.following.next(now))).collect();
+            unsettled.filter(|(_, f)| wanted(&f.partition, f.following.next(now))).collect_btree();
         asked
             .into_iter()
             .map(|(key, f)| (*key, asked_of(*key, &f.partition, f.following.leader_epoch())))

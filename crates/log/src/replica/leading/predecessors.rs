@@ -27,7 +27,7 @@ use super::taken_partitions::{PartitionId, TakenPartitions};
 use crate::env::net::BoxFuture;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::replica::ReplicaManager;
-use crate::types::{BrokerEpoch, ErrorCode, NodeId, Offset};
+use crate::types::{BrokerEpoch, CollectBTree, ErrorCode, NodeId, Offset};
 
 /// How often it is looked whether somebody who does not answer can lead at all any more.
 const LOOK: Duration = Duration::from_millis(50);
@@ -238,7 +238,7 @@ impl Predecessors {
             if self.check(wanted).is_err() {
                 pending
                     .entry(wanted)
-                    .or_insert_with(|| replaced.iter().map(|(id, it)| (*id, it.at)).collect());
+                    .or_insert_with(|| replaced.iter().map(|(id, it)| (*id, it.at)).collect_btree());
             }
             for brokers in pending.values_mut() {
                 brokers.retain(|id, _| replaced.contains_key(id));

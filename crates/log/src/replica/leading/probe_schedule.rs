@@ -18,7 +18,7 @@ use super::confirmations::{SAMPLE_SIZE, sample};
 use super::probes::{ProbeDemand, Prober};
 use crate::env::Tasks;
 use crate::metadata::MetadataImage;
-use crate::types::{BrokerEpoch, NodeId, Offset};
+use crate::types::{BrokerEpoch, CollectBTree, NodeId, Offset};
 
 /// The state of one broker's probing.
 struct Schedule {
@@ -99,7 +99,7 @@ impl Schedule {
         if margin.is_zero() {
             self.keep_promises(&self.peers.clone(), briefly);
             if self.needs_majority(now) {
-                self.seek_majority(others().collect(), briefly);
+                self.seek_majority(others().collect_btree(), briefly);
             }
         } else {
             (self.low_since, self.late_since, self.next_survey) = (None, None, None);
@@ -156,7 +156,7 @@ impl Schedule {
             return;
         }
         let me = self.prober.me.node_id;
-        self.peers = sample(me, image.brokers()).into_iter().collect();
+        self.peers = sample(me, image.brokers()).into_iter().collect_btree();
         let mut in_sync = BTreeSet::new();
         // The replicas come from the image, because a hung disk can hold a partition's lock.
         for topic in self.prober.replicas.topics() {

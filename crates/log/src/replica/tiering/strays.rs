@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::TieringError;
 use super::remote_log::{LocalState, RemoteLog};
 use crate::tiered::{ListedObject, RemoteSegment, RemoteStore, SegmentState, View};
-use crate::types::Offset;
+use crate::types::{CollectBTree, Offset};
 
 /// A partition's objects are listed once in so many intervals, which is hourly by default.
 const INTERVALS_PER_SWEEP: u32 = 120;
@@ -90,7 +90,8 @@ impl RemoteLog {
             after = last.key.clone();
             // An upload is recorded before its first object exists, so this view knows the segments of all listed objects.
             let view = self.refresh().await?;
-            let known: BTreeMap<_, _> = view.segments().map(|segment| (segment.id, segment.state)).collect();
+            let known: BTreeMap<_, _> =
+                view.segments().map(|segment| (segment.id, segment.state)).collect_btree();
             for object in objects {
                 let Some(id) = object.segment else { continue };
                 match known.get(&id) {

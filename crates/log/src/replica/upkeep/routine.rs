@@ -8,7 +8,7 @@ use crate::replica::partition::Partition;
 use crate::replica::state::PartitionChange;
 use crate::storage::StorageError;
 use crate::storage::dir::LogDir;
-use crate::types::{Ms, Offset, TopicPartition};
+use crate::types::{CollectBTree, Ms, Offset, TopicPartition};
 
 /// High watermarks that have not moved are written down again after so long: where nobody uses a disk, nothing else shows that it has
 /// failed.
@@ -48,7 +48,7 @@ impl ReplicaManager {
         // Also of directories that nothing is in any more, which else would go on saying what they said of it.
         let dirs = self.logs.dirs().iter().filter(|dir| !dir.is_failed());
         let mut by_dir: BTreeMap<_, (Arc<LogDir>, BTreeMap<TopicPartition, Offset>)> =
-            dirs.map(|dir| (dir.path().to_owned(), (Arc::clone(dir), BTreeMap::new()))).collect();
+            dirs.map(|dir| (dir.path().to_owned(), (Arc::clone(dir), BTreeMap::new()))).collect_btree();
         for topic in self.topics() {
             for partition in topic.iter() {
                 let Some((dir, high_watermark)) = checkpoint_entry(partition) else { continue };

@@ -8,7 +8,7 @@ use crate::env::File;
 use crate::storage::fault::{StorageError, synced, unless_full};
 use crate::storage::files::{Files, LOG};
 use crate::storage::journal::{Journal, JournalConfig, Journaled, Round};
-use crate::types::{Ms, Offset, TopicPartition};
+use crate::types::{CollectBTree, Ms, Offset, TopicPartition};
 
 /// Segments by partition and base offset, each with the handle that wrote it if that still exists.
 pub(in crate::storage) type UnsyncedSegments = BTreeMap<(TopicPartition, Offset), Option<Arc<dyn File>>>;
@@ -126,7 +126,7 @@ impl LogDir {
         let segments = unsynced.flat_map(|(tp, log)| {
             log.segments.iter().map(|(base, file)| ((tp.clone(), *base), file.upgrade()))
         });
-        self.sync_segments(&segments.collect())
+        self.sync_segments(&segments.collect_btree())
     }
 
     /// Syncs the segments that still exist. Blocks.

@@ -22,7 +22,7 @@ use super::fault::{At, StorageError};
 use super::journal::Journal;
 use crate::env::Disk;
 use crate::env::disk::LockGuard;
-use crate::types::{Ms, TopicPartition};
+use crate::types::{CollectBTree, Ms, TopicPartition};
 use checkpoints::Points;
 use marks::Table;
 
@@ -146,8 +146,10 @@ impl LogDir {
     pub(super) fn clock_set_back(&self, ms: Ms) {
         let mut table = self.table.lock();
         let doomed = std::mem::take(&mut table.doomed);
-        table.doomed =
-            doomed.into_iter().map(|((due, count), path)| ((due.saturating_sub(ms), count), path)).collect();
+        table.doomed = doomed
+            .into_iter()
+            .map(|((due, count), path)| ((due.saturating_sub(ms), count), path))
+            .collect_btree();
     }
 
     /// Removes what is due. Stops at the first failure, which fails the directory. Blocks.

@@ -22,7 +22,7 @@ use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, LOG};
 use crate::storage::log::Log;
-use crate::types::{Ms, Offset, PartitionIndex, TopicId, TopicName, TopicPartition};
+use crate::types::{CollectBTree, Ms, Offset, PartitionIndex, TopicId, TopicName, TopicPartition};
 
 const SUFFIX: &str = "-kept";
 
@@ -116,7 +116,7 @@ impl Manager {
                 // The journal is not replayed into a kept log. A failure takes the log directory offline and is logged there.
                 let bases = Files::new(&**dir.disk(), &dir.path_of(&tp)).list(LOG);
                 let segments =
-                    bases.map(|it| it.into_iter().map(|base| ((tp.clone(), base), None)).collect());
+                    bases.map(|it| it.into_iter().map(|base| ((tp.clone(), base), None)).collect_btree());
                 let _ = dir.watch(segments.and_then(|segments| dir.sync_segments(&segments)));
             }
             let entry = Entry {

@@ -8,7 +8,7 @@ use crate::env::disk::{put_in_place, write_beside};
 use crate::storage::checkpoint::read_text;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::Files;
-use crate::types::Offset;
+use crate::types::{CollectBTree, Offset};
 
 /// Returns the well-formed lines. A power loss may leave any content. Blocks.
 pub(super) fn read<T: FromStr>(files: Files<'_>, name: &str) -> Result<BTreeMap<Offset, T>, StorageError> {
@@ -20,7 +20,7 @@ pub(super) fn read<T: FromStr>(files: Files<'_>, name: &str) -> Result<BTreeMap<
         let (offset, value) = line.split_once(' ')?;
         Some((offset.parse().ok()?, value.parse().ok()?))
     };
-    Ok(text.unwrap_or_default().lines().filter_map(parse).collect())
+    Ok(text.unwrap_or_default().lines().filter_map(parse).collect_btree())
 }
 
 /// Replaces the file. Blocks.

@@ -9,7 +9,7 @@ use crate::admin::items::Partition;
 use crate::admin::text::last_argument;
 use crate::admin::topics::{self, EARLIEST, LATEST};
 use crate::admin::{AdminClient, AdminError, group_offsets};
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 #[derive(Default)]
 pub(super) struct GroupOffsets {
@@ -45,9 +45,9 @@ pub(super) async fn load(client: &AdminClient, facts: &Facts) -> Result<GroupOff
     // The log ends are read afterwards, so a running consumer never appears to be beyond them.
     let committed = group_offsets::committed(client, group).await?;
     let owners: BTreeMap<_, _> =
-        group.members.iter().flat_map(|it| it.assignment.iter().map(move |p| (p, it))).collect();
+        group.members.iter().flat_map(|it| it.assignment.iter().map(move |p| (p, it))).collect_btree();
     let mut names: BTreeSet<&String> =
-        group.subscribed_topics.iter().chain(owners.keys().map(|it| &it.0)).collect();
+        group.subscribed_topics.iter().chain(owners.keys().map(|it| &it.0)).collect_btree();
     // Offsets of topics that a running group no longer consumes say nothing about it.
     if names.is_empty() {
         names.extend(committed.keys().map(|it| &it.0));

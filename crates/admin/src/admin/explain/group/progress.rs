@@ -12,7 +12,7 @@ use crate::admin::groups::GroupType;
 use crate::admin::items::Partition;
 use crate::admin::text::{duration, last_argument};
 use crate::admin::{AdminClient, AdminError, group_control, group_offsets, topics, transactions};
-use crate::types::Ms;
+use crate::types::{CollectBTree, Ms};
 
 /// How long offsets are watched: a little more than the default `auto.commit.interval.ms`.
 const WATCH: Duration = Duration::from_secs(6);
@@ -33,7 +33,7 @@ pub(super) async fn findings(
     }
     let is_behind =
         |it: &PartitionOffsets| it.owner.is_some() && it.committed.unwrap_or(it.start).max(it.start) < it.end;
-    let mut behind: Selection = offsets.partitions.iter().filter(|(_, it)| is_behind(it)).collect();
+    let mut behind: Selection = offsets.partitions.iter().filter(|(_, it)| is_behind(it)).collect_btree();
     findings.extend(pending_offsets(client, facts).await);
     findings.extend(open_transactions(client, facts, &mut behind).await?);
     // The start offset of a share group stays at its oldest unacknowledged record while the group advances.
@@ -75,7 +75,7 @@ fn severity_of(age: Ms) -> Severity {
 
 async fn pending_offsets(client: &AdminClient, facts: &Facts) -> Option<Finding> {
     let pending = facts.activity.as_ref().map(|it| &it.pending_offsets).filter(|it| !it.is_empty())?;
-    let known = describe_transactions(client, facts, pending.values().copied().collect()).await;
+    let known = describe_transactions(client, facts, pending.values().copied().collect_btree()).await;
     let evidence = pending.iter().map(|((topic, index), producer)| {
         format!(
             "An offset of {topic}-{index} is part of {}.",
@@ -116,7 +116,8 @@ async fn open_transactions(
     }
     let Some(((topic, index), _)) = blocked.first() else { return Ok(None) };
     let known =
-        describe_transactions(client, facts, blocked.iter().map(|it| it.1.producer_id.0).collect()).await;
+        describe_transactions(client, facts, blocked.iter().map(|it| it.1.producer_id.0).collect_btree())
+            .await;
     let ages = blocked
         .iter()
         .map(|(_, it)| known.get(&it.producer_id.0).map_or(facts.age(it.last_timestamp), |it| it.1));
@@ -240,7 +241,7 @@ async fn watch<'a>(
     partitions: &Selection<'a>,
 ) -> Result<BTreeSet<Option<&'a str>>, AdminError> {
     let (started, mut advancing) = (Instant::now(), BTreeSet::new());
-    let mut silent: BTreeSet<_> = partitions.values().copied().map(owner_id).collect();
+    let mut silent: BTreeSet<_> = partitions.values().copied().map(owner_id).collect_btree();
     while !silent.is_empty() && started.elapsed() < WATCH {
         sleep(WATCH_INTERVAL).await;
         let activity = match facts.activity {
@@ -269,5 +270,5 @@ fn last_commits_by_member(facts: &Facts) -> BTreeMap<&str, Ms> {
         let commits = &facts.activity.as_ref()?.last_commits;
         Some((member.id.as_str(), *member.assignment.iter().filter_map(|it| commits.get(it)).max()?))
     });
-    last_commits.collect()
+    last_commits.collect_btree()
 }

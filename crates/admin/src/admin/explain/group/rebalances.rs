@@ -7,7 +7,7 @@ use crate::admin::explain::{Finding, Severity};
 use crate::admin::group_control::{Rebalance, RebalanceCause};
 use crate::admin::groups::GroupType;
 use crate::admin::text::duration;
-use crate::types::Ms;
+use crate::types::{CollectBTree, Ms};
 
 /// Of older rebalances only the last is reported.
 const RECENT_MS: Ms = 600_000;
@@ -107,7 +107,7 @@ fn repeated<'a>(facts: &Facts, recent: impl Iterator<Item = &'a Rebalance>) -> O
     let recent: Vec<_> = recent
         .filter(|it| ![OperatorHold, OperatorSeek, OperatorResume, PartitionsRevoked].contains(&it.cause))
         .collect();
-    let epochs: BTreeSet<i32> = recent.iter().map(|it| it.epoch).collect();
+    let epochs: BTreeSet<i32> = recent.iter().map(|it| it.epoch).collect_btree();
     // A group that starts has a rebalance for each member.
     if epochs.len() < REPEATED_MIN || recent.iter().filter(|it| it.cause != MemberJoined).count() < 2 {
         return None;

@@ -7,7 +7,7 @@ use crate::admin::explain::{Finding, Severity};
 use crate::admin::text::last_argument;
 use crate::schema::api::metadata_response::MetadataResponsePartition;
 use crate::schema::messages::describe_partition_activity::ReplicaActivity;
-use crate::types::PartitionIndex;
+use crate::types::{CollectBTree, PartitionIndex};
 
 /// The code, the severity and the cause of a finding.
 type Condition = (&'static str, Severity, &'static str);
@@ -18,7 +18,7 @@ pub(super) fn findings(
     reports: &[LeaderReport],
 ) -> Vec<Finding> {
     let leaders: BTreeMap<_, _> =
-        reports.iter().flat_map(|it| &it.replicas).map(|it| (it.partition, it)).collect();
+        reports.iter().flat_map(|it| &it.replicas).map(|it| (it.partition, it)).collect_btree();
     let mut affected = BTreeMap::<Condition, Vec<PartitionIndex>>::new();
     for partition in partitions {
         let report = reports.iter().find(|it| it.broker == partition.leader_id.0);

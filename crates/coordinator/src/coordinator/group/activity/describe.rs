@@ -11,7 +11,7 @@ use crate::coordinator::group::state::{Group, GroupId, Hard};
 use crate::schema::messages::describe_group_activity::{
     AwaitedMember, AwaitedStep, DescribeGroupActivityResponse, PartitionCommit, TopicCommits,
 };
-use crate::types::{Ms, PartitionIndex, TopicName};
+use crate::types::{CollectBTree, Ms, PartitionIndex, TopicName};
 
 /// Returns `None` if the group does not exist. The caller must remove the topics that its client may not describe.
 pub fn describe(hard: &Hard, soft: &Soft, id: &GroupId, now: Ms) -> Option<DescribeGroupActivityResponse> {
@@ -86,7 +86,7 @@ fn commits(hard: &Hard, id: &GroupId) -> Vec<TopicCommits> {
                 PartitionCommit { index, commit_time_ms: offset.commit_timestamp, pending_producer_id: -1 },
             )
         });
-        topics.insert(topic, commits.collect());
+        topics.insert(topic, commits.collect_btree());
     }
     for (topic, index) in hard.pending.of(id) {
         let commit = topics.entry(topic).or_default().entry(index).or_default();

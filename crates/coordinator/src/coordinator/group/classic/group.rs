@@ -12,7 +12,7 @@ use crate::coordinator::group::state::{ClassicMetadata, GroupId};
 use crate::coordinator::group::timers::TimerId;
 use crate::coordinator::shard::Ticket;
 use crate::schema::messages::describe_group_activity::RebalanceCause;
-use crate::types::{ErrorCode, Ms};
+use crate::types::{CollectBTree, ErrorCode, Ms};
 
 /// The protocol type of consumers, whose metadata the coordinator can read.
 pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
@@ -144,7 +144,7 @@ impl ClassicGroup {
 
     /// As the topic keeps it, with what its members have.
     pub(in super::super) fn to_metadata_as_is(&self) -> ClassicMetadata {
-        self.to_metadata(&self.members.values().map(|m| (m.id.clone(), m.assignment.clone())).collect())
+        self.to_metadata(&self.members.values().map(|m| (m.id.clone(), m.assignment.clone())).collect_btree())
     }
 
     /// As the topic keeps it, with `assignments` for its members; who is not in there gets nothing.
@@ -348,7 +348,7 @@ impl ClassicGroup {
 
     fn count_protocols(&mut self, protocols: &[Protocol], add: bool) {
         // Who names a protocol twice knows it once.
-        let names: BTreeSet<&Arc<str>> = protocols.iter().map(|protocol| &protocol.name).collect();
+        let names: BTreeSet<&Arc<str>> = protocols.iter().map(|protocol| &protocol.name).collect_btree();
         for name in names {
             let count = self.supporters.entry(name.clone()).or_default();
             *count = if add { *count + 1 } else { count.saturating_sub(1) };

@@ -9,7 +9,7 @@ use crate::coordinator::group::command::{Heartbeat, Reply, Sync, Synced};
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::shard::Ticket;
 use crate::schema::messages::describe_group_activity::RebalanceCause;
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 impl Step<'_, '_> {
     /// Gives a member its assignment, or has it wait for the leader's.
@@ -49,7 +49,7 @@ impl Step<'_, '_> {
 
     /// The leader has assigned: write the generation down and give everybody its part.
     fn assign(&mut self, group: &mut ClassicGroup, assignments: Vec<(MemberId, Bytes)>) {
-        let assignments: BTreeMap<MemberId, Bytes> = assignments.into_iter().collect();
+        let assignments: BTreeMap<MemberId, Bytes> = assignments.into_iter().collect_btree();
         let metadata = group.to_metadata(&assignments);
         let record = GroupRecord::Group { group: group.id.clone(), metadata: Some(metadata) };
         if !self.is_writable(&record) {

@@ -14,7 +14,7 @@ use crate::coordinator::group::modern::{MemberEpochs, Partitions, hash, topic_na
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::state::GroupId;
 use crate::coordinator::shard::Cx;
-use crate::types::TopicName;
+use crate::types::{CollectBTree, TopicName};
 
 /// What makes a classic group a consumer group: its generation becomes the epoch of the group, of the target and of the
 /// members, and what they were assigned is what they have. `Err` says why that cannot be, in Kafka's words.
@@ -59,7 +59,8 @@ pub(super) fn upgraded(group: &ClassicGroup, cx: &Cx<'_, GroupConfigs>) -> Resul
         let assigned: Assigned = has.into_iter().map(|of| (of, epoch)).collect();
         members.push((member.id.clone(), subscription, assigned));
     }
-    let topics: BTreeSet<TopicName> = members.iter().flat_map(|(_, s, _)| s.names.iter()).cloned().collect();
+    let topics: BTreeSet<TopicName> =
+        members.iter().flat_map(|(_, s, _)| s.names.iter()).cloned().collect_btree();
     let mut changes = Vec::with_capacity(3 * members.len() + 2);
     let wants =
         members.iter().map(|(id, subscription, _)| Change::Member(id.clone(), Some(subscription.clone())));

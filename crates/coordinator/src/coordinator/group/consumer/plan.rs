@@ -22,7 +22,7 @@ use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::state::GroupId;
 use crate::coordinator::pattern::Pattern;
 use crate::coordinator::shard::Cx;
-use crate::types::{ErrorCode, Ms, Offset, TopicName};
+use crate::types::{CollectBTree, ErrorCode, Ms, Offset, TopicName};
 
 /// A plan for one group.
 pub(super) struct Plan<'a, 'c> {
@@ -250,7 +250,7 @@ impl Plan<'_, '_> {
         let group = self.group;
         let users = |regex: &Arc<str>| group.regex_subscribers().get(regex).copied().unwrap_or(0);
         let (mut bump, mut resolve) = (false, false);
-        let mut in_use: BTreeSet<&Arc<str>> = group.regex_subscribers().keys().collect();
+        let mut in_use: BTreeSet<&Arc<str>> = group.regex_subscribers().keys().collect_btree();
         if old.as_ref() != new {
             if let Some(old) = old.as_ref().filter(|old| users(old) == 1) {
                 in_use.remove(old);
@@ -315,5 +315,5 @@ pub(super) fn subscribed_topics(
     let matched =
         group.resolved().iter().filter(|(regex, _)| used(regex)).flat_map(|(_, found)| &found.topics);
     let own = with.into_iter().flat_map(|subscription| subscription.names.iter());
-    named.chain(matched).chain(own).cloned().collect()
+    named.chain(matched).chain(own).cloned().collect_btree()
 }

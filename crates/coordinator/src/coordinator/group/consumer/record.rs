@@ -12,7 +12,7 @@ use crate::coordinator::group::modern::{MemberEpochs, Partitions, topic_names};
 use crate::coordinator::group::state::GroupId;
 use crate::schema::codec::EncodeError;
 use crate::schema::groups as wire;
-use crate::types::{Ms, Offset, TopicId, TopicName};
+use crate::types::{CollectBTree, Ms, Offset, TopicId, TopicName};
 
 /// A record of a consumer group.
 #[derive(Clone, Debug, PartialEq)]
@@ -148,7 +148,7 @@ impl ConsumerRecord {
             }
             Wire::ConsumerGroupRegularExpression(key, value) => {
                 let value = value.map(|v| ResolvedRegex {
-                    topics: v.topics.into_iter().map(TopicName::from).collect(),
+                    topics: v.topics.into_iter().map(TopicName::from).collect_btree(),
                     version: v.version,
                     timestamp: v.timestamp,
                 });

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::access::TopicAccess;
 use crate::coordinator::pattern::Pattern;
 use crate::metadata::MetadataImage;
-use crate::types::{Ms, Offset, TopicName};
+use crate::types::{CollectBTree, Ms, Offset, TopicName};
 
 /// The shortest time between two resolutions of a group's expressions, in milliseconds.
 pub(super) const MIN_INTERVAL_MS: Ms = 10_000;
@@ -30,12 +30,12 @@ pub(super) fn resolve(regexes: Vec<(Arc<str>, Option<TopicAccess>)>, image: &Met
         topics.retain(|topic| subscriber.as_ref().is_none_or(|subscriber| subscriber.may_describe(topic)));
         (regex, topics)
     };
-    Resolution { topics: regexes.into_iter().map(one).collect(), version: image.offset() }
+    Resolution { topics: regexes.into_iter().map(one).collect_btree(), version: image.offset() }
 }
 
 /// The topics that match; none if it is no expression.
 fn matching(regex: &str, image: &MetadataImage) -> BTreeSet<TopicName> {
     let Ok(pattern) = Pattern::new(regex) else { return BTreeSet::new() };
     let all = image.topics().iter();
-    all.filter(|topic| pattern.matches(&topic.name)).map(|topic| topic.name.clone()).collect()
+    all.filter(|topic| pattern.matches(&topic.name)).map(|topic| topic.name.clone()).collect_btree()
 }

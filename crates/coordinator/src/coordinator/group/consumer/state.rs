@@ -7,7 +7,7 @@ use super::member::Member;
 use super::record::{Change, ResolvedRegex};
 use crate::coordinator::group::classic::MemberId;
 use crate::coordinator::group::modern::{GroupEpochs, Partitions, TopicIdPartition};
-use crate::types::{FastMap, Ms, TopicName};
+use crate::types::{CollectBTree, FastMap, Ms, TopicName};
 
 /// A consumer group.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -154,7 +154,7 @@ impl ConsumerGroup {
     /// The topics that members read.
     pub fn subscribed_topics(&self) -> BTreeSet<TopicName> {
         let by_name = self.index.names.keys().flat_map(|names| names.iter());
-        by_name.chain(self.regexes.values().flat_map(|regex| &regex.topics)).cloned().collect()
+        by_name.chain(self.regexes.values().flat_map(|regex| &regex.topics)).cloned().collect_btree()
     }
 
     /// Takes in what a record says. False if the group is gone with it.

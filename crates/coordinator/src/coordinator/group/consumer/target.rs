@@ -13,7 +13,7 @@ use crate::coordinator::group::modern::{Partitions, hash};
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::state::GroupId;
 use crate::metadata::MetadataImage;
-use crate::types::{Ms, TopicId, TopicName};
+use crate::types::{CollectBTree, Ms, TopicId, TopicName};
 
 /// Ids of topics, for lists of names that many members share.
 pub(super) struct TopicIds<'a> {
@@ -39,7 +39,7 @@ impl<'a> TopicIds<'a> {
         let by_regex = subscription.regex.as_ref().and_then(|regex| self.regexes.get(regex));
         let names = subscription.names.iter().chain(by_regex.into_iter().flat_map(|regex| &regex.topics));
         let ids: BTreeSet<TopicId> =
-            names.filter_map(|name| self.image.topics().get(name)).map(|t| t.id).collect();
+            names.filter_map(|name| self.image.topics().get(name)).map(|t| t.id).collect_btree();
         let ids: Arc<[TopicId]> = ids.into_iter().collect();
         self.known.insert(key, ids.clone());
         ids

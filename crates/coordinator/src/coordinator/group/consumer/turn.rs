@@ -21,7 +21,7 @@ use crate::coordinator::group::state::{GroupId, Hard};
 use crate::coordinator::group::timers::{Timer, Timers};
 use crate::coordinator::shard::{Cx, Output};
 use crate::metadata::MetadataImage;
-use crate::types::Ms;
+use crate::types::{CollectBTree, Ms};
 
 /// What a change may use.
 pub(in super::super) struct Turn<'a, 'c> {
@@ -198,7 +198,7 @@ impl Turn<'_, '_> {
         let regex::Resolution { topics: mut matching, version } = resolution;
         let mut records = Vec::new();
         let mut topics: BTreeSet<_> =
-            group.name_lists().keys().flat_map(|names| names.iter()).cloned().collect();
+            group.name_lists().keys().flat_map(|names| names.iter()).cloned().collect_btree();
         let mut bump = false;
         for regex in group.regex_subscribers().keys() {
             let known = group.resolved().get(regex);

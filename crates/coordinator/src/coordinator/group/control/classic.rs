@@ -9,7 +9,7 @@ use crate::coordinator::group::command::Sync;
 use crate::coordinator::group::consumer::protocol::{self, decode_assignment};
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::state::Hard;
-use crate::types::PartitionIndex;
+use crate::types::{CollectBTree, PartitionIndex};
 
 type NamedPartitions = BTreeSet<(String, PartitionIndex)>;
 
@@ -39,14 +39,18 @@ pub(in super::super) fn mark_held_generations(hard: &Hard, records: &mut [GroupR
 
 fn assigned_partitions(member: &Member) -> NamedPartitions {
     let topics = decode_assignment(&member.assignment).into_iter().flat_map(|it| it.1.assigned_partitions);
-    topics.flat_map(|it| it.partitions.into_iter().map(move |index| (it.topic.clone(), index))).collect()
+    topics
+        .flat_map(|it| it.partitions.into_iter().map(move |index| (it.topic.clone(), index)))
+        .collect_btree()
 }
 
 /// The partitions that a cooperative member kept when it last joined (KIP-429).
 fn claimed_partitions(member: &Member) -> NamedPartitions {
     let subscription = member.protocols.first().and_then(|it| protocol::subscription(&it.metadata));
     let topics = subscription.into_iter().flat_map(|it| it.owned_partitions);
-    topics.flat_map(|it| it.partitions.into_iter().map(move |index| (it.topic.clone(), index))).collect()
+    topics
+        .flat_map(|it| it.partitions.into_iter().map(move |index| (it.topic.clone(), index)))
+        .collect_btree()
 }
 
 /// The partitions that a member may be consuming. A cooperative member revokes after its SyncGroup, and confirms that by rejoining.

@@ -21,7 +21,7 @@ use crate::coordinator::group::timers::Timer;
 use crate::coordinator::shard::{Cx, Output};
 use crate::schema::messages::control_group::{ControlAction, OffsetWarning};
 use crate::schema::messages::describe_group_activity::{AwaitedMember, MemberIdentity, RebalanceCause};
-use crate::types::{ErrorCode, Ms};
+use crate::types::{CollectBTree, ErrorCode, Ms};
 
 /// How long a hold lasts after its client's last request.
 pub(super) const HOLD_LEASE_MS: Ms = 20_000;
@@ -171,8 +171,10 @@ impl Steering<'_, '_> {
             );
             return Err(Refusal::new(ErrorCode::InvalidRequest, why));
         }
-        let named: BTreeSet<_> =
-            topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (topic.id, it.index))).collect();
+        let named: BTreeSet<_> = topics
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(|it| (topic.id, it.index)))
+            .collect_btree();
         let mut others = positions::subscribed_partitions(self.hard, self.soft, self.cx, self.id);
         others.retain(|it| !named.contains(&it.key()));
         let commit = OffsetCommit {

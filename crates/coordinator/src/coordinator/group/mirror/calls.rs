@@ -13,7 +13,7 @@ use crate::coordinator::group::state::{ClassicMetadata, CommittedOffset, GroupId
 use crate::coordinator::shard::{Cx, Output};
 use crate::metadata::Topic;
 use crate::schema::mirror::{TopicState, TopicVersion};
-use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
+use crate::types::{CollectBTree, NodeId, Offset, PartitionIndex, TopicId};
 
 const TOPIC_CHANGED: &str = "the state of a topic has just changed";
 
@@ -123,7 +123,7 @@ impl MirrorCall<'_, '_> {
             let topic = self.cx.cluster.topics().id_of(name);
             if self.cx.cluster.mirrored_topic(topic).is_some_and(|it| it.mirror == self.mirror) {
                 let valid = partitions.iter().filter(|(_, it)| it.at > after && is_for(it, topic));
-                positions.insert(topic, valid.map(|(index, it)| (*index, position(it))).collect());
+                positions.insert(topic, valid.map(|(index, it)| (*index, position(it))).collect_btree());
             }
         }
         positions

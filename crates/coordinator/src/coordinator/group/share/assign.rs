@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use crate::coordinator::group::modern::quota::Quota;
 use crate::coordinator::group::modern::{Partitions, TopicIdPartition};
-use crate::types::{PartitionIndex, TopicId};
+use crate::types::{CollectBTree, PartitionIndex, TopicId};
 
 /// A member, as the assignor sees it.
 pub(super) struct Reader {
@@ -53,7 +53,7 @@ fn share_out(topics: &[TopicId], readers: &[&Reader], ready: &Ready) -> Vec<Vec<
     let mut shares: Vec<Vec<TopicIdPartition>> = vec![Vec::new(); readers.len()];
     let of_topic = |&id: &TopicId| ready.get(&id).into_iter().flatten().map(move |&index| (id, index));
     let mut read_by: BTreeMap<TopicIdPartition, usize> =
-        topics.iter().flat_map(of_topic).map(|one| (one, 0)).collect();
+        topics.iter().flat_map(of_topic).map(|one| (one, 0)).collect_btree();
     if read_by.is_empty() {
         return shares;
     }

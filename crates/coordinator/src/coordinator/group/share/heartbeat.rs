@@ -17,7 +17,7 @@ use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::state::GroupId;
 use crate::metadata::MetadataImage;
 use crate::metadata::topics::Topic;
-use crate::types::{ErrorCode, Ms, PartitionIndex, TopicId};
+use crate::types::{CollectBTree, ErrorCode, Ms, PartitionIndex, TopicId};
 
 /// What a heartbeat may look at.
 pub(in super::super) struct Around<'a> {
@@ -104,7 +104,7 @@ pub(in super::super) fn heartbeat(
     let initialize: Vec<TopicIdPartition> = each(&step.group.states.initializing).filter(is_new).collect();
     let is_added =
         |of: &TopicIdPartition| group.states.initialized.contains_key(&of.0) && !around.first.contains(of);
-    let added = initialize.iter().copied().filter(is_added).collect();
+    let added = initialize.iter().copied().filter(is_added).collect_btree();
     let beat = ShareBeat {
         member_epoch: told.epochs.current,
         heartbeat_interval_ms: around.config.heartbeat_interval_ms.value,
@@ -291,7 +291,7 @@ impl Step<'_> {
         let epoch = self.group.epochs.target;
         if epoch < self.group.epochs.group {
             // A target of before the last change may have topics that are gone, or that the member does not want any more.
-            let topics: BTreeSet<TopicId> = wanted(&member, image).collect();
+            let topics: BTreeSet<TopicId> = wanted(&member, image).collect_btree();
             target = target.iter().filter(|(topic, _)| topics.contains(topic)).collect();
         }
         if member.epochs.current == epoch && member.assigned == target {

@@ -9,7 +9,7 @@ use super::tombstones::record;
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::state::GroupId;
 use crate::metadata::MetadataImage;
-use crate::types::{ErrorCode, PartitionIndex, TopicId};
+use crate::types::{CollectBTree, ErrorCode, PartitionIndex, TopicId};
 
 /// The partitions that the group has positions for.
 pub(in super::super) fn positions(group: &ShareGroup) -> Topics {
@@ -71,10 +71,10 @@ pub(in super::super) fn forget(
     }
     let mut states = StatePartitions::clone(&group.states);
     let topics: BTreeSet<TopicId> = match topics {
-        Some(topics) => topics.iter().copied().collect(),
+        Some(topics) => topics.iter().copied().collect_btree(),
         None => {
             let begun = states.initialized.keys().chain(states.initializing.keys());
-            begun.chain(states.deleting.keys()).copied().collect()
+            begun.chain(states.deleting.keys()).copied().collect_btree()
         }
     };
     let mut gone: Topics = BTreeMap::new();
@@ -82,7 +82,7 @@ pub(in super::super) fn forget(
         // Nobody knows how far an earlier deletion has come that was not finished.
         let unfinished = states.deleting.get(&topic).map(|name| {
             let there = image.topics().get_by_id(topic).into_iter().flat_map(|topic| topic.iter());
-            (name.clone(), there.map(|(index, _)| index).collect())
+            (name.clone(), there.map(|(index, _)| index).collect_btree())
         });
         let parts = [states.initialized.remove(&topic), states.initializing.remove(&topic), unfinished];
         for (name, partitions) in parts.into_iter().flatten() {

@@ -8,7 +8,7 @@ use crate::coordinator::group::modern::{MemberEpochs, Partitions, topic_names};
 use crate::coordinator::group::state::GroupId;
 use crate::schema::codec::EncodeError;
 use crate::schema::groups as wire;
-use crate::types::{Ms, TopicId, TopicName};
+use crate::types::{CollectBTree, Ms, TopicId, TopicName};
 
 /// A record of a share group.
 #[derive(Clone, Debug, PartialEq)]
@@ -173,7 +173,7 @@ impl ShareGroupRecord {
                         .deleting_topics
                         .into_iter()
                         .map(|t| (TopicId(t.topic_id), t.topic_name.into()))
-                        .collect(),
+                        .collect_btree(),
                 });
                 (key.group_id, Change::States(states))
             }
@@ -203,7 +203,7 @@ fn to_wire(topics: &Topics) -> Vec<wire::TopicPartitionsInfo> {
 
 fn from_wire(topics: Vec<wire::TopicPartitionsInfo>) -> Topics {
     let topic = |t: wire::TopicPartitionsInfo| {
-        (TopicId(t.topic_id), (t.topic_name.into(), t.partitions.into_iter().collect()))
+        (TopicId(t.topic_id), (t.topic_name.into(), t.partitions.into_iter().collect_btree()))
     };
-    topics.into_iter().map(topic).collect()
+    topics.into_iter().map(topic).collect_btree()
 }

@@ -17,7 +17,7 @@ use super::tasks::{Assignment, Role, SubtopologyId, TaskId};
 use super::topics::Topics;
 use crate::coordinator::group::classic::MemberId;
 use crate::coordinator::group::modern::quota::Quota;
-use crate::types::PartitionIndex;
+use crate::types::{CollectBTree, PartitionIndex};
 
 /// What each member of `group` is to have. `topics` are ready.
 pub(super) fn assign(
@@ -36,7 +36,7 @@ pub(super) fn assign(
     };
     work.assign_active(&tasks(false));
     work.assign_standbys(&tasks(true), spread);
-    work.threads.into_iter().map(|thread| (thread.id.clone(), thread.gets)).collect()
+    work.threads.into_iter().map(|thread| (thread.id.clone(), thread.gets)).collect_btree()
 }
 
 /// The order in which the same partition of all subtopologies comes together.
@@ -169,7 +169,7 @@ impl<'a> Work<'a> {
             let (own, at) = process.idlest();
             (own, process.load(), at)
         };
-        let mut idlest: BTreeSet<_> = self.processes.iter().map(order).collect();
+        let mut idlest: BTreeSet<_> = self.processes.iter().map(order).collect_btree();
         for task in rest {
             let Some((.., at)) = idlest.pop_first() else { return };
             self.give(at, task, Role::Active);

@@ -11,7 +11,7 @@ use super::tasks::{Tasks, by_subtopology};
 use super::topics::{self, Topics};
 use crate::metadata::MetadataImage;
 use crate::schema::groups::Subtopology;
-use crate::types::{PartitionIndex, TopicName};
+use crate::types::{CollectBTree, PartitionIndex, TopicName};
 
 /// A group as it is when a member is to be told who has what. The list is as long as the group is large, and each change in
 /// the group has everybody told: so it is made where no other group waits for it.
@@ -29,7 +29,7 @@ impl Endpoints {
     pub fn all(&self) -> Vec<EndpointPartitions> {
         let subtopologies = self.topology.subtopologies.iter();
         let subtopologies: BTreeMap<&str, &Subtopology> =
-            subtopologies.map(|of| (of.subtopology_id.as_str(), of)).collect();
+            subtopologies.map(|of| (of.subtopology_id.as_str(), of)).collect_btree();
         let partitions = |tasks: &Tasks| partitions(tasks, &subtopologies, &self.topics, &self.image);
         let mut reached: BTreeMap<&Endpoint, (Tasks, Tasks)> = BTreeMap::new();
         for member in self.group.members().values() {

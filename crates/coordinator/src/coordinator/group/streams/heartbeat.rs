@@ -21,7 +21,7 @@ use crate::coordinator::group::modern::members::{self, Joins};
 use crate::coordinator::group::modern::{JOIN_EPOCH, LEAVE_STATIC_EPOCH, MemberEpochs, MemberState};
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::shard::Cx;
-use crate::types::{ErrorCode, Ms};
+use crate::types::{CollectBTree, ErrorCode, Ms};
 
 /// What has been decided.
 #[derive(Default)]
@@ -150,7 +150,7 @@ pub(in super::super) fn leave(
             state: had.state,
             assigned: had.assigned.clone(),
             revoking: Assignment::default(),
-            active_since: had.assigned.active.iter().map(|task| (task.clone(), 0)).collect(),
+            active_since: had.assigned.active.iter().map(|task| (task.clone(), 0)).collect_btree(),
         };
         step.put(Change::Current(id.clone(), Some(current)));
         return Ok(Decided {

@@ -11,7 +11,7 @@ use super::member::{Current, Member};
 use super::state::StreamsGroup;
 use super::tasks::{Assignment, Role, TaskId};
 use crate::coordinator::group::modern::MemberState;
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// The others in a group, whose tasks a member cannot have.
 pub(super) struct Others<'a> {
@@ -125,7 +125,8 @@ impl Current {
     fn with(&self, assigned: Assignment, revoking: Assignment, epoch: i32) -> Current {
         let had_since = |task| self.since(task).filter(|_| self.assigned.active.contains(task));
         let active = assigned.active.iter().chain(&revoking.active);
-        let active_since = active.map(|task| (task.clone(), had_since(task).unwrap_or(epoch))).collect();
+        let active_since =
+            active.map(|task| (task.clone(), had_since(task).unwrap_or(epoch))).collect_btree();
         Current { epochs: self.epochs, state: self.state, assigned, revoking, active_since }
     }
 }

@@ -10,7 +10,7 @@ use crate::coordinator::group::modern::{MemberEpochs, MemberState};
 use crate::coordinator::group::state::GroupId;
 use crate::schema::codec::EncodeError;
 use crate::schema::groups as wire;
-use crate::types::{Ms, PartitionIndex};
+use crate::types::{CollectBTree, Ms, PartitionIndex};
 
 /// A topology as members send it, and as its record has it.
 pub use crate::schema::groups::StreamsGroupTopologyValue as Topology;
@@ -126,7 +126,7 @@ impl StreamsRecord {
             }
             Wire::StreamsGroupTargetAssignmentMember(key, value) => {
                 let tasks = |of: &[wire::TaskIds]| -> Tasks {
-                    of.iter().flat_map(|of| each(&of.subtopology_id, &of.partitions)).collect()
+                    of.iter().flat_map(|of| each(&of.subtopology_id, &of.partitions)).collect_btree()
                 };
                 let target = value.map(|v| Assignment {
                     active: tasks(&v.active_tasks),
@@ -166,7 +166,7 @@ fn epoch_of(value: wire::StreamsGroupMetadataValue) -> Epoch {
         epoch: value.epoch,
         metadata_hash: value.metadata_hash,
         validated_topology: value.validated_topology_epoch,
-        settings: settings.into_iter().map(|setting| (setting.key, setting.value)).collect(),
+        settings: settings.into_iter().map(|setting| (setting.key, setting.value)).collect_btree(),
         descriptions: [value.stored_description_topology_epoch, value.failed_description_topology_epoch],
     }
 }
@@ -203,7 +203,7 @@ fn member_of(value: wire::StreamsGroupMemberMetadataValue) -> Metadata {
         topology_epoch: value.topology_epoch,
         process_id: value.process_id.into(),
         endpoint: value.user_endpoint.map(|of| Endpoint { host: of.host.into(), port: of.port }),
-        tags: value.client_tags.into_iter().map(|tag| (tag.key.into(), tag.value.into())).collect(),
+        tags: value.client_tags.into_iter().map(|tag| (tag.key.into(), tag.value.into())).collect_btree(),
     }
 }
 
@@ -248,7 +248,7 @@ fn current_value(of: &Current) -> wire::StreamsGroupCurrentMemberAssignmentValue
 fn current_of(value: wire::StreamsGroupCurrentMemberAssignmentValue) -> Current {
     use wire::StreamsGroupCurrentMemberAssignmentTaskIds as TaskIds;
     let tasks = |of: &[TaskIds]| -> Tasks {
-        of.iter().flat_map(|of| each(&of.subtopology_id, &of.partitions)).collect()
+        of.iter().flat_map(|of| each(&of.subtopology_id, &of.partitions)).collect_btree()
     };
     let mut since = BTreeMap::new();
     for of in value.active_tasks.iter().chain(&value.active_tasks_pending_revocation) {

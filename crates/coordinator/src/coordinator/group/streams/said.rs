@@ -13,7 +13,7 @@ use crate::coordinator::group::command::Refusal;
 use crate::coordinator::group::modern::{JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH};
 use crate::coordinator::shard::TEXT_BYTES_MAX;
 use crate::schema::groups::Subtopology;
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// The most parts that a topology may have: subtopologies, their topics, their copartition groups and the topics of these. Other
 /// groups wait while a topology is looked at, for a time that grows with the square. The largest applications have some hundreds.
@@ -102,7 +102,8 @@ pub(super) fn check(beat: &StreamsHeartbeat) -> Result<Option<Assignment>, Refus
     match &beat.owned {
         [None, None, None] => Ok(None),
         [Some(active), Some(standby), Some(warmup)] => {
-            let [active, standby, warmup] = [active, standby, warmup].map(|of| of.iter().cloned().collect());
+            let [active, standby, warmup] =
+                [active, standby, warmup].map(|of| of.iter().cloned().collect_btree());
             Ok(Some(Assignment { active, standby, warmup }))
         }
         _ => invalid("If one task-type is non-null, all must be non-null."),

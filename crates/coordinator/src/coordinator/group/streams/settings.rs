@@ -6,7 +6,7 @@ use crate::coordinator::group::config::{Bounded, GroupConfigs};
 use crate::coordinator::group::modern::settings::{own, own_text, set_while_running};
 use crate::coordinator::group::state::GroupId;
 use crate::coordinator::shard::Cx;
-use crate::types::Ms;
+use crate::types::{CollectBTree, Ms};
 
 /// Typed view of `group.streams.*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,6 +110,6 @@ impl Spread {
     pub(super) fn recorded(&self) -> BTreeMap<String, String> {
         let tags = Some(self.tags.join(",")).filter(|tags| !tags.is_empty());
         let standbys = (STANDBYS.to_owned(), self.standbys.to_string());
-        std::iter::once(standbys).chain(tags.map(|tags| (TAGS.to_owned(), tags))).collect()
+        std::iter::once(standbys).chain(tags.map(|tags| (TAGS.to_owned(), tags))).collect_btree()
     }
 }

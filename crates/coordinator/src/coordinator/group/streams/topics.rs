@@ -12,7 +12,7 @@ use super::tasks::{SubtopologyId, TaskId};
 use crate::coordinator::group::modern::hash;
 use crate::metadata::MetadataImage;
 use crate::schema::groups::{StreamsGroupTopologyTopicInfo as TopicInfo, Subtopology};
-use crate::types::TopicName;
+use crate::types::{CollectBTree, TopicName};
 
 /// How many topics a message names at most.
 const NAMED_MAX: usize = 3;
@@ -77,7 +77,7 @@ pub(super) fn required(topology: &Topology) -> BTreeSet<TopicName> {
         let names = s.source_topics.iter().chain(internal.map(|topic| &topic.name));
         names.map(|name| name.as_str().into()).collect()
     };
-    topology.subtopologies.iter().flat_map(of).collect()
+    topology.subtopologies.iter().flat_map(of).collect_btree()
 }
 
 /// Looks at the topics of a topology. An error is one of the topology itself, whatever topics there are.
@@ -116,13 +116,15 @@ impl<'a> Resolver<'a> {
 
     fn resolve(&mut self) -> Result<Topics, Problem> {
         let sources = self.subtopologies.iter().flat_map(|s| &s.source_topics);
-        let missing: BTreeSet<&str> = sources.map(|s| &**s).filter(|s| self.existing(s).is_none()).collect();
+        let missing: BTreeSet<&str> =
+            sources.map(|s| &**s).filter(|s| self.existing(s).is_none()).collect_btree();
         if !missing.is_empty() {
             let why = format!("Source topics {} are missing.", listed(&missing));
             return Err(Problem::Topics(Status::MissingSourceTopics, why));
         }
         self.size_repartition_topics()?;
-        let said = self.repartition_topics().map(|topic| (topic.name.as_str(), topic.partitions)).collect();
+        let said =
+            self.repartition_topics().map(|topic| (topic.name.as_str(), topic.partitions)).collect_btree();
         for subtopology in self.subtopologies.clone() {
             for group in copartitioned(subtopology)? {
                 self.level(&group, &said)?;
@@ -164,7 +166,7 @@ impl<'a> Resolver<'a> {
     /// Repartition topics that do not say how large they are follow what their writers read.
     fn size_repartition_topics(&mut self) -> Result<(), Problem> {
         let fixed = self.repartition_topics().filter(|topic| topic.partitions != 0);
-        self.decided = fixed.map(|topic| (topic.name.as_str(), topic.partitions)).collect();
+        self.decided = fixed.map(|topic| (topic.name.as_str(), topic.partitions)).collect_btree();
         // What a subtopology reads is looked at once a round, not once for each topic that it writes: there may be
         // thousands of all three.
         let mut open = self.subtopologies.clone();
@@ -202,10 +204,10 @@ impl<'a> Resolver<'a> {
         // Topics of others cannot be changed, nor can those that say how large they are; if there are none, the largest
         // counts.
         let of_others = together.iter().filter(|name| !said.contains_key(*name)).filter_map(size_of);
-        let mut binding: BTreeMap<&str, i32> = of_others.collect();
+        let mut binding: BTreeMap<&str, i32> = of_others.collect_btree();
         if binding.is_empty() {
             let fixed = together.iter().filter(|name| said.get(*name).is_some_and(|size| *size != 0));
-            binding = fixed.filter_map(size_of).collect();
+            binding = fixed.filter_map(size_of).collect_btree();
         }
         let largest = || together.iter().filter_map(size_of).map(|(_, size)| size).max();
         let Some(size) = binding.values().next().copied().or_else(largest) else { return Ok(()) };
@@ -231,8 +233,11 @@ impl<'a> Resolver<'a> {
     /// Which internal topics there are, and which are to be made.
     fn find_internal(&self, found: &mut Topics) -> Result<(), Problem> {
         let changelogs = self.subtopologies.iter().flat_map(|s| &s.state_changelog_topics);
-        let internal: BTreeMap<&str, &TopicInfo> =
-            self.repartition_topics().chain(changelogs).map(|topic| (topic.name.as_str(), topic)).collect();
+        let internal: BTreeMap<&str, &TopicInfo> = self
+            .repartition_topics()
+            .chain(changelogs)
+            .map(|topic| (topic.name.as_str(), topic))
+            .collect_btree();
         for (name, topic) in internal {
             let Some(&partitions) = self.decided.get(name) else { continue };
             found.internal.insert(name.to_owned(), partitions);
@@ -257,7 +262,7 @@ impl<'a> Resolver<'a> {
             }
         }
         if !found.missing.is_empty() {
-            let names = found.missing.iter().map(|topic| topic.name.as_str()).collect();
+            let names = found.missing.iter().map(|topic| topic.name.as_str()).collect_btree();
             let why = format!("Internal topics are missing: {}", listed(&names));
             found.problem = Some((Status::MissingInternalTopics, why));
         }

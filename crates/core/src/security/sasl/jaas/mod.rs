@@ -14,6 +14,7 @@ use super::secret::Secret;
 use crate::config::Layers;
 use crate::env::{Env, disk};
 use crate::security::{ListenerConfig, SecurityConfigError};
+use crate::types::CollectBTree;
 
 /// The system property that names the JAAS file.
 const FILE_PROPERTY: &str = "java.security.auth.login.config";
@@ -157,7 +158,7 @@ impl LoginContext {
         if modules().next().is_none() {
             return Err(self.missing(kind.class()));
         }
-        Ok(modules().rev().flat_map(|module| module.options.clone()).collect())
+        Ok(modules().rev().flat_map(|module| module.options.clone()).collect_btree())
     }
 
     /// As in Kafka, the first PLAIN or SCRAM module with a `username` supplies the login, whichever of the two mechanisms is used.

@@ -14,7 +14,7 @@ use crate::admin::record::scan::{Cursor, Scan};
 use crate::admin::record::time::parse_time;
 use crate::admin::topics::{self, Topic};
 use crate::telemetry::text::counted;
-use crate::types::{ErrorCode, Offset};
+use crate::types::{CollectBTree, ErrorCode, Offset};
 
 const PREVIEW_ROWS_MAX: usize = 500;
 
@@ -133,7 +133,7 @@ async fn apply(cx: &Context, topic: &Topic) -> Outcome<Reply> {
     let plan = Cursor::parse(cx.text("plan")).ok().filter(|plan| plan.0.keys().all(exists));
     let plan = plan.ok_or_else(|| invalid("Invalid plan: preview the deletion again"))?;
     let before: BTreeMap<Partition, Offset> =
-        plan.0.into_iter().map(|(index, range)| ((name.to_owned(), index), range.end)).collect();
+        plan.0.into_iter().map(|(index, range)| ((name.to_owned(), index), range.end)).collect_btree();
     let results = topics::delete_records(&cx.client, &before).await.needs("Delete", Resource::Topic(name))?;
     let applied = results.values().filter(|result| result.is_ok()).count();
     let Some((index, error)) = results.into_iter().find_map(|((_, index), it)| Some((index, it.err()?)))

@@ -16,6 +16,7 @@ use crate::admin::group_offsets::{self, Position};
 use crate::admin::groups::{self, Group, GroupMember, GroupType};
 use crate::admin::items::{Partition, by_topic};
 use crate::admin::record::scan::first_timestamps;
+use crate::types::CollectBTree;
 
 /// How long the members have to give up their partitions. The whole request must end within 25 s.
 pub(super) const REVOKE_TIMEOUT: Duration = Duration::from_secs(18);
@@ -84,11 +85,15 @@ pub(super) fn subpage(title: &str, group: &str) -> Page {
 /// The age of the oldest unread record of each partition that lags. It is missing where the user may not read the topic.
 async fn lag_times(cx: &Context, rows: &[(Partition, Position<'_>)]) -> BTreeMap<Partition, i64> {
     let behind = rows.iter().filter(|(_, it)| it.lag > Some(0));
-    let unread =
-        behind.filter_map(|(partition, it)| Some((partition.clone(), it.offset?..it.end_offset?))).collect();
+    let unread = behind
+        .filter_map(|(partition, it)| Some((partition.clone(), it.offset?..it.end_offset?)))
+        .collect_btree();
     let found = promptly(Box::pin(first_timestamps(&cx.client, unread))).await.unwrap_or_default();
     let now = cx.session.now();
-    found.into_iter().map(|(partition, ms)| (partition, ms.map_or(0, |ms| now.saturating_sub(ms)))).collect()
+    found
+        .into_iter()
+        .map(|(partition, ms)| (partition, ms.map_or(0, |ms| now.saturating_sub(ms))))
+        .collect_btree()
 }
 
 pub(super) async fn offsets(cx: &Context) -> Outcome<Reply> {

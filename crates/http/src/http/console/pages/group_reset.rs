@@ -16,6 +16,7 @@ use crate::admin::items::Partition;
 use crate::admin::record::time::parse_time;
 use crate::admin::{KafkaError, topics};
 use crate::telemetry::text::counted;
+use crate::types::CollectBTree;
 
 /// The rows of a preview. The rest are counted.
 const PREVIEW_ROWS_MAX: usize = 2000;
@@ -23,7 +24,9 @@ const PREVIEW_ROWS_MAX: usize = 2000;
 /// The partitions in which the group has an offset or an assignment.
 async fn partitions_of(cx: &Context, group: &Group) -> Outcome<BTreeSet<Partition>> {
     let committed = group_offsets::committed(&cx.client, group).await?.into_keys();
-    Ok(committed.chain(group.members.iter().flat_map(|member| member.assignment.iter().cloned())).collect())
+    Ok(committed
+        .chain(group.members.iter().flat_map(|member| member.assignment.iter().cloned()))
+        .collect_btree())
 }
 
 /// Only the coordinator may change the offsets of a group that has members or is paused.
@@ -33,7 +36,8 @@ fn is_live(loaded: &LoadedGroup) -> bool {
 
 pub(super) async fn form(cx: &Context) -> Outcome<Reply> {
     let group = LoadedGroup::load(cx).await?.group;
-    let names: BTreeSet<_> = partitions_of(cx, &group).await?.into_iter().map(|(topic, _)| topic).collect();
+    let names: BTreeSet<_> =
+        partitions_of(cx, &group).await?.into_iter().map(|(topic, _)| topic).collect_btree();
     let topics = Field::select("topic", "Topic", &[("", "All topics of the group")]);
     let targets = [
         ("earliest", "The earliest offset"),
@@ -93,7 +97,7 @@ async fn targets(cx: &Context, group: &Group) -> Outcome<BTreeMap<Partition, Res
     if partitions.is_empty() {
         return Err(invalid("The group has no offsets in the selected partitions"));
     }
-    Ok(partitions.into_iter().map(|partition| (partition, to)).collect())
+    Ok(partitions.into_iter().map(|partition| (partition, to)).collect_btree())
 }
 
 fn in_partition((topic, index): &Partition, error: KafkaError) -> KafkaError {
@@ -178,8 +182,10 @@ async fn apply(cx: &Context, loaded: &LoadedGroup) -> Outcome<Reply> {
     };
     let offsets: Option<BTreeMap<Partition, i64>> = cx.text("plan").split(',').map(entry).collect();
     let offsets = offsets.ok_or_else(|| invalid("Invalid plan: preview the reset again"))?;
-    let targets =
-        offsets.iter().map(|(partition, offset)| (partition.clone(), ResetTo::Offset(*offset))).collect();
+    let targets = offsets
+        .iter()
+        .map(|(partition, offset)| (partition.clone(), ResetTo::Offset(*offset)))
+        .collect_btree();
     if let Some(((topic, index), ..)) =
         plan(cx, loaded, &targets).await?.iter().find(|(it, _, new)| offsets.get(it) != Some(new))
     {

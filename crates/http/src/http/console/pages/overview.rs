@@ -18,7 +18,7 @@ use crate::admin::explain::Severity;
 use crate::admin::health::{Code, Diagnosis, Liveness, Status, controller_state, describe_rejections};
 use crate::admin::partition_states::log_dirs;
 use crate::admin::topics::{self, Topic};
-use crate::types::{ErrorCode, NodeId};
+use crate::types::{CollectBTree, ErrorCode, NodeId};
 
 /// The label, the name in the script and the unit of a line.
 type Series = (&'static str, &'static str, &'static str);
@@ -66,7 +66,7 @@ fn health(diagnosis: &Diagnosis, topics: &[Topic]) -> Notice {
 
 fn broker_table(nodes: &[ClusterNode], topics: &[Topic], diagnosis: &Diagnosis) -> Table {
     // The numbers of led partitions, of replicas, and of replicas outside the ISR.
-    let mut counts: BTreeMap<NodeId, [usize; 3]> = nodes.iter().map(|node| (node.id, [0; 3])).collect();
+    let mut counts: BTreeMap<NodeId, [usize; 3]> = nodes.iter().map(|node| (node.id, [0; 3])).collect_btree();
     for partition in topics.iter().flat_map(|topic| &topic.partitions) {
         for id in &partition.replicas {
             let [led, replicas, behind] = counts.entry(*id).or_default();

@@ -14,7 +14,7 @@ use crate::admin::items::{Partition, PartitionResults};
 use crate::admin::partition_states::leader_sizes;
 use crate::admin::topics::{self, EARLIEST, LATEST, PartitionState, Topic};
 use crate::admin::{AdminError, KafkaError, configs};
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// The topic that the request names.
 pub(super) async fn load(cx: &Context) -> Outcome<Topic> {
@@ -132,7 +132,10 @@ async fn remote_sizes(cx: &Context, topic: &Topic) -> (BTreeMap<i32, u64>, bool)
     let ask = |leader: &i32| promptly(Box::pin(cx.client.remote_sizes(*leader, Some(&topic.name))));
     let results = join_all(leaders.iter().flatten().map(ask)).await;
     let is_complete = !leaders.contains(&None) && results.iter().all(Result::is_ok);
-    (results.into_iter().flatten().flatten().map(|(it, bytes)| (it.partition, bytes)).collect(), is_complete)
+    (
+        results.into_iter().flatten().flatten().map(|(it, bytes)| (it.partition, bytes)).collect_btree(),
+        is_complete,
+    )
 }
 
 fn replica_badges(partition: &PartitionState) -> Cell {
