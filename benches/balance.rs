@@ -5,7 +5,7 @@ mod balance_plan;
 
 use balance_plan::{Goal, Placement, PlanBroker, PlanPartition, plan};
 use criterion::{Criterion, criterion_group, criterion_main};
-use ottla::types::Rng;
+use ottla_core::types::{self, Rng};
 
 const PARTITIONS: usize = 100_000;
 const RACKS: usize = 3;
