@@ -13,7 +13,7 @@
 //! the server.
 //!
 //! This crate owns the binary, the command line, the simulator and the public API. The server is in the crates `ottla-*`, which are
-//! internal and know nothing of this one.
+//! internal and know nothing of this one. A module here has the same path in one of them, where its design is described.
 //!
 //! # The map
 //!

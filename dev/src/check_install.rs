@@ -103,9 +103,9 @@ pub(crate) fn check() -> [(&'static str, Outcome); 2] {
     Source::ALL.map(|source| source.check(false))
 }
 
-/// Packages the workspace in `source`, and returns the directory with the `.crate` files. The install verifies them.
+/// Packages ottla and its inner crates in `source`, and returns the directory with the `.crate` files. The install verifies them.
 fn packages(source: &Path, scratch: &Path) -> Fallible<PathBuf> {
-    let mut package = cargo(&["package", "--workspace", "--quiet", "--no-verify", "--allow-dirty"]);
+    let mut package = cargo(&["package", "--quiet", "--no-verify", "--allow-dirty"]);
     package.arg("--manifest-path").arg(source.join("Cargo.toml")).arg("--target-dir").arg(scratch);
     quietly(package)?;
     Ok(scratch.join("package"))

@@ -57,7 +57,7 @@ enum Command {
     /// Builds a static Linux tarball and a Debian package in target/dist
     #[cfg(target_os = "linux")]
     Dist(tools::Args),
-    /// Everything that CI checks: tests with real clients, the simulator, fuzzers, linters and both installs
+    /// Everything that CI checks: tests with real clients, the simulator and the linters
     Test(test::Args),
     /// A real node on simulated clock, disk and network: power loss, kills, full disks, from one seed
     Sim(tools::Args),

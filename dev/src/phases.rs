@@ -15,9 +15,10 @@ impl Phases {
         Phases { began: Instant::now(), ended: Mutex::default() }
     }
 
-    /// Runs `work`, and prints its duration when it ends.
+    /// Announces `work`, runs it, and prints its duration.
     pub(crate) fn run<T>(&self, name: &str, work: impl FnOnce() -> T) -> T {
         let from = self.began.elapsed().as_secs();
+        println!("\n--- {name}: started");
         let result = work();
         let to = self.began.elapsed().as_secs();
         let line = format!("{name}: {} s (from {from} s to {to} s)", to - from);

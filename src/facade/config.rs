@@ -1,4 +1,7 @@
 //! Configuration: Kafka's keys, their layers, and typed views of them.
+//!
+//! A value comes from the highest layer that has it: the default, the file, the cluster-wide dynamic setting, the broker's dynamic setting,
+//! and the topic's own (KIP-226). Every key that Kafka knows either works or says why it has no effect. A typed view holds only validated values.
 
 pub(crate) use ottla_core::config::*;
 pub use ottla_core::config::{

@@ -1,4 +1,7 @@
 //! The environment: the only code that may use the operating system, time or randomness.
+//!
+//! An [`Env`] is created once, by the node or the simulator, and passed to constructors. All waiting uses `tokio::time`, which is virtual
+//! in the simulator.
 
 pub(crate) use ottla_core::env::*;
 pub use ottla_core::env::{
@@ -11,6 +14,11 @@ pub mod clock {
 }
 
 /// Files and directories, as a log store needs them.
+///
+/// Calls may block, so run a sync or a read that may miss the page cache with [`Tasks::run_blocking`]. Data is durable only after its file
+/// is synced and, for a new or renamed file, its directory too ([`Disk::sync_dir`]). The simulator drops everything else at a crash.
+///
+/// A call waits during a shortage of file descriptors or kernel memory.
 pub mod disk {
     pub(crate) use ottla_core::env::disk::*;
     pub use ottla_core::env::disk::{
@@ -20,11 +28,16 @@ pub mod disk {
 }
 
 /// Sockets.
+///
+/// A connection is based on readiness: wait until it is readable or writable, then try. One task can wait for both directions.
 pub mod net {
     pub use ottla_core::env::net::{BoxFuture, Conn, Listener, Net, SecuredConn};
 }
 
 /// Object stores, as tiered storage needs them.
+///
+/// Keys are paths with `/` between their parts. A missing object is `NotFound`, and rejected credentials are `PermissionDenied`. The
+/// caller sets the deadline: dropping a future cancels the request, which may still take effect.
 pub mod object_store {
     pub(crate) use ottla_core::env::object_store::*;
     pub use ottla_core::env::object_store::{

@@ -1,4 +1,7 @@
 //! The cluster as data: what the metadata log says, as an immutable value.
+//!
+//! A [`MetadataImage`] changes only by applying records in log order, so nodes that have applied the same records hold equal images. A clone
+//! shares its data, and applying a record takes O(log n). A [`MetadataDelta`] lists the changes between two images.
 
 pub(crate) use ottla_core::metadata::*;
 pub use ottla_core::metadata::{

@@ -1,4 +1,8 @@
 //! The metadata quorum: Raft, through openraft, over a log that is Kafka's metadata log on disk.
+//!
+//! Entries carry Kafka's metadata records: the leader decides, and every node applies. A broker without the controller role is an observer,
+//! which fetches committed entries. A vote or an entry is durable before it counts, and images are published in log order.
+//! [`Quorum::failed`] reports a disk fault, after which the node acknowledges nothing.
 
 pub(crate) use ottla_control::quorum::*;
 pub use ottla_control::quorum::{

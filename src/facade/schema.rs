@@ -1,4 +1,10 @@
 //! Messages declared once: the records that Kafka's own topics hold, and what kafka-protocol lacks or lags on.
+//!
+//! Take requests and responses from [`api`], which combines kafka-protocol's types with ottla's own [`messages`]. Both kinds are built with
+//! `T::default()` and field assignments. The records of internal topics are in [`metadata`], [`quorum`], [`groups`], [`transactions`],
+//! [`share_state`] and [`remote_log`].
+//!
+//! ottla's own types decode untrusted bytes safely. kafka-protocol's types need [`crate::wire::guard`] first.
 
 pub use ottla_core::schema::api;
 pub use ottla_core::schema::text;

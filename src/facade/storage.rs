@@ -1,4 +1,14 @@
 //! One broker's logs on disk, in Kafka's formats.
+//!
+//! A log directory has Kafka's layout: `meta.properties`, the [`checkpoint`] files, and a directory for each partition that has had a record.
+//! [`Log`] is the only writer of a partition's directory, and [`dir::LogDir`] of the other files. A log does not know whether its partition leads.
+//!
+//! # Durability
+//!
+//! An append is durable once [`Log::synced_end_offset`] has passed it, which takes a successful [`SyncJob`] or journal commit. A failed sync is
+//! never retried: it takes the log directory offline.
+//!
+//! A new log start offset is durable before a client sees it, and before the segments below it are deleted.
 
 pub(crate) use ottla_log::storage::*;
 pub use ottla_log::storage::{

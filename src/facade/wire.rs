@@ -1,4 +1,7 @@
 //! Bytes on the wire and in the log.
+//!
+//! Nothing here waits, reads the clock or opens a file. Lengths and counts are checked against the input before anything is allocated,
+//! and invalid input returns an error.
 
 /// The header of a record batch, format v2 (magic 2), in place.
 pub mod batch {
@@ -29,6 +32,10 @@ pub mod frame {
 }
 
 /// Walks a message by its declared layout before anything decodes it.
+///
+/// kafka-protocol's decoder trusts the counts that it reads, so four bytes can make it abort the process. Pass untrusted bytes through
+/// the guard first. It checks every length and count against the remaining bytes, and limits the memory of the decoded message, of its
+/// tagged fields and, for a request, of the response. It allocates nothing.
 pub mod guard {
     pub(crate) use ottla_core::wire::guard::*;
     pub use ottla_core::wire::guard::{GuardError, Limits, check, check_layout, check_response, cost};

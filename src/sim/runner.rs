@@ -113,7 +113,7 @@ pub(super) fn play(
 pub(crate) fn runtime(seed: u64) -> Runtime {
     let mut builder = Builder::new_current_thread();
     builder.enable_time().start_paused(true);
-    // Not a compile error, because `cargo dev` contains the simulator and must build with any RUSTFLAGS.
+    // Not a compile error, because `dev-tools` contains the simulator and must build with any RUSTFLAGS.
     if !cfg!(tokio_unstable) {
         panic!("seed {seed} would not be reproducible: add `--cfg tokio_unstable` to RUSTFLAGS");
     }

@@ -3,7 +3,7 @@
 //! A replica weighs its size plus a quarter of the mean size, so that empty partitions are spread too. A broker's load is the weight of
 //! its replicas. Each step runs until it finds no improvement and undoes no earlier step, so a second plan is empty.
 //!
-//! Brokers are identified by their index. `benches/balance.rs` includes this file, so it imports nothing from the crate.
+//! Brokers are identified by their index. `benches/balance.rs` includes this file, so it imports only `crate::types`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -13,11 +13,15 @@ use super::net::BoxFuture;
 /// The limits and TLS settings of a client.
 pub struct HttpClientOptions {
     /// For `https:` servers and proxies.
+    #[doc(hidden)]
     pub tls: rustls::ClientConfig,
     /// Includes the proxy's tunnel and the TLS handshake.
+    #[doc(hidden)]
     pub connect_timeout: Duration,
     /// The longest wait for the head of the response, and for each part of its body. A request takes at most both timeouts together.
+    #[doc(hidden)]
     pub read_timeout: Duration,
+    #[doc(hidden)]
     pub body_bytes_max: usize,
 }
 

@@ -55,6 +55,7 @@ structure! {
 
 structure! {
     /// An open connection. A text is empty if the client has not sent it.
+    #[doc(hidden)]
     ConnectedClient {
         principal: String, [0+];
         address: String, [0+];
