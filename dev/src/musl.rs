@@ -88,3 +88,22 @@ fn build_libunwind(source: &Path, out: &Path) -> Result<(), String> {
     }
     quietly(archive).map(drop)
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    /// The release profile optimises the binary's package for size, and LTO would apply that level to the data path.
+    #[test]
+    fn lto_of_the_shipped_binary_optimises_for_speed() {
+        let mut plan = cargo(&["build", "--profile", "dist", "-Zunstable-options", "--unit-graph"]);
+        plan.env("RUSTC_BOOTSTRAP", "1");
+        let plan: Value = serde_json::from_str(&quietly(plan).unwrap()).unwrap();
+        let is_binary =
+            |unit: &&Value| unit["target"]["name"] == "ottla" && unit["target"]["kind"][0] == "bin";
+        let profile = &plan["units"].as_array().unwrap().iter().find(is_binary).unwrap()["profile"];
+        assert_eq!([&profile["lto"], &profile["opt_level"]], ["thin", "3"]);
+    }
+}
