@@ -14,7 +14,7 @@ shift
 
 name=
 for file in "$packages"/ottla-[0-9]*.crate; do
-    [ -f "$file" ] || fail "$packages has no ottla-VERSION.crate: run cargo package"
+    [ -f "$file" ] || fail "$packages has no ottla-VERSION.crate: run cargo package --no-verify"
     [ -z "$name" ] || fail "$packages has several versions of ottla: keep only one"
     name=$(basename "$file" .crate)
 done
@@ -27,7 +27,7 @@ tar -xzf "$packages/$name.crate" -C "$source"
 # Without these patches, Cargo looks for the inner crates in the registry.
 for crate in $(sed -n 's/^name = "\(ottla-.*\)"$/\1/p' "$source/$name/Cargo.lock"); do
     inner=$crate-${name#ottla-}
-    [ -f "$packages/$inner.crate" ] || fail "$packages/$inner.crate is missing: run cargo package"
+    [ -f "$packages/$inner.crate" ] || fail "$packages/$inner.crate is missing: run cargo package --no-verify"
     tar -xzf "$packages/$inner.crate" -C "$source"
     set -- "$@" --config "patch.crates-io.$crate.path='$source/$inner'"
 done
