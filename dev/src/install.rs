@@ -141,9 +141,7 @@ pub(crate) fn python_environment(name: &str, requirements: &str) -> Result<(), S
             system_packages(&["python3-venv"])?; // Debian keeps a part of the standard library apart.
             make()?;
         }
-        // Python compiles the few modules that are imported.
-        let pip =
-            ["-m", "pip", "install", "-q", "--no-compile", "--disable-pip-version-check", "-r", requirements];
+        let pip = ["-m", "pip", "install", "-q", "--disable-pip-version-check", "-r", requirements];
         quietly(command(&python, &pip)).map(|_| ())
     })
 }
