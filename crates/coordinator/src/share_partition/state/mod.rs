@@ -31,7 +31,7 @@ pub use span::{AckId, Cause, MemberId};
 use span::{Phase, Span};
 
 use crate::coordinator::share::StateBatch;
-use crate::types::{CollectBTree, LeaderEpoch, Ms, Offset};
+use crate::types::{LeaderEpoch, Ms, Offset};
 
 /// The group's settings, which may change at any time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -288,7 +288,7 @@ impl ShareState {
                 _ => joined.push((first, span)),
             }
         }
-        self.spans = joined.into_iter().collect_btree();
+        self.spans = joined.into_iter().collect();
     }
 
     /// Moves the start past everything that the group is done with.

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::replica::state::SessionNews;
-use crate::types::{CollectBTree, ErrorCode, LeaderEpoch, Ms, Offset, PartitionIndex, Rng, TopicId};
+use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset, PartitionIndex, Rng, TopicId};
 
 /// Epoch of a request that begins a session.
 pub const INITIAL_EPOCH: i32 = 0;
@@ -230,7 +230,7 @@ impl Session {
     #[doc(hidden)]
     pub fn mark_all_due(&mut self) {
         if self.due.len() < self.places.len() {
-            self.due = self.places.iter().enumerate().map(|(slot, place)| (place.turn, slot)).collect_btree();
+            self.due = self.places.iter().enumerate().map(|(slot, place)| (place.turn, slot)).collect();
         }
     }
 
