@@ -1,4 +1,4 @@
-"""The in-memory tail and direct writes of a busy partition: on each file system, after kill -9 or a power loss, and on a full disk."""
+"""The in-memory tail and direct writes of large appends: on each file system, after kill -9 or a power loss, and on a full disk."""
 import contextlib
 import random
 import shutil
@@ -95,16 +95,17 @@ class Writer:
         return segments.end_offset(self.log) > max(self.acked)
 
     def make_busy(self):
-        """Writes until the segment is padded and lacks acknowledged records, which must not happen without a tail."""
+        """Writes until the segment is padded, which must not happen without a tail. It always has the acknowledged records."""
 
         def is_busy():
-            self.write(*[SMALL] * 10, LARGE, LARGE, SMALL, SMALL, SMALL)
-            return segments.is_padded(self.log) and not self.is_in_segments()
+            self.write(*[SMALL] * 10, *[LARGE] * 5, SMALL, SMALL, SMALL)
+            assert self.is_in_segments()
+            return segments.is_padded(self.log)
 
         if self.has_tail:
-            until("the partition uses direct writes and its tail", is_busy, every=0)
+            until("the partition uses direct writes", is_busy, every=0)
         else:
-            assert not is_busy() and self.is_in_segments()
+            assert not is_busy()
 
     def check(self):
         until_led(self.node, max(self.acked) + 1)
@@ -171,11 +172,9 @@ def test_the_tail_and_direct_writes_survive_a_power_loss(node, kind):
 
 @pytest.mark.parametrize("kind", ["ext4"])
 @pytest.mark.parametrize("is_killed", [False, True])
-def test_a_tail_is_kept_while_the_disk_is_full(node, kind, is_killed):
+def test_a_tail_that_finds_the_disk_full_loses_nothing(node, kind, is_killed):
     writer = Writer(node, kind)
     writer.make_busy()
-    # The tail needs more space than the padding has.
-    writer.write(*[3000] * 5)
     node.disks[0].fill()
     until("a write is rejected", lambda: writer.try_write(LARGE), every=0)
     writer.check()

@@ -52,6 +52,10 @@ pub mod net {
 mod controller_outage;
 
 #[cfg(test)]
+#[path = "corruption_sweep_test.rs"]
+mod corruption_sweep;
+
+#[cfg(test)]
 #[path = "dead_leader_test.rs"]
 mod dead_leader;
 

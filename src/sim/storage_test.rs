@@ -16,13 +16,7 @@ fn planted_journal_bugs_are_found() {
 #[test]
 fn planted_bugs_in_the_order_of_writes_are_found() {
     use crate::types::WriteBug::*;
-    let bugs = [
-        DefersAcknowledgedAppends,
-        SyncsWithoutTail,
-        SyncsFileSystemBeforeTails,
-        RollsWithoutTail,
-        CommitsOutOfOrder,
-    ];
+    let bugs = [DefersAcknowledgedAppends, SyncsWithoutTail, RollsWithoutTail, CommitsOutOfOrder];
     for bug in bugs {
         bug.plant();
         let fails = |seed| {

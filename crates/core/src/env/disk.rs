@@ -139,12 +139,7 @@ pub trait File: Send + Sync + fmt::Debug {
         Ok(())
     }
 
-    /// Hands to the kernel what this handle still holds in memory. [`File::sync`] includes it, and [`Disk::sync_all`] does not. Blocks.
-    #[doc(hidden)]
-    fn flush(&self) -> io::Result<()> {
-        Ok(())
-    }
-    /// True if the file system has direct I/O, and writes to space that [`File::allocate`] has reserved cannot find it full.
+    /// True if the file system has direct I/O.
     #[doc(hidden)]
     fn supports_direct(&self) -> bool {
         false

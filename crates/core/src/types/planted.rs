@@ -114,8 +114,6 @@ pub enum WriteBug {
     DefersAcknowledgedAppends,
     /// A segment is synced without writing its tail.
     SyncsWithoutTail,
-    /// A checkpoint syncs the file system without writing the tails.
-    SyncsFileSystemBeforeTails,
     /// The next segment begins while the tail of the last one is in memory only.
     RollsWithoutTail,
     /// A frame of the journal counts while an earlier one is in flight.

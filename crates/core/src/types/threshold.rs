@@ -43,7 +43,7 @@ pub enum Threshold {
     RemoteSegmentsPerResponse,
     /// The alignment of direct writes. A simulated disk has direct I/O only if this is set.
     DirectBlockBytes,
-    /// Bytes of a segment's tail from which it is written with direct I/O.
+    /// Bytes from which an append begins a tail, and from which a tail is written with direct I/O.
     DirectWriteBytes,
     /// Bytes in one chunk of a segment's tail.
     TailChunkBytes,

@@ -180,7 +180,7 @@ metrics! {
         DISK_SIZE: Gauge "ottla_disk_size_bytes" [directory];
         /// The time to sync the journal or a partition's log.
         FSYNC_DURATION: Histogram "ottla_fsync_duration_seconds" [directory];
-        /// Memory that holds the newest records of busy partitions, out of log.tail.bytes.
+        /// Memory that holds recent large appends, out of log.tail.bytes.
         TAIL_MEMORY: Gauge "ottla_log_tail_bytes" [directory];
         /// Bytes that the process has read from storage.
         DISK_READ: Untyped "kafka_server_kafkaserver_linux_disk_read_bytes" [];

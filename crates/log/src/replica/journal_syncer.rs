@@ -178,7 +178,6 @@ impl JournalSyncer {
         for partition in partitions {
             match partition.begin_checkpoint_sync(&self.dir) {
                 Some(job) if at_once && job.has_only_records() => {
-                    job.write_tails();
                     self.queue.lock().checkpointed += 1;
                     shared.push((partition, job));
                 }

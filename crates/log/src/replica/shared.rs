@@ -20,6 +20,7 @@ use super::stats::ReplicaStats;
 use super::throttle::Throttles;
 use super::tiering::Tiering;
 use super::upkeep::assignments::Assignments;
+use super::upkeep::successor::Successions;
 use super::upkeep::tail_recovery::TailRecoveries;
 use crate::env::{Env, Tasks};
 use crate::metadata::Brokers;
@@ -62,6 +63,7 @@ pub(super) struct Shared {
     pub(super) verifier: Arc<Lanes>,
     /// Partitions that compare log ends before they lead.
     pub(super) tail_recoveries: TailRecoveries,
+    pub(super) successions: Successions,
     pub(super) conditions: ConditionState,
     pub(super) stats: ReplicaStats,
     pub(super) tiering: OnceLock<Arc<Tiering>>,
@@ -97,6 +99,7 @@ impl Shared {
             predecessors: Predecessors::default(),
             throttles: Throttles::default(),
             verifier: Lanes::new(tasks.clone(), "verifier", VERIFIER_LANES, Partition::verify_requested),
+            successions: Successions::default(),
             conditions: ConditionState::default(),
             tail_recoveries: TailRecoveries::default(),
             stats: ReplicaStats::new(dirs),

@@ -80,11 +80,9 @@ pub enum StorageError {
 impl StorageError {
     /// The fault behind an I/O error at `path`.
     pub fn io(path: &Path, source: io::Error) -> StorageError {
-        match source.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                StorageError::Full { path: path.to_owned() }
-            }
-            _ => StorageError::Io { path: path.to_owned(), source },
+        match is_disk_full(&source) {
+            true => StorageError::Full { path: path.to_owned() },
+            false => StorageError::Io { path: path.to_owned(), source },
         }
     }
 
@@ -109,6 +107,10 @@ impl StorageError {
     pub(crate) fn is_transient(&self) -> bool {
         self.is_full() || self.is_shortage()
     }
+}
+
+pub(super) fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// The outcome of a file's sync. One that has found no room is a fault like any other: what was written before may be gone, and no later

@@ -61,6 +61,7 @@ pub use log::{
     SegmentCheck, SyncDone, SyncJob, TimestampFound, TxnIndexJob, TxnIndexMade, WaitsFor,
 };
 pub(crate) use log::{Integrity, LocalSegment, LocalStart, LogRead, SegmentExport, VerifyJob};
+pub(crate) use manager::DurableEnd;
 pub(crate) use manager::LogFate;
 pub use manager::REMOTE_STORAGE_DIR;
 pub use manager::{

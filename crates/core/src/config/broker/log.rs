@@ -99,8 +99,8 @@ properties! {
     "log.segment.bytes", Int, Is("1073741824"), AtLeast(1_048_576), ClusterWide;
     /// How long a deleted segment's files stay on disk under another name.
     "log.segment.delete.delay.ms", Long, Is("60000"), AtLeast(0), ClusterWide;
-    /// Memory for the newest records of busy partitions, which are served from there and written to their segments in
-    /// large direct writes. With -1, an eighth of the memory limit, and at most 256 MiB. With 0, segments are written
+    /// Memory for large appends, which are written with direct I/O and served to followers and current consumers from
+    /// there. With -1, an eighth of the memory limit, and at most 256 MiB. With 0, segments are written
     /// through the page cache. Any other value also bounds the journal's buffers.
     "log.tail.bytes", Long, Is("-1"), AtLeast(-1), ReadOnly;
     /// Maximum size of a record batch after decompression.

@@ -68,6 +68,7 @@ impl IsrChanges {
 impl ReplicaManager {
     /// Sends changes of in-sync sets to `controller`, and looks from time to time for followers that do not keep up.
     pub fn start_altering(self: &Arc<Self>, controller: Arc<dyn AlterPartition>) {
+        self.shared.successions.controller.get_or_init(|| Arc::clone(&controller));
         let changes = Arc::clone(&self.shared.isr_changes);
         self.env.tasks.spawn("alter partitions", async move {
             loop {

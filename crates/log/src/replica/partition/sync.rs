@@ -9,7 +9,7 @@ use crate::config::topic::Durability;
 use crate::replica::state::{SyncOutcome, SyncRequest};
 use crate::storage::dir::LogDir;
 use crate::storage::{Round, SyncDone, SyncJob};
-use crate::types::{LeaderEpoch, Offset};
+use crate::types::{ErrorCode, LeaderEpoch, Offset};
 
 impl Partition {
     /// Syncs what is appended, and lets through what has waited for it. Blocks; the syncer calls it.
@@ -53,6 +53,10 @@ impl Partition {
         let Some(SyncOutcome { result, again }) = outcome else { return };
         match result {
             Ok(()) => self.report_synced(&mut state),
+            // The tail keeps the records, and a later sync writes them. A producer's retry is recognised as a duplicate.
+            Err(error) if error.is_full() && !state.log().is_offline() => {
+                state.commit.fail_all(ErrorCode::KafkaStorageError);
+            }
             Err(error) => self.went_offline(&mut state, &error),
         }
         self.unlock(state, again);

@@ -205,6 +205,9 @@ impl ReplicaManager {
             {
                 return self.shared.assignments.forget(key);
             }
+            Slot::Damaged if self.seeks_successor((topic, index), registration) => {
+                return self.shared.assignments.forget(key);
+            }
             Slot::Offline | Slot::Damaged => (Some(directory::LOST), true),
             // Where nobody leads it may be all that is left.
             Slot::Here(partition)

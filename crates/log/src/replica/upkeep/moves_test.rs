@@ -486,13 +486,19 @@ async fn the_copy_stays_where_the_disk_of_the_log_fails() {
     assert_eq!(copies, 1);
 }
 
+/// Removes the log, and what its log directory knows of it.
+fn lose_with_its_disk(disk: &SimDisk, dir: usize) {
+    disk.remove_dir_all(&Path::new(DIRS[dir]).join("t-0")).unwrap();
+    disk.remove_file(&Path::new(DIRS[dir]).join("ottla-synced-offsets")).unwrap();
+}
+
 /// The controller is told then that the replica is on the disk that has failed, so that no start uses the copy by itself.
 #[tokio::test(start_paused = true)]
 async fn a_copy_of_a_log_that_is_lost_can_be_renamed_to_be_the_log() {
     let broker = Broker::start(SimDisk::new(), id_of(0));
     let from = lose_the_log_in_a_move(&broker).await;
     let disk = broker.end(false).await;
-    disk.remove_dir_all(&Path::new(DIRS[from]).join("t-0")).unwrap();
+    lose_with_its_disk(&disk, from);
 
     let broker = Broker::start(disk, id_of(from));
     assert_eq!(broker.partition().log_offsets(), (0, 0));
@@ -598,7 +604,7 @@ async fn a_copy_does_not_pass_for_a_log_that_may_have_had_more() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     (50..60).for_each(|value| broker.append(value));
     let disk = broker.end(false).await;
-    disk.remove_dir_all(&Path::new(DIRS[from]).join("t-0")).unwrap();
+    lose_with_its_disk(&disk, from);
 
     // The controller had heard where the copy is, and its answer had got lost.
     let broker = Broker::start(disk, id_of(1 - from));

@@ -33,7 +33,7 @@ use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Topic
 use crate::wire::batch::Batch;
 
 /// How long a replica that does not respond is waited for.
-const REPLICA_WAIT: Duration = Duration::from_secs(10);
+pub(super) const REPLICA_WAIT: Duration = Duration::from_secs(10);
 /// The same for a replica outside the ISR, if nothing indicates a loss.
 const PRECAUTION_WAIT: Duration = Duration::from_secs(1);
 /// The pause before a request is sent again.
@@ -322,25 +322,8 @@ impl TailRecovery {
         last_fetched_epoch: LeaderEpoch,
         is_awaited: bool,
     ) -> Option<FetchedPartition> {
-        let from = FetchedFrom {
-            topic_id: self.partition.topic_id(),
-            partition: self.partition.index(),
-            offset,
-            last_fetched_epoch,
-            leader_epoch: self.epoch,
-            log_start: -1,
-            synced: -1,
-            bytes_max: FETCH_BYTES,
-        };
-        let request = FollowerFetchRequest {
-            session_id: 0,
-            session_epoch: -1,
-            wait_ms_max: 0,
-            bytes_min: 1,
-            bytes_max: FETCH_BYTES as i32,
-            partitions: vec![from],
-            forgotten: Vec::new(),
-        };
+        let key = (self.partition.topic_id(), self.partition.index());
+        let request = single_fetch(key, self.epoch, offset, last_fetched_epoch);
         let deadline = Instant::now() + if is_awaited { REPLICA_WAIT } else { PRECAUTION_WAIT };
         while Instant::now() < deadline {
             self.with_state(|_| ())?;
@@ -361,6 +344,34 @@ impl TailRecovery {
             sleep(RETRY_AFTER).await;
         }
         None
+    }
+}
+
+/// The fetch with which the leader in `leader_epoch` reads another replica.
+pub(super) fn single_fetch(
+    (topic_id, partition): (TopicId, PartitionIndex),
+    leader_epoch: LeaderEpoch,
+    offset: Offset,
+    last_fetched_epoch: LeaderEpoch,
+) -> FollowerFetchRequest {
+    let from = FetchedFrom {
+        topic_id,
+        partition,
+        offset,
+        last_fetched_epoch,
+        leader_epoch,
+        log_start: -1,
+        synced: -1,
+        bytes_max: FETCH_BYTES,
+    };
+    FollowerFetchRequest {
+        session_id: 0,
+        session_epoch: -1,
+        wait_ms_max: 0,
+        bytes_min: 1,
+        bytes_max: FETCH_BYTES as i32,
+        partitions: vec![from],
+        forgotten: Vec::new(),
     }
 }
 

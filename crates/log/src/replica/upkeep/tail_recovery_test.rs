@@ -18,9 +18,15 @@ async fn after_power_loss() -> Arc<Cluster> {
     cluster.crash(1, true).await;
     cluster.crash(3, true).await;
     cluster.elect(NO_LEADER, &[1]);
+    lose_synced_offsets(&cluster);
     cluster.rot(1, 8);
     cluster.rot(1, 9);
     cluster
+}
+
+/// The power loss comes before broker 1 has made its synced offsets durable.
+fn lose_synced_offsets(cluster: &Cluster) {
+    cluster.disks[&1].remove_file(Path::new("/d/ottla-synced-offsets")).ok();
 }
 
 /// The files that recovery left in the log of broker 1.
@@ -76,6 +82,7 @@ async fn only_the_newest_truncated_tails_are_kept() {
     for last in (3..10).rev() {
         cluster.crash(1, true).await;
         cluster.disks[&1].remove_file(Path::new("/d/recovery-point-offset-checkpoint")).ok();
+        lose_synced_offsets(&cluster);
         cluster.rot(1, last);
         cluster.start(1);
     }

@@ -20,6 +20,7 @@ impl LogDir {
     /// directory.
     pub(in crate::storage) fn make_way(&self, tp: &TopicPartition) -> Result<(), StorageError> {
         self.revoke_journaled(tp)?;
+        self.lower_synced_end(tp, 0)?;
         if !self.table.lock().stale.contains(tp) {
             return Ok(());
         }
@@ -146,6 +147,8 @@ impl LogDir {
         points: &[(TopicPartition, Offset)],
     ) -> Result<(), StorageError> {
         on_disk.all = None;
+        // A log that has left this checkpoint, or is shorter in it, must not be missed because of that file.
+        self.sync_lowered_offsets()?;
         // They go first: a log may have become shorter than they say.
         if on_disk.recent {
             let path = self.path.join(checkpoint::RECENT_POINTS);
@@ -217,6 +220,8 @@ impl LogDir {
         self.write_starts()?;
         self.write_recovery_points()?;
         self.write_cleaned()?;
+        self.remove_obsolete_held()?;
+        self.close_synced_offsets()?;
         if let Some(tp) = self.unclosed_log() {
             tracing::warn!(
                 "Not marking {} as cleanly shut down: {tp} is not synced, so the next start recovers it",

@@ -1,11 +1,12 @@
 //! The log directory's use of its journal: commits, and the checkpoints that free its space. A failure of either fails the directory.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::{LogDir, SYNCED_ONE_BY_ONE_MAX};
 use crate::env::File;
-use crate::storage::fault::{StorageError, synced, unless_full};
+use crate::storage::fault::{At, StorageError, synced, unless_full};
 use crate::storage::files::{Files, LOG};
 use crate::storage::journal::{Journal, JournalConfig, Journaled, Round};
 use crate::types::{CollectBTree, Ms, Offset, TopicPartition};
@@ -39,7 +40,12 @@ impl LogDir {
     /// Makes all journaled appends durable. Returns false if there were none. Blocks.
     #[doc(hidden)]
     pub fn commit_journal(&self) -> Result<bool, StorageError> {
-        self.with_journal(Journal::commit)
+        self.with_journal(|journal| {
+            let is_first = journal.end().is_none();
+            let has_written = journal.commit()?;
+            // From now on a start can tell a missing file from one that was not created yet.
+            if is_first { self.record_journal() } else { Ok(()) }.map(|()| has_written)
+        })
     }
 
     /// Begins a commit that a later one has to end.
@@ -67,8 +73,44 @@ impl LogDir {
 
     /// Durably revokes all entries of `tp`. Blocks if there are any.
     pub(in crate::storage) fn revoke_journaled(&self, tp: &TopicPartition) -> Result<(), StorageError> {
+        self.remove_held(tp)?;
         self.journal().inspect(|journal| journal.revoke(tp, Offset::MAX));
         self.commit_revocations()
+    }
+
+    /// Replay has left entries of `tp` in the file at `path`.
+    pub(in crate::storage) fn note_held(&self, tp: TopicPartition, path: PathBuf) {
+        self.table.lock().held.insert(tp, path);
+    }
+
+    /// Durably removes the entries that replay has left of `tp`. Blocks if there are any.
+    pub(in crate::storage) fn remove_held(&self, tp: &TopicPartition) -> Result<(), StorageError> {
+        let Some(path) = self.table.lock().held.get(tp).cloned() else { return Ok(()) };
+        self.watch(match self.disk.remove_file(&path) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(StorageError::io(&path, error)),
+            _ => self.disk.sync_dir(&self.path).at(&self.path),
+        })?;
+        let mut table = self.table.lock();
+        table.held.remove(tp);
+        table.obsolete_held.remove(tp);
+        Ok(())
+    }
+
+    pub(super) fn remove_obsolete_held(&self) -> Result<(), StorageError> {
+        let obsolete = self.table.lock().obsolete_held.clone();
+        obsolete.iter().try_for_each(|tp| self.remove_held(tp))
+    }
+
+    /// Writes the end of the journal into the synced offsets. Blocks for a write.
+    fn record_journal(&self) -> Result<(), StorageError> {
+        self.journal().and_then(Journal::end).map_or(Ok(()), |end| self.record_journal_end(end))
+    }
+
+    /// Makes it durable how far the logs and the journal are. Blocks if that has changed.
+    pub(in crate::storage) fn checkpoint_synced_offsets(&self) -> Result<(), StorageError> {
+        self.record_journal()?;
+        self.sync_synced_offsets()?;
+        self.remove_obsolete_held()
     }
 
     pub(in crate::storage) fn commit_revocations(&self) -> Result<(), StorageError> {
@@ -76,12 +118,10 @@ impl LogDir {
     }
 
     pub(in crate::storage) fn tick_journal(&self, now: Ms) {
-        // A failure takes the directory offline and is logged there.
-        let _ = self.with_journal(|journal| {
+        if let Some(journal) = self.journal() {
             journal.tick(now, self.is_full());
-            journal.tails().tick(now, self.is_full());
-            synced(journal.tails().check(), &self.path)
-        });
+            journal.tails().tick(now);
+        }
     }
 
     /// True if the journal is filling up, has old entries or has found the disk full.
@@ -105,6 +145,8 @@ impl LogDir {
             self.sync_journaled(journal.sealed_logs())?;
             // Without the journal's copy, only the recovery point distinguishes corruption of these records from a torn write.
             unless_full(self.write_recent_points())?;
+            journal.end_after_retirement().map_or(Ok(()), |end| self.record_journal_end(end))?;
+            self.sync_lowered_offsets()?;
             if self.is_failed() {
                 return Err(self.offline());
             }
@@ -114,7 +156,9 @@ impl LogDir {
 
     /// Removes the journal at a graceful shutdown. Blocks.
     pub(super) fn close_journal(&self) -> Result<(), StorageError> {
-        self.with_journal(|journal| journal.close(|logs| self.sync_journaled(logs)))
+        self.with_journal(|journal| {
+            journal.close(|logs| self.sync_journaled(logs).and_then(|()| self.forget_journal_end()))
+        })
     }
 
     fn needs_sync(&self, tp: &TopicPartition, log: &Journaled) -> bool {
@@ -131,9 +175,6 @@ impl LogDir {
 
     /// Syncs the segments that still exist. Blocks.
     pub(in crate::storage) fn sync_segments(&self, segments: &UnsyncedSegments) -> Result<(), StorageError> {
-        // The tail of a log that has been dropped may have failed to reach its segment.
-        synced(self.journal().map_or(Ok(()), |journal| journal.tails().check()), &self.path)?;
-        synced(segments.values().flatten().try_for_each(|file| file.flush()), &self.path)?;
         let bulk = self.begin_bulk_sync(self.are_many(segments.len(), SYNCED_ONE_BY_ONE_MAX));
         for ((tp, base), writer) in segments {
             let path = self.path_of(tp);

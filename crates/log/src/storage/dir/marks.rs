@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::LogDir;
+use super::synced_offsets::SyncedOffsets;
 use crate::types::{Ms, Offset, TopicPartition};
 
 /// What a log has told about its offsets.
@@ -20,6 +21,8 @@ pub(in crate::storage) struct Marks {
     pub(in crate::storage) durable_start: Offset,
     /// How often the log was registered: a report of an earlier log of this name is void.
     pub(in crate::storage) registration: u64,
+    /// How often the log was truncated: a sync that began before says nothing of its end.
+    pub(super) truncations: u64,
 }
 
 impl Marks {
@@ -53,6 +56,11 @@ pub(super) struct Table {
     /// Up to where logs are compacted, of those that ever were.
     pub(super) cleaned: BTreeMap<TopicPartition, Offset>,
     pub(super) cleaned_moved: bool,
+    pub(super) synced: SyncedOffsets,
+    /// The files with the journal entries that replay could not apply.
+    pub(super) held: BTreeMap<TopicPartition, PathBuf>,
+    /// The logs among those that are no longer expected back.
+    pub(super) obsolete_held: BTreeSet<TopicPartition>,
 }
 
 impl Table {
@@ -108,6 +116,7 @@ impl LogDir {
         table.points_moved = true;
         table.faulty.remove(tp);
         table.limit_cleaned(tp, recovery_point);
+        table.synced.lower(tp, recovery_point);
     }
 
     /// Up to where the log is compacted, if it ever was.
@@ -152,7 +161,8 @@ impl LogDir {
         let Marks { durable_start, written_point, .. } = table.marks.get(tp).copied().unwrap_or_default();
         // One that was found has its recovery point from there.
         let written_point = written_point.max(recovery_point);
-        let marks = Marks { recovery_point, written_point, start, durable_start, registration };
+        let marks =
+            Marks { recovery_point, written_point, start, durable_start, registration, truncations: 0 };
         table.marks.insert(tp.clone(), marks);
         (table.points_moved, table.starts_moved) = (true, true);
         registration
@@ -160,6 +170,13 @@ impl LogDir {
 
     pub(in crate::storage) fn unregister(&self, tp: &TopicPartition) {
         let mut table = self.table.lock();
+        if table.with_data.contains(tp) {
+            self.journal().inspect(|journal| journal.request_scrub());
+        }
+        if table.held.contains_key(tp) {
+            table.obsolete_held.insert(tp.clone());
+        }
+        table.synced.remove(tp);
         table.marks.remove(tp);
         table.unsynced.remove(tp);
         table.with_data.remove(tp);
@@ -194,7 +211,7 @@ impl LogDir {
     /// Takes note of what the checkpoints on disk say of a log that is not opened yet, so that they go on saying it.
     pub(in crate::storage) fn note_found(&self, tp: &TopicPartition, recovery_point: Offset, start: Offset) {
         let (written_point, durable_start) = (recovery_point, start);
-        let marks = Marks { recovery_point, written_point, start, durable_start, registration: 0 };
+        let marks = Marks { recovery_point, written_point, start, durable_start, ..Marks::default() };
         self.table.lock().marks.insert(tp.clone(), marks);
     }
 

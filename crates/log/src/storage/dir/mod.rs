@@ -3,13 +3,16 @@
 //! # Rooms
 //!
 //! One [`LogDir`]: here its lock and the files that are to go; `condition` (failed, cordoned, full), `marks` (what the logs tell), `checkpoints`
-//! (the files that are written from that), `journaling` (commits and checkpoints of its journal).
+//! (the files that are written from that), `journaling` (commits and checkpoints of its journal), `synced_offsets` (how far
+//! its logs have been durable).
 
 mod bulk_sync;
 mod checkpoints;
 mod condition;
 mod journaling;
 mod marks;
+mod synced_format;
+mod synced_offsets;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
@@ -25,10 +28,13 @@ use crate::env::disk::LockGuard;
 use crate::types::{CollectBTree, Ms, TopicPartition};
 use checkpoints::Points;
 use marks::Table;
+use synced_offsets::SyncedOffsetsFile;
 
 pub(crate) use bulk_sync::{BulkSync, SYNCED_ONE_BY_ONE_MAX};
 pub use condition::DirNews;
 pub(super) use journaling::UnsyncedSegments;
+pub(super) use marks::Marks;
+pub(super) use synced_format::SyncedEnd;
 
 /// Kafka's lock file in each log directory.
 pub const LOCK_FILE: &str = ".lock";
@@ -54,6 +60,7 @@ pub struct LogDir {
     /// Checkpoint files are written one at a time, the newest table last.
     writing: Mutex<Points>,
     journal: OnceLock<Journal>,
+    synced_file: SyncedOffsetsFile,
     _lock: Box<dyn LockGuard>,
 }
 
@@ -91,6 +98,7 @@ impl LogDir {
             table: Mutex::default(),
             writing: Mutex::new(Points { all: None, recent: true }),
             journal: OnceLock::new(),
+            synced_file: SyncedOffsetsFile::default(),
             _lock: lock,
         })
     }

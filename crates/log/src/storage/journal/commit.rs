@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
-use super::format::FRAMES_IN_FLIGHT_MAX;
+use super::format::{FRAME_HEADER_BYTES, FRAMES_IN_FLIGHT_MAX, JournalEnd};
 use super::frame::Frame;
 use super::writer::{self, Writer};
 use super::{Generation, Journal, Round};
@@ -21,6 +21,7 @@ const KEPT_BUFFER_BYTES_MAX: usize = 2 << 20;
 /// A commit that has begun.
 pub(crate) struct Commit {
     round: Round,
+    end: JournalEnd,
     /// Which of the file's handles it uses.
     lane: usize,
     /// Locked while the frame is stored, and `None` afterwards.
@@ -89,7 +90,9 @@ impl Journal {
         let frame =
             writer.place(generation, bytes, logs, lane, overlapped).inspect_err(|error| self.stall(error))?;
         let is_first = frame.position == frame.header.first_frame();
-        let commit = Arc::new(Commit { round, lane, frame: Mutex::new(Some(frame)) });
+        let position = frame.position + frame.header.frame_bytes(frame.len - FRAME_HEADER_BYTES);
+        let end = JournalEnd { salt: frame.header.salt, generation, position };
+        let commit = Arc::new(Commit { round, end, lane, frame: Mutex::new(Some(frame)) });
         self.state.lock().in_flight.push_back(Arc::clone(&commit));
         if is_first {
             // Replay counts lost frames from a valid one before them.
@@ -122,6 +125,8 @@ impl Journal {
             if state.in_flight.pop_front_if(|it| it.round == oldest.round).is_some()
                 && state.stalled_in.is_none()
             {
+                let before = state.end.replace(oldest.end);
+                assert!(before < Some(oldest.end), "frames become durable in order");
                 self.committed.fetch_max(oldest.round, Ordering::AcqRel);
             }
         }

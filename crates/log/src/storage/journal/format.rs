@@ -2,7 +2,9 @@
 
 use bytes::{Buf as _, BufMut as _};
 
+use crate::storage::validate::check_stored;
 use crate::types::{Offset, TopicId, TopicPartition};
+use crate::wire::batch;
 
 /// What a disk writes atomically. Headers and frames begin at multiples of it.
 pub(super) const SECTOR: usize = 512;
@@ -34,6 +36,15 @@ pub(super) struct Header {
     pub(super) generation: u64,
     /// Frames begin at multiples of it.
     pub(super) block_bytes: usize,
+}
+
+/// Where the durable frames of a journal end.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(in crate::storage) struct JournalEnd {
+    pub(in crate::storage) salt: u64,
+    pub(in crate::storage) generation: u64,
+    /// The position in the generation's file, or 0 before its first frame.
+    pub(in crate::storage) position: u64,
 }
 
 /// A frame's place among the others.
@@ -163,6 +174,32 @@ fn put_log(out: &mut Vec<u8>, kind: u8, tp: &TopicPartition) {
 /// The entries of a frame, up to the first one that is malformed.
 pub(super) fn entries(mut bytes: &[u8]) -> impl Iterator<Item = (TopicPartition, Change<'_>)> {
     std::iter::from_fn(move || next_entry(&mut bytes))
+}
+
+/// True if `batches` pass their own CRCs and end at the offset `end`.
+pub(super) fn are_batches_valid(mut batches: &[u8], end: Offset) -> bool {
+    let mut next = 0;
+    while !batches.is_empty() {
+        let Ok(batch) = check_stored(batches, next) else { return false };
+        (next, batches) = (batch.header().next_offset(), &batches[batch.bytes().len()..]);
+    }
+    next == end
+}
+
+/// True if corrupt batches explain why a frame fails its CRC: its entries are well-formed to the last byte, so it is known whose they are.
+pub(super) fn has_corrupt_batches(mut bytes: &[u8]) -> bool {
+    let mut is_explained = false;
+    while !bytes.is_empty() {
+        match next_entry(&mut bytes) {
+            Some((_, Change::Append(_, batches))) => {
+                is_explained |=
+                    batch::batches(batches).map_while(Result::ok).any(|it| it.verify_checksum().is_err());
+            }
+            Some((_, Change::Revoke(_))) => {}
+            None => return false,
+        }
+    }
+    is_explained
 }
 
 fn next_entry<'a>(bytes: &mut &'a [u8]) -> Option<(TopicPartition, Change<'a>)> {

@@ -8,7 +8,7 @@ use crate::sim::disk::{Call, Fault, SimDisk};
 use crate::storage::dir::LogDir;
 use crate::storage::validate::{AppendOrigin, validate};
 use crate::storage::{AppendBy, AppendError, Log, LogConfig, Manager, ManagerConfig, StoppedDir};
-use crate::types::{Rng, TopicId};
+use crate::types::{Rng, Threshold, TopicId};
 use crate::wire::records::BatchBuilder;
 
 const NOW: Ms = 1_700_000_000_000;
@@ -357,18 +357,17 @@ fn no_flipped_bit_in_the_journal_loses_records_silently() {
         let disk = formatted_disk();
         let mut broker = Broker::with_records(&disk, 1);
         (0..frames).for_each(|_| broker.produce());
+        broker.manager.tick(NOW);
         lose_journaled_records(&disk, broker);
         assert!(disk.rot(Path::new("/d/journal.0"), at as u64, 3));
         let manager =
             Manager::open(Arc::new(disk.clone()), &["/d".into()], ManagerConfig::default(), NOW).unwrap();
-        let opened = manager.log(&TopicPartition::new("t", 0), topic_id(0), Arc::default(), None);
-        let is_marked = disk.exists(Path::new("/d/t-0/tail-truncated"));
-        let is_whole = opened.as_ref().is_ok_and(|log| log.log_end_offset() == 4);
-        match at / SECTOR {
-            0 | 1 => assert!(is_whole && !is_marked, "the other header is intact: byte {at}"),
-            2 | 3 => assert!(is_whole || is_marked, "byte {at}"),
-            // The last frame passes for torn. Its log is known unless the bit is in the frame's or the entry's header.
-            _ => assert!(opened.is_ok() && (is_whole || is_marked || at % SECTOR < 80), "byte {at}"),
+        match manager.log(&TopicPartition::new("t", 0), topic_id(0), Arc::default(), None) {
+            Ok(mut log) => assert!(log.log_end_offset() == 4 && !log.was_truncated(), "byte {at}"),
+            Err(error) => {
+                assert!(matches!(error, StorageError::Corrupt { .. }), "byte {at}: {error}");
+                assert!(at >= 2 * SECTOR, "the other header is intact: byte {at}");
+            }
         }
     }
 }
@@ -446,7 +445,7 @@ fn a_lost_frame_is_corruption_only_if_a_later_one_knew_it_to_be_durable() {
         after_losing_an_overlapped_frame(&disk, later);
         let is_marked =
             ["/d/t-0/tail-truncated", "/d/t-1/tail-truncated"].map(|it| disk.exists(Path::new(it)));
-        assert_eq!(is_marked, [true, true]);
+        assert_eq!(is_marked, [later == 0; 2]);
         let segment = disk.metadata(Path::new("/d/t-0/00000000000000000000.log")).unwrap();
         assert_eq!(segment.len, [2, 5][later] * 78, "the frames after a corrupt one are replayed");
     }
@@ -495,9 +494,8 @@ fn a_revocation_counts_although_the_frame_that_it_overlaps_is_corrupt() {
     assert_eq!(Broker::open(&disk, 1).ends(), [1]);
 }
 
-/// A log with 8 records in its segment file and 12 more in its tail.
-fn log_with_tail() -> (Manager, Log) {
-    crate::types::Threshold::set_all(vec![(crate::types::Threshold::DirectBlockBytes, 512)]);
+/// A log whose appends may be deferred.
+fn deferring_log() -> (SimDisk, Manager, Log) {
     let disk = formatted_disk();
     let manager =
         Manager::open(Arc::new(disk.clone()), &["/d".into()], ManagerConfig::default(), NOW).unwrap();
@@ -505,17 +503,87 @@ fn log_with_tail() -> (Manager, Log) {
     let mut log = manager.log(&TopicPartition::new("t", 0), topic_id(0), Arc::default(), None).unwrap();
     log.set_write_mode(crate::storage::WriteMode::Deferred);
     log.journal_tail();
+    (disk, manager, log)
+}
+
+fn segment_bytes(disk: &dyn Disk) -> Vec<u8> {
+    read_file(disk, Path::new("/d/t-0/00000000000000000000.log"), 1 << 30).unwrap()
+}
+
+/// A log with 4 records in its segment file and 16 more in its tail.
+fn log_with_tail() -> (Manager, Log) {
+    Threshold::set_all(vec![(Threshold::DirectBlockBytes, 512), (Threshold::DirectWriteBytes, 0)]);
+    let (disk, manager, mut log) = deferring_log();
     (0..20).for_each(|_| append(&mut log, 10).unwrap());
-    assert_eq!(disk.metadata(Path::new("/d/t-0/00000000000000000000.log")).unwrap().len, 8 * 78);
+    assert_eq!(segment_bytes(&disk).len(), 4 * 78);
     (manager, log)
 }
 
 #[test]
+fn a_journaled_append_is_in_its_segment_and_only_large_ones_begin_a_tail() {
+    Threshold::set_all(vec![(Threshold::DirectBlockBytes, 512)]);
+    let (disk, _manager, mut log) = deferring_log();
+    let stored_batches = || crate::wire::batch::batches(&segment_bytes(&disk)).map_while(Result::ok).count();
+    for (bytes, has_tail) in [(10, false), (40_000, true)] {
+        (0..20).for_each(|_| append(&mut log, bytes).unwrap());
+        assert_eq!(stored_batches() < log.log_end_offset() as usize, has_tail);
+        assert_eq!(log.log_dir().tail_memory_bytes() > 0, has_tail);
+        log.sync_now().unwrap();
+        append(&mut log, 10).unwrap();
+        assert!(log.journal_tail());
+        assert_eq!(stored_batches(), log.log_end_offset() as usize);
+    }
+}
+
+#[test]
+fn a_tail_that_finds_the_disk_full_is_synced_later_and_the_log_stays_online() {
+    Threshold::set_all(vec![(Threshold::DirectBlockBytes, 512)]);
+    let (disk, _manager, mut log) = deferring_log();
+    (0..5).for_each(|_| append(&mut log, 40_000).unwrap());
+    log.sync_now().unwrap();
+    append(&mut log, 40_000).unwrap();
+    disk.set_capacity(Some(disk.used() + 1000));
+    assert!(log.sync_now().unwrap_err().is_full() && append(&mut log, 10).is_err());
+    assert!(!log.is_offline() && log.log_dir().is_full() && log.sync_due(NOW));
+    assert_eq!((log.synced_end_offset(), log.log_end_offset()), (5, 6));
+    disk.set_capacity(None);
+    log.sync_now().unwrap();
+    assert_eq!(log.synced_end_offset(), 6);
+    disk.crash(&mut Rng::new(1));
+    assert_eq!(Broker::open(&disk, 1).ends(), [6]);
+}
+
+#[test]
 fn a_directory_reports_the_memory_of_a_tail_until_that_is_idle() {
-    let (_manager, log) = log_with_tail();
+    let (_manager, mut log) = log_with_tail();
+    log.sync_now().unwrap();
     assert_eq!(log.log_dir().tail_memory_bytes(), 32 << 10);
-    log.log_dir().tick_journal(NOW + 5000);
+    log.log_dir().tick_journal(NOW + 2000);
     assert_eq!(log.log_dir().tail_memory_bytes(), 0);
+}
+
+#[test]
+fn the_records_of_a_deleted_log_leave_both_files() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 2);
+    for _ in 0..3 {
+        broker.checkpoint();
+        append(&mut broker.logs[1], 900).unwrap();
+        assert!(broker.logs[1].journal_tail() && broker.dir().commit_journal().unwrap());
+    }
+    let payloads = || {
+        let files =
+            ["/d/journal.0", "/d/journal.1"].map(|it| read_file(&disk, Path::new(it), 1 << 20).unwrap());
+        files.map(|bytes| bytes.windows(900).any(|it| it == [b'v'; 900]))
+    };
+    assert_eq!(payloads(), [true, true]);
+    broker.manager.retire(broker.logs.remove(1), uuid::Uuid::from_u128(1)).unwrap();
+    broker.manager.tick(NOW);
+    while broker.dir().is_journal_checkpoint_due() {
+        broker.produce();
+        broker.checkpoint();
+    }
+    assert_eq!(payloads(), [false, false]);
 }
 
 #[test]
@@ -534,7 +602,7 @@ fn a_lost_transaction_index_is_rebuilt_without_writing_the_tail() {
     log.txn_index_made(log.txn_index_job().unwrap().run()).unwrap();
     assert!(log.aborted_transactions(0, 20).unwrap().is_some());
     let segment = log.log_dir().disk().metadata(Path::new("/d/t-0/00000000000000000000.log"));
-    assert_eq!(segment.unwrap().len, 8 * 78);
+    assert_eq!(segment.unwrap().len, 4 * 78);
 }
 
 #[test]
@@ -598,3 +666,6 @@ fn a_shutdown_during_a_hung_sync_fails_verification_and_names_the_log() {
     manager.close(1).unwrap();
     assert!(manager.verify_closed().unwrap_err().to_string().contains("/d/t-0"));
 }
+
+#[path = "recovery_table_test.rs"]
+mod recovery_table;

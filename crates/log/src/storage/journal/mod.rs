@@ -1,7 +1,7 @@
 //! The write-ahead journal of a log directory: one sync makes the small appends of all its logs durable.
 //!
-//! An append goes to its segment, or the [tail](super::tail) of that, and is copied into the journal's buffer. [`Journal::commit`] writes the buffer as one frame and syncs
-//! it. The segments are synced later, by a checkpoint, which then frees the journal's space. After a crash, [`replay`] writes the entries
+//! An append is written to its segment, and then copied into the journal's buffer. [`Journal::commit`] writes the buffer as one frame and
+//! syncs it. The segments are synced later, by a checkpoint, which then frees the journal's space. After a crash, [`replay`] writes the entries
 //! back into the segments before any log is opened.
 //!
 //! # Invariants
@@ -13,7 +13,9 @@
 mod commit;
 mod format;
 mod frame;
+mod held;
 pub(super) mod replay;
+mod restore;
 mod scan;
 mod writer;
 
@@ -36,7 +38,7 @@ use writer::Writer;
 
 pub(super) use commit::Commit;
 pub(crate) use format::FRAMES_IN_FLIGHT_MAX;
-pub(super) use format::Placement;
+pub(super) use format::{JournalEnd, Placement};
 
 /// The highest limit of the appends in one commit, which leaves the rest of a frame to revocations.
 const BUFFER_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
@@ -102,6 +104,15 @@ struct Generation {
     is_old: bool,
 }
 
+/// Removes the records of deleted logs from the files, where retired frames would keep them until they are overwritten.
+#[derive(Default)]
+struct Scrub {
+    is_wanted: bool,
+    began_at: Option<Ms>,
+    /// How many of the next checkpoints empty their file.
+    files_left: u8,
+}
+
 #[derive(Default)]
 struct State {
     /// Empty, or space for a frame's header and the entries of the next commit.
@@ -122,6 +133,9 @@ struct State {
     last_revocation: Round,
     /// Set when a write failed: the generation that was active then. Nothing is written until it has been retired.
     stalled_in: Option<u64>,
+    /// Where the durable frames end. `None` while there are no files.
+    end: Option<JournalEnd>,
+    scrub: Scrub,
 }
 
 impl State {
@@ -311,22 +325,46 @@ impl Journal {
         if state.buffer.is_empty() && state.in_flight.is_empty() {
             (state.buffer, state.spare) = Default::default();
         }
+        let interval = self.config.checkpoint_after_ms.unsigned_abs();
+        if state.scrub.is_wanted && state.scrub.began_at.is_none_or(|at| now.abs_diff(at) >= interval) {
+            // A checkpoint that is in progress may have passed the point where it decides.
+            let files_left = 2 + u8::from(state.sealed.is_some());
+            state.scrub = Scrub { is_wanted: false, began_at: Some(now), files_left };
+        }
         let active = &mut state.active;
         if active.bytes > 0 || !active.logs.is_empty() {
             let age = now.abs_diff(*active.since.get_or_insert(now));
-            active.is_old |= is_disk_full || age >= self.config.checkpoint_after_ms.unsigned_abs();
+            active.is_old |= is_disk_full || age >= interval;
         }
+    }
+
+    /// Has both files emptied by the next checkpoints. That begins at most once in the interval of the checkpoints.
+    pub(super) fn request_scrub(&self) {
+        let mut state = self.state.lock();
+        state.scrub.is_wanted |= state.end.is_some();
+    }
+
+    /// Where the durable frames end. Returns `None` before the first commit and after [`Journal::close`].
+    pub(super) fn end(&self) -> Option<JournalEnd> {
+        self.state.lock().end
+    }
+
+    /// [`Journal::end`], moved out of the sealed generation.
+    pub(super) fn end_after_retirement(&self) -> Option<JournalEnd> {
+        let state = self.state.lock();
+        state.end.map(|end| end.max(JournalEnd { generation: state.active.number, position: 0, ..end }))
     }
 
     pub(super) fn is_checkpoint_due(&self) -> bool {
         let state = self.state.lock();
-        let mut due_at = self.generation_bytes_max() / 4 * 3;
-        if self.config.tail_bytes > 0 {
-            // The tails hold the entries of both generations until their checkpoints.
-            due_at = due_at.min((self.config.tail_bytes / 3).max(due_at / 8));
-        }
+        let due_at = self.generation_bytes_max() / 4 * 3;
         let is_filling = state.active.bytes >= due_at && state.active.bytes > 0;
-        is_filling || state.active.is_old || state.sealed.is_some() || state.stalled_in.is_some()
+        let is_scrubbing = state.scrub.files_left > 0;
+        is_filling
+            || is_scrubbing
+            || state.active.is_old
+            || state.sealed.is_some()
+            || state.stalled_in.is_some()
     }
 
     /// Ends the active generation, unless an earlier one still awaits [`Journal::retire_sealed`]. Blocks.
@@ -357,12 +395,14 @@ impl Journal {
         let Some(number) = self.state.lock().sealed.as_ref().map(|sealed| sealed.number) else {
             return Ok(());
         };
-        if let Err(error) = writer.retire(number, shrink) {
+        let is_scrubbing = self.state.lock().scrub.files_left > 0;
+        if let Err(error) = writer.retire(number, shrink || is_scrubbing) {
             self.stall(&error);
             return Err(error);
         }
         let mut state = self.state.lock();
         state.sealed = None;
+        state.scrub.files_left -= u8::from(is_scrubbing);
         if state.stalled_in == Some(number) {
             // Every entry that was ever accepted is in its segment now, and none can be replayed.
             self.committed.store(state.round, Ordering::Release);
@@ -384,6 +424,7 @@ impl Journal {
         self.stall(&StorageError::Offline { path: self.dir.clone() });
         let mut state = self.state.lock();
         let newest = state.active.number;
+        state.end = None;
         let logs = state.generations().flat_map(|generation| generation.logs.drain()).collect();
         drop(state);
         sync_segments(logs)?;

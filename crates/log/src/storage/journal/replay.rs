@@ -2,25 +2,30 @@
 //!
 //! Replay runs before any log is opened and can be repeated after a crash of its own. It writes an entry even if the segment seems to
 //! have it: after a failed fsync the page cache holds bytes that the disk lacks.
+//!
+//! What the journal shows to have been durable outlives it in the directory's synced offsets, which recovery then requires of each log.
+//! `docs/architecture/journal.md` has the decision table.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::IoSlice;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::format::{Change, Placement, entries};
+use super::format::{Change, JournalEnd, are_batches_valid, entries};
+use super::held::HeldEntries;
+use super::restore::Restorer;
 use super::scan::{Found, JournalFiles};
 use super::writer;
-use crate::env::disk::read_exact_at;
-use crate::env::{Disk, File};
-use crate::storage::checkpoint::{Offsets, PARTITION_METADATA, read_partition_metadata};
-use crate::storage::dir::{LogDir, UnsyncedSegments};
+use crate::config::directories::has_journal_guard;
+use crate::env::Disk;
+use crate::env::disk::OpenMode;
+use crate::storage::checkpoint::PARTITION_METADATA;
+use crate::storage::dir::{LogDir, SyncedEnd};
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, LOG};
+use crate::storage::manager::log_of_dir_name;
 use crate::storage::recovery::truncated;
-use crate::types::{FastMap, Offset, Threshold, TopicId, TopicPartition};
+use crate::types::{FastMap, Offset, TopicPartition};
 
-/// Consecutive entries of a log are collected and written together, up to this many bytes for all logs.
-const COLLECTED_BYTES_MAX: usize = 8 << 20;
+pub(in crate::storage) use super::restore::Checkpointed;
 
 /// True if `dir` has journal files.
 pub(in crate::storage) fn has_journal(dir: &LogDir) -> bool {
@@ -38,36 +43,70 @@ pub(in crate::storage) fn has_journal_files(disk: &dyn Disk, dir: &Path) -> bool
     [0, 1].into_iter().any(|generation| disk.exists(&writer::path_of(dir, generation)))
 }
 
-/// Replays and removes the journal of `dir`, if it has one. `recovery_points` are those of its checkpoint files. Blocks.
-pub(in crate::storage) fn replay(dir: &LogDir, recovery_points: &Offsets) -> Result<(), StorageError> {
-    let files = JournalFiles::open(&**dir.disk(), dir.path())?;
+/// False if an older release has removed or replaced the journal whose end was `recorded`. Blocks.
+pub(in crate::storage) fn is_recorded_journal(
+    dir: &LogDir,
+    recorded: JournalEnd,
+) -> Result<bool, StorageError> {
+    match JournalFiles::open(&**dir.disk(), dir.path(), None)?.salt() {
+        Some(salt) => Ok(salt == recorded.salt),
+        None => has_journal_guard(&**dir.disk(), dir.path()).at(dir.path()),
+    }
+}
+
+/// Replays the entries that an earlier start has held, if their logs are back. Blocks.
+pub(in crate::storage) fn replay_held(
+    dir: &LogDir,
+    checkpointed: &Checkpointed<'_>,
+) -> Result<(), StorageError> {
+    restore(dir, checkpointed, |_| Ok(()))
+}
+
+/// Replays the held entries and the journal of `dir`, and removes the journal. Blocks.
+pub(in crate::storage) fn replay(dir: &LogDir, checkpointed: &Checkpointed<'_>) -> Result<(), StorageError> {
+    let files = JournalFiles::open(&**dir.disk(), dir.path(), dir.recorded_journal_end())?;
     let survey = Survey::of(&files)?;
     files.release_reserve()?;
     survey.mark_suspects(dir)?;
-    let mut restorer = Restorer { dir, logs: BTreeMap::new(), collected: 0, segments: BTreeMap::new() };
-    let mut number = 0;
-    let newest = files.scan(|found| {
-        let Found::Frame(frame) = found else { return Ok(()) };
-        for (tp, change) in entries(frame) {
-            number += 1;
-            if let Change::Append(at, bytes) = change
-                && at.end > recovery_points.get(&tp).copied().unwrap_or(0)
-                && !survey.is_revoked(&tp, at.segment, number)
-            {
-                restorer.add(tp, at, bytes)?;
+    let complete = survey.judge_logs(dir, checkpointed)?;
+    let (mut number, mut newest) = (0, None);
+    restore(dir, checkpointed, |restorer| {
+        let scanned = files.scan(|found| {
+            let (Found::Frame(frame) | Found::CorruptBatches(frame)) = found else { return Ok(()) };
+            for (tp, change) in entries(frame) {
+                number += 1;
+                // The lost frames may have revoked the entry, and the segment does not need it.
+                let is_doubtful = Some(number) <= survey.entries_before_gap && complete.contains(&tp);
+                if let Change::Append(at, batches) = change
+                    && !is_doubtful
+                    && !survey.is_revoked(&tp, at.segment, number)
+                {
+                    let is_valid = matches!(found, Found::Frame(_)) || are_batches_valid(batches, at.end);
+                    restorer.add(tp, at, is_valid.then_some(batches))?;
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        });
+        scanned.map(|generation| newest = generation)
     })?;
-    restorer.flush()?;
-    if !restorer.segments.is_empty() {
-        let (segments, path) = (restorer.segments.len(), dir.path().display());
-        tracing::info!("Replayed the journal of {path} into {segments} segments");
-        dir.sync_segments(&restorer.segments)?;
-    }
-    drop(restorer);
     drop(files);
+    dir.forget_journal_end()?;
     writer::remove(&**dir.disk(), dir.path(), newest.unwrap_or(0))
+}
+
+/// Restores the held entries, and then those that `add_entries` adds.
+fn restore(
+    dir: &LogDir,
+    checkpointed: &Checkpointed<'_>,
+    add_entries: impl FnOnce(&mut Restorer<'_>) -> Result<(), StorageError>,
+) -> Result<(), StorageError> {
+    let held = HeldEntries::read_all(&**dir.disk(), dir.path())?;
+    let mut restorer = Restorer::new(dir, checkpointed);
+    for (tp, at, batches) in held.iter().flat_map(|(_, entries)| entries.iter()) {
+        restorer.add(tp, at, Some(batches))?;
+    }
+    add_entries(&mut restorer)?;
+    restorer.finish(held)
 }
 
 /// What must be known of the whole journal before an entry is replayed.
@@ -77,7 +116,11 @@ struct Survey {
     revocations: FastMap<TopicPartition, Vec<(u64, Offset)>>,
     /// The logs that an invalid frame names.
     suspects: BTreeSet<TopicPartition>,
-    has_gap: bool,
+    has_overtaking_frames: bool,
+    /// The number of entries before the last place where durable frames with unknown content are missing.
+    entries_before_gap: Option<u64>,
+    /// The logs with an append after that place.
+    appended_after_gap: BTreeSet<TopicPartition>,
 }
 
 impl Survey {
@@ -85,11 +128,20 @@ impl Survey {
         let (mut survey, mut number) = (Survey::default(), 0);
         files.scan(|found| {
             match found {
-                Found::Frame(frame) => {
+                Found::Frame(frame) | Found::CorruptBatches(frame) => {
                     for (tp, change) in entries(frame) {
                         number += 1;
-                        if let Change::Revoke(below) = change {
-                            survey.revocations.entry(tp).or_default().push((number, below));
+                        match change {
+                            Change::Revoke(below) => survey.revocations.entry(tp).or_default().push((number, below)),
+                            Change::Append(at, batches) => {
+                                if matches!(found, Found::CorruptBatches(_)) && !are_batches_valid(batches, at.end) {
+                                    tracing::error!(
+                                        "The journal's copy of the records of {tp} before offset {} is corrupt",
+                                        at.end
+                                    );
+                                }
+                                survey.appended_after_gap.extend(survey.entries_before_gap.map(|_| tp));
+                            }
                         }
                     }
                 }
@@ -97,7 +149,7 @@ impl Survey {
                 // The missing frame may instead have been acknowledged and corrupted. Its logs are unknown, and a log that has revoked
                 // entries may have synced other records in their place.
                 Found::Overtaking(frame) => {
-                    if !std::mem::replace(&mut survey.has_gap, true) {
+                    if !std::mem::replace(&mut survey.has_overtaking_frames, true) {
                         tracing::warn!(
                             "A journal ends with commits that reached the disk out of order; each log in its directory compares its \
                              end with the other replicas before it leads"
@@ -110,12 +162,9 @@ impl Survey {
                     }
                 }
                 Found::Gap(path, position) => {
-                    tracing::error!(
-                        "The journal {} is corrupt before byte {position}. Logs in this directory may \
-                         lack acknowledged records; each compares its end with the other replicas before it leads",
-                        path.display()
-                    );
-                    survey.has_gap = true;
+                    tracing::error!("The journal {} is corrupt or missing at byte {position}", path.display());
+                    survey.entries_before_gap = Some(number);
+                    survey.appended_after_gap.clear();
                 }
             }
             Ok(())
@@ -129,134 +178,48 @@ impl Survey {
         later.any(|&(_, below)| segment < below)
     }
 
-    /// Marks the logs that may have lost entries as recovery marks a log with a torn tail. A corrupt last frame looks like a torn one.
+    /// Marks the logs that may have lost entries as recovery marks a log with a torn tail. A corrupt last frame can look like a torn one.
     fn mark_suspects(&self, dir: &LogDir) -> Result<(), StorageError> {
-        let disk = &**dir.disk();
-        let names: Vec<String> = if self.has_gap {
-            let listed = disk.list(dir.path()).at(dir.path())?.into_iter();
-            listed
-                .map(|entry| entry.name)
-                .filter(|name| crate::storage::manager::is_log_dir_name(name))
-                .collect()
-        } else {
-            self.suspects.iter().map(TopicPartition::to_string).collect()
-        };
-        let logs = names.iter().map(|name| dir.path().join(name));
-        logs.filter(|log| disk.exists(&log.join(PARTITION_METADATA)))
+        let logs =
+            if self.has_overtaking_frames { logs_in(dir)? } else { self.suspects.iter().cloned().collect() };
+        let (disk, paths) = (&**dir.disk(), logs.iter().map(|tp| dir.path_of(tp)));
+        paths
+            .filter(|log| disk.exists(&log.join(PARTITION_METADATA)))
             .try_for_each(|log| truncated::mark(Files::new(disk, &log), &mut false))
     }
-}
 
-/// Bytes that belong at a position of a segment.
-struct Run {
-    segment: Offset,
-    position: u64,
-    bytes: Vec<u8>,
-}
-
-struct RestoredLog {
-    owner: Owner,
-    run: Option<Run>,
-}
-
-/// What a log's directory says about its topic.
-#[derive(Clone, Copy)]
-enum Owner {
-    /// The directory is missing. A log with entries had a durable directory, so it was deleted or has moved.
-    Gone,
-    Topic(TopicId),
-    /// The id is corrupt or missing. The records are needed once it has been repaired.
-    Unreadable,
-}
-
-struct Restorer<'a> {
-    dir: &'a LogDir,
-    logs: BTreeMap<TopicPartition, RestoredLog>,
-    collected: usize,
-    /// The segments that were written to.
-    segments: UnsyncedSegments,
-}
-
-impl Restorer<'_> {
-    fn add(&mut self, tp: TopicPartition, at: Placement, bytes: &[u8]) -> Result<(), StorageError> {
-        use std::collections::btree_map::Entry;
-        let log = match self.logs.entry(tp.clone()) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => {
-                new.insert(RestoredLog { owner: owner_of(self.dir, &self.dir.path_of(&tp))?, run: None })
-            }
-        };
-        match log.owner {
-            Owner::Gone => return Ok(()),
-            Owner::Topic(id) if id != at.topic_id => return Ok(()),
-            Owner::Topic(_) | Owner::Unreadable => {}
+    /// After a gap, records for each log whose end cannot be known that it is not. Returns the logs whose segments have every append.
+    fn judge_logs(
+        &self,
+        dir: &LogDir,
+        checkpointed: &Checkpointed<'_>,
+    ) -> Result<BTreeSet<TopicPartition>, StorageError> {
+        let mut complete = BTreeSet::new();
+        if self.entries_before_gap.is_none() {
+            return Ok(complete);
         }
-        let position = u64::from(at.position);
-        let ends_before =
-            |run: &mut Run| (run.segment, run.position + run.bytes.len() as u64) != (at.segment, position);
-        if let Some(run) = log.run.take_if(ends_before) {
-            write(self.dir, &tp, &run, &mut self.segments)?;
-        }
-        let run = log.run.get_or_insert_with(|| Run { segment: at.segment, position, bytes: Vec::new() });
-        run.bytes.extend_from_slice(bytes);
-        self.collected += bytes.len();
-        if self.collected > Threshold::JournalReplayBytes.or(COLLECTED_BYTES_MAX) {
-            self.flush()
-        } else {
-            Ok(())
-        }
-    }
-
-    fn flush(&mut self) -> Result<(), StorageError> {
-        self.collected = 0;
-        for (tp, log) in &mut self.logs {
-            if let Some(run) = log.run.take() {
-                write(self.dir, tp, &run, &mut self.segments)?;
+        // Format version 3 also allows appends that are journaled first. The release that wrote those records no end.
+        let is_written_through = dir.recorded_journal_end().is_some();
+        for tp in logs_in(dir)?.into_iter().chain(checkpointed.missing.iter().cloned()) {
+            if is_written_through && !checkpointed.missing.contains(&tp) && is_cached(dir, &tp)? {
+                complete.insert(tp);
+            } else if !self.appended_after_gap.contains(&tp) {
+                dir.raise_synced_end(&tp, SyncedEnd { offset: 0, is_unknown: true });
             }
         }
-        Ok(())
+        Ok(complete)
     }
 }
 
-fn owner_of(dir: &LogDir, log: &Path) -> Result<Owner, StorageError> {
-    match read_partition_metadata(&**dir.disk(), log) {
-        Ok(Some(id)) => Ok(Owner::Topic(id)),
-        Ok(None) if dir.disk().exists(log) => Ok(Owner::Unreadable),
-        Ok(None) => Ok(Owner::Gone),
-        Err(StorageError::Corrupt { .. }) => Ok(Owner::Unreadable),
-        Err(error) => Err(error),
-    }
+fn logs_in(dir: &LogDir) -> Result<Vec<TopicPartition>, StorageError> {
+    let listed = dir.disk().list(dir.path()).at(dir.path())?;
+    Ok(listed.iter().filter(|entry| entry.is_dir).filter_map(|entry| log_of_dir_name(&entry.name)).collect())
 }
 
-/// Skips a segment that retention has deleted.
-fn write(
-    dir: &LogDir,
-    tp: &TopicPartition,
-    run: &Run,
-    written: &mut UnsyncedSegments,
-) -> Result<(), StorageError> {
+/// True if only the process died, so that the page cache has all writes to the log's last segment.
+fn is_cached(dir: &LogDir, tp: &TopicPartition) -> Result<bool, StorageError> {
     let path = dir.path_of(tp);
     let files = Files::new(&**dir.disk(), &path);
-    let key = (tp.clone(), run.segment);
-    let file = match written.get(&key) {
-        Some(known) => known.clone(),
-        None => files.open_if_there(run.segment, LOG)?,
-    };
-    let Some(file) = file else { return Ok(()) };
-    match file.write_at(run.position, &[IoSlice::new(&run.bytes)]).at(&files.path(run.segment, LOG)) {
-        // A copy-on-write file system needs space even to overwrite.
-        Err(error) if error.is_full() && is_stored(&*file, run) => {}
-        outcome => outcome?,
-    }
-    written.insert(key, Some(file));
-    Ok(())
-}
-
-/// True if the segment has the bytes already, and no sync can have failed to write them.
-fn is_stored(file: &dyn File, run: &Run) -> bool {
-    let mut stored = vec![0; run.bytes.len()];
-    file.is_intact()
-        && !file.was_sync_interrupted()
-        && read_exact_at(file, run.position, &mut stored).is_ok()
-        && stored == run.bytes
+    let last = files.list(LOG)?.pop().map(|base| files.open(base, LOG, OpenMode::Read)).transpose()?;
+    Ok(last.is_some_and(|file| file.is_intact()))
 }

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::format::{
-    FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FrameNumber, HEADERS_BYTES, Header, HeaderError, SECTOR,
+    FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FrameNumber, HEADERS_BYTES, Header, HeaderError, JournalEnd, SECTOR,
+    has_corrupt_batches,
 };
 use super::writer::path_of;
 use crate::env::disk::{OpenMode, read_exact_at};
@@ -17,6 +18,7 @@ use crate::types::{Threshold, WriteBug};
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// What a scan finds, in the order in which it was written.
+#[derive(Clone, Copy)]
 pub(super) enum Found<'a> {
     /// The entries of a valid frame.
     Frame(&'a [u8]),
@@ -24,26 +26,60 @@ pub(super) enum Found<'a> {
     Invalid(&'a [u8]),
     /// The entries of a valid frame after a missing one that may still have been in flight.
     Overtaking(&'a [u8]),
-    /// Frames that were durable are missing before this position of this file.
+    /// The entries of a frame that was durable, and is corrupt only within record batches.
+    CorruptBatches(&'a [u8]),
+    /// Frames that were durable are missing from this position of this file on, and their entries are unknown.
     Gap(&'a Path, u64),
 }
 
 struct FoundFile {
     path: PathBuf,
     file: Arc<dyn File>,
-    /// `None` if both copies are corrupt.
-    header: Option<Header>,
+    header: Header,
 }
 
-/// The journal files of a directory that can hold frames, the older generation first.
-pub(super) struct JournalFiles(Vec<FoundFile>);
+/// The journal files of a directory.
+pub(super) struct JournalFiles {
+    /// Those with a valid header, the older generation first.
+    files: Vec<FoundFile>,
+    /// A file that may have had durable frames, and is missing or has lost its header.
+    lost: Option<PathBuf>,
+    recorded_end: Option<JournalEnd>,
+}
+
+/// Where the next frame has to be, and its sequence number if an earlier frame shows that.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Expected {
+    position: u64,
+    sequence: Option<u64>,
+}
+
+impl Expected {
+    fn is(self, frame: &ReadFrame<'_>) -> bool {
+        self.position == frame.position && self.sequence.is_none_or(|it| it == frame.number.sequence)
+    }
+
+    fn after(frame: &ReadFrame<'_>, header: Header) -> Expected {
+        let position = frame.position + header.frame_bytes(frame.entries.len());
+        Expected { position, sequence: frame.number.sequence.checked_add(1) }
+    }
+}
 
 impl JournalFiles {
-    pub(super) fn open(disk: &dyn Disk, dir: &Path) -> Result<JournalFiles, StorageError> {
-        let mut files = Vec::new();
-        for path in [path_of(dir, 0), path_of(dir, 1)] {
+    /// `recorded_end` shows that both files existed, and how far the frames were durable.
+    pub(super) fn open(
+        disk: &dyn Disk,
+        dir: &Path,
+        recorded_end: Option<JournalEnd>,
+    ) -> Result<JournalFiles, StorageError> {
+        let mut found = JournalFiles { files: Vec::new(), lost: None, recorded_end };
+        for parity in [0, 1] {
+            let path = path_of(dir, parity);
             let file = match disk.open(&path, OpenMode::Write) {
-                Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
+                Err(e) if e.kind() == io::ErrorKind::NotFound => {
+                    found.lost = recorded_end.map(|_| path).or(found.lost);
+                    continue;
+                }
                 opened => opened.at(&path)?,
             };
             let copies = read_headers(&*file).at(&path)?;
@@ -53,20 +89,28 @@ impl JournalFiles {
                 let why = format!("journal format version {version} needs a newer release of ottla");
                 return Err(StorageError::Corrupt { path, position: 0, why });
             }
+            let needed = recorded_end.filter(|end| end.generation % 2 == parity && end.position > 0);
             // The copies differ if a crash interrupted the retirement of a generation, whose segments are durable by then.
-            let header = copies.iter().flatten().copied().max_by_key(|header| header.generation);
-            let has_frames = file.len().at(&path)? > HEADERS_BYTES as u64;
-            if has_frames {
-                files.push(FoundFile { path, file, header });
+            match copies.iter().flatten().copied().max_by_key(|header| header.generation) {
+                Some(header) if needed.is_none_or(|end| end.generation <= header.generation) => {
+                    found.files.push(FoundFile { path, file, header });
+                }
+                // A retirement on a full disk empties the file.
+                None if needed.is_none() && file.len().at(&path)? <= HEADERS_BYTES as u64 => {}
+                _ => found.lost = Some(path),
             }
         }
-        files.sort_by_key(|file| file.header.map(|header| header.generation));
-        Ok(JournalFiles(files))
+        found.files.sort_by_key(|file| file.header.generation);
+        Ok(found)
+    }
+
+    pub(super) fn salt(&self) -> Option<u64> {
+        self.files.first().map(|file| file.header.salt)
     }
 
     /// Frees the disk space that the files hold for replay beyond their ends.
     pub(super) fn release_reserve(&self) -> Result<(), StorageError> {
-        self.0.iter().try_for_each(|FoundFile { path, file, .. }| {
+        self.files.iter().try_for_each(|FoundFile { path, file, .. }| {
             file.len().and_then(|len| file.set_len(len)).at(path)
         })
     }
@@ -76,48 +120,62 @@ impl JournalFiles {
         &self,
         mut visit: impl FnMut(Found<'_>) -> Result<(), StorageError>,
     ) -> Result<Option<u64>, StorageError> {
-        let (mut next_sequence, mut newest) = (None, None);
-        for FoundFile { path, file, header } in &self.0 {
-            let Some(header) = *header else {
-                visit(Found::Gap(path, 0))?;
-                continue;
-            };
+        let (mut sequence, mut newest) = (None, None);
+        for FoundFile { path, file, header } in &self.files {
+            let (header, mut is_torn) = (*header, false);
             let mut reader = Reader::new(&**file, header).at(path)?;
-            let (mut expected, mut is_torn) = (header.first_frame(), false);
-            while let Some((position, number, entries)) = reader.next_frame().at(path)? {
-                let Some(number) = number else {
-                    visit(Found::Invalid(entries))?;
+            let mut expected = Expected { position: header.first_frame(), sequence };
+            let recorded = self.recorded_end.filter(|end| end.generation == header.generation);
+            let recorded = recorded.map_or(0, |end| end.position);
+            let mut durable_to = recorded;
+            while let Some(frame) = reader.next_frame().at(path)? {
+                if !frame.is_valid {
+                    let is_corrupt = !is_torn
+                        && expected.is(&frame)
+                        && (frame.position < recorded
+                            || !frame.may_be_torn(header)
+                            || self.was_durable(frame.number.sequence)?);
+                    if is_corrupt && has_corrupt_batches(frame.entries) {
+                        visit(Found::CorruptBatches(frame.entries))?;
+                        (expected, newest) = (Expected::after(&frame, header), Some(header.generation));
+                    } else {
+                        durable_to = durable_to.max(if is_corrupt { frame.position + 1 } else { 0 });
+                        visit(Found::Invalid(frame.entries))?;
+                    }
                     continue;
-                };
-                if !is_torn
-                    && (position != expected || next_sequence.is_some_and(|next| next != number.sequence))
-                {
+                }
+                if !is_torn && !expected.is(&frame) {
                     // The first frame of a file is durable before the next begins.
-                    match next_sequence.filter(|_| expected > header.first_frame()) {
+                    let may_be_in_flight =
+                        expected.position > header.first_frame() && expected.position >= durable_to;
+                    match expected.sequence.filter(|_| may_be_in_flight) {
                         Some(lost) if !self.was_durable(lost)? => is_torn = true,
-                        _ => visit(Found::Gap(path, position))?,
+                        _ => visit(Found::Gap(path, expected.position))?,
                     }
                 }
                 if is_torn && !WriteBug::ReplaysAfterLostFrame.is_planted() {
-                    visit(Found::Overtaking(entries))?;
+                    visit(Found::Overtaking(frame.entries))?;
                     continue;
                 }
-                visit(Found::Frame(entries))?;
-                (expected, next_sequence) =
-                    (position + header.frame_bytes(entries.len()), number.sequence.checked_add(1));
-                newest = Some(header.generation);
+                visit(Found::Frame(frame.entries))?;
+                (expected, newest) = (Expected::after(&frame, header), Some(header.generation));
             }
+            if expected.position < durable_to {
+                visit(Found::Gap(path, expected.position))?;
+            }
+            sequence = expected.sequence;
         }
+        // It may be the newer file, so the gap comes last.
+        self.lost.as_ref().map_or(Ok(()), |path| visit(Found::Gap(path, 0)))?;
         Ok(newest)
     }
 
     /// True if any frame began after the frame `sequence` had become durable.
     fn was_durable(&self, sequence: u64) -> Result<bool, StorageError> {
-        for FoundFile { path, file, header } in &self.0 {
-            let Some(header) = *header else { continue };
-            let mut reader = Reader::new(&**file, header).at(path)?;
-            while let Some((_, number, _)) = reader.next_frame().at(path)? {
-                if number.is_some_and(|it| it.sequence.saturating_sub(it.overlapped.into()) > sequence) {
+        for FoundFile { path, file, header } in &self.files {
+            let mut reader = Reader::new(&**file, *header).at(path)?;
+            while let Some(ReadFrame { number, is_valid, .. }) = reader.next_frame().at(path)? {
+                if is_valid && number.sequence.saturating_sub(number.overlapped.into()) > sequence {
                     return Ok(true);
                 }
             }
@@ -145,8 +203,26 @@ struct Reader<'a> {
     bytes: Vec<u8>,
 }
 
-/// A frame's position, its number if it is valid, and its entries.
-type ReadFrame<'a> = (u64, Option<FrameNumber>, &'a [u8]);
+/// Bytes that begin like a frame of the file's generation.
+struct ReadFrame<'a> {
+    position: u64,
+    number: FrameNumber,
+    entries: &'a [u8],
+    /// Whether it passes its CRC.
+    is_valid: bool,
+    /// Whether the file has as many bytes as its header says.
+    is_whole: bool,
+}
+
+impl ReadFrame<'_> {
+    /// False if every sector of the frame is known to have been written. The first one has the header. The first two generations
+    /// overwrite only zeros, so any other sector that they have written shows too.
+    fn may_be_torn(&self, header: Header) -> bool {
+        let later_sectors = self.entries.get(SECTOR - FRAME_HEADER_BYTES..).unwrap_or_default();
+        let may_be_old = |sector: &[u8]| header.generation >= 2 || sector.iter().all(|byte| *byte == 0);
+        !self.is_whole || later_sectors.chunks(SECTOR).any(may_be_old)
+    }
+}
 
 impl Reader<'_> {
     fn new(file: &dyn File, header: Header) -> io::Result<Reader<'_>> {
@@ -174,11 +250,14 @@ impl Reader<'_> {
             if is_valid {
                 self.position = position + header.frame_bytes(len);
             }
-            return Ok(Some((
+            let entries = &self.at(position, whole)?[FRAME_HEADER_BYTES..];
+            return Ok(Some(ReadFrame {
                 position,
-                is_valid.then_some(number),
-                &self.at(position, whole)?[FRAME_HEADER_BYTES..],
-            )));
+                number,
+                entries,
+                is_valid,
+                is_whole: entries.len() == len,
+            }));
         }
         Ok(None)
     }

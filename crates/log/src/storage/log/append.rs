@@ -254,23 +254,12 @@ impl Log {
         let made =
             shortage::failing_fast(|| self.make_room(bytes, begin, last.last_offset, max_timestamp, now));
         self.after(made)?;
-        let interval = self.config.index_interval_bytes;
-        let Some(active) = self.segments.active() else { return Err(self.dir.offline().into()) };
-        let (from, mut position) = ((active.base, active.size), active.size);
-        // A tail frees the disk space beyond the end of its segment, which would undo `preallocate`.
-        let may_defer = self.deferral.admit(now)
-            && self.journal.is_wanted()
-            && !self.config.preallocate
-            && !self.dir.is_full();
-        let tails = self.dir.journal().filter(|_| may_defer).map(|journal| journal.tails());
-        let written = match tails.map(|tails| active.defer(files!(self), tails, parts, places, interval, now))
-        {
-            Some(Some(deferred)) => deferred,
-            rejected => {
-                rejected.inspect(|_| self.deferral.back_off());
-                active.append(files!(self), parts, places, interval, now)
-            }
-        };
+        let Some(from) = self.end_position() else { return Err(self.dir.offline().into()) };
+        let (interval, mut position) = (self.config.index_interval_bytes, from.1);
+        let written = self.defer(parts, places, bytes, now).unwrap_or_else(|| {
+            let active = self.segments.active().expect("the log has an end position");
+            active.append(files!(self), parts, places, interval, now)
+        });
         if written.is_err() {
             self.journal.write_failed();
             if from.0 > self.end {
@@ -291,6 +280,7 @@ impl Log {
                 self.epochs_dirty |= self.epochs.assign(place.leader_epoch, place.base_offset);
             }
         }
+        assert!(first.base_offset >= self.end, "an offset is not used twice");
         let end_before = std::mem::replace(&mut self.end, last.last_offset + 1);
         self.journal_append(from, end_before, parts);
         self.changed = true;

@@ -172,7 +172,10 @@ impl Log {
         let bytes: usize = parts.iter().map(|part| part.len()).sum();
         let Some(journal) = self.dir.journal().filter(|_| bytes <= self.journal_allowance()) else { return };
         let at = Placement { topic_id: self.topic_id, segment, position, end: self.end };
-        let Some(file) = self.segments.active().and_then(|active| active.open_file()) else { return };
+        // The journal must never have the only copy of an acknowledged append.
+        let active =
+            self.segments.active().filter(|it| it.tail().is_none_or(|tail| tail.try_write_through()));
+        let Some(file) = active.and_then(|active| active.open_file()) else { return };
         let Some(round) = journal.append(&self.tp, file, at, parts) else { return };
         self.journal.covered = self.end_position();
         match self.journal.pending.last_mut() {

@@ -327,6 +327,8 @@ impl Log {
     /// Blocks.
     pub(super) fn load(&mut self, clean: bool) -> Result<(), StorageError> {
         let loaded = recovery::load(self, clean);
+        // The log has all its records, so entries for a segment that it lacks are of no use.
+        let loaded = loaded.and_then(|()| self.dir.remove_held(&self.tp));
         self.after(loaded)?;
         if self.end > 0 && !self.data_noted {
             self.data_noted = true;

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use super::{LEADER_EPOCHS, Log, files};
 use crate::env::File;
 use crate::env::disk::{put_in_place, replace_file, write_beside};
-use crate::storage::dir::{BulkSync, LogDir};
+use crate::storage::dir::{BulkSync, LogDir, Marks};
 use crate::storage::fault::{At, StorageError, unless_full};
-use crate::storage::files::Files;
-use crate::types::{Ms, Offset, TopicPartition};
+use crate::storage::files::{FUTURE, Files};
+use crate::storage::tail::TailedFile;
+use crate::types::{Ms, Offset, TopicPartition, WriteBug};
 
 /// What must be synced for the log to be durable up to `upto`. [`SyncJob::run`] blocks; the log may be
 /// appended to meanwhile.
@@ -19,6 +20,10 @@ pub struct SyncJob {
     tp: TopicPartition,
     dir: Arc<LogDir>,
     registration: u64,
+    /// The marks of the log when the job was created. A future replica has none, because no record is acknowledged by its sync.
+    marks: Option<Marks>,
+    /// The active segment, if its tail has to be written first.
+    tail: Option<Arc<TailedFile>>,
     files: Vec<Arc<dyn File>>,
     replace: Vec<(PathBuf, Vec<u8>)>,
     dirs: Vec<PathBuf>,
@@ -35,6 +40,8 @@ pub struct SyncDone {
     generation: u32,
     /// False if something that can wait for room on the disk does.
     whole: bool,
+    /// True if a full disk has rejected the tail, so that the newest records are not durable.
+    lacks_tail: bool,
     result: Result<(), StorageError>,
 }
 
@@ -56,19 +63,25 @@ impl SyncJob {
 
     /// Does the work that `bulk`, which began after this job was created, has left. Blocks.
     pub(crate) fn finish(self, bulk: BulkSync) -> SyncDone {
-        let synced = self.sync(bulk);
+        assert!(
+            self.tail.is_none() || bulk == BulkSync::OneByOne,
+            "a tail is written before its sync begins"
+        );
+        let tail = self.tail.as_ref().filter(|_| !WriteBug::SyncsWithoutTail.is_planted());
+        let written = tail.map_or(Ok(()), |tail| tail.write_for_sync().at(&self.dir.path_of(&self.tp)));
+        let lacks_tail = written.as_ref().is_err_and(StorageError::is_full);
+        let synced = unless_full(self.dir.watch(written)).and_then(|()| self.sync(bulk));
+        let synced = synced.and_then(|whole| match self.marks.filter(|_| !lacks_tail) {
+            Some(marks) => self.dir.record_sync(&self.tp, marks, self.upto).map(|()| whole),
+            None => Ok(whole),
+        });
         if let Err(error) = &synced {
             // Out of room counts too: what was written may be gone.
             self.fail(error);
         }
         let whole = !matches!(synced, Ok(false));
         let result = synced.map(drop);
-        SyncDone { dir: self.dir, upto: self.upto, generation: self.generation, whole, result }
-    }
-
-    /// Writes the tails of the job's segments, which has to precede a [`BulkSync`]. [`SyncJob::finish`] reports a failure. Blocks.
-    pub(crate) fn write_tails(&self) {
-        let _ = self.files.iter().try_for_each(|file| file.flush());
+        SyncDone { dir: self.dir, upto: self.upto, generation: self.generation, whole, lacks_tail, result }
     }
 
     /// Replaces the job's files without syncing them, so that a [`BulkSync`] covers them. Until the job has finished, a power loss may
@@ -88,7 +101,7 @@ impl SyncJob {
 
     /// True if a sync of the whole file system does all of the job.
     pub(crate) fn has_only_records(&self) -> bool {
-        self.replace.is_empty() && self.dirs.is_empty()
+        self.tail.is_none() && self.replace.is_empty() && self.dirs.is_empty()
     }
 
     /// The next start must not believe what lies beside the records because those are intact: it writes that anew, for no later sync
@@ -191,6 +204,8 @@ impl Log {
             tp: self.tp.clone(),
             dir: self.dir.clone(),
             registration: self.registration,
+            marks: self.dir.marks(&self.tp).filter(|_| !self.path.to_string_lossy().ends_with(FUTURE)),
+            tail: self.segments.active().and_then(|it| it.tail()).filter(|tail| !tail.is_written()).cloned(),
             files,
             replace,
             dirs,
@@ -218,7 +233,8 @@ impl Log {
         names_dirty || !self.also_sync.is_empty() || self.segments.iter().any(|s| s.is_dirty())
     }
 
-    /// Takes the outcome of a [`SyncJob`]. An error means that the log is out of use from now on.
+    /// Takes the outcome of a [`SyncJob`]. An error means that the log is out of use from now on, except [`StorageError::Full`]
+    /// of a log that is not [offline](Log::is_offline): its newest records are not durable, and need another sync.
     pub fn synced(&mut self, done: SyncDone) -> Result<(), StorageError> {
         if !Arc::ptr_eq(&done.dir, &self.dir) {
             // The log has moved since, and was synced where it is now.
@@ -234,8 +250,13 @@ impl Log {
         }
         self.is_new = false;
         self.epochs_dirty |= !done.whole;
+        if done.lacks_tail {
+            self.segments.active().into_iter().for_each(|active| active.unsynced = true);
+            return Err(StorageError::Full { path: self.path.to_path_buf() });
+        }
         // A truncation since then has synced for itself, and what came after it was not covered.
         if done.generation == self.generation {
+            assert!(done.upto <= self.end, "only a truncation shortens a log");
             self.synced = self.synced.max(done.upto);
             self.named_to = self.naming.take().unwrap_or(self.named_to);
             // Files may have got other names meanwhile, by compaction: unless the log stays listed nobody syncs it again.
@@ -262,13 +283,14 @@ impl Log {
         }
     }
 
-    /// True if `flush.messages` or `flush.ms` asks for a sync, or a closed segment is not durable yet.
+    /// True if `flush.messages` or `flush.ms` asks for a sync, a closed segment is not durable yet, or a full disk has rejected the tail.
     pub fn sync_due(&self, now: Ms) -> bool {
         let unsynced = self.end - self.unsynced_from;
         let closed = self.segments.len().saturating_sub(1);
         self.unsynced_noted
             && (unsynced >= self.config.flush_messages
                 || now.saturating_sub(self.unsynced_since) >= self.config.flush_ms
+                || self.segments.get(closed).and_then(|s| s.tail()).is_some_and(|tail| tail.awaits_space())
                 || self.segments.iter().take(closed).any(|s| s.unsynced))
     }
 

@@ -54,7 +54,7 @@ impl Log {
         self.settled_size = 0;
         let removed = self.segments.split_off(i + 1);
         // The last one first, and all of them before the cut: a crash leaves no gap.
-        self.remove_last_segments(&removed, false)?;
+        self.remove_last_segments(&removed)?;
         if !removed.is_empty() {
             self.dir.disk().sync_dir(&self.path).at(&self.path)?;
         }
@@ -85,17 +85,13 @@ impl Log {
     }
 
     /// Removes the files of the segments that the log ended with, the last one first. A repair saves their records.
-    fn remove_last_segments(
-        &mut self,
-        removed: &[Segment],
-        with_snapshots: bool,
-    ) -> Result<(), StorageError> {
+    fn remove_last_segments(&mut self, removed: &[Segment]) -> Result<(), StorageError> {
         let mut end = self.end;
         for segment in removed.iter().rev() {
             if self.is_saving && segment.size > 0 && end > self.start {
                 saved::save_segment(files!(self), segment.base..end)?;
             }
-            self.remove_files(segment.base, 0, with_snapshots)?;
+            self.remove_files(segment.base, 0, false)?;
             end = segment.base;
         }
         Ok(())
@@ -105,6 +101,7 @@ impl Log {
     /// must not take that for damage.
     pub(super) fn forget_durable(&mut self, offset: Offset) -> Result<(), StorageError> {
         self.leave_journal(offset)?;
+        self.dir.lower_synced_end(&self.tp, offset)?;
         if self.synced > offset {
             // It is lower already where leader epochs have found no room, and stays so until they have.
             let known = self.dir.marks(&self.tp).map_or(offset, |marks| marks.recovery_point);
@@ -188,7 +185,9 @@ impl Log {
         (self.settled, self.settled_size) = (None, 0);
         // The last one first: what a kill leaves begins where the log began, and can be followed on. A power loss may leave a later start.
         let removed = self.segments.split_off(0);
-        self.remove_last_segments(&removed, true)?;
+        self.remove_last_segments(&removed)?;
+        // A segment that a power loss brings back needs its producer snapshot, to know the transactions that are open where it begins.
+        self.dir.disk().sync_dir(&self.path).at(&self.path)?;
         self.remove_snapshots_above(-1)?;
         // Gone for good before a file of the same name is made anew.
         self.dir.disk().sync_dir(&self.path).at(&self.path)

@@ -50,9 +50,12 @@ pub(super) fn classify(name: &str) -> DirKind {
     parse(name).map_or(DirKind::Unknown, DirKind::Log)
 }
 
-/// True for the name of a partition's directory.
-pub(in crate::storage) fn is_log_dir_name(name: &str) -> bool {
-    matches!(classify(name), DirKind::Log(_))
+/// The partition whose directory has this name.
+pub(in crate::storage) fn log_of_dir_name(name: &str) -> Option<TopicPartition> {
+    match classify(name) {
+        DirKind::Log(tp) => Some(tp),
+        _ => None,
+    }
 }
 
 fn parse(name: &str) -> Option<TopicPartition> {

@@ -7,14 +7,14 @@ use parking_lot::Mutex;
 
 use super::dir_name::{DirKind, classify};
 use super::kept::KeptLog;
-use super::missing::{check_journal, missing_logs};
+use super::missing::{missing_logs, replay_journal};
 use super::moves::set_moved_aside;
 use super::{Entry, Manager, ManagerConfig, State, topic_id_in};
 use crate::env::Disk;
 use crate::storage::checkpoint::{self, Offsets};
-use crate::storage::dir::LogDir;
+use crate::storage::dir::{LogDir, SyncedEnd};
 use crate::storage::fault::{At, StorageError};
-use crate::storage::journal::replay::{has_journal, replay};
+use crate::storage::journal::replay::{has_journal, is_recorded_journal};
 use crate::storage::log::moving::is_marked;
 use crate::types::{Ms, TopicId, TopicPartition};
 
@@ -79,6 +79,7 @@ impl Manager {
         let dir = Arc::new(LogDir::lock(disk.clone(), path.to_owned(), Arc::clone(&self.news))?);
         // A graceful shutdown removes the journal first, so a marker beside one is from an earlier shutdown.
         let clean = checkpoint::take_clean_shutdown(&*disk, path)?.filter(|_| !has_journal(&dir));
+        dir.read_synced_offsets(clean.is_some(), |end| is_recorded_journal(&dir, end))?;
         // The broker epoch counts only if every directory agrees.
         self.clean_epoch = match (self.clean_epoch, clean) {
             (Some(-1), epoch) => epoch,
@@ -90,14 +91,14 @@ impl Manager {
         let starts = read(checkpoint::LOG_START)?.unwrap_or_default();
         let clean = clean.is_some() && points.is_some();
         let points = points.unwrap_or_default();
-        if !clean {
-            check_journal(&dir)?;
-            // Also without journal files: a killed process may have removed them without syncing the directory.
-            replay(&dir, &points)?;
-        }
+        replay_journal(&dir, &points, &starts, clean)?;
         let entries = disk.list(path).at(path)?;
-        for tp in missing_logs(&entries, &points, clean) {
-            let (end, start) = (points[&tp], starts.get(&tp).copied().unwrap_or(0));
+        for tp in missing_logs(&entries, &dir.durable_ends(&points), clean) {
+            let [end, start] = [&points, &starts].map(|offsets| offsets.get(&tp).copied().unwrap_or(0));
+            if !clean {
+                // The log needs recovery when it is back, even if this run ends with a clean shutdown.
+                dir.raise_synced_end(&tp, SyncedEnd { offset: end, is_unknown: false });
+            }
             state.note_missing(&dir, tp, end, start);
         }
         for entry in entries {
@@ -114,6 +115,7 @@ impl Manager {
             let doubles = state.doubles.get(tp).into_iter().flat_map(|(_, logs)| logs);
             state.found.get(tp).into_iter().chain(doubles).any(|entry| Arc::ptr_eq(&entry.dir, &dir))
         };
+        dir.retain_synced_ends(|tp| dir.marks(tp).is_some() || disk.exists(&dir.path_of(tp)));
         let mut cleaned = read(checkpoint::CLEANED)?.unwrap_or_default();
         for tp in points.keys().chain(starts.keys()).chain(cleaned.keys()).filter(|tp| !is_here(tp)) {
             dir.note_stale(tp);
@@ -161,7 +163,7 @@ impl Manager {
                 let entry = Entry {
                     dir: dir.clone(),
                     // A log that the checkpoint does not know was not there when it was written.
-                    clean: clean && point.is_some(),
+                    clean: clean && point.is_some() && dir.synced_end(&tp) == SyncedEnd::default(),
                     recovery_point: point.unwrap_or(0),
                     start,
                     topic_id: None,

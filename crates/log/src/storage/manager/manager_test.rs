@@ -455,6 +455,7 @@ fn append(log: &mut Log) -> Result<(), crate::storage::AppendError> {
 #[test]
 fn a_log_without_topic_id_of_which_nothing_is_known_to_be_durable_is_nobodys() {
     let disk = disk_with_logs();
+    disk.remove_file(Path::new("/data/ottla-synced-offsets")).unwrap();
     disk.remove_file(&Path::new("/data/a-0").join(checkpoint::PARTITION_METADATA)).unwrap();
     disk.settle();
     let manager = open(&disk);

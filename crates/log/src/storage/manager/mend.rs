@@ -29,7 +29,7 @@ use crate::storage::checkpoint::{self, Offsets};
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, INDEX, LOG, TIME_INDEX, TXN_INDEX, UNFINISHED};
-use crate::storage::journal::replay::{has_journal, replay};
+use crate::storage::journal::replay::{has_journal, is_recorded_journal};
 use crate::storage::leader_epochs::LeaderEpochs;
 use crate::storage::log::directory_id::remove_directory_id;
 use crate::storage::padding::is_padding;
@@ -87,9 +87,16 @@ pub struct Damage {
     offsets: Range<Offset>,
 }
 
+/// The journal has lost frames that may have had later records of the log.
+const UNKNOWN_END: Damage = Damage { segment: Offset::MAX, bytes: 0..0, offsets: 0..0 };
+
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (from, upto) = (self.offsets.start, self.offsets.end);
+        if *self == UNKNOWN_END {
+            return f
+                .write_str("may lack its last records: the journal has lost frames that may have had them");
+        }
         if self.bytes.is_empty() {
             return write!(f, "ends at offset {from}, but was durable up to {upto}");
         }
@@ -109,6 +116,8 @@ impl StoppedDir {
         disk.metadata(path).at(path)?;
         let dir = LogDir::lock(Arc::clone(&disk), path.to_owned(), Arc::default())?;
         let recovery_points = checkpoint::read_recovery_points(&*disk, path)?.unwrap_or_default();
+        let is_shut_down = checkpoint::read_clean_shutdown(&*disk, path)?.is_some() && !has_journal(&dir);
+        dir.read_synced_offsets(is_shut_down, |end| is_recorded_journal(&dir, end))?;
         let starts = checkpoint::read_offsets_if_whole(&*disk, &path.join(checkpoint::LOG_START))?;
         let cleaned =
             checkpoint::read_offsets_if_whole(&*disk, &path.join(checkpoint::CLEANED))?.unwrap_or_default();
@@ -134,7 +143,7 @@ impl StoppedDir {
         let mut entries = disk.list(path).at(path)?;
         entries.retain(|entry| !entry.is_dir || !missing::has_no_files(&self.dir, &path.join(&entry.name)));
         let is_clean = checkpoint::read_clean_shutdown(disk, path)?.is_some();
-        Ok(missing::missing_logs(&entries, &self.recovery_points, is_clean))
+        Ok(missing::missing_logs(&entries, &self.dir.durable_ends(&self.recovery_points), is_clean))
     }
 
     /// Creates the directory of a missing log, whose offsets [`StoppedDir::mend`] then fills. Blocks.
@@ -155,7 +164,8 @@ impl StoppedDir {
     /// Replays and removes the journal, as a start does. Blocks.
     #[doc(hidden)]
     pub fn replay_journal(&self) -> Result<(), StorageError> {
-        if self.has_journal() { replay(&self.dir, &self.recovery_points) } else { Ok(()) }
+        let is_clean = !self.has_journal() && self.dir.recorded_journal_end().is_none();
+        missing::replay_journal(&self.dir, &self.recovery_points, &self.starts, is_clean)
     }
 
     /// The partitions that have a log in it.
@@ -192,7 +202,8 @@ impl StoppedDir {
     pub fn examine(&self, tp: &TopicPartition) -> Result<Examined, StorageError> {
         let path = self.path_of(tp);
         let files = Files::new(&**self.dir.disk(), &path);
-        let recovery_point = self.recovery_points.get(tp).copied().unwrap_or(0);
+        let synced_end = self.dir.synced_end(tp);
+        let recovery_point = self.recovery_points.get(tp).copied().unwrap_or(0).max(synced_end.offset);
         let topic = topic_id_in(&self.dir, &path)?;
         let has_lost_id = topic.is_none();
         if has_lost_id && (recovery_point == 0 || files.list(LOG)?.is_empty()) {
@@ -210,6 +221,9 @@ impl StoppedDir {
         {
             let segment = base.min(start).max(first - SEGMENT_OFFSETS_MAX);
             damage.insert(0, Damage { segment, bytes: 0..0, offsets: segment..first });
+        }
+        if synced_end.is_unknown {
+            damage.push(UNKNOWN_END);
         }
         Ok(Examined { topic, has_lost_id, damage })
     }
@@ -249,8 +263,12 @@ impl StoppedDir {
             keep(files, damage, Files::new(disk, aside))?;
             sync_names(&self.dir)?;
         }
-        for damage in damage.chunk_by(|a, b| a.segment == b.segment) {
+        self.dir.remove_held(tp)?;
+        for damage in damage.chunk_by(|a, b| a.segment == b.segment).filter(|it| **it != [UNKNOWN_END]) {
             write_anew(files, damage)?;
+        }
+        if damage.contains(&UNKNOWN_END) {
+            self.dir.lower_synced_end(tp, Offset::MAX)?;
         }
         Ok(aside)
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::dir_name::is_log_dir_name;
+use super::dir_name::log_of_dir_name;
 use super::removal::NAME_BYTES_MAX;
 use super::{Entry, Manager, State, topic_id_in};
 use crate::config::directories::has_journal_guard;
@@ -17,9 +17,9 @@ use crate::storage::checkpoint::{Offsets, PARTITION_METADATA};
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{DELETED, Files, INDEX, LOG, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX, parse};
-use crate::storage::journal::replay::missing_file;
+use crate::storage::journal::replay::{Checkpointed, missing_file, replay, replay_held};
 use crate::storage::recovery::{read_epochs, truncated};
-use crate::types::{Offset, TopicPartition};
+use crate::types::{CollectBTree, LeaderEpoch, Offset, TopicPartition};
 
 /// The logs that had durable records according to `points`, and have no directory among `entries`.
 ///
@@ -44,6 +44,42 @@ pub(super) fn missing_logs(entries: &[DirEntry], points: &Offsets, is_clean: boo
         .collect()
 }
 
+/// Replays the held entries of `dir`, and its journal unless it `is_clean`. Blocks.
+pub(super) fn replay_journal(
+    dir: &LogDir,
+    recovery_points: &Offsets,
+    log_starts: &Offsets,
+    is_clean: bool,
+) -> Result<(), StorageError> {
+    let entries = dir.disk().list(dir.path()).at(dir.path())?;
+    let missing = missing_logs(&entries, &dir.durable_ends(recovery_points), is_clean);
+    let checkpointed =
+        Checkpointed { recovery_points, log_starts, missing: missing.into_iter().collect_btree() };
+    if is_clean {
+        return replay_held(dir, &checkpointed);
+    }
+    check_journal(dir)?;
+    // Also without journal files: a killed process may have removed them without syncing the directory.
+    replay(dir, &checkpointed)
+}
+
+/// How far a log that could not be opened has been durable.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) struct DurableEnd {
+    pub(crate) offset: Offset,
+    /// The leader epoch of the last record below `offset` is this one or a later one.
+    pub(crate) epoch: Option<LeaderEpoch>,
+    /// True if later records may have been acknowledged too.
+    pub(crate) is_lower_bound: bool,
+}
+
+impl Entry {
+    /// Every record of the log below this offset has been durable.
+    pub(super) fn durable_end(&self, tp: &TopicPartition) -> Offset {
+        self.recovery_point.max(self.dir.synced_end(tp).offset)
+    }
+}
+
 impl Manager {
     /// Declares that this broker has no remote storage, so no log can have offloaded its first segments.
     #[doc(hidden)]
@@ -61,8 +97,26 @@ impl Manager {
         };
         let is_registered = registered.is_none() || registered == dir.id();
         is_registered.then(|| {
+            let end = end.max(dir.synced_end(tp).offset);
             format!("{} is missing or empty, but was durable up to offset {end}", dir.path_of(tp).display())
         })
+    }
+
+    /// What another replica has to have so that the log of `tp`, which is corrupt or missing, is not needed. Blocks.
+    pub(crate) fn durable_end(&self, tp: &TopicPartition) -> DurableEnd {
+        let state = self.state.lock();
+        let found = state.found.get(tp).map(|entry| (Arc::clone(&entry.dir), entry.recovery_point));
+        let missing =
+            || state.missing.get(tp).and_then(|dir| Some((Arc::clone(dir), dir.marks(tp)?.recovery_point)));
+        let Some((dir, point)) = found.or_else(missing) else {
+            return DurableEnd { offset: Offset::MAX, ..DurableEnd::default() };
+        };
+        drop(state);
+        let (synced, path) = (dir.synced_end(tp), dir.path_of(tp));
+        let offset = point.max(synced.offset);
+        let epoch =
+            read_epochs(Files::new(&**dir.disk(), &path)).ok().and_then(|it| it.epoch_for(offset - 1));
+        DurableEnd { offset, epoch, is_lower_bound: synced.is_unknown }
     }
 
     /// Removes the missing logs that are not `wanted` from the checkpoints.
@@ -74,7 +128,7 @@ impl Manager {
 }
 
 fn is_emptied(tp: &TopicPartition, entry: &Entry) -> bool {
-    entry.topic_id.is_none() && entry.recovery_point > 0 && has_no_files(&entry.dir, &entry.dir.path_of(tp))
+    entry.topic_id.is_none() && entry.durable_end(tp) > 0 && has_no_files(&entry.dir, &entry.dir.path_of(tp))
 }
 
 /// True if the directory `log` exists, and has neither a topic id nor a segment.
@@ -161,10 +215,10 @@ impl<'a> Listing<'a> {
 }
 
 /// Marks every log in `dir` as possibly truncated if `meta.properties` says that there is a journal, and a file of it is gone. A crash
-/// while the journal is created or removed looks the same, so this cannot be an error.
-pub(super) fn check_journal(dir: &LogDir) -> Result<(), StorageError> {
+/// while the journal is created or removed looks the same unless its end is recorded, and replay then judges the loss.
+fn check_journal(dir: &LogDir) -> Result<(), StorageError> {
     let (disk, path) = (&**dir.disk(), dir.path());
-    if !has_journal_guard(disk, path).at(path)? {
+    if dir.recorded_journal_end().is_some() || !has_journal_guard(disk, path).at(path)? {
         return Ok(());
     }
     let Some(file) = missing_file(dir) else { return Ok(()) };
@@ -174,8 +228,10 @@ pub(super) fn check_journal(dir: &LogDir) -> Result<(), StorageError> {
         file.display()
     );
     let entries = disk.list(path).at(path)?;
-    let logs =
-        entries.iter().filter(|entry| is_log_dir_name(&entry.name)).map(|entry| path.join(&entry.name));
+    let logs = entries
+        .iter()
+        .filter(|entry| log_of_dir_name(&entry.name).is_some())
+        .map(|entry| path.join(&entry.name));
     logs.filter(|log| disk.exists(&log.join(PARTITION_METADATA)))
         .try_for_each(|log| truncated::mark(Files::new(disk, &log), &mut false))
 }

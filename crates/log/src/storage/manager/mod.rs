@@ -60,9 +60,10 @@ use crate::types::{BrokerEpoch, CLUSTER_METADATA, Ms, Offset, PartitionIndex, To
 use doubles::twice;
 
 pub use dir_name::REMOTE_STORAGE_DIR;
-pub(super) use dir_name::is_log_dir_name;
+pub(super) use dir_name::log_of_dir_name;
 pub(crate) use kept::LogFate;
 pub use mend::{Damage, Examined, StoppedDir};
+pub(crate) use missing::DurableEnd;
 pub use recovery::{ConfigOf, RecoveryProgress};
 pub use removal::Retired;
 pub use survey::{DirSurvey, LogSurvey};
@@ -270,7 +271,7 @@ impl Manager {
             }
             // One without any segment was being deleted.
             let has_segments = || entry.dir.watch(Files::new(&**entry.dir.disk(), &path).list(LOG));
-            if found.is_nil() && entry.recovery_point > 0 && !has_segments()?.is_empty() {
+            if found.is_nil() && entry.durable_end(tp) > 0 && !has_segments()?.is_empty() {
                 return Err(without_id(tp, &entry, &path));
             }
             return Err(StorageError::TopicId { path, found, expected: topic_id });
@@ -333,7 +334,7 @@ fn without_id(tp: &TopicPartition, entry: &Entry, path: &Path) -> StorageError {
     entry.dir.note_found(tp, entry.recovery_point, entry.start.unwrap_or(0));
     entry.dir.note_fault(tp);
     let why =
-        format!("the topic id is missing, but records were durable up to offset {}", entry.recovery_point);
+        format!("the topic id is missing, but records were durable up to offset {}", entry.durable_end(tp));
     StorageError::Corrupt { path: path.join(checkpoint::PARTITION_METADATA), position: 0, why }
 }
 

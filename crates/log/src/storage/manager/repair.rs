@@ -58,6 +58,7 @@ impl Manager {
             tracing::warn!("Fetching {tp} from the leader again: {fault}");
             return self.set_aside(tp, unique);
         }
+        entry.dir.remove_held(tp)?;
         let from = entry.dir.watch(cut(&entry.dir, tp, entry.recovery_point, fault))?;
         if let Some(entry) = self.state.lock().found.get_mut(tp) {
             (entry.clean, entry.recovery_point) = (false, from);

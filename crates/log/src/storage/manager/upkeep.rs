@@ -70,6 +70,7 @@ impl Manager {
             let _ = dir.remove_doomed(now);
             dir.look_for_room();
             dir.tick_journal(now);
+            let _ = dir.checkpoint_synced_offsets();
             if points {
                 let _ = dir.write_cleaned();
                 let _ = dir.write_recovery_points();
@@ -123,6 +124,8 @@ impl Manager {
         if dir.is_failed() {
             return Err(dir.offline());
         }
+        // Whatever a high watermark on the disk shows to be durable, the synced offsets show too.
+        dir.checkpoint_synced_offsets()?;
         let path = dir.path().join(checkpoint::HIGH_WATERMARK);
         let lines = offsets.iter().map(|(tp, &offset)| (tp, offset));
         dir.watch(checkpoint::write_offsets(&**dir.disk(), &path, lines)).map(|_content| ())

@@ -9,12 +9,8 @@
 //! synced first, so that nothing comes back behind what is appended next. Where an fsync may have failed, it is rewritten so that the
 //! next fsync covers it ([`rewrite`]).
 //!
-//! Below the recovery point nothing may be missing: a log that ends before it is corrupt, not short. The
-//! recovery point on disk lags behind the last sync by a second; damage that looks like lost sectors in between cannot be
-//! told from a lost write, nor can any damage that nothing whole follows: a sector may be on its way to the disk while the
-//! next batch is written into it. A mark that is durable with each sync would cost a sync of its own, and one that rides on the
-//! next append would put bytes into the log that are none of Kafka's. Beside the log, as an attribute of its file, it would say
-//! nothing of the last sync, and too much once Kafka has used and cut the log.
+//! Below the recovery point and the directory's synced offset of the log nothing may be missing: a log that ends before either is corrupt,
+//! not short. The synced offset comes from the last sync and from the journal, and only after a power loss can it lag, by up to a second.
 //!
 //! # Rooms
 //!
@@ -47,7 +43,8 @@ use tail::Walked;
 
 /// Opens the log. `clean` says that the last stop was orderly, so that the log must end where its marks say.
 pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
-    let recovery_point = log.synced;
+    let (recovery_point, synced_end) = (log.synced, log.dir.synced_end(&log.tp));
+    let durable_end = recovery_point.max(synced_end.offset);
     let mut segments = left_overs::clear(log)?;
     txn_index_sizes::remove_short_indexes(files!(log))?;
     max_timestamps::load(files!(log), &mut segments)?;
@@ -73,14 +70,17 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
         }
         log.segments = Segments::from_ordered(segments);
     } else {
-        walked = tail::recover(log, segments, recovery_point)?;
+        walked = tail::recover(log, segments, recovery_point, durable_end)?;
     }
-    if log.end < recovery_point {
-        return Err(StorageError::Corrupt {
-            path: log.path.to_path_buf(),
-            position: 0,
-            why: format!("the log ends at {}, but was durable up to {recovery_point}", log.end),
-        });
+    if log.end < durable_end || synced_end.is_unknown {
+        let why = match log.end < durable_end {
+            true => format!("the log ends at {}, but was durable up to {durable_end}", log.end),
+            false => format!(
+                "the log ends at {}, and the journal has lost frames that may have had later records",
+                log.end
+            ),
+        };
+        return Err(StorageError::Corrupt { path: log.path.to_path_buf(), position: 0, why });
     }
     if clean && log.end != recovery_point && recovery_point > 0 {
         tracing::warn!(

@@ -2,7 +2,7 @@
 //!
 //! Cutting a log at the first batch that is not valid loses acknowledged records whenever a disk damages one
 //! (FAST'17, "Redundancy does not imply fault tolerance"), so three cases are told apart when such a batch is
-//! met above the recovery point:
+//! met above everything that is known to have been durable:
 //!
 //! * No valid batch follows it anywhere: a torn tail. It is cut off.
 //! * Valid batches follow, and the bad place has a whole sector of zeros or the file is shorter than the next
@@ -67,11 +67,12 @@ impl Walked {
         Walked { from: Offset::MAX, is_shorter: false, is_intact: false };
 }
 
-/// Walks what may not be durable, cuts a torn tail.
+/// Walks the log from `recovery_point` on, and truncates a torn tail. Nothing below `durable_end` is one.
 pub(super) fn recover(
     log: &mut Log,
     segments: Vec<Segment>,
     recovery_point: Offset,
+    durable_end: Offset,
 ) -> Result<Walked, StorageError> {
     let known = log.dir.marks(&log.tp).is_some_and(|marks| marks.recovery_point > 0);
     let cleaned_to = log.dir.cleaned_to(&log.tp).unwrap_or(0);
@@ -130,6 +131,18 @@ pub(super) fn recover(
         // The segments before so wide a gap were synced before this one was created.
         let is_unspanned =
             gap && segment.base - end >= gaps::UNSPANNED_GAP_MIN && begins_well(files!(log), &mut segment)?;
+        if gap && !is_unspanned && end.max(log.start) < durable_end && recovery_point < durable_end {
+            let path = files!(log).path(kept.last().map_or(end, |last| last.base), LOG);
+            let why = format!(
+                "offsets {end} up to {} are missing, but the log was durable up to {durable_end}",
+                segment.base
+            );
+            return Err(StorageError::Corrupt {
+                path,
+                position: kept.last().map_or(0, |it| it.size.into()),
+                why,
+            });
+        }
         if (gap && !is_unspanned) || segment.base < end {
             tracing::warn!(
                 "Deleting the segments of {} from offset {}: the preceding segment ends at offset {end}",
@@ -141,7 +154,7 @@ pub(super) fn recover(
             break;
         }
         let found = segment.size;
-        let (outcome, padding) = recover_segment(log, &mut segment, recovery_point, &mut rest)?;
+        let (outcome, padding) = recover_segment(log, &mut segment, recovery_point..durable_end, &mut rest)?;
         is_intact &= outcome.is_intact;
         is_shorter |= segment.size + padding < found;
         end = outcome.end;
@@ -170,7 +183,7 @@ pub(super) fn recover(
         truncated::keep_aside(files!(log), segment.base, 0)?;
     }
     // After an interrupted repair, or behind a loss of durable records, these segments are no unsynced writes.
-    if log.has_saved || log.end < recovery_point {
+    if log.has_saved || log.end < durable_end {
         let bases: Vec<_> =
             gone.iter().filter(|segment| segment.size > 0).map(|segment| segment.base).collect();
         for &base in &bases {
@@ -248,9 +261,11 @@ struct Recovered {
 fn recover_segment(
     log: &mut Log,
     segment: &mut Segment,
-    recovery_point: Offset,
+    durable: Range<Offset>,
     later: &mut VecDeque<Segment>,
 ) -> Result<(Recovered, u32), StorageError> {
+    let Range { start: recovery_point, end: durable_end } = durable;
+    assert!(recovery_point <= durable_end, "everything below the recovery point is durable");
     let files = files!(log);
     let interval = log.config.index_interval_bytes;
     let base = segment.base;
@@ -281,8 +296,7 @@ fn recover_segment(
         if position == size {
             break Recovered { end, cut: false, is_intact };
         }
-        if is_padding(&*file, position.into(), size.into()).at(&files.path(base, LOG))?
-            && end >= recovery_point
+        if is_padding(&*file, position.into(), size.into()).at(&files.path(base, LOG))? && end >= durable_end
         {
             file.trim_to(u64::from(position)).at(&files.path(base, LOG))?;
             padding = size - position;
@@ -351,7 +365,7 @@ fn recover_segment(
                     Ok(next) if is_misplaced(next.header().base_offset()) => last,
                     _ => Broken { position, end },
                 };
-                judge(recovery_point, files, base, &file, size, broken, later)?;
+                judge(durable_end, files, base, &file, size, broken, later)?;
                 tracing::warn!(
                     "Truncating {} bytes of an incomplete write from {} at byte {position} of segment {base}",
                     size - position,
@@ -369,7 +383,7 @@ fn recover_segment(
     // looked through instead.
     unless_full(segment.write_out_indexes(files))?;
     if position == size && size > 0 && !log.config.preallocate && file.supports_direct() {
-        // This frees the disk space that a tail has reserved.
+        // Format version 3 may have reserved disk space beyond the end.
         unless_full(file.trim_to(u64::from(size)).at(&files.path(base, LOG)))?;
     }
     Ok((outcome, padding))
@@ -394,7 +408,7 @@ fn valid_batch(bytes: &[u8], expected: Offset, recovery_point: Offset) -> Option
 /// Says whether what begins at a broken place may be cut off; [`StorageError::Corrupt`] if not. See the
 /// module.
 pub(in crate::storage) fn judge(
-    recovery_point: Offset,
+    durable_end: Offset,
     files: Files<'_>,
     base: Offset,
     file: &Arc<dyn File>,
@@ -408,8 +422,11 @@ pub(in crate::storage) fn judge(
         position: u64::from(broken.position),
         why: why.to_owned(),
     };
-    if broken.end < recovery_point {
-        return Err(corrupt("no valid batch below the recovery point"));
+    if broken.end < durable_end {
+        return Err(corrupt(&format!(
+            "no valid batch at offset {}, but the log was durable up to {durable_end}",
+            broken.end
+        )));
     }
     let good = find_good(file, size, broken).at(&path)?;
     let followed = match good {

@@ -184,8 +184,9 @@ impl Segment {
         }
     }
 
+    /// The open file, without its tail.
     pub(super) fn open_file(&self) -> Option<&Arc<dyn File>> {
-        self.file.as_ref()
+        self.tail().map(|tail| tail.stored()).or(self.file.as_ref())
     }
 
     pub(super) fn has_open_files(&self) -> bool {
@@ -209,7 +210,7 @@ impl Segment {
         config: &LogConfig,
     ) -> Result<(), StorageError> {
         if let Some(tail) = self.tail().filter(|_| !WriteBug::RollsWithoutTail.is_planted()) {
-            tail.finish().at(&files.path(self.base, LOG))?;
+            tail.finish(u64::from(self.size)).at(&files.path(self.base, LOG))?;
             // A power loss must not bring the padding back.
             self.unsynced = true;
         }
@@ -249,30 +250,36 @@ impl Segment {
         self.note_appended(files, batches, index_interval, now)
     }
 
-    /// [`Segment::append`] into the segment's tail. Returns `None` if that is impossible.
-    pub(super) fn defer(
-        &mut self,
-        files: Files<'_>,
-        pool: &Arc<TailPool>,
-        parts: &[IoSlice<'_>],
-        batches: &[BatchAt],
-        index_interval: u32,
-        now: Ms,
-    ) -> Option<Result<(), StorageError>> {
-        let file = self.file.as_mut().filter(|_| self.indexes.is_some())?;
-        if self.tail.is_none() && pool.has_capacity() && file.supports_direct() {
+    /// Lets the segment have a tail, if its file system has direct I/O.
+    pub(super) fn allow_tail(&mut self, pool: &Arc<TailPool>) {
+        if let Some(file) = self.file.as_mut().filter(|_| self.tail.is_none() && pool.has_capacity())
+            && file.supports_direct()
+        {
             let tailed = TailedFile::new(Arc::clone(file), pool);
             *file = tailed.clone();
             self.tail = Some(TailOwner(tailed));
         }
-        self.tail()?.append(u64::from(self.size), parts, now)?;
+    }
+
+    /// [`Segment::append`] into the segment's tail, which only a large append begins. Returns `None` if that is impossible.
+    pub(super) fn defer(
+        &mut self,
+        files: Files<'_>,
+        parts: &[IoSlice<'_>],
+        batches: &[BatchAt],
+        index_interval: u32,
+        is_large: bool,
+        now: Ms,
+    ) -> Option<Result<(), StorageError>> {
+        let tail = self.tail().filter(|_| self.indexes.is_some())?;
+        tail.append(u64::from(self.size), parts, is_large.then_some(now))?;
         self.unsynced = true;
         Some(self.note_appended(files, batches, index_interval, now))
     }
 
     /// The segment's file, if appends to it have ever been deferred.
-    pub(super) fn tail(&self) -> Option<&TailedFile> {
-        self.tail.as_ref().map(|owner| &*owner.0)
+    pub(super) fn tail(&self) -> Option<&Arc<TailedFile>> {
+        self.tail.as_ref().map(|owner| &owner.0)
     }
 
     /// A segment on the same files, for reads without the log's lock.
@@ -305,11 +312,12 @@ impl Segment {
         self.unsynced || self.aborted.is_unsynced()
     }
 
-    /// The files that the next sync must cover; from here on the segment counts as clean.
+    /// The files that the next sync must cover, once the tail is written; from here on the segment counts as clean.
     pub(super) fn take_unsynced(&mut self, files: Files<'_>) -> Result<Vec<Arc<dyn File>>, StorageError> {
         let mut taken = Vec::new();
         if std::mem::take(&mut self.unsynced) {
-            taken.push(self.file(files)?);
+            let file = self.file(files)?;
+            taken.push(self.open_file().cloned().unwrap_or(file));
         }
         taken.extend(self.aborted.take_unsynced(files)?);
         Ok(taken)

@@ -26,11 +26,6 @@ impl Chunk {
         budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(1)).ok()?;
         Some(Chunk { bytes: AlignedBuf::with_capacity(chunk_bytes()), budget: Some(Arc::clone(budget)) })
     }
-
-    pub(super) fn cleared(mut self) -> Chunk {
-        self.bytes.clear();
-        self
-    }
 }
 
 impl Drop for Chunk {
@@ -70,7 +65,7 @@ impl Buffer {
     }
 
     /// How many chunks end at or before `position`.
-    pub(super) fn chunks_before(&self, position: u64) -> usize {
+    fn chunks_before(&self, position: u64) -> usize {
         (position - self.start) as usize / chunk_bytes()
     }
 
@@ -86,13 +81,11 @@ impl Buffer {
         }
     }
 
-    /// Removes the first chunk if it ends at or before `position`.
-    pub(super) fn pop_before(&mut self, position: u64) -> Option<Arc<Chunk>> {
-        if self.chunks_before(position) == 0 {
-            return None;
-        }
-        self.start += chunk_bytes() as u64;
-        self.full.pop_front()
+    /// Removes the chunks that end at or before `position`.
+    pub(super) fn drop_before(&mut self, position: u64) {
+        let count = self.chunks_before(position.max(self.start));
+        self.start += (count * chunk_bytes()) as u64;
+        self.full.drain(..count);
     }
 
     /// The bytes of `range`, as far as there are any. It must not begin before [`Buffer::start`].

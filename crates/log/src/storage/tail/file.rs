@@ -1,27 +1,28 @@
-//! A segment's file together with its tail. To readers and to syncs it is one file.
+//! A segment's file together with its tail. To readers it is one file.
+//!
+//! No disk call is made under the lock of the tail, so a hung write does not block its readers.
 
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
-use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::buffer::{Buffer, Chunk};
-use super::pool::{Evictable, TailPool};
+use super::buffer::Buffer;
+use super::pool::{Pooled, TailPool};
 use crate::env::aligned::block_bytes;
 use crate::env::disk::read_exact_at;
 use crate::env::{Conn, File, block_in_place};
-use crate::types::{Ms, Threshold, WriteBug};
+use crate::types::{Ms, Threshold};
 
-/// Fewer bytes go through the page cache, so that one sync of the file system can write those of many logs in parallel.
-const DIRECT_BYTES_MIN: u64 = 32 << 10;
-/// The most disk space that is reserved ahead of the appends. A tail reserves as much again as it has appended.
-const RESERVE_BYTES_MAX: u64 = 8 << 20;
+/// Fewer bytes go through the page cache.
+pub(in crate::storage) const DIRECT_BYTES_MIN: u64 = 32 << 10;
+/// A tail without large appends is released after this time.
+const IDLE_MS: u64 = 2000;
 
 /// See the module.
 pub(in crate::storage) struct TailedFile {
-    this: Weak<dyn Evictable>,
+    this: Weak<dyn Pooled>,
     file: Arc<dyn File>,
     pool: Arc<TailPool>,
     /// Held while the tail is written, and locked before `tail`. Appends and reads do not wait for it.
@@ -32,37 +33,50 @@ pub(in crate::storage) struct TailedFile {
 #[derive(Default)]
 struct Writer {
     direct: Option<Arc<dyn File>>,
-    /// Whether a direct write may have left zeros after the last batch.
+    /// Whether the last write was direct, so that the page cache lacks the last block.
+    was_direct: bool,
+    /// Whether zeros may follow the last batch.
     is_padded: bool,
 }
 
 struct Tail {
     buffer: Buffer,
-    /// The position of the first append.
-    began_at: u64,
     /// The file has the bytes before this position.
     written: u64,
-    /// Disk space is allocated up to this position, so writing the tail cannot find the disk full.
-    reserved: u64,
+    /// The time of the last large append.
     appended_at: Ms,
+    /// How far behind `written` readers have been, since the last tick and in the interval before it.
+    reader_lag: [u64; 2],
+    /// Whether the last write found the disk full.
+    awaits_space: bool,
 }
 
 impl Tail {
-    /// Up to where disk space should be reserved for a tail that ends at `end`.
-    fn reserve_for(&self, end: u64) -> u64 {
-        (end + (end - self.began_at).min(RESERVE_BYTES_MAX)).next_multiple_of(block_bytes() as u64)
+    fn is_written(&self) -> bool {
+        assert!(
+            (self.buffer.start()..=self.buffer.end()).contains(&self.written),
+            "only written bytes are evicted"
+        );
+        self.written == self.buffer.end()
+    }
+
+    /// Frees the written chunks, except for the last `kept_bytes`.
+    fn evict(&mut self, kept_bytes: u64) {
+        self.buffer.drop_before(self.written.saturating_sub(kept_bytes));
     }
 }
 
-/// Writes and releases the tail when the segment is dropped. Readers may hold the file for longer, and a later write could overwrite
-/// what the next owner of the segment has stored.
+/// Writes and releases the tail when the segment is dropped. A sync may hold the file for longer, and its write could overwrite what the
+/// next owner of the segment has stored.
 #[derive(Debug)]
 pub(in crate::storage) struct TailOwner(pub(in crate::storage) Arc<TailedFile>);
 
 impl Drop for TailOwner {
     fn drop(&mut self) {
-        // After a failure, the pool keeps the journal from being freed.
-        let _ = self.0.release();
+        let mut writer = self.0.lock_writer();
+        // What cannot be written has not been acknowledged.
+        let _ = self.0.write(&mut writer, false);
+        *self.0.tail.lock() = None;
     }
 }
 
@@ -77,56 +91,94 @@ impl TailedFile {
         })
     }
 
-    /// Appends to the tail at `position`, which is the end of the file. Returns `None` without memory or disk space.
-    pub(in crate::storage) fn append(&self, position: u64, parts: &[IoSlice<'_>], now: Ms) -> Option<()> {
+    /// The file without the tail.
+    pub(in crate::storage) fn stored(&self) -> &Arc<dyn File> {
+        &self.file
+    }
+
+    /// Appends to the tail at `position`, which is the end of the segment. Only a large append begins a tail, or keeps it from becoming
+    /// idle: `large_at` is its time. Returns `None` if the bytes have to be written to the file instead.
+    pub(in crate::storage) fn append(
+        &self,
+        position: u64,
+        parts: &[IoSlice<'_>],
+        large_at: Option<Ms>,
+    ) -> Option<()> {
         let len: usize = parts.iter().map(|part| part.len()).sum();
         let mut locked = self.tail.lock();
         if locked.is_none() {
             drop(locked);
-            self.begin(position, now)?;
+            self.begin(position, large_at?)?;
             locked = self.tail.lock();
         }
-        let mut spare = Vec::new();
-        if let needed @ 1.. = locked.as_ref()?.buffer.chunks_needed(len) {
-            drop(locked);
-            spare = self.pool.take(needed)?;
-            locked = self.tail.lock();
-        }
-        let tail = locked.as_mut().filter(|tail| tail.buffer.end() == position)?;
-        let end = position + len as u64;
-        if end > tail.reserved {
-            let upto = tail.reserve_for(end);
-            // A failed call may allocate a part, which the release of the tail frees.
-            let from = std::mem::replace(&mut tail.reserved, upto);
-            self.file.allocate(from, upto - from).ok()?;
-        }
+        let tail = locked.as_mut().filter(|tail| !tail.awaits_space)?;
+        assert_eq!(tail.buffer.end(), position, "any other change of the file releases the tail");
+        let needed = tail.buffer.chunks_needed(len);
+        let mut spare = self.pool.take(needed).or_else(|| {
+            tail.evict(0);
+            self.pool.take(needed)
+        })?;
         parts.iter().for_each(|part| tail.buffer.extend(part, &mut spare));
-        tail.appended_at = now;
+        tail.appended_at = large_at.unwrap_or(tail.appended_at);
         Some(())
     }
 
     /// Begins the tail with the file's last partial block, which a direct write has to repeat.
     fn begin(&self, end: u64, now: Ms) -> Option<()> {
+        self.pool.has_capacity().then_some(())?;
         let mut partial = vec![0; end as usize % block_bytes()];
         let mut buffer = Buffer::new(end - partial.len() as u64);
-        self.pool.has_capacity().then_some(())?;
         // The last append has just written these bytes, so they are cached.
         read_exact_at(&*self.file, buffer.start(), &mut partial).ok()?;
         buffer.extend(&partial, &mut self.pool.take(buffer.chunks_needed(partial.len()))?);
         *self.tail.lock() =
-            Some(Tail { buffer, began_at: end, written: end, reserved: end, appended_at: now });
+            Some(Tail { buffer, written: end, appended_at: now, reader_lag: [0; 2], awaits_space: false });
         self.pool.register(self.this.clone());
         Some(())
     }
 
-    /// Writes the tail, and frees the padding and the reserved space. Readers can still use the memory. Blocks.
-    pub(in crate::storage) fn finish(&self) -> io::Result<()> {
-        self.finish_with(&mut self.lock_writer(), false)
+    /// True if the file has all appends.
+    pub(in crate::storage) fn is_written(&self) -> bool {
+        self.tail.lock().as_ref().is_none_or(Tail::is_written)
     }
 
-    /// [`TailedFile::finish`], and frees the memory. Blocks.
+    /// True if the tail has bytes that a full disk has rejected.
+    pub(in crate::storage) fn awaits_space(&self) -> bool {
+        self.tail.lock().as_ref().is_some_and(|tail| tail.awaits_space)
+    }
+
+    /// Writes the tail ahead of a sync, with direct I/O if it is long. After an error the tail still has the bytes. Blocks.
+    pub(in crate::storage) fn write_for_sync(&self) -> io::Result<()> {
+        self.write(&mut self.writer.lock(), true)
+    }
+
+    /// Writes the tail to the page cache, unless another thread is writing it. Returns true if the file has all appends then.
+    pub(in crate::storage) fn try_write_through(&self) -> bool {
+        self.is_written() || self.writer.try_lock().is_some_and(|mut it| self.write(&mut it, false).is_ok())
+    }
+
+    /// Writes the tail and removes the padding behind `len`, the end of the segment. Readers can still use the memory. Blocks.
+    pub(in crate::storage) fn finish(&self, len: u64) -> io::Result<()> {
+        let mut writer = self.lock_writer();
+        self.write(&mut writer, false)?;
+        if writer.is_padded {
+            self.file.set_len(len)?;
+        }
+        *writer = Writer::default();
+        Ok(())
+    }
+
+    /// Writes the tail and frees its memory. Blocks.
     pub(in crate::storage) fn release(&self) -> io::Result<()> {
-        self.finish_with(&mut self.lock_writer(), true)
+        if !self.is_written() {
+            self.write(&mut self.lock_writer(), false)?;
+        }
+        let released = self.tail.lock().take();
+        assert!(
+            released.is_none_or(|tail| tail.is_written()),
+            "the owner of the log does not append meanwhile"
+        );
+        Ok(())
     }
 
     /// A request's thread may have to wait for a direct write here.
@@ -134,80 +186,55 @@ impl TailedFile {
         self.writer.try_lock().unwrap_or_else(|| block_in_place(|| self.writer.lock()))
     }
 
-    /// Extends a reservation that is half used. An append that had to do this would wait for the direct write in flight.
-    fn reserve_ahead(&self) {
-        let wanted = self.tail.lock().as_ref().and_then(|tail| {
-            let (end, upto) = (tail.buffer.end(), tail.reserve_for(tail.buffer.end()));
-            (tail.reserved < end.midpoint(upto)).then_some(tail.reserved..upto)
-        });
-        if let Some(range) = wanted.filter(|it| self.file.allocate(it.start, it.end - it.start).is_ok())
-            && let Some(tail) = &mut *self.tail.lock()
-        {
-            tail.reserved = tail.reserved.max(range.end);
-        }
-    }
-
-    fn finish_with(&self, writer: &mut Writer, frees_memory: bool) -> io::Result<()> {
-        self.write_tail(writer, false)?;
-        let mut locked = self.tail.lock();
-        // Only the pool's release of an idle tail can be overtaken by an append.
-        let Some(tail) = locked.as_mut().filter(|tail| tail.written == tail.buffer.end()) else {
-            return Ok(());
-        };
-        if tail.reserved > tail.written {
-            self.watch(self.file.set_len(tail.written))?;
-            tail.reserved = tail.written;
-        }
-        let released = locked.take_if(|_| frees_memory);
-        drop(locked);
-        *writer = Writer::default();
-        if released.is_some() {
-            self.pool.remove_written(&self.this);
-        }
-        Ok(())
-    }
-
-    /// Writes what was appended before the call. The write always ends with a whole batch, so a kill leaves no torn one.
-    fn write_tail(&self, writer: &mut Writer, may_be_direct: bool) -> io::Result<()> {
-        self.pool.check()?;
+    /// Writes what was appended before the call. The write always ends with a whole batch.
+    fn write(&self, writer: &mut Writer, may_be_direct: bool) -> io::Result<()> {
         let (unwritten, bytes) = {
             let locked = self.tail.lock();
-            let Some(tail) = locked.as_ref().filter(|tail| tail.written < tail.buffer.end()) else {
-                return Ok(());
-            };
+            let Some(tail) = locked.as_ref().filter(|tail| !tail.is_written()) else { return Ok(()) };
             let unwritten = tail.written..tail.buffer.end();
             (unwritten.clone(), tail.buffer.snapshot(unwritten))
         };
-        // The page cache would have to read a padded block from the disk first.
-        let is_large = unwritten.end - unwritten.start >= Threshold::DirectWriteBytes.or(DIRECT_BYTES_MIN);
-        let is_direct = may_be_direct && (is_large || writer.is_padded);
-        if is_direct {
-            writer.direct = writer.direct.take().or_else(|| self.file.open_direct());
-            self.reserve_ahead();
+        let len = unwritten.end - unwritten.start;
+        let wants_direct = may_be_direct && len >= Threshold::DirectWriteBytes.or(DIRECT_BYTES_MIN);
+        if wants_direct && writer.direct.is_none() {
+            writer.direct = self.file.open_direct();
         }
-        let block = block_bytes() as u64;
-        let (file, range) = match writer.direct.as_ref().filter(|_| is_direct) {
-            Some(direct) => (direct, unwritten.start / block * block..unwritten.end.next_multiple_of(block)),
-            None => (&self.file, unwritten.clone()),
-        };
-        writer.is_padded = range.end > unwritten.end;
-        self.watch(file.write_at(range.start, &bytes.slices(range).collect::<Vec<_>>()))?;
-        let chunks = bytes.chunks_before(unwritten.end);
+        let direct = writer.direct.as_ref().filter(|_| wants_direct);
+        // The page cache reads a block from the disk before it changes a part of it.
+        let block = if direct.is_some() || writer.was_direct { block_bytes() as u64 } else { 1 };
+        let range = unwritten.start / block * block..unwritten.end.next_multiple_of(block);
+        writer.is_padded |= range.end > unwritten.end;
+        writer.was_direct = direct.is_some();
+        let outcome =
+            direct.unwrap_or(&self.file).write_at(range.start, &bytes.slices(range).collect::<Vec<_>>());
         drop(bytes);
-        if let Some(tail) = &mut *self.tail.lock() {
-            tail.written = unwritten.end;
-        }
-        self.pool.add_written(self.this.clone(), chunks);
-        Ok(())
-    }
-
-    fn watch(&self, result: io::Result<()>) -> io::Result<()> {
-        result.or_else(|error| {
+        let is_full = outcome.as_ref().is_err_and(crate::storage::fault::is_disk_full);
+        if outcome.is_err() && !is_full {
             // The next start must verify what a failed write has left.
             self.file.unmark();
-            self.pool.fail(&error);
-            self.pool.check()
-        })
+        }
+        let mut locked = self.tail.lock();
+        let tail = locked.as_mut().expect("a tail with unwritten bytes is not released");
+        tail.awaits_space = is_full;
+        if outcome.is_ok() {
+            tail.written = unwritten.end;
+            // Consumers read a write once it is committed, which may be after the next one.
+            let wanted = 2 * len.max(tail.reader_lag[0]).max(tail.reader_lag[1]);
+            tail.evict(wanted.min(self.pool.kept_bytes_max()));
+        }
+        outcome
+    }
+
+    /// Locks the tail for a read at `offset`. A reader that is too far behind to be served from memory does not make the tail longer.
+    fn lock_to_read(&self, offset: u64) -> MutexGuard<'_, Option<Tail>> {
+        let mut locked = self.tail.lock();
+        if let Some(tail) = &mut *locked
+            && let Some(lag) = tail.written.checked_sub(offset).filter(|lag| *lag > tail.reader_lag[0])
+            && lag <= self.pool.kept_bytes_max()
+        {
+            tail.reader_lag[0] = lag;
+        }
+        locked
     }
 
     /// How many of `len` bytes from `offset` on precede the tail.
@@ -217,7 +244,7 @@ impl TailedFile {
 
     /// Copies what the tail has of `buf`. Returns the length of the part before the tail, and the number of bytes copied.
     fn read_tail(&self, offset: u64, buf: &mut [u8]) -> (usize, usize) {
-        let locked = self.tail.lock();
+        let locked = self.lock_to_read(offset);
         let Some(Tail { buffer, .. }) = &*locked else { return (buf.len(), 0) };
         let stored = buf.len().min(buffer.start().saturating_sub(offset) as usize);
         let mut copied = 0;
@@ -229,20 +256,13 @@ impl TailedFile {
     }
 }
 
-impl Evictable for TailedFile {
-    fn evict(&self) -> Option<Arc<Chunk>> {
-        self.tail.lock().as_mut().and_then(|tail| tail.buffer.pop_before(tail.written))
-    }
-
-    fn appended_at(&self) -> Option<Ms> {
-        self.tail.lock().as_ref().map(|tail| tail.appended_at)
-    }
-
-    fn try_release(&self) {
-        if let Some(mut writer) = self.writer.try_lock() {
-            // The pool reports a failure.
-            let _ = self.finish_with(&mut writer, true);
-        }
+impl Pooled for TailedFile {
+    fn tick(&self, now: Ms) -> bool {
+        let mut locked = self.tail.lock();
+        locked.take_if(|tail| tail.is_written() && now.abs_diff(tail.appended_at) >= IDLE_MS);
+        let Some(tail) = &mut *locked else { return false };
+        tail.reader_lag = [0, tail.reader_lag[0]];
+        true
     }
 }
 
@@ -263,23 +283,9 @@ impl File for TailedFile {
         self.file.set_len(len)
     }
 
-    fn flush(&self) -> io::Result<()> {
-        if WriteBug::SyncsFileSystemBeforeTails.is_planted() {
-            return Ok(());
-        }
-        self.write_tail(&mut self.writer.lock(), true)
-    }
-
     fn sync(&self) -> io::Result<()> {
-        if !WriteBug::SyncsWithoutTail.is_planted() {
-            self.write_tail(&mut self.writer.lock(), true)?;
-        }
+        self.write_for_sync()?;
         self.file.sync()
-    }
-
-    fn confirm_sync(&self, dir: &Path) -> io::Result<()> {
-        self.pool.check()?;
-        self.file.confirm_sync(dir)
     }
 
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
@@ -306,7 +312,7 @@ impl File for TailedFile {
     }
 
     fn try_send(&self, conn: &dyn Conn, offset: u64, len: usize) -> Option<io::Result<usize>> {
-        let locked = self.tail.lock();
+        let locked = self.lock_to_read(offset);
         let held = locked.as_ref().map_or(u64::MAX..u64::MAX, |tail| tail.buffer.start()..tail.buffer.end());
         let range = offset..held.end.min(offset + len as u64);
         let bytes =

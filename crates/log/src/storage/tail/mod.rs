@@ -1,8 +1,8 @@
-//! The newest bytes of a busy segment, in memory.
+//! The newest bytes of a segment that receives large appends, in memory.
 //!
-//! An append that is acknowledged only once it is durable does not have to reach the kernel before its sync. It is copied into the
-//! segment's tail, from which followers and consumers read. The next sync of the segment writes all such bytes at once, with direct I/O
-//! if they are many. `docs/architecture/write-path.md` has the rules.
+//! A large append that is acknowledged only once it is durable is copied into the segment's tail, from which followers and consumers
+//! read. The sync that precedes the acknowledgement writes it with direct I/O. A tail never holds the only copy of an acknowledged
+//! record. `docs/architecture/write-path.md` has the rules.
 //!
 //! [`TailedFile`] is the segment's file with its tail, `buffer` holds the bytes, and [`TailPool`] bounds the memory of a log directory.
 
@@ -10,7 +10,7 @@ mod buffer;
 mod file;
 mod pool;
 
-pub(super) use file::{TailOwner, TailedFile};
+pub(super) use file::{DIRECT_BYTES_MIN, TailOwner, TailedFile};
 pub(super) use pool::TailPool;
 
 #[cfg(test)]

@@ -22,7 +22,11 @@ fn small_tail() -> (SimDisk, Arc<TailPool>, Arc<TailedFile>) {
 }
 
 fn append(file: &TailedFile, bytes: &[u8]) -> bool {
-    file.append(file.len().unwrap(), &[IoSlice::new(bytes)], 0).is_some()
+    append_at(file, file.len().unwrap() as usize, bytes)
+}
+
+fn append_at(file: &TailedFile, position: usize, bytes: &[u8]) -> bool {
+    file.append(position as u64, &[IoSlice::new(bytes)], Some(0)).is_some()
 }
 
 fn stored(disk: &dyn Disk, path: impl AsRef<Path>) -> Vec<u8> {
@@ -39,18 +43,22 @@ fn check_against_vector(disk: &dyn Disk, path: &Path, file: &TailedFile, bytes_m
                 file.set_len(expected.len() as u64).unwrap();
             }
             1 => {
-                file.finish().unwrap();
+                file.finish(expected.len() as u64).unwrap();
                 assert!(stored(disk, path) == expected);
             }
             2..10 => {
-                file.flush().unwrap();
+                if rng.chance(3) {
+                    assert!(file.try_write_through());
+                } else {
+                    file.write_for_sync().unwrap();
+                }
                 let stored = stored(disk, path);
                 let padding = stored.strip_prefix(&expected[..]).unwrap();
                 assert!(padding.len() < 4096 && padding.iter().all(|&byte| byte == 0));
             }
             _ => {
                 let bytes: Vec<u8> = (0..=rng.below(bytes_max)).map(|_| rng.next_u64() as u8).collect();
-                if !append(file, &bytes) {
+                if !append_at(file, expected.len(), &bytes) {
                     file.write_at(expected.len() as u64, &[IoSlice::new(&bytes)]).unwrap();
                 }
                 expected.extend(bytes);
@@ -59,7 +67,9 @@ fn check_against_vector(disk: &dyn Disk, path: &Path, file: &TailedFile, bytes_m
         let from = expected.len().saturating_sub(rng.below(8 * bytes_max) as usize);
         let mut read = vec![0; rng.below(8 * bytes_max) as usize];
         let count = file.read_at(from as u64, &mut read).unwrap();
-        assert!(read[..count] == expected[from..expected.len().min(from + read.len())]);
+        let wanted = &expected[from..expected.len().min(from + read.len())];
+        let padding = read[..count].strip_prefix(wanted).unwrap();
+        assert!(padding.iter().all(|&byte| byte == 0));
     }
 }
 
@@ -82,41 +92,67 @@ fn memory_is_bounded_and_only_written_bytes_are_evicted() {
     let (disk, pool, file) = small_tail();
     assert_eq!((0..100).take_while(|_| append(&file, &[1; 1024])).count(), 8);
     assert_eq!((pool.used_bytes(), stored(&disk, "/segment").len()), (POOL_BYTES, 0));
-    file.flush().unwrap();
-    assert!(append(&file, &[2; 5000]) && pool.used_bytes() == POOL_BYTES);
+    file.write_for_sync().unwrap();
+    assert!(append(&file, &[2; 5000]) && pool.used_bytes() <= POOL_BYTES);
     let calls = disk.calls();
-    assert!(file.read_resident(5120, &mut [0; 8000]) && disk.calls() == calls);
+    assert!(file.read_resident(8192, &mut [0; 5000]) && disk.calls() == calls);
 }
 
 #[test]
-fn an_idle_tail_frees_its_memory_and_disk_space() {
+fn written_bytes_stay_in_memory_only_as_far_as_readers_lag() {
+    let (disk, _, _) = small_tail();
+    let pool = TailPool::new(1 << 20);
+    let file = TailedFile::new(disk.open(Path::new("/segment"), OpenMode::Create).unwrap(), &pool);
+    let kept_after_writes = |lag: Option<u64>| {
+        for _ in 0..100 {
+            assert!(append(&file, &[1; 1024]));
+            file.write_for_sync().unwrap();
+            lag.inspect(|lag| drop(file.read_at(file.len().unwrap() - lag, &mut [0])));
+        }
+        pool.used_bytes()
+    };
+    assert_eq!(kept_after_writes(None), 2048);
+    assert_eq!(kept_after_writes(Some(10 << 10)), 20 << 10);
+    [0, 0].into_iter().for_each(|now| pool.tick(now));
+    (0..10).for_each(|_| assert_eq!(kept_after_writes(None), 2048, "the reader has left"));
+    assert_eq!(kept_after_writes(Some(600 << 10)), 2048, "the memory could not serve this reader");
+}
+
+#[test]
+fn an_idle_tail_is_released_without_a_disk_call_once_it_is_written() {
     let (disk, pool, file) = small_tail();
     assert!(append(&file, &[1; 3000]));
+    pool.tick(9000);
+    assert_eq!(pool.used_bytes(), 3072);
     file.sync().unwrap();
-    assert!(append(&file, &[1; 10]));
-    pool.tick(4999, false);
-    assert_eq!((pool.used_bytes(), stored(&disk, "/segment").len()), (3072, 3072));
-    pool.tick(5000, false);
-    assert_eq!((pool.used_bytes(), stored(&disk, "/segment"), disk.used()), (0, vec![1; 3010], 3010));
+    let calls = disk.calls();
+    pool.tick(1999);
+    assert_eq!(pool.used_bytes(), 3072);
+    pool.tick(2000);
+    assert_eq!((pool.used_bytes(), disk.calls()), (0, calls));
+    file.finish(3000).unwrap();
+    assert_eq!(stored(&disk, "/segment"), [1; 3000]);
 }
 
 #[test]
-fn a_full_disk_rejects_an_append_and_never_the_write_of_an_accepted_one() {
+fn a_tail_reserves_no_space_and_outlasts_a_full_disk() {
     let (disk, _pool, file) = small_tail();
-    assert!(append(&file, &[1; 1000]));
-    disk.set_capacity(Some(disk.used()));
-    assert!(append(&file, &[1; 1000]) && !append(&file, &[1; 1000]));
-    file.sync().unwrap();
-    file.release().unwrap();
-    assert_eq!(stored(&disk, "/segment"), [1; 2000]);
+    assert!(append(&file, &[1; 2000]));
+    assert_eq!(disk.used(), 0);
+    disk.set_capacity(Some(1000));
+    assert!(file.write_for_sync().is_err() && file.awaits_space() && !append(&file, &[2; 10]));
+    disk.set_capacity(None);
+    file.finish(2000).unwrap();
+    assert_eq!((stored(&disk, "/segment"), file.awaits_space()), (vec![1; 2000], false));
 }
 
 #[test]
-fn a_failed_write_of_a_dropped_segment_is_not_forgotten() {
-    let (disk, pool, file) = small_tail();
+fn a_dropped_segment_is_never_written_again() {
+    let (disk, _pool, file) = small_tail();
     file.mark_intact();
     assert!(append(&file, &[1; 100]));
     disk.inject(Fault { path_contains: "segment".to_owned(), call: Call::Write, after: 0, times: 1 });
     drop(TailOwner(Arc::clone(&file)));
-    assert!(pool.check().is_err() && file.sync().is_err() && !file.is_intact());
+    file.write_for_sync().unwrap();
+    assert!(stored(&disk, "/segment").is_empty() && !file.is_intact());
 }

@@ -1,0 +1,223 @@
+//! Hands a partition to a replica that has its acknowledged records, when the elected leader's log is corrupt or missing.
+//!
+//! After all replicas have crashed, the controller elects the last known leader and no other. If that replica reported itself as lost, the
+//! partition would wait for an unclean election although an intact copy exists. So it lets itself be elected, serves nothing, and
+//!
+//! 1. asks the other replicas for their last leader epoch and log end offset, as in [`super::tail_recovery`];
+//! 2. adds the most advanced one to the ISR, if that reaches the offset up to which the own log was durable;
+//! 3. reports itself as lost, so that the controller elects that replica. The log is then repaired like any follower's.
+//!
+//! The own log is not changed before that. Without a successor the replica is reported as lost, and the operator decides.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::tail_recovery::{REPLICA_WAIT, SLOT, single_fetch};
+use crate::metadata::topics::directory;
+use crate::metadata::{NO_LEADER, Partition as Registration, Topic};
+use crate::replica::LeaderEndpoint;
+use crate::replica::leading::alter_partition::{AlterPartition, IsrChange};
+use crate::replica::leading::leader::Proposal;
+use crate::replica::manager::ReplicaManager;
+use crate::replica::shared::Shared;
+use crate::storage::{DurableEnd, Manager as LogManager};
+use crate::types::{
+    BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition,
+};
+
+/// How long replicas that do not respond are waited for. The operator cannot elect another replica meanwhile.
+const SEARCH_MAX: Duration = Duration::from_secs(120);
+const ASK_EVERY: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+type Key = (TopicId, PartitionIndex);
+
+/// The partitions of a broker that look for a successor.
+#[derive(Default)]
+pub(in crate::replica) struct Successions {
+    pub(in crate::replica) controller: OnceLock<Arc<dyn AlterPartition>>,
+    /// The partition epoch that each search is based on, and whether it has ended without a successor.
+    searches: Mutex<BTreeMap<Key, (i32, bool)>>,
+}
+
+/// Where another replica's log ends. A greater one is more advanced.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct ReplicaEnd {
+    epoch: LeaderEpoch,
+    offset: Offset,
+    node: NodeId,
+    broker_epoch: BrokerEpoch,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Choice {
+    Successor(ReplicaEnd),
+    /// A replica that has not responded may have more.
+    Wait,
+    NoSuccessor,
+}
+
+/// `ends` has an entry for each other replica. With `is_overdue`, those that have not responded are left out if that is safe.
+fn choose(own: DurableEnd, ends: &[Option<ReplicaEnd>], is_overdue: bool) -> Choice {
+    let has_records = |end: &ReplicaEnd| end.offset >= own.offset && Some(end.epoch) >= own.epoch;
+    let best = ends.iter().flatten().copied().max().filter(has_records);
+    match best {
+        _ if ends.iter().all(Option::is_some) => best.map_or(Choice::NoSuccessor, Choice::Successor),
+        Some(best) if is_overdue && own.epoch.is_some() && !own.is_lower_bound => Choice::Successor(best),
+        _ => Choice::Wait,
+    }
+}
+
+impl ReplicaManager {
+    /// Returns true if a replica whose log could not be opened must not be reported as lost yet. Begins the search once it is elected.
+    pub(super) fn seeks_successor(
+        &self,
+        (topic, index): (&Topic, PartitionIndex),
+        registration: &Registration,
+    ) -> bool {
+        let (key, me) = ((topic.id, index), self.node_id);
+        let mut searches = self.shared.successions.searches.lock();
+        let mut electable =
+            registration.isr.iter().chain(&registration.elr).chain(&registration.last_known_elr);
+        let is_last = registration.replicas.len() > 1
+            && [me, NO_LEADER].contains(&registration.leader)
+            && registration.isr.iter().all(|node| *node == me)
+            && electable.any(|node| *node == me)
+            && registration.directory_of(me) != Some(directory::LOST);
+        let Some(fetchers) = self.fetchers.get().filter(|_| is_last && registration.leader == me) else {
+            searches.remove(&key);
+            return is_last;
+        };
+        if let Some((_, has_failed)) =
+            searches.get(&key).filter(|(epoch, _)| *epoch == registration.partition_epoch)
+        {
+            return !has_failed;
+        }
+        searches.insert(key, (registration.partition_epoch, false));
+        let others = registration.replicas.iter().filter(|node| **node != me);
+        let search = Search {
+            shared: Arc::clone(&self.shared),
+            logs: Arc::clone(&self.logs),
+            name: TopicPartition::new(Arc::clone(&topic.name), index),
+            key,
+            leader_epoch: registration.leader_epoch,
+            partition_epoch: registration.partition_epoch,
+            replicas: others.map(|node| (*node, fetchers.endpoint(*node, SLOT))).collect(),
+        };
+        self.env.tasks.spawn("find a successor", search.run());
+        true
+    }
+}
+
+/// The task of one partition in one partition epoch.
+struct Search {
+    shared: Arc<Shared>,
+    logs: Arc<LogManager>,
+    name: TopicPartition,
+    key: Key,
+    leader_epoch: LeaderEpoch,
+    partition_epoch: i32,
+    replicas: Vec<(NodeId, Arc<dyn LeaderEndpoint>)>,
+}
+
+impl Search {
+    async fn run(self) {
+        let (logs, name) = (Arc::clone(&self.logs), self.name.clone());
+        let Some(own) = self.shared.tasks.run_blocking(move || logs.durable_end(&name)).await else { return };
+        let (began, name) = (Instant::now(), &self.name);
+        while began.elapsed() < SEARCH_MAX {
+            if !self.is_current() {
+                return;
+            }
+            let ends =
+                join_all(self.replicas.iter().map(|(node, endpoint)| self.log_end(*node, &**endpoint))).await;
+            match choose(own, &ends, began.elapsed() >= REPLICA_WAIT) {
+                Choice::Successor(end) if self.add_to_isr(end).await => {
+                    return tracing::warn!(
+                        "Handing {name} over to replica {}, whose log ends at offset {}: this replica was durable up to offset {}, \
+                         and is corrupt or missing",
+                        end.node,
+                        end.offset,
+                        own.offset
+                    );
+                }
+                Choice::Successor(_) | Choice::Wait => sleep(ASK_EVERY).await,
+                Choice::NoSuccessor => break,
+            }
+        }
+        match self.shared.successions.searches.lock().get_mut(&self.key) {
+            Some((epoch, has_failed)) if *epoch == self.partition_epoch => *has_failed = true,
+            _ => return,
+        }
+        tracing::error!(
+            "No other replica of {name} has shown that it has the records up to offset {}. Repair this replica, or run an unclean \
+             leader election, which may lose records",
+            own.offset
+        );
+        let (logs, name) = (Arc::clone(&self.logs), name.clone());
+        self.shared.tasks.run_blocking(move || logs.unregister_directory(&name)).await;
+        self.shared.assignments.tell(self.key, directory::LOST);
+    }
+
+    fn is_current(&self) -> bool {
+        self.shared
+            .successions
+            .searches
+            .lock()
+            .get(&self.key)
+            .is_some_and(|(epoch, _)| *epoch == self.partition_epoch)
+    }
+
+    async fn log_end(&self, node: NodeId, endpoint: &dyn LeaderEndpoint) -> Option<ReplicaEnd> {
+        // The controller rejects the replica if it restarts after its response.
+        let broker_epoch = self.shared.brokers.load().get(node)?.epoch;
+        // No replica has records of the new epoch, so each reports where its log diverges from it.
+        let request = single_fetch(self.key, self.leader_epoch, 0, self.leader_epoch);
+        let fetched =
+            timeout(REQUEST_TIMEOUT, endpoint.fetch(&request)).await.ok()?.ok()?.partitions.pop()?;
+        let (epoch, offset) = fetched.diverging.filter(|_| fetched.error == ErrorCode::None)?;
+        Some(ReplicaEnd { epoch, offset, node, broker_epoch })
+    }
+
+    async fn add_to_isr(&self, successor: ReplicaEnd) -> bool {
+        let Some(controller) = self.shared.successions.controller.get() else { return false };
+        let isr =
+            vec![(self.shared.node_id, self.shared.own_epoch()), (successor.node, successor.broker_epoch)];
+        let proposal =
+            Proposal { leader_epoch: self.leader_epoch, partition_epoch: self.partition_epoch, isr };
+        let changes = [IsrChange { topic_id: self.key.0, partition: self.key.1, proposal }];
+        controller.alter(&changes).await.is_ok_and(|results| matches!(results[..], [Ok(_)]))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_successor_has_every_durable_record_and_a_silent_replica_proves_nothing() {
+        let end = |epoch, offset| ReplicaEnd { epoch, offset, node: 2, broker_epoch: 1 };
+        let own = DurableEnd { offset: 10, epoch: Some(3), is_lower_bound: false };
+        let (behind, diverged, complete, ahead) = (end(3, 9), end(2, 50), end(3, 10), end(3, 12));
+        let unsure = [DurableEnd { is_lower_bound: true, ..own }, DurableEnd { epoch: None, ..own }];
+        let cases = [
+            (own, [Some(complete), Some(ahead)], false, Choice::Successor(ahead)),
+            (own, [Some(diverged), Some(complete)], false, Choice::Successor(complete)),
+            (own, [Some(behind), Some(diverged)], true, Choice::NoSuccessor),
+            (own, [Some(complete), None], false, Choice::Wait),
+            (own, [Some(complete), None], true, Choice::Successor(complete)),
+            (own, [Some(behind), None], true, Choice::Wait),
+            (unsure[0], [Some(ahead), None], true, Choice::Wait),
+            (unsure[1], [Some(ahead), None], true, Choice::Wait),
+            (unsure[0], [Some(ahead), Some(behind)], false, Choice::Successor(ahead)),
+        ];
+        for (own, ends, is_overdue, expected) in cases {
+            assert_eq!(choose(own, &ends, is_overdue), expected, "{own:?} {ends:?}");
+        }
+    }
+}
