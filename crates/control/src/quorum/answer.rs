@@ -22,7 +22,7 @@ use super::messages::{self, BadMessage, SnapshotOf, log_id_to_wire, vote_to_wire
 use super::network::PIECE_BYTES;
 use super::snapshot::{self, Content};
 use super::state_machine::{Snapshot, SnapshotHandle, SnapshotMeta};
-use super::types::{EntryPayload, RaftId, TransferError, Vote, term_of};
+use super::types::{AppendError, EntryPayload, RaftId, TransferError, Vote, term_of};
 use super::{Quorum, VoterPart};
 
 /// Largest snapshot that is taken in.
@@ -105,7 +105,10 @@ impl Quorum {
         if part.knows_otherwise(request.head.sender_id, request.head.sender_directory_id) {
             return Err(ErrorCode::VoterNotFound);
         }
-        let asked = messages::vote_request(request).map_err(|_| ErrorCode::InvalidRequest)?;
+        let mut asked = messages::vote_request(request).map_err(|_| ErrorCode::InvalidRequest)?;
+        if request.leadership_transfer {
+            asked.leadership_transfer_from = messages::transferring_leader(&asked.vote, part.log.vote());
+        }
         let is_late_too = part.links.is_late() && is_before_leaders(asked.last_log_id);
         let may_lack_commits =
             part.lacks_registration(&request.head) || !part.links.recovery.admits(asked.last_log_id);
@@ -157,7 +160,7 @@ impl Quorum {
             part.links.recovery.before_append(&asked).await.map_err(|e| part.cannot_store(&e))?;
         }
         let answer = part.raft.append_entries(asked).await.map_err(|_| ErrorCode::UnknownServerError)?;
-        if !matches!(answer, super::types::AppendResponse::HigherVote(_)) {
+        if !matches!(answer, Err(AppendError::HigherVote(_))) {
             part.heard.send_if_modified(|heard| !std::mem::replace(heard, true));
         }
         Ok(answer)

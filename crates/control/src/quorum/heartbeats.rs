@@ -1,7 +1,6 @@
 //! The leader's heartbeats.
 //!
-//! openraft uses one setting for both the interval and the timeout of a heartbeat. It is set to the timeout, nearly a whole leader lease, and
-//! this task supplies the interval.
+//! openraft's heartbeat timer has a fixed interval. This task shortens the interval over slow links.
 
 use std::time::Duration;
 

@@ -15,8 +15,8 @@ use crate::wire::batch::Batch;
 
 use super::batches;
 use super::types::{
-    AppendRequest, AppendResponse, Entry, EntryPayload, LogId, Membership, RaftId, StoredMembership,
-    TransferRequest, TransferResponse, Vote, VoteRequest, log_id, term_of,
+    AppendError, AppendRequest, AppendResponse, Entry, EntryPayload, LogId, Membership, RaftId,
+    StoredMembership, TransferRequest, TransferResponse, Vote, VoteRequest, log_id, term_of,
 };
 
 /// Most entries in one message; a leader of ours sends far fewer.
@@ -69,9 +69,15 @@ pub(super) fn vote_request(request: &RaftVoteRequest) -> Result<VoteRequest, Bad
     if vote.committed || request.vote.node_id != request.head.sender_id {
         return bad("a vote request for another node than its sender");
     }
-    let mut asked = VoteRequest::new(vote, log_id_from_wire(&request.last_entry)?);
-    asked.leadership_transfer = request.leadership_transfer;
-    Ok(asked)
+    Ok(VoteRequest::new(vote, log_id_from_wire(&request.last_entry)?))
+}
+
+/// The leader that has asked `candidate` to succeed it, if the receiver's vote `own` names that leader.
+///
+/// The request carries only a flag. A successor stands in the epoch after its leader's, and an epoch has one leader, so a delayed request
+/// cannot override the lease of a later leader.
+pub(super) fn transferring_leader(candidate: &Vote, own: Option<Vote>) -> Option<Vote> {
+    own.filter(|own| own.committed && own.leader_id.term + 1 == candidate.leader_id.term)
 }
 
 pub(super) fn append_request(request: RaftAppendEntriesRequest) -> Result<AppendRequest, BadMessage> {
@@ -135,28 +141,34 @@ pub(super) fn entries(
     Ok((entries, first))
 }
 
+/// openraft accepts a request whole or not at all, so a success needs no entry id.
 pub(super) fn append_response_to_wire(response: &AppendResponse, out: &mut RaftAppendEntriesResponse) {
     match response {
-        AppendResponse::Success => out.outcome = 0,
-        AppendResponse::PartialSuccess(matching) => {
-            out.outcome = 1;
-            out.matching = log_id_to_wire(matching.as_ref());
-        }
-        AppendResponse::Conflict => out.outcome = 2,
-        AppendResponse::HigherVote(vote) => {
+        Ok(_last) => out.outcome = 0,
+        Err(AppendError::Conflict { log_id: _, hint: _ }) => out.outcome = 2,
+        Err(AppendError::HigherVote(vote)) => {
             out.outcome = 3;
             out.vote = vote_to_wire(vote);
         }
     }
 }
 
-pub(super) fn append_response(response: &RaftAppendEntriesResponse) -> Result<AppendResponse, BadMessage> {
-    Ok(match response.outcome {
-        0 => AppendResponse::Success,
-        1 => AppendResponse::PartialSuccess(log_id_from_wire(&response.matching)?),
-        2 => AppendResponse::Conflict,
-        3 => AppendResponse::HigherVote(vote_from_wire(&response.vote)?),
-        other => return bad(format!("the outcome {other}")),
+/// Reads the response to a request with the entries after `previous` up to `last`.
+pub(super) fn append_response(
+    response: &RaftAppendEntriesResponse,
+    previous: Option<LogId>,
+    last: Option<LogId>,
+) -> Result<AppendResponse, BadMessage> {
+    Ok(match (response.outcome, previous) {
+        (0, _) => Ok(last),
+        (1, _) => match log_id_from_wire(&response.matching)? {
+            matching if (previous..=last).contains(&matching) => Ok(matching),
+            _ => return bad("an acknowledgement of entries that were not sent"),
+        },
+        (2, Some(log_id)) => Err(AppendError::Conflict { log_id, hint: None }),
+        (2, None) => return bad("a conflict before the first entry"),
+        (3, _) => Err(AppendError::HigherVote(vote_from_wire(&response.vote)?)),
+        (other, _) => return bad(format!("the outcome {other}")),
     })
 }
 

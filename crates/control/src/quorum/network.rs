@@ -39,14 +39,12 @@ use super::silence::Ballot;
 use super::snapshot;
 use super::state_machine::SnapshotHandle;
 use super::types::{
-    AppendRequest, AppendResponse, LogId, RaftId, TransferRequest, TransferResponse, TypeConfig, Vote,
-    VoteRequest, VoteResponse, Voter, batches_of, term_of,
+    AppendError, AppendRequest, AppendResponse, LogId, RaftId, TransferRequest, TransferResponse, TypeConfig,
+    Vote, VoteRequest, VoteResponse, Voter, batches_of, term_of,
 };
 
 /// The version of all messages.
 const VERSION: i16 = 0;
-/// The connection that carries entries. Heartbeats and snapshots have their own.
-const REPLICATION_LANE: &str = "raft";
 /// Bytes of a snapshot in one message.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
 /// What has to be on a disk before it is answered, entries or a vote, is given so long at least.
@@ -217,7 +215,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: RaftId, node: &Voter) -> Peer {
-        self.peer(target, node, REPLICATION_LANE)
+        self.peer(target, node, "raft")
     }
 
     async fn new_heartbeat_client(&mut self, target: RaftId, node: &Voter) -> Peer {
@@ -274,6 +272,9 @@ impl Peer {
     }
 
     /// Sends a request. The timeout adapts to the controller's latency, and is at least `least`.
+    ///
+    /// Every request goes through here, because openraft has no timeout of its own: it sends no further heartbeat or entry to a controller
+    /// until the previous call returns.
     async fn call<R>(
         &self,
         request: R,
@@ -289,7 +290,7 @@ impl Peer {
         let (links, target) = (Arc::clone(&self.links), self.target.0);
         let patience = links.latency.timeout(target, least);
         let (respond, response) = oneshot::channel();
-        // openraft drops a heartbeat or vote that is late. In a task of its own the request keeps its connection and still measures the latency.
+        // openraft keeps a request in flight even after its shutdown. In a task of the node, the request ends with the node.
         self.links.tasks.spawn("raft-request", async move {
             let sent = Instant::now();
             let mismatch = move |response: &R::Response| mismatch_of(error_code(response));
@@ -347,15 +348,6 @@ impl Peer {
         Ok(())
     }
 
-    /// True if a replication stream has no entries to send because its next entry is purged. That happens when a snapshot replaces the
-    /// stream's task, and openraft's stream takes a new task only once it has caught up or failed. Without an error it would send empty
-    /// requests, and the follower would receive no records until the next election.
-    fn is_stuck_on_purged_entries(&self, rpc: &AppendRequest) -> bool {
-        self.lane == REPLICATION_LANE
-            && rpc.entries.is_empty()
-            && rpc.prev_log_id < self.links.log.with_log(|log| log.purged())
-    }
-
     /// Logs once that the follower no longer has entries that it has acknowledged. openraft replicates them again.
     fn report_lost_entries(&self, follower: (NodeId, Uuid)) {
         let Some((_, Some(last))) = self.links.acknowledged.lock().remove(&follower) else { return };
@@ -385,7 +377,7 @@ impl Peer {
         let request = RaftVoteRequest {
             head: self.head(),
             pre_vote,
-            leadership_transfer: rpc.leadership_transfer,
+            leadership_transfer: rpc.leadership_transfer_from.is_some(),
             vote: vote_to_wire(&rpc.vote),
             last_entry: log_id_to_wire(rpc.last_log_id.as_ref()),
         };
@@ -467,9 +459,6 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: AppendRequest,
         _option: RPCOption,
     ) -> Result<AppendResponse, RPCError<TypeConfig>> {
-        if self.is_stuck_on_purged_entries(&rpc) {
-            return Err(RPCError::Network(NetworkError::from_string("the entries to replicate are purged")));
-        }
         // They were read from the log, and there each has one.
         let records = batches_of(&rpc.entries).ok_or_else(|| unreachable("an entry without its batch"))?;
         let request = RaftAppendEntriesRequest {
@@ -487,19 +476,18 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let acknowledged = self.links.acknowledged.lock().get(&follower).copied();
         let response = self.call(request, least, RPCTypes::AppendEntries, |r| r.error_code).await?;
         self.accepted(response.error_code, response.directory_id, true)?;
-        let response = messages::append_response(&response).map_err(no_sense)?;
+        let response = messages::append_response(&response, rpc.prev_log_id, last_sent).map_err(no_sense)?;
         match response {
-            AppendResponse::Conflict if acknowledged >= Some((epoch, rpc.prev_log_id)) => {
+            Err(AppendError::Conflict { .. }) if acknowledged >= Some((epoch, rpc.prev_log_id)) => {
                 self.report_lost_entries(follower);
             }
-            AppendResponse::Success => {
+            Ok(matching) => {
                 let mut all = self.links.acknowledged.lock();
                 let known = all.entry(follower).or_default();
-                *known = (*known).max((epoch, last_sent));
-                self.links.note_heard(self.target.0, sent, last_sent.is_some() && last_sent == last_of_log);
+                *known = (*known).max((epoch, matching));
+                self.links.note_heard(self.target.0, sent, matching.is_some() && matching == last_of_log);
             }
-            AppendResponse::PartialSuccess(_) => self.links.note_heard(self.target.0, sent, false),
-            AppendResponse::Conflict | AppendResponse::HigherVote(_) => {}
+            Err(_) => {}
         }
         Ok(response)
     }

@@ -71,14 +71,15 @@ impl Quorum {
         };
         let records = encode(records, self.image().features().metadata_version())?;
         // With slow followers the leader lease can lapse between two of their responses, although no election follows.
-        let renewed_by = Instant::now() + 3 * part.links.latency.slowest().min(part.leader_lease);
+        let began = Instant::now();
+        let may_be_renewed = || began.elapsed() < 3 * part.links.latency.slowest().min(part.leader_lease);
         let outcome = loop {
             let (responder, answered) = ProgressResponder::complete_only();
             let sent = part.raft.write(records.clone()).responder(responder).with_leader(term).await;
             sent.map_err(|e| ProposeError::Stopped(e.to_string()))?;
             match answered.await {
                 Ok(Err(ClientWriteError::ForwardToLeader(to)))
-                    if to.reason == ForwardReason::LeaseExpired && Instant::now() < renewed_by =>
+                    if to.reason == ForwardReason::LeaseExpired && may_be_renewed() =>
                 {
                     sleep(part.leader_lease / 50).await;
                 }

@@ -1,7 +1,5 @@
 //! The quorum with empty, restored and corrupt disks, interrupted voter changes, slow links and stalled processes.
 
-use openraft::ChangeMembers;
-
 use super::*;
 use crate::env::disk::replace_file;
 use crate::sim::disk::{Call, Fault};
@@ -215,7 +213,10 @@ fn a_leader_completes_a_joint_configuration_that_it_finds_in_the_log() {
         raft.add_learner(RaftId(1), as_voter(&cluster, 1), true).await.unwrap();
         // The two-step change of older releases, abandoned after its first step.
         cluster.cut.lock().insert(2);
-        let change = raft.change_membership(ChangeMembers::AddVoterIds([RaftId(1)].into()), false);
+        let nodes: BTreeMap<_, _> = [1, 2, 3].map(|id| (RaftId(id), as_voter(&cluster, id))).into();
+        let joint = vec![[2, 3].map(RaftId).into(), [1, 2, 3].map(RaftId).into()];
+        let joint = types::Membership::new(joint, nodes).unwrap();
+        let change = raft.append_membership(joint, types::Payload::Blank.into(), []);
         assert!(tokio::time::timeout(Duration::from_millis(300), change).await.is_err());
         cluster.cut.lock().clear();
         cluster.propose(3, 1).await;
@@ -639,5 +640,84 @@ fn a_leader_that_is_cut_off_before_its_first_acknowledgement_stops_leading() {
         assert_eq!(cluster.quorum(new).word_holds(QUIET), Duration::ZERO, "nothing is acknowledged yet");
         cluster.cut.lock().insert(new);
         until("its votes expire", || leader().is_none()).await;
+    });
+}
+
+/// Responds as a follower that syncs one request's entries and then loses its log. Its acknowledgement arrives after a heartbeat has
+/// reported the loss. `stage` is 0 before that request, 1 after it, 2 once the loss is reported and 3 once the acknowledgement is sent.
+async fn acknowledge_late(directory_id: Uuid, stage: watch::Sender<u8>, request: Bytes) -> Bytes {
+    let mut body = request;
+    let header = RequestHeader::decode(&mut body).unwrap();
+    let request = RaftAppendEntriesRequest::decode(&mut body, 0).unwrap();
+    let (has_lost_log, mut outcome) = (*stage.borrow() > 0, 0);
+    if has_lost_log && request.previous.index >= 0 {
+        stage.send_modify(|stage| *stage = (*stage).max(2));
+        outcome = 2;
+    } else if has_lost_log && !request.records.is_empty() {
+        std::future::pending::<()>().await;
+    } else if !request.records.is_empty() {
+        stage.send_replace(1);
+        stage.subscribe().wait_for(|stage| *stage == 2).await.unwrap();
+        sleep(Duration::from_millis(50)).await;
+        stage.send_replace(3);
+    }
+    let mut out = BytesMut::new();
+    let begun = frame::begin(&mut out);
+    encode_response(&mut out, header.response_header_version(), header.correlation_id);
+    RaftAppendEntriesResponse { directory_id, outcome, ..Default::default() }.encode(&mut out, 0).unwrap();
+    frame::finish(&mut out, begun, 0).unwrap();
+    out.freeze()
+}
+
+#[test]
+fn a_late_acknowledgement_from_a_follower_that_lost_its_log_commits_nothing() {
+    simulate(280..283, async |rng| {
+        let mut cluster = Cluster::started(3, rng).await;
+        let leader = cluster.leader().await;
+        cluster.wait_until_named().await;
+        cluster.assert_same().await;
+        let [late, absent] = cluster.followers(leader)[..] else { unreachable!() };
+        cluster.stop(late).await;
+        let (env, directory, stage) =
+            (cluster.env(late), cluster.machines[&late].directory, watch::Sender::new(0));
+        let listener = env.net.listen("", PORTS + late as u16).await.unwrap();
+        let reached = stage.subscribe();
+        let respond = move |request| acknowledge_late(directory, stage.clone(), request);
+        env.tasks.spawn("listener", serve(listener, env.tasks.clone(), respond));
+        cluster.stop(absent).await;
+        sleep(Duration::from_secs(2)).await;
+
+        let records = [cluster.topic(20)];
+        let committed = tokio::time::timeout(QUIET, cluster.quorum(leader).propose_now(&records)).await;
+        assert_eq!(*reached.borrow(), 3);
+        assert!(committed.is_err(), "only the leader has the entry: {committed:?}");
+    });
+}
+
+#[test]
+fn only_a_transfer_from_the_current_leader_overrides_its_lease() {
+    simulate(283..284, async |rng| {
+        let cluster = Cluster::started(3, rng).await;
+        let leader = cluster.leader().await;
+        cluster.wait_until_named().await;
+        cluster.assert_same().await;
+        let [candidate, voter] = cluster.followers(leader)[..] else { unreachable!() };
+        let epoch = cluster.epoch(leader) as u64;
+        for (term, is_granted) in [(epoch + 2, false), (epoch + 1, true)] {
+            let request = RaftVoteRequest {
+                head: RaftHead {
+                    cluster_id: "cluster".into(),
+                    sender_id: candidate,
+                    sender_directory_id: cluster.machines[&candidate].directory,
+                    target_id: voter,
+                    target_directory_id: cluster.machines[&voter].directory,
+                },
+                pre_vote: false,
+                leadership_transfer: true,
+                vote: messages::vote_to_wire(&types::Vote::new(term, RaftId(candidate))),
+                last_entry: messages::log_id_to_wire(Some(&types::log_id(epoch, 1000))),
+            };
+            assert_eq!(cluster.quorum(voter).raft_vote(request).await.granted, is_granted, "epoch {term}");
+        }
     });
 }

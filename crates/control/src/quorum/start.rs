@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::errors::Fatal;
 use openraft::{Config, Raft, RaftMetrics, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -25,7 +26,7 @@ use super::observer::Observer;
 use super::recovery::Recovery;
 use super::silence::Silence;
 use super::state_machine::{SnapshotPressure, StateMachine};
-use super::types::{self, RaftId, TypeConfig, Voter};
+use super::types::{self, RaftId, TransferRequest, TypeConfig, Vote, Voter};
 use super::voter_state::VoterState;
 use super::{Leadership, METADATA_LOG_DIR, OBSERVER_TASK, Part, Quorum, VoterPart};
 use crate::client::{ConnectionSettings, Pool};
@@ -133,8 +134,6 @@ impl Quorum {
         let stopped = |e: &dyn std::fmt::Display| QuorumError::Stopped(e.to_string());
         let leader_lease = leader_lease(&config);
         let raft_config = raft_config(&config).validate().map_err(|e| stopped(&e))?;
-        let raft_nodes: BTreeMap<RaftId, Voter> =
-            config.voters.iter().map(|(id, voter)| (RaftId(*id), voter.clone())).collect_btree();
         let links = Arc::new(links(env, &config, &log, voter_state));
         let network = Network(Arc::clone(&links));
         let me = RaftId(config.node_id);
@@ -144,9 +143,10 @@ impl Quorum {
                 .await
                 .map_err(|e| stopped(&e))?;
         end_with_the_node(env, &raft);
+        release_stored_lease(&raft, log.vote(), me).await.map_err(|e| stopped(&e))?;
         // A controller that is not among the voters waits until their leader sends it the log (KIP-853).
         if pristine && !has_voters && config.voters.contains_key(&config.node_id) {
-            raft.initialize(raft_nodes).await.map_err(|e| stopped(&e))?;
+            raft.initialize(types::membership(config.voters.clone())).await.map_err(|e| stopped(&e))?;
         }
         let voters: BTreeMap<NodeId, Voter> = raft
             .with_raft_state(|state| {
@@ -270,6 +270,19 @@ impl Quorum {
     }
 }
 
+/// openraft honours a whole lease of the leader that a follower knew before its restart, which would delay the first election of a restarted
+/// cluster. `silence` already covers that leader's broker leases, so the lease is released, as a transfer to another voter does.
+async fn release_stored_lease(
+    raft: &Raft<TypeConfig, StateMachine>,
+    vote: Option<Vote>,
+    me: RaftId,
+) -> Result<(), Fatal<TypeConfig>> {
+    let Some(vote) = vote.filter(|vote| vote.committed && vote.leader_id.voted_for != me) else {
+        return Ok(());
+    };
+    raft.handle_transfer_leader(TransferRequest::new(vote, vote.leader_id.voted_for, None)).await.map(drop)
+}
+
 /// True if the only voter of the log may elect itself. Otherwise it waits for the leader of the current voters.
 async fn may_lead_alone(links: &Links, bootstrap: &[(String, u16)]) -> Result<bool, QuorumError> {
     if let Some(((host, port), epoch)) = links.find_later_epoch(bootstrap).await {
@@ -311,8 +324,8 @@ fn raft_config(config: &QuorumConfig) -> Config {
     let lease_ms = leader_lease(config).as_millis() as u64;
     Config {
         cluster_name: CLUSTER_METADATA.to_owned(),
-        // `election` and `heartbeats` replace openraft's timers. What is left of these three settings is the leader lease, the timeout of a
-        // vote and the timeout of a heartbeat, each of which must be shorter than the one before.
+        // `election` and `heartbeats` replace openraft's timers. What is left of these three settings is the leader lease, the wait for a
+        // successor's log and the age at which a heartbeat is logged as late. Each must be shorter than the one before.
         election_timeout_max: lease_ms,
         election_timeout_min: lease_ms - 1,
         heartbeat_interval: lease_ms - 2,
@@ -329,7 +342,7 @@ fn raft_config(config: &QuorumConfig) -> Config {
         // A restarted leader is elected anew, as in Kafka: who believes in the old epoch learns of the change.
         enable_leader_restore: Some(false),
         // Always as long: by itself openraft waits up to a second before it tries a voter again that was cut off.
-        backoff: "200ms 200ms 200ms".to_owned(),
+        backoff: Some("200ms 200ms 200ms".to_owned()),
         ..Config::default()
     }
 }

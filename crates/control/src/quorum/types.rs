@@ -46,7 +46,8 @@ pub(super) type Membership = openraft::Membership<RaftId, Voter>;
 pub(super) type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
 pub(super) type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
 pub(super) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
-pub(super) type AppendResponse = openraft::raft::AppendEntriesResponse<TypeConfig>;
+pub(super) type AppendResponse = openraft::raft::AppendResult<TypeConfig>;
+pub(super) type AppendError = openraft::raft::AppendError<TypeConfig>;
 pub(super) type TransferRequest = openraft::raft::TransferLeaderRequest<TypeConfig>;
 pub(super) type TransferResponse = openraft::raft::TransferLeaderResponse<TypeConfig>;
 pub(super) type TransferError = openraft::raft::TransferLeaderError<TypeConfig>;
@@ -223,8 +224,7 @@ impl fmt::Display for EntryPayload {
 
 impl RaftPayload for EntryPayload {
     type D = Records;
-    type NodeId = RaftId;
-    type Node = Voter;
+    type Membership = Membership;
 
     fn blank() -> Self {
         Payload::Blank.into()

@@ -325,7 +325,10 @@ impl VoterPart {
             }
             error @ (ChangeMembershipError::LearnerNotFound(_)
             | ChangeMembershipError::UnsupportedMembershipTransition(_)
-            | ChangeMembershipError::NodeMetadataChanged(_)) => VoterChangeError::Invalid(error.to_string()),
+            | ChangeMembershipError::NodeMetadataChanged(_)
+            | ChangeMembershipError::UnprovenReadWriteIntersection(_)
+            | ChangeMembershipError::WriteVoterWithoutReceiveLogs(_)
+            | ChangeMembershipError::UserDefined(_)) => VoterChangeError::Invalid(error.to_string()),
         })
     }
 
