@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use crate::schema::messages::raft::{
@@ -22,11 +22,15 @@ use super::messages::{self, BadMessage, SnapshotOf, log_id_to_wire, vote_to_wire
 use super::network::PIECE_BYTES;
 use super::snapshot::{self, Content};
 use super::state_machine::{Snapshot, SnapshotHandle, SnapshotMeta};
-use super::types::{AppendError, EntryPayload, RaftId, TransferError, Vote, term_of};
+use super::types::{
+    AppendError, AppendRequest, AppendResponse, EntryPayload, RaftId, TransferError, Vote, term_of,
+};
 use super::{Quorum, VoterPart};
 
 /// Largest snapshot that is taken in.
 const SNAPSHOT_BYTES_MAX: i64 = 2 << 30;
+/// While the disk is stalled, a request that needs no write still gets this long for its response.
+const STALLED_RESPONSE_WAIT: Duration = Duration::from_millis(100);
 
 /// A snapshot that arrives in pieces. There is one at a time.
 #[derive(Default)]
@@ -121,7 +125,11 @@ impl Quorum {
         }
         let answered =
             if request.pre_vote { part.raft.pre_vote(asked).await } else { part.raft.vote(asked).await };
-        answered.map_err(|_| ErrorCode::UnknownServerError)
+        let answer = answered.map_err(|_| ErrorCode::UnknownServerError)?;
+        if answer.vote_granted && !request.pre_vote {
+            part.log.sync_deferred_vote().await.map_err(|e| part.cannot_store(&e))?;
+        }
+        Ok(answer)
     }
 
     /// Takes a leader's entries, or its sign of life.
@@ -135,10 +143,7 @@ impl Quorum {
         response
     }
 
-    async fn append_or_error(
-        &self,
-        request: RaftAppendEntriesRequest,
-    ) -> Result<super::types::AppendResponse, ErrorCode> {
+    async fn append_or_error(&self, request: RaftAppendEntriesRequest) -> Result<AppendResponse, ErrorCode> {
         let part = self.meant(&request.head)?;
         let (sender, head) = (request.head.sender_id, request.head.clone());
         let asked = messages::append_request(request).map_err(|why| part.refuse(sender, &why))?;
@@ -159,7 +164,7 @@ impl Quorum {
         if part.is_current(&asked.vote) {
             part.links.recovery.before_append(&asked).await.map_err(|e| part.cannot_store(&e))?;
         }
-        let answer = part.raft.append_entries(asked).await.map_err(|_| ErrorCode::UnknownServerError)?;
+        let answer = part.append(asked).await?;
         if !matches!(answer, Err(AppendError::HigherVote(_))) {
             part.heard.send_if_modified(|heard| !std::mem::replace(heard, true));
         }
@@ -248,6 +253,33 @@ fn base_offset(payload: &EntryPayload) -> Option<crate::types::Offset> {
 }
 
 impl VoterPart {
+    /// Appends a leader's entries, and acknowledges them once they are on disk.
+    ///
+    /// A stalled disk fails the request. The entries are in memory by then, and the leader sends them again with the next ones, so this node
+    /// keeps applying new metadata.
+    async fn append(&self, request: AppendRequest) -> Result<AppendResponse, ErrorCode> {
+        let stalled = async {
+            sleep(STALLED_RESPONSE_WAIT).await;
+            self.log.backlog().until_stalled().await;
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = self.raft.append_entries(request) => answer.map_err(|_| ErrorCode::UnknownServerError)?,
+            () = stalled => return Err(ErrorCode::KafkaStorageError),
+        };
+        // An entry of the leader's epoch is synced after the vote for it, and older entries commit nothing.
+        if let Ok(Some(last)) = answer
+            && !self.log.is_synced(last)
+        {
+            // A stalled disk must not collect a job for each repeated request.
+            if self.log.backlog().is_stalled() {
+                return Err(ErrorCode::KafkaStorageError);
+            }
+            self.log.sync_deferred_vote().await.map_err(|e| self.cannot_store(&e))?;
+        }
+        Ok(answer)
+    }
+
     /// Answers metadata that make no sense here, as those of a newer release may not, and says why: without them this node stays behind.
     fn refuse(&self, sender: NodeId, why: &BadMessage) -> ErrorCode {
         if self.repeats.is_due("refused") {

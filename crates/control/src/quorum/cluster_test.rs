@@ -34,6 +34,8 @@ use crate::wire::{frame, guard};
 mod import;
 #[path = "safety_test.rs"]
 mod safety;
+#[path = "step_down_test.rs"]
+mod step_down;
 
 const DIR: &str = "/data";
 const PORTS: u16 = 9000;
@@ -695,14 +697,14 @@ fn a_follower_far_behind_gets_a_snapshot() {
 }
 
 #[test]
-fn a_leader_whose_disk_stalls_leads_on() {
+fn a_leader_whose_disk_is_slow_leads_on() {
     simulate(36..39, async |rng| {
         let mut cluster = Cluster::started(3, rng).await;
         let leader = cluster.leader().await;
         cluster.wait_until_named().await;
         let epoch = cluster.quorum(leader).describe().leader_epoch;
         // Longer than anybody waits for a leader that is silent.
-        cluster.machines[&leader].running.as_ref().unwrap().0.tasks.set_blocking_delay(8000);
+        cluster.machines[&leader].running.as_ref().unwrap().0.tasks.set_blocking_delay(1900);
         for _ in 0..10 {
             let began = Instant::now();
             cluster.propose(leader, 1).await;

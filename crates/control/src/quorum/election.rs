@@ -77,11 +77,16 @@ impl VoterPart {
         self.raft.trigger().elect(true).await
     }
 
-    /// False while the log may lack committed entries, or the voter set means another directory under this node id.
+    /// False while the log may lack committed entries, or the voter set means another directory under this node id. Also false
+    /// while this controller cannot apply or write its log, unless it is the only voter.
     pub(super) fn may_be_elected(&self) -> bool {
         let me = self.links.me;
+        let is_only_voter = self.membership().voter_ids().eq([RaftId(me)]);
+        if !is_only_voter && self.is_too_slow_to_lead() {
+            return false;
+        }
         // The only voter keeps working when an operator moves its log to another directory.
-        let is_moved = self.membership().voter_ids().eq([RaftId(me)]) && !*self.heard.borrow();
+        let is_moved = is_only_voter && !*self.heard.borrow();
         let is_this_voter = is_moved || !self.knows_otherwise(me, self.links.directory);
         is_this_voter && self.links.recovery.admits(self.log.with_log(|log| log.last_log_id()))
     }

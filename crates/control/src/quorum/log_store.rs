@@ -5,6 +5,9 @@
 //! vote is on disk before the call returns. Entries are written and synced before openraft hears that they are flushed; what
 //! arrives while a sync runs shares the next one. After a write or sync that failed every one after it fails, so that
 //! openraft stops and with it the node.
+//!
+//! openraft does nothing else while it saves a vote, so a hung disk would keep this node from following a new leader. A vote for another
+//! controller is therefore *deferred* once the disk is stalled: the call returns, and `answer` holds back the responses that depend on it.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -23,6 +26,7 @@ use uuid::Uuid;
 use crate::env::{Clock, Disk, Tasks};
 use crate::types::{CollectBTree, NodeId, Offset, Threshold};
 
+use super::backlog::Backlog;
 use super::log::{Contents, Kept, MemoryLog, MetadataLog, MetadataLogError, is_full};
 use super::lost_state::LostState;
 use super::markers::SYNCED_OFFSET;
@@ -30,6 +34,8 @@ use super::quorum_state;
 use super::types::{Entry, LogId, Payload, TypeConfig, Vote, Voter, batches_of, term_of};
 use super::voter_state::VoterState;
 
+/// The task that writes the files.
+pub(super) const FILES_TASK: &str = "metadata-log-files";
 /// Changes that may wait for the files. With so many openraft waits too.
 const JOBS_MAX: usize = 1024;
 /// The same for the entries that are to be written, in KiB.
@@ -66,6 +72,8 @@ struct Shared {
     /// Locked only where blocking holds up nobody, and never together with the one above.
     files: Mutex<MetadataLog>,
     vote: Mutex<VoteState>,
+    /// The jobs that are queued or running.
+    backlog: Backlog,
     /// How many KiB of entries more may be on their way to the disk.
     room: Arc<Semaphore>,
     dir: PathBuf,
@@ -79,6 +87,8 @@ struct Shared {
 
 struct VoteState {
     vote: Option<Vote>,
+    /// The last deferred vote, until [`LogStore::sync_deferred_vote`] finds it on disk.
+    deferred: Option<Vote>,
     /// Voters as the last entry that named them has it; they go into LeaderChange records.
     voters: BTreeMap<NodeId, Voter>,
     /// The newest snapshot: its last entry, and the offset after it.
@@ -103,19 +113,55 @@ impl LogStore {
             .map_err(|source| MetadataLogError::Io { path: dir.join(quorum_state::FILE_NAME), source })?;
         let lost = LostState::find(&*disk, dir, &files, me, &mut vote)
             .map_err(|source| MetadataLogError::Io { path: dir.to_owned(), source })?;
-        let vote = Mutex::new(VoteState { vote, voters: BTreeMap::new(), snapshot: None, committed: None });
+        let vote = Mutex::new(VoteState {
+            vote,
+            deferred: None,
+            voters: BTreeMap::new(),
+            snapshot: None,
+            committed: None,
+        });
         let (log, files, dir) = (Mutex::new(MemoryLog::of(&files)), Mutex::new(files), dir.to_owned());
         let room = Arc::new(Semaphore::new(UNWRITTEN_KIB_MAX));
-        let shared =
-            Arc::new(Shared { log, files, vote, room, dir, directory_id, disk, clock, tasks, me, lost });
+        let shared = Arc::new(Shared {
+            log,
+            files,
+            vote,
+            backlog: Backlog::default(),
+            room,
+            dir,
+            directory_id,
+            disk,
+            clock,
+            tasks,
+            me,
+            lost,
+        });
         let (jobs, to_do) = mpsc::channel(JOBS_MAX);
-        shared.tasks.spawn("metadata-log-files", follow(Arc::clone(&shared), to_do));
+        shared.tasks.spawn(FILES_TASK, follow(Arc::clone(&shared), to_do));
         Ok(LogStore { shared, jobs })
     }
 
     /// What was missing when the files were opened.
     pub(super) fn lost(&self) -> &LostState {
         &self.shared.lost
+    }
+
+    /// The changes that have not reached the disk.
+    pub(super) fn backlog(&self) -> &Backlog {
+        &self.shared.backlog
+    }
+
+    /// False while `entry` is still on its way to the disk.
+    pub(super) fn is_synced(&self, entry: LogId) -> bool {
+        self.shared.log.lock().is_synced(entry.index())
+    }
+
+    /// Waits until a deferred vote is on disk, with the entries before it. openraft already counts them as flushed.
+    pub(super) async fn sync_deferred_vote(&self) -> io::Result<()> {
+        let Some(deferred) = self.shared.vote.lock().deferred else { return Ok(()) };
+        self.settled().await?;
+        self.shared.vote.lock().deferred.take_if(|last| *last == deferred);
+        Ok(())
     }
 
     /// Names the voters for control batches to come.
@@ -237,14 +283,27 @@ impl LogStore {
     /// Does `call` once everything before it is on the disk, and waits for it. Where that failed it is not done: openraft
     /// takes a vote that is on the disk for a sign that the entries before it are.
     async fn call(&self, call: impl FnOnce(&Shared) -> io::Result<()> + Send + 'static) -> io::Result<()> {
+        self.queue_call(call).await?.await.unwrap_or_else(|_| Err(going_down()))
+    }
+
+    /// [`LogStore::call`] without waiting for the result.
+    async fn queue_call(
+        &self,
+        call: impl FnOnce(&Shared) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<oneshot::Receiver<io::Result<()>>> {
         let (gives, given) = oneshot::channel();
         let call = move |shared: &Shared| {
             let before = shared.files.lock().check();
             // It counts, whether somebody still waits for it or not.
             let _ = gives.send(before.map_err(io::Error::from).and_then(|()| call(shared)));
         };
-        self.jobs.send(Job::Call(Box::new(call))).await.map_err(|_| going_down())?;
-        given.await.unwrap_or_else(|_| Err(going_down()))
+        self.queue(self.jobs.reserve().await.map_err(|_| going_down())?, Job::Call(Box::new(call)));
+        Ok(given)
+    }
+
+    fn queue(&self, place: mpsc::Permit<'_, Job>, job: Job) {
+        self.shared.backlog.add();
+        place.send(job);
     }
 
     /// Changes the log in memory at once, and the files in their turn. Where that fails, whatever comes after it fails.
@@ -261,7 +320,7 @@ impl LogStore {
         };
         let mut log = self.shared.log.lock();
         in_memory(&mut log);
-        place.send(Job::Call(Box::new(call)));
+        self.queue(place, Job::Call(Box::new(call)));
         Ok(())
     }
 }
@@ -280,9 +339,11 @@ async fn follow(shared: Arc<Shared>, mut jobs: mpsc::Receiver<Job>) {
     let mut next = Vec::new();
     while jobs.recv_many(&mut next, JOBS_MAX).await > 0 {
         let (its, round) = (Arc::clone(&shared), std::mem::take(&mut next));
+        let count = round.len();
         if shared.tasks.run_blocking(move || its.work(round)).await.is_none() {
             return;
         }
+        shared.backlog.complete(count);
     }
 }
 
@@ -382,21 +443,27 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let vote = *vote;
-        self.call(move |shared| {
+        let write = move |shared: &Shared| {
             let write = || quorum_state::write(&*shared.disk, &shared.dir, &vote, shared.directory_id);
             let written = match write() {
                 // On a full disk the log has room that it does not need yet.
                 Err(e) if is_full(&e) => shared.files.lock().lend_room(write),
                 written => written,
             };
-            match written {
-                Ok(()) => shared.vote.lock().vote = Some(vote),
-                // What the file says now is not known, so nothing may be built on it.
-                Err(_) => shared.files.lock().fail(),
-            }
-            written
-        })
-        .await
+            // What the file says now is not known, so nothing may be built on it.
+            written.inspect_err(|_| shared.files.lock().fail())
+        };
+        let written = self.queue_call(write).await?;
+        // openraft counts this controller's vote for itself without a response that could be held back.
+        let may_defer = vote.leader_id.voted_for.0 != self.shared.me;
+        let deferred = tokio::select! {
+            biased;
+            written = written => written.unwrap_or_else(|_| Err(going_down())).map(|()| None)?,
+            () = self.shared.backlog.until_stalled(), if may_defer => Some(vote),
+        };
+        let mut state = self.shared.vote.lock();
+        (state.vote, state.deferred) = (Some(vote), deferred);
+        Ok(())
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
@@ -424,7 +491,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut log = self.shared.log.lock();
         let appended = log.append(entries, now, leader, &voters);
         let (entries, number) = appended.map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
-        place.send(Job::Append(entries, Append { number, flushed: callback, _room: room }));
+        self.queue(place, Job::Append(entries, Append { number, flushed: callback, _room: room }));
         Ok(())
     }
 

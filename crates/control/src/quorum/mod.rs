@@ -18,6 +18,7 @@
 
 mod answer;
 mod applier;
+mod backlog;
 mod batches;
 mod describe;
 mod election;
@@ -43,6 +44,7 @@ mod snapshot;
 mod start;
 mod state_machine;
 mod status;
+mod step_down;
 mod stopped;
 mod suspicion;
 mod types;
@@ -68,6 +70,7 @@ use crate::telemetry::Repeats;
 use crate::types::{LeaderEpoch, NodeId};
 
 use answer::Reception;
+use backlog::Backlog;
 use log_store::LogStore;
 use network::Links;
 use observer::ObserverPart;
@@ -150,6 +153,10 @@ struct VoterPart {
     changing: tokio::sync::Mutex<()>,
     /// This node is about to stop, and has asked another to lead in its place.
     has_handed_over: AtomicBool,
+    /// Holds proposals back while `step_down` asks another voter to take over, which needs the whole log.
+    is_handing_over: watch::Sender<bool>,
+    /// The committed entries that are not applied yet.
+    unapplied: Arc<Backlog>,
     /// Stops the node with a reason.
     fails: watch::Sender<Option<String>>,
     /// What the log has said lately.

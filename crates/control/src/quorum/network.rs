@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::protocol::{Request, StrBytes};
-use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::SnapshotResponse;
+use openraft::{OptionalSend, RaftLogReader as _};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -27,6 +27,7 @@ use crate::env::{Clock, Tasks};
 use crate::schema::messages::raft::{
     RaftAppendEntriesRequest, RaftHead, RaftSnapshotRequest, RaftTransferLeaderRequest, RaftVoteRequest,
 };
+use crate::telemetry::Repeats;
 use crate::types::{CollectBTree, ErrorCode, LeaderEpoch, Ms, NodeId, Threshold};
 
 use super::Heard;
@@ -45,6 +46,8 @@ use super::types::{
 
 /// The version of all messages.
 const VERSION: i16 = 0;
+/// One entry may be large, so the log's reader also bounds the bytes.
+pub(super) const ENTRIES_PER_REQUEST_MAX: u64 = 1024;
 /// Bytes of a snapshot in one message.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
 /// What has to be on a disk before it is answered, entries or a vote, is given so long at least.
@@ -77,6 +80,7 @@ pub(super) struct Links {
     pub(super) recovery: Recovery,
     /// The last entry that each follower has acknowledged, and in which epoch.
     acknowledged: Mutex<BTreeMap<(NodeId, Uuid), (u64, Option<LogId>)>>,
+    repeats: Repeats,
 }
 
 impl Links {
@@ -111,6 +115,7 @@ impl Links {
             latency: Latency::default(),
             recovery,
             acknowledged: Mutex::default(),
+            repeats: Repeats::default(),
         }
     }
 
@@ -130,6 +135,13 @@ impl Links {
             .filter(|r| r.error_code == 0)?;
         let epoch = vote_from_wire(&response.vote).ok()?.leader_id.term;
         Some((epoch, messages::log_id_from_wire(&response.last_entry).ok()?))
+    }
+
+    /// Asks another voter to stand for election. True if it does.
+    pub(super) async fn request_transfer(self: &Arc<Self>, voter: &Voter, request: TransferRequest) -> bool {
+        // The voter waits for its last entries, which must not queue behind this request.
+        let mut peer = Network(Arc::clone(self)).peer(*request.to_node_id(), voter, "raft-snapshot");
+        matches!(peer.transfer_leader(request, RPCOption::new(DISK_MAX)).await, Ok(Ok(())))
     }
 
     /// When a controller last took what it was sent.
@@ -203,11 +215,13 @@ pub(super) struct Peer {
     target: RaftId,
     voter: Voter,
     lane: &'static str,
+    /// The last request with entries found the controller's disk stalled.
+    is_stalled: bool,
 }
 
 impl Network {
     fn peer(&self, target: RaftId, voter: &Voter, lane: &'static str) -> Peer {
-        Peer { links: Arc::clone(&self.0), target, voter: voter.clone(), lane }
+        Peer { links: Arc::clone(&self.0), target, voter: voter.clone(), lane, is_stalled: false }
     }
 }
 
@@ -325,6 +339,13 @@ impl Peer {
     /// An unknown directory id is learned only from a controller that `follows`: one that rejects this node may belong to another quorum, and
     /// recognises that by the missing id (see `lineage`).
     fn accepted(&self, error_code: i16, directory: Uuid, follows: bool) -> Result<(), RPCError<TypeConfig>> {
+        // Heartbeats succeed in between, so this error would look new each time.
+        if error_code == ErrorCode::KafkaStorageError.code() {
+            if self.links.repeats.is_due("stalled follower") {
+                tracing::warn!("Controller {} cannot write its metadata log. Check its disk", self.target);
+            }
+            return Err(unreachable(format!("controller {} cannot write its metadata log", self.target)));
+        }
         let before = self.links.refusals.lock().insert(self.target.0, error_code);
         if error_code != 0 {
             let name = ErrorCode::from_code(error_code).map_or("an unknown error", ErrorCode::name);
@@ -346,6 +367,18 @@ impl Peer {
             }
         }
         Ok(())
+    }
+
+    /// Adds the following entries to a request. openraft repeats a probe of a few entries until it is acknowledged, so a follower with a
+    /// stalled disk would receive no new metadata.
+    async fn extend(&self, rpc: &mut AppendRequest) {
+        let Some(next) = rpc.entries.last().map(|last| last.log_id.index() + 1) else { return };
+        let room = ENTRIES_PER_REQUEST_MAX.saturating_sub(rpc.entries.len() as u64);
+        let following = self.links.log.clone().limited_get_log_entries(next, next + room).await;
+        // Under a later leader the log may have other entries. A read error is left to openraft's own reads.
+        if self.links.log.vote() == Some(rpc.vote) {
+            rpc.entries.extend(following.unwrap_or_default());
+        }
     }
 
     /// Logs once that the follower no longer has entries that it has acknowledged. openraft replicates them again.
@@ -456,9 +489,14 @@ impl RaftNetworkV2<TypeConfig> for Peer {
 
     async fn append_entries(
         &mut self,
-        rpc: AppendRequest,
+        mut rpc: AppendRequest,
         _option: RPCOption,
     ) -> Result<AppendResponse, RPCError<TypeConfig>> {
+        // openraft accepts no acknowledgement beyond its own request.
+        let last_sent = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
+        if self.is_stalled {
+            self.extend(&mut rpc).await;
+        }
         // They were read from the log, and there each has one.
         let records = batches_of(&rpc.entries).ok_or_else(|| unreachable("an entry without its batch"))?;
         let request = RaftAppendEntriesRequest {
@@ -470,11 +508,13 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         };
         let sent = self.links.clock.now();
         let last_of_log = self.links.log.with_log(|log| log.last_log_id());
-        let last_sent = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
         let least = if rpc.entries.is_empty() { Duration::ZERO } else { DISK_MAX };
         let (follower, epoch) = ((self.target.0, request.head.target_directory_id), rpc.vote.leader_id.term);
         let acknowledged = self.links.acknowledged.lock().get(&follower).copied();
         let response = self.call(request, least, RPCTypes::AppendEntries, |r| r.error_code).await?;
+        if !rpc.entries.is_empty() {
+            self.is_stalled = response.error_code == ErrorCode::KafkaStorageError.code();
+        }
         self.accepted(response.error_code, response.directory_id, true)?;
         let response = messages::append_response(&response, rpc.prev_log_id, last_sent).map_err(no_sense)?;
         match response {

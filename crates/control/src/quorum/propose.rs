@@ -74,10 +74,23 @@ impl Quorum {
         let began = Instant::now();
         let may_be_renewed = || began.elapsed() < 3 * part.links.latency.slowest().min(part.leader_lease);
         let outcome = loop {
+            // The sender lives in `part`, so the wait cannot fail.
+            drop(part.is_handing_over.subscribe().wait_for(|is_handing_over| !is_handing_over).await);
             let (responder, answered) = ProgressResponder::complete_only();
             let sent = part.raft.write(records.clone()).responder(responder).with_leader(term).await;
             sent.map_err(|e| ProposeError::Stopped(e.to_string()))?;
-            match answered.await {
+            let mut leadership = self.leadership.clone();
+            let has_stepped_down = async {
+                drop(leadership.wait_for(|l| !l.is_me).await);
+                part.unapplied.until_stalled().await;
+            };
+            let answer = tokio::select! {
+                biased;
+                answer = answered => answer,
+                // openraft responds once the entry is applied, and the requests behind this one must reach the new leader.
+                () = has_stepped_down => return Err(self.not_leader()),
+            };
+            match answer {
                 Ok(Err(ClientWriteError::ForwardToLeader(to)))
                     if to.reason == ForwardReason::LeaseExpired && may_be_renewed() =>
                 {

@@ -15,7 +15,7 @@ fn segment() -> std::path::PathBuf {
     log_dir().join("00000000000000000000.log")
 }
 
-async fn until(what: &str, holds: impl Fn() -> bool) {
+pub(super) async fn until(what: &str, holds: impl Fn() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !holds() {
         assert!(Instant::now() < deadline, "timed out waiting until {what}");
@@ -24,16 +24,16 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 }
 
 impl Cluster {
-    fn followers(&self, leader: NodeId) -> Vec<NodeId> {
+    pub(super) fn followers(&self, leader: NodeId) -> Vec<NodeId> {
         self.running().into_iter().filter(|id| *id != leader).collect()
     }
 
-    fn epoch(&self, id: NodeId) -> LeaderEpoch {
+    pub(super) fn epoch(&self, id: NodeId) -> LeaderEpoch {
         self.quorum(id).leadership().borrow().epoch
     }
 
     /// Watches for [`QUIET`] that none of `ids` leads, even briefly.
-    async fn assert_never_leads(&self, ids: &[NodeId]) {
+    pub(super) async fn assert_never_leads(&self, ids: &[NodeId]) {
         let leads = ids.iter().map(|id| {
             let mut leadership = self.quorum(*id).leadership();
             async move { tokio::time::timeout(QUIET, leadership.wait_for(|l| l.is_me)).await.is_ok() }
@@ -55,7 +55,7 @@ impl Cluster {
     }
 
     /// A cluster whose only voter is controller 3.
-    async fn standalone(rng: Rng) -> Cluster {
+    pub(super) async fn standalone(rng: Rng) -> Cluster {
         let mut cluster = Cluster::new(3, rng);
         let voters = BTreeMap::from([(3, as_voter(&cluster, 3))]);
         let config = QuorumConfig { voters, ..cluster.config(3) };
@@ -63,12 +63,12 @@ impl Cluster {
         cluster
     }
 
-    async fn start_dynamic(&mut self, id: NodeId) {
+    pub(super) async fn start_dynamic(&mut self, id: NodeId) {
         let config = to_be_added(self, id);
         self.start_with(id, config).await;
     }
 
-    async fn join(&mut self, leader: NodeId, id: NodeId) {
+    pub(super) async fn join(&mut self, leader: NodeId, id: NodeId) {
         self.start_dynamic(id).await;
         self.quorum(leader).add_voter(id, as_voter(self, id), Instant::now() + PATIENCE).await.unwrap();
     }

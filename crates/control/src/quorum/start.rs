@@ -19,9 +19,10 @@ use uuid::Uuid;
 use super::Publisher;
 use super::answer::Reception;
 use super::applier::Applier;
+use super::backlog::Backlog;
 use super::log::{MetadataLogError, is_full};
 use super::log_store::LogStore;
-use super::network::{Links, Network};
+use super::network::{ENTRIES_PER_REQUEST_MAX, Links, Network};
 use super::observer::Observer;
 use super::recovery::Recovery;
 use super::silence::Silence;
@@ -164,7 +165,9 @@ impl Quorum {
         }
         let (fails, failure) = watch::channel(None);
         let leadership_changed_at = Arc::new(Mutex::new(Instant::now()));
-        let leadership = watch_raft(env, &raft, fails.clone(), Arc::clone(&leadership_changed_at));
+        let unapplied = Arc::<Backlog>::default();
+        let leadership =
+            watch_raft(env, &raft, fails.clone(), Arc::clone(&leadership_changed_at), Arc::clone(&unapplied));
         let part = VoterPart {
             raft,
             log,
@@ -177,6 +180,8 @@ impl Quorum {
             leadership_changed_at,
             changing: tokio::sync::Mutex::default(),
             has_handed_over: AtomicBool::new(false),
+            is_handing_over: watch::Sender::new(false),
+            unapplied,
             fails,
             repeats: Repeats::default(),
             disk: Arc::clone(&env.disk),
@@ -208,6 +213,7 @@ impl Quorum {
         }
         quorum.spawn_silence(env);
         quorum.spawn_heartbeats(env);
+        quorum.spawn_step_down(env);
         quorum.spawn_recovery(env);
         quorum.spawn_joint_completion(env);
         quorum.spawn_snapshots(env, pressure);
@@ -334,8 +340,7 @@ fn raft_config(config: &QuorumConfig) -> Config {
         // A follower whose log got shorter is replicated to again. `recovery` keeps it from voting on what it has lost.
         allow_log_reversion: Some(true),
         install_snapshot_timeout: SNAPSHOT_PIECE_MS,
-        // One entry may be large; the log's reader bounds the bytes that are sent at once.
-        max_payload_entries: 1024,
+        max_payload_entries: ENTRIES_PER_REQUEST_MAX,
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: config.kept_entries,
         enable_pre_vote: Some(true),
@@ -442,13 +447,23 @@ fn watch_raft(
     raft: &Raft<TypeConfig, StateMachine>,
     fails: watch::Sender<Option<String>>,
     changed_at: Arc<Mutex<Instant>>,
+    unapplied: Arc<Backlog>,
 ) -> watch::Receiver<Leadership> {
     let mut metrics = raft.metrics();
     let (leads, leadership) = watch::channel(Leadership::default());
     env.tasks.spawn(LEADERSHIP_TASK, async move {
+        // The last applied entry, while committed entries follow it.
+        let mut applying_after = None;
         loop {
             let now = {
                 let seen = metrics.borrow_watched();
+                if applying_after.take_if(|after| *after != seen.last_applied).is_some() {
+                    unapplied.complete(1);
+                }
+                if applying_after.is_none() && seen.last_applied < seen.local_committed {
+                    applying_after = Some(seen.last_applied);
+                    unapplied.add();
+                }
                 let is_me = is_leader(&seen);
                 if let Err(e) = &seen.running_state {
                     fails.send_replace(Some(e.to_string()));

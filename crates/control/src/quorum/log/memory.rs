@@ -92,6 +92,11 @@ impl MemoryLog {
         }
     }
 
+    /// False while the entry at `index` is still on its way to the disk.
+    pub(in crate::quorum) fn is_synced(&self, index: u64) -> bool {
+        self.contents.slot(index).is_none_or(|slot| slot.held.append <= self.stored)
+    }
+
     /// What there is of the entries from `from` up to but not including `to`: the indexes of those that are in the files
     /// only, and behind them those that are kept.
     pub(in crate::quorum) fn entries(&self, from: u64, to: u64) -> (Range<u64>, Vec<Entry>) {
