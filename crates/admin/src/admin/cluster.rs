@@ -117,7 +117,8 @@ pub struct Quorum {
 impl Quorum {
     /// The time since `replica` last had all of the leader's records, by the leader's clock.
     pub fn lag_ms(&self, replica: &QuorumReplica) -> Option<Ms> {
-        let leader = self.replicas.iter().find(|it| it.role == QuorumRole::Leader)?;
+        // A removed leader is listed as an observer until it has handed over.
+        let leader = self.replicas.iter().find(|it| it.id == self.leader)?;
         (leader.last_caught_up >= 0 && replica.last_caught_up >= 0)
             .then(|| leader.last_caught_up - replica.last_caught_up)
     }
@@ -143,7 +144,8 @@ pub async fn quorum(client: &AdminClient) -> Result<Quorum, AdminError> {
         .and_then(|topic| topic.partitions.first())
         .ok_or(ErrorCode::UnknownServerError)?;
     KafkaError::check(partition.error_code, partition.error_message.as_deref())?;
-    let leader = partition.current_voters.iter().find(|voter| voter.replica_id == partition.leader_id);
+    let mut replicas = partition.current_voters.iter().chain(&partition.observers);
+    let leader = replicas.find(|replica| replica.replica_id == partition.leader_id);
     let leader_end = leader.map_or(partition.high_watermark, |leader| leader.log_end_offset);
     let replica = |state: &ReplicaState, role| QuorumReplica {
         id: state.replica_id.0,

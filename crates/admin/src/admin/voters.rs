@@ -135,10 +135,11 @@ pub async fn check_majority_without(client: &AdminClient, removed: NodeId) -> Re
     )))
 }
 
-/// True if a majority of the voters other than `removed` was caught up within the last `lag_max_ms`.
+/// True if a majority of the voters other than `removed` was caught up within the last `lag_max_ms`. A voter without a timestamp does not
+/// count: on an idle cluster a dead voter has no offset lag.
 fn has_majority_without(quorum: &Quorum, removed: NodeId, lag_max_ms: Ms) -> bool {
     let others = quorum.replicas.iter().filter(|it| it.role != QuorumRole::Observer && it.id != removed);
-    let caught_up = others.clone().filter(|it| quorum.lag_ms(it).map_or(it.lag == 0, |ms| ms <= lag_max_ms));
+    let caught_up = others.clone().filter(|it| quorum.lag_ms(it).is_some_and(|ms| ms <= lag_max_ms));
     2 * caught_up.count() > others.count()
 }
 
@@ -164,8 +165,12 @@ mod tests {
             last_caught_up,
             endpoints: Vec::new(),
         });
-        let quorum = Quorum { leader: 1, epoch: 1, high_watermark: 0, replicas: replicas.into() };
+        let mut quorum = Quorum { leader: 1, epoch: 1, high_watermark: 0, replicas: replicas.into() };
         assert_eq!([1, 2, 3].map(|id| has_majority_without(&quorum, id, 200)), [false, false, true]);
+        quorum.replicas[2].last_caught_up = -1;
+        assert!(!has_majority_without(&quorum, 2, 200), "voter 3 has never responded");
+        quorum.replicas[0].role = QuorumRole::Observer;
+        assert_eq!([2, 3].map(|id| has_majority_without(&quorum, id, 200)), [false, true]);
     }
 
     #[test]

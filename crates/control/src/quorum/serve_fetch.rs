@@ -158,7 +158,7 @@ impl Quorum {
         let part = part.ok_or(ErrorCode::NotLeaderOrFollower)?;
         let metrics = part.raft.metrics();
         let seen = metrics.borrow_watched();
-        let is_alone = seen.membership_config.membership().voter_ids().nth(1).is_none();
+        let is_alone = seen.membership_config.voter_ids().eq([seen.id]);
         // A leader can lose its majority before the first acknowledgement, so its votes expire too.
         let acked = seen.last_quorum_acked.as_ref().map(|at| at.elapsed());
         let heard = acked.unwrap_or_else(|| part.leadership_changed_at.lock().elapsed()) <= part.leader_lease;

@@ -1,7 +1,7 @@
-//! A leader hands over when it cannot apply or write its log.
+//! A leader hands over when it cannot apply or write its log, or is no longer a voter.
 //!
-//! Raft notices neither, because heartbeats need no disk and no state machine. The leader checks its state at every tick, so it does not matter
-//! which event caused the condition.
+//! openraft notices no stall, because heartbeats need no disk and no state machine, and it lets a leader without a vote continue for as long as
+//! that node receives the log. The leader checks its state at every tick, so it does not matter which event caused the condition.
 //!
 //! openraft's own transfer cannot be cancelled: if nobody takes over, the leader accepts no write again. This task sends the request itself and
 //! holds proposals back only for the attempt, so a leader without a fit successor continues.
@@ -26,6 +26,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 enum Reason {
     WriteStalled,
     ApplyStalled,
+    NoLongerVoter,
 }
 
 impl Quorum {
@@ -71,8 +72,8 @@ impl Quorum {
         }
         let mut successors = part.successors();
         successors.retain(|id| part.is_caught_up(&metrics, *id, logged));
-        // A controller that cannot write cannot vote, so the others must be a majority without it.
-        if reason == Reason::WriteStalled
+        // A controller that is removed or cannot write casts no vote, so the others must be a majority without it.
+        if reason != Reason::ApplyStalled
             && 2 * successors.len() <= metrics.membership_config.voter_ids().count()
         {
             successors.clear();
@@ -83,7 +84,11 @@ impl Quorum {
             let is_replaced = self.transfer(part, &metrics, next).await;
             part.is_handing_over.send_replace(false);
             if is_replaced {
-                tracing::warn!("Resigned as the quorum leader in favour of controller {next}: {why}");
+                let line = format!("Resigned as the quorum leader in favour of controller {next}: {why}");
+                match reason {
+                    Reason::NoLongerVoter => tracing::info!("{line}"),
+                    Reason::WriteStalled | Reason::ApplyStalled => tracing::warn!("{line}"),
+                }
                 return;
             }
         }
@@ -110,8 +115,15 @@ impl VoterPart {
         let is_stalled = |work: &Backlog| work.age().min(running) >= work.limit().max(2 * self.leader_lease);
         if is_stalled(self.log.backlog()) {
             Some(Reason::WriteStalled)
+        } else if is_stalled(&self.unapplied) {
+            Some(Reason::ApplyStalled)
         } else {
-            is_stalled(&self.unapplied).then_some(Reason::ApplyStalled)
+            // The leader must first commit its own removal.
+            let server = self.raft.server_metrics();
+            let seen = server.borrow_watched();
+            let mut voters =
+                seen.membership_config.voter_ids().chain(seen.committed_membership_config.voter_ids());
+            voters.all(|id| id != seen.id).then_some(Reason::NoLongerVoter)
         }
     }
 
@@ -126,6 +138,7 @@ impl VoterPart {
                 "this controller has not applied committed metadata for {} ms",
                 self.unapplied.age().as_millis()
             ),
+            Reason::NoLongerVoter => "this controller was removed from the voters".to_owned(),
         }
     }
 

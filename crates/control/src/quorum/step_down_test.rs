@@ -1,4 +1,4 @@
-//! Controllers whose disk or state machine hangs.
+//! Controllers whose disk or state machine hangs, and leaders that lose their vote.
 
 use tokio::sync::oneshot;
 
@@ -150,5 +150,21 @@ fn an_only_voter_continues_after_its_disk_has_hung() {
         };
         tokio::join!(cluster.quorum(3).propose_now(&records), recovers).0.unwrap();
         assert_eq!(cluster.epoch(3), epoch);
+    });
+}
+
+#[test]
+fn a_removed_leader_that_is_also_a_broker_hands_over_and_keeps_receiving_the_log() {
+    simulate(412..415, async |rng| {
+        let (mut cluster, removed, voters) = Cluster::idle(rng).await;
+        let broker = RegisterBrokerRecord { broker_id: removed, broker_epoch: 1, ..Default::default() };
+        cluster.quorum(removed).propose_now(&[broker.into()]).await.unwrap();
+        let (directory, began) = (cluster.machines[&removed].directory, Instant::now());
+        cluster.quorum(removed).remove_voter(removed, directory, began + PATIENCE).await.unwrap();
+        let next = cluster.leader_of(&voters).await;
+        assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
+        let last = cluster.propose(next, 1).await;
+        cluster.wait_for(&[removed], last).await;
+        assert!(!cluster.quorum(removed).leadership().borrow().is_me);
     });
 }

@@ -191,8 +191,11 @@ pub(super) async fn sample_quorum_within(broker: &Broker, limit: Duration) -> Op
             let quorum = response.topics.first()?.partitions.first().filter(|it| it.error_code == 0)?;
             let voters =
                 quorum.current_voters.iter().map(|it| (it.replica_id.0, it.last_caught_up_timestamp));
-            // The leader reports its own entry with its current time, so this node's clock does not matter.
-            (quorum.leader_id.0, voters.clone().map(|(_, at)| at).max()?, voters.collect())
+            // The leader reports its own entry with its current time, so this node's clock does not matter. A removed leader is listed as
+            // an observer until it has handed over.
+            let mut replicas = quorum.current_voters.iter().chain(&quorum.observers);
+            let leader = replicas.find(|it| it.replica_id == quorum.leader_id)?;
+            (quorum.leader_id.0, leader.last_caught_up_timestamp, voters.collect())
         }
     };
     Some(QuorumSample { leader, now, voters })
