@@ -395,6 +395,9 @@ impl Controller {
 
     /// Serves commands until this node does not lead in this epoch any more, or a proposal fails.
     async fn lead(&mut self, active: &mut Active) -> Result<(), String> {
+        if !self.complete_pending_changes(active).await {
+            return Ok(());
+        }
         loop {
             let next_deadline = active.live.next_deadline();
             let next_check = next_deadline.map(|at| match self.started + millis(at) {

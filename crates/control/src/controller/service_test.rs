@@ -11,7 +11,7 @@ use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::supported::features;
 use crate::metadata::{ConfigResource, Endpoint, FeatureRange, ResourceType};
 use crate::quorum::{Publisher, QuorumConfig, Voter};
-use crate::schema::metadata::FeatureLevelRecord;
+use crate::schema::metadata::{FeatureLevelRecord, PartitionChangeRecord};
 
 /// 4.3-IV0, which a running Apache Kafka 4.3 can take over.
 const METADATA_VERSION_MAX: i16 = 30;
@@ -169,6 +169,34 @@ async fn a_quorum_of_one_commits_and_comes_back() {
     let info = node.quorum.describe();
     assert_eq!((info.leader, info.voters.len()), (Some(1), 1));
     assert_eq!(info.voters[0].log_end_offset, info.high_watermark);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_new_controller_completes_a_reassignment_whose_condition_already_holds() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start_node(dir.path()).await;
+    node.join().await;
+    node.create("a", 1).await.unwrap();
+    let partition =
+        |node: &Node| node.quorum.image().topics().get("a").unwrap().partition(0).unwrap().clone();
+    let pending = PartitionChangeRecord {
+        partition_id: 0,
+        topic_id: node.quorum.image().topics().id_of("a").0,
+        replicas: Some(vec![1, 2]),
+        directories: Some(vec![Uuid::from_u128(4711), Uuid::from_u128(4712)]),
+        adding_replicas: Some(vec![1]),
+        removing_replicas: Some(vec![2]),
+        ..PartitionChangeRecord::default()
+    };
+    let epoch = node.quorum.leadership().borrow().epoch;
+    node.quorum.propose(epoch, &[pending.into()]).await.unwrap();
+    assert!(partition(&node).is_reassigning());
+    node.stop().await;
+
+    let node = start_node(dir.path()).await;
+    node.create("b", 1).await.unwrap();
+    assert_eq!(*partition(&node).replicas, [1]);
     node.stop().await;
 }
 

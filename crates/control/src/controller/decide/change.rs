@@ -30,7 +30,7 @@ pub(super) const LEADER_STAYS: NodeId = -2;
 const SHRINKS_KEEP_THE_EPOCH: i16 = 12;
 
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
-const UNCLEAN: &str = "unclean.leader.election.enable";
+pub(super) const UNCLEAN: &str = "unclean.leader.election.enable";
 
 /// How a leader is found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -219,6 +219,9 @@ impl Change<'_> {
                     elr.clear();
                 }
             }
+            // The election may have put the last awaited replica into the ISR, and its leader has no ISR change to report.
+            self.complete_reassignment();
+            elr.retain(|node| self.replicas.contains(node));
         } else if before.replicas.iter().any(|node| !self.replicas.contains(node)) {
             // Who holds no replica any more has to notice, and so have those that fetch.
             record.leader = before.leader;

@@ -166,7 +166,7 @@ fn any_replica_may_lead_where_that_is_allowed() {
 }
 
 #[test]
-fn topics_that_allow_it_later_get_a_leader_later() {
+fn a_partition_gets_a_leader_as_soon_as_its_topic_allows_an_unclean_election() {
     let mut cluster = Cluster::new(2);
     cluster.create_on(&[1, 2]);
     cluster.fence(2);
@@ -175,10 +175,9 @@ fn topics_that_allow_it_later_get_a_leader_later() {
     assert_eq!(cluster.partition().leader, NO_LEADER);
     let written = cluster.records.len();
     let none = Reply::Elections { more: false };
-    assert_eq!(cluster.run(Command::ElectUncleanLeaders), Ok(none.clone()));
+    assert_eq!(cluster.run(Command::ElectUncleanLeaders), Ok(none));
     assert_eq!(cluster.records.len(), written, "it is not allowed");
     cluster.set(ConfigResource::topic("t"), UNCLEAN, "true");
-    assert_eq!(cluster.run(Command::ElectUncleanLeaders), Ok(none));
     assert_eq!(cluster.shape(), (2, vec![2], vec![]));
 }
 

@@ -14,7 +14,7 @@ use crate::types::{ErrorCode, NodeId};
 use super::super::command::{ApiError, ConfigChange, ConfigOp, Reply};
 use super::topics::invalid_name;
 use super::{
-    Decision, Facts, RECORDS_PER_COMMAND_MAX, check_size, deletion, elr, features, internal_topics, reassign,
+    Decision, Facts, RECORDS_PER_COMMAND_MAX, check_size, deletion, elr, features, internal_topics, pending,
     too_large,
 };
 
@@ -55,7 +55,7 @@ fn finish<T>(
         records.clear();
     }
     records.extend(elr::after_changes(facts, &records));
-    records.extend(reassign::after_changes(facts, &records));
+    records.extend(pending::after_changes(facts, &records));
     Ok(Decision { records, reply: Reply::AlterConfigs(answers) })
 }
 

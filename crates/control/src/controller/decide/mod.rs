@@ -15,6 +15,7 @@ pub mod features;
 mod internal_topics;
 pub mod mirrors;
 pub mod partitions;
+pub(super) mod pending;
 pub mod producer_ids;
 pub mod reassign;
 pub mod restore;

@@ -6,13 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::metadata::{MetadataDelta, NO_LEADER, Partition, Topic};
-use crate::schema::metadata::{MetadataRecord, PartitionChangeRecord};
+use crate::metadata::{NO_LEADER, Partition, Topic};
+use crate::schema::metadata::PartitionChangeRecord;
 use crate::types::{ErrorCode, NodeId, PartitionIndex, TopicName};
 
 use super::super::command::{ApiError, Reassignment, Reply};
-use super::brokers::{change_where, records};
-use super::change::{Election, Electorate, MIN_ISR};
+use super::change::{Election, Electorate};
 use super::topics::check_manual;
 use super::{Decision, Facts};
 
@@ -136,28 +135,6 @@ fn cancel(
         }
     }
     Ok(change.record())
-}
-
-/// What must be written with changes of configurations: the end of reassignments that waited only for more replicas to be in sync than
-/// are wanted now. Their leaders have no news that would end them.
-pub(super) fn after_changes(facts: &Facts<'_>, changes: &[MetadataRecord]) -> Vec<MetadataRecord> {
-    let is_min_isr =
-        |change: &MetadataRecord| matches!(change, MetadataRecord::Config(config) if config.name == MIN_ISR);
-    if !changes.iter().any(is_min_isr) {
-        return Vec::new();
-    }
-    // What is enough is decided on the cluster as it will be.
-    let mut after = facts.image.clone();
-    for change in changes {
-        if after.apply(change, &mut MetadataDelta::default()).is_err() {
-            debug_assert!(false, "what is configured is there");
-            return Vec::new();
-        }
-    }
-    let after = Facts { image: &after, ..*facts };
-    let electorate = Electorate::of(&after);
-    let concerns = |p: &Partition| p.is_reassigning() && p.leader != NO_LEADER;
-    records(change_where(&after, &electorate, concerns, |change| change.election = Election::Online))
 }
 
 /// Those of `nodes` that are not in `gone`, in their order.

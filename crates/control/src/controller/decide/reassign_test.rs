@@ -1,6 +1,6 @@
 use super::super::test_cluster::Cluster;
 use super::*;
-use crate::controller::command::{Command, NewPartitions};
+use crate::controller::command::{Command, ElectionKind, NewPartitions};
 use crate::metadata::ConfigResource;
 
 /// Replicas, those being added, those being taken away, in-sync replicas, leader.
@@ -111,6 +111,36 @@ fn one_that_waits_for_more_in_sync_ends_once_fewer_are_enough() {
         cluster.set(resource, key, "1");
         assert_eq!(shape(&cluster), (vec![1, 2, 4], vec![], vec![], vec![4], 4));
     }
+}
+
+#[test]
+fn an_unclean_election_of_the_only_new_replica_completes_the_reassignment() {
+    for is_unregistered in [false, true] {
+        let mut cluster = on(&[1]);
+        cluster.reassign(Some(&[2])).unwrap();
+        if is_unregistered {
+            cluster.set(ConfigResource::topic("t"), "unclean.leader.election.enable", "true");
+            cluster.run(Command::UnregisterBroker(1)).unwrap();
+        } else {
+            cluster.fence(1);
+            assert_eq!(shape(&cluster), (vec![2, 1], vec![2], vec![1], vec![1], NO_LEADER));
+            cluster.run(Command::ElectLeaders { kind: ElectionKind::Unclean, partitions: None }).unwrap();
+        }
+        assert_eq!(shape(&cluster), (vec![2], vec![], vec![], vec![2], 2));
+    }
+}
+
+#[test]
+fn the_election_of_an_eligible_replica_completes_the_reassignment() {
+    let mut cluster = Cluster::with_elr(3, 3);
+    cluster.create_on(&[1, 2, 3]);
+    cluster.fence(3);
+    cluster.fence(2);
+    cluster.reassign(Some(&[3])).unwrap();
+    cluster.fence(1);
+    cluster.unfence(3);
+    assert_eq!(shape(&cluster), (vec![3], vec![], vec![], vec![3], 3));
+    assert_eq!(cluster.shape(), (3, vec![3], vec![]));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::{Active, Controller, Queued, Waiting};
 use crate::controller::command::{Command, Reply};
 use crate::controller::decide::access::tokens;
-use crate::controller::decide::deletion;
+use crate::controller::decide::{deletion, pending};
 use crate::controller::{AccessCommand, BoundCommand, waits};
 
 /// How often the grace periods are checked while any deleted topic is kept.
@@ -58,6 +58,16 @@ impl Controller {
             }
         }
         true
+    }
+
+    /// Completes what waited only for this controller's static settings or release. False as [`Controller::serve`].
+    pub(super) async fn complete_pending_changes(&mut self, active: &mut Active) -> bool {
+        let records = pending::complete(&super::facts(active, &self.config.rules, self.monotonic_ms()));
+        if records.is_empty() {
+            return true;
+        }
+        let (command, _reply) = BoundCommand::new(|_, _| Ok((records, ())));
+        self.serve(active, vec![Waiting::new(Queued::Bound(command), oneshot::channel().0)]).await
     }
 
     /// Removes a batch of expired delegation tokens if a sweep is due. False as [`Controller::serve`].

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::batch::{Batch, ItemResult};
 use super::{epochs, reason, states};
 use crate::controller::command::{ConfigChange, ConfigOp, NewPartitions, NewTopic};
-use crate::controller::decide::{Facts, RECORDS_PER_COMMAND_MAX, configs, elr, partitions, reassign, topics};
+use crate::controller::decide::{Facts, RECORDS_PER_COMMAND_MAX, configs, elr, partitions, pending, topics};
 use crate::metadata::mirrors::topic_records;
 use crate::metadata::{ConfigResource, Topic};
 use crate::schema::mirror::{Mirror, MirroredTopic, SourceTopic, TopicState};
@@ -83,6 +83,6 @@ pub(super) fn configure(
     let resource = ConfigResource::topic(topic.name.clone());
     let mut records = configs::alter_one(facts, &resource, &changes.collect::<Vec<_>>()).map_err(reason)?;
     records.extend(elr::after_changes(facts, &records));
-    records.extend(reassign::after_changes(facts, &records));
+    records.extend(pending::after_changes(facts, &records));
     Ok(records)
 }
