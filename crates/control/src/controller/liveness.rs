@@ -40,6 +40,8 @@ pub struct Liveness {
     rests: bool,
     /// See [`Liveness::resume_after`].
     is_resumed: bool,
+    /// The voters of the quorum. The image has only the controllers that have registered.
+    pub(super) voters: Vec<NodeId>,
 }
 
 #[derive(Clone, Debug)]
@@ -115,6 +117,7 @@ impl Liveness {
             patience,
             rests: false,
             is_resumed: false,
+            voters: Vec::new(),
         }
     }
 

@@ -511,6 +511,7 @@ impl Controller {
         let mut answers: Vec<(Answer, Result<Reply, ControllerError>)> = Vec::new();
         let mut bytes = 0;
         let mut commands = batch.into_iter();
+        active.live.voters = self.quorum.voter_ids();
         while let Some(Waiting { command, answer: waiting, queued_at }) = commands.next() {
             let (before, started) = (pending.len(), Instant::now());
             let result = match command {

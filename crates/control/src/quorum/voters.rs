@@ -143,6 +143,11 @@ impl Quorum {
         part.member(id).is_some_and(|voter| voter.directory.is_nil() || voter.directory == directory)
     }
 
+    /// The ids of the voters. Empty on an observer.
+    pub(crate) fn voter_ids(&self) -> Vec<NodeId> {
+        self.voter().map(|part| part.membership().voter_ids().map(|id| id.0).collect()).unwrap_or_default()
+    }
+
     /// True if this node has the only vote: nobody else can be elected.
     pub fn is_only_voter(&self) -> bool {
         let Some(part) = self.voter() else { return false };

@@ -326,6 +326,10 @@ fn a_controller_that_has_never_been_there_may_not_know_a_new_level() {
     let registration = ControllerRegistration { id: 5, incarnation, endpoints, features };
     cluster.run(Command::RegisterController(registration)).unwrap();
     assert_eq!(turn_on(&mut cluster), Ok(Reply::UpdateFeatures));
+    // Only the metadata log names this voter.
+    cluster.live.voters = vec![0, 5, 6];
+    let why = why.replace("controller 5", "controller 6");
+    assert_eq!(turn_on(&mut cluster), Err(ApiError::new(ErrorCode::InvalidUpdateVersion, why)));
 }
 
 /// Kafka 4.3 ends at its start where the metadata have the record at a lower level, as in clusters that come from Kafka 3.6.

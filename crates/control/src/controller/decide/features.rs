@@ -157,6 +157,7 @@ pub(super) fn not_supported(facts: &Facts<'_>, name: &str, level: i16) -> Option
     }
     // One that has not been there since the cluster began may be of an older release.
     let is_known = |id: NodeId| id == me || facts.image.controllers().get(id).is_some();
-    let unknown = configured_voters(&facts.rules.layers).find(|id| !is_known(*id))?;
+    let mut voters = configured_voters(&facts.rules.layers).chain(facts.live.voters.iter().copied());
+    let unknown = voters.find(|id| !is_known(*id))?;
     Some(format!("controller {unknown} has not registered, and may not support this feature"))
 }
