@@ -162,13 +162,11 @@ def test_controller_log_corrupt(book: Runbook) -> None:
 
     node.stop()
     corrupt(log)
-    node.launch()
-    book.until_exited(node, "Restore the metadata log")
-    book.until_diagnosed("NODE_EXITED", "CONTROLLERS_LAGGING", "BROKERS_DOWN")
-    assert "leader" in book.run("controllers list")
-    book.move_away(log.parent)
+    corrupted = log.read_bytes()
     node.start()
+    book.until_logged(node, "Setting the metadata log aside")
     until_voter(book, node)
+    assert log.with_suffix(".log.corrupt").read_bytes() == corrupted
     book.finish()
 
 

@@ -30,6 +30,8 @@ use crate::types::{ErrorCode, Offset, Rng};
 use crate::wire::header::{RequestHeader, encode_response};
 use crate::wire::{frame, guard};
 
+#[path = "corruption_test.rs"]
+mod corruption;
 #[path = "import_test.rs"]
 mod import;
 #[path = "safety_test.rs"]

@@ -3,20 +3,21 @@
 //! That happens when a majority of the controllers starts with empty directories while the rest are down, or when a controller starts from a
 //! copy that was taken while it was the only voter. Raft cannot tell such histories apart, because both count the same epochs and indexes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kafka_protocol::protocol::StrBytes;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::Instant;
 
 use super::VoterPart;
 use super::network::Links;
 use super::types::{AppendRequest, LogId, Vote};
-use crate::client::Peer;
+use crate::client::{Peer, Place, Pool};
 use crate::schema::api::FetchRequest;
 use crate::schema::api::fetch_request::{FetchPartition, FetchTopic};
 use crate::schema::messages::raft::RaftHead;
+use crate::schema::text;
 use crate::types::{ErrorCode, LeaderEpoch, NodeId, TopicId};
 
 /// How long the only voter waits for the other bootstrap servers before it elects itself.
@@ -86,21 +87,41 @@ impl Links {
         servers: &'a [(String, u16)],
     ) -> Option<(&'a (String, u16), LeaderEpoch)> {
         let own = self.log.vote().map_or(0, |vote| vote.leader_id.term) as LeaderEpoch;
-        let epochs = join_all(servers.iter().map(|(host, port)| self.epoch_at(host, *port))).await;
+        let probe = |(host, port): &(String, u16)| {
+            probe_epoch(&self.pool, &self.cluster_id, (host.as_str().into(), *port))
+        };
+        let epochs =
+            join_all(servers.iter().map(probe)).await.into_iter().map(|probed| probed.map(|it| it.epoch));
         servers.iter().zip(epochs).find_map(|(server, epoch)| Some((server, epoch.filter(|e| *e > own)?)))
     }
+}
 
-    /// Every controller reports its epoch in a Fetch response, also one that is not the leader.
-    async fn epoch_at(&self, host: &str, port: u16) -> Option<LeaderEpoch> {
-        let partition = FetchPartition::default().with_current_leader_epoch(LeaderEpoch::MAX);
-        let topic = FetchTopic::default().with_topic_id(TopicId::METADATA.0).with_partitions(vec![partition]);
-        let request = FetchRequest::default()
-            .with_cluster_id(Some(StrBytes::clone(&self.cluster_id)))
-            .with_session_epoch(-1)
-            .with_topics(vec![topic]);
-        let peer = Peer { host: host.into(), port, lane: "raft" };
-        let deadline = Instant::now() + BOOTSTRAP_CHECK_MAX;
-        let response = self.pool.call(&peer, FETCH_VERSION, &request, deadline).await.ok()?;
-        Some(response.responses.first()?.partitions.first()?.current_leader.leader_epoch)
-    }
+/// A controller's response to [`probe_epoch`].
+pub(super) struct ProbedEpoch {
+    pub(super) error: ErrorCode,
+    pub(super) epoch: LeaderEpoch,
+    /// -1 if it knows no leader.
+    pub(super) leader: NodeId,
+    pub(super) leader_place: Option<Place>,
+}
+
+/// Sends a Fetch from an impossible epoch. Every controller reports its epoch in the response, also one that is not the leader.
+pub(super) async fn probe_epoch(pool: &Pool, cluster_id: &str, (host, port): Place) -> Option<ProbedEpoch> {
+    let partition = FetchPartition::default().with_current_leader_epoch(LeaderEpoch::MAX);
+    let topic = FetchTopic::default().with_topic_id(TopicId::METADATA.0).with_partitions(vec![partition]);
+    let request = FetchRequest::default()
+        .with_cluster_id(Some(text(cluster_id)))
+        .with_session_epoch(-1)
+        .with_topics(vec![topic]);
+    let peer = Peer { host, port, lane: "raft" };
+    let deadline = Instant::now() + BOOTSTRAP_CHECK_MAX;
+    let response = pool.call(&peer, FETCH_VERSION, &request, deadline).await.ok()?;
+    let partition = response.responses.first()?.partitions.first()?;
+    let endpoint = response.node_endpoints.first();
+    Some(ProbedEpoch {
+        error: ErrorCode::from_answer(partition.error_code),
+        epoch: partition.current_leader.leader_epoch,
+        leader: partition.current_leader.leader_id.0,
+        leader_place: endpoint.and_then(|it| Some((Arc::from(&*it.host), u16::try_from(it.port).ok()?))),
+    })
 }

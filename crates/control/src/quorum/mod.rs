@@ -20,6 +20,7 @@ mod answer;
 mod applier;
 mod backlog;
 mod batches;
+mod corruption;
 mod describe;
 mod election;
 mod first_election;

@@ -33,6 +33,7 @@ use crate::types::{CLUSTER_METADATA, ErrorCode, LeaderEpoch, NodeId, Offset, Rng
 
 use super::Publisher;
 use super::applier::Applier;
+use super::corruption::corrupt_snapshot;
 use super::log::{MetadataLog, is_full};
 use super::messages;
 use super::serve_fetch::TAG_LAST_INDEX;
@@ -132,7 +133,7 @@ pub(super) fn apply_stored(
                 "there is a gap between the snapshot {} and the metadata log",
                 id.path(dir).display()
             );
-            return Err(io::Error::new(io::ErrorKind::InvalidData, why).into());
+            return Err(corrupt_snapshot(why).into());
         }
         applier.restore(content);
     }

@@ -7,7 +7,7 @@ use crate::sim::disk::{Call, Fault};
 /// Long enough for any election that could happen.
 const QUIET: Duration = Duration::from_secs(20);
 
-fn log_dir() -> std::path::PathBuf {
+pub(super) fn log_dir() -> std::path::PathBuf {
     Path::new(DIR).join(METADATA_LOG_DIR)
 }
 

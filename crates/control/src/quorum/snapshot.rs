@@ -18,6 +18,7 @@ use crate::wire::batch::Batch;
 
 use super::applier::read_record;
 use super::batches;
+use super::corruption::corrupt_snapshot;
 use super::log::Contents;
 use super::types::{Membership, Payload, term_of};
 
@@ -90,7 +91,7 @@ pub(super) fn newest_that_meets<H>(
             dir.display(),
             log.start_offset()
         );
-        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        return Err(corrupt_snapshot(why));
     }
     Ok(None)
 }
@@ -133,11 +134,27 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> io::Result<Co
     let path = id.path(dir);
     let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
     let bytes = Bytes::from(read_file(disk, &path, BYTES_MAX).map_err(named)?);
-    let content = parse(&bytes);
-    let mut content = content
-        .map_err(|why| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {why}", path.display())))?;
+    let mut content = parse(&bytes).map_err(|why| {
+        let why = format!("{}: {why}", path.display());
+        // An intact file may be from a newer release.
+        if is_intact(&bytes) {
+            io::Error::new(io::ErrorKind::InvalidData, why)
+        } else {
+            corrupt_snapshot(why)
+        }
+    })?;
     content.image.set_position(id.end - 1, id.epoch);
     Ok(content)
+}
+
+/// True if every batch matches its checksum and the last one is a footer.
+fn is_intact(mut bytes: &[u8]) -> bool {
+    let mut has_footer = false;
+    while let Some(batch) = Batch::first_of(bytes).ok().filter(|batch| batch.verify_checksum().is_ok()) {
+        has_footer = batch.header().is_control() && batch.header().base_offset() > 0;
+        bytes = &bytes[batch.bytes().len()..];
+    }
+    bytes.is_empty() && has_footer
 }
 
 /// What the bytes of a snapshot hold. The image's position is the caller's to set.
@@ -195,6 +212,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::quorum::QuorumError;
     use crate::quorum::log::MetadataLog;
     use crate::quorum::types::{Entry, Records, log_id};
     use crate::sim::disk::SimDisk;
@@ -211,6 +229,22 @@ mod tests {
             assert!(list(&disk, dir).unwrap().is_empty(), "seed {seed}");
             assert_eq!(read_file(&disk, &dir.join(UNUSED), 8).unwrap(), b"snapshot");
         }
+    }
+
+    #[test]
+    fn a_snapshot_with_unknown_records_is_not_taken_for_a_corrupt_one() {
+        let (disk, dir, id) = (SimDisk::new(), Path::new("/m"), SnapshotId { end: 5, epoch: 2 });
+        disk.create_dir_all(dir).unwrap();
+        let is_corruption = |bytes: &[u8]| {
+            write(&disk, dir, id, bytes).unwrap();
+            QuorumError::from(read(&disk, dir, id).unwrap_err()).is_corruption()
+        };
+        let known = to_bytes(&Content { image: MetadataImage::empty(), membership: None }, 2, 0).unwrap();
+        let unknown = Payload::Normal(Records([Bytes::from_static(&[1, 99, 0, 0])].into()));
+        let newer = [batches::encode(&unknown, 0, 2, 0, (1, &BTreeMap::new())).to_vec(), known].concat();
+        assert!(!is_corruption(&newer));
+        assert!(is_corruption(&newer[..newer.len() - 1]));
+        assert!(is_corruption(&[]));
     }
 
     #[test]

@@ -20,6 +20,7 @@ use super::Publisher;
 use super::answer::Reception;
 use super::applier::Applier;
 use super::backlog::Backlog;
+use super::corruption::{Role, open_or_set_aside};
 use super::log::{MetadataLogError, is_full};
 use super::log_store::LogStore;
 use super::network::{ENTRIES_PER_REQUEST_MAX, Links, Network};
@@ -126,10 +127,9 @@ impl Quorum {
         publisher: Publisher,
     ) -> Result<Quorum, QuorumError> {
         let (log, machine, voter_state, pristine, has_voters) = {
-            let (env, config, publisher) = (env.clone(), config.clone(), publisher.clone());
-            let tasks = env.tasks.clone();
-            let opened = tasks.run_blocking(move || open(&env, &config, publisher)).await;
-            opened.ok_or_else(|| QuorumError::Stopped("the node is shutting down".to_owned()))??
+            let (its_env, its_config, publisher) = (env.clone(), config.clone(), publisher.clone());
+            let open = move || open(&its_env, &its_config, publisher);
+            open_or_set_aside(env, &config, bootstrap, Role::Voter, open).await?
         };
         let pressure = machine.pressure();
         let stopped = |e: &dyn std::fmt::Display| QuorumError::Stopped(e.to_string());
@@ -233,19 +233,16 @@ impl Quorum {
     ) -> Result<Quorum, QuorumError> {
         let (leads, leadership) = watch::channel(Leadership::default());
         let (fails, failure) = watch::channel(None);
-        let places = bootstrap.into_iter().map(|(host, port)| (host.into(), port));
+        let places = bootstrap.iter().map(|(host, port)| (host.as_str().into(), *port));
         let places = places.chain(config.voters.values().filter_map(Voter::place)).collect();
         let settings = ConnectionSettings::for_controllers(format!("broker-{}", config.node_id));
         let pool = Pool::in_cluster(env, settings, &config.cluster_id);
         let config = Arc::new(config);
-        let opened = {
+        let open = {
             let (env, config, publisher) = (env.clone(), Arc::clone(&config), publisher.clone());
-            let tasks = env.tasks.clone();
-            let open = move || Observer::open(&env, config, pool, places, publisher, leads, fails);
-            tasks.run_blocking(open).await
+            move || Observer::open(&env, config, pool, places, publisher, leads, fails)
         };
-        let observer =
-            opened.ok_or_else(|| QuorumError::Stopped("the node is shutting down".to_owned()))??;
+        let observer = open_or_set_aside(env, &config, &bootstrap, Role::Observer, open).await?;
         let part = Part::Observer(observer.part());
         env.tasks.spawn(OBSERVER_TASK, observer.run());
         Ok(Quorum { part, publisher, leadership, failure, config, probe_locks: Arc::default() })
@@ -322,7 +319,7 @@ async fn may_lead_alone(links: &Links, bootstrap: &[(String, u16)]) -> Result<bo
 
 /// Half of `controller.quorum.fetch.timeout.ms`, which is the longest that a voter waits for a leader: so there is time
 /// for the election.
-fn leader_lease(config: &QuorumConfig) -> Duration {
+pub(super) fn leader_lease(config: &QuorumConfig) -> Duration {
     Duration::from_millis(config.fetch_timeout_ms.max(16) / 2)
 }
 

@@ -16,6 +16,7 @@ use crate::env::{Clock, Disk, Tasks};
 use crate::types::{CollectBTree, LeaderEpoch};
 
 use super::applier::Applier;
+use super::corruption::corrupt_snapshot;
 use super::log::is_full;
 use super::log_store::LogStore;
 use super::snapshot::{self, Content, SnapshotId};
@@ -120,7 +121,7 @@ impl StateMachine {
                 "there is a gap between the snapshot {} and the metadata log, which has offsets {start} to {end}",
                 id.path(&self.shared.dir).display()
             );
-            io::Error::new(io::ErrorKind::InvalidData, why)
+            corrupt_snapshot(why)
         })?;
         if let Some(membership) = &content.membership {
             self.membership = StoredMembership::new(last, membership.clone());

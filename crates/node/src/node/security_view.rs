@@ -25,8 +25,12 @@ use crate::types::NodeId;
 pub(super) fn read_stored(disk: &Arc<dyn Disk>, log_dir: &Path) -> Result<MetadataImage, QuorumError> {
     match StoredMetadata::read(&**disk, log_dir) {
         Ok(stored) => Ok(stored.map(|stored| stored.image).unwrap_or_default()),
-        // A crash can leave files that only recovery can read. Recovery also reports real corruption.
-        Err(_) => stored_image(disk, log_dir),
+        // A crash can leave files that only recovery can read.
+        Err(_) => match stored_image(disk, log_dir) {
+            // The start of the quorum finds it again, and either fails or continues with an empty log.
+            Err(e) if e.is_corruption() => Ok(MetadataImage::default()),
+            recovered => recovered,
+        },
     }
 }
 

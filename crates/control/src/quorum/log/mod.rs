@@ -64,7 +64,7 @@ pub enum MetadataLogError {
     },
     /// Bytes that are not what was written.
     #[error(
-        "{path} is corrupt at byte {position}: {what}. Restore the metadata log from another controller. See docs/runbooks/controller-log-corrupt.md"
+        "{path} is corrupt at byte {position}: {what}. Restore the metadata log from another controller: start this node while the others have a quorum. See docs/runbooks/controller-log-corrupt.md"
     )]
     Damaged {
         /// The file.
@@ -157,6 +157,15 @@ fn segment_bases(disk: &dyn Disk, dir: &Path) -> Result<Vec<Offset>, MetadataLog
     }
     bases.sort_unstable();
     Ok(bases)
+}
+
+/// The files that hold or describe the log in `dir`, in an order in which removing them shortens the log from its end.
+pub(super) fn log_files(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, MetadataLogError> {
+    let segments = segment_bases(disk, dir)?.into_iter().rev().map(|base| dir.join(segment_name(base)));
+    let snapshots = super::snapshot::list(disk, dir).map_err(at_path(dir))?;
+    let others = [start_file::START_FILE, epochs::EPOCHS_FILE].map(|name| dir.join(name));
+    let others = others.into_iter().filter(|path| disk.exists(path));
+    Ok(segments.chain(snapshots.iter().rev().map(|id| id.path(dir))).chain(others).collect())
 }
 
 impl MetadataLog {
