@@ -2,6 +2,8 @@
 
 mod holds;
 
+use std::fmt;
+
 pub(crate) use self::holds::holds;
 use super::LogConfig;
 use crate::types::{Ms, Offset};
@@ -31,6 +33,36 @@ pub fn deletable(
     high_watermark: Offset,
     now: Ms,
 ) -> usize {
+    breach(segments, config, log_start, high_watermark, now).0
+}
+
+/// The limit that makes segments deletable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Breach {
+    Time(Ms),
+    Size(i64),
+    LogStart(Offset),
+}
+
+/// Uses Kafka's key terms, which operators search for.
+impl fmt::Display for Breach {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Breach::Time(ms) => write!(f, "log retention time {ms}ms breach"),
+            Breach::Size(bytes) => write!(f, "log retention size {bytes} breach"),
+            Breach::LogStart(offset) => write!(f, "log start offset {offset} breach"),
+        }
+    }
+}
+
+/// [`deletable`], with the limit that deletes the most segments.
+pub(super) fn breach(
+    segments: &[SegmentInfo],
+    config: &LogConfig,
+    log_start: Offset,
+    high_watermark: Offset,
+    now: Ms,
+) -> (usize, Breach) {
     // Only an active segment without records has nothing to delete. Kafka's compaction leaves closed ones without a byte.
     let below = |segment: &SegmentInfo| segment.end <= high_watermark && segment.end > segment.base;
     let by_start = segments
@@ -39,7 +71,7 @@ pub fn deletable(
         .count()
         .min(segments.len().saturating_sub(1));
     if !config.cleanup.delete {
-        return by_start;
+        return (by_start, Breach::LogStart(log_start));
     }
     let by_age = if config.retention_ms < 0 {
         0
@@ -61,7 +93,13 @@ pub fn deletable(
             })
             .count()
     };
-    by_start.max(by_age).max(by_size)
+    let count = by_start.max(by_age).max(by_size);
+    assert!(segments[..count].iter().all(|it| it.end <= high_watermark), "uncommitted records are kept");
+    match count {
+        _ if count == by_start => (count, Breach::LogStart(log_start)),
+        _ if count == by_age => (count, Breach::Time(config.retention_ms)),
+        _ => (count, Breach::Size(config.retention_bytes)),
+    }
 }
 
 #[cfg(test)]
@@ -92,6 +130,17 @@ mod tests {
         let compacted = LogConfig { cleanup: CleanupPolicy { delete: false, compact: true }, ..age };
         assert_eq!(deletable(&segments(), &compacted, 10, 40, 100_000), 1);
         assert_eq!(deletable(&segments(), &none, 0, 40, i64::MAX), 0);
+    }
+
+    #[test]
+    fn the_reason_is_the_limit_that_deletes_the_most() {
+        let reason = |config, start, now| {
+            let (count, breach) = breach(&segments(), &config, start, 40, now);
+            format!("{count}: {breach}")
+        };
+        assert_eq!(reason(limits(500, 250), 0, 1600), "2: log retention time 500ms breach");
+        assert_eq!(reason(limits(500, 100), 0, 1600), "3: log retention size 100 breach");
+        assert_eq!(reason(limits(500, 250), 25, 1600), "2: log start offset 25 breach");
     }
 
     #[test]

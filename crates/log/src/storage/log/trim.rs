@@ -4,8 +4,9 @@ use super::{Log, files};
 use crate::schema::messages::describe_partition_activity::Hold;
 use crate::storage::fault::{At, ReadError, StorageError};
 use crate::storage::files::{DELETED, Files, LOG, OF_SEGMENT, SNAPSHOT};
-use crate::storage::retention::{self, SegmentInfo};
+use crate::storage::retention::{self, Breach, SegmentInfo};
 use crate::storage::segment::noted_max_timestamp;
+use crate::telemetry::text::counted;
 use crate::types::{Ms, Offset};
 
 impl Log {
@@ -50,8 +51,8 @@ impl Log {
             }
         }
         self.ready()?;
-        let counted = self.count_old(now, high_watermark);
-        let count = self.after(counted)?;
+        let found = self.count_old(now, high_watermark);
+        let (count, breach) = self.after(found)?;
         if count == 0 {
             return Ok(0);
         }
@@ -67,6 +68,7 @@ impl Log {
         }
         let count = count.min(self.segments.len().saturating_sub(1));
         let Some(base) = self.segments.get(count).map(|segment| segment.base) else { return Ok(0) };
+        self.log_deletion(count, breach);
         self.next_start = self.next_start.max(base).max(self.start);
         self.dir.note_start(&self.tp, self.registration, self.next_start);
         if self.next_start == self.log_start_offset() {
@@ -74,6 +76,19 @@ impl Log {
             self.dir.reap_later(&self.tp);
         }
         Ok(count)
+    }
+
+    /// Logs why the first `count` segments are deleted, except for those that retention has already logged.
+    fn log_deletion(&self, count: usize, breach: Breach) {
+        let first = self.segments.floor(self.next_start);
+        let Some(from) = self.segments.get(first).filter(|_| first < count).map(|it| it.base) else { return };
+        let bytes: u64 = self.segments.iter().take(count).skip(first).map(|it| u64::from(it.size)).sum();
+        tracing::info!(
+            "Deleting {} of {} due to {breach}: offsets {from} to {}, {bytes} bytes",
+            counted(count - first, "segment"),
+            self.tp,
+            self.segments.end_of(count - 1, self.end) - 1
+        );
     }
 
     /// Makes a little room on a full disk with the indexes of the first `count` segments, which are to go: something has to be written down
@@ -135,9 +150,9 @@ impl Log {
         Ok(retention::holds(&infos, &self.config, start, high_watermark, oldest, now))
     }
 
-    fn count_old(&mut self, now: Ms, high_watermark: Offset) -> Result<usize, StorageError> {
+    fn count_old(&mut self, now: Ms, high_watermark: Offset) -> Result<(usize, Breach), StorageError> {
         let (infos, start) = (self.retention_segments(now)?, self.start.max(self.next_start));
-        Ok(retention::deletable(&infos, &self.config, start, high_watermark, now))
+        Ok(retention::breach(&infos, &self.config, start, high_watermark, now))
     }
 
     fn retention_segments(&mut self, now: Ms) -> Result<Vec<SegmentInfo>, StorageError> {
@@ -208,7 +223,12 @@ impl Log {
         if count == 0 {
             return Ok(0);
         }
+        self.log_deletion(count, Breach::LogStart(self.start));
         let gone = self.segments.take_front(count);
+        assert!(
+            self.segments.first_base().is_some_and(|base| base <= durable),
+            "only segments below the durable log start offset are deleted, and never the active one"
+        );
         self.forget_removed_corruption();
         for segment in &gone {
             let due = now.saturating_add(self.config.file_delete_delay_ms);
