@@ -187,7 +187,7 @@ impl ReplicaManager {
         let is_new_here = !is_restored && self.is_caught_up.load(Ordering::Acquire);
         let needed = needed_dir(registration, self.node_id);
         // Were it made anew, the others would take it for what they all have lost. Kafka's brokers refuse it as well.
-        if !is_new_here && let Some(fault) = self.logs.may_be_out_of_reach(&name, needed) {
+        if !is_new_here && let Some(fault) = self.unreachable_log(&name, registration, needed) {
             tracing::error!(
                 "Partition {name} is offline on this broker: its log may be in a failed log directory: {fault}"
             );
@@ -219,7 +219,7 @@ impl ReplicaManager {
         }
         let is_tiered = is_restored && image.is_tiered(&topic.name);
         let kept_high_watermark = self.logs.prepare_restored(&name, topic.id, is_tiered);
-        let preferred = self.moves.remembered(&name);
+        let preferred = self.preferred_dir(&name, registration);
         let open = || self.logs.log(&name, topic.id, Arc::clone(&settings.log), preferred.as_deref());
         let opened = open().or_else(|fault| match fault {
             // A kept log that could not be renamed must not become a stray.

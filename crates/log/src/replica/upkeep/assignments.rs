@@ -15,6 +15,7 @@
 //! metadata names, so a newer log has replaced it. A log that an operator carried over has the id in the metadata, and is reported.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ use crate::metadata::topics::directory;
 use crate::metadata::{MetadataImage, NO_LEADER, Partition as Registration, ReplicaInDir, Topic};
 use crate::replica::manager::{ReplicaManager, Slot};
 use crate::replica::partition::{Partition, Role};
-use crate::storage::Log;
+use crate::storage::{Log, StorageError};
 use crate::types::{ErrorCode, PartitionIndex, Threshold, TopicId, TopicPartition, uuid_to_base64};
 
 /// Replicas in one request at most, as Kafka's brokers have it.
@@ -153,6 +154,28 @@ impl ReplicaManager {
         });
     }
 
+    /// The directory for a replica that has no log yet: where an operator has asked for it, or else where the metadata has it.
+    pub(in crate::replica) fn preferred_dir(
+        &self,
+        name: &TopicPartition,
+        registration: &Registration,
+    ) -> Option<PathBuf> {
+        let registered = || self.logs.online_dir(registration.directory_of(self.node_id)?);
+        self.moves.remembered(name).or_else(|| registered().map(Path::to_owned))
+    }
+
+    /// The failure of a log directory that may hold the replica's log. See [`crate::storage::Manager::may_be_out_of_reach`].
+    pub(in crate::replica) fn unreachable_log(
+        &self,
+        name: &TopicPartition,
+        registration: &Registration,
+        needed: Option<Uuid>,
+    ) -> Option<&StorageError> {
+        let fault = self.logs.may_be_out_of_reach(name, needed)?;
+        let registered = registration.directory_of(self.node_id);
+        (!registered.is_some_and(|dir| self.logs.is_unwritten(name, dir))).then_some(fault)
+    }
+
     /// Compares where every replica lies with what the metadata says, which name directories from now on.
     pub fn check_directories(&self, image: &MetadataImage) {
         self.check_directories_of(image, |_| true);
@@ -259,8 +282,8 @@ impl ReplicaManager {
 
     /// True if a replica is offline for a directory out of use, though the metadata have it in another one, and nobody else may lead.
     ///
-    /// A log that was never written to is on no disk, and so it may be in any directory. Once all are back this replica can lead again. If
-    /// it was called lost, nobody could tell its empty log from one on a new disk then.
+    /// The log of an interrupted move is still in its source directory. Once all are back this replica can lead again. If it were reported
+    /// as lost, an empty log could not be told from one on a new disk.
     fn is_waited_for(&self, image: &MetadataImage, topic: &Topic, registration: &Registration) -> bool {
         let may_lead = registration.isr.iter().chain(registration.elr.iter());
         let known = registration.directory_of(self.node_id);

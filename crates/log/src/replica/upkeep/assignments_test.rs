@@ -190,12 +190,48 @@ async fn a_topic_that_is_made_once_all_directories_have_failed_is_not_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_without_records_leads_again_once_another_directory_is_back() {
+async fn an_empty_replica_stays_where_the_metadata_has_it() {
+    let mut broker = Broker::start(&SimDisk::new());
+    // Not even a cordon moves it.
+    broker.replicas.logs().cordon(|path| path == Path::new("/d1"));
+    for topic in ["a", "b", "c"] {
+        broker.publish(Broker::topic(topic, D1, ME));
+        assert_eq!(broker.replicas.partition(topic, 0).unwrap().whereabouts(), (Some(D1), true));
+    }
+    assert_eq!(broker.heard().await, []);
+}
+
+/// A disk whose second directory is offline, and whose first has the future replicas of `moving`.
+fn disk_with_failed_directory(moving: &[&str]) -> SimDisk {
     let disk = SimDisk::new();
+    for topic in moving {
+        let path = format!("/d0/{topic}-0.{}-future", GONE.simple());
+        make_log(&disk, Path::new(&path), Some(id_of(topic)), b"");
+    }
     // A file is no directory.
     disk.open(Path::new("/d1"), OpenMode::Create).unwrap();
     disk.settle();
-    let mut broker = Broker::start(&disk);
+    disk
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_directory_does_not_take_the_empty_replicas_of_another_offline() {
+    let mut broker = Broker::start(&disk_with_failed_directory(&[]));
+    for (topic, dir, leader, is_online) in [
+        ("a", D0, ME, true),
+        ("b", D0, OTHER, true),
+        ("c", D1, ME, false),
+        ("d", D1, OTHER, false),
+        ("e", directory::UNASSIGNED, ME, false),
+    ] {
+        broker.publish(Broker::topic(topic, dir, leader));
+        assert_eq!(broker.replicas.partition(topic, 0).is_ok(), is_online, "{topic}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_moving_replica_leads_again_once_its_source_directory_is_back() {
+    let mut broker = Broker::start(&disk_with_failed_directory(&["a", UNCLEAN]));
     broker.publish(Broker::topic("a", D0, ME));
     assert_eq!(broker.replicas.partition("a", 0).err(), Some(ErrorCode::KafkaStorageError));
     assert_eq!(broker.heard().await, [], "nobody else can lead, and it could not either when it is back");
@@ -210,17 +246,14 @@ async fn a_replica_without_records_leads_again_once_another_directory_is_back() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_without_records_is_not_lost_while_the_only_other_eligible_one_cannot_lead() {
+async fn a_moving_replica_is_not_lost_while_the_only_other_eligible_one_cannot_lead() {
     let available = RegisterBrokerRecord { broker_id: OTHER, fenced: false, ..Default::default() };
     for unavailable in [
         RegisterBrokerRecord { fenced: true, ..available.clone() },
         RegisterBrokerRecord { in_controlled_shutdown: true, ..available.clone() },
         RegisterBrokerRecord { log_dirs: vec![D1], ..available.clone() },
     ] {
-        let disk = SimDisk::new();
-        disk.open(Path::new("/d1"), OpenMode::Create).unwrap();
-        disk.settle();
-        let mut broker = Broker::start(&disk);
+        let mut broker = Broker::start(&disk_with_failed_directory(&["a"]));
         broker.publish(vec![unavailable.clone().into()]);
         broker.publish(Broker::topic("a", D0, ME));
         let eligible =

@@ -72,6 +72,7 @@ impl Manager {
                 None => StorageError::Offline { path: PathBuf::new() },
             });
         }
+        manager.dirs.iter().for_each(|dir| manager.measure_space(dir, now));
         Ok(manager)
     }
 

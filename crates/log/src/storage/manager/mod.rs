@@ -37,6 +37,7 @@ mod mend;
 mod missing;
 mod moves;
 mod old_format;
+mod placement;
 mod recovery;
 mod removal;
 mod repair;
@@ -133,6 +134,8 @@ struct State {
     kept: Vec<kept::KeptLog>,
     /// The restored partitions whose logs could not be renamed.
     unrestored: BTreeSet<(TopicId, PartitionIndex)>,
+    /// The free space of each log directory, by its path.
+    space: BTreeMap<PathBuf, placement::Space>,
     last_tick: Ms,
     last_points: Ms,
     last_recent: Ms,
@@ -230,8 +233,8 @@ impl Manager {
         self.state.lock().found.keys().cloned().collect()
     }
 
-    /// The log of a partition, to be owned by the caller: the one on disk, or a new one in the directory with
-    /// the fewest logs (or in `preferred`). A log that must be recovered first and was not is recovered here,
+    /// The log of a partition, to be owned by the caller: the one on disk, or a new one in `preferred`, or else
+    /// in a directory with space and few logs. A log that must be recovered first and was not is recovered here,
     /// which blocks.
     ///
     /// [`StorageError::TopicId`] says that the directory belongs to another topic of that name, or that nothing in it was ever
@@ -303,20 +306,6 @@ impl Manager {
             state.namesakes.push((tp.clone(), found, other));
         }
         true
-    }
-
-    fn choose(&self, preferred: Option<&Path>) -> Result<Arc<LogDir>, StorageError> {
-        let usable = || self.dirs.iter().filter(|dir| !dir.is_failed());
-        let wanted = preferred.and_then(|path| usable().find(|dir| dir.path() == path));
-        // Whoever gives this broker a log though all are cordoned has it put somewhere.
-        let emptiest = |cordoned| {
-            usable().filter(|dir| dir.is_cordoned() == cordoned).min_by_key(|dir| dir.partitions())
-        };
-        let chosen = wanted.or_else(|| emptiest(false)).or_else(|| emptiest(true));
-        chosen.cloned().ok_or_else(|| match self.dirs.first() {
-            Some(dir) => dir.offline(),
-            None => StorageError::Offline { path: PathBuf::new() },
-        })
     }
 }
 

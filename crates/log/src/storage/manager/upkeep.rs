@@ -69,6 +69,7 @@ impl Manager {
             // A failure has taken the directory offline and said so.
             let _ = dir.remove_doomed(now);
             dir.look_for_room();
+            self.measure_space(dir, now);
             dir.tick_journal(now);
             let _ = dir.checkpoint_synced_offsets();
             if points {
