@@ -157,6 +157,9 @@ codes! {
     ResourceShortage = "RESOURCE_SHORTAGE", Warning, Some("too-many-open-files"),
         "Nodes ran out of file descriptors, threads or memory in the last minute",
         "Raise the limit.";
+    TombstoneRemovalHeld = "TOMBSTONE_REMOVAL_HELD", Warning, None,
+        "Expired tombstones and transaction markers are kept, because some replicas have not compacted the records before them",
+        "Start or upgrade the brokers that are named, and check their log cleaners. If one is gone for good, reassign its replicas.";
     RequestsRejected = "REQUESTS_REJECTED", Warning, None,
         "Brokers recently rejected or throttled requests",
         "Unless that is intended, correct the clients or the limits. `ottla explain cluster` names the clients.";

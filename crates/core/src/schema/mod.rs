@@ -49,6 +49,8 @@ pub const NODE_REPORT_TAG: i32 = 10_002;
 pub const HUNG_DISK_TAG: i32 = 10_003;
 /// In a request, why the sending node exits. In the response, the brokers that it should notify too. Both are JSON.
 pub const EXIT_NOTICE_TAG: i32 = 10_004;
+/// In a request, partitions of compacted topics. In the response, how far the broker has compacted each. Both are JSON.
+pub const COMPACTION_REPORT_TAG: i32 = 10_005;
 
 /// A copy of `text`, as messages of the wire have it.
 pub fn text(text: &str) -> StrBytes {

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::leading::leader::Altered;
+use super::upkeep::compaction_reports::{NoReport, Transport};
 use super::{
     Acks, AlterPartition, Append, Asked, BoundsAnswer, EndpointError, Endpoints, FetchWaiter, FetchedFrom,
     FetchedPartition, FetcherSettings, FollowerFetchAnswer, FollowerFetchRequest, FollowerRead, Isolation,
@@ -62,6 +63,9 @@ pub(super) struct ClusterState {
     pub(super) cut_off: Vec<NodeId>,
     /// Brokers that do not hear what is decided.
     pub(super) uninformed: Vec<NodeId>,
+    /// Brokers that do not report their compaction.
+    pub(super) old_releases: Vec<NodeId>,
+    pub(super) compaction_queries: usize,
     has_journal: bool,
 }
 
@@ -79,6 +83,8 @@ impl Cluster {
             rng: Rng::new(5),
             cut_off: Vec::new(),
             uninformed: Vec::new(),
+            old_releases: Vec::new(),
+            compaction_queries: 0,
             has_journal: true,
         };
         let disks = (1..=3).map(|node| (node, SimDisk::new())).collect();
@@ -153,6 +159,7 @@ impl Cluster {
             backoff_ms: 200,
         };
         manager.start_fetching(endpoints, fetching);
+        assert!(manager.shared.upkeep.peers.transport.set(self.transport(node)).is_ok());
         manager.start_altering(Arc::new(Controller { cluster: Arc::clone(self), me: node }));
         let whole = MetadataDelta::of_snapshot(&MetadataImage::empty(), &state.image);
         manager.apply(&state.image, &whole);
@@ -165,6 +172,22 @@ impl Cluster {
             ..RegisterBrokerRecord::default()
         };
         state.publish(&[record.into()]);
+    }
+
+    /// How broker `me` asks the others about their compaction.
+    fn transport(self: &Arc<Self>, me: NodeId) -> Transport {
+        let cluster = Arc::clone(self);
+        Box::new(move |node, query| {
+            let peer = InMemory { cluster: Arc::clone(&cluster), me, leader: node };
+            Box::pin(async move {
+                peer.cluster.state.lock().compaction_queries += 1;
+                let (manager, _) = peer.called().await.map_err(|_| NoReport::Unreachable)?;
+                if peer.cluster.state.lock().old_releases.contains(&node) {
+                    return Err(NoReport::Unsupported);
+                }
+                Ok(manager.report_compaction(&query).await.expect("the query is valid"))
+            })
+        })
     }
 
     pub(super) fn publish(&self, records: &[MetadataRecord]) {

@@ -70,4 +70,6 @@ pub use throttle::UNLIMITED as UNLIMITED_RATE;
 pub use tiering::{Activity, RemoteLogMetadata, TierOffset, Tiering, TieringError, TopicTieringStatus};
 pub use upkeep::assignments::AssignReplicasToDirs;
 pub use upkeep::cleaner::CleanerSettings;
+#[doc(hidden)]
+pub use upkeep::cleaner_stats::CleanerStats;
 pub use upkeep::damage::Reader;

@@ -19,6 +19,7 @@ use super::partition::{ConditionState, Partition};
 use super::stats::ReplicaStats;
 use super::throttle::Throttles;
 use super::tiering::Tiering;
+use super::upkeep::BrokerUpkeep;
 use super::upkeep::assignments::Assignments;
 use super::upkeep::successor::Successions;
 use super::upkeep::tail_recovery::TailRecoveries;
@@ -66,6 +67,7 @@ pub(super) struct Shared {
     pub(super) successions: Successions,
     pub(super) conditions: ConditionState,
     pub(super) stats: ReplicaStats,
+    pub(super) upkeep: BrokerUpkeep,
     pub(super) tiering: OnceLock<Arc<Tiering>>,
     pub(super) tasks: Tasks,
     lag_ms_max: AtomicI64,
@@ -103,6 +105,7 @@ impl Shared {
             conditions: ConditionState::default(),
             tail_recoveries: TailRecoveries::default(),
             stats: ReplicaStats::new(dirs),
+            upkeep: BrokerUpkeep::new(dirs, replicas),
             tiering: OnceLock::new(),
             tasks: tasks.clone(),
             lag_ms_max: AtomicI64::new(LAG_MS_MAX),

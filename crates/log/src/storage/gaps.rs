@@ -101,11 +101,28 @@ pub(super) fn end_of_records(
     segment: &Segment,
     next_base: Offset,
 ) -> Result<Offset, StorageError> {
+    walk_up_to(files, segment, next_base, Offset::MAX)
+}
+
+/// True if `segment` has a batch that ends at or after `end`. Ignores the bytes after that batch, which a failed write may have left.
+pub(super) fn reaches(files: Files<'_>, segment: &Segment, end: Offset) -> Result<bool, StorageError> {
+    Ok(walk_up_to(files, segment, end, end)? >= end)
+}
+
+/// The offset after the last batch of `segment`, or after the first one that reaches `limit`.
+fn walk_up_to(
+    files: Files<'_>,
+    segment: &Segment,
+    next_base: Offset,
+    limit: Offset,
+) -> Result<Offset, StorageError> {
     // The copy closes the files that it opens.
     let mut segment = Segment::found(segment.base, segment.size, 0);
     let position = segment.last_indexed(files, next_base)?;
     let (mut walk, mut end) = (segment.walk(files, position)?, segment.base);
-    while let Some(batch) = walk.next(files, segment.base)? {
+    while end < limit
+        && let Some(batch) = walk.next(files, segment.base)?
+    {
         end = batch.last_offset + 1;
     }
     Ok(end)

@@ -46,6 +46,7 @@ mod slice;
 mod tail;
 pub mod validate;
 
+pub(crate) use cleaner::Expiry;
 pub use cleaner::{CleanerMemory, CleanerStep, Cleaning, Dirty};
 pub use config::{CleanupPolicy, Compaction, LogConfig};
 pub use fault::{ReadError, StorageError};

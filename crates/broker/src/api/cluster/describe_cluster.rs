@@ -13,7 +13,8 @@ use crate::metadata::{Endpoint, MetadataImage};
 use crate::schema::api::describe_cluster_response::DescribeClusterBroker;
 use crate::schema::api::{DescribeClusterRequest, DescribeClusterResponse};
 use crate::schema::{
-    EXIT_NOTICE_TAG, HUNG_DISK_TAG, REMOTE_STORAGE_PROBLEM_TAG, UNREADABLE_PARTITIONS_TAG, text,
+    COMPACTION_REPORT_TAG, EXIT_NOTICE_TAG, HUNG_DISK_TAG, REMOTE_STORAGE_PROBLEM_TAG,
+    UNREADABLE_PARTITIONS_TAG, text,
 };
 use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
@@ -41,6 +42,9 @@ impl Api for DescribeCluster {
         let image = cx.broker.image();
         if let Some(json) = request.unknown_tagged_fields.get(&EXIT_NOTICE_TAG) {
             return on_exit_notice(cx, json, &image);
+        }
+        if let Some(json) = request.unknown_tagged_fields.get(&COMPACTION_REPORT_TAG) {
+            return Box::pin(report_compaction(cx, json)).await;
         }
         // Before the first record nobody knows what there will be.
         let is_too_old = (1..CONTROLLER_REGISTRATION).contains(&image.features().metadata_version());
@@ -119,6 +123,20 @@ fn on_exit_notice(cx: &RequestContext, json: &[u8], image: &MetadataImage) -> De
         cx.broker.replicas.exit_notices().record(notice, image);
     }
     DescribeClusterResponse::default().with_unknown_tagged_field(EXIT_NOTICE_TAG, recipients.into())
+}
+
+async fn report_compaction(cx: &RequestContext, json: &[u8]) -> DescribeClusterResponse {
+    if let Err(error) = require_cluster(cx, Operation::ClusterAction) {
+        return refuse(error.code, message(&error).to_string());
+    }
+    match cx.broker.replicas.report_compaction(json).await {
+        Some(report) => {
+            DescribeClusterResponse::default().with_unknown_tagged_field(COMPACTION_REPORT_TAG, report)
+        }
+        None => {
+            refuse(ErrorCode::InvalidRequest, "The compaction query is malformed or too large".to_owned())
+        }
+    }
 }
 
 fn refuse(error: ErrorCode, message: String) -> DescribeClusterResponse {

@@ -168,6 +168,15 @@ impl Fetchers {
         }
     }
 
+    /// Gives a partition to its fetcher again, which let it go until its log was checked.
+    pub(in crate::replica) fn resume(self: &Arc<Self>, key: Key) {
+        let mut state = self.state.lock();
+        let Some(now) = state.followed.get(&key) else { return };
+        let (leader, slot, follow) =
+            (now.leader, now.slot, Change::Follow(Arc::clone(&now.partition), now.epoch));
+        state.inbox(self, leader, slot).tell(key, follow);
+    }
+
     /// The partition is gone.
     pub(in crate::replica) fn leave(self: &Arc<Self>, topic_id: TopicId, partition: PartitionIndex) {
         let key = (topic_id, partition);

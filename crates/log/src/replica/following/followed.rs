@@ -62,7 +62,7 @@ impl<'a> FollowerReplica<'a> {
         if state.followed_epoch() == Some(self.epoch) { Ok(state) } else { Err(FollowError::NotFollowing) }
     }
 
-    /// Starts following. Completed syncs are reported to `notices` from now on.
+    /// Starts following, unless the log has to be checked first. Completed syncs are reported to `notices` from now on.
     pub(super) fn follow(&self, notices: &Arc<SyncNotices>) -> Result<LogView, FollowError> {
         let mut state = self.lock()?;
         retract_sync_notice(self.partition, &state);
@@ -74,6 +74,9 @@ impl<'a> FollowerReplica<'a> {
             }
             self.failed(&mut state, &fault)
         })?;
+        if !self.partition.admit_follower(&mut state, self.epoch) {
+            return Err(FollowError::NotFollowing);
+        }
         // Records from an earlier leader also count only once they are synced.
         let sync = state.log.needs_sync(self.partition.settings.load().durability);
         self.partition.unlock(state, sync);
@@ -146,7 +149,12 @@ impl<'a> FollowerReplica<'a> {
 
     /// Removes every record from `to` on. Blocks for the disk.
     pub(in crate::replica) fn truncate(&self, to: Offset) -> Result<LogView, FollowError> {
-        let diverged_from = self.lock()?.diverged_from();
+        let diverged_from = {
+            let state = self.lock()?;
+            let is_refetched =
+                state.is_compacted_beyond(to) && !state.may_elect(self.partition.shared.node_id);
+            state.diverged_from().or(is_refetched.then_some(to))
+        };
         if let Some(offset) = diverged_from {
             // The next fetch shows whether more has to go.
             return self.shorten(|log| log.truncate_diverged(offset));
@@ -180,6 +188,8 @@ impl<'a> FollowerReplica<'a> {
             );
         }
         state.commit.clamp_to(start..end);
+        assert!(state.commit.high_watermark() <= end, "the high watermark does not outlast its records");
+        assert!(!state.follower.is_validated_in(self.epoch), "a truncated log is validated again");
         let view = view(&mut state).map_err(|fault| self.failed(&mut state, &fault))?;
         // The leader may have nothing new to send, and waits for what is left to be durable.
         let sync = state.log.needs_sync(self.partition.settings.load().durability);

@@ -94,6 +94,7 @@ impl ReplicaManager {
         }
         self.exit_notices().add_to(conditions);
         self.add_tiering_conditions(conditions);
+        self.add_upkeep_conditions(conditions);
         if let Some(warning) = shortage::recent_warning() {
             conditions.add(Code::ResourceShortage, &warning);
         }

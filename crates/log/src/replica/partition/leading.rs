@@ -41,6 +41,7 @@ impl Partition {
             stats.isr_shrinks.add(before.isr.iter().any(|id| !registration.isr.contains(id)).into());
             stats.isr_expands.add(registration.isr.iter().any(|id| !before.isr.contains(id)).into());
         }
+        self.check_segments_if_due(&mut state);
         if registration.leader != self.shared.node_id {
             let (leader, epoch) = (registration.leader, registration.leader_epoch);
             state.role = Role::NotLeader { leader, epoch };

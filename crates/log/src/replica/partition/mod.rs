@@ -104,6 +104,7 @@ pub(super) struct State {
     pub(super) registration: Option<Arc<Registration>>,
     offset_lookups: offset_lookups::OffsetLookups,
     pub(super) damage: Damage,
+    pub(super) upkeep: super::upkeep::ReplicaUpkeep,
     /// Lists of aborted transactions, without which committed records cannot be read.
     pub(super) lost_lists: Lost,
     /// Indexes of closed segments.
@@ -167,6 +168,7 @@ impl Partition {
             registration: None,
             offset_lookups: Default::default(),
             damage: Damage::default(),
+            upkeep: Default::default(),
             lost_lists: Lost::Nothing,
             lost_index: Lost::Nothing,
             moving: None,

@@ -12,12 +12,14 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::cleaner_stats::{PassStats, Recorder};
+use super::removal::HeldLogs;
 use crate::config::Layers;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Lost, Partition, Role};
-use crate::storage::{CleanerMemory, CleanerStep, Cleaning, Dirty, Log, StorageError};
+use crate::storage::{CleanerMemory, CleanerStep, Cleaning, Dirty, Expiry, Log, StorageError};
 use crate::types::{Ms, TopicPartition};
 
 /// What a pass reads at once where the rate is not limited.
@@ -28,6 +30,8 @@ const STEP_BYTES_MIN: u64 = 64 << 10;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// `log.cleaner.backoff.ms` may be 0, but not every log need be looked at all the time.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
+/// The shortest interval at which the other replicas are asked about logs that keep expired tombstones for them.
+const HELD_INTERVAL_MIN: Duration = Duration::from_millis(500);
 /// How long a log rests that could not be compacted; twice as long each time.
 const REST_MIN: Duration = Duration::from_secs(60);
 const REST_MAX: Duration = Duration::from_secs(3600);
@@ -71,6 +75,8 @@ pub(in crate::replica) struct Cleaner {
     ended: Notify,
     /// True once no file may be touched any more. Held to read while some are.
     stopped: RwLock<bool>,
+    pub(super) held: HeldLogs,
+    pub(super) stats: Recorder,
 }
 
 #[derive(Default)]
@@ -93,6 +99,8 @@ struct Rest {
 enum Progress {
     /// It goes on, once so many bytes are paid for.
     Going(Box<Cleaning>, u64),
+    /// It has reached its end, with this result and this use of its table of keys.
+    Completed((u64, u64), Expiry, f64),
     Ended(End),
 }
 
@@ -140,13 +148,15 @@ impl Cleaner {
     }
 
     fn occupy(self: &Arc<Self>, name: TopicPartition) -> Busy {
-        self.state.lock().busy.insert(name.clone());
+        let was_free = self.state.lock().busy.insert(name.clone());
+        assert!(was_free, "a log has one pass at a time");
         Busy { cleaner: Arc::clone(self), name }
     }
 
     /// Forgets what is not here any more.
     fn retain(&self, is_here: impl Fn(&TopicPartition) -> bool) {
         self.state.lock().resting.retain(|name, _| is_here(name));
+        self.stats.retain(is_here);
     }
 
     /// Draws the conclusions from how a pass has ended. True if the log could be compacted the last time, and cannot any more.
@@ -192,6 +202,13 @@ impl ReplicaManager {
         self: &Arc<Self>,
         settings: impl Fn() -> CleanerSettings + Clone + Send + Sync + 'static,
     ) {
+        let (manager, interval) = (Arc::clone(self), settings.clone());
+        self.env.tasks.spawn("held tombstones", async move {
+            loop {
+                sleep(interval().backoff.max(HELD_INTERVAL_MIN)).await;
+                manager.check_held_logs().await;
+            }
+        });
         let manager = Arc::clone(self);
         self.env.tasks.spawn("log cleaner", async move {
             loop {
@@ -199,8 +216,8 @@ impl ReplicaManager {
                 while manager.cleaner.busy() < passes_max {
                     let (looking, now) = (Arc::clone(&manager), manager.env.clock.now());
                     let found = manager.env.tasks.run_blocking(move || looking.dirtiest(now)).await;
-                    let Some(next) = found.flatten() else { break };
-                    manager.begin_pass(next, settings.clone());
+                    let Some((next, dirty_bytes)) = found.flatten() else { break };
+                    manager.begin_pass(next, dirty_bytes, settings.clone());
                 }
                 // Whichever comes first: a free place, or the time to look again.
                 let _ = timeout(backoff, manager.cleaner.ended.notified()).await;
@@ -208,32 +225,42 @@ impl ReplicaManager {
         });
     }
 
-    /// The log that is to be compacted next. Blocks.
-    fn dirtiest(&self, now: Ms) -> Option<Arc<Partition>> {
+    /// The log that is to be compacted next, and its uncompacted bytes. Blocks.
+    fn dirtiest(&self, now: Ms) -> Option<(Arc<Partition>, u64)> {
         self.cleaner.retain(|name| self.partition(&name.topic, name.partition).is_ok());
-        let mut found: Option<(f64, Arc<Partition>)> = None;
+        let mut found: Option<(f64, Arc<Partition>, u64)> = None;
+        let mut ratio_max = 0.0_f64;
         for topic in self.topics() {
             for partition in topic.iter().filter(|partition| partition.settings.load().log.cleanup.compact) {
-                if self.cleaner.is_free(&partition.name())
-                    && let Some(dirty) = dirty(partition, now)
-                    && found.as_ref().is_none_or(|(ratio, _)| dirty.ratio > *ratio)
-                {
-                    found = Some((dirty.ratio, Arc::clone(partition)));
+                if !self.cleaner.is_free(&partition.name()) {
+                    continue;
+                }
+                let Some((dirty, is_due)) = dirty(partition, now) else { continue };
+                let (ratio, bytes) = dirty.map_or((0.0, 0), |dirty| (dirty.ratio, dirty.bytes));
+                ratio_max = ratio_max.max(ratio);
+                if is_due && found.as_ref().is_none_or(|(best, ..)| ratio > *best) {
+                    found = Some((ratio, Arc::clone(partition), bytes));
                 }
             }
         }
-        found.map(|(_, partition)| partition)
+        self.cleaner.stats.note_scan(ratio_max);
+        found.map(|(_, partition, bytes)| (partition, bytes))
     }
 
     fn begin_pass(
         self: &Arc<Self>,
         partition: Arc<Partition>,
+        dirty_bytes: u64,
         settings: impl Fn() -> CleanerSettings + Send + Sync + 'static,
     ) {
         let (manager, name) = (Arc::clone(self), partition.name());
         let busy = self.cleaner.occupy(name.clone());
         self.env.tasks.spawn("log compaction", async move {
             let outcome = manager.compact(&partition, &settings).await;
+            if outcome.is_err() {
+                let dir = partition.log_dir.load().path().to_owned();
+                manager.cleaner.stats.note_failure(name.clone(), dir, dirty_bytes);
+            }
             let is_damaged = matches!(outcome, Err(StorageError::Corrupt { .. }));
             if let Err(StorageError::Corrupt { path, position, why }) = &outcome {
                 let fault =
@@ -261,20 +288,30 @@ impl ReplicaManager {
         let begun = tasks.run_blocking(move || begin_cleaning(&begun_on, memory, now)).await;
         let Some(begun) = begun else { return Ok(End::Stopped) };
         let Some(mut pass) = begun? else { return Ok(End::Void) };
+        let (started, delay_ms) = (Instant::now(), pass.dirty().delay_ms);
+        let replicas = self.limit_removal(partition, &mut pass).await;
         loop {
             let rate = settings().bytes_per_second;
             let bytes = (rate as u64).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX) as u32;
-            let (cleaner, partition, now) = (Arc::clone(&self.cleaner), Arc::clone(partition), clock.now());
+            let (cleaner, cleaned, now) = (Arc::clone(&self.cleaner), Arc::clone(partition), clock.now());
             let step = move || {
                 let is_stopped = cleaner.stopped.read();
                 if *is_stopped {
                     return Ok(Progress::Ended(End::Stopped));
                 }
-                clean(&partition, pass, bytes, now)
+                clean(&cleaned, pass, bytes, now)
             };
             let Some(progress) = tasks.run_blocking(step).await else { return Ok(End::Stopped) };
             match progress? {
                 Progress::Ended(end) => return Ok(end),
+                Progress::Completed((bytes_read, bytes_written), expiry, buffer_utilization) => {
+                    let duration = started.elapsed();
+                    let stats =
+                        PassStats { buffer_utilization, bytes_read, bytes_written, duration, delay_ms };
+                    self.cleaner.stats.note_pass(&partition.name(), stats, settings().passes_max);
+                    self.cleaner.held.note_pass(partition, expiry, replicas);
+                    return Ok(End::Done(bytes_read, bytes_written));
+                }
                 Progress::Going(rest, moved) => {
                     pass = rest;
                     sleep_until(self.cleaner.pay(moved, rate)).await;
@@ -284,16 +321,30 @@ impl ReplicaManager {
     }
 }
 
-/// The uncompacted part of the log, if compaction is due.
-fn dirty(partition: &Partition, now: Ms) -> Option<Dirty> {
+/// The uncompacted part of the log, and whether a pass is due. `None` if the log cannot be compacted now.
+fn dirty(partition: &Arc<Partition>, now: Ms) -> Option<(Option<Dirty>, bool)> {
     let mut state = partition.lock();
     if matches!(state.role, Role::Offline | Role::Gone(_)) || state.damage.is_known() {
         return None;
     }
+    if !state.upkeep.admission.was_checked() {
+        return None;
+    }
     let high_watermark = state.commit.high_watermark();
+    let (awaited, is_forced) = (state.upkeep.removal.awaited, state.upkeep.removal.is_pass_due);
     let log = state.log_to_clean()?;
+    // Replicas roll at different offsets. In an idle partition, the records that another replica waits for could stay in the active segment.
+    let is_awaited = awaited > log.compacted_to();
+    if is_awaited && log.roll_to_compact(awaited, now).unwrap_or(false) {
+        drop(state);
+        partition.request_sync();
+        return None;
+    }
     match log.dirty(high_watermark, now) {
-        Ok(found) => found.filter(|dirty| dirty.is_due(&log.config().compaction)),
+        Ok(found) => {
+            let is_due = found.is_some_and(|dirty| is_awaited || dirty.is_due(&log.config().compaction));
+            Some((found, is_due || is_forced))
+        }
         Err(fault) => {
             tracing::error!("Failed to complete the compaction of {}: {fault}", partition.name());
             None
@@ -308,8 +359,9 @@ fn begin_cleaning(
 ) -> Result<Option<Box<Cleaning>>, StorageError> {
     let mut state = partition.lock();
     let high_watermark = state.commit.high_watermark();
+    let is_forced = std::mem::take(&mut state.upkeep.removal.is_pass_due);
     let Some(log) = state.log_to_clean() else { return Ok(None) };
-    let begun = log.begin_cleaning(high_watermark, memory, now)?;
+    let begun = log.begin_pass(high_watermark, memory, now, is_forced)?;
     if begun.is_none() && log.txn_index_job().is_some() && state.lost_lists == Lost::Nothing {
         state.lost_lists = Lost::Found;
         partition.have_aborted_found(&mut state);
@@ -324,8 +376,19 @@ fn clean(
     bytes: u32,
     now: Ms,
 ) -> Result<Progress, StorageError> {
-    match clean_some(partition, &mut pass, bytes, now) {
+    let step = clean_some(partition, &mut pass, bytes, now);
+    if !matches!(step, Ok(ControlFlow::Continue(_))) {
+        let mut state = partition.lock();
+        state.note_removed_below(pass.expiry().removed_below);
+        state.upkeep.removal.removing_below = 0;
+    }
+    match step {
         Ok(ControlFlow::Continue(moved)) => Ok(Progress::Going(pass, moved)),
+        Ok(ControlFlow::Break(End::Done(before, after))) => {
+            let completed = Progress::Completed((before, after), pass.expiry(), pass.buffer_utilization());
+            pass.abandon();
+            Ok(completed)
+        }
         Ok(ControlFlow::Break(end)) => {
             pass.abandon();
             Ok(Progress::Ended(end))

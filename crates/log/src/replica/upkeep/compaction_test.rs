@@ -32,7 +32,7 @@ fn with_compacted_partition() -> Arc<Cluster> {
 }
 
 impl Cluster {
-    fn begin_to_compact(&self, node: NodeId) {
+    pub(in crate::replica) fn begin_to_compact(&self, node: NodeId) {
         let settings = || CleanerSettings {
             passes_max: 1,
             backoff: Duration::from_secs(1),
@@ -91,6 +91,10 @@ async fn every_replica_is_compacted_and_a_late_one_takes_the_gaps() {
         cluster.until("a compacted log", |cluster| cluster.bytes(node) < whole / 4).await;
         assert_eq!(cluster.known(node), known);
     }
+    cluster
+        .until("the metrics of the pass", |cluster| cluster.manager(1).cleaner_stats().recopy_percent > 0)
+        .await;
+    assert!(cluster.manager(1).cleaner_stats().recopy_percent < 25);
     cluster.start(3);
     cluster.until_in_sync(&[1, 2, 3]).await;
     assert!(cluster.bytes(3) < whole / 4);
@@ -137,9 +141,12 @@ async fn a_log_without_room_for_a_pass_is_tried_again() {
     assert_eq!(cluster.bytes(2), whole);
     let left = cluster.disks[&2].list(Path::new("/d/t-0")).unwrap();
     assert!(!left.iter().any(|entry| entry.name.ends_with(".cleaned")), "{left:?}");
+    let uncleanable = || cluster.manager(2).cleaner_stats().uncleanable[Path::new("/d")];
+    assert!(matches!(uncleanable(), (1, bytes) if bytes > whole / 2), "{:?}", uncleanable());
     cluster.disks[&2].set_capacity(None);
     tokio::time::sleep(Duration::from_secs(3600)).await;
     assert!(cluster.bytes(2) < whole / 4);
     assert_eq!(cluster.known(2), cluster.known(1));
+    assert_eq!(uncleanable(), (0, 0));
     cluster.stop().await;
 }

@@ -11,7 +11,11 @@
 //! until there is some.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use tokio::time::sleep;
+
+use crate::metadata::topics::directory;
 use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::following::followed::{FollowError, FollowerReplica, retract_sync_notice};
 use crate::replica::leading::leader::Proposal;
@@ -20,6 +24,8 @@ use crate::types::{LeaderEpoch, NodeId, Offset};
 
 /// How many readers a partition keeps in mind.
 const READERS: usize = 8;
+/// How often a corrupt replica asks to be removed from the ELR until the metadata shows that.
+const LEAVE_ELR_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Who reads: a connection, or a follower.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,6 +47,7 @@ pub(in crate::replica) struct Damage {
     readers: Option<Box<[Option<(Reader, Offset)>; READERS]>>,
     /// The offset and size of reads that wait for verification.
     pub(super) to_verify: Vec<(Offset, u32)>,
+    is_leaving_elr: bool,
 }
 
 impl Damage {
@@ -90,7 +97,8 @@ impl Partition {
     }
 
     pub(in crate::replica) fn note_damage(self: &Arc<Self>, state: &mut State, at: Offset) {
-        let name = self.name();
+        state.damage.found(at);
+        let (name, at) = (self.name(), at.max(0));
         let is_only_replica = state.registration.as_ref().is_some_and(|known| known.replicas.len() == 1);
         if is_only_replica && state.log_if_any().is_some_and(|log| log.is_tiered() && !log.is_offline()) {
             tracing::error!(
@@ -108,7 +116,6 @@ impl Partition {
                  leaves the ISR, truncates its log and fetches the records again"
             );
         }
-        state.damage.found(at);
         self.lead_no_longer_if_damaged(state);
         let me = self.shared.node_id;
         if let Some(notices) = state.follower.notices()
@@ -139,6 +146,11 @@ impl Partition {
         // Nor is the leader told of syncs that end from here on.
         state.follower.invalidate();
         retract_sync_notice(self, &state);
+        if state.must_leave_elr(self.shared.node_id)
+            && !std::mem::replace(&mut state.damage.is_leaving_elr, true)
+        {
+            self.shared.tasks.spawn("leave the ELR", Arc::clone(self).leave_elr());
+        }
         let (Role::NotLeader { .. }, Some(registration)) = (&state.role, &state.registration) else { return };
         let me = self.shared.node_id;
         if !state.damage.is_known() || !registration.isr.contains(&me) {
@@ -150,6 +162,31 @@ impl Partition {
             let (leader_epoch, partition_epoch) = (registration.leader_epoch, registration.partition_epoch);
             let proposal = Proposal { leader_epoch, partition_epoch, isr };
             self.shared.isr_changes.add(Arc::clone(self), proposal);
+        }
+    }
+
+    /// Reports the replica as lost, which removes it from the ELR. The metadata may not change otherwise: the ELR stays while the ISR is
+    /// below `min.insync.replicas`, and this replica cannot join the ISR before its repair.
+    async fn leave_elr(self: Arc<Self>) {
+        loop {
+            let partition = Arc::clone(&self);
+            let report = move || {
+                let mut state = partition.lock();
+                let is_needed = state.must_leave_elr(partition.shared.node_id);
+                state.damage.is_leaving_elr = is_needed;
+                if is_needed && partition.log_dir.load().id().is_some() {
+                    state.log().unregister_directory();
+                    partition
+                        .shared
+                        .assignments
+                        .tell((partition.topic_id(), partition.index()), directory::LOST);
+                }
+                is_needed
+            };
+            if self.shared.tasks.run_blocking(report).await != Some(true) {
+                return;
+            }
+            sleep(LEAVE_ELR_INTERVAL).await;
         }
     }
 
@@ -196,19 +233,26 @@ impl Partition {
             self.went_offline(&mut state, &fault);
             return Err(FollowError::Disk);
         }
+        let (start, end) = (state.log().log_start_offset(), state.log().log_end_offset());
         tracing::warn!(
-            "Truncated the corrupt replica of {} to offset {from}; fetching the rest from the leader. Until then the \
+            "Truncated the corrupt replica of {} to offset {end}; fetching the rest from the leader. Until then the \
              truncated records stay in the saved-* files of its directory",
             self.name()
         );
         state.damage = Damage::default();
-        let (start, end) = (state.log().log_start_offset(), state.log().log_end_offset());
+        state.upkeep.admission.on_repair();
         state.commit.clamp_to(start..end);
         Ok(())
     }
 }
 
 impl State {
+    /// True if the replica on `me` is corrupt, and stays eligible although another broker leads.
+    fn must_leave_elr(&self, me: NodeId) -> bool {
+        let is_led = matches!(self.role, Role::NotLeader { leader, .. } if leader != NO_LEADER);
+        is_led && self.damage.is_known() && self.registration.as_ref().is_some_and(|it| it.elr.contains(&me))
+    }
+
     /// Ends the repair of a leader that has evicted or deleted its corrupt segments.
     pub(in crate::replica) fn forget_evicted_damage(&mut self) {
         let Some(from) = self.damage.from.filter(|_| self.is_alone()) else { return };

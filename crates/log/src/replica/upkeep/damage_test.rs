@@ -385,10 +385,7 @@ async fn a_follower_whose_closed_segment_was_emptied_fetches_it_again() {
     let first = PathBuf::from("/d/t-0/00000000000000000000.log");
     cluster.disks[&3].open(&first, OpenMode::Write).unwrap().set_len(0).unwrap();
     cluster.start(3);
-    // The scrubber skips a log that is not open yet.
     cluster.produce_each(1, 10..11).await;
-    cluster.until("the follower fetches", |cluster| cluster.partition(3).log_offsets().1 == 11).await;
-    assert!(cluster.scrub(3).await);
     let is_refilled = |cluster: &Cluster| cluster.disks[&3].metadata(&first).is_ok_and(|it| it.len > 0);
     cluster.until("the segment has records again", is_refilled).await;
     cluster.until_whole(11).await;

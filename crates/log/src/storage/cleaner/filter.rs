@@ -5,7 +5,7 @@
 //!
 //! What says that something is gone, a tombstone or a marker, stays for `delete.retention.ms` longer, so that whoever reads the log
 //! from its start meanwhile gets to hear of it. That time begins when nothing is left that it takes back, and stands in the batch's
-//! header (the delete horizon, KIP-534).
+//! header (the delete horizon, KIP-534). It then stays until it is below [`Expiry::limit`], which waits for the other replicas.
 
 use std::ops::ControlFlow;
 
@@ -56,6 +56,27 @@ enum Left {
     Some(Vec<u8>),
 }
 
+/// What becomes of the tombstones and transaction markers whose delete horizon has passed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Expiry {
+    /// They are removed only below this offset.
+    pub(crate) limit: Offset,
+    /// The offset after the last one that was removed, or 0.
+    pub(crate) removed_below: Offset,
+    /// The offset after the last one that `limit` has kept, or 0.
+    pub(crate) held_below: Offset,
+}
+
+impl Expiry {
+    /// True if the expired tombstone or marker at `offset` is removed.
+    fn removes(&mut self, offset: Offset) -> bool {
+        let removes = offset < self.limit;
+        let below = if removes { &mut self.removed_below } else { &mut self.held_below };
+        *below = (offset + 1).max(*below);
+        removes
+    }
+}
+
 /// See the module. Shown every batch of a log, first those to be mapped, then all from the start.
 pub(super) struct Filter {
     map: OffsetMap,
@@ -66,6 +87,7 @@ pub(super) struct Filter {
     last_of: FastMap<ProducerId, LastOf>,
     now: Ms,
     delete_retention_ms: Ms,
+    pub(super) expiry: Expiry,
     /// Most bytes that the records of a batch may decompress to.
     plain_bytes_max: usize,
     /// Whether something stayed that may have been taken back: then whatever takes back must stay, too.
@@ -91,6 +113,7 @@ impl Filter {
             last_of,
             now,
             delete_retention_ms,
+            expiry: Expiry { limit: Offset::MAX, removed_below: 0, held_below: 0 },
             plain_bytes_max,
             has_unknown: false,
             buffers: Buffers::default(),
@@ -202,7 +225,7 @@ impl Filter {
             let records = BatchRecords::open(batch, self.plain_bytes_max, &mut self.buffers);
             let rewritten = records.and_then(|mut records| records.rewrite(Some(horizon), |_index| true));
             rewritten.map_or(Fate::Kept, Fate::Replaced)
-        } else if header.base_timestamp() > self.now {
+        } else if header.base_timestamp() > self.now || !self.expiry.removes(header.last_offset()) {
             Fate::Kept
         } else if is_last {
             emptied(header)
@@ -228,7 +251,7 @@ impl Filter {
         })
     }
 
-    fn judge_decoded(&self, header: BatchHeader<'_>, mut records: BatchRecords<'_>) -> Option<Left> {
+    fn judge_decoded(&mut self, header: BatchHeader<'_>, mut records: BatchRecords<'_>) -> Option<Left> {
         let (mut kept, mut tombstones) = (Vec::new(), 0u32);
         records.scan(|record| {
             let keeps = self.keeps(header, &record);
@@ -255,7 +278,7 @@ impl Filter {
         }
     }
 
-    fn keeps(&self, header: BatchHeader<'_>, record: &RecordKey) -> bool {
+    fn keeps(&mut self, header: BatchHeader<'_>, record: &RecordKey) -> bool {
         let offset = record.offset;
         if offset >= self.mapped_to {
             return true;
@@ -264,7 +287,8 @@ impl Filter {
         let Some(key) = record.key else { return false };
         let has_waited =
             header.has_delete_horizon() && header.base_timestamp() <= self.now && !self.has_unknown;
-        self.map.get(key).is_none_or(|newest| offset >= newest) && (!record.is_tombstone || !has_waited)
+        let is_newest = self.map.get(key).is_none_or(|newest| offset >= newest);
+        is_newest && !(record.is_tombstone && has_waited && self.expiry.removes(offset))
     }
 
     fn is_last_of_producer(&self, header: BatchHeader<'_>) -> bool {

@@ -13,6 +13,8 @@
 //!   between them.
 //! * No segment goes from the front of the log while a pass reads it: what retention removes waits for its end, and the next pass
 //!   waits for that. As in Kafka the two never run side by side, for else a pass over a large log might begin anew for ever.
+//! * No tombstone or transaction marker is removed at or above the limit that the caller sets ([`Cleaning::limit_removal`]), or before
+//!   the log's `removals` marker covers it durably.
 //! * Nothing is removed that was not read whole and found good. A pass that meets damage, or finds no room, ends there; what it has
 //!   done so far stays.
 //!
@@ -27,6 +29,7 @@ mod offset_map;
 mod output;
 pub(in crate::storage) mod plan;
 mod records;
+pub(in crate::storage) mod removals;
 mod source;
 mod superseded;
 pub(in crate::storage) mod tombstones;
@@ -54,6 +57,7 @@ use plan::SegmentInfo;
 use source::{Found, Source};
 use transactions::Transactions;
 
+pub(crate) use filter::Expiry;
 pub(in crate::storage) use filter::LastOf;
 pub use plan::Dirty;
 
@@ -111,7 +115,9 @@ pub struct Cleaning {
     config: Arc<LogConfig>,
     memory: CleanerMemory,
     now: Ms,
-    from: Offset,
+    dirty: Dirty,
+    /// The offset in the [`removals`] marker.
+    marked: Offset,
     segments: Vec<SegmentInfo>,
     filter: Filter,
     stage: Stage,
@@ -174,6 +180,11 @@ impl Place {
 impl Cleaning {
     pub(in crate::storage) fn new(begin: Begin, memory: CleanerMemory, now: Ms) -> Cleaning {
         let Begin { dir, path, generation, config, dirty, segments, aborted, last_of, hold } = begin;
+        assert!(segments.windows(2).all(|it| it[0].end == it[1].base), "a pass reads adjacent segments");
+        assert!(
+            segments.last().is_none_or(|last| last.end <= dirty.upto),
+            "a pass ends below the unstable records"
+        );
         let keys_max = u64::try_from(dirty.upto - dirty.from).unwrap_or(0);
         let map = OffsetMap::new(memory.keys_bytes, memory.load_factor, keys_max);
         // What the topic takes may be less now than when its records came, and what is not decoded stays for ever.
@@ -192,7 +203,8 @@ impl Cleaning {
             config,
             memory,
             now,
-            from: dirty.from,
+            dirty,
+            marked: 0,
             segments,
             filter,
             stage: Stage::Tidying,
@@ -227,10 +239,12 @@ impl Cleaning {
                 // sent another since, which may not be durable yet. It begins behind, with a snapshot that knows them.
                 place.dir.write_recent_points()?;
                 // Where the segment behind was begun a moment ago, nobody has synced that snapshot yet.
-                let upto = self.segments.last().map_or(self.from, |last| last.end);
+                let upto = self.segments.last().map_or(self.dirty.from, |last| last.end);
                 if let Some(snapshot) = place.files().open_if_there(upto, SNAPSHOT)? {
                     place.dir.watch(synced(snapshot.sync(), &place.files().path(upto, SNAPSHOT)))?;
                 }
+                self.marked = removals::read(place.files())?;
+                self.mark_removals()?;
                 // What the last pass has swapped in must have its names for good: after a crash an unfinished file of this pass would say
                 // that the swaps behind it were cut short, and the old segments are gone.
                 self.sync_names()?;
@@ -241,6 +255,38 @@ impl Cleaning {
             Stage::Writing => self.write(&place, bytes),
             Stage::Ended => Ok(CleanerStep::Ended),
         }
+    }
+
+    /// Keeps the tombstones and transaction markers from `limit` on. The log is known to lack such records below `removed_below`. To be
+    /// called before the first step.
+    pub(crate) fn limit_removal(&mut self, limit: Offset, removed_below: Offset) {
+        assert_eq!(self.stage, Stage::Tidying, "one limit holds for the whole pass");
+        self.filter.expiry = Expiry { limit, removed_below, held_below: 0 };
+    }
+
+    /// What the pass has removed and kept so far.
+    pub(crate) fn expiry(&self) -> Expiry {
+        self.filter.expiry
+    }
+
+    /// The uncompacted part of the log when the pass began.
+    pub(crate) fn dirty(&self) -> Dirty {
+        self.dirty
+    }
+
+    /// The share of the table of keys that is used.
+    pub(crate) fn buffer_utilization(&self) -> f64 {
+        let slots_max = self.memory.keys_bytes as f64 / OffsetMap::SLOT_BYTES as f64;
+        self.filter.keys() as f64 / slots_max.max(1.0)
+    }
+
+    fn mark_removals(&mut self) -> Result<(), StorageError> {
+        let removed_below = self.filter.expiry.removed_below;
+        if removed_below > self.marked {
+            removals::advance(self.place.files(), self.marked, removed_below)?;
+            self.marked = removed_below;
+        }
+        Ok(())
     }
 
     /// Makes the names of files durable, as they are. Blocks.
@@ -290,7 +336,7 @@ impl Cleaning {
                 self.begin_writing();
                 break;
             };
-            if segment.end <= self.from {
+            if segment.end <= self.dirty.from {
                 self.at += 1;
                 continue;
             }
@@ -300,7 +346,7 @@ impl Cleaning {
             };
             let before = source.position();
             let goes_on = match source.next()? {
-                Some(Found::Batch(batch)) => self.filter.map(&batch, self.from),
+                Some(Found::Batch(batch)) => self.filter.map(&batch, self.dirty.from),
                 Some(Found::Large(_)) => true,
                 None => {
                     self.filter.mapped_all_below(segment.end);
@@ -433,6 +479,12 @@ impl Cleaning {
             return Ok(CleanerStep::Going(moved));
         }
         let segment = output.finish(place.cleaned(), aborted, self.segments[group.end - 1].modified)?;
+        assert_eq!(
+            segment.base, self.segments[group.start].base,
+            "a compacted segment keeps its base offset"
+        );
+        assert_eq!(self.left, 0, "every batch of the replaced segments was read");
+        self.mark_removals()?;
         // Before any of them gets its next name, all must have this one for good.
         self.sync_names()?;
         self.ready = Some(Ready { segment, replaces: self.segments[group.clone()].to_vec() });

@@ -54,10 +54,12 @@ pub(super) struct OffsetMap {
 }
 
 impl OffsetMap {
+    pub(super) const SLOT_BYTES: u64 = size_of::<Slot>() as u64;
+
     /// A map in at most `bytes`, of which the part `load_factor` may be filled. It is no larger than `keys_max` keys need.
     pub(super) fn new(bytes: u64, load_factor: f64, keys_max: u64) -> OffsetMap {
         let needed = (keys_max as f64 / load_factor.clamp(0.01, 1.0)).ceil() as u64;
-        let slots = needed.saturating_add(1).min(bytes / size_of::<Slot>() as u64).max(2) as usize;
+        let slots = needed.saturating_add(1).min(bytes / Self::SLOT_BYTES).max(2) as usize;
         // One stays free, so that every search ends.
         let len_max = ((slots as f64 * load_factor) as usize).clamp(1, slots - 1);
         OffsetMap { slots: vec![[0; 3]; slots], len: 0, len_max }

@@ -26,16 +26,25 @@ pub(in crate::storage) struct SegmentInfo {
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Dirty {
     /// Below it the newest record of every key is the only one, or was when the last pass ended.
-    pub(in crate::storage) from: Offset,
+    pub(crate) from: Offset,
     /// Where the first segment begins that must stay as it is.
     pub(in crate::storage) upto: Offset,
     /// The part of the bytes below `upto` that are in segments with records from `from` on.
     pub ratio: f64,
     /// Whether records have waited for longer than `max.compaction.lag.ms`.
     pub is_late: bool,
+    /// By how long they have exceeded it.
+    pub(crate) delay_ms: Ms,
+    /// The size of the segments with records from `from` on.
+    pub(crate) bytes: u64,
 }
 
 impl Dirty {
+    /// For a pass that only removes expired tombstones and markers from a log that is compacted up to `cleaned_to`.
+    pub(in crate::storage) fn nothing(cleaned_to: Offset) -> Dirty {
+        Dirty { from: cleaned_to, upto: cleaned_to, ratio: 0.0, is_late: false, delay_ms: 0, bytes: 0 }
+    }
+
     /// True if the log is to be compacted now.
     pub fn is_due(&self, settings: &Compaction) -> bool {
         self.is_late || self.ratio > settings.dirty_ratio_min
@@ -72,11 +81,15 @@ pub(in crate::storage) fn dirty(
             clean_bytes += u64::from(segment.size);
         }
     }
+    let delay_ms = now.saturating_sub(settings.lag_ms_max).saturating_sub(earliest).max(0);
+    assert!(dirty_bytes == 0 || (from < upto && upto <= stable), "only stable records are compacted");
     (dirty_bytes > 0).then(|| Dirty {
         from,
         upto,
         ratio: dirty_bytes as f64 / (clean_bytes + dirty_bytes) as f64,
-        is_late: earliest < now.saturating_sub(settings.lag_ms_max),
+        is_late: delay_ms > 0,
+        delay_ms,
+        bytes: dirty_bytes,
     })
 }
 

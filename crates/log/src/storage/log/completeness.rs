@@ -1,11 +1,13 @@
 //! Checks that a closed segment has all its records before anything passes over its end: see [`crate::storage::gaps`].
 
+mod chain;
+
 use std::ops::Range;
 
 use super::{Log, files};
 use crate::storage::fault::StorageError;
 use crate::storage::files::Files;
-use crate::storage::segment::EndCheck;
+use crate::storage::segment::{EndCheck, Segment};
 use crate::storage::{contiguous, gaps};
 use crate::types::Offset;
 
@@ -55,26 +57,33 @@ impl Log {
             .then_some(self.start..next.base)
     }
 
+    /// False if a gap between `segment` and the one at `next_base` cannot be a loss of readable records.
+    fn must_reach(&self, segment: &Segment, next_base: Offset) -> bool {
+        assert!(segment.base < next_base, "segments are ordered by base offset");
+        let is_exempt = match self.config.cleanup.compact {
+            true => next_base <= self.contiguous_from || segment.is_unnamed,
+            false => self.swap.is_some(),
+        };
+        !is_exempt && next_base > self.start
+    }
+
+    fn may_be_compacted_below(&self) -> Offset {
+        if self.config.cleanup.compact { Offset::MAX } else { self.dir.cleaned_to(&self.tp).unwrap_or(0) }
+    }
+
     /// Fails with [`StorageError::Corrupt`] if records are lost between segment `i` and the next one.
     pub(super) fn check_complete(&mut self, i: usize) -> Result<(), StorageError> {
         let (Some(segment), Some(next)) = (self.segments.get(i), self.segments.get(i + 1)) else {
             return Ok(());
         };
-        let is_compacted = self.config.cleanup.compact;
-        let is_exempt = match is_compacted {
-            true => next.base <= self.contiguous_from || segment.is_unnamed,
-            false => self.swap.is_some(),
-        };
-        if is_exempt || next.base <= self.start {
+        if !self.must_reach(segment, next.base) {
             return Ok(());
         }
         let generation = self.generation;
         let lost_from = match segment.end_check.filter(|check| check.generation == generation) {
             Some(check) => check.lost_from,
             None => {
-                let cleaned_to =
-                    if is_compacted { Offset::MAX } else { self.dir.cleaned_to(&self.tp).unwrap_or(0) };
-                let later = self.segments.iter().skip(i + 1);
+                let (later, cleaned_to) = (self.segments.iter().skip(i + 1), self.may_be_compacted_below());
                 gaps::lost_after(files!(self), segment, later, cleaned_to, self.contiguous_from)?
                     .map(|lost| lost.start)
             }

@@ -77,6 +77,22 @@ impl Log {
             .map(|hold| (hold, TombstoneScan { dir: self.dir.clone(), path: self.path.clone(), segments })))
     }
 
+    /// Below this offset the log has no aborted record, and no value that a later record below it replaces. Does not use the disk.
+    pub(crate) fn compacted_to(&self) -> Offset {
+        let Bounds { cleaned_to, start, .. } = self.cleaner_bounds(self.end);
+        cleaned_to.map_or(start, |to| to.max(start))
+    }
+
+    /// Closes the active segment if it has records below `offset`, so that they can be compacted. Returns true if it did.
+    pub(crate) fn roll_to_compact(&mut self, offset: Offset, now: Ms) -> Result<bool, StorageError> {
+        self.ready()?;
+        let is_in_active = self.segments.active().is_some_and(|it| it.base < offset) && offset <= self.end;
+        if is_in_active {
+            self.roll_now(now)?;
+        }
+        Ok(is_in_active)
+    }
+
     fn dirty_of(&self, closed: &[SegmentInfo], high_watermark: Offset, now: Ms) -> Option<Dirty> {
         let Bounds { cleaned_to, start, stable, .. } = self.cleaner_bounds(high_watermark);
         plan::dirty(closed, cleaned_to, start, stable.min(self.synced), &self.config.compaction, now)
@@ -127,13 +143,26 @@ impl Log {
         memory: CleanerMemory,
         now: Ms,
     ) -> Result<Option<Cleaning>, StorageError> {
+        self.begin_pass(high_watermark, memory, now, false)
+    }
+
+    /// [`Log::begin_cleaning`]. With `is_forced` the pass begins even if the log has no new records.
+    pub(crate) fn begin_pass(
+        &mut self,
+        high_watermark: Offset,
+        memory: CleanerMemory,
+        now: Ms,
+        is_forced: bool,
+    ) -> Result<Option<Cleaning>, StorageError> {
         self.ready()?;
         // One that found no room for its last step.
         let settled = self.settle_swap();
         self.after(settled)?;
         let found = self.closed_segments(now);
         let mut segments = self.after(found)?;
-        let Some(dirty) = self.dirty_of(&segments, high_watermark, now) else { return Ok(None) };
+        let cleaned_to = self.cleaner_bounds(high_watermark).cleaned_to.filter(|_| is_forced);
+        let dirty = self.dirty_of(&segments, high_watermark, now).or(cleaned_to.map(Dirty::nothing));
+        let Some(dirty) = dirty else { return Ok(None) };
         segments.truncate(segments.partition_point(|segment| segment.end <= dirty.upto));
         // Merging two segments would hide a loss between them.
         self.mark_contiguous();
@@ -217,6 +246,11 @@ impl Log {
         let Some(first) = self.place_of(&ready) else { return Ok(false) };
         let due = now.saturating_add(self.config.file_delete_delay_ms);
         let base = ready.segment.base;
+        assert_eq!(
+            self.swap,
+            Some(Swap { base, is_in: false }),
+            "the segment that was renamed is swapped in"
+        );
         for old in &ready.replaces {
             let removed = self.remove_files(old.base, due, false);
             self.after(removed)?;
@@ -265,6 +299,7 @@ impl Log {
     /// Takes note that a pass has ended well. [`crate::storage::dir::LogDir::write_cleaned`] makes that durable.
     pub fn note_cleaned(&self, cleaning: &Cleaning) {
         if cleaning.generation == self.generation {
+            assert!(cleaning.end() <= self.end, "only records of this log count as compacted");
             self.dir.note_cleaned(&self.tp, self.registration, cleaning.end());
         }
     }

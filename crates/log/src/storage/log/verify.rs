@@ -85,6 +85,10 @@ impl Log {
             self.apply_verification(done)?;
             inspection = self.inspect(read.from, i, batch, len);
         }
+        assert!(
+            inspection.integrity != Integrity::Corrupt || inspection.servable == 0,
+            "no byte of a corrupt batch is served"
+        );
         if inspection.servable < len {
             outcome.goes_on = true;
             outcome.slice = outcome.slice.filter(|_| inspection.servable > 0);
@@ -201,7 +205,7 @@ impl Log {
         result
     }
 
-    fn note_corruption(&mut self, truncate_at: Offset) {
+    pub(super) fn note_corruption(&mut self, truncate_at: Offset) {
         self.corrupt_from = Some(self.corrupt_from.map_or(truncate_at, |known| known.min(truncate_at)));
         self.dir.note_corrupt(&self.tp);
     }
