@@ -187,6 +187,28 @@ metrics! {
         /// Bytes that the process has written to storage.
         DISK_WRITE: Untyped "kafka_server_kafkaserver_linux_disk_write_bytes" [];
     }
+    "Log cleaner" "The last passes are one for each of `log.cleaner.threads`." {
+        /// The highest use of the cleaner's buffer in the last passes.
+        CLEANER_BUFFER_UTILIZATION: Gauge "kafka_log_logcleaner_max_buffer_utilization_percent" [];
+        /// The bytes that the last passes wrote, as a percentage of those that they read.
+        CLEANER_RECOPY: Gauge "kafka_log_logcleaner_cleaner_recopy_percent" [];
+        /// The duration of the longest of the last passes.
+        CLEANER_CLEAN_TIME: Gauge "kafka_log_logcleaner_max_clean_time_secs" [];
+        /// The most by which the last passes exceeded max.compaction.lag.ms.
+        CLEANER_DELAY: Gauge "kafka_log_logcleaner_max_compaction_delay_secs" [];
+        /// Always 0: a failed pass ends no thread.
+        CLEANER_DEAD_THREADS: Gauge "kafka_log_logcleaner_deadthreadcount" [];
+        /// The highest dirty ratio of a log at the cleaner's last scan.
+        CLEANER_MAX_DIRTY: Gauge "kafka_log_logcleanermanager_max_dirty_percent" [];
+        /// The time since the cleaner last scanned the logs.
+        CLEANER_SINCE_LAST_RUN: Gauge "kafka_log_logcleanermanager_time_since_last_run_ms" [];
+        /// Logs whose last pass failed.
+        UNCLEANABLE_PARTITIONS: Gauge "kafka_log_logcleanermanager_uncleanable_partitions_count" [logDirectory];
+        /// The uncompacted bytes of those logs.
+        UNCLEANABLE_BYTES: Gauge "kafka_log_logcleanermanager_uncleanable_bytes" [logDirectory];
+        /// Logs that keep expired tombstones or transaction markers until other replicas have compacted them.
+        CLEANER_HELD_PARTITIONS: Gauge "ottla_log_cleaner_held_partitions" [];
+    }
     "Requests" "`request` is an API name, `FetchConsumer` or `FetchFollower`. Quantiles and idle fractions cover the last one to two minutes." {
         /// Completed requests.
         REQUESTS: Counter "kafka_network_requestmetrics_requests_total" [request, version];

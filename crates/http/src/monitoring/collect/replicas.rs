@@ -15,6 +15,7 @@ const LATE_TRANSACTION_MARGIN_MS: Ms = 300_000;
 pub(super) fn write(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Result {
     write_traffic(snapshot, out)?;
     write_totals(snapshot, out)?;
+    write_cleaner(snapshot, out)?;
     write_partitions(snapshot, out)
 }
 
@@ -82,6 +83,27 @@ fn write_totals(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Result {
         fsyncs.histogram(&[Text(&dir.to_string_lossy())], &histogram)?;
     }
     Ok(())
+}
+
+fn write_cleaner(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Result {
+    let stats = snapshot.broker.replicas.cleaner_stats();
+    out.single(metric::CLEANER_BUFFER_UTILIZATION, stats.buffer_utilization_percent)?;
+    out.single(metric::CLEANER_RECOPY, stats.recopy_percent)?;
+    out.single(metric::CLEANER_CLEAN_TIME, stats.clean_time_secs)?;
+    out.single(metric::CLEANER_DELAY, stats.compaction_delay_secs)?;
+    out.single(metric::CLEANER_DEAD_THREADS, 0)?;
+    out.single(metric::CLEANER_MAX_DIRTY, stats.dirty_percent)?;
+    out.single(metric::CLEANER_SINCE_LAST_RUN, stats.since_last_run_ms)?;
+    out.single(metric::CLEANER_HELD_PARTITIONS, stats.held_partitions)?;
+    let mut partitions = out.family(metric::UNCLEANABLE_PARTITIONS)?;
+    for (dir, (count, _)) in &stats.uncleanable {
+        partitions.sample(&[Text(&dir.to_string_lossy())], *count)?;
+    }
+    let mut bytes = out.family(metric::UNCLEANABLE_BYTES)?;
+    stats
+        .uncleanable
+        .iter()
+        .try_for_each(|(dir, (_, size))| bytes.sample(&[Text(&dir.to_string_lossy())], *size))
 }
 
 fn write_partitions(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Result {
