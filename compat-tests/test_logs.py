@@ -84,6 +84,7 @@ def test_every_line_is_json_and_recovery_reports_its_progress(new_broker, name):
     events = [json.loads(line) for line in one.since_start().splitlines()]
     assert all(re.fullmatch(r"\d{4}-\d\d-\d\dT[\d:.]{12}Z", event["time"]) and event["level"] and event["logger"] for event in events)
     assert any(re.fullmatch(r"Recovered (\d+) of \1 logs in \d+ ms", event["message"]) for event in events)
+    assert "Elected a new leader" in one.since_start() and "Unclean leader election" not in one.since_start()
 
 
 @pytest.mark.java

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use crate::config::{broker, client_metrics, group, topic};
 use crate::env::Clock;
 use crate::metadata::configs::{ConfigResource, ResourceType};
-use crate::metadata::{MetadataDelta, MetadataImage, NO_LEADER};
+use crate::metadata::{MetadataDelta, MetadataImage, NO_LEADER, Partition};
 use crate::metadata::{deleted_topics, mirrors};
 use crate::quorum::Publisher;
 use crate::telemetry::text::{counted, id_list, shortened};
@@ -186,6 +186,11 @@ impl Changes {
     }
 }
 
+/// True if an election can only restore the last leader with its own log. No other replica has more, and the broker reports what it lacks.
+fn is_return_of_only_replica(image: &MetadataImage, before: &Partition) -> bool {
+    matches!(*before.replicas, [only] if *before.last_known_elr == [only] && !image.is_dir_offline(before, only))
+}
+
 fn log_partitions(delta: &MetadataDelta, image: &MetadataImage, stats: &ControllerStats) {
     let [mut added, mut elected, mut offline, mut shrunk, mut expanded, mut started, mut ended] =
         <[Changes; 7]>::default();
@@ -223,6 +228,7 @@ fn log_partitions(delta: &MetadataDelta, image: &MetadataImage, stats: &Controll
                 && !old.isr.contains(&new.leader)
                 && !old.elr.contains(&new.leader)
                 && new.recovering
+                && !is_return_of_only_replica(image, old)
             {
                 stats.unclean_elections.add(1);
                 unclean += 1;
