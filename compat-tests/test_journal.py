@@ -16,6 +16,7 @@ pytestmark = pytest.mark.ottla_only("Kafka has no journal")
 
 FORMAT_1 = Path(__file__).parent / "fixtures" / "format-1.tar.gz"
 FORMAT_2 = FORMAT_1.with_name("format-2.tar.gz")
+FORMAT_3 = FORMAT_1.with_name("format-3.tar.gz")
 
 
 def produce_singly(broker, topic, values):
@@ -104,6 +105,17 @@ def test_a_crashed_directory_of_format_version_2_opens_with_every_record(ends):
     broker.kill()
     broker.start()
     assert read_committed(broker, "orders", len(stored + more)) == stored + more
+
+
+def test_a_crashed_directory_of_format_version_3_opens_with_every_record(ends):
+    broker = ends(Broker("format-3", {"offsets.retention.minutes": 50_000_000, "log.retention.ms": -1}))  # The fixture ages.
+    with tarfile.open(FORMAT_3) as archive:
+        archive.extractall(broker.dir, filter="data")
+    assert segments.end_offset(broker.data / "orders-0") == 21 and segments.is_padded(broker.data / "orders-0")
+    broker.start()
+    stored = [b"x" * 70_000 if n == 20 else b"%d" % n for n in range(40)]
+    assert read_committed(broker, "orders", len(stored)) == stored
+    assert committed(broker, "billing") == {0: 7}
 
 
 def test_no_journal_is_created_when_it_is_turned_off(new_broker):
