@@ -195,12 +195,25 @@ fn the_recorded_end_shows_that_the_last_frames_were_durable() {
 fn the_entries_of_a_missing_log_are_held_until_it_is_back() {
     let disk = crashed(Crash::PowerLoss);
     disk.rename(Path::new("/d/t-0"), Path::new("/away")).unwrap();
+    disk.create_dir_all(Path::new(&format!("/d/t-0.{:032x}-stray", 1))).unwrap();
     disk.settle();
     assert_starts(&disk, [Missing, EndsAt(1)]);
     disk.rename(Path::new("/away"), Path::new("/d/t-0")).unwrap();
     disk.settle();
     assert_starts(&disk, [EndsAt(END), EndsAt(1)]);
     assert_eq!(own_files(&disk), [""; 0]);
+}
+
+#[test]
+fn a_log_behind_a_dangling_link_keeps_the_journal() {
+    let (disk, dir) = (crate::env::Env::os().disk, tempfile::tempdir().unwrap());
+    std::os::unix::fs::symlink(dir.path().join("unmounted"), dir.path().join("t-0")).unwrap();
+    let journal = dir.path().join("journal.0");
+    replace_file(&*disk, &journal, &read_file(&crashed(Crash::Kill), Path::new(JOURNAL), 1 << 20).unwrap())
+        .unwrap();
+    assert!(Manager::open(Arc::clone(&disk), &[dir.path().into()], ManagerConfig::default(), NOW).is_err());
+    assert!(StoppedDir::open(Arc::clone(&disk), dir.path()).unwrap().replay_journal().is_err());
+    assert!(disk.exists(&journal));
 }
 
 #[test]

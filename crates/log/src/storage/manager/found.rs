@@ -102,15 +102,8 @@ impl Manager {
             }
             state.note_missing(&dir, tp, end, start);
         }
-        for entry in entries {
-            if entry.is_dir {
-                self.take_in(&dir, &entry.name, clean, &points, &starts, state)?;
-            } else if matches!(classify(&entry.name), DirKind::Log(_)) {
-                // Where it is a link that leads nowhere the log is on a disk that is missing. Were it made anew, its other replicas would
-                // take that for what they all have lost.
-                let log = path.join(&entry.name);
-                disk.metadata(&log).at(&log)?;
-            }
+        for entry in entries.iter().filter(|entry| entry.is_dir) {
+            self.take_in(&dir, &entry.name, clean, &points, &starts, state)?;
         }
         let is_here = |tp: &TopicPartition| {
             let doubles = state.doubles.get(tp).into_iter().flat_map(|(_, logs)| logs);

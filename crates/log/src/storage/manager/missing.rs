@@ -23,14 +23,15 @@ use crate::types::{CollectBTree, LeaderEpoch, Offset, TopicPartition};
 
 /// The logs that had durable records according to `points`, and have no directory among `entries`.
 ///
-/// After a crash the checkpoint may still name a log that was deleted, kept or set aside. Its renamed directory shows that.
+/// After a crash the checkpoint may still name a log that was deleted or kept. Its renamed directory shows that. A stray one shows nothing,
+/// because it may be of any age.
 pub(super) fn missing_logs(entries: &[DirEntry], points: &Offsets, is_clean: bool) -> Vec<TopicPartition> {
     // The topic in a name of the maximum length is shortened, but not below this.
     const SHORTENED_BYTES: usize = 128;
     let mut names = BTreeSet::new();
     for DirEntry { name, .. } in entries {
         names.insert(name.as_str());
-        if !is_clean && ["-delete", "-kept", "-stray"].iter().any(|it| name.ends_with(it)) {
+        if !is_clean && ["-delete", "-kept"].iter().any(|it| name.ends_with(it)) {
             names.extend(name.match_indices('.').map(|(at, _)| &name[..at]));
             names.extend(name.get(..SHORTENED_BYTES).filter(|_| name.len() == NAME_BYTES_MAX));
         }
@@ -52,6 +53,11 @@ pub(super) fn replay_journal(
     is_clean: bool,
 ) -> Result<(), StorageError> {
     let entries = dir.disk().list(dir.path()).at(dir.path())?;
+    // A dangling link shows that the log is on a disk which is not mounted. The directory stays offline, and keeps its journal.
+    let links = entries.iter().filter(|entry| !entry.is_dir && log_of_dir_name(&entry.name).is_some());
+    for link in links.map(|entry| dir.path().join(&entry.name)) {
+        dir.disk().metadata(&link).at(&link)?;
+    }
     let missing = missing_logs(&entries, &dir.durable_ends(recovery_points), is_clean);
     let checkpointed =
         Checkpointed { recovery_points, log_starts, missing: missing.into_iter().collect_btree() };

@@ -9,7 +9,7 @@ use super::{Entry, Manager, topic_id_in};
 use crate::env::Disk;
 use crate::storage::checkpoint;
 use crate::storage::dir::LogDir;
-use crate::storage::fault::{At, StorageError};
+use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::is_of_records;
 use crate::storage::log::Log;
 use crate::types::{Ms, TopicId, TopicPartition};
@@ -78,6 +78,12 @@ impl Manager {
     /// another topic has its name. Its bytes stay for the operator. One that has neither a topic id nor a record was being
     /// made when the power went, and is removed. Blocks.
     pub fn set_aside(&self, tp: &TopicPartition, unique: Uuid) -> Result<(), StorageError> {
+        let dir = self.state.lock().found.get(tp).map(|entry| Arc::clone(&entry.dir));
+        if let Some(dir) = dir.filter(|dir| dir.marks(tp).is_some() || dir.synced_end(tp).offset > 0) {
+            // The next start would miss the log that takes this name, even if that has no records.
+            dir.note_cut(tp, 0);
+            unless_full(dir.write_recovery_points())?;
+        }
         match self.rename_to_stray(tp, unique)? {
             Some((dir, to)) => {
                 let (from, to) = (dir.path_of(tp), to.display());
