@@ -58,7 +58,7 @@ pub(in crate::sim) fn tail_thresholds(seed: u64) -> Vec<(Threshold, u16)> {
     let choices = [
         (Threshold::DirectBlockBytes, [512, 512]),
         (Threshold::TailChunkBytes, [512, 1024]),
-        (Threshold::DirectWriteBytes, [0, 300]),
+        (Threshold::DirectWriteBytes, [0, 100]),
         (Threshold::AppendsBeforeTail, [0, 1]),
     ];
     choices.map(|(threshold, values)| (threshold, values[rng.below(2) as usize])).into()
@@ -94,7 +94,8 @@ impl World {
 
     fn append_with_leader_ack(&mut self, tp: &TopicPartition) -> Result<(), Stop> {
         self.parts(tp)?.0.set_write_mode(WriteMode::Immediate);
-        self.append(tp)?;
+        // The journal takes the first few, and writes those to the segment in any case.
+        (0..=self.rng.below(6)).try_for_each(|_| self.append(tp))?;
         let (log, model) = self.parts(tp)?;
         model.written = model.end;
         log.set_write_mode(WriteMode::Deferred);
