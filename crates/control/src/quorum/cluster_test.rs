@@ -1117,6 +1117,15 @@ fn an_observer_knows_at_once_what_its_disk_takes_long_to_write() {
         let began = Instant::now();
         cluster.wait_for(&[7], last).await;
         assert!(began.elapsed() < Duration::from_millis(500), "it took {:?}", began.elapsed());
+        // It keeps following while that write hangs, and writes the rest afterwards.
+        for _ in 0..5 {
+            let last = cluster.propose(leader, 1).await;
+            cluster.wait_for(&[7], last).await;
+        }
+        assert!(began.elapsed() < Duration::from_secs(1), "it took {:?}", began.elapsed());
+        cluster.machines[&7].running.as_ref().unwrap().0.tasks.set_blocking_delay(0);
+        sleep(Duration::from_secs(101)).await;
+        assert_eq!(cluster.log_bytes(7), cluster.log_bytes(leader));
     });
 }
 

@@ -35,6 +35,7 @@ mod markers;
 mod messages;
 mod network;
 mod observer;
+mod observer_log;
 mod probe;
 mod propose;
 mod quorum_state;

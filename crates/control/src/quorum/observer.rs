@@ -5,7 +5,6 @@
 //! taken back; a log that differs from the controller's was not kept by an observer of this cluster, and ends this node's
 //! part. Where the controller's log begins later than this one ends, a snapshot comes in between (KIP-630).
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -36,6 +35,7 @@ use super::applier::Applier;
 use super::corruption::corrupt_snapshot;
 use super::log::{MetadataLog, is_full};
 use super::messages;
+use super::observer_log::ObserverLog;
 use super::serve_fetch::TAG_LAST_INDEX;
 use super::snapshot::{self, Content, SnapshotId};
 use super::types::{Entry, log_id, term_of};
@@ -160,7 +160,7 @@ pub(super) struct Observer {
     dir: PathBuf,
     pool: Pool,
     rng: Rng,
-    log: Arc<Mutex<MetadataLog>>,
+    log: ObserverLog,
     applier: Applier,
     /// Where to ask when the leader is not known, in turn.
     bootstrap: Vec<(Arc<str>, u16)>,
@@ -197,7 +197,7 @@ impl Observer {
             dir,
             pool: pool.clone(),
             rng: env.seeds.rng(),
-            log: Arc::new(Mutex::new(log)),
+            log: ObserverLog::new(env.tasks.clone(), log),
             applier,
             bootstrap,
             next_bootstrap: 0,
@@ -269,7 +269,7 @@ impl Observer {
     }
 
     /// The connection to `peer`. It must reach the leader if that is the leader's endpoint.
-    async fn connection(&self, peer: &Peer, deadline: Instant) -> Result<Connection, CallError> {
+    async fn connection(&mut self, peer: &Peer, deadline: Instant) -> Result<Connection, CallError> {
         let leader =
             self.part.leader_endpoint().filter(|(_, host, port)| (host, *port) == (&peer.host, peer.port));
         self.pool.connection_in_turn(leader.map(|(id, ..)| id), peer, deadline).await
@@ -277,6 +277,9 @@ impl Observer {
 
     /// One fetch and what follows from it.
     async fn round(&mut self, peer: &Peer) -> Result<(), Setback> {
+        if self.log.flush().await? {
+            self.snapshot_if_due().await?;
+        }
         let outcome = self.fetch(peer).await;
         if outcome.is_err() {
             // It leads no more, or cannot be reached: others may know better, unless it has named the leader.
@@ -291,11 +294,8 @@ impl Observer {
     }
 
     async fn fetch(&mut self, peer: &Peer) -> Result<(), Setback> {
-        let (end, epoch, start) = {
-            let log = self.log.lock();
-            let epoch = log.contents.last_log_id().map_or(-1, |last| term_of(&last) as LeaderEpoch);
-            (log.contents.end_offset(), epoch, log.contents.start_offset())
-        };
+        let (start, end) = (self.log.start, self.log.end);
+        let epoch = self.log.last.map_or(-1, |last| term_of(&last) as LeaderEpoch);
         let partition = FetchPartition::default()
             .with_partition(0)
             .with_current_leader_epoch(-1)
@@ -341,7 +341,7 @@ impl Observer {
             let id = &partition.snapshot_id;
             return self.take_snapshot(peer, SnapshotId { end: id.end_offset, epoch: id.epoch }).await;
         }
-        self.take_records(partition, end).await
+        self.take_records(partition, end)
     }
 
     fn learn_leader(&mut self, leader: &LeaderIdAndEpoch, endpoints: &[NodeEndpoint]) {
@@ -366,33 +366,20 @@ impl Observer {
         }
     }
 
-    async fn take_records(&mut self, partition: PartitionData, end: Offset) -> Result<(), Setback> {
+    fn take_records(&mut self, partition: PartitionData, end: Offset) -> Result<(), Setback> {
         let records = partition.records.unwrap_or_default();
         if records.is_empty() {
             return Ok(());
         }
-        let previous = self.log.lock().contents.last_log_id();
-        let (entries, first) = messages::entries(previous, LeaderEpoch::MAX as u64, records)
+        let (entries, first) = messages::entries(self.log.last, LeaderEpoch::MAX as u64, records)
             .map_err(|e| Setback::Unreadable(e.to_string()))?;
         if first != Some(end) {
             return passing(format!("the fetched records start at {first:?} instead of {end}"));
         }
         // They are committed, so nobody need wait for this disk to know them.
         self.apply(&entries, partition.high_watermark)?;
-        let (log, clock) = (Arc::clone(&self.log), Arc::clone(&self.env.clock));
-        let written = self.env.tasks.run_blocking(move || {
-            let mut log = log.lock();
-            log.append(entries, clock.now(), 0, &BTreeMap::new())?;
-            if let Some(file) = log.file_to_sync()
-                && let Err(e) = file.sync()
-            {
-                log.fail();
-                return Err(e);
-            }
-            io::Result::Ok(())
-        });
-        written.await.unwrap_or_else(|| Err(io::Error::other("the node is shutting down")))?;
-        self.snapshot_if_due().await
+        self.log.append(entries);
+        Ok(())
     }
 
     /// `committed` is where the leader's log ends.
@@ -456,26 +443,23 @@ impl Observer {
         // Whoever does not say its rank is no node of ours; a rank that is too high does no harm to an observer.
         let index = last_index.unwrap_or(id.end as u64).min(i64::MAX as u64 / 2);
         let last = log_id(u64::try_from(id.epoch).unwrap_or(0), index);
-        let (disk, dir, log) = (Arc::clone(&self.env.disk), self.dir.clone(), Arc::clone(&self.log));
-        let taken = self.env.tasks.run_blocking(move || {
-            let bytes = Bytes::from(bytes);
-            let mut content: Content = match snapshot::parse(&bytes) {
-                Ok(content) => content,
-                Err(why) => return Ok(Err(why)),
-            };
-            content.image.set_position(id.end - 1, id.epoch);
+        let (disk, dir, bytes) = (Arc::clone(&self.env.disk), self.dir.clone(), Bytes::from(bytes));
+        let fetched = bytes.clone();
+        let parsed = self.env.tasks.run_blocking(move || snapshot::parse(&fetched)).await;
+        let parsed = parsed.ok_or_else(|| io::Error::other("the node is shutting down"))?;
+        let mut content = parsed.map_err(Setback::Unreadable)?;
+        content.image.set_position(id.end - 1, id.epoch);
+        let store = move |log: &mut MetadataLog| {
             let write = || snapshot::write(&*disk, &dir, id, &bytes);
             match write() {
                 // Nothing more is learnt without it, and the log has room that it does not need yet.
-                Err(e) if is_full(&e) => log.lock().lend_room(write)?,
+                Err(e) if is_full(&e) => log.lend_room(write)?,
                 written => written?,
             }
-            log.lock().reset_to(last, id.end)?;
-            snapshot::remove_older(&*disk, &dir, id)?;
-            io::Result::Ok(Ok(content))
-        });
-        let taken = taken.await.unwrap_or_else(|| Err(io::Error::other("the node is shutting down")))?;
-        let content = taken.map_err(Setback::Unreadable)?;
+            log.reset_to(last, id.end)?;
+            snapshot::remove_older(&*disk, &dir, id)
+        };
+        self.log.reset_to(last, id.end, store).await?;
         self.bytes_since_snapshot = 0;
         self.last_snapshot = Instant::now();
         self.applier.restore(content);
@@ -487,33 +471,27 @@ impl Observer {
         let interval = self.config.snapshot_interval_ms;
         let is_old = interval > 0 && self.last_snapshot.elapsed().as_millis() as i64 >= interval;
         let is_due = self.bytes_since_snapshot >= self.config.snapshot_bytes.max(1) || is_old;
-        if !is_due || self.applier.in_transaction() {
+        if !is_due || self.bytes_since_snapshot == 0 || self.applier.in_transaction() {
             return Ok(());
         }
         let id = SnapshotId { end: self.applier.end(), epoch: self.applier.image().epoch() };
         // A Kafka broker that opens this directory finds the active controller only through the voter set.
         let content =
             Content { image: self.applier.image().clone(), membership: self.applier.voters().cloned() };
-        let (disk, dir, log, clock) = (
-            Arc::clone(&self.env.disk),
-            self.dir.clone(),
-            Arc::clone(&self.log),
-            Arc::clone(&self.env.clock),
-        );
-        let written = self.env.tasks.run_blocking(move || {
+        let (disk, dir, clock) = (Arc::clone(&self.env.disk), self.dir.clone(), Arc::clone(&self.env.clock));
+        self.log.begin(move |log| {
             let bytes = snapshot::to_bytes(&content, id.epoch, clock.now())?;
             match snapshot::write(&*disk, &dir, id, &bytes) {
                 // The log is enough to go on from.
                 Err(e) if is_full(&e) => return Ok(()),
                 written => written?,
             }
-            let mut log = log.lock();
             if let Some(last) = log.contents.entry_before(id.end) {
                 log.purge(last, Some(id.end))?;
             }
             snapshot::remove_older(&*disk, &dir, id)
         });
-        written.await.unwrap_or_else(|| Err(io::Error::other("the node is shutting down")))?;
+        self.log.flush().await?;
         self.bytes_since_snapshot = 0;
         self.last_snapshot = Instant::now();
         Ok(())
