@@ -643,28 +643,54 @@ fn a_leader_that_is_cut_off_before_its_first_acknowledgement_stops_leading() {
     });
 }
 
-/// Responds as a follower that syncs one request's entries and then loses its log. Its acknowledgement arrives after a heartbeat has
-/// reported the loss. `stage` is 0 before that request, 1 after it, 2 once the loss is reported and 3 once the acknowledgement is sent.
-async fn acknowledge_late(directory_id: Uuid, stage: watch::Sender<u8>, request: Bytes) -> Bytes {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum LateFollower {
+    InSync,
+    /// It has rejected a request, so the leader probes for the end of its log.
+    Probed,
+    /// It has synced the entries of a probe, and then lost its log.
+    Emptied,
+    LossReported,
+    Acknowledged,
+}
+
+/// Responds as a follower whose acknowledgement of a probe arrives after a heartbeat has reported the loss of its log.
+async fn acknowledge_late(directory_id: Uuid, stage: watch::Sender<LateFollower>, request: Bytes) -> Bytes {
+    use LateFollower::*;
+    const PARTIAL_SUCCESS: i8 = 1;
+    const CONFLICT: i8 = 2;
     let mut body = request;
     let header = RequestHeader::decode(&mut body).unwrap();
     let request = RaftAppendEntriesRequest::decode(&mut body, 0).unwrap();
-    let (has_lost_log, mut outcome) = (*stage.borrow() > 0, 0);
-    if has_lost_log && request.previous.index >= 0 {
-        stage.send_modify(|stage| *stage = (*stage).max(2));
-        outcome = 2;
-    } else if has_lost_log && !request.records.is_empty() {
-        std::future::pending::<()>().await;
-    } else if !request.records.is_empty() {
-        stage.send_replace(1);
-        stage.subscribe().wait_for(|stage| *stage == 2).await.unwrap();
-        sleep(Duration::from_millis(50)).await;
-        stage.send_replace(3);
+    let mut response = RaftAppendEntriesResponse { directory_id, ..Default::default() };
+    let (now, has_entries) = (*stage.borrow(), !request.records.is_empty());
+    match (now, has_entries, request.previous.index) {
+        (InSync, true, _) => {
+            stage.send_replace(Probed);
+            response.outcome = CONFLICT;
+        }
+        (Probed, _, 2..) => response.outcome = CONFLICT,
+        (Probed, true, -1) => {
+            response.outcome = PARTIAL_SUCCESS;
+            response.matching = RaftLogId { term: request.vote.term, index: 1 };
+        }
+        (Probed, true, _) => {
+            stage.send_replace(Emptied);
+            stage.subscribe().wait_for(|stage| *stage == LossReported).await.unwrap();
+            sleep(Duration::from_millis(50)).await;
+            stage.send_replace(Acknowledged);
+        }
+        (InSync | Probed, false, _) | (_, false, -1) => {}
+        (_, true, -1) => std::future::pending().await,
+        _ => {
+            stage.send_modify(|stage| *stage = LossReported.max(*stage));
+            response.outcome = CONFLICT;
+        }
     }
     let mut out = BytesMut::new();
     let begun = frame::begin(&mut out);
     encode_response(&mut out, header.response_header_version(), header.correlation_id);
-    RaftAppendEntriesResponse { directory_id, outcome, ..Default::default() }.encode(&mut out, 0).unwrap();
+    response.encode(&mut out, 0).unwrap();
     frame::finish(&mut out, begun, 0).unwrap();
     out.freeze()
 }
@@ -675,11 +701,12 @@ fn a_late_acknowledgement_from_a_follower_that_lost_its_log_commits_nothing() {
         let mut cluster = Cluster::started(3, rng).await;
         let leader = cluster.leader().await;
         cluster.wait_until_named().await;
+        cluster.propose(leader, 2).await;
         cluster.assert_same().await;
         let [late, absent] = cluster.followers(leader)[..] else { unreachable!() };
         cluster.stop(late).await;
         let (env, directory, stage) =
-            (cluster.env(late), cluster.machines[&late].directory, watch::Sender::new(0));
+            (cluster.env(late), cluster.machines[&late].directory, watch::Sender::new(LateFollower::InSync));
         let listener = env.net.listen("", PORTS + late as u16).await.unwrap();
         let reached = stage.subscribe();
         let respond = move |request| acknowledge_late(directory, stage.clone(), request);
@@ -689,7 +716,7 @@ fn a_late_acknowledgement_from_a_follower_that_lost_its_log_commits_nothing() {
 
         let records = [cluster.topic(20)];
         let committed = tokio::time::timeout(QUIET, cluster.quorum(leader).propose_now(&records)).await;
-        assert_eq!(*reached.borrow(), 3);
+        assert_eq!(*reached.borrow(), LateFollower::Acknowledged);
         assert!(committed.is_err(), "only the leader has the entry: {committed:?}");
     });
 }
