@@ -433,6 +433,24 @@ fn a_replica_fetches_a_lost_first_segment_that_the_store_lacks() {
 }
 
 #[test]
+fn a_follower_that_lost_its_first_segment_is_repaired_before_a_reassignment_removes_the_leader() {
+    with_tiering(&[], async |rig| {
+        rig.create_topic(METADATA_TOPIC, &[3]).await;
+        rig.create(&[1, 2], &["remote.log.copy.disable=true"]).await;
+        rig.produce(10).await;
+        rig.stop(2).await;
+        remove_segment(rig, 2, 0);
+        tokio::join!(rig.reassign("t", &[2]), async {
+            sleep(ms(500)).await;
+            rig.start(2).await;
+        });
+        let is_moved = async || rig.partition("t").is_some_and(|it| *it.replicas == [2]);
+        rig.until("the reassignment is complete", is_moved).await;
+        rig.assert_log(0..10).await;
+    });
+}
+
+#[test]
 fn no_follower_starts_above_offsets_that_are_in_neither_tier() {
     with_tiering(&[], async |rig| {
         rig.create_topic(METADATA_TOPIC, &[3]).await;

@@ -1,7 +1,7 @@
 //! Checks that remote storage has every offset below a replica's first local segment.
 //!
 //! On the disk, a lost first segment looks like an evicted one. Only `__remote_log_metadata` shows the difference, so each replica asks
-//! it once after a start. A replica with a gap is repaired like a corrupt one, but only if another ISR member has the offsets.
+//! it once after a start, and a follower before it fetches. A replica with a gap is repaired like a corrupt one, but only if another ISR member has the offsets.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use tokio::time::{sleep, timeout};
 
 use super::remote_log::{LocalState, RemoteLog};
 use super::{Activity, Tiering, TieringError};
-use crate::replica::LeaderEndpoint;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
 use crate::replica::upkeep::tail_recovery::SLOT;
+use crate::replica::{Asked, LeaderEndpoint};
 use crate::schema::messages::remote_log::LocalStartRequest;
 use crate::tiered::{PartitionKey, View};
 use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset};
@@ -62,6 +62,35 @@ impl Partition {
         };
         let start = timeout(REPLICA_WAIT, replica.local_start(request)).await.ok()?.ok()?;
         Some(start.offset.max(start.log_start_offset))
+    }
+
+    /// Starts the repair of a follower that has not fetched yet, if it lacks offsets that only `leader` has. Returns false if
+    /// `__remote_log_metadata` or the leader cannot be asked.
+    pub(in crate::replica) async fn check_coverage_with(
+        self: &Arc<Self>,
+        leader: (NodeId, LeaderEpoch),
+        endpoint: &dyn LeaderEndpoint,
+    ) -> bool {
+        let Some(remote) = self.remote.get().filter(|it| it.config().is_enabled) else { return true };
+        let gap = match check(Arc::clone(remote), Arc::clone(self)).await {
+            Err(TieringError::Gap(offset)) => offset,
+            checked => return checked.is_ok(),
+        };
+        let (topic_id, topic, partition) = (self.topic_id(), Arc::clone(self.topic()), self.index());
+        let asked = [Asked { topic_id, topic, partition, leader_epoch: leader.1 }];
+        let Some(Ok((_, end))) = endpoint.bounds(&asked).await.ok().and_then(|mut bounds| bounds.pop())
+        else {
+            return false;
+        };
+        let Some(start) = self.local_start_on(endpoint).await else { return false };
+        let repair = move |partition: &Arc<Partition>| {
+            // A leader that ends earlier, after an unclean election, cannot replace the records that the repair truncates.
+            if start <= gap && partition.local_state()?.local_start <= end {
+                start_repair(partition, gap, leader.0);
+            }
+            Ok(())
+        };
+        remote.blocking(self, repair).await.is_ok()
     }
 
     /// Fails unless remote storage is known to have all records that a follower would skip. The follower retries. Blocks.

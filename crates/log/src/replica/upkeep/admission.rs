@@ -5,6 +5,7 @@
 //! 2. The leader of a compacted log still has every tombstone and transaction marker from this replica's log end offset on. They are kept for
 //!    all assigned replicas ([`super::removal`]), but this log may have been unassigned, truncated or restored from a copy since. If some are
 //!    gone, the replica fetches the whole log again.
+//! 3. Remote storage has the offsets below the first local segment of a tiered log, or the leader lacks them too.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,10 +14,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::compaction_reports::{LOCK_ATTEMPTS, NoReport, Query, REQUEST_TIMEOUT};
+use super::tail_recovery::SLOT;
 use crate::health::{Code, Conditions};
+use crate::replica::following::assignment::Fetchers;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Partition, State};
 use crate::storage::dir::LogDir;
@@ -28,6 +31,8 @@ const CHECKS_PER_DIRECTORY: usize = 4;
 /// The pause before a check or a request is repeated. It doubles each time.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// How long a tiered follower waits for `__remote_log_metadata`, unless a reassignment is about to remove another replica.
+const COVERAGE_WAIT: Duration = Duration::from_secs(5);
 /// Checks that take longer appear in the diagnosis.
 const SLOW_AFTER: Duration = Duration::from_secs(2);
 
@@ -36,9 +41,9 @@ const SLOW_AFTER: Duration = Duration::from_secs(2);
 pub(in crate::replica) struct Admission {
     is_checking: bool,
     was_checked: bool,
-    /// The leader epoch in which the leader is being asked for its removals.
+    /// The leader epoch in which the log is being compared with the leader's.
     asking_in: Option<LeaderEpoch>,
-    /// The leader epoch in which this log was found to lack none of them.
+    /// The leader epoch in which that comparison has ended.
     cleared_in: Option<LeaderEpoch>,
     /// The fetcher has let the partition go, and has to be given it again.
     is_fetcher_waiting: bool,
@@ -160,42 +165,46 @@ impl Partition {
             return true;
         }
         let is_checking = state.upkeep.admission.is_checking && state.has_segments_to_check();
-        let is_admitted = !is_checking && !self.ask_for_removals(state, epoch);
+        let is_admitted = !is_checking && !self.compare_with_leader(state, epoch);
         state.upkeep.admission.is_fetcher_waiting = !is_admitted;
         is_admitted
     }
 
-    /// Starts to ask the leader what it has removed, if that is needed. Returns true while the response is outstanding.
-    fn ask_for_removals(self: &Arc<Self>, state: &mut State, epoch: LeaderEpoch) -> bool {
+    /// Starts the comparison with the leader's log, if one is needed. Returns true until it has ended.
+    fn compare_with_leader(self: &Arc<Self>, state: &mut State, epoch: LeaderEpoch) -> bool {
+        let (Some(registration), Some(log)) = (&state.registration, state.log.get_mut()) else {
+            return false;
+        };
+        let is_compacted = log.config().cleanup.compact && self.shared.upkeep.peers.transport.get().is_some();
+        let has_evicted = log.local_start_offset().is_ok_and(|start| start > log.log_start_offset());
         let admission = &mut state.upkeep.admission;
-        let Some(registration) = &state.registration else { return false };
-        if !self.settings.load().log.cleanup.compact
+        if !(is_compacted || has_evicted)
             || registration.isr.contains(&self.shared.node_id)
             || admission.cleared_in == Some(epoch)
-            || self.shared.upkeep.peers.transport.get().is_none()
         {
             return false;
         }
         if admission.asking_in.replace(epoch) != Some(epoch) {
-            self.shared.tasks.spawn("removal check", Arc::clone(self).ask_leader(registration.leader, epoch));
+            let comparison = Arc::clone(self).run_comparison(registration.leader, epoch, is_compacted);
+            self.shared.tasks.spawn("replica admission", comparison);
         }
         true
     }
 
-    async fn ask_leader(self: Arc<Self>, leader: NodeId, epoch: LeaderEpoch) {
-        let (query, mut pause) =
-            (Query { partition: (self.topic_id(), self.index()), awaited: 0 }, PAUSE_MIN);
+    async fn run_comparison(self: Arc<Self>, leader: NodeId, epoch: LeaderEpoch, is_compacted: bool) {
+        let (began, mut pause) = (Instant::now(), PAUSE_MIN);
         loop {
-            let removed_below =
-                match self.shared.upkeep.peers.ask(leader, &[query], REQUEST_TIMEOUT).await.pop() {
-                    Some(Ok(report)) => Some(report.removed_below).filter(|_| report.leader_epoch >= epoch),
-                    // An older release does not record what it removes.
-                    Some(Err(NoReport::Unsupported)) => Some(0),
-                    Some(Err(NoReport::Unreachable | NoReport::Unavailable)) | None => None,
-                };
+            let removed_below = match is_compacted {
+                true => self.ask_for_removals(leader, epoch).await,
+                false => Box::pin(self.is_coverage_known(leader, epoch)).await.then_some(0),
+            };
             let mut attempts = LOCK_ATTEMPTS;
             let is_waiting = self.with_lock_soon(&mut attempts, |state| {
-                let is_done = self.take_removals(state, epoch, removed_below);
+                // An outage of `__remote_log_metadata` must not keep every tiered partition under-replicated.
+                let may_skip = !is_compacted
+                    && began.elapsed() >= COVERAGE_WAIT
+                    && state.registration.as_ref().is_some_and(|it| it.removing.is_empty());
+                let is_done = self.end_comparison(state, epoch, removed_below.or(may_skip.then_some(0)));
                 is_done.then(|| std::mem::take(&mut state.upkeep.admission.is_fetcher_waiting))
             });
             match is_waiting.await.flatten() {
@@ -207,8 +216,26 @@ impl Partition {
         }
     }
 
+    /// The offset below which the leader may lack tombstones or markers, if it responds.
+    async fn ask_for_removals(&self, leader: NodeId, epoch: LeaderEpoch) -> Option<Offset> {
+        let query = Query { partition: (self.topic_id(), self.index()), awaited: 0 };
+        match self.shared.upkeep.peers.ask(leader, &[query], REQUEST_TIMEOUT).await.pop()? {
+            Ok(report) => Some(report.removed_below).filter(|_| report.leader_epoch >= epoch),
+            // An older release does not record what it removes.
+            Err(NoReport::Unsupported) => Some(0),
+            Err(NoReport::Unreachable | NoReport::Unavailable) => None,
+        }
+    }
+
+    async fn is_coverage_known(self: &Arc<Self>, leader: NodeId, epoch: LeaderEpoch) -> bool {
+        let Some(endpoint) = self.fetchers().map(|fetchers| fetchers.endpoint(leader, SLOT)) else {
+            return true;
+        };
+        timeout(COVERAGE_WAIT, self.check_coverage_with((leader, epoch), &*endpoint)).await == Ok(true)
+    }
+
     /// Takes the leader's response, if there was one. Returns false if the leader has to be asked again.
-    fn take_removals(&self, state: &mut State, epoch: LeaderEpoch, removed_below: Option<Offset>) -> bool {
+    fn end_comparison(&self, state: &mut State, epoch: LeaderEpoch, removed_below: Option<Offset>) -> bool {
         let is_current =
             state.followed_epoch() == Some(epoch) && state.upkeep.admission.asking_in == Some(epoch);
         let Some(log) = state.log.get().filter(|_| is_current) else { return true };
@@ -229,10 +256,13 @@ impl Partition {
 
     /// Must be called without the partition's lock.
     fn resume_fetching(&self) {
-        let replicas = self.shared.upkeep.admissions.replicas.upgrade();
-        if let Some(fetchers) = replicas.as_ref().and_then(|replicas| replicas.fetchers.get()) {
+        if let Some(fetchers) = self.fetchers() {
             fetchers.resume((self.topic_id(), self.index()));
         }
+    }
+
+    fn fetchers(&self) -> Option<Arc<Fetchers>> {
+        self.shared.upkeep.admissions.replicas.upgrade()?.fetchers.get().cloned()
     }
 }
 
