@@ -6,9 +6,11 @@
 mod format;
 mod limit;
 mod output;
+mod writer;
 
 use std::io::Write as _;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use clap::ValueEnum as _;
 use tracing::level_filters::LevelFilter;
@@ -18,6 +20,7 @@ use tracing_subscriber::{EnvFilter, reload};
 
 pub(super) use self::format::LogFormat;
 use self::output::LogOutput;
+use self::writer::LineWriter;
 use super::Environment;
 use crate::env::Clock;
 use crate::telemetry::log_level::{self, Level};
@@ -27,6 +30,30 @@ pub(crate) use crate::types::{Civil, civil};
 pub(super) const FORMAT_VARIABLE: &str = "OTTLA_LOG_FORMAT";
 /// What a filter may name without a level.
 const MODULES: [&str; 2] = ["ottla", "openraft"];
+/// How long an exit waits for a blocked stdout.
+const DRAIN_LIMIT: Duration = Duration::from_secs(2);
+
+/// `None` if the thread could not be started.
+static WRITER: OnceLock<Option<Arc<LineWriter>>> = OnceLock::new();
+
+fn write_line(line: &str) {
+    // A line that cannot be written is dropped: the disk is full or the reader has gone, and neither may stop the node.
+    let output = |text: &str| drop(std::io::stdout().write_all(text.as_bytes()));
+    match WRITER.get_or_init(|| LineWriter::start(output).ok()) {
+        Some(writer) => writer.write(line),
+        None => output(line),
+    }
+}
+
+fn writer() -> Option<&'static LineWriter> {
+    WRITER.get()?.as_deref()
+}
+
+fn report_dropped_lines() {
+    if let dropped @ 1.. = writer().map_or(0, LineWriter::take_dropped) {
+        tracing::warn!("Dropped {dropped} log lines while stdout was blocked");
+    }
+}
 
 /// The filter that flag and environment ask for. One that is empty asks for nothing.
 fn filter_text(flag: Option<&str>, environment: &Environment) -> String {
@@ -80,9 +107,7 @@ pub fn init(flag: Option<&str>, environment: &Environment, clock: Arc<dyn Clock>
     let text = with_quiet_raft(&text);
     let filter = EnvFilter::try_new(&text).map_err(|error| format!("Invalid log filter {text}: {error}"))?;
     let (filter, handle) = reload::Layer::new(filter);
-    // A line that cannot be written is dropped: the disk is full or the reader has gone, and neither may stop the node.
-    let write = Box::new(|line: &str| drop(std::io::stdout().write_all(line.as_bytes())));
-    let output = LogOutput::new(format(environment)?, clock, write);
+    let output = LogOutput::new(format(environment)?, clock, Box::new(write_line));
     if tracing_subscriber::registry().with(filter).with(output).try_init().is_err() {
         return Ok(());
     }
@@ -130,21 +155,26 @@ fn with_output<T>(with: impl Fn(&LogOutput) -> T) -> Option<T> {
 pub(super) fn banner(text: &str) {
     match with_output(|output| output.format) {
         Some(LogFormat::Json) => tracing::info!("{}", text.split_whitespace().collect::<Vec<_>>().join(" ")),
-        _ => super::say(text),
+        _ => write_line(&format!("{text}\n")),
     }
 }
 
 /// Writes the summaries of suppressed lines when they are due, also if nothing else is logged. Never returns.
 pub(super) async fn flush_periodically() {
     loop {
-        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
         with_output(|output| output.flush(false));
+        report_dropped_lines();
     }
 }
 
-/// Writes the remaining summaries before the process exits.
+/// Writes the remaining summaries and queued lines before the process exits.
 pub(super) fn flush() {
     with_output(|output| output.flush(true));
+    report_dropped_lines();
+    if let Some(writer) = writer() {
+        writer.drain(DRAIN_LIMIT);
+    }
 }
 
 #[cfg(test)]

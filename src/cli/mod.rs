@@ -279,6 +279,7 @@ fn run_command(args: Vec<OsString>) -> ExitCode {
         let message = error.to_string().replace('\n', " ");
         if logging::format(&environment) == Ok(logging::LogFormat::Json) {
             tracing::error!("{message}");
+            logging::flush();
         }
         eprintln!("ottla: {}", crate::telemetry::text::escaped(&message));
         ExitCode::FAILURE
