@@ -40,7 +40,7 @@ struct Rank {
 }
 
 impl Rank {
-    fn of(dir: &LogDir, space: Option<Space>, newest: Option<Ms>) -> Rank {
+    fn of(dir: &LogDir, is_hung: bool, space: Option<Space>, newest: Option<Ms>) -> Rank {
         // Some file systems report no size.
         let known = space.filter(|it| it.total_bytes > 0);
         let free_percent = |it: Space| it.free_bytes / it.total_bytes.div_ceil(100);
@@ -48,7 +48,7 @@ impl Rank {
             |newest: Ms| space.is_none_or(|it| newest.saturating_sub(it.measured_at) >= OUTDATED_AFTER_MS);
         Rank {
             is_cordoned: dir.is_cordoned(),
-            is_unresponsive: newest.is_some_and(is_outdated),
+            is_unresponsive: is_hung || newest.is_some_and(is_outdated),
             is_full: dir.is_full() || known.is_some_and(|it| it.free_bytes < FREE_BYTES_MIN),
             missing_percent: known.map_or(0, |it| AMPLE_PERCENT.saturating_sub(free_percent(it))),
             partitions: dir.partitions(),
@@ -86,16 +86,22 @@ impl Manager {
             && !state.missing.contains_key(tp)
     }
 
-    /// The directory for a new log: `preferred` unless it is offline, or else the best online one, even if that is cordoned or full.
-    pub(super) fn choose(&self, preferred: Option<&Path>) -> Result<Arc<LogDir>, StorageError> {
+    /// The best online directory for a new log, even if it is cordoned or full. `is_hung` names directories that are known to hang.
+    pub(crate) fn best_dir(&self, is_hung: impl Fn(&LogDir) -> bool) -> Option<&Arc<LogDir>> {
         let online = || self.dirs.iter().filter(|dir| !dir.is_failed());
-        let best = || {
+        let spaces: Vec<_> = {
             let state = self.state.lock();
-            let space = |dir: &LogDir| state.space.get(dir.path()).copied();
-            let newest = online().filter_map(|dir| space(dir)).map(|it| it.measured_at).max();
-            online().min_by_key(|dir| Rank::of(dir, space(dir), newest))
+            online().map(|dir| (dir, state.space.get(dir.path()).copied())).collect()
         };
-        let chosen = online().find(|dir| Some(dir.path()) == preferred).or_else(best);
+        let newest = spaces.iter().filter_map(|(_, space)| Some((*space)?.measured_at)).max();
+        let best = spaces.into_iter().min_by_key(|(dir, space)| Rank::of(dir, is_hung(dir), *space, newest));
+        best.map(|(dir, _)| dir)
+    }
+
+    /// The directory for a new log: `preferred` unless it is offline, or else the best one.
+    pub(super) fn choose(&self, preferred: Option<&Path>) -> Result<Arc<LogDir>, StorageError> {
+        let preferred = self.dirs.iter().find(|dir| Some(dir.path()) == preferred && !dir.is_failed());
+        let chosen = preferred.or_else(|| self.best_dir(|_| false));
         chosen.cloned().ok_or_else(|| match self.dirs.first() {
             Some(dir) => dir.offline(),
             None => StorageError::Offline { path: PathBuf::new() },
@@ -155,10 +161,11 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_write_a_cordon_and_a_failure_count_for_more_than_the_measurement() {
+    fn a_failed_write_a_hang_a_cordon_and_a_failure_count_for_more_than_the_measurement() {
         let manager = open(&SimDisk::new());
         manager.dirs[0].note_full();
         assert_eq!(place_four(&manager), [0, 4]);
+        assert_eq!(manager.best_dir(|dir| dir.path() == Path::new("/d1")).unwrap().path(), Path::new("/d0"));
         manager.cordon(|path| path == Path::new("/d1"));
         assert_eq!(place_four(&manager), [4, 0]);
         manager.dirs[0].fail(&manager.dirs[0].offline());
