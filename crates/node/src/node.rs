@@ -10,6 +10,7 @@ mod broker_life;
 mod coordinators;
 pub mod dynamic_config;
 pub mod exit_notice;
+mod expiry;
 mod isr_changes;
 mod key_stores;
 mod leadership;
@@ -312,6 +313,8 @@ impl Node {
             maintenance::start(env, &config, &layers, &replicas);
             let states = share_upkeep::keep_share_states_short(Arc::clone(&broker));
             env.tasks.spawn("share state upkeep", states);
+            let expiry = expiry::free_expired_state(Arc::clone(&broker), Arc::clone(&security.quotas));
+            env.tasks.spawn("state expiry", expiry);
             // The controller never unfences a broker that has no log directory left.
             tokio::select! {
                 biased;

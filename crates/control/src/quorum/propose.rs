@@ -121,9 +121,8 @@ pub(super) fn encode(records: &[MetadataRecord], level: i16) -> Result<Records, 
         _ => None,
     });
     let mut level = if level == 0 { first_level.unwrap_or(0) } else { level };
-    let mut values = Vec::with_capacity(records.len());
+    let mut ranges = Vec::with_capacity(records.len());
     let mut buf = BytesMut::new();
-    let mut total = 0;
     for record in records {
         // What follows was decided on the new level, and may say what the old one has no word for.
         if let MetadataRecord::FeatureLevel(feature) = record
@@ -131,16 +130,18 @@ pub(super) fn encode(records: &[MetadataRecord], level: i16) -> Result<Records, 
         {
             level = feature.feature_level;
         }
+        let start = buf.len();
         record
             .encode(&mut buf, record_version(record, level))
             .map_err(|e| ProposeError::Encode(e.to_string()))?;
-        total += buf.len();
-        values.push(buf.split().freeze());
+        ranges.push(start..buf.len());
     }
-    if total > PROPOSAL_BYTES_MAX {
-        return Err(ProposeError::TooLarge(total));
+    if buf.len() > PROPOSAL_BYTES_MAX {
+        return Err(ProposeError::TooLarge(buf.len()));
     }
-    Ok(Records(values.into()))
+    // The log caches entries for long. An allocation for each record would pin the pages of the topics that were created with it.
+    let all = bytes::Bytes::copy_from_slice(&buf);
+    Ok(Records(ranges.into_iter().map(|range| all.slice(range)).collect()))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod ids;
 mod murmur2;
 mod planted;
 mod rng;
+mod shrink;
 mod threshold;
 mod time_text;
 mod transaction_version;
@@ -26,6 +27,8 @@ pub use murmur2::murmur2;
 pub use planted::WriteBug;
 pub use planted::{Bug, TieringBug};
 pub use rng::Rng;
+#[doc(hidden)]
+pub use shrink::ShrinkIfSparse;
 pub use threshold::Threshold;
 pub(crate) use time_text::parse_iso_duration;
 pub use time_text::{TimeSpec, parse_duration};

@@ -23,7 +23,8 @@ use crate::metadata::{
 use crate::schema::mirror::TopicState;
 use crate::storage::{Log, StorageError};
 use crate::types::{
-    CollectBTree, ErrorCode, NodeId, Offset, PartitionIndex, TopicId, TopicName, TopicPartition,
+    CollectBTree, ErrorCode, NodeId, Offset, PartitionIndex, ShrinkIfSparse as _, TopicId, TopicName,
+    TopicPartition,
 };
 
 /// How many damaged places of one log are cut away at the start, each before the last one.
@@ -347,6 +348,8 @@ impl ReplicaManager {
             if topics.by_name.get(name).is_some_and(|topic| topic.id == id) {
                 topics.by_name.remove(name);
             }
+            topics.by_id.shrink_if_sparse();
+            topics.by_name.shrink_if_sparse();
             gone
         };
         self.shared.stats.remove_topic(id);
@@ -396,19 +399,7 @@ impl ReplicaManager {
                 }
             }
         }
-        if retired.is_empty() {
-            return;
-        }
-        let (logs, now, tasks) = (Arc::clone(&self.logs), self.env.clock.now(), self.env.tasks.clone());
-        let topic = Arc::clone(topic);
-        self.env.tasks.spawn("delete logs", async move {
-            let delete = move || {
-                if let Err(fault) = logs.delete(retired, now) {
-                    tracing::error!("Failed to delete the logs of topic {topic}: {fault}");
-                }
-            };
-            tasks.run_blocking(delete).await;
-        });
+        self.logs.delete_in_background(&self.env, retired);
     }
 
     /// Brings changed topic configurations into use; a change of this broker's configuration may concern every topic.

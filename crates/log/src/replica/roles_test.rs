@@ -328,3 +328,26 @@ async fn a_snapshot_that_lacks_a_topic_deletes_no_log() {
     assert!(entries.iter().any(|entry| entry.name.ends_with("-stray")), "{entries:?}");
     assert!(disk.exists(Path::new(&kept)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn topics_that_are_deleted_together_share_their_syncs() {
+    let disk = SimDisk::new();
+    let names: Vec<String> = ('a'..='t').map(String::from).collect();
+    for name in &names {
+        make_log(&disk, Path::new(&format!("/d0/{name}-0")), Some(id_of(name)), b"");
+    }
+    let (replicas, mut image) = (start(&disk), MetadataImage::empty());
+    make_topics(&replicas, &mut image, &names.iter().map(String::as_str).collect::<Vec<_>>());
+    let mut delta = MetadataDelta::from(&image);
+    for name in &names {
+        let removal = crate::schema::metadata::RemoveTopicRecord { topic_id: id_of(name).0 };
+        image.apply(&removal.into(), &mut delta).unwrap();
+    }
+    replicas.apply(&image, &delta);
+    let calls = disk.calls();
+    // Time is paused, so this returns only after every task has run.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    assert!(disk.calls() - calls < 5, "{} disk calls", disk.calls() - calls);
+    replicas.logs().tick(1 << 50);
+    assert!(disk.list(Path::new("/d0")).unwrap().iter().all(|entry| !entry.is_dir));
+}

@@ -538,6 +538,21 @@ impl ProducerState {
             self.verifications
                 .retain(|_, verification| now.saturating_sub(verification.since) < expiration_ms);
         }
+        // Even a small table adds up over many partitions.
+        self.producers.shrink_to(self.producers.len() * 2);
+        self.verifications.shrink_to(self.verifications.len() * 2);
+        self.check_invariants();
+    }
+
+    /// What holds whatever the log and its snapshots contain. Checked where all producers are visited anyway.
+    fn check_invariants(&self) {
+        let open = self.producers.values().filter(|entry| entry.current_txn_first_offset.is_some()).count();
+        assert!(
+            self.ongoing.len() <= open,
+            "a transaction without a producer would block the last stable offset for ever"
+        );
+        let is_issued = |verification: &Verification| verification.guard.0 <= self.last_guard;
+        assert!(self.verifications.values().all(is_issued), "a verification guard would be issued twice");
     }
 
     /// True if a producer that may still retry has batches before those that are known here. `end` is the state after the end of the log
@@ -590,7 +605,8 @@ impl ProducerState {
     /// Takes over what was read of the log again, since it was cut. Nobody is verified any more, and no guard is given twice: who waits
     /// with one would pass for whoever is verified next.
     pub fn reload(&mut self, read: ProducerState) {
-        *self = ProducerState { last_guard: self.last_guard, ..read };
+        *self = ProducerState { last_guard: self.last_guard.max(read.last_guard), ..read };
+        self.check_invariants();
     }
 
     /// Forgets everything: the log is empty and begins at `start_offset`, or is to be replayed from there. Verifications
@@ -610,6 +626,7 @@ impl ProducerState {
     /// The content of the snapshot file named by [`Self::end_offset`], byte for byte Kafka's version 1; entries are
     /// ordered by producer id.
     pub fn to_bytes(&self) -> Vec<u8> {
+        self.check_invariants();
         let mut out = Vec::with_capacity(self.snapshot_bytes());
         out.extend(SNAPSHOT_VERSION.to_be_bytes());
         out.extend([0; 4]);
@@ -625,6 +642,7 @@ impl ProducerState {
             out.extend(entry.coordinator_epoch.to_be_bytes());
             out.extend(entry.current_txn_first_offset.unwrap_or(-1).to_be_bytes());
         }
+        assert_eq!(out.len(), self.snapshot_bytes(), "a snapshot of another length cannot be read");
         let crc = crc32c::crc32c(&out[SNAPSHOT_CHECKSUMMED_FROM..]);
         out[2..SNAPSHOT_CHECKSUMMED_FROM].copy_from_slice(&crc.to_be_bytes());
         out
@@ -651,11 +669,9 @@ impl ProducerState {
         }
         let mut state = ProducerState::new(end_offset);
         while let Some((id, entry)) = fields.entry() {
-            if let Some(first) = entry.current_txn_first_offset {
-                state.ongoing.insert(first);
-            }
             state.producers.insert(id, entry);
         }
+        state.ongoing.extend(state.producers.values().filter_map(|entry| entry.current_txn_first_offset));
         Ok(state)
     }
 }

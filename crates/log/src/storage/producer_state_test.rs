@@ -363,3 +363,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn expired_producers_return_their_memory() {
+    let mut state = ProducerState::default();
+    for id in 0..1000 {
+        replay(&mut state, &build(BatchBuilder::new(id).producer(id, 0, 0), 1));
+        state.begin_verification(id, 0, 1, false, 0);
+    }
+    replay(&mut state, &txn_batch(1000, 1000, 0, 0, 1));
+    state.remove_expired(2 * DAY, DAY);
+    assert_eq!((state.len(), state.verifications.capacity()), (1, 0));
+    assert!(state.producers.capacity() < 8, "{}", state.producers.capacity());
+    replay(&mut state, &marker(1001, 1000, 0, true));
+    state.remove_expired(2 * DAY, DAY);
+    assert_eq!(state.producers.capacity(), 0);
+}

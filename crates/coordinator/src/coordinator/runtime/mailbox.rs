@@ -157,6 +157,16 @@ impl<S: Shard> Coordinator<S> {
         self.metadata.send_replace((image, delta));
     }
 
+    /// Drops the last delta, which holds the previous image with all topics that it deleted. A shard that has not seen the delta yet
+    /// compares the images instead.
+    #[doc(hidden)]
+    pub fn release_delta(&self) {
+        self.metadata.send_if_modified(|(image, delta)| {
+            *delta = Arc::new(MetadataDelta::from(&*image));
+            false
+        });
+    }
+
     /// The partitions that this broker coordinates, loaded or not.
     pub fn partitions(&self) -> Vec<PartitionIndex> {
         self.shards.lock().keys().copied().collect()

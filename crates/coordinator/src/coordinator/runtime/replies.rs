@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Refused;
-use crate::types::Offset;
+use crate::types::{Offset, ShrinkIfSparse as _};
 
 /// Where a reply goes.
 pub(super) type ReplyTo<R> = oneshot::Sender<Result<R, Refused>>;
@@ -78,6 +78,7 @@ impl<R> Replies<R> {
                 waiting.what.refuse(Refused::NotCoordinator);
             }
         }
+        self.waiting.shrink_if_sparse();
     }
 
     /// When the first has waited too long.

@@ -15,7 +15,7 @@ use crate::coordinator::shard::{Cx, Entry, Output, Producer, Shard, Ticket};
 use crate::env::clock::at_or_never;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::replica::{TxnEnd, Verification};
-use crate::types::{FastMap, Ms, Offset, PartitionIndex, Rng, WriteBug};
+use crate::types::{FastMap, Ms, Offset, PartitionIndex, Rng, ShrinkIfSparse as _, WriteBug};
 
 /// Commands taken from the queue before anything else is looked at.
 const COMMANDS_PER_TURN: usize = 64;
@@ -429,6 +429,7 @@ impl<S: Shard> ShardTask<S> {
                 Ok(()) | Err(_) => self.replies.hold(self.written, Held::Reply(to, reply)),
             }
         }
+        self.parked.shrink_if_sparse();
         let Err(why) = outcome else { return Ok(()) };
         // Who waits for what was to follow from these records waits for nothing.
         for (_, ticket) in asked.into_iter().filter(|(needed, _)| *needed > written) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::command::{Command, Reply};
 use super::state::TransactionalId;
 use crate::coordinator::shard::Ticket;
-use crate::types::Ms;
+use crate::types::{Ms, ShrinkIfSparse as _};
 
 /// Requests of one shard that wait at a time. One more is answered at once as if it had waited long enough.
 pub(super) const WAITING_MAX: usize = 4096;
@@ -88,6 +88,7 @@ impl Waiting {
 
     /// The next one to be judged anew.
     pub(super) fn next_ready(&mut self) -> Option<(Ticket, Command)> {
+        self.ready.shrink_if_sparse();
         self.ready.pop_front()
     }
 
@@ -107,7 +108,7 @@ impl Waiting {
 
     /// There are producer ids: those who waited for them are ready.
     pub(super) fn ids_came(&mut self) {
-        self.ready.extend(self.without_id.drain(..));
+        self.ready.extend(std::mem::take(&mut self.without_id));
     }
 
     /// There are none: who waited for them.

@@ -74,6 +74,17 @@ impl<T: Default> Budgets<T> {
         update(shard.current.entry(key).or_insert(kept.unwrap_or_default()), now)
     }
 
+    /// Frees the budgets of shards that are no longer used, which no use would rotate.
+    pub(super) fn expire(&self, windows: Windows) {
+        let expiry = IDLE_EXPIRY.max(windows.span());
+        for shard in &self.shards {
+            let mut shard = shard.lock();
+            if shard.current_since.is_some_and(|since| since.elapsed() >= expiry.saturating_mul(2)) {
+                *shard = Shard::default();
+            }
+        }
+    }
+
     pub(super) fn for_each(&self, mut visit: impl FnMut(&T)) {
         for shard in &self.shards {
             let shard = shard.lock();

@@ -22,7 +22,7 @@ const RATE_KEY: &str = "max.connection.creation.rate";
 pub(super) struct ConnectionRates {
     broker: Mutex<SampledRate>,
     by_listener: Mutex<BTreeMap<Arc<str>, SampledRate>>,
-    by_address: Budgets<SampledRate>,
+    pub(super) by_address: Budgets<SampledRate>,
     /// The quotas of the addresses behind host names.
     of_hosts: Arc<ArcSwap<BTreeMap<IpAddr, f64>>>,
     resolving: Mutex<Option<JoinHandle<()>>>,

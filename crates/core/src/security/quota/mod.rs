@@ -115,6 +115,17 @@ impl ClientQuotas {
         }
     }
 
+    /// Frees the budgets that have expired.
+    #[doc(hidden)]
+    pub fn expire(&self) {
+        for usage in [&self.of_users, &self.of_client_ids] {
+            usage.rates.expire(self.windows);
+            usage.buckets.expire(self.controller_windows);
+            usage.meters.expire(self.windows);
+        }
+        self.connections.by_address.expire(self.windows);
+    }
+
     /// True if any user or client id has a quota.
     #[inline]
     pub fn is_enabled(&self) -> bool {

@@ -230,8 +230,12 @@ async fn idle_budgets_expire() {
         assert!((0..200).all(|id| count(id) == uses));
     }
     assert_eq!(budgets.len(), 200);
+    budgets.expire(Windows::default());
+    assert_eq!(budgets.len(), 200);
     advance(Duration::from_secs(7200)).await;
     assert_eq!(count(0), 1);
+    budgets.expire(Windows::default());
+    assert_eq!(budgets.len(), 1, "also in shards that are not used");
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Key;
 use super::leader_endpoint::FetchedFrom;
-use crate::types::{ErrorCode, FastMap, PartitionIndex, TopicId};
+use crate::types::{ErrorCode, FastMap, PartitionIndex, ShrinkIfSparse as _, TopicId};
 
 /// The session with one leader: what is wanted of it, and what of that it does not know yet. A request costs what it says,
 /// however many partitions there are that nothing happens to.
@@ -54,6 +54,7 @@ impl SessionState {
     pub(super) fn forget(&mut self, key: Key) {
         if self.wanted.remove(&key).is_some() {
             self.forgotten.insert(key);
+            self.wanted.shrink_if_sparse();
         }
     }
 

@@ -28,7 +28,7 @@ use crate::replica::throttle;
 use crate::replica::tiering::bootstrap;
 use crate::storage::AppendError;
 use crate::telemetry::Repeats;
-use crate::types::{ErrorCode, FastMap, LeaderEpoch, Ms, NodeId, Offset};
+use crate::types::{ErrorCode, FastMap, LeaderEpoch, Ms, NodeId, Offset, ShrinkIfSparse as _};
 
 /// How long after a partition came to a loop whose fetch waits the leader is told to answer.
 const END_WAIT_AFTER: Duration = Duration::from_millis(2);
@@ -234,6 +234,7 @@ impl Fetcher {
     /// This loop does not follow the partition any more.
     pub(super) fn drop_out(&mut self, key: Key) {
         self.followed.remove(&key);
+        self.followed.shrink_if_sparse();
         self.notices.retract(key);
         self.behind_local_start.remove(&key);
         self.session.forget(key);

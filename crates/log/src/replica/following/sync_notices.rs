@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::Key;
 use super::leader_endpoint::{FetchedFrom, SyncedPartition};
-use crate::types::{FastMap, LeaderEpoch, Offset, WriteBug};
+use crate::types::{FastMap, LeaderEpoch, Offset, ShrinkIfSparse as _, WriteBug};
 
 /// The age at which a fetch repeats a notice. A response does not prove that the notice counts: a leader ignores or forgets notices when the
 /// follower is removed from the ISR or registers again, and then relies on the offset in its fetch session.
@@ -74,6 +74,8 @@ impl SyncNotices {
         let mut news = self.news.lock();
         news.queued.remove(&key);
         news.sent.remove(&key);
+        news.queued.shrink_if_sparse();
+        news.sent.shrink_if_sparse();
     }
 
     /// Records of the partition were deleted here: the next fetch says where its log begins now.

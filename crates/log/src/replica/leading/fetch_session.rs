@@ -20,6 +20,9 @@ pub const FINAL_EPOCH: i32 = -1;
 /// A session that was used less than this long ago keeps its place.
 pub const EVICTION_MS_MIN: Ms = 120_000;
 
+/// A session that is unused for this long is removed. It is the default of `max.poll.interval.ms`.
+const EXPIRY_MS: Ms = 300_000;
+
 /// A consumer's request reads all partitions if no request has done so for this long. This bounds the delay of an unreported change.
 const FULL_PASS_INTERVAL_MS: Ms = 1000;
 
@@ -416,6 +419,14 @@ impl Sessions {
             }
         }
         true
+    }
+
+    /// Removes the sessions of fetchers that have left without closing them. A fetcher that returns starts a new one.
+    pub(super) fn expire(&mut self, now: Ms) {
+        while let Some(&(_, id)) = self.by_use.first().filter(|(used_at, _)| now - used_at >= EXPIRY_MS) {
+            self.by_use.pop_first();
+            self.sessions.remove(&id);
+        }
     }
 
     /// Forgets a session.

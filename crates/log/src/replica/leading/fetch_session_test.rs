@@ -154,3 +154,12 @@ fn sessions_hold_only_so_many_partitions_together() {
     assert!(begin(&mut sessions, half + 1, later) > 0 && sessions.get_mut(first).is_none());
     assert!(begin_as(FOLLOWER, &mut sessions, half, later) > 0 && sessions.sessions.len() == 1);
 }
+
+#[test]
+fn an_unused_session_expires_although_the_cache_is_not_full() {
+    let mut sessions = Sessions::new(10, Rng::new(1));
+    let [old, recent] = [0, 1].map(|now| begin(&mut sessions, 2, now));
+    sessions.expire(EXPIRY_MS);
+    assert!(matches!(next(&mut sessions, old, 1), Plan::Refused(ErrorCode::FetchSessionIdNotFound)));
+    assert!(matches!(next(&mut sessions, recent, 1), Plan::Incremental(_)));
+}

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 
 use super::fetch_session::Sessions;
-use crate::types::Rng;
+use crate::types::{Ms, Rng};
 
 /// As many as Kafka has.
 const SHARDS: usize = 8;
@@ -32,6 +32,12 @@ impl ShardedSessions {
     #[doc(hidden)]
     pub fn count(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().count()).sum()
+    }
+
+    /// Removes the sessions that have not been used for a long time.
+    #[doc(hidden)]
+    pub fn expire(&self, now: Ms) {
+        self.shards.iter().for_each(|shard| shard.lock().expire(now));
     }
 
     /// The shard for a request that names session `id`; with 0 it names none, and may begin one in any shard.

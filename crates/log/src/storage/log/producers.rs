@@ -37,6 +37,11 @@ impl Log {
         self.producers.first_open_txn_write_time()
     }
 
+    /// The number of producer ids in memory. Does not open the log.
+    pub(crate) fn producer_id_count(&self) -> usize {
+        self.producers.len()
+    }
+
     /// True if the log remembers the producer.
     pub fn knows_producer(&mut self, id: ProducerId) -> Result<bool, StorageError> {
         self.ready()?;

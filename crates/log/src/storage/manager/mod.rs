@@ -134,6 +134,8 @@ struct State {
     kept: Vec<kept::KeptLog>,
     /// The restored partitions whose logs could not be renamed.
     unrestored: BTreeSet<(TopicId, PartitionIndex)>,
+    /// The retired logs that wait for their deletion, for each log directory that has a task for it.
+    deleting: BTreeMap<PathBuf, Vec<Retired>>,
     /// The free space of each log directory, by its path.
     space: BTreeMap<PathBuf, placement::Space>,
     last_tick: Ms,
@@ -284,6 +286,7 @@ impl Manager {
             Some(log) => log?,
             None => open_log(self, tp, &entry, topic_id, config.clone())?,
         };
+        assert_eq!(*log.path, path, "the log is the one whose topic id was checked");
         log.set_config(config);
         log.topic_id = topic_id;
         if !entry.clean {

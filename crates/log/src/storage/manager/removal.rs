@@ -1,12 +1,13 @@
 //! Logs whose name is taken away: of topics that are deleted, and of topics that are not known any more.
 
+use std::collections::btree_map;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use uuid::Uuid;
 
 use super::{Entry, Manager, topic_id_in};
-use crate::env::Disk;
+use crate::env::{Disk, Env};
 use crate::storage::checkpoint;
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError, unless_full};
@@ -72,6 +73,40 @@ impl Manager {
             }
         }
         outcome
+    }
+
+    /// [`Manager::delete`] without waiting. A log directory needs one thread and few syncs, however many topics are deleted at once.
+    pub(crate) fn delete_in_background(self: &Arc<Self>, env: &Env, retired: Vec<Retired>) {
+        for log in retired {
+            let dir = log.dir.path().to_owned();
+            match self.state.lock().deleting.entry(dir.clone()) {
+                btree_map::Entry::Occupied(queued) => queued.into_mut().push(log),
+                btree_map::Entry::Vacant(idle) => {
+                    idle.insert(vec![log]);
+                    env.tasks.spawn("delete logs", Arc::clone(self).delete_queued(env.clone(), dir));
+                }
+            }
+        }
+    }
+
+    async fn delete_queued(self: Arc<Self>, env: Env, dir: PathBuf) {
+        while let Some(retired) = self.take_queued(&dir) {
+            let (logs, now, count) = (Arc::clone(&self), env.clock.now(), retired.len());
+            if let Some(Err(fault)) = env.tasks.run_blocking(move || logs.delete(retired, now)).await {
+                tracing::error!("Failed to delete {count} logs in {}: {fault}", dir.display());
+            }
+        }
+    }
+
+    /// Takes the queued logs of `dir`. If there are none, the next deletion has to start another task.
+    fn take_queued(&self, dir: &Path) -> Option<Vec<Retired>> {
+        let mut state = self.state.lock();
+        let queued = std::mem::take(state.deleting.get_mut(dir).expect("only its task removes a queue"));
+        if queued.is_empty() {
+            state.deleting.remove(dir);
+            return None;
+        }
+        Some(queued)
     }
 
     /// Gives the directory of a log that nobody has asked for a name with `-stray`: its topic is gone, or

@@ -7,7 +7,7 @@ use super::member::Member;
 use super::record::{Change, ResolvedRegex};
 use crate::coordinator::group::classic::MemberId;
 use crate::coordinator::group::modern::{GroupEpochs, Partitions, TopicIdPartition};
-use crate::types::{CollectBTree, FastMap, Ms, TopicName};
+use crate::types::{CollectBTree, FastMap, Ms, ShrinkIfSparse as _, TopicName};
 
 /// A consumer group.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -270,6 +270,7 @@ impl Index {
                 self.owners.remove(&of);
             }
         }
+        self.owners.shrink_if_sparse();
     }
 }
 
