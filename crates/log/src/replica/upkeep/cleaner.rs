@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use super::removal::HeldLogs;
 use crate::config::Layers;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Lost, Partition, Role};
+use crate::storage::dir::LogDir;
 use crate::storage::{CleanerMemory, CleanerStep, Cleaning, Dirty, Expiry, Log, StorageError};
 use crate::types::{Ms, TopicPartition};
 
@@ -32,6 +34,8 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// The shortest interval at which the other replicas are asked about logs that keep expired tombstones for them.
 const HELD_INTERVAL_MIN: Duration = Duration::from_millis(500);
+/// After this long in one blocking call, a log directory no longer holds up the compaction of the others.
+const STUCK_AFTER: Duration = Duration::from_secs(20);
 /// How long a log rests that could not be compacted; twice as long each time.
 const REST_MIN: Duration = Duration::from_secs(60);
 const REST_MAX: Duration = Duration::from_secs(3600);
@@ -85,6 +89,46 @@ struct State {
     resting: BTreeMap<TopicPartition, Rest>,
     /// When the next bytes may be read or written.
     free_at: Option<Instant>,
+    /// The blocking calls that have not returned, by number.
+    calls: BTreeMap<u64, Call>,
+    calls_begun: u64,
+}
+
+struct Call {
+    dir: PathBuf,
+    began: Instant,
+    is_of_pass: bool,
+}
+
+impl State {
+    fn stuck_calls(&self) -> impl Iterator<Item = &Call> {
+        self.calls.values().filter(|call| call.began.elapsed() >= STUCK_AFTER)
+    }
+}
+
+/// Takes a call off the list when it has returned.
+struct RunningCall {
+    cleaner: Arc<Cleaner>,
+    number: u64,
+}
+
+impl Drop for RunningCall {
+    fn drop(&mut self) {
+        self.cleaner.state.lock().calls.remove(&self.number);
+    }
+}
+
+/// A log whose compaction is due.
+struct Candidate {
+    partition: Arc<Partition>,
+    ratio: f64,
+    dirty_bytes: u64,
+}
+
+impl Candidate {
+    fn dirtier(self, other: Candidate) -> Candidate {
+        if other.ratio > self.ratio { other } else { self }
+    }
 }
 
 /// A log that is left alone for a while.
@@ -138,8 +182,22 @@ impl Cleaner {
         self.state.lock().resting.get(name).map_or(0, |rest| rest.failures)
     }
 
+    /// The passes that count towards `log.cleaner.threads`.
     fn busy(&self) -> usize {
-        self.state.lock().busy.len()
+        let state = self.state.lock();
+        state.busy.len().saturating_sub(state.stuck_calls().filter(|call| call.is_of_pass).count())
+    }
+
+    fn is_stuck(&self, dir: &Path) -> bool {
+        self.state.lock().stuck_calls().any(|call| call.dir == dir)
+    }
+
+    fn begin_call(self: &Arc<Self>, dir: &Path, is_of_pass: bool) -> RunningCall {
+        let mut state = self.state.lock();
+        let number = state.calls_begun;
+        state.calls_begun += 1;
+        state.calls.insert(number, Call { dir: dir.to_owned(), began: Instant::now(), is_of_pass });
+        RunningCall { cleaner: Arc::clone(self), number }
     }
 
     fn is_free(&self, name: &TopicPartition) -> bool {
@@ -214,10 +272,8 @@ impl ReplicaManager {
             loop {
                 let CleanerSettings { passes_max, backoff, .. } = settings();
                 while manager.cleaner.busy() < passes_max {
-                    let (looking, now) = (Arc::clone(&manager), manager.env.clock.now());
-                    let found = manager.env.tasks.run_blocking(move || looking.dirtiest(now)).await;
-                    let Some((next, dirty_bytes)) = found.flatten() else { break };
-                    manager.begin_pass(next, dirty_bytes, settings.clone());
+                    let Some(next) = manager.dirtiest().await else { break };
+                    manager.begin_pass(next, settings.clone());
                 }
                 // Whichever comes first: a free place, or the time to look again.
                 let _ = timeout(backoff, manager.cleaner.ended.notified()).await;
@@ -225,32 +281,59 @@ impl ReplicaManager {
         });
     }
 
-    /// The log that is to be compacted next, and its uncompacted bytes. Blocks.
-    fn dirtiest(&self, now: Ms) -> Option<(Arc<Partition>, u64)> {
+    /// The log that is to be compacted next. A log directory whose disk hangs is left out.
+    async fn dirtiest(self: &Arc<Self>) -> Option<Candidate> {
         self.cleaner.retain(|name| self.partition(&name.topic, name.partition).is_ok());
-        let mut found: Option<(f64, Arc<Partition>, u64)> = None;
-        let mut ratio_max = 0.0_f64;
+        let (mut found, mut ratio_max) = (None::<Candidate>, 0.0_f64);
+        for dir in self.logs.dirs().iter().filter(|dir| !self.cleaner.is_stuck(dir.path())) {
+            let (manager, dir, now) = (Arc::clone(self), Arc::clone(dir), self.env.clock.now());
+            let call = self.cleaner.begin_call(dir.path(), false);
+            let scan = self.env.tasks.run_blocking(move || {
+                let _call = call;
+                manager.dirtiest_in(&dir, now)
+            });
+            let Ok(Some((candidate, ratio))) = timeout(STUCK_AFTER, scan).await else { continue };
+            found = found.into_iter().chain(candidate).reduce(Candidate::dirtier);
+            ratio_max = ratio_max.max(ratio);
+        }
+        self.cleaner.stats.note_scan(ratio_max);
+        found
+    }
+
+    /// The same in one log directory, and the highest dirty ratio there. Blocks.
+    fn dirtiest_in(&self, dir: &Arc<LogDir>, now: Ms) -> (Option<Candidate>, f64) {
+        let (mut found, mut ratio_max) = (None::<Candidate>, 0.0_f64);
         for topic in self.topics() {
-            for partition in topic.iter().filter(|partition| partition.settings.load().log.cleanup.compact) {
+            let compacted = topic.iter().filter(|partition| partition.settings.load().log.cleanup.compact);
+            for partition in compacted.filter(|partition| Arc::ptr_eq(&partition.log_dir.load(), dir)) {
                 if !self.cleaner.is_free(&partition.name()) {
                     continue;
                 }
                 let Some((dirty, is_due)) = dirty(partition, now) else { continue };
-                let (ratio, bytes) = dirty.map_or((0.0, 0), |dirty| (dirty.ratio, dirty.bytes));
+                let (ratio, dirty_bytes) = dirty.map_or((0.0, 0), |dirty| (dirty.ratio, dirty.bytes));
+                let candidate =
+                    is_due.then(|| Candidate { partition: Arc::clone(partition), ratio, dirty_bytes });
+                found = found.into_iter().chain(candidate).reduce(Candidate::dirtier);
                 ratio_max = ratio_max.max(ratio);
-                if is_due && found.as_ref().is_none_or(|(best, ..)| ratio > *best) {
-                    found = Some((ratio, Arc::clone(partition), bytes));
-                }
             }
         }
-        self.cleaner.stats.note_scan(ratio_max);
-        found.map(|(_, partition, bytes)| (partition, bytes))
+        (found, ratio_max)
+    }
+
+    /// Runs a blocking part of the pass over `partition`.
+    async fn in_pass<T: Send + 'static>(
+        &self,
+        partition: &Arc<Partition>,
+        work: impl FnOnce(&Arc<Partition>) -> T + Send + 'static,
+    ) -> Option<T> {
+        let _call = self.cleaner.begin_call(partition.log_dir.load().path(), true);
+        let partition = Arc::clone(partition);
+        self.env.tasks.run_blocking(move || work(&partition)).await
     }
 
     fn begin_pass(
         self: &Arc<Self>,
-        partition: Arc<Partition>,
-        dirty_bytes: u64,
+        Candidate { partition, dirty_bytes, .. }: Candidate,
         settings: impl Fn() -> CleanerSettings + Send + Sync + 'static,
     ) {
         let (manager, name) = (Arc::clone(self), partition.name());
@@ -265,8 +348,7 @@ impl ReplicaManager {
             if let Err(StorageError::Corrupt { path, position, why }) = &outcome {
                 let fault =
                     StorageError::Corrupt { path: path.clone(), position: *position, why: why.clone() };
-                let partition = Arc::clone(&partition);
-                manager.env.tasks.run_blocking(move || partition.verify_after(&fault)).await;
+                manager.in_pass(&partition, move |partition| partition.verify_after(&fault)).await;
             }
             let is_news = manager.cleaner.conclude(&name, outcome, settings().backoff);
             // Other logs need not wait until this one was read through, which may take hours.
@@ -283,9 +365,8 @@ impl ReplicaManager {
         partition: &Arc<Partition>,
         settings: &(impl Fn() -> CleanerSettings + Sync),
     ) -> Result<End, StorageError> {
-        let (tasks, clock) = (&self.env.tasks, &self.env.clock);
-        let (begun_on, memory, now) = (Arc::clone(partition), settings().memory, clock.now());
-        let begun = tasks.run_blocking(move || begin_cleaning(&begun_on, memory, now)).await;
+        let (memory, now) = (settings().memory, self.env.clock.now());
+        let begun = self.in_pass(partition, move |partition| begin_cleaning(partition, memory, now)).await;
         let Some(begun) = begun else { return Ok(End::Stopped) };
         let Some(mut pass) = begun? else { return Ok(End::Void) };
         let (started, delay_ms) = (Instant::now(), pass.dirty().delay_ms);
@@ -293,15 +374,15 @@ impl ReplicaManager {
         loop {
             let rate = settings().bytes_per_second;
             let bytes = (rate as u64).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX) as u32;
-            let (cleaner, cleaned, now) = (Arc::clone(&self.cleaner), Arc::clone(partition), clock.now());
-            let step = move || {
+            let (cleaner, now) = (Arc::clone(&self.cleaner), self.env.clock.now());
+            let step = move |partition: &Arc<Partition>| {
                 let is_stopped = cleaner.stopped.read();
                 if *is_stopped {
                     return Ok(Progress::Ended(End::Stopped));
                 }
-                clean(&cleaned, pass, bytes, now)
+                clean(partition, pass, bytes, now)
             };
-            let Some(progress) = tasks.run_blocking(step).await else { return Ok(End::Stopped) };
+            let Some(progress) = self.in_pass(partition, step).await else { return Ok(End::Stopped) };
             match progress? {
                 Progress::Ended(end) => return Ok(end),
                 Progress::Completed((bytes_read, bytes_written), expiry, buffer_utilization) => {

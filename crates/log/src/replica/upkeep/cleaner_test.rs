@@ -48,3 +48,16 @@ async fn all_passes_share_one_rate() {
     tokio::time::advance(Duration::from_secs(10)).await;
     assert_eq!(cleaner.pay(500, 500.0) - begun, Duration::from_secs(11), "nothing is saved up");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pass_on_a_hung_disk_frees_its_place_for_other_log_directories() {
+    let (cleaner, hung) = (Arc::new(Cleaner::default()), Path::new("/hung"));
+    let _busy = cleaner.occupy(name(0));
+    let call = cleaner.begin_call(hung, true);
+    let state = || (cleaner.busy(), cleaner.is_stuck(hung), cleaner.is_stuck(Path::new("/healthy")));
+    assert_eq!(state(), (1, false, false));
+    tokio::time::advance(STUCK_AFTER).await;
+    assert_eq!(state(), (0, true, false));
+    drop(call);
+    assert_eq!(state(), (1, false, false));
+}

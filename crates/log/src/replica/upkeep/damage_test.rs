@@ -16,7 +16,8 @@ use crate::types::{ErrorCode, NodeId};
 impl Cluster {
     /// Has a broker look through its logs. True if it has found its replica to be damaged.
     async fn scrub(&self, node: NodeId) -> bool {
-        self.manager(node).scrub().await;
+        let manager = self.manager(node);
+        manager.scrub(&manager.logs().dirs()[0]).await;
         self.partition(node).is_damaged()
     }
 

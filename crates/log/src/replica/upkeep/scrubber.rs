@@ -1,6 +1,6 @@
 //! Looks for records that have rotted where nobody reads them, while other replicas still have them: see [`super::damage`].
 //!
-//! Closed segments of replicated partitions are read through, one after another and slowly. Once all of them are, nothing happens
+//! In each log directory, the closed segments of replicated partitions are read through, one after another and slowly. Once all of them are, nothing happens
 //! until the next round is due.
 
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Partition, Role};
+use crate::storage::dir::LogDir;
 use crate::storage::{Checked, SegmentCheck};
 use crate::types::Offset;
 
@@ -25,23 +26,25 @@ const ROUND_EVERY: Duration = Duration::from_secs(14 * 24 * 3600);
 impl ReplicaManager {
     /// Starts the rounds.
     pub fn start_scrubbing(self: &Arc<Self>) {
-        let manager = Arc::clone(self);
-        self.env.tasks.spawn("scrubber", async move {
-            let first = Instant::now() + FIRST_AFTER;
-            manager.verify_tails().await;
-            sleep_until(first).await;
-            loop {
-                let begun = Instant::now();
-                manager.scrub().await;
-                sleep_until(begun + ROUND_EVERY).await;
-            }
-        });
+        for dir in self.logs.dirs() {
+            let (manager, dir) = (Arc::clone(self), Arc::clone(dir));
+            self.env.tasks.spawn("scrubber", async move {
+                let first = Instant::now() + FIRST_AFTER;
+                manager.verify_tails(&dir).await;
+                sleep_until(first).await;
+                loop {
+                    let begun = Instant::now();
+                    manager.scrub(&dir).await;
+                    sleep_until(begun + ROUND_EVERY).await;
+                }
+            });
+        }
     }
 
     /// One round.
-    pub(super) async fn scrub(&self) {
+    pub(super) async fn scrub(&self, dir: &Arc<LogDir>) {
         for topic in self.topics() {
-            for partition in topic.iter() {
+            for partition in topic.iter().filter(|it| Arc::ptr_eq(&it.log_dir.load(), dir)) {
                 self.scrub_partition(partition).await;
             }
         }
@@ -50,12 +53,16 @@ impl ReplicaManager {
     /// Looks for damage in one partition, and has it mended.
     pub async fn scrub_partition(&self, partition: &Arc<Partition>) {
         let mut from = 0;
-        while let Some(check) = next_check(partition, from) {
+        loop {
+            let (scrubbed, partition) = (Arc::clone(partition), Arc::clone(partition));
+            let next = self.env.tasks.run_blocking(move || next_check(&scrubbed, from)).await;
+            let Some(check) = next.flatten() else { return };
+            assert!(check.end() > from, "each check begins behind the last one");
             from = check.end();
             if let Some((check, Some(at))) = self.find_damage(check).await {
-                return report_corruption(partition, &check, at);
+                self.env.tasks.run_blocking(move || report_corruption(&partition, &check, at)).await;
+                return;
             }
-            let partition = Arc::clone(partition);
             self.env.tasks.run_blocking(move || verify_segment_end(&partition, from - 1)).await;
         }
     }
@@ -81,7 +88,7 @@ impl ReplicaManager {
     }
 }
 
-/// The next segment to check. Only a partition with other replicas can be repaired.
+/// The next segment to check. Only a partition with other replicas can be repaired. Blocks.
 fn next_check(partition: &Partition, from: Offset) -> Option<SegmentCheck> {
     let mut state = partition.lock();
     let has_others = match &state.role {
@@ -103,7 +110,7 @@ fn verify_segment_end(partition: &Arc<Partition>, offset: Offset) {
     }
 }
 
-/// Starts the repair of the corruption that `check` has found.
+/// Starts the repair of the corruption that `check` has found. Blocks.
 fn report_corruption(partition: &Arc<Partition>, check: &SegmentCheck, at: Offset) {
     let mut state = partition.lock();
     if state.log_if_any().is_none_or(|log| log.is_cut_since(check)) {

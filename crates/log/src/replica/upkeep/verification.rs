@@ -17,6 +17,7 @@ use tokio::time::sleep;
 
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Isolation, Partition, State};
+use crate::storage::dir::LogDir;
 use crate::storage::{Log, LogRead, StorageError, VerifyJob, WaitsFor};
 use crate::types::Offset;
 
@@ -120,18 +121,21 @@ impl Partition {
 }
 
 impl ReplicaManager {
-    /// Verifies the newest records of every replicated log once, so that a corrupt follower is repaired before it has to lead.
-    pub(super) async fn verify_tails(&self) {
+    /// Verifies the newest records of every replicated log in `dir` once, so that a corrupt follower is repaired before it has to lead.
+    pub(super) async fn verify_tails(&self, dir: &Arc<LogDir>) {
         while !self.is_caught_up.load(Ordering::Acquire) {
             sleep(TAIL_DELAY).await;
         }
         // Partitions that are created later hold nothing that this process has not verified.
-        let topics = self.topics();
-        let partitions = topics.iter().flat_map(|topic| topic.iter()).filter(|it| it.has_tail_to_verify());
-        let partitions: Vec<_> = partitions.map(Arc::downgrade).collect();
-        drop(topics);
+        let (topics, dir) = (self.topics(), Arc::clone(dir));
+        let list = move || -> Vec<_> {
+            let all = topics.iter().flat_map(|topic| topic.iter());
+            let here = all.filter(|it| Arc::ptr_eq(&it.log_dir.load(), &dir));
+            here.filter(|it| it.has_tail_to_verify()).map(Arc::downgrade).collect()
+        };
+        let partitions = self.env.tasks.run_blocking(list).await;
         sleep(TAIL_DELAY).await;
-        for partition in partitions {
+        for partition in partitions.into_iter().flatten() {
             loop {
                 let partition = partition.clone();
                 let step = self.env.tasks.run_blocking(move || partition.upgrade()?.verify_tail_step());

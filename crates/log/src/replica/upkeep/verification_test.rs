@@ -135,7 +135,7 @@ async fn a_follower_verifies_the_tail_of_its_log_after_a_start() {
     let cluster = with_flipped_bit(100, 12, HEADER_BYTES + 9, 0).await;
     let manager = cluster.manager(3);
     manager.caught_up(&cluster.state.lock().image);
-    manager.verify_tails().await;
+    manager.verify_tails(&manager.logs().dirs()[0]).await;
     until_repaired(&cluster).await;
 }
 
