@@ -94,9 +94,7 @@ def test_disk_hangs(book: Runbook, request: pytest.FixtureRequest, stalled: str)
         book.until_logged(broker, "Left the ISR")
         if until("the other replica leads", lambda: faults.log_end(other, TOPIC)) > len(book.records):
             book.records.append("unacknowledged")
-        # The hung broker may be unable to apply metadata, so its own views can lack the effects.
-        effects = ["UNDER_REPLICATED"] if stalled == "device" else ["UNDER_REPLICATED", "BROKERS_DOWN"]
-        book.until_diagnosed("DISK_HUNG", *effects, on=other)
+        book.until_diagnosed("DISK_HUNG", "UNDER_REPLICATED", on=other)
         assert book.cluster.leader(TOPIC, nodes=[broker]) is not broker
         until_shown(broker, "DISK_HUNG", re.escape(str(volume.path)))
         views = finding_codes(broker)

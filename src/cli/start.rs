@@ -50,6 +50,10 @@ const CLOCK_BEHIND_MS_MAX: Ms = 3_600_000;
 /// held up: for the journal, for memory, for the disk. With as many threads as processors two such writes hold up every
 /// connection; on two processors two more took the 99th percentile of produces from 5 to 3.5 ms at the same cost.
 const SPARE_THREADS: usize = 2;
+/// tokio's default limit of blocking threads.
+const BLOCKING_THREADS: usize = 512;
+/// More than a hung log directory can occupy, so that it takes no thread from other work.
+const BLOCKING_THREADS_PER_DIR: usize = 256;
 
 /// Threads for what is vital. One of them may be busy with a change of the metadata for a while; the others go on, also
 /// with what it has woken, since no thread keeps the task that is next for itself.
@@ -127,6 +131,7 @@ pub(super) fn run_node(env: &Env, setup: &Setup, announcement: &Announcement) ->
     let runtime = build_or_exit(
         Builder::new_multi_thread()
             .worker_threads(processors + SPARE_THREADS)
+            .max_blocking_threads(BLOCKING_THREADS + BLOCKING_THREADS_PER_DIR * setup.log_directories.len())
             .enable_all()
             .thread_name("ottla"),
     )

@@ -78,6 +78,11 @@ impl SharePartition {
     /// Looks for records that a member may have. `waiter` is told when there may be others.
     pub fn look(self: &Arc<Self>, bytes_max: u32, waiter: Option<&Arc<FetchWaiter>>) -> Found {
         let settings = self.settings();
+        if !self.partition().is_responsive() {
+            return Found::Busy;
+        }
+        // The partition's lock may get stuck, and must not take that of the share partition with it.
+        let log_start = self.partition().log_offsets().0;
         let from = {
             let mut inner = self.inner.lock();
             let Inner { phase, waiters, is_read, passed_by, .. } = &mut *inner;
@@ -94,7 +99,7 @@ impl SharePartition {
                     return Found::Busy;
                 }
                 Phase::Active(state) => {
-                    if state.log_start_moved(self.partition().log_offsets().0) {
+                    if state.log_start_moved(log_start) {
                         // There may be nothing left to hand out, with which it would be kept.
                         self.has_changed();
                     }

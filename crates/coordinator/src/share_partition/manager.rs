@@ -152,9 +152,11 @@ impl SharePartitions {
     pub fn metadata_changed(&self) {
         let shares: Vec<_> = self.partitions.lock().values().cloned().collect();
         for share in shares {
-            if share.partition().leader_epoch().is_none_or(|epoch| !share.leads_on(epoch)) {
-                share.end(ErrorCode::NotLeaderOrFollower);
-            }
+            Arc::clone(share.partition()).when_role_is_current(move |leader_epoch| {
+                if leader_epoch.is_none_or(|epoch| !share.leads_on(epoch)) {
+                    share.end(ErrorCode::NotLeaderOrFollower);
+                }
+            });
         }
     }
 

@@ -1,9 +1,10 @@
 //! Where work runs: named tasks that die with their node, and a place for calls that block.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -22,6 +23,11 @@ use crate::types::Rng;
 
 /// The threads of a node that read ahead at once. More would queue in the disk in front of the writes of producers.
 const READ_AHEAD_THREADS_MAX: usize = 8;
+
+thread_local! {
+    /// The disk that the running task has written to since it was last woken.
+    static WRITTEN_DISK: Cell<Option<usize>> = const { Cell::new(None) };
+}
 
 /// Spawns the tasks of one node. Clones share the node.
 ///
@@ -56,6 +62,10 @@ struct Node {
     paused: Option<watch::Sender<Paused>>,
     /// `None` for wherever the caller runs.
     threads: Option<Threads>,
+    /// The number of workers of the main runtime; 0 without `threads`.
+    request_threads: usize,
+    /// How many of them are in [`Tasks::may_block`].
+    in_disk_calls: AtomicUsize,
 }
 
 /// What of a simulated node does not run for a while.
@@ -146,7 +156,10 @@ impl Tasks {
         };
         let (dead, tracker) = (Signal::default(), TaskTracker::new());
         let read_ahead = Semaphore::new(READ_AHEAD_THREADS_MAX);
-        let node = Node { dead, tracker, blocking, read_ahead, paused, threads };
+        let request_threads = threads.as_ref().map_or(0, |threads| threads.main.metrics().num_workers());
+        let in_disk_calls = AtomicUsize::new(0);
+        let node =
+            Node { dead, tracker, blocking, read_ahead, paused, threads, request_threads, in_disk_calls };
         Tasks { node: Arc::new(node), is_vital: false }
     }
 
@@ -270,6 +283,60 @@ impl Tasks {
         }
     }
 
+    /// True if the node has runtimes of its own. A simulated node has none, and its disk calls never block.
+    #[doc(hidden)]
+    pub fn has_threads(&self) -> bool {
+        self.node.threads.is_some()
+    }
+
+    /// The number of threads that serve requests, or 0 if the node has none of its own.
+    #[doc(hidden)]
+    pub fn request_threads(&self) -> usize {
+        self.node.request_threads
+    }
+
+    /// Starts a blocking call for a caller that cannot await. Without [threads](Tasks::has_threads) the caller runs it.
+    #[doc(hidden)]
+    pub fn spawn_blocking(&self, call: impl FnOnce() + Send + 'static) {
+        match self.handle() {
+            Some(handle) => blocking_pool::start(handle, Box::new(call) as Box<dyn FnOnce() + Send>),
+            None => call(),
+        }
+    }
+
+    /// Runs a disk call that is short unless the disk hangs, on the calling request thread. The last thread that is in no such call first
+    /// hands its tasks to another one, so a hung disk cannot take them all. `written_disk` identifies the disk if the call writes.
+    #[doc(hidden)]
+    pub fn may_block<R>(&self, written_disk: Option<usize>, call: impl FnOnce() -> R) -> R {
+        if !self.has_threads() {
+            return call();
+        }
+        if written_disk.is_some()
+            && WRITTEN_DISK.replace(written_disk).is_some_and(|last| Some(last) != written_disk)
+        {
+            // The write to the other disk may have left the task that syncs it in this thread's LIFO slot, which no other thread can
+            // steal from. A new task pushes it out.
+            self.spawn("LIFO slot flush", async {});
+        }
+        let in_calls = &self.node.in_disk_calls;
+        if in_calls.fetch_add(1, Ordering::Relaxed) + 1 >= self.node.request_threads {
+            in_calls.fetch_sub(1, Ordering::Relaxed);
+            return blocking_pool::block_in_place(call);
+        }
+        let result = call();
+        in_calls.fetch_sub(1, Ordering::Relaxed);
+        result
+    }
+
+    /// Makes an idle request thread take over the sockets, the timers and the queued tasks if another one is in [`Tasks::may_block`].
+    /// That one may have been the last to poll them, and tokio wakes an idle thread only for a new task.
+    #[doc(hidden)]
+    pub fn relieve_blocked_threads(&self) {
+        if self.node.in_disk_calls.load(Ordering::Relaxed) > 0 {
+            Tasks { node: Arc::clone(&self.node), is_vital: false }.spawn("request thread wake-up", async {});
+        }
+    }
+
     /// Ends every task at its next await, and every task spawned from now on.
     pub fn kill(&self) {
         self.node.dead.give();
@@ -295,6 +362,7 @@ async fn until_dead(name: &'static str, mut dead: SignalWatch, work: impl Future
             tracing::trace!(task = name, "killed");
             return Poll::Ready(());
         }
+        WRITTEN_DISK.set(None);
         work.as_mut().poll(cx)
     });
     until.await;

@@ -15,7 +15,8 @@ use crate::types::Offset;
 
 /// Sees every change of the image. Called in the order of the log, one subscriber after another in the order in which
 /// they subscribed, on the task that applies the log: it does what must be done before the next change, and hands on
-/// what takes long.
+/// what takes long. The controller and the heartbeats depend on that task, so a subscriber must not call a log directory's disk or
+/// wait for a lock that is held across such a call.
 pub type Subscriber = Box<dyn FnMut(&MetadataDelta, &Arc<MetadataImage>) + Send>;
 
 /// The newest image and who wants to know of changes. Clones share it.

@@ -3,8 +3,10 @@
 //! A pass over the partitions never waits for a disk or an object store. It defers such reads, and the caller completes them with
 //! [`FetchPlan::read_cold`] and [`FetchPlan::read_remote`].
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
 use super::fetch_session::{FetchKey, Wanted};
@@ -13,8 +15,7 @@ use super::purgatory::FetchWaiter;
 use super::state::SessionNews;
 use super::tiering::PendingRead;
 use super::upkeep::damage::Reader;
-use crate::env::Tasks;
-use crate::storage::WaitsFor;
+use crate::storage::{FileSlice, WaitsFor};
 use crate::types::{BrokerEpoch, ErrorCode, NodeId, Offset};
 
 /// One partition that a fetch reads.
@@ -26,6 +27,8 @@ pub struct FetchTarget {
     pub slot: usize,
     /// The last result, while the partition has reported no change since.
     idle: Option<IdleRead>,
+    /// A read from the disk has timed out, so later passes must not wait for the disk on the request thread.
+    is_slow: bool,
 }
 
 impl FetchTarget {
@@ -35,7 +38,12 @@ impl FetchTarget {
         wanted: Wanted,
         found: Result<Arc<Partition>, ErrorCode>,
     ) -> FetchTarget {
-        FetchTarget { key, wanted, found, slot, idle: None }
+        FetchTarget { key, wanted, found, slot, idle: None, is_slow: false }
+    }
+
+    /// True if a read that blocks could hold up the fetch's partitions in another log directory.
+    fn has_sibling_dirs(&self) -> bool {
+        self.found.as_ref().is_ok_and(|it| it.shared.dirs.len() > 1 && it.shared.tasks.has_threads())
     }
 }
 
@@ -108,6 +116,20 @@ pub struct FetchReads {
     pub is_cold: bool,
     /// The reads that were deferred because they need remote storage, by target.
     remote: Vec<(usize, PendingRead)>,
+    /// The targets that were deferred because their partition is stalled.
+    stalled: BTreeSet<usize>,
+    /// The targets of a follower whose records are not in memory.
+    uncached: Vec<usize>,
+    is_first: bool,
+}
+
+/// What became of a cold target.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Warmed {
+    Yes,
+    /// Earlier targets fill the response.
+    NoSpace,
+    TimedOut,
 }
 
 /// How one partition is read.
@@ -152,9 +174,17 @@ impl FetchPlan {
 
     /// Returns a result for every target, without touching idle partitions. The first pass defers what is not in memory.
     pub fn read_all(&mut self, client: FetchClient<'_>, is_first: bool) -> FetchReads {
-        let waits_for = if is_first { WaitsFor::Nothing } else { WaitsFor::Disk };
         let reads = Vec::with_capacity(self.targets.len());
-        let mut result = FetchReads { reads, bytes: 0, is_urgent: false, is_cold: false, remote: Vec::new() };
+        let mut result = FetchReads {
+            reads,
+            bytes: 0,
+            is_urgent: false,
+            is_cold: false,
+            remote: Vec::new(),
+            stalled: BTreeSet::new(),
+            uncached: Vec::new(),
+            is_first,
+        };
         for index in 0..self.targets.len() {
             let target = &self.targets[index];
             if let Some(idle) = target.idle {
@@ -164,7 +194,11 @@ impl FetchPlan {
             }
             let attempt = Attempt {
                 is_first,
-                waits_for,
+                waits_for: if is_first || target.is_slow || target.has_sibling_dirs() {
+                    WaitsFor::Nothing
+                } else {
+                    WaitsFor::Disk
+                },
                 bytes_max: self.space(&result),
                 whole_batch: result.bytes == 0,
             };
@@ -175,44 +209,125 @@ impl FetchPlan {
         result
     }
 
-    /// Completes the first pass. Only as many cold partitions as fill the response are read from the disk: a follower that is behind on
-    /// thousands has space for ten.
-    pub async fn read_cold(&self, client: FetchClient<'_>, tasks: &Tasks, reads: &mut FetchReads) {
-        let cold = self.targets.iter().zip(&reads.reads).filter(|(_, read)| read.is_cold);
-        let cold: Vec<_> = cold
-            .filter_map(|(target, _)| Some((Arc::clone(target.found.as_ref().ok()?), target.wanted)))
-            .collect();
-        let (isolation, mut space) = (self.isolation, self.space(reads));
-        let warm = move || {
-            let mut warmed = 0usize;
-            for (partition, wanted) in &cold {
-                let bytes_max = (wanted.max_bytes.max(0) as u32).min(space);
-                space -= partition.warm_up(wanted.fetch_offset, isolation, bytes_max).min(bytes_max);
-                warmed += 1;
-                if space == 0 {
-                    break;
-                }
-            }
-            warmed
-        };
-        // A node that has died meanwhile sends no response.
-        let mut warmed = tasks.run_blocking(warm).await.unwrap_or(usize::MAX);
+    /// Completes a pass that has deferred reads for the disk. A log directory that hangs delays it only briefly: its partitions then
+    /// return an error or no records.
+    pub async fn read_cold(&mut self, client: FetchClient<'_>, reads: &mut FetchReads) {
+        let warmed = self.warm(reads).await;
         let mut has_records = false;
-        for index in 0..self.targets.len() {
-            if reads.reads[index].is_cold {
-                let is_warm = warmed > 0;
-                warmed = warmed.saturating_sub(1);
-                let bytes_max = if is_warm { self.space(reads) } else { 0 };
+        for (index, warmed) in warmed.into_iter().enumerate() {
+            self.targets[index].is_slow |= warmed == Some(Warmed::TimedOut);
+            let is_stalled = reads.stalled.contains(&index);
+            if is_stalled || matches!(warmed, Some(Warmed::Yes | Warmed::NoSpace)) {
+                let has_space = warmed != Some(Warmed::NoSpace);
                 let attempt = Attempt {
-                    is_first: true,
+                    is_first: reads.is_first,
                     waits_for: WaitsFor::Disk,
-                    bytes_max,
-                    whole_batch: is_warm && !has_records,
+                    bytes_max: if has_space { self.space(reads) } else { 0 },
+                    whole_batch: has_space && !has_records,
                 };
-                reads.reads[index] = self.read(client, index, attempt, reads);
+                reads.reads[index] = self.read_after_stall(client, index, attempt, reads).await;
             }
             // Records of later partitions do not count, because those may always have some.
             has_records |= reads.reads[index].records.is_some();
+        }
+        self.prefetch(reads).await;
+    }
+
+    /// Brings a follower's records into memory, and leaves out those that take too long. A response that hangs while it is sent would
+    /// stop the replication of the other log directories.
+    async fn prefetch(&self, reads: &mut FetchReads) {
+        let mut prefetches = Vec::new();
+        for index in std::mem::take(&mut reads.uncached) {
+            if let (Ok(partition), Some(slice)) =
+                (&self.targets[index].found, reads.reads[index].records.clone())
+            {
+                // Sending the response reports a failure.
+                let prefetch = move || drop(slice.file.prefetch(slice.position, slice.len.into()));
+                prefetches.push(async move { (index, partition.dir_work().read_in_time(prefetch).await) });
+            }
+        }
+        for (index, _) in join_all(prefetches).await.into_iter().filter(|(_, done)| done.is_none()) {
+            reads.bytes -= i64::from(reads.reads[index].records_len());
+            reads.reads[index].records = None;
+        }
+    }
+
+    /// Brings the records of cold targets into memory, each on a thread of its log directory. It reads only as many as fill the response:
+    /// a follower that is behind on thousands of partitions has space for ten.
+    async fn warm(&self, reads: &FetchReads) -> Vec<Option<Warmed>> {
+        let mut by_dir: BTreeMap<usize, Vec<_>> = BTreeMap::new();
+        for (index, target) in
+            self.targets.iter().enumerate().filter(|(index, _)| reads.reads[*index].is_cold)
+        {
+            if let Ok(partition) = &target.found {
+                let cold = (index, Arc::clone(partition), target.wanted);
+                by_dir.entry(partition.dir_work().index).or_default().push(cold);
+            }
+        }
+        let mut groups: Vec<_> = by_dir.into_values().collect();
+        // The order of the request decides who gets the space, so that no log directory always comes last.
+        groups.sort_by_key(|cold| cold[0].0);
+        let (mut warmed, mut space) = (vec![None; self.targets.len()], Some(self.space(reads)));
+        for cold in groups {
+            let indexes: Vec<usize> = cold.iter().map(|(index, ..)| *index).collect();
+            let (work, isolation) = (Arc::clone(cold[0].1.dir_work()), self.isolation);
+            let warm = move |mut space: u32| {
+                for (count, (_, partition, wanted)) in (1..).zip(&cold) {
+                    let bytes_max = (wanted.max_bytes.max(0) as u32).min(space);
+                    space -= partition.warm_up(wanted.fetch_offset, isolation, bytes_max).min(bytes_max);
+                    if space == 0 {
+                        return (count, None);
+                    }
+                }
+                (cold.len(), Some(space))
+            };
+            let outcome = match space {
+                Some(space) => work.read_in_time(move || warm(space)).await,
+                None => Some((0, None)),
+            };
+            for (position, index) in indexes.into_iter().enumerate() {
+                warmed[index] = Some(match outcome {
+                    Some((count, _)) if position < count => Warmed::Yes,
+                    Some(_) => Warmed::NoSpace,
+                    None => Warmed::TimedOut,
+                });
+            }
+            space = outcome.map_or(space, |(_, left)| left);
+        }
+        warmed
+    }
+
+    /// [`FetchPlan::read`] that waits for the end of a stall, without a thread.
+    async fn read_after_stall(
+        &self,
+        client: FetchClient<'_>,
+        index: usize,
+        attempt: Attempt,
+        reads: &mut FetchReads,
+    ) -> PartitionRead {
+        loop {
+            reads.stalled.remove(&index);
+            let read = self.read(client, index, attempt, reads);
+            let (true, Ok(partition)) = (reads.stalled.contains(&index), &self.targets[index].found) else {
+                return read;
+            };
+            let wanted = &self.targets[index].wanted;
+            let limits = ((wanted.max_bytes.max(0) as u32).min(attempt.bytes_max), attempt.whole_batch);
+            let unlocked = match self.follower {
+                None => partition.read_during_stall(wanted, self.isolation, limits).await,
+                Some(_) => None,
+            };
+            if let Some(read) = unlocked.as_ref().filter(|read| read.records.is_some()) {
+                reads.bytes += i64::from(read.records_len());
+                reads.is_urgent = true;
+                return read.clone();
+            }
+            if let Err(error) = partition.until_readable().await {
+                // A client that got KAFKA_STORAGE_ERROR at once would repeat the fetch in a tight loop.
+                reads.is_urgent |= error != ErrorCode::KafkaStorageError;
+                let at_end = unlocked.filter(|_| error == ErrorCode::KafkaStorageError);
+                return at_end.unwrap_or_else(|| PartitionRead::failed(error));
+            }
         }
     }
 
@@ -259,7 +374,8 @@ impl FetchPlan {
                 return PartitionRead::failed(*error);
             }
         };
-        let is_throttled = self.follower.is_some_and(|(node, _)| partition.holds_back(node));
+        let is_throttled =
+            self.follower.is_some_and(|(node, _)| partition.is_readable() && partition.holds_back(node));
         let request = Read {
             offset: wanted.fetch_offset,
             bytes_max: if is_throttled { 0 } else { (wanted.max_bytes.max(0) as u32).min(attempt.bytes_max) },
@@ -289,11 +405,21 @@ impl FetchPlan {
             partition.read_or_defer(&request, is_watching.then_some((client.waiter, *slot)));
         match deferred {
             Some(Deferred::Cold) => reads.is_cold = true,
+            Some(Deferred::Stalled) => {
+                reads.is_cold = true;
+                reads.stalled.insert(index);
+                return read;
+            }
             Some(Deferred::Remote(pending)) => reads.remote.push((index, pending)),
             None => {}
         }
         if self.follower.is_some() {
             partition.sent_to_follower(read.records_len());
+            let is_uncached = |it: &FileSlice| !it.is_new && !it.file.is_resident(it.position, it.len.into());
+            if self.targets[index].has_sibling_dirs() && read.records.as_ref().is_some_and(is_uncached) {
+                reads.is_cold = true;
+                reads.uncached.push(index);
+            }
         }
         reads.bytes += i64::from(read.records_len());
         let has_new_start = !attempt.is_first && self.has_new_start(wanted, read.log_start_offset);

@@ -1,7 +1,8 @@
 //! Keeps the logs of deleted topics during their grace period, and brings them back for a restore.
 //!
 //! A deleted partition rejects requests at once. Closing its log waits for the disk, so a background task does that. A metadata change
-//! that creates or restores a topic may need the log or its name, and first finishes whatever is pending.
+//! that creates or restores a topic may need the log or its name, and first finishes whatever is pending. All of that runs in
+//! [`QueueId::KeptLogs`], and only the partitions that need one of those names wait for it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use uuid::Uuid;
 
 use super::manager::{ReplicaManager, TopicReplicas};
 use super::partition::Partition;
+use super::roles::{NameHold, QueueId};
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::publish::Publisher;
 use crate::storage::{LogFate, Manager as LogManager};
@@ -46,7 +48,7 @@ pub(super) struct KeptLogs {
 #[derive(Default)]
 struct Pending {
     /// Deleted partitions whose logs are still open.
-    partitions: Vec<Arc<Partition>>,
+    partitions: Vec<(Arc<Partition>, NameHold)>,
     /// The newest image, if the logs have not been sorted by it, and the source of unique directory names.
     image: Option<(MetadataImage, Rng)>,
     /// True from the start of the broker until its first metadata change.
@@ -67,7 +69,9 @@ impl KeptLogs {
             (std::mem::take(&mut pending.partitions), pending.image.take())
         };
         let Some((image, mut rng)) = image else { return };
-        let close = |partition: &Arc<Partition>| {
+        let close = |(partition, _): &(Arc<Partition>, NameHold)| {
+            // The queue of its log directory may not have got to that yet.
+            partition.mark_deleted();
             Some((partition.give_up_log_to_close()?, partition.high_watermark()))
         };
         logs.close_to_keep(partitions.iter().filter_map(close).collect());
@@ -123,48 +127,81 @@ impl ReplicaManager {
     /// Applies `delta` to the kept logs. `deleted` are the topics that it deletes and whose logs are to be kept.
     pub(super) fn update_kept_logs(
         &self,
-        image: &MetadataImage,
+        image: &Arc<MetadataImage>,
         delta: &MetadataDelta,
         deleted: &[Arc<TopicReplicas>],
     ) {
-        if delta.is_snapshot && self.is_caught_up.load(Ordering::Acquire) {
-            self.finish_kept_logs();
-            self.logs.ignore_unknown_kept(|id| image.has_or_can_restore(id));
-        }
-        let partitions: Vec<_> = deleted.iter().flat_map(|topic| topic.iter()).cloned().collect();
-        for partition in &partitions {
-            if let Some(fetchers) = self.fetchers.get() {
-                fetchers.leave(partition.topic_id(), partition.index());
-            }
-            partition.mark_deleted();
-        }
-        let (is_starting, has_work) = {
-            let mut pending = self.kept_logs.pending.lock();
-            let is_starting = std::mem::take(&mut pending.is_starting);
-            let has_work =
-                is_starting || !deleted.is_empty() || delta.deleted_topics_changed().next().is_some();
-            if has_work {
-                pending.partitions.extend(partitions);
-                pending.image = Some((image.clone(), self.rng.lock().split()));
-            }
-            (is_starting, has_work)
-        };
-        if is_starting {
-            self.kept_logs.finish(&self.logs, self.node_id, |name| self.known_high_watermark(name));
-        } else if !delta.topics_created.is_empty() {
-            let restores = delta.topics_created.keys().any(|id| is_restored(delta, *id));
-            if restores && self.is_caught_up.load(Ordering::Acquire) {
-                // The checkpoint may still have the high watermark of another topic that had the name.
-                self.checkpoint_high_watermarks();
-            }
-            self.finish_kept_logs();
-        } else if has_work {
-            let (kept, logs) = (Arc::clone(&self.kept_logs), Arc::clone(&self.logs));
-            let (me, tasks) = (self.node_id, self.env.tasks.clone());
-            self.env.tasks.spawn("keep logs", async move {
-                tasks.run_blocking(move || kept.finish(&logs, me, |_| None)).await;
+        let is_caught_up = self.is_caught_up.load(Ordering::Acquire);
+        if delta.is_snapshot && is_caught_up {
+            let image = Arc::clone(image);
+            self.submit(QueueId::KeptLogs, move |replicas| {
+                replicas.finish_kept_logs();
+                replicas.logs.ignore_unknown_kept(|id| image.has_or_can_restore(id));
             });
         }
+        let partitions: Vec<_> =
+            deleted.iter().flat_map(|topic| topic.iter()).map(|it| self.remove_to_keep(it)).collect();
+        let is_starting = std::mem::take(&mut self.kept_logs.pending.lock().is_starting);
+        let has_work = is_starting || !deleted.is_empty() || delta.deleted_topics_changed().next().is_some();
+        let creates = !delta.topics_created.is_empty();
+        if !has_work && !creates {
+            return;
+        }
+        let restored = delta.topics_created.keys().filter(|id| is_restored(delta, **id));
+        let restored: Vec<_> = restored.filter_map(|id| image.topics().get_by_id(*id)).collect();
+        let restores = !restored.is_empty();
+        let mut restored_names = Vec::new();
+        for topic in restored {
+            for index in (0..).take(topic.partitions.len()) {
+                if topic.partition(index).is_some_and(|it| it.is_on(self.node_id)) {
+                    let name = TopicPartition::new(Arc::clone(&topic.name), index);
+                    restored_names.push((name.clone(), self.log_names.hold_for_keeping(name, topic.id)));
+                }
+            }
+        }
+        let image = Arc::clone(image);
+        self.submit(QueueId::KeptLogs, move |replicas| {
+            restored_names.iter().for_each(|(name, _)| replicas.log_names.wait_for_deletion(name.clone()));
+            if has_work {
+                replicas.add_kept_work(&image, partitions);
+            }
+            let (kept, logs, me) =
+                (Arc::clone(&replicas.kept_logs), Arc::clone(&replicas.logs), replicas.node_id);
+            if is_starting {
+                kept.finish(&logs, me, |name| replicas.known_high_watermark(name));
+            } else if creates {
+                if restores && is_caught_up {
+                    // The checkpoint may still have the high watermark of another topic that had the name.
+                    replicas.checkpoint_high_watermarks();
+                }
+                replicas.finish_kept_logs();
+            } else {
+                let tasks = replicas.env.tasks.clone();
+                replicas.env.tasks.spawn("keep logs", async move {
+                    tasks.run_blocking(move || kept.finish(&logs, me, |_| None)).await;
+                });
+            }
+        });
+    }
+
+    /// Closes a log that was opened for a replica which `image` no longer has, and keeps or deletes it as `image` says.
+    pub(super) fn keep_removed(&self, image: &Arc<MetadataImage>, partition: Arc<Partition>) {
+        let (image, removed) = (Arc::clone(image), self.remove_to_keep(&partition));
+        self.submit(QueueId::KeptLogs, move |replicas| {
+            replicas.add_kept_work(&image, vec![removed]);
+            replicas.finish_kept_logs();
+        });
+    }
+
+    fn remove_to_keep(&self, partition: &Arc<Partition>) -> (Arc<Partition>, NameHold) {
+        self.remove(partition, |_, partition| partition.mark_deleted());
+        (Arc::clone(partition), self.log_names.hold_for_keeping(partition.name(), partition.topic_id()))
+    }
+
+    fn add_kept_work(&self, image: &MetadataImage, partitions: Vec<(Arc<Partition>, NameHold)>) {
+        let mut pending = self.kept_logs.pending.lock();
+        pending.partitions.extend(partitions);
+        pending.image = Some((image.clone(), self.rng.lock().split()));
     }
 
     /// Closes and renames the logs of deleted topics that are still open. Blocks.
@@ -191,7 +228,13 @@ impl ReplicaManager {
             }
         };
         let tasks = self.env.tasks.clone();
+        let partitions: Vec<_> =
+            self.topic_by_id(id).iter().flat_map(|topic| topic.iter()).cloned().collect();
+        let is_deferred = tasks.has_threads();
         self.env.tasks.spawn("check restored transactions", async move {
+            for partition in partitions.iter().filter(|_| is_deferred) {
+                partition.until_role_is_taken().await;
+            }
             tasks.run_blocking(report).await;
         });
     }

@@ -1,20 +1,20 @@
 //! All partitions of this broker, by topic.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use imbl::Vector;
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::Semaphore;
 
 use super::following::assignment::Fetchers;
 use super::kept_logs::KeptLogs;
 use super::leading::follower_waits::FollowerWaits;
 use super::leading::lease::Lease;
 use super::partition::Partition;
-use super::roles::SettingsOf;
-use super::shared::Shared;
+use super::roles::{Applied, ChangeQueues, LogNames, SettingsOf};
+use super::shared::{Shared, run_bounded};
 use super::upkeep::cleaner::Cleaner;
 use super::upkeep::moves::Moves;
 use crate::env::Env;
@@ -22,6 +22,9 @@ use crate::storage::Manager as LogManager;
 use crate::types::{
     ErrorCode, FastMap, Ms, NodeId, Offset, PartitionIndex, Rng, TopicId, TopicName, TopicPartition,
 };
+
+/// How many blocking threads run requests that visit all log directories.
+const SURVEY_THREADS_MAX: usize = 8;
 
 /// The partitions that this broker holds replicas of.
 pub struct ReplicaManager {
@@ -37,8 +40,14 @@ pub struct ReplicaManager {
     pub(super) kept_logs: Arc<KeptLogs>,
     /// What was written down of high watermarks; read when the first partition with followers is opened.
     pub(super) high_watermarks: OnceLock<BTreeMap<TopicPartition, Offset>>,
-    /// What this run has written down of them last, by log directory, and when that was.
-    pub(super) written_high_watermarks: Mutex<BTreeMap<PathBuf, (BTreeMap<TopicPartition, Offset>, Ms)>>,
+    /// For each log directory, the high watermarks that this run has checkpointed last, and when. The lock is held during a checkpoint.
+    pub(super) written_high_watermarks: Vec<Mutex<Option<(BTreeMap<TopicPartition, Offset>, Ms)>>>,
+    /// Held while slots change.
+    pub(super) applied: Mutex<Applied>,
+    pub(super) changes: Arc<ChangeQueues>,
+    pub(super) log_names: Arc<LogNames>,
+    survey_threads: Arc<Semaphore>,
+    this: Weak<ReplicaManager>,
     pub(super) settings_of: SettingsOf,
     pub(super) rng: Mutex<Rng>,
     pub(super) topics: RwLock<Topics>,
@@ -111,6 +120,12 @@ impl ReplicaManager {
             node_id,
             env: env.clone(),
             shared: Shared::new(node_id, env, logs.dirs(), replicas),
+            written_high_watermarks: logs.dirs().iter().map(|_| Mutex::default()).collect(),
+            applied: Mutex::default(),
+            changes: ChangeQueues::new(env.tasks.clone(), logs.dirs().len()),
+            log_names: Arc::default(),
+            survey_threads: Arc::new(Semaphore::new(SURVEY_THREADS_MAX)),
+            this: Weak::clone(replicas),
             logs,
             fetchers: OnceLock::new(),
             cleaner: Arc::default(),
@@ -118,12 +133,24 @@ impl ReplicaManager {
             moves,
             kept_logs: Arc::default(),
             high_watermarks: OnceLock::new(),
-            written_high_watermarks: Mutex::default(),
             settings_of,
             rng: Mutex::new(env.seeds.rng()),
             topics: RwLock::default(),
             is_caught_up: AtomicBool::new(false),
         })
+    }
+
+    pub(super) fn arc(&self) -> Arc<ReplicaManager> {
+        self.this.upgrade().expect("a manager exists only in an `Arc`")
+    }
+
+    /// Runs a blocking call that needs every log directory. Any of them can stall it, so such calls share a few threads.
+    #[doc(hidden)]
+    pub async fn run_in_all_dirs<R: Send + 'static>(
+        &self,
+        call: impl FnOnce() -> R + Send + 'static,
+    ) -> Option<R> {
+        run_bounded(&self.env.tasks, &self.survey_threads, call).await
     }
 
     /// How long a follower may lag before it leaves the in-sync replicas: `replica.lag.time.max.ms`.

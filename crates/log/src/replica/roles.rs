@@ -2,18 +2,29 @@
 //!
 //! The publisher calls [`ReplicaManager::apply`] for every change of the image, one after another. It looks at what has
 //! changed and at nothing else, so that a change costs the same however many partitions there are.
+//!
+//! The controller and the heartbeats depend on that caller, so it only decides, and changes the table of slots. What needs a partition's
+//! lock or the disk runs in `queues`, or in `late_opens`.
+
+mod late_opens;
+mod log_names;
+mod queues;
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use imbl::Vector;
 use uuid::Uuid;
 
+use self::late_opens::LateOpens;
 use super::kept_logs::{is_restored, kept_directory};
 use super::manager::{ReplicaManager, Slot, TopicReplicas};
 use super::partition::Partition;
 use super::settings::PartitionSettings;
 use super::upkeep::damage::may_be_fetched_again;
+use crate::config::remote_storage::TopicTiering;
 use crate::config::schema_validation::SchemaValidation;
 use crate::health::Code;
 use crate::metadata::topics::directory;
@@ -21,11 +32,14 @@ use crate::metadata::{
     ConfigResource, MetadataDelta, MetadataImage, Partition as Registration, ResourceType, Topic,
 };
 use crate::schema::mirror::TopicState;
+use crate::storage::dir::LogDir;
 use crate::storage::{Log, StorageError};
 use crate::types::{
-    CollectBTree, ErrorCode, NodeId, Offset, PartitionIndex, ShrinkIfSparse as _, TopicId, TopicName,
-    TopicPartition,
+    CollectBTree, ErrorCode, NodeId, Offset, PartitionIndex, ShrinkIfSparse as _, TopicId, TopicPartition,
 };
+
+pub(super) use log_names::{LogNames, NameHold};
+pub(super) use queues::{ChangeQueues, QueueId, QueuePlace};
 
 /// How many damaged places of one log are cut away at the start, each before the last one.
 const CUTS_MAX: usize = 16;
@@ -33,13 +47,46 @@ const CUTS_MAX: usize = 16;
 /// Works out a topic's settings from the image and the broker's own configuration.
 pub type SettingsOf = Box<dyn Fn(&MetadataImage, &str) -> PartitionSettings + Send + Sync>;
 
+/// The newest metadata that the slots follow.
+pub(super) struct Applied {
+    image: Arc<MetadataImage>,
+    late_opens: LateOpens,
+}
+
+impl Default for Applied {
+    fn default() -> Applied {
+        Applied { image: Arc::new(MetadataImage::empty()), late_opens: LateOpens::new() }
+    }
+}
+
+/// What the new replicas of a topic are configured with.
+struct NewReplicaConfig {
+    settings: PartitionSettings,
+    tiering: TopicTiering,
+    validation: Option<Arc<SchemaValidation>>,
+}
+
+impl NewReplicaConfig {
+    fn of(replicas: &ReplicaManager, image: &MetadataImage, topic: &str) -> NewReplicaConfig {
+        NewReplicaConfig {
+            settings: (replicas.settings_of)(image, topic),
+            tiering: replicas.topic_tiering(image, topic),
+            validation: schema_validation(image, topic),
+        }
+    }
+}
+
 impl ReplicaManager {
-    /// Makes the partitions of this broker what `image` says they are.
+    /// Makes the partitions of this broker what `image` says they are. Those of a log directory that is slow or hangs follow later.
     pub fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
+        let mut applied = self.applied.lock();
+        let image = &Arc::new(image.clone());
+        applied.image = Arc::clone(image);
         if !delta.brokers.is_empty() {
             self.shared.brokers.store(Arc::new(image.brokers().clone()));
         }
         self.shared.predecessors.note(self.node_id, image, delta);
+        applied.late_opens.retain(|(id, _), _| !delta.topics_deleted.contains_key(id));
         let deleted =
             delta.topics_deleted.iter().filter_map(|(id, name)| self.delete_topic(image, delta, *id, name));
         self.update_kept_logs(image, delta, &deleted.collect::<Vec<_>>());
@@ -50,24 +97,100 @@ impl ReplicaManager {
         self.update_mirroring(image, &read_only);
         for (id, changed) in &delta.partitions {
             if let Some(topic) = image.topics().get_by_id(*id) {
-                let is_restored = is_restored(delta, *id);
-                self.update_topic(image, delta, topic, changed, is_restored);
-                if is_restored {
-                    self.report_open_transactions(*id);
-                }
+                self.update_topic(image, delta, topic, changed, &mut applied.late_opens);
             }
         }
         self.update_mirroring(image, &writable);
-        if !delta.brokers.is_empty() {
-            self.check_offline_replicas(image);
+        if !delta.brokers.is_empty() && !self.logs.has_all_dirs() {
+            let image = Arc::clone(image);
+            self.submit(QueueId::OfflineReplicas, move |replicas| replicas.check_offline_replicas(&image));
         }
         self.update_settings(image, delta);
         self.log_role_changes(image, delta);
+        drop(applied);
+        self.changes.wait_briefly(|dir| self.shared.dirs[dir].is_hung());
     }
 
-    fn update_mirroring(&self, image: &MetadataImage, topics: &[TopicId]) {
+    /// False while the caller of [`ReplicaManager::apply`] does all the work: in the simulator, and until the broker has opened its logs.
+    fn defers_changes(&self) -> bool {
+        self.env.tasks.has_threads() && self.is_caught_up.load(Ordering::Acquire)
+    }
+
+    /// Runs `job` after the earlier jobs of `queue`.
+    pub(super) fn submit(&self, queue: QueueId, job: impl FnOnce(&ReplicaManager) + Send + 'static) {
+        if !self.defers_changes() {
+            return job(self);
+        }
+        let replicas = self.arc();
+        self.changes.submit(queue, Box::new(move || job(&replicas)));
+    }
+
+    /// Runs `job` after the earlier jobs of `partition`. With `changes_role`, the partition does not serve as the leader until then.
+    fn submit_for(
+        &self,
+        partition: &Arc<Partition>,
+        changes_role: bool,
+        job: impl FnOnce(&ReplicaManager, &Arc<Partition>) + Send + 'static,
+    ) {
+        if !self.defers_changes() {
+            return job(self, partition);
+        }
+        debug_assert!(self.applied.is_locked(), "jobs are submitted in the order of the metadata");
+        let place = &partition.queue_place;
+        // A log that moves to another directory keeps its queue while it has jobs there, or they would run out of order.
+        if place.jobs.fetch_add(1, Ordering::AcqRel) == 0 {
+            place.dir.store(partition.dir_work().index as u32, Ordering::Release);
+        }
+        if changes_role {
+            partition.begin_role_change();
+        }
+        let (queue, partition) = (QueueId::Dir(place.dir.load(Ordering::Acquire)), Arc::clone(partition));
+        self.submit(queue, move |replicas| {
+            job(replicas, &partition);
+            if changes_role {
+                partition.end_role_change();
+            }
+            partition.queue_place.jobs.fetch_sub(1, Ordering::AcqRel);
+        });
+    }
+
+    /// [`ReplicaManager::submit_for`] with a job that is skipped if the replica has been removed meanwhile.
+    fn update(
+        &self,
+        partition: &Arc<Partition>,
+        changes_role: bool,
+        job: impl FnOnce(&ReplicaManager, &Arc<Partition>) + Send + 'static,
+    ) {
+        self.submit_for(partition, changes_role, move |replicas, partition| {
+            if !partition.queue_place.is_removed() {
+                job(replicas, partition);
+            }
+        });
+    }
+
+    /// Takes `partition` out of service at once, and runs `job` as its last one.
+    pub(super) fn remove(
+        &self,
+        partition: &Arc<Partition>,
+        job: impl FnOnce(&ReplicaManager, &Arc<Partition>) + Send + 'static,
+    ) {
+        partition.queue_place.mark_removed();
+        partition.set_assigned_leader(false);
+        if let Some(fetchers) = self.fetchers.get() {
+            fetchers.leave(partition.topic_id(), partition.index());
+        }
+        self.submit_for(partition, true, job);
+    }
+
+    fn update_mirroring(&self, image: &Arc<MetadataImage>, topics: &[TopicId]) {
         for topic in topics.iter().filter_map(|id| self.topic_by_id(*id)) {
-            topic.iter().for_each(|partition| partition.set_mirroring(image));
+            let is_read_only =
+                image.mirrored_topic(topic.id).is_some_and(|it| it.state != TopicState::Stopped);
+            for partition in topic.iter() {
+                let (image, stops_writes) =
+                    (Arc::clone(image), is_read_only && partition.mirrored().is_none());
+                self.update(partition, stops_writes, move |_, partition| partition.set_mirroring(&image));
+            }
         }
     }
 
@@ -98,44 +221,50 @@ impl ReplicaManager {
     /// Costs what has changed, however many partitions the topic has.
     fn update_topic(
         &self,
-        image: &MetadataImage,
+        image: &Arc<MetadataImage>,
         delta: &MetadataDelta,
         topic: &Topic,
         changed: &BTreeSet<PartitionIndex>,
-        is_restored: bool,
+        late_opens: &mut LateOpens,
     ) {
-        let known = self.topic_by_id(topic.id);
-        let mut partitions = known.map(|known| known.partitions.clone()).unwrap_or_default();
+        let is_restored = is_restored(delta, topic.id);
+        let before = delta.before.topics().get_by_id(topic.id);
+        let mut partitions = self.slots_of(topic.id);
         // What a log tells out of order is part of the topic only once those before it have come.
         let new = partitions.len()..topic.partitions.len();
         partitions.extend(new.clone().map(|_| Slot::Elsewhere));
         let new = new.filter_map(|at| PartitionIndex::try_from(at).ok());
         let touched: BTreeSet<PartitionIndex> = changed.iter().copied().chain(new).collect_btree();
-        let mut settings = None;
-        let mut left = Vec::new();
+        let mut config = None;
+        let (mut left, mut late) = (Vec::new(), Vec::new());
         for index in touched {
             let (Some(registration), Ok(at)) = (topic.partition(index), usize::try_from(index)) else {
                 continue;
             };
+            if !registration.is_on(self.node_id) {
+                late_opens.remove(&(topic.id, index));
+            } else if late_opens.contains_key(&(topic.id, index)) {
+                // It gets its role from the newest image once it is open.
+                continue;
+            }
+            let mut before = before.and_then(|it| it.partition(index));
             let slot = match (partitions.get(at), registration.is_on(self.node_id)) {
                 (Some(slot @ (Slot::Here(_) | Slot::Offline)), true) => slot.clone(),
                 (Some(Slot::Damaged), true) if !may_be_fetched_again(registration, self.node_id) => {
                     Slot::Damaged
                 }
+                (Some(Slot::Elsewhere | Slot::Damaged) | None, true) if self.opens_late(topic, index) => {
+                    late_opens.insert((topic.id, index), image.offset());
+                    late.push(index);
+                    continue;
+                }
                 (Some(Slot::Elsewhere | Slot::Damaged) | None, true) => {
-                    let (settings, tiering, validation) = settings.get_or_insert_with(|| {
-                        (
-                            (self.settings_of)(image, &topic.name),
-                            self.topic_tiering(image, &topic.name),
-                            schema_validation(image, &topic.name),
-                        )
-                    });
-                    let slot = self.open(image, (topic, index), registration, settings, is_restored);
+                    let config = config.get_or_insert_with(|| NewReplicaConfig::of(self, image, &topic.name));
+                    let slot = self.open(image, (topic, index), registration, &config.settings, is_restored);
                     if let Slot::Here(partition) = &slot {
-                        partition.set_tiering(*tiering);
-                        partition.set_schema_validation(validation.clone());
-                        partition.set_mirroring(image);
+                        self.configure_new(partition, image, config);
                     }
+                    before = None;
                     slot
                 }
                 (Some(Slot::Here(partition)), false) => {
@@ -144,21 +273,10 @@ impl ReplicaManager {
                 }
                 (Some(Slot::Elsewhere | Slot::Offline | Slot::Damaged) | None, false) => Slot::Elsewhere,
             };
-            if let Slot::Here(partition) = &slot {
-                self.assign_role(partition, registration, is_restored);
-                if let Some(fetchers) = self.fetchers.get() {
-                    fetchers.assign(partition, registration);
-                }
-            }
-            self.check_directory(image, (topic, index), registration, &slot);
+            self.update_slot(image, before.map(|it| &**it), (topic, index), &slot, is_restored);
             partitions.set(at, slot);
         }
-        let replicas = Arc::new(TopicReplicas { name: Arc::clone(&topic.name), id: topic.id, partitions });
-        {
-            let mut topics = self.topics.write();
-            topics.by_id.insert(topic.id, Arc::clone(&replicas));
-            topics.by_name.insert(Arc::clone(&topic.name), replicas);
-        }
+        self.set_slots(topic, partitions);
         if let Some(first) = left.first().filter(|_| !delta.is_snapshot) {
             tracing::info!(
                 "Deleting {} reassigned replicas of topic {}, such as {}",
@@ -167,7 +285,121 @@ impl ReplicaManager {
                 first.name()
             );
         }
-        self.drop_logs(delta, &topic.name, left.iter(), ErrorCode::NotLeaderOrFollower);
+        self.drop_logs(delta, left.iter(), ErrorCode::NotLeaderOrFollower);
+        if !late.is_empty() {
+            self.open_late(image, topic.id, late, is_restored);
+        } else if is_restored {
+            self.report_open_transactions(topic.id);
+        }
+    }
+
+    fn slots_of(&self, id: TopicId) -> Vector<Slot> {
+        self.topic_by_id(id).map(|known| known.partitions.clone()).unwrap_or_default()
+    }
+
+    fn set_slots(&self, topic: &Topic, partitions: Vector<Slot>) {
+        let replicas = Arc::new(TopicReplicas { name: Arc::clone(&topic.name), id: topic.id, partitions });
+        let mut topics = self.topics.write();
+        topics.by_id.insert(topic.id, Arc::clone(&replicas));
+        topics.by_name.insert(Arc::clone(&topic.name), replicas);
+    }
+
+    fn configure_new(
+        &self,
+        partition: &Arc<Partition>,
+        image: &Arc<MetadataImage>,
+        config: &NewReplicaConfig,
+    ) {
+        let (image, tiering) = (Arc::clone(image), config.tiering);
+        // The settings of a log that was opened late may have changed meanwhile.
+        let is_current = Arc::ptr_eq(&partition.settings().log, &config.settings.log);
+        let settings = (!is_current).then(|| config.settings.clone());
+        partition.set_schema_validation(config.validation.clone());
+        self.update(partition, true, move |_, partition| {
+            settings.into_iter().for_each(|settings| partition.set_settings(settings));
+            partition.set_tiering(tiering);
+            partition.set_mirroring(&image);
+        });
+    }
+
+    /// Gives a replica the role that `image` assigns, and checks its log directory. `before` is the registration that it had.
+    fn update_slot(
+        &self,
+        image: &Arc<MetadataImage>,
+        before: Option<&Registration>,
+        (topic, index): (&Topic, PartitionIndex),
+        slot: &Slot,
+        is_restored: bool,
+    ) {
+        let Some(registration) = topic.partition(index).cloned() else { return };
+        let (id, image) = (topic.id, Arc::clone(image));
+        match slot {
+            Slot::Here(partition) => {
+                assert_eq!(
+                    (partition.topic_id(), partition.index()),
+                    (id, index),
+                    "a slot has its own partition"
+                );
+                assert!(
+                    registration.is_on(self.node_id),
+                    "the metadata has a replica of {} here",
+                    partition.name()
+                );
+                // The leader epoch also rises by one where the leader stays.
+                let keeps_role = before.is_some_and(|before| {
+                    before.leader == registration.leader
+                        && registration.leader_epoch <= before.leader_epoch + 1
+                });
+                partition.set_assigned_leader(registration.leader == self.node_id);
+                self.update(partition, !keeps_role, move |replicas, partition| {
+                    replicas.assign_role(partition, &registration, is_restored);
+                    if let Some(fetchers) = replicas.fetchers.get() {
+                        fetchers.assign(partition, &registration);
+                    }
+                });
+                self.update(partition, false, move |replicas, partition| {
+                    replicas.check_directory_in(&image, id, index, &Slot::Here(Arc::clone(partition)));
+                });
+            }
+            Slot::Offline | Slot::Damaged if self.defers_changes() => {
+                self.submit(QueueId::OfflineReplicas, move |replicas| {
+                    // The slot may have changed since, so the newest state is checked.
+                    let (image, slot) = {
+                        let applied = replicas.applied.lock();
+                        (Arc::clone(&applied.image), replicas.slots_of(id).get(index as usize).cloned())
+                    };
+                    if let Some(slot @ (Slot::Offline | Slot::Damaged)) = slot {
+                        replicas.check_directory_in(&image, id, index, &slot);
+                    }
+                });
+            }
+            _ => self.check_directory(&image, (topic, index), &registration, slot),
+        }
+    }
+
+    fn check_directory_in(&self, image: &MetadataImage, id: TopicId, index: PartitionIndex, slot: &Slot) {
+        if let Some(topic) = image.topics().get_by_id(id)
+            && let Some(registration) = topic.partition(index)
+        {
+            self.check_directory(image, (topic, index), registration, slot);
+        }
+    }
+
+    /// The best log directory for a new log among those that respond, if another one does not.
+    fn responsive_dir(&self) -> Option<PathBuf> {
+        let hangs = |dir: &LogDir| {
+            let work = self.shared.dirs.iter().find(|work| work.dir.path() == dir.path());
+            work.is_some_and(|work| {
+                work.is_hung() || self.changes.is_overdue(QueueId::Dir(work.index as u32))
+            })
+        };
+        self.logs.dirs().iter().find(|dir| hangs(dir))?;
+        self.logs.best_dir(hangs).map(|dir| dir.path().to_owned())
+    }
+
+    /// The generator is shared, so its lock must not last into the disk call that takes the id.
+    fn unique_id(&self) -> Uuid {
+        self.rng.lock().uuid()
     }
 
     fn open(
@@ -220,14 +452,14 @@ impl ReplicaManager {
         }
         let is_tiered = is_restored && image.is_tiered(&topic.name);
         let kept_high_watermark = self.logs.prepare_restored(&name, topic.id, is_tiered);
-        let preferred = self.preferred_dir(&name, registration);
+        let preferred = self.preferred_dir(&name, registration).or_else(|| self.responsive_dir());
         let open = || self.logs.log(&name, topic.id, Arc::clone(&settings.log), preferred.as_deref());
         let opened = open().or_else(|fault| match fault {
             // A kept log that could not be renamed must not become a stray.
             StorageError::TopicId { found, .. } if self.is_kept(image, found, index) => Err(fault),
             // A topic of the same name was deleted while this broker was away, or the power went before anything was durable.
             StorageError::TopicId { .. } => {
-                self.logs.set_aside(&name, self.rng.lock().uuid())?;
+                self.logs.set_aside(&name, self.unique_id())?;
                 open()
             }
             // What lies in the way of a partition that is new here is of an earlier one.
@@ -271,7 +503,7 @@ impl ReplicaManager {
         open: impl Fn() -> Result<Log, StorageError>,
     ) -> Result<Log, StorageError> {
         for _ in 0..CUTS_MAX {
-            self.logs.cut_at_damage(name, fault, self.rng.lock().uuid())?;
+            self.logs.cut_at_damage(name, fault, self.unique_id())?;
             fault = match open() {
                 Err(next @ StorageError::Corrupt { .. }) => next,
                 opened => return opened,
@@ -307,6 +539,10 @@ impl ReplicaManager {
     pub fn caught_up(&self, image: &MetadataImage) {
         if self.is_caught_up.swap(true, Ordering::AcqRel) {
             return;
+        }
+        if self.env.tasks.has_threads() {
+            // The first replicated partition would otherwise read the checkpoints on the task that applies the metadata.
+            self.high_watermarks.get_or_init(|| self.logs.read_high_watermarks());
         }
         let is_here = |name: &TopicPartition, id: Option<TopicId>| {
             if id.is_some_and(|id| self.is_kept(image, id, name.partition)) {
@@ -359,7 +595,7 @@ impl ReplicaManager {
             return Some(gone);
         }
         tracing::debug!("Deleting the replicas of deleted topic {name}");
-        self.drop_logs(delta, &gone.name, gone.iter(), ErrorCode::UnknownTopicOrPartition);
+        self.drop_logs(delta, gone.iter(), ErrorCode::UnknownTopicOrPartition);
         None
     }
 
@@ -367,43 +603,35 @@ impl ReplicaManager {
     fn drop_logs<'a>(
         &self,
         delta: &MetadataDelta,
-        topic: &TopicName,
         partitions: impl Iterator<Item = &'a Arc<Partition>>,
         error: ErrorCode,
     ) {
-        // The names go now: the partition may come back, or a topic of the same name be made, and written to, in the very
-        // next change.
-        let mut retired = Vec::new();
         for partition in partitions {
-            if let Some(fetchers) = self.fetchers.get() {
-                fetchers.leave(partition.topic_id(), partition.index());
-            }
-            let Some(log) = partition.give_up_log(error) else { continue };
-            let unique = self.rng.lock().uuid();
-            // A snapshot only lacks the replica, and may come from controllers that have lost metadata.
-            let outcome = match delta.is_snapshot {
-                true => self
-                    .logs
-                    .retire_as_stray(
-                        log,
-                        unique,
-                        "the controller's snapshot has no such replica on this broker",
-                    )
-                    .map(|()| None),
-                false => self.logs.retire(log, unique),
-            };
-            match outcome {
-                Ok(log) => retired.extend(log),
-                Err(fault) => {
-                    tracing::error!("Failed to delete the log of {topic}-{}: {fault}", partition.index())
+            // The partition may come back, or a topic of the same name be created, in the very next change.
+            let hold = self.log_names.hold_for_deletion(partition.name(), partition.topic_id());
+            let is_snapshot = delta.is_snapshot;
+            self.remove(partition, move |replicas, partition| {
+                let Some(log) = partition.give_up_log(error) else { return };
+                let (logs, unique) = (&replicas.logs, replicas.unique_id());
+                // A snapshot only lacks the replica, and may come from controllers that have lost metadata.
+                let why = "the controller's snapshot has no such replica on this broker";
+                let outcome = match is_snapshot {
+                    true => logs.retire_as_stray(log, unique, why).map(|()| None),
+                    false => logs.retire(log, unique),
+                };
+                drop(hold);
+                match outcome {
+                    Ok(log) => logs.delete_in_background(&replicas.env, log.into_iter().collect()),
+                    Err(fault) => {
+                        tracing::error!("Failed to delete the log of {}: {fault}", partition.name())
+                    }
                 }
-            }
+            });
         }
-        self.logs.delete_in_background(&self.env, retired);
     }
 
     /// Brings changed topic configurations into use; a change of this broker's configuration may concern every topic.
-    fn update_settings(&self, image: &MetadataImage, delta: &MetadataDelta) {
+    fn update_settings(&self, image: &Arc<MetadataImage>, delta: &MetadataDelta) {
         let of_this_broker = [ConfigResource::cluster(), ConfigResource::broker(self.node_id)];
         let topics = if of_this_broker.iter().any(|resource| delta.configs.contains(resource)) {
             self.topics()
@@ -417,8 +645,11 @@ impl ReplicaManager {
             let tiering = self.topic_tiering(image, &topic.name);
             let validation = schema_validation(image, &topic.name);
             for partition in topic.iter() {
-                partition.set_settings(settings.clone());
-                partition.set_tiering(tiering);
+                let settings = settings.clone();
+                self.update(partition, false, move |_, partition| {
+                    partition.set_settings(settings);
+                    partition.set_tiering(tiering);
+                });
                 partition.set_schema_validation(validation.clone());
             }
         }

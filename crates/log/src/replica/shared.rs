@@ -1,16 +1,17 @@
 //! What all partitions of a broker share.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, Ordering};
+mod dir_work;
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::decompression::DecompressionBudget;
 use super::journal_syncer::JournalSyncer;
-use super::lanes::Lanes;
 use super::leading::alter_partition::IsrChanges;
 use super::leading::lease::Lease;
 use super::leading::predecessors::Predecessors;
@@ -26,26 +27,19 @@ use super::upkeep::tail_recovery::TailRecoveries;
 use crate::env::{Env, Tasks};
 use crate::metadata::Brokers;
 use crate::storage::dir::LogDir;
-use crate::types::{BrokerEpoch, CollectBTree, Ms, NodeId};
+use crate::types::{BrokerEpoch, Ms, NodeId};
+
+pub(super) use dir_work::{DirWork, run_bounded};
 
 /// Default of `replica.lag.time.max.ms`.
 const LAG_MS_MAX: Ms = 30_000;
-/// How many logs of a log directory are synced at once. A network disk reaches its bandwidth only with many requests in flight.
-const SYNC_LANES: usize = 64;
-/// How many partitions are verified concurrently for waiting reads.
-const VERIFIER_LANES: usize = 4;
 
 pub(super) struct Shared {
     pub(super) node_id: NodeId,
-    /// What syncs the logs of each log directory, by its path. Each has lanes of its own: a disk that is slow or hangs holds up none but
-    /// the partitions that are on it.
-    syncers: BTreeMap<PathBuf, Arc<Lanes>>,
+    /// One for each log directory, in the order of `log.dirs`.
+    pub(super) dirs: Vec<Arc<DirWork>>,
     /// One for each log directory.
     pub(super) journal_syncers: Vec<Arc<JournalSyncer>>,
-    /// Makes lost lists of aborted transactions anew. One at a time: whole segments are read for it.
-    pub(super) aborted_finder: Arc<Lanes>,
-    /// Makes lost indexes anew, also one at a time.
-    pub(super) index_maker: Arc<Lanes>,
     /// Bounds the memory and the threads for decompressing large batches.
     pub(super) decompression: DecompressionBudget,
     /// Changes of in-sync sets, on their way to the controller.
@@ -60,8 +54,6 @@ pub(super) struct Shared {
     pub(super) predecessors: Predecessors,
     /// How fast replicas may catch up.
     pub(super) throttles: Throttles,
-    /// Verifies batches for reads that cannot wait for the disk.
-    pub(super) verifier: Arc<Lanes>,
     /// Partitions that compare log ends before they lead.
     pub(super) tail_recoveries: TailRecoveries,
     pub(super) successions: Successions,
@@ -70,6 +62,8 @@ pub(super) struct Shared {
     pub(super) upkeep: BrokerUpkeep,
     pub(super) tiering: OnceLock<Arc<Tiering>>,
     pub(super) tasks: Tasks,
+    is_watchdog_paused: AtomicBool,
+    written: Notify,
     lag_ms_max: AtomicI64,
     started: Instant,
 }
@@ -83,16 +77,13 @@ impl Shared {
         replicas: &Weak<ReplicaManager>,
     ) -> Arc<Shared> {
         let tasks = &env.tasks;
-        let syncer = || Lanes::new(tasks.clone(), "sync lane", SYNC_LANES, Partition::sync);
         Arc::new(Shared {
             node_id,
-            syncers: dirs.iter().map(|dir| (dir.path().to_owned(), syncer())).collect_btree(),
+            dirs: dirs.iter().enumerate().map(|(index, dir)| DirWork::new(tasks, index, dir)).collect(),
             journal_syncers: dirs
                 .iter()
                 .map(|dir| JournalSyncer::new(tasks.clone(), Arc::clone(dir), Weak::clone(replicas)))
                 .collect(),
-            aborted_finder: Lanes::new(tasks.clone(), "aborted transactions", 1, Partition::find_aborted),
-            index_maker: Lanes::new(tasks.clone(), "lost indexes", 1, Partition::make_index),
             decompression: DecompressionBudget::new(tasks.clone()),
             isr_changes: Arc::default(),
             assignments: Arc::default(),
@@ -100,7 +91,6 @@ impl Shared {
             lease: Lease::unlimited_on(Arc::clone(&env.clock)),
             predecessors: Predecessors::default(),
             throttles: Throttles::default(),
-            verifier: Lanes::new(tasks.clone(), "verifier", VERIFIER_LANES, Partition::verify_requested),
             successions: Successions::default(),
             conditions: ConditionState::default(),
             tail_recoveries: TailRecoveries::default(),
@@ -108,6 +98,8 @@ impl Shared {
             upkeep: BrokerUpkeep::new(dirs, replicas),
             tiering: OnceLock::new(),
             tasks: tasks.clone(),
+            is_watchdog_paused: AtomicBool::new(false),
+            written: Notify::new(),
             lag_ms_max: AtomicI64::new(LAG_MS_MAX),
             started: Instant::now(),
         })
@@ -116,8 +108,30 @@ impl Shared {
     /// Has what a partition has appended synced. Everything that is appended while one of its syncs runs waits for the next, which
     /// covers it all.
     pub(super) fn request_sync(&self, partition: Arc<Partition>) {
-        let syncer = self.syncers.get(partition.log_dir.load().path());
-        syncer.expect("logs are in the broker's log directories").request(partition);
+        partition.dir_work().syncer.request(Arc::clone(&partition));
+    }
+
+    pub(super) fn dir_work(&self, dir: &Arc<LogDir>) -> &Arc<DirWork> {
+        let work = self.dirs.iter().find(|work| Arc::ptr_eq(&work.dir, dir));
+        work.expect("logs are in the broker's log directories")
+    }
+
+    /// Ends a pause of the disk watchdog.
+    pub(super) fn note_write(&self) {
+        if self.is_watchdog_paused.load(Ordering::Relaxed)
+            && self.is_watchdog_paused.swap(false, Ordering::AcqRel)
+        {
+            self.written.notify_waiters();
+        }
+    }
+
+    /// Waits until a request thread is in a write.
+    pub(super) async fn next_write(&self) {
+        let written = self.written.notified();
+        self.is_watchdog_paused.store(true, Ordering::SeqCst);
+        if self.dirs.iter().all(|work| work.writes.is_idle()) {
+            written.await;
+        }
     }
 
     pub(super) fn journal_syncer_of(&self, partition: &Partition) -> &Arc<JournalSyncer> {
@@ -126,11 +140,12 @@ impl Shared {
         syncer.expect("logs are in the broker's log directories")
     }
 
-    /// The numbers of the unfinished syncs that appends in a log directory wait for: [`Lanes::oldest`] and [`JournalSyncer::awaited`].
+    /// The numbers of the unfinished syncs that appends in a log directory wait for: [`super::lanes::Lanes::oldest`] and [`JournalSyncer::awaited`].
     pub(super) fn oldest_syncs(&self, dir: &Path) -> [Option<u64>; 3] {
         let journal = self.journal_syncers.iter().find(|syncer| syncer.dir().path() == dir);
         let [commit, checkpoint] = journal.map_or([None; 2], |syncer| syncer.awaited());
-        [self.syncers.get(dir).and_then(|lanes| lanes.oldest()), commit, checkpoint]
+        let work = self.dirs.iter().find(|work| work.dir.path() == dir);
+        [work.and_then(|work| work.syncer.oldest()), commit, checkpoint]
     }
 
     /// A clock that does not jump.

@@ -19,7 +19,7 @@ use crate::controller::command::{
 };
 use crate::controller::liveness::LEASE_ALONE_MS;
 use crate::controller::{ActiveController, ControllerError};
-use crate::env::Tasks;
+use crate::env::{Tasks, block_in_place};
 use crate::metadata::MetadataImage;
 use crate::metadata::versions::LOG_DIRS;
 use crate::quorum::{Leadership, Publisher};
@@ -188,7 +188,7 @@ async fn register_dirs(
     loop {
         let image = publisher.image();
         if names_dirs(&image, registration.id) {
-            return replicas.check_directories(&image);
+            return block_in_place(|| replicas.check_directories(&image));
         }
         if image.features().metadata_version() >= LOG_DIRS
             && let Err(e) = register(&controller, &registration, Instant::now() + REGISTRATION_ATTEMPT).await

@@ -17,15 +17,26 @@ use crate::types::Ms;
 /// How often to look.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Starts the ticks of a node.
+/// Starts the ticks of a node. Each log directory has its own task, so one that hangs delays no other.
 pub(super) fn start(
     env: &Env,
     config: &BrokerConfig,
     layers: &Arc<ArcSwap<Layers>>,
     replicas: &Arc<ReplicaManager>,
 ) {
+    (0..replicas.logs().dirs().len()).for_each(|dir| start_dir(env, config, layers, replicas, dir));
+}
+
+fn start_dir(
+    env: &Env,
+    config: &BrokerConfig,
+    layers: &Arc<ArcSwap<Layers>>,
+    replicas: &Arc<ReplicaManager>,
+    dir: usize,
+) {
     let layers = Arc::clone(layers);
-    let (tasks, clock, replicas) = (env.tasks.clone(), Arc::clone(&env.clock), Arc::clone(replicas));
+    let (tasks, clock) = (env.tasks.clone(), Arc::clone(&env.clock));
+    let mut maintain = replicas.dir_maintenance(dir);
     let checkpoint_every = config.replica_high_watermark_checkpoint_interval_ms;
     let producers_every = Ms::from(config.producer_id_expiration_check_interval_ms);
     env.tasks.spawn("log maintenance", async move {
@@ -44,19 +55,12 @@ pub(super) fn start(
                 next_expiry = passed + producers_every;
             }
             let expire_after = layers.load().number("producer.id.expiration.ms");
-            let replicas = Arc::clone(&replicas);
             let work = move || {
-                replicas.tick(now);
-                if checkpoint {
-                    replicas.checkpoint_high_watermarks();
-                }
-                if expire {
-                    replicas.expire_producers(now, expire_after);
-                }
+                maintain(now, checkpoint, expire.then_some(expire_after));
+                maintain
             };
-            if tasks.run_blocking(work).await.is_none() {
-                return;
-            }
+            let Some(returned) = tasks.run_blocking(work).await else { return };
+            maintain = returned;
         }
     });
 }

@@ -37,7 +37,8 @@ impl Api for DescribeLogDirs {
         let replicas = Arc::clone(&cx.broker.replicas);
         let wanted = request.topics.map(Wanted::of);
         // Sizes are asked of the disk, which may be slow.
-        let described = cx.broker.tasks.run_blocking(move || describe(&replicas, wanted.as_ref())).await;
+        let described =
+            cx.broker.replicas.run_in_all_dirs(move || describe(&replicas, wanted.as_ref())).await;
         // Before this version it has no effect.
         let knows_cordons = cx.broker.image().features().metadata_version() >= CORDONED_LOG_DIRS;
         match described {

@@ -47,8 +47,7 @@ impl Api for DeleteRecords {
         }
         // All leaders delete before it is waited for any follower. They do so together: an application may ask for a thousand
         // partitions at once, each of which would wait for the disk.
-        let deleted = cx.broker.tasks.run_blocking(move || Partition::delete_records_of(&to_delete)).await;
-        let mut deleted = deleted.into_iter().flatten();
+        let mut deleted = Partition::delete_records_by_dir(to_delete).await.into_iter();
         let mut response = DeleteRecordsResponse::default();
         for (name, partitions) in topics {
             let mut results = Vec::with_capacity(partitions.len());

@@ -97,8 +97,7 @@ impl Served for Fetch {
             let waiter = Arc::clone(&parked.cx.connection.fetch_waiter);
             if let Some(mut reads) = deferred {
                 if reads.is_cold {
-                    let (client, tasks) = (client(&parked.cx, !now_or_never), &parked.cx.broker.tasks);
-                    Box::pin(parked.pass.read_cold(client, tasks, &mut reads)).await;
+                    Box::pin(parked.pass.read_cold(client(&parked.cx, !now_or_never), &mut reads)).await;
                 }
                 if is_done(&reads) {
                     return Some(Box::pin(parked.finish(&plan, *reads)).await);
@@ -128,7 +127,10 @@ impl Served for Fetch {
                     waiter.arm(min_bytes);
                 }
                 let in_time = fetch_targets::refresh(&parked.cx, &mut parked.pass, !in_time) && in_time;
-                let reads = parked.pass.read_all(client(&parked.cx, in_time), false);
+                let mut reads = parked.pass.read_all(client(&parked.cx, in_time), false);
+                if reads.is_cold {
+                    reads = Box::pin(parked.read_cold(reads, in_time)).await;
+                }
                 if !in_time || is_done(&reads) {
                     if reads.remote_deadline().is_some() {
                         return Some(Box::pin(parked.finish(&plan, reads)).await);
@@ -169,6 +171,12 @@ impl Parked {
             cx.broker.replicas.follower_waits().add(node, &cx.connection.fetch_waiter);
         }
         Parked { cx, pass, is_over: false }
+    }
+
+    /// Takes `reads` by value, so that they are stored in this future and not in that of every waiting fetch.
+    async fn read_cold(&mut self, mut reads: FetchReads, waits: bool) -> FetchReads {
+        self.pass.read_cold(client(&self.cx, waits), &mut reads).await;
+        reads
     }
 
     /// The response, with the remote reads that are about to finish.

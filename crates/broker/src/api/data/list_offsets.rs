@@ -160,6 +160,9 @@ async fn look_up(
     if cx.version < least_version {
         return Err(ErrorCode::UnsupportedVersion);
     }
+    if !partition.is_readable() {
+        Box::pin(partition.until_readable()).await?;
+    }
     if asker == OffsetAsker::Consumer {
         partition.check_not_replaced()?;
     }

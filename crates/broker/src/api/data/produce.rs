@@ -116,6 +116,8 @@ enum Pause {
     Yield,
     /// The batch is expensive to validate, or waits for the schema registry.
     Validate(PendingValidation),
+    /// The partition's disk does not respond.
+    Stalled(Arc<Partition>, Acks),
     /// The forwarder has no memory left for the batch.
     Reserve { memory: Arc<tokio::sync::Semaphore>, bytes: usize, plan: Box<AppendPlan> },
 }
@@ -152,11 +154,22 @@ impl Appending {
     }
 
     async fn resume(mut self, mut pause: Pause) -> Answer {
+        let mut stall_deadline = None;
         loop {
             let validated = match pause {
                 Pause::Yield => {
                     self.cx.broker.tasks.give_way().await;
                     None
+                }
+                Pause::Stalled(partition, acks) => {
+                    let timeout =
+                        Duration::from_millis(self.request.timeout_ms.max(0) as u64).max(ACKS_WAIT_MIN);
+                    let deadline = *stall_deadline.get_or_insert_with(|| Instant::now() + timeout);
+                    // Any other error shows again when the append is retried.
+                    let timed_out = timeout_at(deadline, partition.until_writable(acks)).await.is_err();
+                    let message = || Some("the log directory does not respond".to_owned());
+                    timed_out
+                        .then(|| Err(AppendError { message: message(), ..ErrorCode::RequestTimedOut.into() }))
                 }
                 Pause::Reserve { memory, bytes, plan } => {
                     if let Some(mirrored) = &mut self.mirrored {
@@ -218,6 +231,13 @@ impl Appending {
                     (&Err(unknown), _) => Err(AppendError::from(unknown)),
                     (Ok(topic), Some(acks)) => match topic.partition(data.index) {
                         Err(error) => Err(AppendError::from(error)),
+                        Ok(partition) if partition.check_writable(acks) != Some(Ok(())) => {
+                            match (partition.check_writable(acks), validated) {
+                                (Some(Err(error)), _) => Err(AppendError::from(error)),
+                                (_, Some(Err(failure))) => Err(failure),
+                                _ => return Some(Pause::Stalled(partition, acks)),
+                            }
+                        }
                         Ok(partition)
                             if refused_before.is_some()
                                 && !turn.is_some_and(|it| it.is_known(&partition)) =>

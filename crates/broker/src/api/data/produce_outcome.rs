@@ -97,7 +97,7 @@ pub(super) fn attribute_throttle(cx: &RequestContext, request: &ProduceRequest) 
 }
 
 fn cause(partition: &Arc<Partition>, error: ErrorCode, response: &PartitionProduceResponse) -> String {
-    let isr = || id_list(&partition.isr().unwrap_or_default());
+    let isr = || id_list(&partition.is_responsive().then(|| partition.isr()).flatten().unwrap_or_default());
     match (error, &response.error_message) {
         (ErrorCode::NotEnoughReplicas | ErrorCode::NotEnoughReplicasAfterAppend, _) => {
             format!(
@@ -105,6 +105,9 @@ fn cause(partition: &Arc<Partition>, error: ErrorCode, response: &PartitionProdu
                 isr(),
                 partition.settings().min_insync_replicas
             )
+        }
+        (ErrorCode::RequestTimedOut, None) if !partition.is_responsive() => {
+            "the log directory does not respond".to_owned()
         }
         (ErrorCode::RequestTimedOut, None) => match partition.isr() {
             Some(isr) => format!("the ISR {} did not acknowledge the records in time", id_list(&isr)),

@@ -1,4 +1,6 @@
-//! Assigns each followed partition to a fetcher: one for each leader and `num.replica.fetchers` slot.
+//! Assigns each followed partition to a fetcher: one for each leader, log directory and `num.replica.fetchers` slot.
+//!
+//! A fetcher blocks while its disk hangs, so it has no partitions of another log directory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -114,21 +116,31 @@ impl Fetchers {
     fn set_slots(self: &Arc<Self>, slots: u32) {
         let mut state = self.state.lock();
         state.slots = slots;
-        let moves = state.followed.iter().filter(|(key, now)| now.slot != slot_of(**key, state.slots));
+        self.pass_on(&mut state);
+    }
+
+    fn pass_on(self: &Arc<Self>, state: &mut State) {
+        let moves = state.followed.iter().filter(|(_, now)| now.slot != slot_of(&now.partition, state.slots));
         let moves: Vec<_> = moves.map(|(key, now)| (*key, now.leader, now.slot)).collect();
         for (key, leader, slot) in moves {
             state.inbox(self, leader, slot).tell(key, Change::PassOn);
         }
     }
 
+    /// Gives the partitions that have moved to another log directory to the fetchers of that directory.
+    pub(in crate::replica) fn follow_moves(self: &Arc<Self>) {
+        self.pass_on(&mut self.state.lock());
+    }
+
     /// The loop that had a partition has let it go.
     pub(super) fn passed_on(self: &Arc<Self>, key: Key, leader: NodeId, by: u32) {
         let mut state = self.state.lock();
-        let slot = slot_of(key, state.slots);
+        let slots = state.slots;
         let Some(now) = state.followed.get_mut(&key).filter(|now| (now.leader, now.slot) == (leader, by))
         else {
             return;
         };
+        let slot = slot_of(&now.partition, slots);
         now.slot = slot;
         let follow = Change::Follow(Arc::clone(&now.partition), now.epoch);
         state.inbox(self, leader, slot).tell(key, follow);
@@ -143,13 +155,21 @@ impl Fetchers {
         let key = (partition.topic_id(), partition.index());
         let (leader, epoch) = (registration.leader, registration.leader_epoch);
         let follows = leader != self.shared.node_id && leader != NO_LEADER;
+        // The partition's lock may be stuck, so it is not taken under the one that all log directories share.
+        let (is_damaged, followed_epoch) = {
+            let state = partition.lock();
+            (state.damage.is_known(), state.followed_epoch())
+        };
         let mut state = self.state.lock();
-        let mut slot = slot_of(key, state.slots);
+        if partition.queue_place.is_removed() {
+            return;
+        }
+        let mut slot = slot_of(partition, state.slots);
         let before = state.followed.get(&key).map(|before| (before.leader, before.epoch, before.slot));
         if let Some((old, of, held)) = before
             && (old, of) == (leader, epoch)
         {
-            if follows && !partition.is_damaged() {
+            if follows && !is_damaged {
                 return;
             }
             slot = held;
@@ -159,7 +179,7 @@ impl Fetchers {
         {
             state.inbox(self, old, held).tell(key, Change::Leave);
         }
-        if follows && partition.lock().followed_epoch() == Some(epoch) {
+        if follows && followed_epoch == Some(epoch) {
             let partition = Arc::clone(partition);
             state.inbox(self, leader, slot).tell(key, Change::Follow(Arc::clone(&partition), epoch));
             state.followed.insert(key, Assigned { partition, leader, epoch, slot });
@@ -188,9 +208,12 @@ impl Fetchers {
 }
 
 /// Which of a leader's loops a partition is for.
-fn slot_of(key: Key, slots: u32) -> u32 {
-    let hash = (key.0.0.as_u128() as u64).wrapping_mul(31).wrapping_add(key.1 as u64);
-    (hash % u64::from(slots)) as u32
+fn slot_of(partition: &Partition, slots: u32) -> u32 {
+    let id = partition.topic_id().0.as_u128() as u64;
+    let hash = id.wrapping_mul(31).wrapping_add(partition.index() as u64);
+    let (lanes, dirs) = (FETCH_LANES.len() as u32, partition.shared.dirs.len() as u32);
+    let per_dir = slots.min(lanes / dirs).max(1);
+    (partition.dir_work().index as u32 * per_dir + (hash % u64::from(per_dir)) as u32) % lanes
 }
 
 impl State {

@@ -201,7 +201,7 @@ impl Fetcher {
         }
         let mut view = match partition.is_damaged() {
             true => Err(FollowError::NotFollowing),
-            false => FollowerReplica::new(&partition, epoch).follow(&self.notices),
+            false => partition.reading(|| FollowerReplica::new(&partition, epoch).follow(&self.notices)),
         };
         // Also if that has shown itself only now.
         if partition.is_damaged() {
@@ -437,13 +437,14 @@ impl Fetcher {
                 };
                 let (partition, now) = (Arc::clone(partition), self.fetchers.env.clock.now());
                 throttle::record_fetched(&partition, fetched.records.len());
-                match FollowerReplica::new(&partition, epoch).take(took, now) {
+                let take = || partition.writing(|| FollowerReplica::new(&partition, epoch).take(took, now));
+                match take() {
                     Err(FollowError::Refused(AppendError::UnexpectedOffset { .. })) => {
                         let (begins, records) = (Arc::clone(&partition), fetched.records.clone());
                         let begun = self
                             .blocking(move || FollowerReplica::new(&begins, epoch).begin_with(&records))
                             .await;
-                        begun.and_then(|()| FollowerReplica::new(&partition, epoch).take(took, now))
+                        begun.and_then(|()| take())
                     }
                     taken => taken,
                 }

@@ -70,7 +70,9 @@ impl ReplicaManager {
         for synced in &told.partitions {
             let Some(topic) = self.topic_by_id(synced.topic_id) else { continue };
             if let Ok(partition) = topic.partition(synced.partition) {
-                partition.on_replica_synced(told.node, told.broker_epoch, synced.leader_epoch, synced.synced);
+                let (node, broker_epoch) = (told.node, told.broker_epoch);
+                let (epoch, offset) = (synced.leader_epoch, synced.synced);
+                partition.when_responsive(move |it| it.on_replica_synced(node, broker_epoch, epoch, offset));
             }
         }
     }

@@ -86,7 +86,7 @@ impl ReplicaManager {
                 let every = (manager.shared.lag_ms_max() / 2).max(1) as u64;
                 tokio::time::sleep(Duration::from_millis(every)).await;
                 for topic in manager.topics() {
-                    topic.iter().for_each(Partition::check_followers);
+                    topic.iter().filter(|it| it.is_responsive()).for_each(Partition::check_followers);
                 }
             }
         });
@@ -118,7 +118,13 @@ async fn send(
     let mut answers = answers.into_iter();
     for (partition, proposal) in batch {
         let answer = answers.next().unwrap_or(Err(ErrorCode::RequestTimedOut));
-        if partition.on_isr_answer(&proposal, answer) == AfterAnswer::SendAgain {
+        if !partition.is_responsive() {
+            partition.when_responsive(move |partition| {
+                if partition.on_isr_answer(&proposal, answer) == AfterAnswer::SendAgain {
+                    partition.shared.isr_changes.add(Arc::clone(partition), proposal);
+                }
+            });
+        } else if partition.on_isr_answer(&proposal, answer) == AfterAnswer::SendAgain {
             settled = false;
             changes.add(partition, proposal);
         }

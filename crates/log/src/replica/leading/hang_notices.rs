@@ -1,7 +1,7 @@
 //! Notifies other brokers of a hung log directory, so that their reports name it in the diagnosis of the cluster.
 //!
-//! The broker itself may be unable to report it. Its request threads can be blocked, and it is fenced once a metadata change waits for a
-//! locked partition. Notices are therefore sent from the vital threads, in a tagged field that Kafka and older releases ignore.
+//! The broker itself may be unable to report it. It is fenced if its metadata log is on the same disk.
+//! Notices are therefore sent from the vital threads, in a tagged field that Kafka and older releases ignore.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

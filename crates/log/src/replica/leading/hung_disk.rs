@@ -1,13 +1,16 @@
 //! Hands partitions over to other ISR members when their log directory hangs.
 //!
 //! A disk that hangs returns no error, so it shows in two other ways: an fsync does not finish, or a partition's lock stays held by a
-//! read or write. Either may block all threads that serve requests. The watchdog therefore runs on the vital threads, never waits for a
+//! read or write. Either may block threads that serve requests. The watchdog therefore runs on the vital threads, never waits for a
 //! partition's lock, and builds its AlterPartition requests from the metadata image.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::select;
 use tokio::task::JoinHandle;
 
 use super::alter_partition::{AlterPartition, CHANGES_MAX, IsrChange};
@@ -23,7 +26,8 @@ use crate::types::{Allowance, ErrorCode, LeaderEpoch, Ms, PartitionIndex, TopicI
 
 /// The time between two checks. Waits are counted in checks, so a pause of the whole process is not blamed on the disk.
 const CHECK_EVERY_MS: Ms = 500;
-/// An only broker has no partitions to hand over, so it pauses for this long after a check that found no operation in progress.
+/// An only broker has no partitions to hand over, so it pauses for this long after a check that found no operation in progress, or
+/// until the next write.
 const ONLY_BROKER_PAUSE: Duration = Duration::from_secs(5);
 /// A disk hangs if one operation takes this long.
 const HUNG_AFTER_MS_MIN: Ms = 2500;
@@ -92,8 +96,9 @@ impl DiskWatchdog {
         let mut watches: Vec<DirWatch> = self.replicas.logs().dirs().iter().map(DirWatch::new).collect();
         loop {
             if watches.iter().all(DirWatch::is_idle) {
-                let _still_alone =
-                    tokio::time::timeout(ONLY_BROKER_PAUSE, self.wait_for_second_broker()).await;
+                let (second_broker, write) =
+                    (pin!(self.wait_for_second_broker()), pin!(self.replicas.shared.next_write()));
+                let _still_idle = tokio::time::timeout(ONLY_BROKER_PAUSE, select(second_broker, write)).await;
             }
             let due = self.replicas.now() + CHECK_EVERY_MS;
             tokio::time::sleep(Duration::from_millis(CHECK_EVERY_MS.unsigned_abs())).await;
@@ -102,10 +107,7 @@ impl DiskWatchdog {
             let hangs: Vec<_> = watches.iter_mut().map(|watch| self.check(watch, &locked)).collect();
             self.replicas.lease().set_requests_blocked(hangs.contains(&Some(Hang::ReadOrWrite)));
             self.report(&mut watches, &hangs);
-            if hangs.contains(&Some(Hang::ReadOrWrite)) {
-                // The blocked thread may be the last one that polled the sockets and timers. An idle one takes over only if it is woken.
-                self.replicas.env.tasks.spawn("request thread wake-up", async {});
-            }
+            self.tasks.relieve_blocked_threads();
             for (watch, hang) in watches.iter_mut().zip(hangs) {
                 match hang {
                     Some(hang) => self.leave_isrs(watch, hang).await,
@@ -128,6 +130,13 @@ impl DiskWatchdog {
             let blocking = hang.filter(|hang| {
                 *hang == Hang::ReadOrWrite || self.replicas.code_of_slow_sync(&watch.dir) == Code::DiskHung
             });
+            let work = self.replicas.shared.dir_work(&watch.dir);
+            let set = |flag: &AtomicBool, hang| {
+                flag.swap(blocking == Some(hang), Ordering::AcqRel) != (blocking == Some(hang))
+            };
+            if set(&work.is_io_hung, Hang::ReadOrWrite) | set(&work.is_fsync_hung, Hang::Fsync) {
+                work.changed.notify_waiters();
+            }
             let (path, limit) = (watch.dir.path().display(), watch.limit(self.replicas.now()));
             match (blocking.map(Hang::operation), watch.reported.is_some()) {
                 (Some(operation), false) => {

@@ -134,7 +134,25 @@ impl Partition {
         append: &Append,
         wait: &mut ProduceWaitSlot,
     ) -> Result<Appended, AppendError> {
-        let mut state = self.lock();
+        // A coordinator has one task for each partition, and would unload its state after an error.
+        let is_coordinator = append.origin == AppendOrigin::Coordinator;
+        let state = if is_coordinator { self.lock() } else { self.lock_for_produce()? };
+        let appended = self.writing(|| self.append_locked(state, records, checked, append, wait))?;
+        // The write may have hung while another broker became the leader, and no replica confirms this acknowledgement.
+        if append.acks != Acks::All {
+            self.check_role_is_current()?;
+        }
+        Ok(appended)
+    }
+
+    fn append_locked(
+        self: &Arc<Self>,
+        mut state: MutexGuard<'_, State>,
+        records: &[u8],
+        checked: Result<AppendPlan, AppendError>,
+        append: &Append,
+        wait: &mut ProduceWaitSlot,
+    ) -> Result<Appended, AppendError> {
         // Outdated `replicated` durability would acknowledge an append that the log defers.
         let settings = self.settings.load();
         let epoch = state.leadership_in(append.in_epoch)?;
@@ -155,7 +173,10 @@ impl Partition {
         let Verification { is_required: verify, guard } = append.verification;
         let by = AppendBy { origin: append.origin, leader_epoch: epoch, guard, verify };
         let mode = if append.acks == Acks::All { WriteMode::Deferred } else { WriteMode::Immediate };
-        let info = match state.log.for_append(mode).append_as_leader(records, &mut plan, by, append.now) {
+        let write = |state: &mut State| {
+            state.log.for_append(mode).append_as_leader(records, &mut plan, by, append.now)
+        };
+        let info = match self.serving_reads(&mut state, write) {
             Ok(info) => info,
             Err(e) => return Err(self.refused(&mut state, e)),
         };
@@ -174,6 +195,14 @@ impl Partition {
         wait: &mut ProduceWaitSlot,
     ) -> Appended {
         let end = info.last_offset + 1;
+        assert!(
+            matches!(state.role, Role::Leader(_)),
+            "only the leader of {} appends for clients",
+            self.name()
+        );
+        if !info.duplicate {
+            assert_eq!(end, state.log().log_end_offset(), "a new batch ends the log of {}", self.name());
+        }
         self.traffic.add(Traffic::ProduceRequests, 1);
         if !info.duplicate {
             self.traffic.add(Traffic::BytesIn, info.bytes);

@@ -23,7 +23,9 @@ impl Partition {
 
     /// Unregisters a session that no longer fetches this partition.
     pub fn forgotten_by(&self, session: &Arc<SessionNews>) {
-        let state = &mut *self.lock();
+        // The caller holds the lock of other sessions too. The partition's next append unregisters all sessions.
+        let Some(state) = &mut self.lock_unless_stalled() else { return };
+        let state = &mut **state;
         if let Some(leader) = state.role.as_leader() {
             state.leader.remove_idle(session, leader);
         }

@@ -98,16 +98,18 @@ impl Partition {
     /// `NOT_LEADER_OR_FOLLOWER` unless the controller lease holds, or this broker leads and the other replicas confirm that.
     #[doc(hidden)]
     pub fn check_not_replaced(&self) -> Result<(), ErrorCode> {
+        self.check_role_is_current()?;
         let Err(expired) = self.shared.lease.check() else { return Ok(()) };
         // Metadata and FindCoordinator call this, and must respond while a hung write holds the lock.
         let state = match self.shared.lease.are_requests_blocked() {
             true => self.state.try_lock_for(LOCK_WAIT_DURING_HANG).ok_or(expired)?,
-            false => self.lock(),
+            false => self.lock_for_request().map_err(|_| expired)?,
         };
         self.check_not_replaced_in(&state)
     }
 
     pub(super) fn check_not_replaced_in(&self, state: &State) -> Result<(), ErrorCode> {
+        self.check_role_is_current()?;
         let Err(expired) = self.shared.lease.check() else { return Ok(()) };
         let Role::Leader(leader) = &state.role else { return Err(expired) };
         let settings = self.settings.load();

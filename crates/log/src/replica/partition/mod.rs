@@ -1,6 +1,6 @@
 //! One partition on this broker: its log, who leads it, and who waits for it.
 //!
-//! Everything that must stay consistent is behind one short lock: no call under it waits, and syncs run outside of it.
+//! Everything that must stay consistent is behind one lock. Syncs run outside of it, but writes do not: `stall` handles those that hang.
 //!
 //! [`State`] combines the role with the types in [`super::state`]. The modules here have the operations that span them: `append`, `sync`,
 //! `high_watermark`, `read`, `idle`, `leading` (roles and the ISR), `transactions`, `queries`, `mirroring` and `mirror_steps`.
@@ -17,6 +17,8 @@ mod offset_lookups;
 mod queries;
 mod read;
 mod schema_validation;
+mod stall;
+mod stalled_reads;
 mod status;
 mod sync;
 mod transactions;
@@ -24,7 +26,7 @@ mod unreadable;
 mod validation;
 
 use std::sync::atomic::{AtomicBool, AtomicI64};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -33,6 +35,7 @@ use tokio::sync::Notify;
 
 use super::leading::leader::Leader;
 use super::purgatory::FetchWaiter;
+use super::roles::QueuePlace;
 use super::settings::PartitionSettings;
 use super::shared::Shared;
 use super::state::{
@@ -44,7 +47,6 @@ use super::upkeep::damage::Damage;
 use super::upkeep::moves::Move;
 use crate::config::schema_validation::SchemaValidation;
 use crate::config::topic::Durability;
-use crate::env::block_in_place;
 use crate::metadata::Partition as Registration;
 use crate::metadata::topics::directory;
 use crate::schema::mirror::MirroredTopic;
@@ -65,7 +67,6 @@ pub use transactions::{TxnBegin, TxnEnd};
 
 /// How long the end of a sync is waited for when the log is to be closed. A disk that hangs longer has failed.
 const SYNC_WAIT: Duration = Duration::from_secs(10);
-const LONG_LOCK_WAIT: Duration = Duration::from_millis(100);
 
 /// A partition that this broker holds a replica of.
 pub struct Partition {
@@ -90,6 +91,13 @@ pub struct Partition {
     schema_validation: ArcSwapOption<SchemaValidation>,
     /// Spares topics without validation the load of `schema_validation`.
     has_schema_validation: AtomicBool,
+    this: Weak<Partition>,
+    availability: stall::Availability,
+    /// Set while the holder of the lock is in a write.
+    committed_offsets: Mutex<Option<stalled_reads::CommittedOffsets>>,
+    pub(super) queue_place: QueuePlace,
+    /// The newest registration while the replica is elected and compares log ends. The lock is held while it takes that role.
+    pub(super) tail_recovery: Mutex<Option<Arc<Registration>>>,
     pub(super) state: Mutex<State>,
 }
 
@@ -157,6 +165,11 @@ impl Partition {
         settings: PartitionSettings,
     ) -> Arc<Partition> {
         let (start, end) = (log.log_start_offset(), log.log_end_offset());
+        assert_eq!(
+            *log.partition(),
+            TopicPartition::new(Arc::clone(&topic), index),
+            "a partition has its own log"
+        );
         let log_dir = ArcSwap::new(Arc::clone(log.log_dir()));
         let state = State {
             log: LocalLog::new(log),
@@ -177,7 +190,7 @@ impl Partition {
         };
         let settings = ArcSwap::from_pointee(settings);
         let (starts, state) = (Notify::new(), Mutex::new(state));
-        Arc::new(Partition {
+        Arc::new_cyclic(|this| Partition {
             traffic: shared.stats.topic(topic_id, &topic),
             unopened_bytes: AtomicI64::new(-1),
             shared,
@@ -192,13 +205,19 @@ impl Partition {
             mirrored: ArcSwapOption::empty(),
             schema_validation: ArcSwapOption::empty(),
             has_schema_validation: AtomicBool::new(false),
+            this: Weak::clone(this),
+            availability: stall::Availability::default(),
+            committed_offsets: Mutex::new(None),
+            queue_place: QueuePlace::default(),
+            tail_recovery: Mutex::new(None),
             state,
         })
     }
 
     /// A fetch gave up waiting here.
     pub fn forget_waiter(&self, waiter: &Arc<FetchWaiter>) {
-        let mut state = self.lock();
+        // A waiter that stays is dropped with the partition's next change.
+        let Some(mut state) = self.lock_unless_stalled() else { return };
         state.commit.consumers().forget(waiter);
         state.leader.fetches().forget(waiter);
     }
@@ -253,11 +272,6 @@ impl Partition {
         state.end_move();
         state.end_waits(error);
         state
-    }
-
-    /// A long wait hands this thread's other tasks over, so that a hung write does not end up blocking every request thread.
-    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.try_lock_for(LONG_LOCK_WAIT).unwrap_or_else(|| block_in_place(|| self.state.lock()))
     }
 
     /// Takes new settings into use, from the next append on.
@@ -345,6 +359,10 @@ impl State {
     /// The same while it is not known who does. Consumers wait until it is, as with Kafka: told now, they would ask brokers that
     /// may not know it either, be sent here again, and take their time before they ask once more.
     fn leads_no_more(&mut self) {
+        assert!(
+            !matches!(self.role, Role::Leader(_)),
+            "the role changes before the waiting requests are woken"
+        );
         if let Some(mirror) = &mut self.mirror {
             mirror.pending = PendingOffsets::default();
         }

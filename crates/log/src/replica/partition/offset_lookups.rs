@@ -57,13 +57,18 @@ impl OffsetLookups {
 impl Partition {
     #[doc(hidden)]
     pub fn record_offset_lookup(&self, client: i64, offset: Offset) {
-        self.lock().offset_lookups.record(client, offset, self.shared.now());
+        if let Ok(mut state) = self.lock_for_request() {
+            state.offset_lookups.record(client, offset, self.shared.now());
+        }
     }
 
     /// The lowest offset that `client` was given in the last `within_ms`. `None` unless this leader knows all lookups of that time.
     #[doc(hidden)]
     pub fn lowest_offset_lookup(&self, client: i64, within_ms: Ms) -> Option<Offset> {
-        self.lock().offset_lookups.lowest_since(client, self.shared.now().saturating_sub(within_ms))
+        self.lock_for_request()
+            .ok()?
+            .offset_lookups
+            .lowest_since(client, self.shared.now().saturating_sub(within_ms))
     }
 }
 

@@ -1,8 +1,11 @@
 //! What else one can ask a partition: offsets by time, ends of epochs, producers, sizes.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+
+use futures_util::future::join_all;
 
 use super::{Isolation, Partition, Role, State, fault_code, read_error_code};
 use crate::replica::decompression::INLINE_BYTES_MAX;
@@ -115,7 +118,8 @@ impl Partition {
     /// what they have just written.
     pub async fn settled(&self) {
         let (end, mut high_watermark) = {
-            let mut state = self.lock();
+            // The question itself fails too.
+            let Ok(mut state) = self.lock_for_request() else { return };
             let end = state.log_if_any().map_or(0, |log| log.log_end_offset());
             if end <= state.commit.high_watermark() || !self.waits_for_own_disk(&state, end) {
                 return;
@@ -152,7 +156,8 @@ impl Partition {
         query: OffsetQuery,
         current_leader_epoch: LeaderEpoch,
     ) -> Result<Option<OffsetAt>, ErrorCode> {
-        Ok(self.look_up_offset(asker, query, current_leader_epoch)?.map(|lookup| lookup.finish().into()))
+        let lookup = self.reading(|| self.look_up_offset(asker, query, current_leader_epoch))?;
+        Ok(lookup.map(|lookup| lookup.finish().into()))
     }
 
     /// Finishes a lookup, under the node's decompression budget if a large batch has to be searched.
@@ -173,7 +178,7 @@ impl Partition {
             let found = TimestampFound { offset, timestamp: -1, leader_epoch };
             Some(TimestampLookup { found, unsearched: None })
         };
-        let mut state = self.lock();
+        let mut state = self.lock_for_request()?;
         let leader_epoch = match (state.check_leader_epoch(current_leader_epoch), &state.role) {
             // Whose news of the leader are older was judged before that.
             (Err(ErrorCode::NotLeaderOrFollower), Role::NotLeader { epoch, .. })
@@ -232,10 +237,10 @@ impl Partition {
         epoch: LeaderEpoch,
         current_leader_epoch: LeaderEpoch,
     ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
-        let mut state = self.lock();
+        let mut state = self.lock_for_request()?;
         let current = state.check_leader_epoch(current_leader_epoch)?;
         state.check_not_diverged()?;
-        state.end_of_epoch(epoch, current)
+        self.reading(|| state.end_of_epoch(epoch, current))
     }
 
     /// Raises the log start offset to `before`, or to the high watermark where that is -1. Returns once that is durable
@@ -249,6 +254,32 @@ impl Partition {
         let raised: Vec<_> =
             wanted.iter().map(|(partition, before)| partition.raise_log_start_offset(*before)).collect();
         raised.into_iter().map(|raised| raised.and_then(durably)).collect()
+    }
+
+    /// [`Partition::delete_records_of`] on the threads of each partition's log directory.
+    #[doc(hidden)]
+    pub async fn delete_records_by_dir(
+        wanted: Vec<(Arc<Partition>, Offset)>,
+    ) -> Vec<Result<Deleted, ErrorCode>> {
+        let mut results = vec![Err(ErrorCode::NotLeaderOrFollower); wanted.len()];
+        let mut by_dir: BTreeMap<usize, (Vec<_>, Vec<_>)> = BTreeMap::new();
+        for (position, (partition, before)) in wanted.into_iter().enumerate() {
+            let (positions, here) = by_dir.entry(partition.dir_work().index).or_default();
+            positions.push(position);
+            here.push((partition, before));
+        }
+        let mut deletions = Vec::new();
+        for (positions, here) in by_dir.into_values() {
+            deletions.push(async move {
+                let work = Arc::clone(here[0].0.dir_work());
+                let deleted = work.run_write(move || Partition::delete_records_of(&here)).await;
+                positions.into_iter().zip(deleted.unwrap_or_default())
+            });
+        }
+        for (position, deleted) in join_all(deletions).await.into_iter().flatten() {
+            results[position] = deleted;
+        }
+        results
     }
 
     /// Waits until every replica that runs begins at `to` or behind it, and gives back the low watermark. An error if this
@@ -268,7 +299,7 @@ impl Partition {
 
     /// The first offset that no replica which runs has deleted.
     fn low_watermark(&self) -> Result<Offset, ErrorCode> {
-        let mut state = self.lock();
+        let mut state = self.lock_for_request()?;
         state.check_leader_epoch(-1)?;
         self.low_watermark_in(&mut state)
     }
@@ -284,7 +315,7 @@ impl Partition {
     }
 
     fn raise_log_start_offset(&self, before: Offset) -> Result<(Deleted, Arc<LogDir>), ErrorCode> {
-        let mut state = self.lock();
+        let mut state = self.lock_for_request()?;
         state.check_leader_epoch(-1)?;
         self.check_lease(&state)?;
         let cleanup = self.settings().log.cleanup;
@@ -307,19 +338,22 @@ impl Partition {
     /// Producers that the log remembers. Followers answer too: who looks for hanging transactions asks every replica
     /// (KIP-664).
     pub fn producers(&self) -> Result<Vec<(ProducerId, ProducerEntry)>, ErrorCode> {
-        let mut state = self.lock();
+        let mut state = self.lock_for_request()?;
         match state.role {
             Role::Leader(_) | Role::NotLeader { .. } => {}
             Role::Offline => return Err(ErrorCode::KafkaStorageError),
             Role::Gone(error) => return Err(error),
         }
-        let producers = state.log().active_producers().map_err(fault_code)?;
-        Ok(producers.into_iter().map(|(id, entry)| (id, entry.clone())).collect())
+        self.reading(|| {
+            let producers = state.log().active_producers().map_err(fault_code)?;
+            Ok(producers.into_iter().map(|(id, entry)| (id, entry.clone())).collect())
+        })
     }
 
     /// Whether the log remembers a producer; true where it cannot be read.
     pub fn knows_producer(&self, id: ProducerId) -> bool {
-        self.lock().log_if_any().is_none_or(|log| log.knows_producer(id).unwrap_or(true))
+        let Ok(mut state) = self.lock_for_request() else { return true };
+        self.reading(|| state.log_if_any().is_none_or(|log| log.knows_producer(id).unwrap_or(true)))
     }
 
     /// Whether no other broker leads what this one leads.

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use parking_lot::MutexGuard;
+
 use super::leading::check_epoch;
 use super::{Lost, Partition, Role, State, fault_code, read_error_code};
 use crate::replica::purgatory::FetchWaiter;
@@ -119,6 +121,8 @@ pub struct PartitionRead {
 pub(in crate::replica) enum Deferred {
     /// They have to be read from the disk: see [`PartitionRead::is_cold`].
     Cold,
+    /// The partition is stalled: see [`Partition::until_readable`]. The result is an error.
+    Stalled,
     /// They are being read from remote storage. The reader's waiter is woken when they are ready.
     Remote(PendingRead),
 }
@@ -174,7 +178,13 @@ impl Partition {
     /// Reads as the leader; for consumers that may read from followers (KIP-392), also as a follower. A follower's read tells
     /// how far the follower is.
     pub fn read(self: &Arc<Self>, read: &Read<'_>) -> PartitionRead {
-        self.read_or_defer(read, None).0
+        if read.waits_for == WaitsFor::Index && self.is_responsive() {
+            self.reading(|| self.verify(read.offset, read.bytes_max, 0, false));
+        }
+        match self.lock_for_request() {
+            Ok(state) => self.reading(|| self.read_locked(state, read, None).0),
+            Err(error) => PartitionRead::failed(error),
+        }
     }
 
     /// [`Partition::read`], with what the reader would have to wait for. If a consumer has read everything, the result is quiet and the
@@ -184,10 +194,18 @@ impl Partition {
         read: &Read<'_>,
         watch: Option<(&Arc<FetchWaiter>, usize)>,
     ) -> (PartitionRead, Option<Deferred>) {
-        if read.waits_for == WaitsFor::Index {
-            self.verify(read.offset, read.bytes_max, 0, false);
+        match self.is_readable().then(|| self.lock_unless_stalled()).flatten() {
+            Some(state) => self.reading(|| self.read_locked(state, read, watch)),
+            None => (PartitionRead::failed(ErrorCode::KafkaStorageError), Some(Deferred::Stalled)),
         }
-        let mut state = self.lock();
+    }
+
+    fn read_locked(
+        self: &Arc<Self>,
+        mut state: MutexGuard<'_, State>,
+        read: &Read<'_>,
+        watch: Option<(&Arc<FetchWaiter>, usize)>,
+    ) -> (PartitionRead, Option<Deferred>) {
         #[cfg(any(test, feature = "sim"))]
         {
             state.read_count += 1;
@@ -302,7 +320,8 @@ impl Partition {
     /// find at most
     pub fn warm(&self, offset: Offset, isolation: Isolation) -> u32 {
         let is_committed = isolation == Isolation::ReadCommitted;
-        let cold = self.lock().log_if_any().and_then(|log| log.cold(offset, is_committed));
+        let cold =
+            self.lock_for_request().ok().and_then(|mut state| state.log_if_any()?.cold(offset, is_committed));
         cold.map_or(0, Cold::read)
     }
 
@@ -319,7 +338,7 @@ impl Partition {
     fn have_index_made(self: &Arc<Self>, state: &mut State) {
         if state.lost_index == Lost::Found {
             state.lost_index = Lost::BeingMade;
-            self.shared.index_maker.request(Arc::clone(self));
+            self.dir_work().index_maker.request(Arc::clone(self));
         }
     }
 

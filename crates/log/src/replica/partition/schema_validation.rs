@@ -33,10 +33,10 @@ impl Partition {
         &self,
         header: crate::wire::batch::BatchHeader<'_>,
     ) -> Result<bool, super::AppendError> {
-        let mut state = self.lock();
+        let mut state = self.lock_for_produce()?;
         state.leadership_in(None)?;
         self.check_lease(&state)?;
-        let found = state.log().is_duplicate(header);
+        let found = self.reading(|| state.log().is_duplicate(header));
         found.map_err(|fault| self.refused(&mut state, fault.into()))
     }
 }

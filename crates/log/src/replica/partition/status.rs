@@ -1,7 +1,6 @@
 //! The state of a partition for metrics.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use super::{Isolation, Partition, Role};
 use crate::env::disk::read_exact_at;
@@ -10,8 +9,6 @@ use crate::storage::{Log, WaitsFor};
 use crate::types::{Ms, Offset};
 use crate::wire::batch::{BatchHeader, HEADER_BYTES};
 
-/// A hung disk can hold a partition's lock forever, and metrics must still be served then.
-const LOCK_WAIT: Duration = Duration::from_millis(50);
 /// The most transaction markers that are skipped in search of a record.
 const MARKERS_MAX: usize = 16;
 
@@ -47,7 +44,7 @@ impl Partition {
     /// Returns `None` if the replica is gone or its lock is stuck. Does not read the disk.
     #[doc(hidden)]
     pub fn status(&self) -> Option<ReplicaStatus> {
-        let state = self.state.try_lock().or_else(|| self.state.try_lock_for(LOCK_WAIT))?;
+        let state = self.lock_unless_stalled()?;
         let log = state.log.get()?;
         let small = |count: usize| u16::try_from(count).unwrap_or(u16::MAX);
         let replicas =
@@ -86,14 +83,14 @@ impl Partition {
     #[doc(hidden)]
     pub fn first_timestamp_from(&self, mut offset: Offset) -> Option<Ms> {
         let is_remote = |log: &mut Log| log.is_remote(offset.max(log.log_start_offset())).unwrap_or(false);
-        if self.remote.get().is_some() && self.lock().log_if_any().is_some_and(is_remote) {
+        if self.remote.get().is_some() && self.lock_for_request().ok()?.log_if_any().is_some_and(is_remote) {
             // A scrape must not download records. The segment's newest timestamp understates the lag by at most one segment.
             return self.remote_timestamp(offset);
         }
         for _ in 0..MARKERS_MAX {
             self.warm(offset, Isolation::ReadUncommitted);
             let slice = {
-                let mut state = self.lock();
+                let mut state = self.lock_for_request().ok()?;
                 let upto = state.commit.high_watermark();
                 let log = state.log_if_any()?;
                 let from = Some(offset.max(log.log_start_offset())).filter(|from| *from < upto)?;

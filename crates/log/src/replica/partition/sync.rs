@@ -26,18 +26,18 @@ impl Partition {
     }
 
     pub(in crate::replica) fn begin_sync(&self) -> Option<SyncJob> {
-        self.lock().log.begin_sync()
+        self.serving_reads(&mut self.lock(), |state| state.log.begin_sync())
     }
 
     /// Begins a sync for a checkpoint of the journal of `dir`, unless the lanes have one queued or running.
     /// [`Partition::end_sync`] has to follow a job.
     pub(in crate::replica) fn begin_checkpoint_sync(&self, dir: &Arc<LogDir>) -> Option<SyncJob> {
-        self.lock().log.begin_checkpoint_sync(dir)
+        self.serving_reads(&mut self.lock(), |state| state.log.begin_checkpoint_sync(dir))
     }
 
     pub(in crate::replica) fn end_sync(self: &Arc<Self>, done: Option<SyncDone>) {
         let mut state = self.lock();
-        let outcome = state.log.end_sync(done);
+        let outcome = self.serving_reads(&mut state, |state| state.log.end_sync(done));
         self.sync_ended.notify_all();
         self.after_sync(state, outcome);
     }
@@ -64,6 +64,8 @@ impl Partition {
 
     fn report_synced(&self, state: &mut State) {
         let synced = state.log().synced_end_offset();
+        let end = state.log().log_end_offset();
+        assert!(synced <= end, "{} is synced up to offset {synced}, beyond its end {end}", self.name());
         state.commit.on_sync(synced);
         let rules = self.rules(&self.settings.load());
         if rules.durability == Durability::Fsync || state.is_alone() {

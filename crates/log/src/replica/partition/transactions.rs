@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use parking_lot::MutexGuard;
+
 use super::{Acks, AppendError, Appended, Lost, Partition, Role, State, fault_code};
 use crate::replica::purgatory::ProduceWaitSlot;
 use crate::schema::mirror::TopicState;
@@ -53,7 +55,19 @@ impl Partition {
         index: usize,
         wait: &mut ProduceWaitSlot,
     ) -> Result<Appended, AppendError> {
-        let mut state = self.lock();
+        // Only a coordinator names an epoch. It would unload its state after an error.
+        let state = if end.in_epoch.is_some() { self.lock() } else { self.lock_for_request()? };
+        self.writing(|| self.append_marker_locked(state, end, now, index, wait))
+    }
+
+    fn append_marker_locked(
+        self: &Arc<Self>,
+        mut state: MutexGuard<'_, State>,
+        end: &TxnEnd,
+        now: Ms,
+        index: usize,
+        wait: &mut ProduceWaitSlot,
+    ) -> Result<Appended, AppendError> {
         let settings = self.settings.load();
         let epoch = state.leadership_in(end.in_epoch)?;
         if !state.stores_marker_of(end.producer_id)? {
@@ -69,13 +83,15 @@ impl Partition {
             leader.check_before_append(&rules)?;
         }
         let producer = (end.producer_id, end.producer_epoch);
-        let appended = state.log.for_append(WriteMode::Deferred).append_marker(
-            producer,
-            end.marker,
-            end.txn_version,
-            epoch,
-            now,
-        );
+        let appended = self.serving_reads(&mut state, |state| {
+            state.log.for_append(WriteMode::Deferred).append_marker(
+                producer,
+                end.marker,
+                end.txn_version,
+                epoch,
+                now,
+            )
+        });
         let info: AppendInfo = match appended {
             Ok(info) => info,
             Err(e) => return Err(self.refused(&mut state, e)),
@@ -94,11 +110,12 @@ impl Partition {
         begin: &TxnBegin,
         now: Ms,
     ) -> Result<Option<VerificationGuard>, ErrorCode> {
-        let mut state = self.lock();
+        let mut state = self.lock_for_request()?;
         state.check_leader_epoch(-1)?;
         let TxnBegin { producer_id, producer_epoch, sequence, supports_epoch_bump } = *begin;
-        let begun =
-            state.log().begin_verification(producer_id, producer_epoch, sequence, supports_epoch_bump, now);
+        let begun = self.reading(|| {
+            state.log().begin_verification(producer_id, producer_epoch, sequence, supports_epoch_bump, now)
+        });
         begun.map_err(fault_code)
     }
 
@@ -117,7 +134,7 @@ impl Partition {
     pub(in crate::replica) fn have_aborted_found(self: &Arc<Self>, state: &mut State) {
         if state.lost_lists == Lost::Found {
             state.lost_lists = Lost::BeingMade;
-            self.shared.aborted_finder.request(Arc::clone(self));
+            self.dir_work().aborted_finder.request(Arc::clone(self));
         }
     }
 
@@ -140,7 +157,7 @@ impl Partition {
         state.commit.consumers().wake_all();
         if may_be_more {
             drop(state);
-            self.shared.aborted_finder.request(Arc::clone(self));
+            self.dir_work().aborted_finder.request(Arc::clone(self));
         } else {
             state.lost_lists = Lost::Nothing;
         }

@@ -50,7 +50,12 @@ impl CommitState {
         ends_transaction: bool,
         error: Option<ErrorCode>,
     ) {
-        debug_assert!(to > self.high_watermark);
+        assert!(
+            to > self.high_watermark,
+            "the high watermark {} only rises, not to {to}",
+            self.high_watermark
+        );
+        assert!(to <= log_end, "the high watermark {to} is within the log, which ends at {log_end}");
         self.high_watermark = to;
         self.produces.passed(to, error);
         if let Some(watch) = &self.watch {
@@ -76,6 +81,7 @@ impl CommitState {
     }
 
     pub(in crate::replica) fn on_append(&mut self, bytes: i64) {
+        assert!(bytes >= 0, "an append has {bytes} bytes");
         self.uncommitted.newer += bytes;
     }
 

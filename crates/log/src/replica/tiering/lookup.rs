@@ -87,9 +87,8 @@ impl Partition {
             let partition = Arc::clone(self);
             let search = move || partition.search_local_tier(asker, query, leader_epoch, searched_to);
             let found = match self
-                .shared
-                .tasks
-                .run_blocking(search)
+                .dir_work()
+                .run_read(search)
                 .await
                 .unwrap_or(Err(ErrorCode::NotLeaderOrFollower))?
             {

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
 use crate::replica::state::PartitionChange;
-use crate::storage::StorageError;
 use crate::storage::dir::LogDir;
-use crate::types::{CollectBTree, Ms, Offset, TopicPartition};
+use crate::storage::{Due, StorageError};
+use crate::types::{Ms, Offset, TopicPartition};
 
 /// High watermarks that have not moved are written down again after so long: where nobody uses a disk, nothing else shows that it has
 /// failed.
@@ -17,11 +17,41 @@ const WRITTEN_AGAIN_MS: Ms = 60_000;
 impl ReplicaManager {
     /// Does what is due in the logs. Blocks.
     pub fn tick(&self, now: Ms) {
-        for name in self.logs.dirs().iter().flat_map(|dir| dir.take_corrupt()) {
+        self.tick_in(self.logs.dirs(), now, || self.logs.tick(now));
+    }
+
+    /// Returns the periodic work of the log directory at `index`, for a task of its own. Each call blocks.
+    #[doc(hidden)]
+    pub fn dir_maintenance(
+        self: &Arc<Self>,
+        index: usize,
+    ) -> impl FnMut(Ms, bool, Option<Ms>) + Send + use<> {
+        let (replicas, mut times) = (Arc::clone(self), self.logs.tick_times());
+        move |now, checkpoints_high_watermarks, producers_expire_after| {
+            let dirs = &replicas.logs.dirs()[index..=index];
+            replicas.tick_in(dirs, now, || replicas.logs.tick_dirs(dirs, &mut times, now));
+            if checkpoints_high_watermarks {
+                if replicas.shared.dirs.len() > 1 {
+                    replicas.fetchers.get().into_iter().for_each(|fetchers| fetchers.follow_moves());
+                }
+                replicas.checkpoint_high_watermarks_in(index);
+            }
+            if let Some(expire_after) = producers_expire_after {
+                replicas.expire_producers_in(index, now, expire_after);
+            }
+        }
+    }
+
+    fn tick_in(&self, dirs: &[Arc<LogDir>], now: Ms, tick_dirs: impl FnOnce() -> Due) {
+        for name in dirs.iter().flat_map(|dir| dir.take_corrupt()) {
             self.with(&name, |partition| partition.start_repair_if_corrupt(&mut partition.lock()));
         }
-        let due = self.logs.tick(now);
-        self.shared.journal_syncers.iter().for_each(|syncer| syncer.checkpoint_if_due());
+        let due = tick_dirs();
+        for syncer in &self.shared.journal_syncers {
+            if dirs.iter().any(|dir| Arc::ptr_eq(dir, syncer.dir())) {
+                syncer.checkpoint_if_due();
+            }
+        }
         for name in &due.sync {
             self.with(name, sync_for_checkpoint);
         }
@@ -31,12 +61,12 @@ impl ReplicaManager {
         for name in &due.retention {
             self.with(name, |partition| enforce_retention(partition, now));
         }
-        let without_room = self.logs.starts_without_room();
+        let without_room = self.logs.starts_without_room_in(dirs);
         for name in &without_room {
             self.with(name, |partition| with_log(partition, |log| log.make_room_for_start()));
         }
         let may_settle = !due.retention.is_empty() || !without_room.is_empty();
-        let settled = if may_settle { self.logs.settle_starts() } else { Vec::new() };
+        let settled = if may_settle { self.logs.settle_starts_in(dirs) } else { Vec::new() };
         for name in due.reap.iter().chain(&settled) {
             self.with(name, |partition| reap(partition, now));
         }
@@ -44,40 +74,52 @@ impl ReplicaManager {
 
     /// Writes the high watermarks down, for the next start. Blocks.
     pub fn checkpoint_high_watermarks(&self) {
-        let (mut written, now) = (self.written_high_watermarks.lock(), self.now());
-        // Also of directories that nothing is in any more, which else would go on saying what they said of it.
-        let dirs = self.logs.dirs().iter().filter(|dir| !dir.is_failed());
-        let mut by_dir: BTreeMap<_, (Arc<LogDir>, BTreeMap<TopicPartition, Offset>)> =
-            dirs.map(|dir| (dir.path().to_owned(), (Arc::clone(dir), BTreeMap::new()))).collect_btree();
-        for topic in self.topics() {
-            for partition in topic.iter() {
-                let Some((dir, high_watermark)) = checkpoint_entry(partition) else { continue };
-                let entry = by_dir.entry(dir.path().to_owned()).or_insert_with(|| (dir, BTreeMap::new()));
-                entry.1.insert(partition.name(), high_watermark);
+        (0..self.logs.dirs().len()).for_each(|index| self.checkpoint_high_watermarks_in(index));
+    }
+
+    /// An empty directory gets a checkpoint too, or it would keep the high watermarks of logs that have left it.
+    fn checkpoint_high_watermarks_in(&self, index: usize) {
+        let dir = &self.logs.dirs()[index];
+        let (mut written, now) = (self.written_high_watermarks[index].lock(), self.now());
+        let mut offsets = BTreeMap::new();
+        self.for_each_in(index, |partition| {
+            if let Some((_, high_watermark)) =
+                checkpoint_entry(partition).filter(|(its, _)| Arc::ptr_eq(its, dir))
+            {
+                offsets.insert(partition.name(), high_watermark);
             }
+        });
+        let is_current =
+            written.as_ref().is_some_and(|(before, at)| *before == offsets && now - at < WRITTEN_AGAIN_MS);
+        if is_current || dir.is_failed() {
+            return;
         }
-        for (dir, offsets) in by_dir.into_values() {
-            let last = written.get(dir.path());
-            if last.is_some_and(|(before, at)| *before == offsets && now - at < WRITTEN_AGAIN_MS) {
-                continue;
-            }
-            // Of a write that fails it is not known what it leaves.
-            written.remove(dir.path());
-            match self.logs.write_high_watermarks(&dir, &offsets) {
-                Ok(()) => drop(written.insert(dir.path().to_owned(), (offsets, now))),
-                Err(fault) => tracing::error!("Failed to checkpoint the high watermarks: {fault}"),
-            }
+        // Of a write that fails it is not known what it leaves.
+        *written = None;
+        match self.logs.write_high_watermarks(dir, &offsets) {
+            Ok(()) => *written = Some((offsets, now)),
+            Err(fault) => tracing::error!("Failed to checkpoint the high watermarks: {fault}"),
         }
     }
 
     /// Forgets producers that have not been heard of for `expire_after`. Blocks.
     pub fn expire_producers(&self, now: Ms, expire_after: Ms) {
-        for topic in self.topics() {
-            for partition in topic.iter() {
-                expire_producers(partition, now, expire_after);
-            }
+        (0..self.logs.dirs().len()).for_each(|index| self.expire_producers_in(index, now, expire_after));
+    }
+
+    fn expire_producers_in(&self, index: usize, now: Ms, expire_after: Ms) {
+        self.for_each_in(index, |partition| expire_producers(partition, now, expire_after));
+        // A move involves two directories, and either may hang.
+        if index == 0 && !self.shared.dirs.iter().any(|work| work.is_hung()) {
+            self.moves.expire_producers(now, expire_after);
         }
-        self.moves.expire_producers(now, expire_after);
+    }
+
+    /// Visits the partitions of the log directory at `index`, without waiting for any other.
+    fn for_each_in(&self, index: usize, mut act: impl FnMut(&Arc<Partition>)) {
+        for topic in self.topics() {
+            topic.iter().filter(|partition| partition.dir_work().index == index).for_each(&mut act);
+        }
     }
 
     /// Closes every log in order: what is in memory goes to the disk, and the next start need not look for damage.
@@ -90,6 +132,7 @@ impl ReplicaManager {
     #[doc(hidden)]
     pub fn try_close(&self) -> Result<(), StorageError> {
         self.cleaner.stop();
+        self.changes.drain();
         self.checkpoint_high_watermarks();
         self.leave_moves();
         self.finish_kept_logs();
@@ -148,7 +191,7 @@ fn expire_producers(partition: &Partition, now: Ms, expire_after: Ms) {
 fn checkpoint_entry(partition: &Partition) -> Option<(Arc<LogDir>, Offset)> {
     let mut state = partition.lock();
     // This is the only frequent task that visits every partition.
-    state.release_saved();
+    partition.serving_reads(&mut state, |state| state.release_saved());
     // While the node stops a checkpoint may come after the logs were closed. It must not forget what the last one said of them.
     let is_used = state.log_if_any().is_none_or(|log| log.log_end_offset() > 0);
     is_used.then(|| (partition.log_dir.load_full(), state.commit.high_watermark()))
@@ -156,12 +199,11 @@ fn checkpoint_entry(partition: &Partition) -> Option<(Arc<LogDir>, Offset)> {
 
 fn with_log(partition: &Partition, act: impl FnOnce(&mut crate::storage::Log) -> Result<(), StorageError>) {
     let mut state = partition.lock();
-    let Some(log) = state.log_if_any() else { return };
-    let start = log.log_start_offset();
-    if let Err(fault) = act(log) {
+    let Some(start) = state.log_if_any().map(|log| log.log_start_offset()) else { return };
+    if let Err(fault) = partition.serving_reads(&mut state, |state| act(state.log())) {
         tracing::error!("Log maintenance of {} failed: {fault}", partition.name());
     }
-    if log.log_start_offset() != start {
+    if state.log().log_start_offset() != start {
         if let Some(notices) = state.follower.notices() {
             notices.log_start_moved((partition.topic_id(), partition.index()));
         }

@@ -15,16 +15,14 @@
 //! releases return NOT_LEADER_OR_FOLLOWER and are left out.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::env::Env;
+use crate::env::{Env, block_in_place};
 use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Partition, Role, State};
@@ -40,6 +38,8 @@ const PRECAUTION_WAIT: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// How often it is checked whether the fetched records are durable.
 const SYNC_POLL: Duration = Duration::from_millis(5);
+/// How often it is checked whether a queued role change has been applied.
+const ROLE_POLL: Duration = Duration::from_millis(10);
 /// The size of one fetch.
 const FETCH_BYTES: u32 = 1 << 20;
 /// Partitions that fetch records at the same time.
@@ -49,8 +49,6 @@ pub(in crate::replica) const SLOT: u32 = 31;
 
 /// The partitions of a broker that are elected and do not lead yet.
 pub(in crate::replica) struct TailRecoveries {
-    /// The newest registration of each. The lock is held while a partition takes that role.
-    pending: Mutex<BTreeMap<(TopicId, PartitionIndex), Arc<Registration>>>,
     ended: Notify,
     fetches: Semaphore,
 }
@@ -58,7 +56,7 @@ pub(in crate::replica) struct TailRecoveries {
 impl Default for TailRecoveries {
     fn default() -> TailRecoveries {
         let fetches = Semaphore::new(CONCURRENT_FETCHES);
-        TailRecoveries { pending: Mutex::default(), ended: Notify::new(), fetches }
+        TailRecoveries { ended: Notify::new(), fetches }
     }
 }
 
@@ -81,17 +79,17 @@ impl ReplicaManager {
         registration: &Arc<Registration>,
         is_restored: bool,
     ) {
-        let (recoveries, key) = (&self.shared.tail_recoveries, (partition.topic_id(), partition.index()));
+        let recoveries = &self.shared.tail_recoveries;
         let fetchers = self.fetchers.get();
-        let mut pending = recoveries.pending.lock();
+        let mut pending = partition.tail_recovery.lock();
         let epoch = registration.leader_epoch;
         let history = History {
-            is_comparing: pending.contains_key(&key),
+            is_comparing: pending.is_some(),
             is_restored,
             had_clean_shutdown: self.logs.clean_shutdown_epoch().is_some(),
         };
         let Some(fetchers) = fetchers.filter(|_| partition.defer_leadership(registration, history)) else {
-            let was_pending = pending.remove(&key).is_some();
+            let was_pending = pending.take().is_some();
             drop(pending);
             partition.become_what(registration);
             if was_pending {
@@ -99,7 +97,7 @@ impl ReplicaManager {
             }
             return;
         };
-        if pending.insert(key, Arc::clone(registration)).is_some_and(|known| known.leader_epoch == epoch) {
+        if pending.replace(Arc::clone(registration)).is_some_and(|known| known.leader_epoch == epoch) {
             return;
         }
         let others = registration.replicas.iter().filter(|&&node| node != self.node_id);
@@ -117,10 +115,14 @@ impl Partition {
         let recoveries = &self.shared.tail_recoveries;
         loop {
             let ended = recoveries.ended.notified();
-            if !recoveries.pending.lock().contains_key(&(self.topic_id(), self.index())) {
-                return;
+            // The lock is held while the disk hangs.
+            let is_changing = self.has_outdated_role();
+            let is_comparing = self.tail_recovery.try_lock().map(|pending| pending.is_some());
+            match is_comparing.filter(|_| !is_changing) {
+                Some(false) => return,
+                Some(true) => ended.await,
+                None => sleep(ROLE_POLL).await,
             }
-            ended.await;
         }
     }
 
@@ -232,11 +234,8 @@ impl TailRecovery {
 
     fn finish(&self) {
         let recoveries = &self.partition.shared.tail_recoveries;
-        let key = (self.partition.topic_id(), self.partition.index());
-        let mut pending = recoveries.pending.lock();
-        if pending.get(&key).is_some_and(|known| known.leader_epoch == self.epoch)
-            && let Some(registration) = pending.remove(&key)
-        {
+        let mut pending = block_in_place(|| self.partition.tail_recovery.lock());
+        if let Some(registration) = pending.take_if(|known| known.leader_epoch == self.epoch) {
             self.with_state(|state| {
                 if !state.log.is_dirty() {
                     state.log().forget_truncation();
@@ -253,7 +252,7 @@ impl TailRecovery {
         let mut state = self.partition.lock();
         let is_current = matches!(state.role, Role::NotLeader { epoch: -1, .. })
             && state.registration.as_ref().is_some_and(|known| known.leader_epoch == self.epoch);
-        is_current.then(|| act(&mut state))
+        is_current.then(|| self.partition.writing(|| act(&mut state)))
     }
 
     /// The leader epoch of a replica's last record, its log end offset and its log start offset.

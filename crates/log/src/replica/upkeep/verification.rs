@@ -85,7 +85,7 @@ impl Partition {
     ) {
         let waiting = &mut state.damage.to_verify;
         if waiting.is_empty() {
-            self.shared.verifier.request(Arc::clone(self));
+            self.dir_work().verifier.request(Arc::clone(self));
         }
         if waiting.len() < WAITING_READS_MAX && !waiting.contains(&(from, bytes)) {
             waiting.push((from, bytes));

@@ -1,5 +1,7 @@
 //! What is due from time to time: checkpoints and the removal of files here, syncs and retention in the logs.
 
+use std::sync::Arc;
+
 use super::Manager;
 use crate::storage::checkpoint::{self, Offsets};
 use crate::storage::dir::LogDir;
@@ -23,35 +25,55 @@ pub struct Due {
     pub reap: Vec<TopicPartition>,
 }
 
+/// When the periodic work of a log directory was last done, and when it is next due.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TickTimes {
+    last_tick: Ms,
+    last_points: Ms,
+    last_recent: Ms,
+    next_retention: Ms,
+}
+
 impl Manager {
     /// Does what is due in the directories (checkpoints, removal of files) and says what is due in logs. To
     /// be called every second or so, where blocking is fine.
     pub fn tick(&self, now: Ms) -> Due {
+        let mut times = self.tick_times();
+        let due = self.tick_dirs(&self.dirs, &mut times, now);
+        let state = &mut *self.state.lock();
+        (state.last_tick, state.last_points) = (times.last_tick, times.last_points);
+        (state.last_recent, state.next_retention) = (times.last_recent, times.next_retention);
+        due
+    }
+
+    pub(crate) fn tick_times(&self) -> TickTimes {
+        let super::State { last_tick, last_points, last_recent, next_retention, .. } = *self.state.lock();
+        TickTimes { last_tick, last_points, last_recent, next_retention }
+    }
+
+    /// [`Manager::tick`] for some of the directories, with their own times.
+    pub(crate) fn tick_dirs(&self, dirs: &[Arc<LogDir>], times: &mut TickTimes, now: Ms) -> Due {
         let mut due = Due::default();
         let logs: usize = self.dirs.iter().map(|dir| dir.partitions()).sum();
         let points_interval_ms = points_interval_ms(logs, self.config.points_per_second);
         let points_interval_ms = self.config.checkpoint_interval_ms.min(points_interval_ms);
-        let (points, recent, retention, set_back_by) = {
-            let mut state = self.state.lock();
-            let set_back_by = state.last_tick.saturating_sub(now);
-            state.last_tick = now;
-            let points = is_due(state.last_points, points_interval_ms, now);
-            if points {
-                state.last_points = now;
-            }
-            let recent = is_due(state.last_recent, POINTS_INTERVAL_MS, now);
-            if recent {
-                state.last_recent = now;
-            }
-            let longest = self.config.retention_interval_ms.max(self.config.initial_delay_ms);
-            let was_set_back = now.saturating_add(longest) < state.next_retention;
-            let retention = now >= state.next_retention || was_set_back;
-            if retention {
-                state.next_retention = now.saturating_add(self.config.retention_interval_ms);
-            }
-            (points, recent, retention, set_back_by)
-        };
-        for dir in self.dirs.iter().filter(|dir| !dir.is_failed()) {
+        let set_back_by = times.last_tick.saturating_sub(now);
+        times.last_tick = now;
+        let points = is_due(times.last_points, points_interval_ms, now);
+        if points {
+            times.last_points = now;
+        }
+        let recent = is_due(times.last_recent, POINTS_INTERVAL_MS, now);
+        if recent {
+            times.last_recent = now;
+        }
+        let longest = self.config.retention_interval_ms.max(self.config.initial_delay_ms);
+        let was_set_back = now.saturating_add(longest) < times.next_retention;
+        let retention = now >= times.next_retention || was_set_back;
+        if retention {
+            times.next_retention = now.saturating_add(self.config.retention_interval_ms);
+        }
+        for dir in dirs.iter().filter(|dir| !dir.is_failed()) {
             for (tp, since) in dir.unsynced() {
                 let old = is_due(since, self.config.checkpoint_interval_ms, now);
                 if old { due.sync.push(tp) } else { due.unsynced.push(tp) }
@@ -79,20 +101,34 @@ impl Manager {
                 let _ = dir.write_recent_points();
             }
         }
-        due.reap = self.settle_starts();
+        due.reap = self.settle_starts_in(dirs);
         due
+    }
+
+    /// True if opening the log of `tp` reads the disk: it has been found there, or a copy of it has.
+    pub(crate) fn has_files_of(&self, tp: &TopicPartition) -> bool {
+        let state = self.state.lock();
+        state.found.contains_key(tp) || state.futures.contains_key(tp)
     }
 
     /// Logs that have to make room before their starts can be written down: [`Log::make_room_for_start`].
     pub fn starts_without_room(&self) -> Vec<TopicPartition> {
-        self.dirs.iter().filter(|dir| !dir.is_failed()).flat_map(|dir| dir.starts_without_room()).collect()
+        self.starts_without_room_in(&self.dirs)
+    }
+
+    pub(crate) fn starts_without_room_in(&self, dirs: &[Arc<LogDir>]) -> Vec<TopicPartition> {
+        dirs.iter().filter(|dir| !dir.is_failed()).flat_map(|dir| dir.starts_without_room()).collect()
     }
 
     /// Writes the log start offsets that have moved, durably, and says which logs can act on it: [`Log::reap`]. For
     /// after retention; [`Manager::tick`] does it too. Blocks.
     pub fn settle_starts(&self) -> Vec<TopicPartition> {
+        self.settle_starts_in(&self.dirs)
+    }
+
+    pub(crate) fn settle_starts_in(&self, dirs: &[Arc<LogDir>]) -> Vec<TopicPartition> {
         let mut settled = Vec::new();
-        for dir in self.dirs.iter().filter(|dir| !dir.is_failed()) {
+        for dir in dirs.iter().filter(|dir| !dir.is_failed()) {
             if dir.starts_moved() {
                 // A failure has taken the directory offline and said so.
                 let _ = dir.write_starts();

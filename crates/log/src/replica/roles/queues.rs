@@ -1,0 +1,159 @@
+//! Runs the parts of a metadata change that need a partition's lock or the disk, in order and on one thread for each log directory.
+//!
+//! The task that applies the metadata log waits for them only briefly. A queue that takes longer is *overdue*: it is not waited for
+//! again until it has caught up.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+
+use crate::env::Tasks;
+
+/// Long enough for a change on a healthy disk, so that clients that see it in the metadata find it applied.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+type Job = Box<dyn FnOnce() + Send>;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(in crate::replica) enum QueueId {
+    /// The partitions of the log directory at this position.
+    Dir(u32),
+    /// Replicas that have no open log.
+    OfflineReplicas,
+    /// Closing, renaming and restoring the logs of deleted topics.
+    KeptLogs,
+}
+
+pub(in crate::replica) struct ChangeQueues {
+    tasks: Tasks,
+    state: Mutex<State>,
+    idle: Condvar,
+}
+
+struct State {
+    queues: Vec<Queue>,
+    /// The number of jobs that run outside the queues, and how many of them are not overdue.
+    unordered: usize,
+    unordered_awaited: usize,
+    /// Counts the waits that timed out.
+    timeouts: u64,
+}
+
+#[derive(Default)]
+struct Queue {
+    jobs: VecDeque<Job>,
+    is_running: bool,
+    is_overdue: bool,
+}
+
+/// A partition's place in the queues.
+#[derive(Default)]
+pub(in crate::replica) struct QueuePlace {
+    pub(super) jobs: AtomicU32,
+    /// The log directory whose queue has those jobs.
+    pub(super) dir: AtomicU32,
+    is_removed: AtomicBool,
+}
+
+impl QueuePlace {
+    /// True once the metadata no longer has the replica. Queued changes from before that are skipped.
+    pub(in crate::replica) fn is_removed(&self) -> bool {
+        self.is_removed.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn mark_removed(&self) {
+        let was_removed = self.is_removed.swap(true, Ordering::SeqCst);
+        assert!(!was_removed, "a replica is removed once");
+    }
+}
+
+impl QueueId {
+    fn position(self) -> usize {
+        match self {
+            QueueId::OfflineReplicas => 0,
+            QueueId::KeptLogs => 1,
+            QueueId::Dir(index) => 2 + index as usize,
+        }
+    }
+}
+
+impl ChangeQueues {
+    pub(in crate::replica) fn new(tasks: Tasks, dirs: usize) -> Arc<ChangeQueues> {
+        let queues = (0..2 + dirs).map(|_| Queue::default()).collect();
+        let state = Mutex::new(State { queues, unordered: 0, unordered_awaited: 0, timeouts: 0 });
+        Arc::new(ChangeQueues { tasks, state, idle: Condvar::new() })
+    }
+
+    pub(super) fn submit(self: &Arc<Self>, id: QueueId, job: Job) {
+        let mut state = self.state.lock();
+        let queue = &mut state.queues[id.position()];
+        queue.jobs.push_back(job);
+        if !std::mem::replace(&mut queue.is_running, true) {
+            drop(state);
+            let queues = Arc::clone(self);
+            self.tasks.spawn_blocking(move || queues.run(id));
+        }
+    }
+
+    fn run(&self, id: QueueId) {
+        loop {
+            let mut state = self.state.lock();
+            let queue = &mut state.queues[id.position()];
+            assert!(queue.is_running, "one thread runs the jobs of {id:?}");
+            let Some(job) = queue.jobs.pop_front() else {
+                *queue = Queue::default();
+                self.idle.notify_all();
+                return;
+            };
+            drop(state);
+            job();
+        }
+    }
+
+    /// Runs `job` on a thread of its own. It is waited for like the others.
+    pub(super) fn submit_unordered(self: &Arc<Self>, job: impl FnOnce() + Send + 'static) {
+        let timeouts = {
+            let mut state = self.state.lock();
+            state.unordered += 1;
+            state.unordered_awaited += 1;
+            state.timeouts
+        };
+        let queues = Arc::clone(self);
+        self.tasks.spawn_blocking(move || {
+            job();
+            let mut state = queues.state.lock();
+            state.unordered -= 1;
+            state.unordered_awaited -= usize::from(state.timeouts == timeouts);
+            queues.idle.notify_all();
+        });
+    }
+
+    /// Waits up to [`PATIENCE`] for the jobs that are neither overdue nor in a log directory that `is_hung`.
+    pub(super) fn wait_briefly(&self, is_hung: impl Fn(usize) -> bool) {
+        let is_awaited = |(at, queue): (usize, &Queue)| {
+            queue.is_running && !queue.is_overdue && !at.checked_sub(2).is_some_and(&is_hung)
+        };
+        let is_busy = |state: &mut State| {
+            state.unordered_awaited > 0 || state.queues.iter().enumerate().any(is_awaited)
+        };
+        let mut state = self.state.lock();
+        if self.idle.wait_while_for(&mut state, is_busy, PATIENCE).timed_out() {
+            state.queues.iter_mut().for_each(|queue| queue.is_overdue = queue.is_running);
+            state.unordered_awaited = 0;
+            state.timeouts += 1;
+        }
+    }
+
+    pub(super) fn is_overdue(&self, id: QueueId) -> bool {
+        self.state.lock().queues[id.position()].is_overdue
+    }
+
+    /// Waits for all jobs. Blocks.
+    pub(in crate::replica) fn drain(&self) {
+        let is_busy = |state: &mut State| state.unordered > 0 || state.queues.iter().any(|it| it.is_running);
+        self.idle.wait_while(&mut self.state.lock(), is_busy);
+    }
+}
