@@ -23,7 +23,7 @@ use std::fmt;
 
 use self::layout::Layout;
 use self::node_thread::NodeThread;
-use crate::env::open_files;
+use crate::env::{Env, open_files};
 use crate::types::NodeId;
 
 /// One or more brokers with plaintext listeners on free ports of 127.0.0.1.
@@ -105,7 +105,7 @@ impl Cluster {
         if self.running.contains_key(&id) {
             return Err(format!("node {id} is already running"));
         }
-        self.running.insert(id, NodeThread::spawn(id, self.layout.start_args(id)?)?);
+        self.running.insert(id, NodeThread::spawn(id, self.layout.start_args(id)?, Env::os())?);
         Ok(())
     }
 
@@ -138,3 +138,7 @@ fn or_panic<T>(result: Result<T, String>) -> T {
 #[cfg(test)]
 #[path = "cluster_test.rs"]
 mod tests;
+
+#[cfg(test)]
+#[path = "hung_disk_test.rs"]
+mod hung_disk_tests;

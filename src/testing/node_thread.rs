@@ -41,13 +41,13 @@ struct ReadinessCheck {
 }
 
 impl NodeThread {
-    pub(super) fn spawn(id: NodeId, args: StartArgs) -> Result<NodeThread, String> {
+    pub(super) fn spawn(id: NodeId, args: StartArgs, env: Env) -> Result<NodeThread, String> {
         let (shutdown, shutdown_receiver) = oneshot::channel();
         let (checks, check_receiver) = mpsc::channel(1);
         let thread = thread::Builder::new()
             .name(format!("ottla-{id}"))
             .stack_size(STACK_BYTES)
-            .spawn(move || run(&args, shutdown_receiver, check_receiver))
+            .spawn(move || run(env, &args, shutdown_receiver, check_receiver))
             .map_err(|e| format!("cannot start a thread for node {id}: {e}"))?;
         Ok(NodeThread { id, shutdown: Some(shutdown), checks, thread: Some(thread) })
     }
@@ -92,11 +92,11 @@ impl Drop for NodeThread {
 }
 
 fn run(
+    env: Env,
     args: &StartArgs,
     shutdown: oneshot::Receiver<()>,
     checks: mpsc::Receiver<ReadinessCheck>,
 ) -> Result<(), String> {
-    let env = Env::os();
     // Variables such as KAFKA_OPTS belong to the application under test.
     let setup = prepare(&env, args, &Environment::new()).map_err(|e| e.to_string())?;
     for warning in &setup.warnings {
