@@ -66,6 +66,10 @@ impl Progress {
         Progress(all.map(|(node, report)| (node, report.and_then(offset))).collect())
     }
 
+    fn is_complete(&self) -> bool {
+        self.0.iter().all(|(_, offset)| offset.is_ok())
+    }
+
     fn limit(&self) -> Offset {
         self.0.iter().map(|(_, offset)| offset.unwrap_or(0)).min().unwrap_or(0)
     }
@@ -147,18 +151,24 @@ impl ReplicaManager {
 
     /// Asks about the logs in which removal is held up, and makes a pass due where it no longer is.
     pub(super) async fn check_held_logs(&self) {
-        let mut held = Vec::new();
+        let (mut held, mut ends) = (Vec::new(), Vec::new());
         self.cleaner.held.0.lock().retain(|name, it| {
             let current = self.partition(&name.topic, name.partition).ok();
             let partition = it.partition.upgrade().filter(|partition| {
                 current.is_some_and(|current| Arc::ptr_eq(&current, partition))
                     && partition.settings.load().log.cleanup.compact
             });
-            partition.map(|partition| held.push((partition, it.below))).is_some()
+            let Some(partition) = partition else { return false };
+            // Extra passes on the other replicas achieve nothing while one of them does not report.
+            held.push((partition, if it.progress.is_complete() { it.below } else { 0 }));
+            ends.push(it.below);
+            true
         });
-        for some in held.chunks(QUERIES_MAX) {
+        for (some, ends) in held.chunks(QUERIES_MAX).zip(ends.chunks(QUERIES_MAX)) {
             let mut attempts = LOCK_ATTEMPTS;
-            for ((partition, below), progress) in some.iter().zip(self.ask_replicas(some).await) {
+            for (((partition, _), below), progress) in
+                some.iter().zip(ends).zip(self.ask_replicas(some).await)
+            {
                 let release = partition.with_lock_soon(&mut attempts, |state| {
                     // A truncation may have removed the records.
                     let is_gone = state.log.get().is_none_or(|log| log.log_end_offset() < *below);

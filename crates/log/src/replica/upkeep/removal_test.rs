@@ -159,6 +159,7 @@ async fn removal_waits_for_a_replica_that_is_down_across_elections_and_restarts(
         assert!(cluster.keeps(node, &HELD), "{:?}", cluster.kept(node));
         assert_eq!(cluster.findings(node), ["t-0: the replica on broker 3 is down or does not respond"]);
         assert_eq!(cluster.manager(node).cleaner_stats().held_partitions, 1);
+        assert_eq!(cluster.partition(node).lock().upkeep.removal.awaited, 0, "no extra pass is requested");
     }
 
     // The partition is idle from here on, and all records of broker 3 are in its active segment.
