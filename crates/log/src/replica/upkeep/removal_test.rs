@@ -243,6 +243,7 @@ async fn a_new_replica_holds_up_removal_until_it_has_compacted() {
 async fn a_follower_that_is_truncated_below_its_compaction_fetches_the_replaced_values_again() {
     let cluster = with_expiring_tombstones();
     cluster.put(1, "replaced", Some("old")).await;
+    cluster.put(1, "kept", Some("value")).await;
     cluster.shut_down(3).await;
     cluster.elect(1, &[1, 2]);
     cluster.put(1, "replaced", Some("lost in the election")).await;
@@ -250,8 +251,7 @@ async fn a_follower_that_is_truncated_below_its_compaction_fetches_the_replaced_
     cluster.start(3);
     cluster.elect(3, &[3]);
     cluster.until_in_sync(&[1, 2, 3]).await;
-    cluster.until_equal().await;
-    assert!((1..=3).all(|node| cluster.keeps(node, &["replaced"])), "{:?}", cluster.kept(1));
+    assert!((1..=3).all(|node| cluster.keeps(node, &["kept", "replaced"])), "{:?}", cluster.kept(1));
     cluster.stop().await;
 }
 
