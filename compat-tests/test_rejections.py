@@ -95,6 +95,7 @@ def test_an_open_transaction_with_old_event_times_has_a_lag_and_is_not_late(node
     producer = open_transaction(node, name, [create(node, name)])
     write(node, name, [3_600_000], producer=producer)
     assert lag() == [2]
+    assert scraped(node, "kafka_server_replicamanager_produceridcount")[0] >= 1
     assert scraped(node, "kafka_server_replicamanager_partitionswithlatetransactionscount") == [0]
     producer.commit_transaction(60)
     until("the records are stable", lambda: lag() == [0])

@@ -144,6 +144,8 @@ metrics! {
         AT_MIN_ISR: Gauge "kafka_server_replicamanager_atminisrpartitioncount" [];
         /// Partitions led here whose first open transaction has had no write for transaction.max.timeout.ms plus 5 minutes. A log that is unused since the start is not counted.
         LATE_TRANSACTIONS: Gauge "kafka_server_replicamanager_partitionswithlatetransactionscount" [];
+        /// Producer ids in memory, counted once for each replica on this broker. A log that is unused since the start is not counted.
+        PRODUCER_IDS: Gauge "kafka_server_replicamanager_produceridcount" [];
         /// ISR shrinks of partitions led here.
         ISR_SHRINKS: Counter "kafka_server_replicamanager_isrshrinks_total" [];
         /// ISR expansions of partitions led here.

@@ -66,6 +66,7 @@ fn write_totals(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Result {
     let late_before = snapshot.broker.clock.now() - timeout_ms - LATE_TRANSACTION_MARGIN_MS;
     let late = replicas().filter_map(|it| it.open_txn_write_time).filter(|at| (0..late_before).contains(at));
     out.single(metric::LATE_TRANSACTIONS, late.count())?;
+    out.single(metric::PRODUCER_IDS, replicas().map(|replica| replica.producer_ids).sum::<usize>())?;
     out.single(metric::ISR_SHRINKS, manager.stats().isr_shrinks.get())?;
     out.single(metric::ISR_EXPANDS, manager.stats().isr_expands.get())?;
     let max_lag = replicas().map(|replica| replica.follower_lag).max().unwrap_or(0);

@@ -33,6 +33,8 @@ pub struct ReplicaStatus {
     pub stable_lag: Option<Offset>,
     /// On the leader, when the producer of the first open transaction last wrote.
     pub open_txn_write_time: Option<Ms>,
+    /// The number of producer ids in memory.
+    pub producer_ids: usize,
 }
 
 impl Partition {
@@ -63,6 +65,7 @@ impl Partition {
             follower_lag: if isr_size.is_some() { 0 } else { state.follower.lag() },
             stable_lag: log.stable_lag_if_known(state.commit.high_watermark()),
             open_txn_write_time: isr_size.and_then(|_| log.first_open_txn_write_time()),
+            producer_ids: log.producer_id_count(),
         })
     }
 
