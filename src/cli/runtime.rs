@@ -5,6 +5,10 @@ use std::{panic, process};
 
 use tokio::runtime::{Builder, Runtime};
 
+use crate::env::{Allocator, BLOCKING_THREAD_IDLE_MAX};
+
+/// Builds a runtime that returns its idle threads and its free memory. `builder` must have timers enabled.
+///
 /// tokio panics if it cannot create a runtime's first thread. Unwinding would drop an earlier runtime, which can wait forever for
 /// workers that never started, so the process exits from the panic hook.
 pub(super) fn build_or_exit(builder: &mut Builder) -> io::Result<Runtime> {
@@ -14,9 +18,9 @@ pub(super) fn build_or_exit(builder: &mut Builder) -> io::Result<Runtime> {
         let _ = writeln!(io::stderr(), "ottla: cannot start threads: {cause}. Raise TasksMax or ulimit -u");
         process::exit(1);
     }));
-    let runtime = builder.build();
+    let runtime = builder.thread_keep_alive(BLOCKING_THREAD_IDLE_MAX).build();
     panic::set_hook(previous);
-    runtime
+    runtime.inspect(|runtime| Allocator::release_periodically(runtime.handle()))
 }
 
 #[cfg(test)]

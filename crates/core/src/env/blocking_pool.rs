@@ -13,8 +13,11 @@ use tokio::time::sleep;
 
 use super::shortage::Shortage;
 
-/// Shorter than the 10 s after which tokio ends an idle thread.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(7);
+/// After this an idle thread exits. tokio uses idle threads in turn, so after a burst it keeps one for each call within this time.
+#[doc(hidden)]
+pub const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_secs(2);
+/// Shorter than [`BLOCKING_THREAD_IDLE_MAX`].
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(1500);
 /// Each failed attempt prints tokio's panic message.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 

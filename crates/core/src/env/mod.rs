@@ -41,7 +41,7 @@ use std::sync::Arc;
 
 pub use allocator::Allocator;
 pub use backend::IoBackend;
-pub use blocking_pool::block_in_place;
+pub use blocking_pool::{BLOCKING_THREAD_IDLE_MAX, block_in_place};
 pub use clock::Clock;
 pub use disk::{Disk, File};
 pub use memory_file::MemoryFile;
