@@ -46,6 +46,8 @@ const LANE: &str = "transaction-markers";
 /// How long one broker may take to answer, replicas included, before its partitions may be led elsewhere by now. It waits for replicas a
 /// little less than that.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// How often a request without a response is checked for markers that were sent elsewhere.
+const ABANDONED_CHECK: Duration = Duration::from_millis(250);
 /// Markers that wait for one broker; further ones wait to wait.
 const QUEUED_MAX: usize = 1024;
 /// The first wait before a marker that could not be written is tried again.
@@ -206,9 +208,7 @@ impl Worker {
             let routes = route(&left, &image, (self.partition, self.epoch));
             let mut written = routes.gone;
             let to = routes.to.into_iter();
-            let sent = to.map(|(node, partitions)| {
-                self.channels.write(node, marker(markers, &partitions, self.epoch, &image), partitions)
-            });
+            let sent = to.map(|(node, partitions)| self.write_while_led(node, markers, partitions, &image));
             for outcome in join_all(sent).await {
                 for (topic, partition, error) in outcome {
                     let into = match error {
@@ -244,6 +244,37 @@ impl Worker {
                 () = stop.cancelled() => return Ok(ahead),
                 () = sleep(wait) => {}
             }
+        }
+    }
+
+    /// Has `node` write the markers of `partitions`, which it leads in `image`. Fails as soon as one of them has another leader, because
+    /// `node` may hang. What it still writes is harmless: each marker names its leader epoch, and a retry on `node` is ordered behind it.
+    async fn write_while_led(
+        &self,
+        node: NodeId,
+        markers: &Markers,
+        partitions: Partitions,
+        image: &MetadataImage,
+    ) -> Outcome {
+        let leader_change = async {
+            let (publisher, mut offset) = (self.channels.broker.quorum.publisher(), image.offset());
+            loop {
+                let image = publisher.wait_for(offset + 1).await;
+                let is_led =
+                    |topic, index| image.topics().partition(topic, index).is_some_and(|it| it.leader == node);
+                if !partitions
+                    .iter()
+                    .all(|(topic, indexes)| indexes.iter().all(|index| is_led(topic, *index)))
+                {
+                    return;
+                }
+                offset = image.offset();
+            }
+        };
+        tokio::select! {
+            biased;
+            outcome = self.channels.write(node, marker(markers, &partitions, self.epoch, image), &partitions) => outcome,
+            () = leader_change => every(&partitions, |_, _| ErrorCode::NotLeaderOrFollower),
         }
     }
 }
@@ -308,12 +339,12 @@ struct MarkerChannels {
 
 impl MarkerChannels {
     /// Has `marker` written by `node` to `partitions`, which are those that it names.
-    async fn write(&self, node: NodeId, marker: WritableTxnMarker, partitions: Partitions) -> Outcome {
+    async fn write(&self, node: NodeId, marker: WritableTxnMarker, partitions: &Partitions) -> Outcome {
         let producer = marker.producer_id;
         if node == self.broker.config.node_id {
             let request =
                 WriteTxnMarkersRequest { markers: vec![marker], ..WriteTxnMarkersRequest::default() };
-            return outcome(&write_markers(&self.broker, request).await, producer, &partitions);
+            return outcome(&write_markers(&self.broker, request).await, producer, partitions);
         }
         let (answer, answered) = oneshot::channel();
         let queue = self.queue(node);
@@ -322,13 +353,13 @@ impl MarkerChannels {
             && let Ok(answered) = answered.await
         {
             match &*answered {
-                Ok(response) => return outcome(response, producer, &partitions),
+                Ok(response) => return outcome(response, producer, partitions),
                 Err(why) => {
                     tracing::debug!("WriteTxnMarkers request to broker {node} failed: {why}. Retrying")
                 }
             }
         }
-        every(&partitions, |_, _| ErrorCode::NetworkException)
+        every(partitions, |_, _| ErrorCode::NetworkException)
     }
 
     fn queue(&self, node: NodeId) -> mpsc::Sender<QueuedMarker> {
@@ -351,6 +382,10 @@ async fn send(broker: &Broker, node: NodeId, mut queued: mpsc::Receiver<QueuedMa
     let mut batch = Vec::new();
     let mut number = 0;
     while queued.recv_many(&mut batch, QUEUED_MAX).await > 0 {
+        batch.retain(|it| !it.answer.is_closed());
+        if batch.is_empty() {
+            continue;
+        }
         number += 1;
         let sender = broker.image().brokers().get(broker.config.node_id).map_or(-1, |own| own.epoch);
         let mut request = WriteTxnMarkersRequest { sender_epoch: sender, number, markers: Vec::new() };
@@ -360,10 +395,24 @@ async fn send(broker: &Broker, node: NodeId, mut queued: mpsc::Receiver<QueuedMa
             answers.push(answer);
         }
         let deadline = Instant::now() + ANSWER_MAX;
-        let answered = broker.brokers.call(node, LANE, VERSION, &request, deadline).await;
-        let answered = Arc::new(answered.map_err(|error| error.to_string()));
+        let answered = Arc::new(tokio::select! {
+            biased;
+            answered = broker.brokers.call(node, LANE, VERSION, &request, deadline) => answered.map_err(|error| error.to_string()),
+            () = until_abandoned(&answers) => Err("one of its partitions has another leader".to_owned()),
+        });
         for answer in answers {
             drop(answer.send(Arc::clone(&answered))); // Whoever does not wait any more is no coordinator any more.
+        }
+    }
+}
+
+/// Returns once a slow request has a marker that no worker waits for. A partition with a hung disk may block the request, and the markers
+/// of the broker's other partitions must not queue behind it.
+async fn until_abandoned<T>(answers: &[oneshot::Sender<T>]) {
+    loop {
+        sleep(ABANDONED_CHECK).await;
+        if answers.iter().any(oneshot::Sender::is_closed) {
+            return;
         }
     }
 }

@@ -96,9 +96,15 @@ pub async fn write_markers(broker: &Broker, request: WriteTxnMarkersRequest) -> 
     let is_of_many = request.sender_epoch != -1;
     let deadline = Instant::now() + if is_of_many { REPLICAS_WAIT_MAX_OF_MANY } else { REPLICAS_WAIT_MAX };
     let mut writing = Writing::default();
+    // An append can block for long, and the sender may have retried the remaining partitions meanwhile.
+    let mut was_late = false;
+    let mut is_late = || {
+        was_late =
+            was_late || broker.marker_senders.is_late(&broker.image(), request.sender_epoch, request.number);
+        was_late
+    };
     for marker in &request.markers {
-        let is_late = broker.marker_senders.is_late(&broker.image(), request.sender_epoch, request.number);
-        writing.begin(broker, marker, is_late).await;
+        writing.begin(broker, marker, &mut is_late).await;
     }
     writing.finish(broker, deadline).await
 }
@@ -151,7 +157,12 @@ struct Writing {
 
 impl Writing {
     /// Appends one transaction's markers, unless they are late.
-    async fn begin(&mut self, broker: &Broker, marker: &WritableTxnMarker, is_late: bool) {
+    async fn begin(
+        &mut self,
+        broker: &Broker,
+        marker: &WritableTxnMarker,
+        mut is_late: impl FnMut() -> bool,
+    ) {
         let end = TxnEnd {
             producer_id: marker.producer_id.0,
             producer_epoch: marker.producer_epoch,
@@ -169,7 +180,7 @@ impl Writing {
                 let end = TxnEnd { in_epoch: topic.leader_epochs.get(at).copied(), ..end };
                 let found = replicas.as_ref().and_then(|topic| topic.partition(partition).ok());
                 let error = match found {
-                    _ if is_late => ErrorCode::StaleBrokerEpoch,
+                    _ if is_late() => ErrorCode::StaleBrokerEpoch,
                     // Also for one that is elsewhere: the coordinator then looks for its leader.
                     None => ErrorCode::UnknownTopicOrPartition,
                     Some(_) if **topic.name == *CONSUMER_OFFSETS => {
