@@ -10,6 +10,9 @@ use crate::schema::api::DeleteRecordsRequest;
 use crate::schema::api::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use crate::types::NodeId;
 
+#[path = "unreachable_test.rs"]
+mod unreachable;
+
 /// The task that runs the fsyncs of partition logs.
 const SYNC_TASK: &str = "sync lane";
 

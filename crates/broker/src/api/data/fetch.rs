@@ -56,7 +56,8 @@ impl Served for Fetch {
         if let Some(refused) = refused(&cx, &request) {
             return Answer::Ready(fetch_response::encode(&cx, refused, 0, Vec::new(), &[]));
         }
-        if follower(cx.version, &request).is_some() {
+        if let Some((node, _)) = follower(cx.version, &request) {
+            cx.broker.replicas.note_follower_contact(node);
             cx.exempt_follower_fetch();
         }
         let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64);

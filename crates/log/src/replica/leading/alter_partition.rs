@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::leader::{AfterAnswer, Altered, Proposal};
+use super::unreachable::FollowerContacts;
 use crate::env::net::BoxFuture;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
@@ -47,6 +48,7 @@ pub(in crate::replica) struct IsrChanges {
     /// Partitions own the way to the controller, so it does not own them.
     waiting: Mutex<Vec<(Weak<Partition>, Proposal)>>,
     wake: Notify,
+    pub(super) contacts: FollowerContacts,
 }
 
 impl IsrChanges {

@@ -94,6 +94,9 @@ pub struct Follower {
     synced_up_at: Ms,
     /// ... and the leader's log end, with its time, that its disk has to reach next.
     sync_goal: (Offset, Ms),
+    /// Set from the proposal that removes it as unreachable until its next fetch. It was caught up moments ago, and would otherwise hold
+    /// the high watermark as a replica that is about to join.
+    is_unreachable: bool,
 }
 
 impl Follower {
@@ -111,6 +114,7 @@ impl Follower {
             leader_end_then: UNKNOWN,
             synced_up_at: since,
             sync_goal: (UNKNOWN, NEVER),
+            is_unreachable: false,
         }
     }
 
@@ -288,6 +292,7 @@ impl Leader {
         let known = |node: NodeId| self.followers.iter().find(|f| f.node == node).copied();
         // Who is new to the partition has been in sync with nothing.
         self.followers = others.map(|&n| known(n).unwrap_or_else(|| Follower::new(n, false, 0))).collect();
+        self.check_invariants();
     }
 
     /// Forgets the followers' offsets, because the leader's own log was truncated to `log_end`.
@@ -377,6 +382,12 @@ impl Leader {
                 lowest = counted;
             }
         }
+        debug_assert!(
+            Bug::AcksWithoutFollowers.is_planted()
+                || (self.followers.iter().filter(|it| self.isr.may_contain(it.node)))
+                    .all(|it| lowest <= it.log_end || self.is_dropped_early(it.node)),
+            "an electable replica lacks records below the high watermark {lowest}: {self:?}"
+        );
         (lowest >= 0).then_some(lowest)
     }
 
@@ -446,6 +457,7 @@ impl Leader {
         follower.log_start = fetch.log_start;
         follower.broker_epoch = fetch.broker_epoch;
         follower.fetched_at = now;
+        follower.is_unreachable = false;
         follower.leader_end_then = follower.leader_end_then.max(log_end);
         follower.note_synced(log_end, now);
         Ok(())
@@ -515,9 +527,70 @@ impl Leader {
         if staying.len() == committed.len() {
             return None;
         }
+        Some(self.begin_shrink(staying, own_epoch))
+    }
+
+    /// The change that removes the `unreachable` followers that lack records, if `min.insync.replicas` remain and no other change is
+    /// pending. A smaller ISR would not let acks=all writes continue, so that case is left to `replica.lag.time.max.ms`.
+    pub(in crate::replica) fn propose_shrink_without(
+        &mut self,
+        unreachable: &[NodeId],
+        log_end: Offset,
+        rules: &Rules,
+        own_epoch: BrokerEpoch,
+    ) -> Option<Proposal> {
+        let Isr::Committed(committed) = &self.isr else { return None };
+        let leaves = |it: &Follower| {
+            unreachable.contains(&it.node)
+                && committed.contains(&it.node)
+                && it.counted(rules.durability) < log_end
+        };
+        let leaving: Vec<NodeId> = self.followers.iter().filter(|it| leaves(it)).map(|it| it.node).collect();
+        if leaving.is_empty() {
+            return None;
+        }
+        let staying: Box<[NodeId]> =
+            committed.iter().copied().filter(|node| !leaving.contains(node)).collect();
+        if staying.len() < self.effective_min_isr(rules) {
+            return None;
+        }
+        self.followers.iter_mut().for_each(|it| it.is_unreachable |= leaving.contains(&it.node));
+        Some(self.begin_shrink(staying, own_epoch))
+    }
+
+    fn begin_shrink(&mut self, staying: Box<[NodeId]>, own_epoch: BrokerEpoch) -> Proposal {
         let proposal = self.proposal(&staying, own_epoch);
-        self.isr = Isr::PendingShrink { committed: committed.clone(), staying };
-        Some(proposal)
+        self.begin_change(Isr::PendingShrink { committed: self.isr.committed().into(), staying }, proposal)
+    }
+
+    fn begin_change(&mut self, pending: Isr, proposal: Proposal) -> Proposal {
+        assert!(matches!(self.isr, Isr::Committed(_)), "one ISR change at a time: {self:?}");
+        assert_eq!(pending.committed(), self.isr.committed(), "only the controller changes the ISR");
+        self.isr = pending;
+        self.check_invariants();
+        assert!(self.is_pending(&proposal), "the response to {proposal:?} would be ignored: {self:?}");
+        proposal
+    }
+
+    /// What holds whatever the controller and the followers send. Checked where the ISR or the replicas change, not for each fetch.
+    fn check_invariants(&self) {
+        let is_follower = |node: NodeId| self.followers.iter().any(|it| it.node == node);
+        assert!(!is_follower(self.me), "a leader does not follow itself: {self:?}");
+        assert!(self.followers.len() <= self.replicas, "every follower is a replica: {self:?}");
+        match &self.isr {
+            Isr::Committed(_) => {}
+            Isr::PendingExpand { committed, joining } => {
+                assert!(!committed.contains(joining), "an expansion adds a replica: {self:?}");
+                assert!(is_follower(*joining), "a joining replica holds the high watermark: {self:?}");
+            }
+            Isr::PendingShrink { committed, staying } => {
+                assert!(staying.len() < committed.len(), "a shrink removes a replica: {self:?}");
+                assert!(
+                    staying.iter().all(|it| committed.contains(it)),
+                    "a shrink adds no replica: {self:?}"
+                );
+            }
+        }
     }
 
     /// How far behind those in-sync followers are whom `proposal` leaves out, for the log.
@@ -537,9 +610,7 @@ impl Leader {
         if staying.is_empty() || staying.len() == committed.len() {
             return None;
         }
-        let proposal = self.proposal(&staying, own_epoch);
-        self.isr = Isr::PendingShrink { committed: committed.clone(), staying };
-        Some(proposal)
+        Some(self.begin_shrink(staying, own_epoch))
     }
 
     /// The change that takes `node` into the in-sync set, if it has everything that was ever acknowledged, may lead, and no
@@ -565,8 +636,7 @@ impl Leader {
         let mut wanted = committed.to_vec();
         wanted.push(node);
         let proposal = self.proposal(&wanted, own_epoch);
-        self.isr = Isr::PendingExpand { committed: committed.clone(), joining: node };
-        Some(proposal)
+        Some(self.begin_change(Isr::PendingExpand { committed: committed.clone(), joining: node }, proposal))
     }
 
     fn proposal(&self, isr: &[NodeId], own_epoch: BrokerEpoch) -> Proposal {
@@ -629,11 +699,13 @@ impl Leader {
     }
 }
 
-/// Whether a replica may be taken into the in-sync set: registered, not fenced (KIP-841), not shutting down, and in the life
-/// in which it fetched (KIP-903).
+/// Whether a replica may be taken into the in-sync set: registered, not fenced (KIP-841), not shutting down, reachable, and in the
+/// life in which it fetched (KIP-903).
 fn may_join(follower: &Follower, brokers: &Brokers) -> bool {
     brokers.get(follower.node).is_some_and(|broker| {
-        broker.is_active() && (follower.broker_epoch == -1 || follower.broker_epoch == broker.epoch)
+        broker.is_active()
+            && !follower.is_unreachable
+            && (follower.broker_epoch == -1 || follower.broker_epoch == broker.epoch)
     })
 }
 

@@ -695,3 +695,23 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn an_unreachable_follower_leaves_only_if_it_lacks_records_and_enough_replicas_remain() {
+    let mut script = Script::new(&[1, 2, 3], Rules { min_insync_replicas: 2, ..RULES }, 10);
+    let without = |script: &mut Script, unreachable: &[NodeId]| {
+        script.leader.propose_shrink_without(unreachable, script.local.log_end, &script.rules, 10)
+    };
+    script.fetches(2, 10);
+    script.fetches(3, 10);
+    assert_eq!(without(&mut script, &[3]), None, "it has every record");
+    script.append(5);
+    assert_eq!(without(&mut script, &[2, 3]), None, "min.insync.replicas");
+    let proposal = without(&mut script, &[3]).unwrap();
+    assert_eq!(proposal.isr, [(1, 10), (2, 20)]);
+    assert_eq!(script.fetches(2, 15), 10, "it can be elected until the controller agrees");
+    assert_eq!(script.leader.on_answer(&proposal, Ok(&altered(&[1, 2], 8))), AfterAnswer::Settled);
+    assert_eq!(script.advance(), 15, "it was caught up moments ago, but is not about to join");
+    script.fetches(3, 15);
+    assert!(script.expand(3).is_some());
+}

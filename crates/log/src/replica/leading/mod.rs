@@ -7,6 +7,7 @@
 //! - `lease`: how long it may lead without hearing from the controller. `predecessors`: who led before, and has to give way first.
 //! - `probes` collects `confirmations` from other brokers, which stand in for an expired lease. `cut_off` handles having neither.
 //!   `probe_schedule` decides which brokers are probed.
+//! - `unreachable`: shrinks ISRs early when a follower can reach the controller but not this broker.
 //! - `hung_disk`: hands partitions over when their log directory hangs.
 //! - `hang_notices`: notifies other brokers of such a hang, for the diagnosis.
 
@@ -24,3 +25,4 @@ mod probe_schedule;
 pub(super) mod probes;
 pub(super) mod session_shards;
 mod taken_partitions;
+mod unreachable;

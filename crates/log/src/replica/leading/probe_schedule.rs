@@ -27,6 +27,8 @@ struct Schedule {
     /// What each broker's task is to send. Dropping an entry ends the task.
     demands: BTreeMap<NodeId, watch::Sender<ProbeDemand>>,
     peers: BTreeSet<NodeId>,
+    /// The unfenced followers of this broker's partitions, for [`Prober::watch_followers`].
+    followers: watch::Sender<BTreeSet<NodeId>>,
     /// The broker epoch in which each follower got its first probe.
     connected: BTreeMap<NodeId, BrokerEpoch>,
     /// The metadata offset for which `peers` was computed.
@@ -45,11 +47,14 @@ impl Prober {
     /// Probes other brokers for as long as the node runs.
     pub async fn run(self, tasks: Tasks) {
         let prober = Arc::new(self);
+        let (followers, watched) = watch::channel(BTreeSet::new());
+        tasks.spawn("follower watch", Arc::clone(&prober).watch_followers(watched, tasks.clone()));
         let mut schedule = Schedule {
             prober: Arc::clone(&prober),
             tasks,
             demands: BTreeMap::new(),
             peers: BTreeSet::new(),
+            followers,
             connected: BTreeMap::new(),
             peers_offset: -1,
             idle_turn: (-1, Instant::now()),
@@ -157,16 +162,19 @@ impl Schedule {
         }
         let me = self.prober.me.node_id;
         self.peers = sample(me, image.brokers()).into_iter().collect_btree();
-        let mut in_sync = BTreeSet::new();
+        let (mut followers, mut in_sync) = (BTreeSet::new(), BTreeSet::new());
         // The replicas come from the image, because a hung disk can hold a partition's lock.
         for topic in self.prober.replicas.topics() {
             let local =
                 topic.iter().filter_map(|it| image.topics().get_by_id(it.topic_id())?.partition(it.index()));
             for partition in local.filter(|partition| partition.leader == me) {
-                self.peers.extend(partition.replicas.iter().copied());
+                followers.extend(partition.replicas.iter().copied());
                 in_sync.extend(partition.isr.iter().copied().filter(|id| *id != me));
             }
         }
+        self.peers.extend(&followers);
+        followers.retain(|id| *id != me && image.brokers().get(*id).is_some_and(|broker| !broker.fenced));
+        self.followers.send_replace(followers);
         self.peers.retain(|id| *id != me && image.brokers().get(*id).is_some());
         self.demands.retain(|id, _| image.brokers().get(*id).is_some());
         self.connected.retain(|id, _| image.brokers().get(*id).is_some());

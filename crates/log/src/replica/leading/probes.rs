@@ -148,6 +148,12 @@ impl Prober {
         }
     }
 
+    /// True if `peer` responds to an empty request, as every release does. It uses the probes' connection, which is already open.
+    pub(super) async fn ping(&self, peer: NodeId) -> bool {
+        let deadline = Instant::now() + millis(self.timing.promise_ms_max);
+        self.brokers.call(peer, LANE, VERSION, &self.request(-1, -1), deadline).await.is_ok()
+    }
+
     fn request(&self, promise_ms: Ms, yielded_to: Offset) -> ReplicaSyncedRequest {
         ReplicaSyncedRequest {
             broker_id: self.me.node_id,

@@ -76,6 +76,12 @@ impl Partition {
                 state.follower.stop_reporting();
             }
         }
+        assert_eq!(
+            state.leadership().ok(),
+            Some(registration.leader_epoch),
+            "{} leads in the epoch of its metadata",
+            self.name()
+        );
         self.lead_no_longer_if_damaged(&mut state);
         let rules = self.rules(&self.settings.load());
         self.advance(&mut state, &rules);
@@ -221,18 +227,37 @@ impl Partition {
         }
         let (end, own, now) = (log.log_end_offset(), self.shared.own_epoch(), self.shared.now());
         if let Some(proposal) = leader.propose_shrink(end, &rules, own, now) {
-            let behind = leader.left_out(&proposal, end, now);
-            tracing::info!(
-                "Shrinking ISR of {} from {} to {}: {behind}",
-                self.name(),
-                id_list(leader.isr()),
-                id_list(proposal.isr.iter().map(|(node, _)| node))
-            );
-            self.shared.isr_changes.add(Arc::clone(self), proposal);
+            self.send_shrink(leader, proposal, end);
         }
         self.lead_no_longer_if_damaged(&mut state);
         // Whoever might have joined, and has held the high watermark for that, may have been silent for too long.
         self.advance(&mut state, &rules);
+    }
+
+    /// Removes the `unreachable` followers from the ISR if they hold up the high watermark. Skips a partition that is in use, because a
+    /// hung disk can hold its lock: the caller repeats this for as long as the outage lasts.
+    pub(in crate::replica) fn shrink_isr_without(self: &Arc<Self>, unreachable: &[NodeId]) {
+        let Some(mut state) = self.state.try_lock() else { return };
+        let State { log, role: Role::Leader(leader), .. } = &mut *state else { return };
+        let Some(end) = log.get().map(|log| log.log_end_offset()) else { return };
+        let (rules, own) = (self.rules(&self.settings.load()), self.shared.own_epoch());
+        if let Some(proposal) = leader.propose_shrink_without(unreachable, end, &rules, own) {
+            self.send_shrink(leader, proposal, end);
+        }
+    }
+
+    fn send_shrink(self: &Arc<Self>, leader: &Leader, proposal: Proposal, log_end: Offset) {
+        let stays = |node| proposal.isr.iter().any(|(staying, _)| *staying == node);
+        let me = self.shared.node_id;
+        assert_eq!(stays(me), leader.isr().contains(&me), "a leader removes only followers for their lag");
+        tracing::info!(
+            "Shrinking ISR of {} from {} to {}: {}",
+            self.name(),
+            id_list(leader.isr()),
+            id_list(proposal.isr.iter().map(|(node, _)| node)),
+            leader.left_out(&proposal, log_end, self.shared.now())
+        );
+        self.shared.isr_changes.add(Arc::clone(self), proposal);
     }
 
     /// Takes in what the controller says to a change of the in-sync set.
