@@ -94,8 +94,8 @@ pub struct Follower {
     synced_up_at: Ms,
     /// ... and the leader's log end, with its time, that its disk has to reach next.
     sync_goal: (Offset, Ms),
-    /// Set from the proposal that removes it as unreachable until its next fetch. It was caught up moments ago, and would otherwise hold
-    /// the high watermark as a replica that is about to join.
+    /// Set from when it is found unreachable until its next fetch. Outside the ISR it would otherwise hold the high watermark as a replica
+    /// that was caught up moments ago and is about to join.
     is_unreachable: bool,
 }
 
@@ -539,6 +539,9 @@ impl Leader {
         rules: &Rules,
         own_epoch: BrokerEpoch,
     ) -> Option<Proposal> {
+        for follower in self.followers.iter_mut().filter(|it| unreachable.contains(&it.node)) {
+            follower.is_unreachable = true;
+        }
         let Isr::Committed(committed) = &self.isr else { return None };
         let leaves = |it: &Follower| {
             unreachable.contains(&it.node)
@@ -554,7 +557,6 @@ impl Leader {
         if staying.len() < self.effective_min_isr(rules) {
             return None;
         }
-        self.followers.iter_mut().for_each(|it| it.is_unreachable |= leaving.contains(&it.node));
         Some(self.begin_shrink(staying, own_epoch))
     }
 

@@ -715,3 +715,13 @@ fn an_unreachable_follower_leaves_only_if_it_lacks_records_and_enough_replicas_r
     script.fetches(3, 15);
     assert!(script.expand(3).is_some());
 }
+
+#[test]
+fn a_follower_that_becomes_unreachable_before_it_joins_does_not_hold_the_high_watermark() {
+    let mut script = Script::new(&[1, 2], RULES, 10);
+    script.fetches(3, 10);
+    script.append(5);
+    assert_eq!(script.fetches(2, 15), 10);
+    assert_eq!(script.leader.propose_shrink_without(&[3], 15, &RULES, 10), None);
+    assert_eq!(script.advance(), 15);
+}
