@@ -17,6 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::compaction_reports::{LOCK_ATTEMPTS, NoReport, Query, REQUEST_TIMEOUT};
+use super::damage::may_be_fetched_again;
 use super::tail_recovery::SLOT;
 use crate::health::{Code, Conditions};
 use crate::replica::following::assignment::Fetchers;
@@ -141,6 +142,10 @@ impl Partition {
             Some(Ok(None)) => return false,
             Some(Ok(Some(removed_below))) => state.note_removed_below(removed_below),
             Some(Err(fault)) if fault.is_transient() => return false,
+            // A log that cannot be opened cannot lead either, so the controller has to elect another replica.
+            Some(Err(fault)) if state.may_be_elected_over_others(self.shared.node_id) => {
+                self.went_offline(&mut state, &fault);
+            }
             // The log is gone, or is offline and has logged why.
             Some(Err(_)) | None => {}
         }
@@ -269,6 +274,10 @@ impl Partition {
 impl State {
     fn has_segments_to_check(&self) -> bool {
         self.log.get().is_some_and(|log| log.needs_chain_check())
+    }
+
+    fn may_be_elected_over_others(&self, me: NodeId) -> bool {
+        self.registration.as_ref().is_some_and(|it| it.replicas.len() > 1 && !may_be_fetched_again(it, me))
     }
 
     pub(super) fn note_removed_below(&mut self, offset: Offset) {

@@ -7,8 +7,8 @@ use crate::config::topic::Durability;
 use crate::env::Disk as _;
 use crate::env::disk::{OpenMode, read_file};
 use crate::env::net::BoxFuture;
-use crate::metadata::ReplicaInDir;
 use crate::metadata::topics::directory;
+use crate::metadata::{NO_LEADER, ReplicaInDir};
 use crate::replica::AssignReplicasToDirs;
 use crate::replica::test_cluster::{Cluster, TOPIC, new_partition};
 use crate::schema::metadata::{PartitionChangeRecord, TopicRecord};
@@ -169,6 +169,24 @@ async fn an_eligible_replica_with_a_gap_leaves_the_elr_to_be_repaired() {
     cluster.start(2);
     cluster.manager(2).logs().set_dir_ids([(Path::new("/d"), uuid::Uuid::from_u128(1000))]);
     cluster.manager(2).start_assigning(Arc::new(LostReplicas(Arc::clone(&cluster))));
+    cluster.until_in_sync(&[1, 2]).await;
+    assert_eq!(stored(&cluster, 2), RECORDS);
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_eligible_replica_that_cannot_be_opened_is_reported_as_lost_before_it_is_elected() {
+    let cluster = with_segments(&[1, 2], false).await;
+    cluster.shut_down(2).await;
+    cluster.elect(NO_LEADER, &[]);
+    set_elr(&cluster, &[2]);
+    lose(&cluster, 2, SEGMENTS - 1, Loss::Removed);
+    cluster.start(2);
+    cluster.manager(2).logs().set_dir_ids([(Path::new("/d"), uuid::Uuid::from_u128(1000))]);
+    cluster.manager(2).start_assigning(Arc::new(LostReplicas(Arc::clone(&cluster))));
+    let elr = |cluster: &Cluster| cluster.state.lock().image.topics().partition("t", 0).unwrap().elr.len();
+    cluster.until("an empty ELR", |cluster| elr(cluster) == 0).await;
+    cluster.elect(1, &[1]);
     cluster.until_in_sync(&[1, 2]).await;
     assert_eq!(stored(&cluster, 2), RECORDS);
     cluster.stop().await;
