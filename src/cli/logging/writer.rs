@@ -91,12 +91,12 @@ mod tests {
 
     #[test]
     fn a_blocked_output_blocks_no_caller_and_keeps_the_first_lines_in_order() {
-        let (entered, has_entered) = mpsc::channel();
+        let (entered, has_entered) = mpsc::sync_channel(1);
         let (disk, written) = (Arc::new(Mutex::new(())), Arc::new(Mutex::new(String::new())));
         let hang = disk.lock();
         let (shared_disk, shared_written) = (Arc::clone(&disk), Arc::clone(&written));
         let writer = LineWriter::start(move |text| {
-            let _ = entered.send(());
+            let _ = entered.try_send(());
             let _disk = shared_disk.lock();
             shared_written.lock().push_str(text);
         })
