@@ -112,6 +112,8 @@ impl Rig {
         open_files::allow_all();
         let defaults = [
             ("log.journal.bytes", "1048576"),
+            // Only the disk watchdog can remove a replica from the ISR in time.
+            ("replica.lag.time.max.ms", "600000"),
             ("log.segment.delete.delay.ms", "0"),
             ("replica.high.watermark.checkpoint.interval.ms", "500"),
         ];

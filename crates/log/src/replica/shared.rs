@@ -3,7 +3,7 @@
 mod dir_work;
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
@@ -62,6 +62,8 @@ pub(super) struct Shared {
     pub(super) upkeep: BrokerUpkeep,
     pub(super) tiering: OnceLock<Arc<Tiering>>,
     pub(super) tasks: Tasks,
+    /// Counts the changes of [`Partition::set_fetching_paused`].
+    pub(super) fetch_pauses: AtomicU64,
     is_watchdog_paused: AtomicBool,
     written: Notify,
     lag_ms_max: AtomicI64,
@@ -98,6 +100,7 @@ impl Shared {
             upkeep: BrokerUpkeep::new(dirs, replicas),
             tiering: OnceLock::new(),
             tasks: tasks.clone(),
+            fetch_pauses: AtomicU64::new(0),
             is_watchdog_paused: AtomicBool::new(false),
             written: Notify::new(),
             lag_ms_max: AtomicI64::new(LAG_MS_MAX),

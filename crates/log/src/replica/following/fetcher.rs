@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -36,6 +37,14 @@ const END_WAIT_AFTER: Duration = Duration::from_millis(2);
 const END_WAIT_AGAIN: Duration = Duration::from_millis(20);
 /// For how long nothing may come from a leader before the log says so: by then others lead in place of one that has died.
 const SILENT_MS_MAX: Ms = 10_000;
+
+/// How often a partition whose fetching is paused is checked.
+const PAUSED_CHECK_MS: Ms = 500;
+
+/// For how long a partition must not be fetched.
+fn fetch_delay(partition: &Partition) -> Option<Ms> {
+    if partition.is_fetching_paused() { Some(PAUSED_CHECK_MS) } else { throttle::fetch_delay(partition) }
+}
 
 /// What a loop is told. A partition is in it at most once.
 #[derive(Default)]
@@ -79,6 +88,8 @@ pub(super) struct Fetcher {
     session: SessionState,
     /// What the log directories' news said when this loop looked at all its partitions for them.
     room_changes: u64,
+    /// The same for the partitions whose fetching is paused.
+    fetch_pauses: u64,
     pub(super) followed: FastMap<Key, Followed>,
     /// Partitions to look at before the next request: something has happened to them, or they are not being fetched. All
     /// others are fetched as the session has it. It may hold duplicates, and partitions that are no longer followed.
@@ -112,6 +123,7 @@ impl Fetcher {
             notices: Arc::clone(&notices),
             session: SessionState::default(),
             room_changes: fetchers.dir_news.room_changes(),
+            fetch_pauses: 0,
             followed: FastMap::default(),
             unsettled: Vec::new(),
             behind_local_start: BTreeSet::new(),
@@ -150,7 +162,7 @@ impl Fetcher {
         let due = unsettled.filter_map(|f| match f.following.next(now) {
             Next::WaitUntil(at) => Some(at),
             Next::AwaitMetadata => None,
-            Next::Fetch { .. } => Some(throttle::fetch_delay(&f.partition).map_or(Ms::MIN, |ms| now + ms)),
+            Next::Fetch { .. } => Some(fetch_delay(&f.partition).map_or(Ms::MIN, |ms| now + ms)),
             Next::Bounds => Some(Ms::MIN),
         });
         let due = due.chain((!self.without_room.is_empty()).then_some(self.room_due));
@@ -248,8 +260,9 @@ impl Fetcher {
     fn settle(&mut self, now: Ms) -> bool {
         self.unsettled.extend(self.notices.take_fetched());
         let room_changes = self.fetchers.dir_news.room_changes();
-        if self.room_changes != room_changes {
-            self.room_changes = room_changes;
+        let fetch_pauses = self.fetchers.shared.fetch_pauses.load(Ordering::Acquire);
+        if (self.room_changes, self.fetch_pauses) != (room_changes, fetch_pauses) {
+            (self.room_changes, self.fetch_pauses) = (room_changes, fetch_pauses);
             self.unsettled.extend(self.followed.keys());
         }
         self.unsettled.sort_unstable();
@@ -260,7 +273,7 @@ impl Fetcher {
             let leader_epoch = following.leader_epoch();
             let from = match following.next(now) {
                 // Its time comes: too much has been fetched for replicas that are held back.
-                Next::Fetch { .. } if throttle::fetch_delay(partition).is_some() => {
+                Next::Fetch { .. } if fetch_delay(partition).is_some() => {
                     still_unsettled.push(key);
                     None
                 }

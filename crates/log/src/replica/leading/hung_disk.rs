@@ -1,13 +1,13 @@
 //! Hands partitions over to other ISR members when their log directory hangs.
 //!
-//! A disk that hangs returns no error, so it shows in two other ways: an fsync does not finish, or a partition's lock stays held by a
-//! read or write. Either may block threads that serve requests. The watchdog therefore runs on the vital threads, never waits for a
+//! A disk that hangs returns no error, so it shows in other ways: an fsync or a cold read does not finish, or a partition's lock stays
+//! held by a read or write. That may block threads that serve requests. The watchdog therefore runs on the vital threads, never waits for a
 //! partition's lock, and builds its AlterPartition requests from the metadata image.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::select;
@@ -52,6 +52,8 @@ struct DirWatch {
     starved_until: Ms,
     /// For the logs, the journal and its checkpoint: the number of the oldest unfinished fsync, and for how long it has been the oldest.
     syncs: [Option<(u64, Ms)>; 3],
+    /// The number of an overdue cold read, and for how long no other has finished.
+    read: Option<(usize, Ms)>,
     sync_progress: Progress,
     /// Of syncs and of the creation of logs.
     any_progress: Progress,
@@ -59,6 +61,8 @@ struct DirWatch {
     locks: Option<(JoinHandle<()>, Ms)>,
     /// The ISRs that this broker has left during the present hang. An idle replica rejoins at once, and must not leave again and again.
     left: BTreeSet<(TopicId, PartitionIndex, LeaderEpoch)>,
+    /// The replicas that do not fetch until the present hang ends.
+    paused: Vec<Weak<Partition>>,
     /// The description of the present hang, once it has been logged.
     reported: Option<String>,
 }
@@ -111,7 +115,14 @@ impl DiskWatchdog {
             for (watch, hang) in watches.iter_mut().zip(hangs) {
                 match hang {
                     Some(hang) => self.leave_isrs(watch, hang).await,
-                    None => watch.left.clear(),
+                    None => {
+                        watch.left.clear();
+                        // A limit that has widened during the hang does not end it.
+                        if watch.longest_wait() < HUNG_AFTER_MS_MIN {
+                            let paused = watch.paused.drain(..).filter_map(|partition| partition.upgrade());
+                            paused.for_each(|partition| partition.set_fetching_paused(false));
+                        }
+                    }
                 }
             }
         }
@@ -177,6 +188,10 @@ impl DiskWatchdog {
                 }
             };
         }
+        watch.read = match (watch.read, self.replicas.shared.dir_work(&watch.dir).overdue_read()) {
+            (Some((number, waited)), Some(now)) if number == now => Some((number, waited + CHECK_EVERY_MS)),
+            (_, overdue) => overdue.map(|number| (number, 0)),
+        };
         watch.locks = match watch.locks.take() {
             Some((task, waited)) if !task.is_finished() => Some((task, waited + CHECK_EVERY_MS)),
             finished => {
@@ -202,7 +217,14 @@ impl DiskWatchdog {
         let image = self.publisher.image();
         let key = |change: &IsrChange| (change.topic_id, change.partition, change.proposal.leader_epoch);
         let partitions = self.partitions(|partition| watch.contains(partition));
-        let changes = partitions.iter().filter_map(|partition| self.leave_isr(partition, &image, hang));
+        let changes = partitions.iter().filter_map(|partition| {
+            let change = self.leave_isr(partition, &image, hang)?;
+            if hang == Hang::ReadOrWrite && !partition.is_fetching_paused() {
+                partition.set_fetching_paused(true);
+                watch.paused.push(Arc::downgrade(partition));
+            }
+            Some(change)
+        });
         let changes: Vec<IsrChange> = changes.filter(|change| !watch.left.contains(&key(change))).collect();
         let left_before = watch.left.len();
         for changes in changes.chunks(CHANGES_MAX) {
@@ -257,6 +279,7 @@ impl DirWatch {
             hung_after,
             starved_until: 0,
             syncs: [None; 3],
+            read: None,
             sync_progress: Progress { steps: dir.sync_steps(), stalled_ms: 0 },
             any_progress: Progress {
                 steps: dir.sync_steps().wrapping_add(dir.creation_steps()),
@@ -264,16 +287,18 @@ impl DirWatch {
             },
             locks: None,
             left: BTreeSet::new(),
+            paused: Vec::new(),
             reported: None,
         }
     }
 
     fn is_idle(&self) -> bool {
-        self.locks.is_none() && self.syncs.iter().all(Option::is_none)
+        self.locks.is_none() && self.read.is_none() && self.syncs.iter().all(Option::is_none)
     }
 
     fn longest_wait(&self) -> Ms {
         let for_locks = self.locks.as_ref().map_or(0, |(_, waited)| *waited);
+        let for_locks = for_locks.max(self.read.map_or(0, |(_, waited)| waited));
         self.syncs.iter().flatten().map(|(_, waited)| *waited).fold(for_locks, Ms::max)
     }
 
@@ -294,7 +319,8 @@ impl DirWatch {
         // Files can be created in the page cache while every fsync hangs, so that excuses no sync.
         let sync_limit = self.sync_progress.limit(syncs, limit);
         let lock_limit = self.any_progress.limit(syncs.wrapping_add(creations), limit);
-        if self.locks.as_ref().is_some_and(|(_, waited)| *waited >= lock_limit) {
+        let is_read_hung = self.read.is_some_and(|(_, waited)| waited >= limit);
+        if is_read_hung || self.locks.as_ref().is_some_and(|(_, waited)| *waited >= lock_limit) {
             return Some(Hang::ReadOrWrite);
         }
         self.syncs.iter().flatten().any(|(_, waited)| *waited >= sync_limit).then_some(Hang::Fsync)

@@ -35,6 +35,8 @@ pub(in crate::replica) struct Availability {
     changing_since: AtomicI64,
     /// Whether the newest metadata names this broker as the leader.
     is_assigned_leader: AtomicBool,
+    /// See [`Partition::set_fetching_paused`].
+    is_fetching_paused: AtomicBool,
 }
 
 impl Default for Availability {
@@ -44,6 +46,7 @@ impl Default for Availability {
             role_changes: 0.into(),
             changing_since: 0.into(),
             is_assigned_leader: false.into(),
+            is_fetching_paused: false.into(),
         }
     }
 }
@@ -273,6 +276,17 @@ impl Partition {
             shared.tasks.may_block(Some(work.index), call)
         };
         work.writes.count(|| shared.now(), &work.changed, write)
+    }
+
+    /// Pauses the fetches of a replica that leaves the ISR for a hung disk. An idle one would rejoin at once, and block the next produce.
+    pub(in crate::replica) fn set_fetching_paused(&self, is_paused: bool) {
+        if self.availability.is_fetching_paused.swap(is_paused, Ordering::AcqRel) != is_paused {
+            self.shared.fetch_pauses.fetch_add(1, Ordering::AcqRel);
+        }
+    }
+
+    pub(in crate::replica) fn is_fetching_paused(&self) -> bool {
+        self.availability.is_fetching_paused.load(Ordering::Acquire)
     }
 
     /// Records whether the newest metadata names this broker as the leader.

@@ -52,6 +52,8 @@ pub(in crate::replica) struct DirWork {
     read_threads: Arc<Semaphore>,
     write_threads: Arc<Semaphore>,
     overdue_reads: AtomicUsize,
+    /// Counts the reads of [`DirWork::read_in_time`] that have ended.
+    finished_reads: AtomicUsize,
     tasks: Tasks,
 }
 
@@ -124,12 +126,18 @@ impl DirWork {
             read_threads: Arc::new(Semaphore::new(READ_THREADS_MAX)),
             write_threads: Arc::new(Semaphore::new(WRITE_THREADS_MAX)),
             overdue_reads: 0.into(),
+            finished_reads: 0.into(),
             tasks: tasks.clone(),
         })
     }
 
     pub(in crate::replica) fn is_hung(&self) -> bool {
         self.is_io_hung.load(Ordering::Acquire) || self.is_fsync_hung.load(Ordering::Acquire)
+    }
+
+    /// `None` unless a read is overdue. The number stays the same until some read ends.
+    pub(in crate::replica) fn overdue_read(&self) -> Option<usize> {
+        (self.overdue_reads.load(Ordering::Acquire) > 0).then(|| self.finished_reads.load(Ordering::Acquire))
     }
 
     /// Runs a read for a request on one of this directory's threads.
@@ -159,8 +167,12 @@ impl DirWork {
         let is_overdue = self.overdue_reads.load(Ordering::Acquire) > 0;
         let wait = if is_overdue { READ_WAIT_WHILE_OVERDUE } else { READ_WAIT };
         let permit = timeout(wait, Arc::clone(&self.read_threads).acquire_owned()).await.ok()?.ok()?;
-        let tasks = self.tasks.clone();
-        let mut read = Box::pin(async move { tasks.run_blocking(move || (call(), drop(permit)).0).await });
+        let work = Arc::clone(self);
+        let mut read = Box::pin(async move {
+            let result = work.tasks.run_blocking(move || (call(), drop(permit)).0).await;
+            work.finished_reads.fetch_add(1, Ordering::AcqRel);
+            result
+        });
         if let Ok(result) = timeout(wait, &mut read).await {
             return result;
         }
