@@ -297,7 +297,7 @@ impl Tasks {
 
     /// Starts a blocking call for a caller that cannot await. Without [threads](Tasks::has_threads) the caller runs it.
     #[doc(hidden)]
-    pub fn spawn_blocking(&self, call: impl FnOnce() + Send + 'static) {
+    pub fn launch_blocking(&self, call: impl FnOnce() + Send + 'static) {
         match self.handle() {
             Some(handle) => blocking_pool::start(handle, Box::new(call) as Box<dyn FnOnce() + Send>),
             None => call(),

@@ -94,7 +94,7 @@ impl ChangeQueues {
         if !std::mem::replace(&mut queue.is_running, true) {
             drop(state);
             let queues = Arc::clone(self);
-            self.tasks.spawn_blocking(move || queues.run(id));
+            self.tasks.launch_blocking(move || queues.run(id));
         }
     }
 
@@ -122,7 +122,7 @@ impl ChangeQueues {
             state.timeouts
         };
         let queues = Arc::clone(self);
-        self.tasks.spawn_blocking(move || {
+        self.tasks.launch_blocking(move || {
             job();
             let mut state = queues.state.lock();
             state.unordered -= 1;
