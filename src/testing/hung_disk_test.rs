@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::marker::PhantomData;
 use std::net::TcpStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -233,7 +233,7 @@ impl Rig {
     fn stored_in(&self, id: NodeId, dir: usize, topic: &'static str) -> Vec<PartitionName> {
         let response =
             self.send(id, 2, &DescribeLogDirsRequest::default().with_topics(None)).wait(EVENTUALLY_TICKS);
-        let dirs = response.results.iter().filter(|it| PathBuf::from(&*it.log_dir) == self.log_dir(id, dir));
+        let dirs = response.results.iter().filter(|it| self.log_dir(id, dir) == Path::new(&*it.log_dir));
         let topics = dirs.flat_map(|it| &it.topics).filter(|it| &**it.name == topic);
         topics.flat_map(|it| &it.partitions).map(|it| (topic, it.partition_index)).collect()
     }
