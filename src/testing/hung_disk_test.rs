@@ -179,6 +179,21 @@ impl Rig {
         );
     }
 
+    #[track_caller]
+    fn configure(
+        &self,
+        via: NodeId,
+        topic: &'static str,
+        (key, value): (&'static str, &'static str),
+        ticks: u32,
+    ) {
+        let config = AlterableConfig::default().with_name(key.into()).with_value(Some(value.into()));
+        let topic = AlterConfigsResource::default().with_resource_type(2).with_resource_name(topic.into());
+        let alter =
+            IncrementalAlterConfigsRequest::default().with_resources(vec![topic.with_configs(vec![config])]);
+        assert_eq!(self.send(via, 1, &alter).wait(ticks).responses[0].error_code, 0);
+    }
+
     fn delete(&self, via: NodeId, topic: &str) -> Pending<DeleteTopicsRequest> {
         let request =
             DeleteTopicsRequest::default().with_topic_names(vec![name(topic)]).with_timeout_ms(60_000);
@@ -328,12 +343,7 @@ impl Case {
         };
         check_unaffected();
         // This change needs the lock of every partition of the topic.
-        let config =
-            AlterableConfig::default().with_name("retention.ms".into()).with_value(Some("86400000".into()));
-        let topic = AlterConfigsResource::default().with_resource_type(2).with_resource_name("busy".into());
-        let alter =
-            IncrementalAlterConfigsRequest::default().with_resources(vec![topic.with_configs(vec![config])]);
-        assert_eq!(rig.send(other, 1, &alter).wait(UNAFFECTED_TICKS).responses[0].error_code, 0);
+        rig.configure(other, "busy", ("retention.ms", "86400000"), UNAFFECTED_TICKS);
         let replicas = if self.is_whole_node { others } else { led };
         rig.create(other, "new", &[replicas.clone(), replicas], UNAFFECTED_TICKS);
         rig.write(&[("new", 0), ("new", 1)], UNAFFECTED_TICKS);
@@ -490,4 +500,31 @@ fn a_write_that_outlasts_its_topic_is_not_acknowledged_and_stays_out_of_the_next
         assert_eq!(produced(&produce.wait(EVENTUALLY_TICKS)), Err(ErrorCode::NotLeaderOrFollower.code()));
         assert_eq!(rig.write(&[partition], EVENTUALLY_TICKS), 0);
     }
+}
+
+#[test]
+fn a_hung_upload_does_not_stop_the_tiering_of_another_log_directory() {
+    let bucket = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", bucket.path().display());
+    let settings = [
+        ("remote.log.storage.system.enable", "true"),
+        ("remote.storage.url", &url),
+        ("remote.log.metadata.topic.num.partitions", "1"),
+        ("remote.log.manager.task.interval.ms", "50"),
+        ("remote.log.manager.copier.thread.pool.size", "1"),
+        ("remote.log.manager.expiration.thread.pool.size", "1"),
+    ];
+    let rig = Rig::start(1, 2, &settings);
+    rig.create(1, "t", &[vec![1], vec![1]], EVENTUALLY_TICKS);
+    let [healthy, hung] = [0, 1].map(|dir| rig.stored_in(1, dir, "t")[0]);
+    let first_segment = |dir, index| rig.log_dir(1, dir).join(format!("t-{index}/{:020}.log", 0));
+    (0..3).for_each(|_| _ = rig.write(&[hung], EVENTUALLY_TICKS));
+    rig.hangs[&1].begin(Call::Read, &first_segment(1, hung.1));
+    rig.configure(1, "t", ("remote.storage.enable", "true"), EVENTUALLY_TICKS);
+    rig.configure(1, "t", ("local.retention.bytes", "1"), EVENTUALLY_TICKS);
+    within(EVENTUALLY_TICKS, "an upload that hangs", || (rig.hangs[&1].blocked() > 0).then_some(()));
+
+    (0..3).for_each(|_| _ = rig.write(&[healthy], UNAFFECTED_TICKS));
+    let is_evicted = || (!first_segment(0, healthy.1).exists()).then_some(());
+    within(EVENTUALLY_TICKS, "the eviction of the healthy directory's segment", is_evicted);
 }

@@ -78,8 +78,6 @@ pub struct RemoteStore {
     pub(super) owner: Arc<StoreOwner>,
     pub(super) settings: StoreSettings,
     pub(super) tasks: Tasks,
-    /// Bounds the memory of all uploads together.
-    pub(crate) parts: Limit,
     /// When a request last used more than a third of its deadline, and how long it took.
     slow: Mutex<Option<(Instant, Duration)>>,
 }
@@ -105,15 +103,7 @@ impl RemoteStore {
                 format!("cannot create a client for {}: {error}. Check {keys}", config.root_url())
             })?,
         };
-        Ok(RemoteStore {
-            objects,
-            config,
-            owner,
-            settings,
-            tasks: env.tasks.clone(),
-            parts: Limit::new(1),
-            slow: Mutex::default(),
-        })
+        Ok(RemoteStore { objects, config, owner, settings, tasks: env.tasks.clone(), slow: Mutex::default() })
     }
 
     /// The URL under which the segments are stored.
@@ -273,14 +263,15 @@ impl RemoteStore {
         self.request("PUT", key, self.objects.put(key, bytes)).await
     }
 
-    /// Uploads the log, the indexes and then the manifest. `throttle` is awaited with the size of each part.
+    /// Uploads the log, the indexes and then the manifest. Each part holds one of `buffers`, and awaits `throttle` with its size.
     pub(crate) async fn upload<F: Future<Output = ()>>(
         &self,
         segment: &RemoteSegment,
         export: SegmentExport,
+        buffers: &Limit,
         throttle: impl Fn(u64) -> F,
     ) -> Result<(), RemoteError> {
-        self.upload_log(segment, &export, throttle).await?;
+        self.upload_log(segment, &export, buffers, throttle).await?;
         let epochs = export.epochs.to_text().into_bytes();
         let files =
             [export.offset_index, export.time_index, export.producer_snapshot, epochs, export.txn_index];
@@ -294,6 +285,7 @@ impl RemoteStore {
         &self,
         segment: &RemoteSegment,
         export: &SegmentExport,
+        buffers: &Limit,
         throttle: impl Fn(u64) -> F,
     ) -> Result<(), RemoteError> {
         // With the default chunk size this is 5 MiB, the least that S3 accepts.
@@ -302,7 +294,7 @@ impl RemoteStore {
         let read_part = |position: u64| async move {
             let len = part_bytes.min(segment.size - position);
             throttle(len).await;
-            let permit = self.parts.acquire().await;
+            let permit = buffers.acquire().await;
             let file = Arc::clone(&export.file);
             let read = self.tasks.run_blocking(move || {
                 let mut bytes = vec![0; len as usize];

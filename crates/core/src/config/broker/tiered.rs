@@ -30,7 +30,7 @@ properties! {
     "remote.log.index.file.cache.total.size.bytes", Long, Is("1073741824"), AtLeast(1), ClusterWide, ignored: CACHE;
     /// How long a remote index that nobody uses is kept on local disk.
     "remote.log.index.file.cache.ttl.ms", Long, Is("900000"), AtLeast(-1), ReadOnly, internal, ignored: CACHE;
-    /// Segments that are uploaded at the same time, and the number of 5 MiB upload buffers.
+    /// Segments of a log directory that are uploaded at the same time, and the number of 5 MiB upload buffers.
     "remote.log.manager.copier.thread.pool.size", Int, Is("10"), AtLeast(1), ClusterWide;
     /// Maximum bytes that are copied in a second.
     "remote.log.manager.copy.max.bytes.per.second", Long, Is("9223372036854775807"), AtLeast(1),
@@ -39,7 +39,7 @@ properties! {
     "remote.log.manager.copy.quota.window.num", Int, Is("11"), AtLeast(1), ReadOnly, ignored: BUCKET;
     /// Length of such a window.
     "remote.log.manager.copy.quota.window.size.seconds", Int, Is("1"), AtLeast(1), ReadOnly, ignored: BUCKET;
-    /// Partitions whose local and remote segments are deleted at the same time.
+    /// Partitions of a log directory whose local and remote segments are deleted at the same time.
     "remote.log.manager.expiration.thread.pool.size", Int, Is("10"), AtLeast(1), ClusterWide;
     /// Maximum bytes that are read from remote storage in a second.
     "remote.log.manager.fetch.max.bytes.per.second", Long, Is("9223372036854775807"), AtLeast(1),

@@ -22,7 +22,7 @@ use crate::types::{LeaderEpoch, Ms, Offset, TieringBug};
 const DELETING_MIN: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(remote: Arc<RemoteLog>, partition: Arc<Partition>) -> Result<(), TieringError> {
-    let _permit = remote.tiering.cleaners.acquire().await;
+    let _permit = remote.tiering.pools_of(&partition).cleaners.acquire().await;
     let cleanup = Cleanup { config: remote.config(), remote, partition };
     if cleanup.config.is_enabled { cleanup.run().await } else { cleanup.delete_all().await }
 }

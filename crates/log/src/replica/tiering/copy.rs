@@ -32,7 +32,7 @@ pub(super) async fn run(remote: Arc<RemoteLog>, partition: Arc<Partition>) -> Re
         remote.tiering.backend()?.store.verify_marker().await?;
     }
     loop {
-        let _permit = remote.tiering.copiers.acquire().await;
+        let _permit = remote.tiering.pools_of(&partition).copiers.acquire().await;
         let copied = copy_next(&remote, &partition).await;
         let mut state = remote.state.lock();
         state.uploading = None;
@@ -91,7 +91,8 @@ async fn copy_next(remote: &Arc<RemoteLog>, partition: &Arc<Partition>) -> Resul
         wait_for_quota(quota, partition).await;
         quota.take(bytes as i64, partition.shared.now());
     };
-    let uploaded: Result<(), RemoteError> = store.upload(&segment, export, throttle).await;
+    let buffers = &remote.tiering.pools_of(partition).upload_buffers;
+    let uploaded: Result<(), RemoteError> = store.upload(&segment, export, buffers, throttle).await;
     // A follower may truncate the file, so the objects count only if this broker has led all along.
     if partition.leader_epoch() != Some(epoch) {
         return Err(TieringError::Superseded);

@@ -107,19 +107,21 @@ impl Partition {
 }
 
 impl ReplicaManager {
-    /// Checks each tiered replica until it is found complete.
-    pub(super) async fn watch_coverage(self: Arc<Self>, tiering: Arc<Tiering>) {
+    /// Checks each tiered replica of the log directory at index `dir` until it is found complete.
+    pub(super) async fn watch_coverage(self: Arc<Self>, tiering: Arc<Tiering>, dir: usize) {
         let (mut pause, mut with_gap) = (PAUSE_MIN, BTreeSet::<Arc<PartitionKey>>::new());
         loop {
             sleep(pause).await;
             pause = (pause + pause / 4).min(tiering.settings().interval).max(PAUSE_MIN);
             let (mut unchecked, had_gap) = (Vec::new(), std::mem::take(&mut with_gap));
             for topic in self.topics() {
-                unchecked.extend(topic.iter().filter_map(|partition| {
-                    let remote = partition.remote.get().filter(|it| it.config().is_enabled)?;
-                    (!remote.state.lock().is_covered || had_gap.contains(&remote.key))
-                        .then(|| (Arc::clone(remote), Arc::clone(partition)))
-                }));
+                unchecked.extend(topic.iter().filter(|it| it.dir_work().index == dir).filter_map(
+                    |partition| {
+                        let remote = partition.remote.get().filter(|it| it.config().is_enabled)?;
+                        (!remote.state.lock().is_covered || had_gap.contains(&remote.key))
+                            .then(|| (Arc::clone(remote), Arc::clone(partition)))
+                    },
+                ));
             }
             for (remote, partition) in unchecked {
                 // The periodic tasks report the other errors.

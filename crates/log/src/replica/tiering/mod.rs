@@ -29,7 +29,7 @@ use arc_swap::ArcSwap;
 use tokio::time::sleep;
 
 use super::manager::ReplicaManager;
-use super::partition::Partition;
+use super::partition::{Partition, Role};
 use super::throttle::Quota;
 use crate::config::Layers;
 use crate::config::internal_topics::is_always_false;
@@ -128,6 +128,14 @@ struct Backend {
     uncached_reader: Arc<RemoteReader>,
 }
 
+/// The limits of one log directory. Their permits are held across disk calls, so a hung directory must not share them.
+struct DirPools {
+    copiers: Limit,
+    /// Bounds the memory of the uploads.
+    upload_buffers: Limit,
+    cleaners: Limit,
+}
+
 /// What the tiered partitions of a broker share. It exists also while tiered storage is off, because topics may still have it on.
 pub struct Tiering {
     /// The reason if there is none.
@@ -139,8 +147,8 @@ pub struct Tiering {
     tasks: Tasks,
     clock: Arc<dyn Clock>,
     seeds: Seeds,
-    copiers: Limit,
-    cleaners: Limit,
+    /// In the order of `log.dirs`.
+    pools: Vec<DirPools>,
     copy_quota: Quota,
     fetch_quota: Quota,
     read_budget: reads::ReadBudget,
@@ -173,8 +181,7 @@ impl Tiering {
             tasks: env.tasks.clone(),
             clock: Arc::clone(&env.clock),
             seeds: env.seeds.clone(),
-            copiers: Limit::new(1),
-            cleaners: Limit::new(1),
+            pools: Vec::new(),
             copy_quota: Quota::default(),
             fetch_quota: Quota::default(),
             read_budget: reads::ReadBudget::default(),
@@ -189,13 +196,17 @@ impl Tiering {
     pub fn configure(&self, layers: &Layers, now: Ms) {
         let count = |key| layers.number(key) as usize;
         self.settings.store(Arc::new(TieringSettings::from(layers)));
-        self.copiers.resize(count("remote.log.manager.copier.thread.pool.size"));
-        self.cleaners.resize(count("remote.log.manager.expiration.thread.pool.size"));
+        let copiers = count("remote.log.manager.copier.thread.pool.size");
+        let cleaners = count("remote.log.manager.expiration.thread.pool.size");
+        for pools in &self.pools {
+            pools.copiers.resize(copiers);
+            pools.upload_buffers.resize(copiers);
+            pools.cleaners.resize(cleaners);
+        }
         self.copy_quota.set(layers.number("remote.log.manager.copy.max.bytes.per.second"), now);
         self.fetch_quota.set(layers.number("remote.log.manager.fetch.max.bytes.per.second"), now);
         if let Ok(backend) = &self.backend {
-            backend.store.parts.resize(self.copiers.size());
-            backend.uncached_reader.downloads.resize(self.cleaners.size());
+            backend.uncached_reader.downloads.resize(cleaners);
             backend.reader.downloads.resize(count("remote.log.reader.threads"));
             backend.reader.set_cache_bytes(layers.number("remote.storage.cache.bytes").unsigned_abs());
         }
@@ -211,6 +222,10 @@ impl Tiering {
 
     pub fn store(&self) -> Option<&Arc<RemoteStore>> {
         self.backend.as_ref().ok().map(|backend| &backend.store)
+    }
+
+    fn pools_of(&self, partition: &Partition) -> &DirPools {
+        &self.pools[partition.dir_work().index]
     }
 
     fn backend(&self) -> Result<&Backend, TieringError> {
@@ -246,7 +261,11 @@ async fn wait_for_quota(quota: &Quota, partition: &Partition) {
 impl ReplicaManager {
     /// Call this before any metadata is applied.
     #[doc(hidden)]
-    pub fn set_tiering(&self, tiering: Tiering) {
+    pub fn set_tiering(&self, mut tiering: Tiering) {
+        let pools =
+            || DirPools { copiers: Limit::new(1), upload_buffers: Limit::new(1), cleaners: Limit::new(1) };
+        tiering.pools.resize_with(self.shared.dirs.len(), pools);
+        tiering.configure(&tiering.layers.load(), 0);
         self.shared.tiering.get_or_init(|| Arc::new(tiering));
     }
 
@@ -266,7 +285,11 @@ impl ReplicaManager {
     pub fn start_tiering(self: &Arc<Self>) {
         let Some(tiering) = self.tiering().filter(|it| it.backend.is_ok()).cloned() else { return };
         self.env.tasks.spawn("remote storage probe", Arc::clone(&tiering).watch_store());
-        self.env.tasks.spawn("remote log coverage", Arc::clone(self).watch_coverage(Arc::clone(&tiering)));
+        for dir in 0..self.shared.dirs.len() {
+            self.env
+                .tasks
+                .spawn("remote log coverage", Arc::clone(self).watch_coverage(Arc::clone(&tiering), dir));
+        }
         let replicas = Arc::clone(self);
         self.env.tasks.spawn("remote log manager", async move {
             loop {
@@ -326,7 +349,9 @@ impl Partition {
     fn start_tiering_tasks(self: &Arc<Self>) {
         let Some(remote) = self.remote.get() else { return };
         let config = remote.config();
-        if config.is_enabled && !config.is_copy_disabled && self.is_leader() {
+        let is_leader =
+            || self.lock_unless_stalled().is_some_and(|state| matches!(state.role, Role::Leader(_)));
+        if config.is_enabled && !config.is_copy_disabled && is_leader() {
             remote.spawn_once(self, Activity::Copy, copy::run);
         }
         if config.is_enabled || remote.may_have_segments() {
@@ -343,7 +368,8 @@ impl Partition {
     pub fn describe_tiering(&self) -> String {
         let remote = self.remote.get().unwrap();
         let (tiering, reader) = (&remote.tiering, &remote.tiering.backend().unwrap().reader);
-        let pools = [tiering.copiers.size(), tiering.cleaners.size(), reader.downloads.size()];
+        let pools = tiering.pools_of(self);
+        let pools = [pools.copiers.size(), pools.cleaners.size(), reader.downloads.size()];
         let rates = [tiering.copy_quota.limited(), tiering.fetch_quota.limited()];
         format!("{:?}", (remote.config(), tiering.settings(), pools, rates, reader.cache_capacity()))
     }
