@@ -137,6 +137,7 @@ const CHANGING: &[&str] = &["Atomic", "Mutex", "RwLock", "Cell<", "OnceLock", "O
 
 /// Files that may keep something for the process or a thread, and why it decides nothing.
 const KEEPING: &[(&str, &str)] = &[
+    ("src/cli/logging.rs", "stdout is the process's"),
     ("src/replica/purgatory.rs", "a number that only grows: the order of two waiters of one node is theirs"),
     ("src/env/read_buffer.rs", "room to read into, of one size"),
     ("src/sim/panics.rs", "what a run has panicked with, by thread, set anew for each"),

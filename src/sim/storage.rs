@@ -640,6 +640,10 @@ impl World {
             }
         }
         self.manager()?.close(7)?;
+        // A directory that has failed is not marked as cleanly shut down.
+        if self.manager()?.dirs().iter().any(|dir| dir.is_failed()) {
+            return Err(Stop::Disk);
+        }
         self.manager = None;
         self.made.clear();
         if self.options.loses_lists {

@@ -63,10 +63,8 @@ impl SyncJob {
 
     /// Does the work that `bulk`, which began after this job was created, has left. Blocks.
     pub(crate) fn finish(self, bulk: BulkSync) -> SyncDone {
-        assert!(
-            self.tail.is_none() || bulk == BulkSync::OneByOne,
-            "a tail is written before its sync begins"
-        );
+        // A bulk sync does not cover a tail that is written after it began.
+        let bulk = if self.tail.is_some() && bulk == BulkSync::Confirm { BulkSync::OneByOne } else { bulk };
         let tail = self.tail.as_ref().filter(|_| !WriteBug::SyncsWithoutTail.is_planted());
         let written = tail.map_or(Ok(()), |tail| tail.write_for_sync().at(&self.dir.path_of(&self.tp)));
         let lacks_tail = written.as_ref().is_err_and(StorageError::is_full);
