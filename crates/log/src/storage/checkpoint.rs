@@ -4,6 +4,9 @@
 //! whole ([`replace_file`]), so a crash leaves the old one or the new one. Kafka touches some of them empty
 //! when it formats: a file of 0 bytes counts as absent, as does one of zeros, which a power cut can leave of
 //! a file that was not synced.
+//!
+//! A checkpoint of offsets has a CRC, because a wrong digit would delete records. Kafka rejects extra lines and words but ignores
+//! trailing blanks, so the last entry ends in one space or tab for each bit. A file that Kafka or an older release wrote has none.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -135,6 +138,11 @@ pub fn write_recent_points<'a>(
 }
 
 fn parse_offsets(path: &Path, text: &str) -> Result<Offsets, StorageError> {
+    let content = text.trim_end_matches([' ', '\t', '\n']);
+    let blanks = text[content.len()..].trim_end_matches('\n');
+    if blanks.len() == u32::BITS as usize && blanks != checksum_blanks(content) {
+        return Err(malformed(path, "its checksum does not match"));
+    }
     let mut offsets = Offsets::new();
     for line in entry_lines(text).map_err(|why| malformed(path, why))? {
         let mut words = line.split_whitespace();
@@ -163,12 +171,21 @@ pub fn write_offsets<'a>(
 }
 
 fn offsets_content<'a>(offsets: impl ExactSizeIterator<Item = (&'a TopicPartition, Offset)>) -> String {
-    let mut text = format!("0\n{}\n", offsets.len());
+    let (mut text, has_entries) = (format!("0\n{}\n", offsets.len()), offsets.len() > 0);
     for (tp, offset) in offsets {
         // Writing to a String cannot fail.
         let _ = writeln!(text, "{} {} {offset}", tp.topic, tp.partition);
     }
+    if has_entries {
+        let end = text.len() - 1;
+        text.insert_str(end, &checksum_blanks(&text[..end]));
+    }
     text
+}
+
+fn checksum_blanks(content: &str) -> String {
+    let crc = crc32c::crc32c(content.as_bytes());
+    (0..u32::BITS).map(|bit| if (crc >> bit) & 1 == 0 { ' ' } else { '\t' }).collect()
 }
 
 /// The content of `partition.metadata`.
@@ -253,8 +270,24 @@ mod tests {
             (TopicPartition::new("fixture", 0), 524),
         ]);
         write_offsets(&disk, &path, offsets.iter().map(|(tp, &o)| (tp, o))).unwrap();
-        assert_eq!(read_text(&disk, &path).unwrap().unwrap(), "0\n2\nfixture 0 524\nfixture 1 24\n");
+        let text = read_text(&disk, &path).unwrap().unwrap();
+        assert_eq!(
+            text.lines().map(str::trim_end).collect::<Vec<_>>(),
+            ["0", "2", "fixture 0 524", "fixture 1 24"]
+        );
         assert_eq!(read_offsets(&disk, &path).unwrap(), offsets);
+    }
+
+    #[test]
+    fn no_flipped_bit_changes_an_offset() {
+        let offsets = Offsets::from([(TopicPartition::new("a", 0), 0), (TopicPartition::new("b", 1), 24)]);
+        let text = offsets_content(offsets.iter().map(|(tp, &offset)| (tp, offset)));
+        for bit in 0..text.len() * 8 {
+            let mut bytes = text.clone().into_bytes();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            let (disk, path) = at(&String::from_utf8_lossy(&bytes));
+            assert!(read_offsets(&disk, &path).ok().is_none_or(|read| read == offsets), "bit {bit}");
+        }
     }
 
     #[test]
