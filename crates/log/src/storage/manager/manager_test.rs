@@ -774,6 +774,10 @@ fn a_compacted_log_without_its_first_segment_is_not_opened() {
         for entry in disk.list(dir).unwrap().iter().filter(|entry| entry.name.starts_with(prefix)) {
             disk.remove_file(&dir.join(&entry.name)).unwrap();
         }
+        // A compaction has just replaced the segment.
+        for name in ["00000000000000000000.log.deleted", "ottla-contiguous-from-0.deleted"] {
+            crate::env::disk::replace_file(&disk, &dir.join(name), b"").unwrap();
+        }
         let mut manager = open(&disk);
         manager.set_local_only();
         let mut compacted = LogConfig::default();

@@ -14,6 +14,7 @@ use super::{Entry, Manager, State, topic_id_in};
 use crate::config::directories::has_journal_guard;
 use crate::env::disk::DirEntry;
 use crate::storage::checkpoint::{Offsets, PARTITION_METADATA};
+use crate::storage::contiguous;
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{DELETED, Files, INDEX, LOG, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX, parse};
@@ -202,8 +203,11 @@ impl<'a> Listing<'a> {
         let first = self.offsets(&[LOG]).min().filter(|first| (start + 1..=recovery_point).contains(first));
         let Some(first) = first else { return Ok(None) };
         // Compaction and deletion rename a segment's files one by one.
+        // A log with the marker of contiguous segments has lost none that way: its start is durable first, and so is a swap.
+        let is_contiguous = self.entries.iter().any(|entry| contiguous::parse(&entry.name).is_some());
         let is_renamed = |(base, suffix): (Offset, &str)| {
-            suffix.ends_with(SWAP) || (suffix.ends_with(DELETED) && base >= start)
+            base < first
+                && (suffix.ends_with(SWAP) || (suffix.ends_with(DELETED) && base >= start && !is_contiguous))
         };
         if self.entries.iter().filter_map(|entry| parse(&entry.name)).any(is_renamed) {
             return Ok(None);
