@@ -140,7 +140,10 @@ impl Partition {
         assert!(state.upkeep.admission.is_checking, "a replica has one check at a time");
         match state.log_if_any().zip(done).map(|(log, done)| log.apply_chain_check(done)) {
             Some(Ok(None)) => return false,
-            Some(Ok(Some(removed_below))) => state.note_removed_below(removed_below),
+            Some(Ok(Some(removals))) => {
+                state.note_removed_below(removals.below);
+                state.upkeep.removal.is_pass_due |= removals.is_held && !state.upkeep.admission.was_checked;
+            }
             Some(Err(fault)) if fault.is_transient() => return false,
             // A log that cannot be opened cannot lead either, so the controller has to elect another replica.
             Some(Err(fault)) if state.may_be_elected_over_others(self.shared.node_id) => {
@@ -200,7 +203,10 @@ impl Partition {
         let (began, mut pause) = (Instant::now(), PAUSE_MIN);
         loop {
             let removed_below = match is_compacted {
-                true => self.ask_for_removals(leader, epoch).await,
+                true => match self.ask_for_removals(leader, epoch).await {
+                    Some(offset) => self.inherit_removals(offset).await.then_some(offset),
+                    None => None,
+                },
                 false => Box::pin(self.is_coverage_known(leader, epoch)).await.then_some(0),
             };
             let mut attempts = LOCK_ATTEMPTS;
@@ -222,7 +228,7 @@ impl Partition {
     }
 
     /// The offset below which the leader may lack tombstones or markers, if it responds.
-    async fn ask_for_removals(&self, leader: NodeId, epoch: LeaderEpoch) -> Option<Offset> {
+    pub(super) async fn ask_for_removals(&self, leader: NodeId, epoch: LeaderEpoch) -> Option<Offset> {
         let query = Query { partition: (self.topic_id(), self.index()), awaited: 0 };
         match self.shared.upkeep.peers.ask(leader, &[query], REQUEST_TIMEOUT).await.pop()? {
             Ok(report) => Some(report.removed_below).filter(|_| report.leader_epoch >= epoch),
@@ -230,6 +236,19 @@ impl Partition {
             Err(NoReport::Unsupported) => Some(0),
             Err(NoReport::Unreachable | NoReport::Unavailable) => None,
         }
+    }
+
+    /// Marks a log that is about to copy records below `offset` from a replica which has removed tombstones there. Returns false if that
+    /// has failed.
+    pub(super) async fn inherit_removals(self: &Arc<Self>, offset: Offset) -> bool {
+        let partition = Arc::clone(self);
+        let mark = move || {
+            let mut state = partition.lock();
+            let log = state.log_if_any().filter(|log| log.log_end_offset() < offset);
+            let marked = log.map_or(Ok(()), |log| log.inherit_removals(offset));
+            marked.inspect(|()| state.note_removed_below(offset)).is_ok()
+        };
+        offset == 0 || self.shared.tasks.run_blocking(mark).await == Some(true)
     }
 
     async fn is_coverage_known(self: &Arc<Self>, leader: NodeId, epoch: LeaderEpoch) -> bool {
@@ -285,10 +304,12 @@ impl State {
     }
 
     /// True if a follower that truncates to `offset` has to fetch the whole log again. The truncated records may have replaced values
-    /// below `offset`, and the leader may lack the markers that end the transactions which are open there.
+    /// below `offset`, and the leader may lack the markers that end the transactions which are open there. A log that was copied from
+    /// a compacted one does not know how far that was, but only committed records are compacted.
     pub(in crate::replica) fn is_compacted_beyond(&self, offset: Offset) -> bool {
         self.log.get().is_some_and(|log| {
-            let compacted_to = log.compacted_to().max(self.upkeep.removal.removed_below);
+            let compacted_to =
+                log.compacted_to().max(self.upkeep.removal.removed_below).max(self.commit.high_watermark());
             log.config().cleanup.compact && log.log_start_offset() < offset && offset < compacted_to
         })
     }

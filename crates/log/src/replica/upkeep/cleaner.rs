@@ -443,7 +443,9 @@ fn begin_cleaning(
     let is_forced = std::mem::take(&mut state.upkeep.removal.is_pass_due);
     let Some(log) = state.log_to_clean() else { return Ok(None) };
     let begun = log.begin_pass(high_watermark, memory, now, is_forced)?;
-    if begun.is_none() && log.txn_index_job().is_some() && state.lost_lists == Lost::Nothing {
+    let awaits_txn_index = begun.is_none() && log.txn_index_job().is_some();
+    state.upkeep.removal.is_pass_due |= is_forced && awaits_txn_index;
+    if awaits_txn_index && state.lost_lists == Lost::Nothing {
         state.lost_lists = Lost::Found;
         partition.have_aborted_found(&mut state);
     }
@@ -466,6 +468,7 @@ fn clean(
     match step {
         Ok(ControlFlow::Continue(moved)) => Ok(Progress::Going(pass, moved)),
         Ok(ControlFlow::Break(End::Done(before, after))) => {
+            pass.mark_held();
             let completed = Progress::Completed((before, after), pass.expiry(), pass.buffer_utilization());
             pass.abandon();
             Ok(completed)

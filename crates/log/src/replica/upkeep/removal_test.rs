@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::config::topic::Durability;
+use crate::metadata::NO_LEADER;
 use crate::replica::test_cluster::{Cluster, DEADLINE, TOPIC};
 use crate::replica::{Acks, Append, ProduceWaitSlot, TxnEnd};
 use crate::schema::metadata::PartitionChangeRecord;
@@ -20,6 +21,10 @@ const PRODUCER: i64 = 7;
 
 /// Every broker compacts, and removes a tombstone or marker in the pass after the one that finds it unneeded.
 fn with_expiring_tombstones() -> Arc<Cluster> {
+    with_compaction_on(&[1, 2, 3])
+}
+
+fn with_compaction_on(nodes: &[NodeId]) -> Arc<Cluster> {
     let mut cluster = Cluster::new(Durability::Fsync, 1);
     let settings = &mut Arc::get_mut(&mut cluster).unwrap().settings;
     settings.log = Arc::new(LogConfig {
@@ -28,7 +33,7 @@ fn with_expiring_tombstones() -> Arc<Cluster> {
         ..LogConfig::clone(&settings.log)
     });
     cluster.begin();
-    (1..=3).for_each(|node| cluster.begin_to_compact(node));
+    nodes.iter().for_each(|&node| cluster.begin_to_compact(node));
     cluster
 }
 
@@ -150,6 +155,12 @@ async fn removal_waits_for_a_replica_that_is_down_across_elections_and_restarts(
     cluster.undo_doomed_records().await;
     cluster.run_passes(&[1, 2]).await;
     for node in [1, 2] {
+        cluster.shut_down(node).await;
+        cluster.restart(node);
+    }
+    cluster.elect(1, &[1, 2]);
+    cluster.until("the finding of an idle partition", |cluster| !cluster.findings(1).is_empty()).await;
+    for node in [1, 2] {
         cluster.crash(node, true).await;
         cluster.restart(node);
     }
@@ -218,7 +229,50 @@ async fn a_replica_that_was_unassigned_during_the_removal_fetches_the_whole_log_
     cluster.start(3);
     cluster.until_in_sync(&[1, 2, 3]).await;
     assert!(cluster.keeps(3, &["filler"]), "{:?}", cluster.kept(3));
+    cluster.crash(3, true).await;
+    cluster.start(3);
+    cluster.until("the check", |cluster| cluster.partition(3).lock().upkeep.admission.was_checked()).await;
     assert_eq!(cluster.partition(3).lock().upkeep.removal.removed_below, 4, "its log lacks them too");
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outdated_leader_does_not_continue_from_a_replica_that_has_removed_tombstones() {
+    let cluster = with_expiring_tombstones();
+    cluster.write_doomed_records().await;
+    cluster.shut_down(3).await;
+    cluster.assign(&[1, 2], &[1, 2]);
+    cluster.undo_doomed_records().await;
+    cluster.run_passes(&[1, 2]).await;
+    cluster.until_all_removed().await;
+
+    cluster.assign(&[1, 2, 3], &[1, 2]);
+    cluster.elect(NO_LEADER, &[]);
+    cluster.start(3);
+    cluster.partition(3).lock().log().mark_as_outdated();
+    cluster.elect(3, &[3]);
+    sleep(Duration::from_secs(60)).await;
+    assert!(!cluster.partition(3).is_leader());
+    assert_eq!(cluster.partition(3).log_offsets().1, 2);
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_truncated_copy_of_a_compacted_log_fetches_the_replaced_values_again() {
+    let cluster = with_compaction_on(&[1]);
+    cluster.assign(&[1, 3], &[1, 3]);
+    cluster.put(1, "replaced", Some("old")).await;
+    cluster.put(1, "kept", Some("value")).await;
+    cluster.shut_down(3).await;
+    cluster.elect(1, &[1]);
+    cluster.put(1, "replaced", Some("lost in the election")).await;
+    cluster.run_passes(&[1]).await;
+    cluster.assign(&[1, 2, 3], &[1]);
+    cluster.until_in_sync(&[1, 2]).await;
+    cluster.start(3);
+    cluster.elect(3, &[3]);
+    cluster.until_in_sync(&[1, 2, 3]).await;
+    assert!(cluster.keeps(2, &["kept", "replaced"]), "{:?}", cluster.kept(2));
     cluster.stop().await;
 }
 

@@ -201,6 +201,13 @@ impl TailRecovery {
                     restart_empty_log(state, start);
                 }
             });
+            if !self.has_tombstones_from_own_end(*node).await {
+                tracing::warn!(
+                    "Cannot restore {name} from replica {node}, which has removed tombstones above offset {own_end}"
+                );
+                better_replica = better_replica.or(is_newer.then_some((*node, end)));
+                continue;
+            }
             if self.fetch_up_to(end, &**endpoint).await {
                 tracing::warn!("Restored offsets {own_end} to {} of {name} from replica {node}", end - 1);
                 better_replica = better_replica.filter(|(_, better_end)| *better_end > end);
@@ -230,6 +237,29 @@ impl TailRecovery {
             sleep(SYNC_POLL).await;
         }
         self.finish();
+    }
+
+    /// False if continuing from replica `node` would keep deleted values. Without its report, the missing records count for more.
+    async fn has_tombstones_from_own_end(&self, node: NodeId) -> bool {
+        let partition = &self.partition;
+        if !partition.settings.load().log.cleanup.compact
+            || partition.shared.upkeep.peers.transport.get().is_none()
+        {
+            return true;
+        }
+        let deadline = Instant::now() + REPLICA_WAIT;
+        while let Ok(report) = timeout_at(deadline, partition.ask_for_removals(node, self.epoch)).await {
+            if let Some(removed_below) = report {
+                let (start, end) = partition.log_offsets();
+                return (start == end || removed_below <= end)
+                    && partition.inherit_removals(removed_below).await;
+            }
+            if Instant::now() >= deadline {
+                break;
+            }
+            sleep(RETRY_AFTER).await;
+        }
+        true
     }
 
     fn finish(&self) {

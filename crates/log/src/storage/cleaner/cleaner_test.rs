@@ -792,8 +792,10 @@ fn a_log_moves_with_its_gaps_and_with_how_far_it_is_compacted() {
     };
     let before = known(&mut bench);
     assert!(before.2.is_some_and(|to| to > 50));
+    bench.log.inherit_removals(1 << 20).unwrap();
     let from = move_away(&mut bench);
     assert!(!Arc::ptr_eq(&from, bench.log.log_dir()));
+    assert_eq!(removals::read(Files::new(&bench.disk, Path::new("/other/t-0"))).unwrap().below, 1 << 20);
     assert_eq!(known(&mut bench), before);
     assert_eq!(from.cleaned_to(&name), None);
     for _ in 0..20 {

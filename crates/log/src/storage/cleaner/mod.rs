@@ -117,7 +117,7 @@ pub struct Cleaning {
     now: Ms,
     dirty: Dirty,
     /// The offset in the [`removals`] marker.
-    marked: Offset,
+    marked: removals::Removals,
     segments: Vec<SegmentInfo>,
     filter: Filter,
     stage: Stage,
@@ -204,7 +204,7 @@ impl Cleaning {
             memory,
             now,
             dirty,
-            marked: 0,
+            marked: removals::Removals::default(),
             segments,
             filter,
             stage: Stage::Tidying,
@@ -282,11 +282,19 @@ impl Cleaning {
 
     fn mark_removals(&mut self) -> Result<(), StorageError> {
         let removed_below = self.filter.expiry.removed_below;
-        if removed_below > self.marked {
-            removals::advance(self.place.files(), self.marked, removed_below)?;
-            self.marked = removed_below;
+        if removed_below > self.marked.below {
+            removals::raise(self.place.files(), removed_below)?;
+            self.marked.below = removed_below;
         }
         Ok(())
+    }
+
+    /// Records in the log whether this pass, which is complete, had to keep expired records. Blocks.
+    pub(crate) fn mark_held(&self) {
+        let is_held = self.filter.expiry.held_below > 0;
+        if is_held != self.marked.is_held {
+            removals::set_held(self.place.files(), is_held);
+        }
     }
 
     /// Makes the names of files durable, as they are. Blocks.

@@ -23,6 +23,7 @@ use crate::env::disk::OpenMode;
 use crate::env::shortage;
 use crate::storage::LogConfig;
 use crate::storage::checkpoint::PARTITION_METADATA;
+use crate::storage::cleaner::removals;
 use crate::storage::contiguous;
 use crate::storage::dir::LogDir;
 use crate::storage::evicted_batches::EvictedBatches;
@@ -245,6 +246,10 @@ impl Log {
     }
 
     fn give_name_to(&mut self, copy: &mut Log, path: &Path) -> Result<(), StorageError> {
+        let removed_below = if self.has_dir { removals::read(files!(self))?.below } else { 0 };
+        if removed_below > 0 {
+            copy.inherit_removals(removed_below)?;
+        }
         copy.sync_now()?;
         let to = Arc::clone(&copy.dir);
         to.make_way(&self.tp)?;

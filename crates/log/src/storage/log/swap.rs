@@ -18,6 +18,7 @@ use super::{Log, files};
 use crate::schema::messages::describe_partition_activity::Hold;
 use crate::storage::cleaner::holds::{self, Bounds};
 use crate::storage::cleaner::plan::{self, SegmentInfo};
+use crate::storage::cleaner::removals;
 use crate::storage::cleaner::tombstones::TombstoneScan;
 use crate::storage::cleaner::{Begin, CleanerMemory, Cleaning, Dirty, Ready};
 use crate::storage::fault::{At, StorageError, unless_full};
@@ -81,6 +82,16 @@ impl Log {
     pub(crate) fn compacted_to(&self) -> Offset {
         let Bounds { cleaned_to, start, .. } = self.cleaner_bounds(self.end);
         cleaned_to.map_or(start, |to| to.max(start))
+    }
+
+    /// Durably marks that the log is about to be copied from one that lacks tombstones or transaction markers below `offset`. Blocks.
+    pub(crate) fn inherit_removals(&mut self, offset: Offset) -> Result<(), StorageError> {
+        self.ready()?;
+        let marked = self.make_dir().and_then(|()| {
+            removals::raise(files!(self), offset)?;
+            self.dir.disk().sync_dir(&self.path).at(&self.path)
+        });
+        self.after(marked)
     }
 
     /// Closes the active segment if it has records below `offset`, so that they can be compacted. Returns true if it did.

@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::storage::cleaner::removals;
+use crate::storage::cleaner::removals::{self, Removals};
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, LOG, parse};
@@ -43,8 +43,7 @@ struct SegmentCheck {
 pub(crate) struct ChainChecked {
     dir: Arc<LogDir>,
     version: (u32, u32),
-    /// The offset in the log's [`removals`] marker.
-    removed_below: Result<Offset, StorageError>,
+    removals: Result<Removals, StorageError>,
     /// By base offset. `None` if the log has to be opened for a reliable result.
     findings: Option<Vec<(Offset, Result<Finding, StorageError>)>>,
 }
@@ -61,7 +60,7 @@ impl ChainCheck {
     /// Blocks for a few small reads per segment.
     pub(crate) fn run(self) -> ChainChecked {
         let files = Files::new(&**self.dir.disk(), &self.path);
-        let removed_below = if self.is_compacted { removals::read(files) } else { Ok(0) };
+        let removals = if self.is_compacted { removals::read(files) } else { Ok(Removals::default()) };
         let findings = match &self.scope {
             // Opening the log reports any error.
             &Scope::Unopened { start, end } => {
@@ -72,7 +71,7 @@ impl ChainCheck {
                 Some(checks.iter().map(|it| (segments[it.index].base, check(it))).collect())
             }
         };
-        ChainChecked { version: self.version, removed_below, findings, dir: self.dir }
+        ChainChecked { version: self.version, removals, findings, dir: self.dir }
     }
 
     /// True if the segments hold every offset from the first one's base up to `end`.
@@ -168,9 +167,9 @@ impl Log {
         }
     }
 
-    /// Reports each gap through [`Log::corrupt_from`], and returns the offset below which compaction has removed tombstones or transaction
-    /// markers. Returns `None` if the check has to be repeated. An I/O error takes the log directory offline.
-    pub(crate) fn apply_chain_check(&mut self, done: ChainChecked) -> Result<Option<Offset>, StorageError> {
+    /// Reports each gap through [`Log::corrupt_from`], and returns the log's [`removals`] markers. Returns `None` if the check has to be
+    /// repeated. An I/O error takes the log directory offline.
+    pub(crate) fn apply_chain_check(&mut self, done: ChainChecked) -> Result<Option<Removals>, StorageError> {
         if done.version != (self.generation, self.swaps) || !Arc::ptr_eq(&done.dir, &self.dir) {
             return Ok(None);
         }
@@ -199,7 +198,7 @@ impl Log {
                 Err(error) => return Err(error),
             }
         }
-        self.after(done.removed_below).map(Some)
+        self.after(done.removals).map(Some)
     }
 
     fn note_shrunk_segment(&mut self, base: Offset) {
