@@ -14,20 +14,25 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
+use uuid::Uuid;
 
 use super::lineage::{ProbedEpoch, probe_epoch};
 use super::log::{MetadataLogError, log_files};
 use super::start::leader_lease;
 use super::voter_state::{LogStatus, VoterState};
 use super::{METADATA_LOG_DIR, QuorumConfig, QuorumError, Voter, quorum_state, snapshot};
-use crate::client::{ConnectionSettings, Place, Pool};
+use crate::client::{ConnectionSettings, Peer, Place, Pool};
 use crate::env::{Disk, Env};
-use crate::types::{ErrorCode, LeaderEpoch, NodeId};
+use crate::schema::api::DescribeQuorumRequest;
+use crate::schema::api::describe_quorum_request::{PartitionData, TopicData};
+use crate::schema::text;
+use crate::types::{CLUSTER_METADATA, ErrorCode, LeaderEpoch, NodeId};
 
 /// Appended to the names of the files that are set aside. Kafka and older releases ignore such files.
 const SUFFIX: &str = ".corrupt";
 /// How long a start waits for the others to elect a leader, as they must after a power loss or the exit of this node.
 const QUORUM_WAIT: Duration = Duration::from_secs(30);
+const DESCRIBE_WAIT: Duration = Duration::from_secs(5);
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
 
 /// A snapshot that is corrupt or missing, as opposed to unreadable or from a newer release.
@@ -92,12 +97,25 @@ pub(super) async fn open_or_set_aside<T: Send + 'static>(
     );
     let dir = config.log_dir.join(METADATA_LOG_DIR);
     let (disk, its_dir) = (Arc::clone(&env.disk), dir.clone());
-    let epoch = run_blocking(env, move || Ok(last_known_epoch(&*disk, &its_dir)?)).await?;
+    let known =
+        move || Ok((last_known_epoch(&*disk, &its_dir)?, VoterState::read(&*disk, &its_dir)?.registered));
+    let (epoch, registered) = run_blocking(env, known).await?;
     if role == Role::Voter {
         // Until then the leader's majority may include this node's previous process.
         sleep(leader_lease(config)).await;
     }
-    let Some(leader) = find_leader(env, config, &others, epoch).await else { return Err(error) };
+    let settings = ConnectionSettings::for_controllers(format!("node-{}", config.node_id));
+    let pool = Pool::in_cluster(env, settings, &config.cluster_id);
+    let Some((leader, place)) = find_leader(&pool, config, &others, epoch).await else { return Err(error) };
+    if let Some(directory) = registered.filter(|_| role == Role::Voter)
+        && has_voter(&pool, place, config.node_id, directory).await == Some(false)
+    {
+        tracing::error!(
+            "Not fetching the metadata log from controller {leader}: its quorum does not have this controller's directory id. It may have \
+             been formed from empty directories. See docs/runbooks/two-quorums.md"
+        );
+        return Err(error);
+    }
     tracing::error!(
         "Setting the metadata log aside and fetching it again from controller {leader}: {what}. Check the disk, and delete {}/*{SUFFIX} \
          once this node has caught up",
@@ -125,18 +143,17 @@ fn last_known_epoch(disk: &dyn Disk, dir: &Path) -> io::Result<LeaderEpoch> {
 
 /// Waits for a leader that a majority confirms. One from before `epoch` does not count: it may lead a quorum of emptied controllers.
 async fn find_leader(
-    env: &Env,
+    pool: &Pool,
     config: &QuorumConfig,
     others: &[Place],
     epoch: LeaderEpoch,
-) -> Option<NodeId> {
-    let settings = ConnectionSettings::for_controllers(format!("node-{}", config.node_id));
-    let pool = Pool::in_cluster(env, settings, &config.cluster_id);
+) -> Option<(NodeId, Place)> {
     let deadline = Instant::now() + QUORUM_WAIT;
     loop {
-        let probes = others.iter().map(|place| probe_leader(&pool, &config.cluster_id, place.clone()));
+        let probes = others.iter().map(|place| probe_leader(pool, &config.cluster_id, place.clone()));
         let mut leaders = join_all(probes).await.into_iter().flatten();
-        let leader = leaders.find(|it| it.epoch >= epoch && it.leader != config.node_id).map(|it| it.leader);
+        let leader = leaders.find(|(it, _)| it.epoch >= epoch && it.leader != config.node_id);
+        let leader = leader.map(|(probed, place)| (probed.leader, place));
         if leader.is_some() || Instant::now() >= deadline {
             return leader;
         }
@@ -145,14 +162,30 @@ async fn find_leader(
 }
 
 /// The response of the controller at `place` if it is active, or else of the active controller that it names.
-async fn probe_leader(pool: &Pool, cluster_id: &str, place: Place) -> Option<ProbedEpoch> {
+async fn probe_leader(pool: &Pool, cluster_id: &str, place: Place) -> Option<(ProbedEpoch, Place)> {
     // Only a leader with a valid lease compares the probe's epoch with its own.
     let is_active = |probed: &ProbedEpoch| probed.error == ErrorCode::UnknownLeaderEpoch;
-    let probed = probe_epoch(pool, cluster_id, place).await?;
+    let probed = probe_epoch(pool, cluster_id, place.clone()).await?;
     if is_active(&probed) {
-        return Some(probed);
+        return Some((probed, place));
     }
-    probe_epoch(pool, cluster_id, probed.leader_place?).await.filter(is_active)
+    let place = probed.leader_place?;
+    Some((probe_epoch(pool, cluster_id, place.clone()).await.filter(is_active)?, place))
+}
+
+/// Whether the leader's voter `id` has the id `directory`. `None` if it does not say, or has no such voter. The files are only renamed,
+/// and a foreign leader is still [rejected](super::lineage) then.
+async fn has_voter(pool: &Pool, (host, port): Place, id: NodeId, directory: Uuid) -> Option<bool> {
+    let topic = TopicData::default().with_topic_name(text(CLUSTER_METADATA).into());
+    let request = DescribeQuorumRequest::default()
+        .with_topics(vec![topic.with_partitions(vec![PartitionData::default()])]);
+    let (peer, deadline) = (Peer { host, port, lane: "raft" }, Instant::now() + DESCRIBE_WAIT);
+    let response = pool.call(&peer, 2, &request, deadline).await.ok()?;
+    let partition = response.topics.first()?.partitions.first().filter(|it| it.error_code == 0)?;
+    Some(
+        partition.current_voters.iter().find(|voter| voter.replica_id.0 == id)?.replica_directory_id
+            == directory,
+    )
 }
 
 /// Renames the segments, the snapshots and the files that describe them. Blocks.
