@@ -282,3 +282,21 @@ fn synced_offsets_do_not_count_after_another_server_has_used_the_directory() {
     replace_file(&disk, Path::new("/d/ottla-synced-offsets"), &stale).unwrap();
     assert_starts(&disk, [EndsAt(END), EndsAt(0)]);
 }
+
+#[test]
+fn a_first_segment_above_the_recovery_point_is_missed() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 1);
+    broker.dir().write_starts().unwrap();
+    broker.logs[0].roll_now(NOW).unwrap();
+    append(&mut broker.logs[0], 10).unwrap();
+    broker.logs[0].sync_now().unwrap();
+    drop(broker);
+    disk.kill();
+    disk.remove_file(Path::new(SEGMENT)).unwrap();
+    let mut manager =
+        Manager::open(Arc::new(disk.clone()), &["/d".into()], ManagerConfig::default(), NOW).unwrap();
+    manager.set_local_only();
+    let log = manager.log(&TopicPartition::new("t", 0), topic_id(0), Arc::default(), None);
+    assert!(log.is_err() || log.unwrap().log_start_offset() == 0);
+}

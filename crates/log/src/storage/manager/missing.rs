@@ -197,10 +197,10 @@ impl<'a> Listing<'a> {
     pub(super) fn missing_head(
         &self,
         start: Offset,
-        recovery_point: Offset,
+        durable_end: Offset,
         is_local_only: bool,
     ) -> Result<Option<(Offset, Offset)>, StorageError> {
-        let first = self.offsets(&[LOG]).min().filter(|first| (start + 1..=recovery_point).contains(first));
+        let first = self.offsets(&[LOG]).min().filter(|first| (start + 1..=durable_end).contains(first));
         let Some(first) = first else { return Ok(None) };
         // Compaction and deletion rename a segment's files one by one.
         // A log with the marker of contiguous segments has lost none that way: its start is durable first, and so is a swap.
@@ -216,7 +216,7 @@ impl<'a> Listing<'a> {
             return Ok(Some((base, first)));
         }
         // A log that restarts at a later offset writes its epochs only with its first records.
-        if !is_local_only || recovery_point == first {
+        if !is_local_only || durable_end == first {
             return Ok(None);
         }
         let epochs = read_epochs(self.files)?;

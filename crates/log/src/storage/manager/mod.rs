@@ -343,7 +343,7 @@ fn open_log(
     let listing = entry.dir.watch(missing::Listing::read(files))?;
     let missing_head = match entry.start.filter(|_| !is_tiered) {
         Some(start) => {
-            entry.dir.watch(listing.missing_head(start, entry.recovery_point, manager.is_local_only))?
+            entry.dir.watch(listing.missing_head(start, entry.durable_end(tp), manager.is_local_only))?
         }
         None => None,
     };
