@@ -228,7 +228,7 @@ impl ReplicaManager {
             {
                 return self.shared.assignments.forget(key);
             }
-            Slot::Damaged if self.seeks_successor((topic, index), registration) => {
+            Slot::Damaged if self.seeks_successor(image, (topic, index), registration) => {
                 return self.shared.assignments.forget(key);
             }
             Slot::Offline | Slot::Damaged => (Some(directory::LOST), true),

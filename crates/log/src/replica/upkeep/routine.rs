@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::replica::manager::ReplicaManager;
+use crate::replica::manager::{ReplicaManager, Slot};
 use crate::replica::partition::Partition;
 use crate::replica::state::PartitionChange;
 use crate::storage::dir::LogDir;
@@ -89,6 +89,14 @@ impl ReplicaManager {
                 offsets.insert(partition.name(), high_watermark);
             }
         });
+        // A log that could not be opened keeps its entry, which shows what was acknowledged.
+        for topic in self.topics() {
+            for (index, _) in (0..).zip(&topic.partitions).filter(|(_, slot)| matches!(slot, Slot::Damaged)) {
+                let name = TopicPartition::new(Arc::clone(&topic.name), index);
+                let known = self.known_high_watermark(&name).filter(|_| dir.knows(&name));
+                offsets.extend(known.map(|high_watermark| (name, high_watermark)));
+            }
+        }
         let is_current =
             written.as_ref().is_some_and(|(before, at)| *before == offsets && now - at < WRITTEN_AGAIN_MS);
         if is_current || dir.is_failed() {

@@ -4,7 +4,7 @@
 //! partition would wait for an unclean election although an intact copy exists. So it lets itself be elected, serves nothing, and
 //!
 //! 1. asks the other replicas for their last leader epoch and log end offset, as in [`super::tail_recovery`];
-//! 2. adds the most advanced one to the ISR, if that reaches the offset up to which the own log was durable;
+//! 2. adds the most advanced one to the ISR, if that is known to have every acknowledged record;
 //! 3. reports itself as lost, so that the controller elects that replica. The log is then repaired like any follower's.
 //!
 //! The own log is not changed before that. Without a successor the replica is reported as lost, and the operator decides.
@@ -18,8 +18,9 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::tail_recovery::{REPLICA_WAIT, SLOT, single_fetch};
+use crate::config::topic::Durability;
 use crate::metadata::topics::directory;
-use crate::metadata::{NO_LEADER, Partition as Registration, Topic};
+use crate::metadata::{MetadataImage, NO_LEADER, Partition as Registration, Topic};
 use crate::replica::LeaderEndpoint;
 use crate::replica::leading::alter_partition::{AlterPartition, IsrChange};
 use crate::replica::leading::leader::Proposal;
@@ -62,14 +63,43 @@ enum Choice {
     NoSuccessor,
 }
 
+/// What shows which records may have been acknowledged.
+#[derive(Clone, Copy, Debug)]
+struct Evidence {
+    own: DurableEnd,
+    /// The checkpointed one, which may be outdated.
+    high_watermark: Offset,
+    /// Every acknowledged record was durable in the whole ISR.
+    is_fsync: bool,
+    /// `min.insync.replicas` has required a second replica for each of them.
+    has_second_copy: bool,
+}
+
 /// `ends` has an entry for each other replica. With `is_overdue`, those that have not responded are left out if that is safe.
-fn choose(own: DurableEnd, ends: &[Option<ReplicaEnd>], is_overdue: bool) -> Choice {
-    let has_records = |end: &ReplicaEnd| end.offset >= own.offset && Some(end.epoch) >= own.epoch;
-    let best = ends.iter().flatten().copied().max().filter(has_records);
-    match best {
-        _ if ends.iter().all(Option::is_some) => best.map_or(Choice::NoSuccessor, Choice::Successor),
-        Some(best) if is_overdue && own.epoch.is_some() && !own.is_lower_bound => Choice::Successor(best),
-        _ => Choice::Wait,
+fn choose(evidence: Evidence, ends: &[Option<ReplicaEnd>], is_overdue: bool) -> Choice {
+    let Evidence { own, high_watermark, is_fsync, has_second_copy } = evidence;
+    let has_all_responses = ends.iter().all(Option::is_some);
+    let is_complete = |best: &ReplicaEnd| {
+        let reaches_own = best.offset >= own.offset && Some(best.epoch) >= own.epoch;
+        let is_own_exact = is_fsync && !own.is_lower_bound;
+        if !has_all_responses {
+            return is_overdue && is_own_exact && reaches_own && own.epoch.is_some();
+        }
+        // An empty replica may have had the second copy, on a disk that was replaced.
+        let has_every_copy =
+            ends.iter().flatten().all(|end| end.offset > 0) || (best.offset == 0 && reaches_own);
+        (is_own_exact && reaches_own) || (has_second_copy && has_every_copy && (is_fsync || reaches_own))
+    };
+    match ends
+        .iter()
+        .flatten()
+        .copied()
+        .max()
+        .filter(|best| best.offset >= high_watermark && is_complete(best))
+    {
+        Some(best) => Choice::Successor(best),
+        None if has_all_responses => Choice::NoSuccessor,
+        None => Choice::Wait,
     }
 }
 
@@ -77,6 +107,7 @@ impl ReplicaManager {
     /// Returns true if a replica whose log could not be opened must not be reported as lost yet. Begins the search once it is elected.
     pub(super) fn seeks_successor(
         &self,
+        image: &MetadataImage,
         (topic, index): (&Topic, PartitionIndex),
         registration: &Registration,
     ) -> bool {
@@ -100,10 +131,18 @@ impl ReplicaManager {
         }
         searches.insert(key, (registration.partition_epoch, false));
         let others = registration.replicas.iter().filter(|node| **node != me);
+        let (name, settings) =
+            (TopicPartition::new(Arc::clone(&topic.name), index), (self.settings_of)(image, &topic.name));
         let search = Search {
+            evidence: Evidence {
+                own: DurableEnd::default(),
+                high_watermark: self.known_high_watermark(&name).unwrap_or(0),
+                is_fsync: settings.durability == Durability::Fsync,
+                has_second_copy: settings.min_insync_replicas > 1,
+            },
             shared: Arc::clone(&self.shared),
             logs: Arc::clone(&self.logs),
-            name: TopicPartition::new(Arc::clone(&topic.name), index),
+            name,
             key,
             leader_epoch: registration.leader_epoch,
             partition_epoch: registration.partition_epoch,
@@ -116,6 +155,8 @@ impl ReplicaManager {
 
 /// The task of one partition in one partition epoch.
 struct Search {
+    /// Without the own end, which has to be read from the disk.
+    evidence: Evidence,
     shared: Arc<Shared>,
     logs: Arc<LogManager>,
     name: TopicPartition,
@@ -136,7 +177,7 @@ impl Search {
             }
             let ends =
                 join_all(self.replicas.iter().map(|(node, endpoint)| self.log_end(*node, &**endpoint))).await;
-            match choose(own, &ends, began.elapsed() >= REPLICA_WAIT) {
+            match choose(Evidence { own, ..self.evidence }, &ends, began.elapsed() >= REPLICA_WAIT) {
                 Choice::Successor(end) if self.add_to_isr(end).await => {
                     return tracing::warn!(
                         "Handing {name} over to replica {}, whose log ends at offset {}: this replica was durable up to offset {}, \
@@ -155,9 +196,9 @@ impl Search {
             _ => return,
         }
         tracing::error!(
-            "No other replica of {name} has shown that it has the records up to offset {}. Repair this replica, or run an unclean \
-             leader election, which may lose records",
-            own.offset
+            "No other replica of {name} has shown that it has every acknowledged record, at least up to offset {}. Repair this \
+             replica, or run an unclean leader election, which may lose records",
+            own.offset.max(self.evidence.high_watermark)
         );
         let (logs, name) = (Arc::clone(&self.logs), name.clone());
         self.shared.tasks.run_blocking(move || logs.unregister_directory(&name)).await;
@@ -203,21 +244,40 @@ mod tests {
     fn a_successor_has_every_durable_record_and_a_silent_replica_proves_nothing() {
         let end = |epoch, offset| ReplicaEnd { epoch, offset, node: 2, broker_epoch: 1 };
         let own = DurableEnd { offset: 10, epoch: Some(3), is_lower_bound: false };
-        let (behind, diverged, complete, ahead) = (end(3, 9), end(2, 50), end(3, 10), end(3, 12));
-        let unsure = [DurableEnd { is_lower_bound: true, ..own }, DurableEnd { epoch: None, ..own }];
+        let (empty, behind, diverged, complete, ahead) =
+            (end(-1, 0), end(3, 9), end(2, 50), end(3, 10), end(3, 12));
+        let alone = Evidence { own, high_watermark: 5, is_fsync: true, has_second_copy: false };
+        let unknown_end = Evidence { own: DurableEnd { is_lower_bound: true, ..own }, ..alone };
+        let unknown_epoch = Evidence { own: DurableEnd { epoch: None, ..own }, ..alone };
+        let unsynced = Evidence { is_fsync: false, ..alone };
+        let copied = |evidence| Evidence { has_second_copy: true, ..evidence };
         let cases = [
-            (own, [Some(complete), Some(ahead)], false, Choice::Successor(ahead)),
-            (own, [Some(diverged), Some(complete)], false, Choice::Successor(complete)),
-            (own, [Some(behind), Some(diverged)], true, Choice::NoSuccessor),
-            (own, [Some(complete), None], false, Choice::Wait),
-            (own, [Some(complete), None], true, Choice::Successor(complete)),
-            (own, [Some(behind), None], true, Choice::Wait),
-            (unsure[0], [Some(ahead), None], true, Choice::Wait),
-            (unsure[1], [Some(ahead), None], true, Choice::Wait),
-            (unsure[0], [Some(ahead), Some(behind)], false, Choice::Successor(ahead)),
+            (alone, [Some(complete), Some(ahead)], false, Choice::Successor(ahead)),
+            (alone, [Some(diverged), Some(complete)], false, Choice::Successor(complete)),
+            (alone, [Some(behind), Some(diverged)], true, Choice::NoSuccessor),
+            (alone, [Some(complete), None], false, Choice::Wait),
+            (alone, [Some(complete), None], true, Choice::Successor(complete)),
+            (copied(alone), [Some(behind), None], true, Choice::Wait),
+            (copied(unknown_end), [Some(ahead), None], true, Choice::Wait),
+            (unknown_epoch, [Some(ahead), None], true, Choice::Wait),
+            // This replica may have acknowledged later records alone.
+            (unknown_end, [Some(ahead), Some(behind)], false, Choice::NoSuccessor),
+            (unsynced, [Some(ahead), Some(behind)], false, Choice::NoSuccessor),
+            (copied(unknown_end), [Some(ahead), Some(behind)], false, Choice::Successor(ahead)),
+            (copied(unsynced), [Some(ahead), Some(behind)], false, Choice::Successor(ahead)),
+            // A record that no other replica has was not acknowledged, unless one has lost it.
+            (copied(alone), [Some(behind), Some(diverged)], false, Choice::Successor(behind)),
+            (copied(alone), [Some(behind), Some(empty)], false, Choice::NoSuccessor),
+            (copied(unsynced), [Some(behind), Some(behind)], false, Choice::NoSuccessor),
+            (
+                copied(Evidence { high_watermark: 13, ..alone }),
+                [Some(ahead), Some(ahead)],
+                false,
+                Choice::NoSuccessor,
+            ),
         ];
-        for (own, ends, is_overdue, expected) in cases {
-            assert_eq!(choose(own, &ends, is_overdue), expected, "{own:?} {ends:?}");
+        for (evidence, ends, is_overdue, expected) in cases {
+            assert_eq!(choose(evidence, &ends, is_overdue), expected, "{evidence:?} {ends:?}");
         }
     }
 }

@@ -219,6 +219,11 @@ impl LogDir {
         self.table.lock().marks.get(tp).copied()
     }
 
+    /// True if the checkpoints describe a log of `tp`, even one that is missing or not open.
+    pub(crate) fn knows(&self, tp: &TopicPartition) -> bool {
+        self.marks(tp).is_some()
+    }
+
     /// The log has unsynced bytes since `now`.
     pub(in crate::storage) fn note_unsynced(&self, tp: &TopicPartition, now: Ms) {
         self.table.lock().unsynced.entry(tp.clone()).or_insert(now);
