@@ -300,3 +300,22 @@ fn a_first_segment_above_the_recovery_point_is_missed() {
     let log = manager.log(&TopicPartition::new("t", 0), topic_id(0), Arc::default(), None);
     assert!(log.is_err() || log.unwrap().log_start_offset() == 0);
 }
+
+#[test]
+fn segments_that_make_up_for_the_journal_are_synced_before_it_is_removed() {
+    for seed in 0..8 {
+        let disk = crashed(Crash::Kill);
+        assert!(disk.rot(Path::new(JOURNAL), frame(FRAMES - 2), 0));
+        drop(Manager::open(Arc::new(disk.clone()), &["/d".into()], ManagerConfig::default(), NOW).unwrap());
+        disk.crash(&mut Rng::new(seed));
+        assert_eq!(start(&disk), [EndsAt(END), EndsAt(1)]);
+    }
+}
+
+#[test]
+fn after_a_kill_a_log_that_was_not_opened_needs_no_entry() {
+    let disk = crashed(Crash::Kill);
+    disk.open(Path::new("/d/t-1/00000000000000000000.log"), OpenMode::Write).unwrap().unmark();
+    zero(&disk, JOURNAL, frame(1), 2 * SECTOR);
+    assert_starts(&disk, [EndsAt(END), EndsAt(1)]);
+}

@@ -18,7 +18,7 @@ use crate::config::directories::has_journal_guard;
 use crate::env::Disk;
 use crate::env::disk::OpenMode;
 use crate::storage::checkpoint::PARTITION_METADATA;
-use crate::storage::dir::{LogDir, SyncedEnd};
+use crate::storage::dir::{LogDir, SyncedEnd, UnsyncedSegments};
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, LOG};
 use crate::storage::manager::log_of_dir_name;
@@ -119,6 +119,8 @@ struct Survey {
     has_overtaking_frames: bool,
     /// The number of entries before the last place where durable frames with unknown content are missing.
     entries_before_gap: Option<u64>,
+    /// The logs with an append.
+    appended: BTreeSet<TopicPartition>,
     /// The logs with an append after that place.
     appended_after_gap: BTreeSet<TopicPartition>,
 }
@@ -140,6 +142,7 @@ impl Survey {
                                         at.end
                                     );
                                 }
+                                survey.appended.insert(tp.clone());
                                 survey.appended_after_gap.extend(survey.entries_before_gap.map(|_| tp));
                             }
                         }
@@ -200,11 +203,23 @@ impl Survey {
         }
         // Format version 3 also allows appends that are journaled first. The release that wrote those records no end.
         let is_written_through = dir.recorded_journal_end().is_some();
-        for tp in logs_in(dir)?.into_iter().chain(checkpointed.missing.iter().cloned()) {
-            if is_written_through && !checkpointed.missing.contains(&tp) && is_cached(dir, &tp)? {
-                complete.insert(tp);
-            } else if !self.appended_after_gap.contains(&tp) {
-                dir.raise_synced_end(&tp, SyncedEnd { offset: 0, is_unknown: true });
+        let (logs, mut unsynced) = (logs_in(dir)?, UnsyncedSegments::new());
+        for tp in logs.iter().filter(|tp| is_written_through && !checkpointed.missing.contains(tp)) {
+            let recovery_point = checkpointed.recovery_points.get(tp).copied().unwrap_or(0);
+            if let Some(segments) = cached_segments(dir, tp, recovery_point)? {
+                unsynced.extend(segments.into_iter().map(|base| ((tp.clone(), base), None)));
+                complete.insert(tp.clone());
+            }
+        }
+        // They get no entries, and are the only copy once the journal is removed.
+        dir.sync_segments(&unsynced)?;
+        // A log that was not opened since the mount has no mark. Any other log shows that the page cache has survived.
+        let is_idle = |tp: &TopicPartition| {
+            !complete.is_empty() && !self.appended.contains(tp) && !checkpointed.missing.contains(tp)
+        };
+        for tp in logs.iter().chain(&checkpointed.missing) {
+            if !complete.contains(tp) && !is_idle(tp) && !self.appended_after_gap.contains(tp) {
+                dir.raise_synced_end(tp, SyncedEnd { is_unknown: true, ..SyncedEnd::default() });
             }
         }
         Ok(complete)
@@ -216,10 +231,16 @@ fn logs_in(dir: &LogDir) -> Result<Vec<TopicPartition>, StorageError> {
     Ok(listed.iter().filter(|entry| entry.is_dir).filter_map(|entry| log_of_dir_name(&entry.name)).collect())
 }
 
-/// True if only the process died, so that the page cache has all writes to the log's last segment.
-fn is_cached(dir: &LogDir, tp: &TopicPartition) -> Result<bool, StorageError> {
+/// The segments from `recovery_point` on, if only the process died, so that the page cache has all writes to the log.
+fn cached_segments(
+    dir: &LogDir,
+    tp: &TopicPartition,
+    recovery_point: Offset,
+) -> Result<Option<Vec<Offset>>, StorageError> {
     let path = dir.path_of(tp);
     let files = Files::new(&**dir.disk(), &path);
-    let last = files.list(LOG)?.pop().map(|base| files.open(base, LOG, OpenMode::Read)).transpose()?;
-    Ok(last.is_some_and(|file| file.is_intact()))
+    let mut bases = files.list(LOG)?;
+    let last = bases.last().map(|base| files.open(*base, LOG, OpenMode::Read)).transpose()?;
+    bases.drain(..bases.partition_point(|base| *base <= recovery_point).saturating_sub(1));
+    Ok(last.is_some_and(|file| file.is_intact()).then_some(bases))
 }
