@@ -217,14 +217,19 @@ fn a_log_behind_a_dangling_link_keeps_the_journal() {
 }
 
 #[test]
-fn the_entries_of_a_missing_segment_are_held_until_it_is_back() {
-    let disk = crashed(Crash::PowerLoss);
-    disk.rename(Path::new(SEGMENT), Path::new("/away")).unwrap();
-    disk.settle();
-    assert_starts(&disk, [Short(END), EndsAt(1)]);
-    disk.rename(Path::new("/away"), Path::new(SEGMENT)).unwrap();
-    disk.settle();
-    assert_starts(&disk, [EndsAt(END), EndsAt(1)]);
+fn the_entries_of_a_missing_or_emptied_segment_are_held_until_it_is_back() {
+    for is_emptied in [false, true] {
+        let disk = crashed(Crash::PowerLoss);
+        disk.rename(Path::new(SEGMENT), Path::new("/away")).unwrap();
+        if is_emptied {
+            replace_file(&disk, Path::new(SEGMENT), b"").unwrap();
+        }
+        disk.settle();
+        assert_starts(&disk, [Short(END), EndsAt(1)]);
+        disk.rename(Path::new("/away"), Path::new(SEGMENT)).unwrap();
+        disk.settle();
+        assert_starts(&disk, [EndsAt(END), EndsAt(1)]);
+    }
 }
 
 #[test]

@@ -82,7 +82,7 @@ pub(in crate::storage) fn replay(dir: &LogDir, checkpointed: &Checkpointed<'_>) 
                     && !survey.is_revoked(&tp, at.segment, number)
                 {
                     let is_valid = matches!(found, Found::Frame(_)) || are_batches_valid(batches, at.end);
-                    restorer.add(tp, at, is_valid.then_some(batches))?;
+                    restorer.add(tp, at, is_valid.then_some(batches), false)?;
                 }
             }
             Ok(())
@@ -103,7 +103,7 @@ fn restore(
     let held = HeldEntries::read_all(&**dir.disk(), dir.path())?;
     let mut restorer = Restorer::new(dir, checkpointed);
     for (tp, at, batches) in held.iter().flat_map(|(_, entries)| entries.iter()) {
-        restorer.add(tp, at, Some(batches))?;
+        restorer.add(tp, at, Some(batches), true)?;
     }
     add_entries(&mut restorer)?;
     restorer.finish(held)

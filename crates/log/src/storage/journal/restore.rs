@@ -39,6 +39,8 @@ struct RestoredLog {
     owner: Owner,
     run: Option<Run>,
     held: HeldEntries,
+    /// The segments that end before their first entry.
+    short_segments: BTreeSet<Offset>,
 }
 
 /// What a log's directory says about its topic.
@@ -67,12 +69,14 @@ impl<'a> Restorer<'a> {
         Restorer { dir, checkpointed, logs: BTreeMap::new(), collected: 0, segments: BTreeMap::new() }
     }
 
-    /// Takes a durable entry. Its `batches` are `None` if they are corrupt, and the log has to reach its end nevertheless.
+    /// Takes a durable entry. Its `batches` are `None` if they are corrupt, and the log has to reach its end nevertheless. An entry that
+    /// `was_held` stays so until its log has been opened.
     pub(super) fn add(
         &mut self,
         tp: TopicPartition,
         at: Placement,
         batches: Option<&[u8]>,
+        was_held: bool,
     ) -> Result<(), StorageError> {
         let reaches = |offsets: &Offsets| offsets.get(&tp).is_some_and(|offset| *offset >= at.end);
         if reaches(self.checkpointed.recovery_points) {
@@ -82,7 +86,12 @@ impl<'a> Restorer<'a> {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
                 let owner = owner_of(self.dir, self.checkpointed, &tp)?;
-                new.insert(RestoredLog { owner, run: None, held: HeldEntries::default() })
+                new.insert(RestoredLog {
+                    owner,
+                    run: None,
+                    held: HeldEntries::default(),
+                    short_segments: BTreeSet::new(),
+                })
             }
         };
         if log.owner == Owner::Removed || matches!(log.owner, Owner::Topic(id) if id != at.topic_id) {
@@ -92,9 +101,14 @@ impl<'a> Restorer<'a> {
         let Some(batches) = batches else { return Ok(()) };
         let file = match self.segments.entry((tp.clone(), at.segment)) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => new.insert(
-                Files::new(&**self.dir.disk(), &self.dir.path_of(&tp)).open_if_there(at.segment, LOG)?,
-            ),
+            Entry::Vacant(new) => {
+                let path = self.dir.path_of(&tp);
+                let file = Files::new(&**self.dir.disk(), &path).open_if_there(at.segment, LOG)?;
+                let len = file.as_ref().map(|file| file.len().at(&path)).transpose()?;
+                log.short_segments
+                    .extend(len.filter(|len| *len < u64::from(at.position)).map(|_| at.segment));
+                new.insert(file)
+            }
         };
         let Some(file) = file else {
             // Retention moves the log start offset before it deletes a segment.
@@ -103,6 +117,10 @@ impl<'a> Restorer<'a> {
             }
             return Ok(());
         };
+        // Restoring the file from a backup would overwrite the entry.
+        if was_held || log.short_segments.contains(&at.segment) {
+            log.held.push(&tp, at, batches);
+        }
         let position = u64::from(at.position);
         let ends_before =
             |run: &mut Run| (run.segment, run.position + run.bytes.len() as u64) != (at.segment, position);
