@@ -149,6 +149,23 @@ impl LogDir {
         table.doomed.insert(key, path);
     }
 
+    /// Durably removes the directories that earlier logs of `tp` have left. After a crash they would pass for the renamed log. Blocks.
+    pub(super) fn remove_deleted_logs_of(&self, tp: &TopicPartition) -> Result<(), StorageError> {
+        let prefix = format!("{tp}.");
+        let is_of_log = |path: &PathBuf| {
+            path.parent() == Some(&self.path)
+                && path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(&prefix))
+        };
+        let paths: Vec<_> =
+            self.table.lock().doomed.values().filter(|path| is_of_log(path)).cloned().collect();
+        if paths.is_empty() {
+            return Ok(());
+        }
+        paths.into_iter().for_each(|path| self.doom(Ms::MIN, path));
+        self.remove_doomed(Ms::MIN)?;
+        self.watch(self.disk.sync_dir(&self.path).at(&self.path))
+    }
+
     /// The clock was set back by `ms`. What is to be removed would else keep its room for that much longer: for years, where the clock was
     /// years ahead for a moment.
     pub(super) fn clock_set_back(&self, ms: Ms) {

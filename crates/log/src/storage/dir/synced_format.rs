@@ -1,9 +1,10 @@
 //! The bytes of `ottla-synced-offsets`. `docs/architecture/storage.md` has the layout.
 
 use bytes::{Buf as _, BufMut as _};
+use uuid::Uuid;
 
 use crate::storage::journal::JournalEnd;
-use crate::types::{Offset, TopicPartition};
+use crate::types::{Offset, TopicId, TopicPartition};
 
 /// Records begin at multiples of this, and fill them.
 pub(super) const SLOT_BYTES: usize = 64;
@@ -20,6 +21,8 @@ pub(in crate::storage) struct SyncedEnd {
     pub(in crate::storage) offset: Offset,
     /// True if the journal has lost frames that may have had later records of the log.
     pub(in crate::storage) is_unknown: bool,
+    /// The topic that those records belong to, or nil.
+    pub(in crate::storage) topic_id: TopicId,
 }
 
 /// The content of a slot.
@@ -34,7 +37,8 @@ pub(super) enum Record {
 
 /// The size of the record of a log whose topic has a name of `name_bytes`.
 pub(super) fn log_record_bytes(name_bytes: usize) -> usize {
-    (2 + name_bytes + size_of::<i32>() + size_of::<Offset>() + CRC_BYTES).next_multiple_of(SLOT_BYTES)
+    (2 + name_bytes + size_of::<i32>() + size_of::<Offset>() + size_of::<TopicId>() + CRC_BYTES)
+        .next_multiple_of(SLOT_BYTES)
 }
 
 impl Record {
@@ -52,6 +56,7 @@ impl Record {
                 out.put_slice(tp.topic.as_bytes());
                 out.put_i32(tp.partition);
                 out.put_i64(end.offset);
+                out.put_u128(end.topic_id.0.as_u128());
             }
         }
         out.resize((out.len() + CRC_BYTES).next_multiple_of(SLOT_BYTES) - CRC_BYTES, 0);
@@ -78,10 +83,8 @@ impl Record {
                 // The name becomes part of a path.
                 let topic = str::from_utf8(name).ok().filter(|name| !name.contains(['/', '\0']))?;
                 let tp = TopicPartition::new(topic, rest.get_i32());
-                Record::Log(
-                    tp,
-                    SyncedEnd { offset: rest.get_i64(), is_unknown: kind == LOG_WITH_UNKNOWN_END },
-                )
+                let (offset, topic_id) = (rest.get_i64(), TopicId(Uuid::from_u128(rest.get_u128())));
+                Record::Log(tp, SyncedEnd { offset, is_unknown: kind == LOG_WITH_UNKNOWN_END, topic_id })
             }
             _ => return None,
         };
@@ -96,10 +99,13 @@ mod tests {
     #[test]
     fn a_record_decodes_only_if_it_is_whole() {
         let log = |name_bytes, is_unknown| {
-            Record::Log(TopicPartition::new("t".repeat(name_bytes), 7), SyncedEnd { offset: 9, is_unknown })
+            Record::Log(
+                TopicPartition::new("t".repeat(name_bytes), 7),
+                SyncedEnd { offset: 9, is_unknown, topic_id: TopicId::METADATA },
+            )
         };
         let journal = Record::Journal(JournalEnd { salt: 1, generation: 2, position: 3 });
-        for record in [journal, Record::ShutDown, log(46, false), log(47, true), log(249, false)] {
+        for record in [journal, Record::ShutDown, log(30, false), log(31, true), log(249, false)] {
             let bytes = record.encode();
             assert_eq!(Record::decode(&bytes), Some((record, bytes.len())));
             for at in 0..bytes.len() {

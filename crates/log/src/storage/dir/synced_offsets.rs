@@ -22,7 +22,7 @@ use crate::env::disk::{OpenMode, read_exact_at};
 use crate::storage::checkpoint::Offsets;
 use crate::storage::fault::{At, StorageError, is_disk_full, synced};
 use crate::storage::journal::JournalEnd;
-use crate::types::{CollectBTree, Offset, TopicPartition};
+use crate::types::{CollectBTree, Offset, TopicId, TopicPartition};
 
 const FILE_NAME: &str = "ottla-synced-offsets";
 /// The most that is read of the file. It is enough for a million logs with short names.
@@ -99,15 +99,18 @@ impl SyncedOffsets {
 
     fn raise(&mut self, tp: &TopicPartition, to: SyncedEnd) {
         let known = self.get(tp);
-        self.set(
-            tp,
-            SyncedEnd { offset: known.offset.max(to.offset), is_unknown: known.is_unknown || to.is_unknown },
-        );
+        let topic_id = if to.topic_id.is_nil() { known.topic_id } else { to.topic_id };
+        let (offset, is_unknown) = (known.offset.max(to.offset), known.is_unknown || to.is_unknown);
+        if offset > 0 || is_unknown {
+            self.set(tp, SyncedEnd { offset, is_unknown, topic_id });
+        }
     }
 
     /// The log ends at `offset` at most, and is known to lack nothing below.
     pub(super) fn lower(&mut self, tp: &TopicPartition, offset: Offset) {
-        self.set(tp, SyncedEnd { offset: self.get(tp).offset.min(offset), is_unknown: false });
+        let known = self.get(tp);
+        let lowered = SyncedEnd { offset: known.offset.min(offset), is_unknown: false, ..known };
+        self.set(tp, if offset > 0 { lowered } else { SyncedEnd::default() });
     }
 
     pub(super) fn remove(&mut self, tp: &TopicPartition) {
@@ -209,14 +212,14 @@ impl LogDir {
         &self,
         tp: &TopicPartition,
         began: Marks,
-        offset: Offset,
+        (topic_id, offset): (TopicId, Offset),
     ) -> Result<(), StorageError> {
         let mut table = self.table.lock();
         let identity = |marks: &Marks| (marks.registration, marks.truncations);
         if table.marks.get(tp).map(identity) != Some(identity(&began)) {
             return Ok(());
         }
-        table.synced.raise(tp, SyncedEnd { offset, is_unknown: false });
+        table.synced.raise(tp, SyncedEnd { offset, is_unknown: false, topic_id });
         drop(table);
         self.write_synced_offsets(&mut self.synced_file.writer.lock()).map(drop)
     }

@@ -324,3 +324,23 @@ fn after_a_kill_a_log_that_was_not_opened_needs_no_entry() {
     zero(&disk, JOURNAL, frame(1), 2 * SECTOR);
     assert_starts(&disk, [EndsAt(END), EndsAt(1)]);
 }
+
+#[test]
+fn the_deleted_log_of_an_earlier_topic_does_not_excuse_a_missing_one() {
+    let (disk, deleted) = (crashed(Crash::Kill), format!("/d/t-0.{:032x}-delete", 1));
+    disk.rename(Path::new("/d/t-0"), Path::new(&deleted)).unwrap();
+    let earlier = crate::storage::checkpoint::partition_metadata_content(topic_id(1));
+    replace_file(&disk, &Path::new(&deleted).join("partition.metadata"), &earlier).unwrap();
+    assert_starts(&disk, [Missing, EndsAt(1)]);
+}
+
+#[test]
+fn a_log_that_moves_back_removes_the_directory_that_it_has_left() {
+    let (disk, left) = (crashed(Crash::Kill), format!("/d/t-2.{:032x}-delete", 1));
+    disk.create_dir_all(Path::new(&left)).unwrap();
+    let mut broker = Broker::open(&disk, 1);
+    let mut copy = broker.logs[0].copy_in(&broker.manager.dirs()[0], uuid::Uuid::from_u128(2)).unwrap();
+    assert!(disk.exists(Path::new(&left)));
+    copy.prepare_place(&TopicPartition::new("t", 2)).unwrap();
+    assert!(!disk.exists(Path::new(&left)));
+}

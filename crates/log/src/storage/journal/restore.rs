@@ -97,7 +97,8 @@ impl<'a> Restorer<'a> {
         if log.owner == Owner::Removed || matches!(log.owner, Owner::Topic(id) if id != at.topic_id) {
             return Ok(());
         }
-        self.dir.raise_synced_end(&tp, SyncedEnd { offset: at.end, is_unknown: false });
+        self.dir
+            .raise_synced_end(&tp, SyncedEnd { offset: at.end, is_unknown: false, topic_id: at.topic_id });
         let Some(batches) = batches else { return Ok(()) };
         let file = match self.segments.entry((tp.clone(), at.segment)) {
             Entry::Occupied(known) => known.into_mut(),

@@ -192,7 +192,8 @@ impl Log {
         let made = self.make_dir();
         self.after(made)?;
         self.sync_now()?;
-        self.dir.make_way(tp)
+        self.dir.make_way(tp)?;
+        self.dir.remove_deleted_logs_of(tp)
     }
 
     /// Gives a log that was never written to a durable directory before it moves, so that a restart during the move does not take it for

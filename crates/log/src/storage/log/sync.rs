@@ -11,13 +11,14 @@ use crate::storage::dir::{BulkSync, LogDir, Marks};
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{FUTURE, Files};
 use crate::storage::tail::TailedFile;
-use crate::types::{Ms, Offset, TopicPartition, WriteBug};
+use crate::types::{Ms, Offset, TopicId, TopicPartition, WriteBug};
 
 /// What must be synced for the log to be durable up to `upto`. [`SyncJob::run`] blocks; the log may be
 /// appended to meanwhile.
 #[derive(Debug)]
 pub struct SyncJob {
     tp: TopicPartition,
+    topic_id: TopicId,
     dir: Arc<LogDir>,
     registration: u64,
     /// The marks of the log when the job was created. A future replica has none, because no record is acknowledged by its sync.
@@ -70,7 +71,7 @@ impl SyncJob {
         let lacks_tail = written.as_ref().is_err_and(StorageError::is_full);
         let synced = unless_full(self.dir.watch(written)).and_then(|()| self.sync(bulk));
         let synced = synced.and_then(|whole| match self.marks.filter(|_| !lacks_tail) {
-            Some(marks) => self.dir.record_sync(&self.tp, marks, self.upto).map(|()| whole),
+            Some(marks) => self.dir.record_sync(&self.tp, marks, (self.topic_id, self.upto)).map(|()| whole),
             None => Ok(whole),
         });
         if let Err(error) = &synced {
@@ -200,6 +201,7 @@ impl Log {
         self.journal.sync_began(end);
         Some(SyncJob {
             tp: self.tp.clone(),
+            topic_id: self.topic_id,
             dir: self.dir.clone(),
             registration: self.registration,
             marks: self.dir.marks(&self.tp).filter(|_| !self.path.to_string_lossy().ends_with(FUTURE)),

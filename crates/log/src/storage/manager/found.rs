@@ -94,11 +94,11 @@ impl Manager {
         let points = points.unwrap_or_default();
         replay_journal(&dir, &points, &starts, clean)?;
         let entries = disk.list(path).at(path)?;
-        for tp in missing_logs(&entries, &dir.durable_ends(&points), clean) {
+        for tp in missing_logs(&dir, &entries, &points, clean) {
             let [end, start] = [&points, &starts].map(|offsets| offsets.get(&tp).copied().unwrap_or(0));
             if !clean {
                 // The log needs recovery when it is back, even if this run ends with a clean shutdown.
-                dir.raise_synced_end(&tp, SyncedEnd { offset: end, is_unknown: false });
+                dir.raise_synced_end(&tp, SyncedEnd { offset: end, ..SyncedEnd::default() });
             }
             state.note_missing(&dir, tp, end, start);
         }

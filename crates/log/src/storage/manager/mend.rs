@@ -143,7 +143,7 @@ impl StoppedDir {
         let mut entries = disk.list(path).at(path)?;
         entries.retain(|entry| !entry.is_dir || !missing::has_no_files(&self.dir, &path.join(&entry.name)));
         let is_clean = checkpoint::read_clean_shutdown(disk, path)?.is_some();
-        Ok(missing::missing_logs(&entries, &self.dir.durable_ends(&self.recovery_points), is_clean))
+        Ok(missing::missing_logs(&self.dir, &entries, &self.recovery_points, is_clean))
     }
 
     /// Creates the directory of a missing log, whose offsets [`StoppedDir::mend`] then fills. Blocks.

@@ -2,7 +2,7 @@
 //!
 //! A replica that silently starts without them can lead, and its followers then delete their copies too.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -22,27 +22,41 @@ use crate::storage::journal::replay::{Checkpointed, missing_file, replay, replay
 use crate::storage::recovery::{read_epochs, truncated};
 use crate::types::{CollectBTree, LeaderEpoch, Offset, TopicPartition};
 
-/// The logs that had durable records according to `points`, and have no directory among `entries`.
+/// The logs that had durable records according to `points` or the synced offsets, and have no directory among `entries`. Blocks.
 ///
-/// After a crash the checkpoint may still name a log that was deleted or kept. Its renamed directory shows that. A stray one shows nothing,
-/// because it may be of any age.
-pub(super) fn missing_logs(entries: &[DirEntry], points: &Offsets, is_clean: bool) -> Vec<TopicPartition> {
+/// After a crash those may still name a log that was deleted or kept. Its renamed directory shows that, unless it belongs to an earlier
+/// topic. A stray one shows nothing, because it may be of any age.
+pub(super) fn missing_logs(
+    dir: &LogDir,
+    entries: &[DirEntry],
+    points: &Offsets,
+    is_clean: bool,
+) -> Vec<TopicPartition> {
     // The topic in a name of the maximum length is shortened, but not below this.
     const SHORTENED_BYTES: usize = 128;
-    let mut names = BTreeSet::new();
-    for DirEntry { name, .. } in entries {
-        names.insert(name.as_str());
-        if !is_clean && ["-delete", "-kept"].iter().any(|it| name.ends_with(it)) {
-            names.extend(name.match_indices('.').map(|(at, _)| &name[..at]));
-            names.extend(name.get(..SHORTENED_BYTES).filter(|_| name.len() == NAME_BYTES_MAX));
+    let names: BTreeSet<_> = entries.iter().map(|entry| entry.name.as_str()).collect_btree();
+    let mut renamed = BTreeMap::<&str, Vec<&str>>::new();
+    for name in
+        names.iter().filter(|name| !is_clean && ["-delete", "-kept"].iter().any(|it| name.ends_with(it)))
+    {
+        let shortened = name.get(..SHORTENED_BYTES).filter(|_| name.len() == NAME_BYTES_MAX);
+        for before in name.match_indices('.').map(|(at, _)| &name[..at]).chain(shortened) {
+            renamed.entry(before).or_default().push(name);
         }
     }
-    let is_there =
-        |name: &str| names.contains(name) || name.get(..SHORTENED_BYTES).is_some_and(|it| names.contains(it));
-    points
-        .iter()
-        .filter(|(tp, point)| **point > 0 && !is_there(&tp.to_string()))
-        .map(|(tp, _)| tp.clone())
+    let is_missing = |tp: &TopicPartition| {
+        let (name, id) = (tp.to_string(), dir.synced_end(tp).topic_id);
+        let before = [Some(name.as_str()), name.get(..SHORTENED_BYTES)];
+        let mut candidates = before.into_iter().filter_map(|it| renamed.get(it?)).flatten();
+        let is_of_other_topic = |name: &&str| {
+            !id.is_nil() && matches!(topic_id_in(dir, &dir.path().join(name)), Ok(Some(other)) if other != id)
+        };
+        !names.contains(name.as_str()) && candidates.all(is_of_other_topic)
+    };
+    dir.durable_ends(points)
+        .into_iter()
+        .filter(|(tp, end)| *end > 0 && is_missing(tp))
+        .map(|(tp, _)| tp)
         .collect()
 }
 
@@ -59,7 +73,7 @@ pub(super) fn replay_journal(
     for link in links.map(|entry| dir.path().join(&entry.name)) {
         dir.disk().metadata(&link).at(&link)?;
     }
-    let missing = missing_logs(&entries, &dir.durable_ends(recovery_points), is_clean);
+    let missing = missing_logs(dir, &entries, recovery_points, is_clean);
     let checkpointed =
         Checkpointed { recovery_points, log_starts, missing: missing.into_iter().collect_btree() };
     if is_clean {
