@@ -138,9 +138,7 @@ pub fn write_recent_points<'a>(
 }
 
 fn parse_offsets(path: &Path, text: &str) -> Result<Offsets, StorageError> {
-    let content = text.trim_end_matches([' ', '\t', '\n']);
-    let blanks = text[content.len()..].trim_end_matches('\n');
-    if blanks.len() == u32::BITS as usize && blanks != checksum_blanks(content) {
+    if split_checksum(text).is_some_and(|(content, blanks)| blanks != checksum_blanks(content)) {
         return Err(malformed(path, "its checksum does not match"));
     }
     let mut offsets = Offsets::new();
@@ -181,6 +179,24 @@ fn offsets_content<'a>(offsets: impl ExactSizeIterator<Item = (&'a TopicPartitio
         text.insert_str(end, &checksum_blanks(&text[..end]));
     }
     text
+}
+
+/// The content and its checksum, if it has one. A blank that has turned into a digit must not hide it.
+fn split_checksum(text: &str) -> Option<(&str, &str)> {
+    let (content, blanks) = text.split_at(text.trim_end_matches([' ', '\t', '\n']).len());
+    Some((content, blanks.strip_suffix('\n')?)).filter(|(_, blanks)| blanks.len() >= u32::BITS as usize / 2)
+}
+
+/// True if Kafka or an older release has written the recovery points of `dir`, and so has used it last. Blocks.
+pub(super) fn is_foreign(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
+    let path = dir.join(RECOVERY_POINT);
+    match read_text(disk, &path) {
+        Ok(Some(text)) if split_checksum(&text).is_none() => {
+            Ok(parse_offsets(&path, &text).is_ok_and(|it| !it.is_empty()))
+        }
+        Ok(_) | Err(StorageError::Corrupt { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 fn checksum_blanks(content: &str) -> String {

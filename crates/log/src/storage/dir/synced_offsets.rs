@@ -19,7 +19,7 @@ use super::marks::Marks;
 use super::synced_format::{Record, SLOT_BYTES, SyncedEnd, log_record_bytes};
 use crate::env::File;
 use crate::env::disk::{OpenMode, read_exact_at};
-use crate::storage::checkpoint::Offsets;
+use crate::storage::checkpoint::{self, Offsets};
 use crate::storage::fault::{At, StorageError, is_disk_full, synced};
 use crate::storage::journal::JournalEnd;
 use crate::types::{CollectBTree, Offset, TopicId, TopicPartition};
@@ -142,7 +142,8 @@ impl LogDir {
     }
 
     /// Reads the file at the start. Kafka and older releases leave it as it is while they change the logs, so it counts only if the
-    /// directory is as this release left it: `is_shut_down` if it has a clean shutdown marker, and a journal that `is_own`. Blocks.
+    /// directory is as this release left it: with its recovery points, `is_shut_down` if it has a clean shutdown marker, and a journal
+    /// that `is_own`. Blocks.
     pub(in crate::storage) fn read_synced_offsets(
         &self,
         is_shut_down: bool,
@@ -157,6 +158,7 @@ impl LogDir {
         read_exact_at(&*file, 0, &mut bytes).at(&path)?;
         let mut offsets = SyncedOffsets::default();
         let is_current = match Record::decode(&bytes) {
+            _ if checkpoint::is_foreign(&*self.disk, &self.path)? => false,
             Some((Record::ShutDown, _)) => true,
             Some((Record::Journal(end), _)) if !is_shut_down && is_own(end)? => {
                 offsets.journal = Some(end);

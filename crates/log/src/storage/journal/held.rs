@@ -25,9 +25,8 @@ pub(super) struct HeldEntries(Vec<u8>);
 impl HeldEntries {
     /// The files in `dir`. A corrupt one is left for the operator. Blocks.
     pub(super) fn read_all(disk: &dyn Disk, dir: &Path) -> Result<Vec<(PathBuf, HeldEntries)>, StorageError> {
-        let names = disk.list(dir).at(dir)?.into_iter().map(|entry| entry.name);
         let mut found = Vec::new();
-        for path in names.filter(|it| it.starts_with(PREFIX) && it.ends_with(SUFFIX)).map(|it| dir.join(it)) {
+        for path in held_files(disk, dir)? {
             let mut bytes = read_file(disk, &path, FILE_BYTES_MAX).at(&path)?;
             let crc = bytes.split_off(bytes.len().saturating_sub(CRC_BYTES));
             if crc == crc32c::crc32c(&bytes).to_be_bytes() {
@@ -62,4 +61,22 @@ impl HeldEntries {
         self.0.put_u32(crc32c::crc32c(&self.0));
         replace_file(disk, path, &self.0).at(path)
     }
+}
+
+fn held_files(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, StorageError> {
+    let names = disk.list(dir).at(dir)?.into_iter().map(|entry| entry.name);
+    Ok(names.filter(|it| it.starts_with(PREFIX) && it.ends_with(SUFFIX)).map(|it| dir.join(it)).collect())
+}
+
+/// Durably renames the held files of `dir`, so that they are not replayed. Blocks.
+pub(in crate::storage) fn set_held_aside(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+    for path in held_files(disk, dir)? {
+        let to = path.with_extension("outdated");
+        disk.rename(&path, &to).and_then(|()| disk.sync_dir(dir)).at(&path)?;
+        tracing::error!(
+            "Not replaying the acknowledged records in {}: Kafka or an older release has used the log directory since they were held",
+            to.display()
+        );
+    }
+    Ok(())
 }

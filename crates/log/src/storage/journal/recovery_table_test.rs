@@ -344,3 +344,16 @@ fn a_log_that_moves_back_removes_the_directory_that_it_has_left() {
     copy.prepare_place(&TopicPartition::new("t", 2)).unwrap();
     assert!(!disk.exists(Path::new(&left)));
 }
+
+#[test]
+fn held_entries_do_not_overwrite_the_records_of_another_server() {
+    let disk = crashed(Crash::PowerLoss);
+    disk.rename(Path::new("/d/t-0"), Path::new("/away")).unwrap();
+    assert_eq!(start(&disk)[0], Missing);
+    disk.rename(Path::new("/away"), Path::new("/d/t-0")).unwrap();
+    disk.open(Path::new(SEGMENT), OpenMode::Write).unwrap().set_len(78).unwrap();
+    replace_file(&disk, Path::new("/d/recovery-point-offset-checkpoint"), b"0\n2\nt 0 1\nt 1 1\n").unwrap();
+    disk.settle();
+    assert_starts(&disk, [EndsAt(1), EndsAt(1)]);
+    assert_eq!(own_files(&disk), [format!("journal-{}-0.outdated", topic_id(0))]);
+}

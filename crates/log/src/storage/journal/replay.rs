@@ -25,6 +25,7 @@ use crate::storage::manager::log_of_dir_name;
 use crate::storage::recovery::truncated;
 use crate::types::{FastMap, Offset, TopicPartition};
 
+pub(in crate::storage) use super::held::set_held_aside;
 pub(in crate::storage) use super::restore::Checkpointed;
 
 /// True if `dir` has journal files.

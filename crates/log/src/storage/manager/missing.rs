@@ -13,12 +13,12 @@ use super::removal::NAME_BYTES_MAX;
 use super::{Entry, Manager, State, topic_id_in};
 use crate::config::directories::has_journal_guard;
 use crate::env::disk::DirEntry;
-use crate::storage::checkpoint::{Offsets, PARTITION_METADATA};
+use crate::storage::checkpoint::{self, Offsets, PARTITION_METADATA};
 use crate::storage::contiguous;
 use crate::storage::dir::LogDir;
-use crate::storage::fault::{At, StorageError};
+use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{DELETED, Files, INDEX, LOG, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX, parse};
-use crate::storage::journal::replay::{Checkpointed, missing_file, replay, replay_held};
+use crate::storage::journal::replay::{Checkpointed, missing_file, replay, replay_held, set_held_aside};
 use crate::storage::recovery::{read_epochs, truncated};
 use crate::types::{CollectBTree, LeaderEpoch, Offset, TopicPartition};
 
@@ -73,6 +73,7 @@ pub(super) fn replay_journal(
     for link in links.map(|entry| dir.path().join(&entry.name)) {
         dir.disk().metadata(&link).at(&link)?;
     }
+    take_over(dir, recovery_points)?;
     let missing = missing_logs(dir, &entries, recovery_points, is_clean);
     let checkpointed =
         Checkpointed { recovery_points, log_starts, missing: missing.into_iter().collect_btree() };
@@ -82,6 +83,19 @@ pub(super) fn replay_journal(
     check_journal(dir)?;
     // Also without journal files: a killed process may have removed them without syncing the directory.
     replay(dir, &checkpointed)
+}
+
+/// Makes a directory that Kafka or an older release has used last count as this release's. That server may have truncated or recreated
+/// logs, so held entries and synced offsets from before its run are void. Blocks.
+fn take_over(dir: &LogDir, recovery_points: &Offsets) -> Result<(), StorageError> {
+    let (disk, path) = (&**dir.disk(), dir.path());
+    if !checkpoint::is_foreign(disk, path)? {
+        return Ok(());
+    }
+    set_held_aside(disk, path)?;
+    dir.sync_synced_offsets()?;
+    let points = recovery_points.iter().map(|(tp, point)| (tp, *point));
+    unless_full(checkpoint::write_offsets(disk, &path.join(checkpoint::RECOVERY_POINT), points).map(drop))
 }
 
 /// How far a log that could not be opened has been durable.
