@@ -17,7 +17,6 @@ pub struct LedPartition {
     partition: Arc<Partition>,
     epoch: LeaderEpoch,
     clock: Arc<dyn Clock>,
-    tasks: Tasks,
 }
 
 impl LedPartition {
@@ -26,9 +25,9 @@ impl LedPartition {
         partition: Arc<Partition>,
         epoch: LeaderEpoch,
         clock: Arc<dyn Clock>,
-        tasks: Tasks,
+        _tasks: Tasks,
     ) -> Arc<LedPartition> {
-        Arc::new(LedPartition { partition, epoch, clock, tasks })
+        Arc::new(LedPartition { partition, epoch, clock })
     }
 
     /// What a refused append means to a coordinator.
@@ -89,14 +88,14 @@ impl PartitionLog for LedPartition {
             // Who coordinated before would go on to tell clients what is old by then.
             partition.until_alone().await;
             let bytes_max = u32::try_from(max_bytes).unwrap_or(u32::MAX);
-            let work = move || match partition.read_batches(from, bytes_max) {
+            let work = move |partition: &Arc<Partition>| match partition.read_batches(from, bytes_max) {
                 Ok(bytes) => Ok(bytes.into()),
                 Err(ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition) => {
                     Err(ReadError::NotLeader)
                 }
                 Err(other) => Err(ReadError::Storage(format!("reading offset {from} failed with {other}"))),
             };
-            self.tasks.run_blocking(work).await.unwrap_or(Err(ReadError::NotLeader))
+            partition.run_read(work).await.unwrap_or(Err(ReadError::NotLeader))
         })
     }
 

@@ -181,10 +181,9 @@ impl DeadLetters {
         last: Offset,
         bytes_max: usize,
     ) -> (BTreeMap<Offset, Bytes>, Offset) {
-        let source = Arc::clone(partition);
         let remote =
             Box::pin(partition.read_remote_batches(from, COPY_BYTES as usize)).await.unwrap_or_default();
-        let read = self.tasks.run_blocking(move || {
+        let read = partition.run_read(move |source| {
             if !remote.is_empty() {
                 return remote.to_vec();
             }
@@ -234,6 +233,8 @@ impl DeadLetters {
                 in_epoch: None,
             };
             let mut wait = ProduceWaitSlot::default();
+            let writable = timeout(PATIENCE, partition.until_writable(Acks::All)).await;
+            writable.map_err(|_| ErrorCode::RequestTimedOut)??;
             partition.append(batch, &append, &mut wait).map_err(|refused| refused.code)?;
             let Some(wait) = wait.into_wait() else { return Ok(()) };
             timeout(PATIENCE, wait.done()).await.map_err(|_| ErrorCode::RequestTimedOut)?;

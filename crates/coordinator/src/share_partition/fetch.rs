@@ -78,11 +78,11 @@ impl SharePartition {
     /// Looks for records that a member may have. `waiter` is told when there may be others.
     pub fn look(self: &Arc<Self>, bytes_max: u32, waiter: Option<&Arc<FetchWaiter>>) -> Found {
         let settings = self.settings();
-        if !self.partition().is_responsive() {
+        if !self.partition().is_responsive() || !self.partition().is_readable() {
             return Found::Busy;
         }
         // The partition's lock may get stuck, and must not take that of the share partition with it.
-        let log_start = self.partition().log_offsets().0;
+        let Ok((log_start, _)) = self.partition().try_log_offsets() else { return Found::Busy };
         let from = {
             let mut inner = self.inner.lock();
             let Inner { phase, waiters, is_read, passed_by, .. } = &mut *inner;
@@ -151,7 +151,7 @@ impl FetchFrom {
         let most = fetch.records_max.min(self.settings.limits.records_max);
         let enough = end.max(self.from).saturating_add(most);
         let aborted = self.read.aborted.as_deref().unwrap_or_default();
-        let batches = match tell_apart(slice, enough, aborted) {
+        let batches = match self.share.partition().reading(|| tell_apart(slice, enough, aborted)) {
             Ok(batches) => batches,
             Err(e) => {
                 tracing::error!("Failed to read the records of share partition {}: {e}", self.share.key());

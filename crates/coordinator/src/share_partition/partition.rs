@@ -333,11 +333,11 @@ impl SharePartition {
             }
         }
         let query = if is_remote_search { latest } else { query };
-        let look_up = move || match partition.find_offset(query, epoch)? {
+        let look_up = move |partition: &Arc<Partition>| match partition.find_offset(query, epoch)? {
             Some(at) => Ok(Some(at)),
             None => partition.find_offset(latest, epoch),
         };
-        let found = of.tasks.run_blocking(look_up).await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower))?;
+        let found = partition.run_read(look_up).await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower))?;
         found.map(|at| at.offset).ok_or(ErrorCode::UnknownServerError)
     }
 

@@ -53,7 +53,7 @@ async fn prune(broker: &Broker, partition: PartitionIndex) {
         return;
     };
     let Ok(log) = broker.replicas.partition(SHARE_GROUP_STATE, partition) else { return };
-    if before <= log.log_offsets().0 {
+    if !log.try_log_offsets().is_ok_and(|(start, _)| start < before) {
         return;
     }
     let of = Arc::clone(&log);

@@ -66,7 +66,7 @@ fn bounds(replicas: &ReplicaManager, topics: &[TopicId]) -> GroupsResult {
         let Some(topic) = replicas.topic_by_id(id) else { continue };
         let led = topic.iter().filter_map(|partition| {
             let end = partition.find_offset(OffsetQuery::Latest(Isolation::ReadUncommitted), -1).ok()??;
-            Some((partition.index(), (partition.log_offsets().0, end.offset)))
+            Some((partition.index(), (partition.try_log_offsets().ok()?.0, end.offset)))
         });
         result.bounds.insert(id, led.collect_btree());
     }

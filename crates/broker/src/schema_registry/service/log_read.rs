@@ -1,7 +1,5 @@
 //! The leader's side of a read of `_schemas`.
 
-use std::sync::Arc;
-
 use super::SchemaRegistry;
 use crate::replica::{Isolation, OffsetQuery, Partition};
 use crate::schema::messages::schema_registry::{SchemaLogRequest, SchemaLogResponse};
@@ -24,7 +22,7 @@ impl SchemaRegistry {
     ) -> Result<SchemaLogResponse, ErrorCode> {
         let (partition, epoch) = (self.cluster.partition(request)?, request.leader_epoch);
         let end = committed_end(&partition, epoch)?;
-        let (log_start_offset, log_end) = partition.log_offsets();
+        let (log_start_offset, log_end) = partition.try_log_offsets()?;
         if has_diverged(&partition, request)? || request.offset > log_end {
             return Err(ErrorCode::OffsetOutOfRange);
         }
@@ -39,8 +37,7 @@ impl SchemaRegistry {
         if from >= end {
             return Ok(response);
         }
-        let log = Arc::clone(&partition);
-        let read = self.env.tasks.run_blocking(move || log.read_batches(from, READ_BYTES_MAX));
+        let read = partition.run_read(move |log| log.read_batches(from, READ_BYTES_MAX));
         let mut bytes = read.await.ok_or(ErrorCode::BrokerNotAvailable)??;
         // Compaction may have replaced a record below `end` with a later one meanwhile, so the reader must continue to the new end.
         response.high_watermark = committed_end(&partition, epoch)?;

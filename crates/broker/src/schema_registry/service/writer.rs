@@ -71,13 +71,13 @@ impl SchemaRegistry {
             return Err(WriteError::Command(error.clone()));
         }
         loop {
-            let (_, log_end) = partition.log_offsets();
+            let (_, log_end) = partition.try_log_offsets().map_err(WriteError::Log)?;
             let state = self.state_at(&partition, log_end).await?;
             let batch_bytes_max = partition.settings().log.validate.max_message_bytes;
             let decision = self.decide_batches(state, request.command.clone(), batch_bytes_max);
             let (batches, result) = decision.await.map_err(WriteError::Command)?;
             // A client may have produced to the topic meanwhile.
-            if partition.log_offsets().1 == log_end {
+            if partition.try_log_offsets().map_err(WriteError::Log)?.1 == log_end {
                 return self.commit(&partition, epoch, log_end, &batches).await.map(|()| result);
             }
         }

@@ -67,7 +67,7 @@ impl ReplicaManager {
         let mut holds = partition.tiering_holds(now).map_err(|_| ErrorCode::KafkaStorageError)?;
         let has_remote_retention = partition.has_remote_retention();
         let failures = self.cleaner.failures(&partition.name());
-        let mut state = partition.lock();
+        let mut state = partition.lock_for_request()?;
         let (high_watermark, is_corrupt) = (state.commit.high_watermark(), state.damage.is_known());
         let log = state.log_if_any().ok_or(ErrorCode::NotLeaderOrFollower)?;
         if !has_remote_retention {

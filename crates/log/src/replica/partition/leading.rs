@@ -44,7 +44,7 @@ impl Partition {
         self.check_segments_if_due(&mut state);
         if registration.leader != self.shared.node_id {
             let (leader, epoch) = (registration.leader, registration.leader_epoch);
-            state.role = Role::NotLeader { leader, epoch };
+            self.set_role(&mut state, Role::NotLeader { leader, epoch });
             state.another_leads();
             return;
         }
@@ -72,7 +72,7 @@ impl Partition {
                 }
                 let end = state.log().log_end_offset();
                 let leader = Leader::begin(self.shared.node_id, registration, end, self.shared.now());
-                state.role = Role::Leader(leader);
+                self.set_role(&mut state, Role::Leader(leader));
                 state.follower.stop_reporting();
             }
         }
@@ -130,8 +130,10 @@ impl Partition {
     /// connections counts as promising, but that says nothing about what it did before it stopped.
     #[doc(hidden)]
     pub fn may_be_stale(&self) -> bool {
+        let is_only_replica =
+            |state: &State| matches!(&state.role, Role::Leader(leader) if leader.followers().is_empty());
         self.shared.lease.check().is_err()
-            && !matches!(&self.lock().role, Role::Leader(leader) if leader.followers().is_empty())
+            && !self.lock_for_request().is_ok_and(|state| is_only_replica(&state))
     }
 
     /// True if this broker leads as far as it knows, and may have been replaced. Does not wait for a partition that is in use.
@@ -145,7 +147,8 @@ impl Partition {
     /// The next leader may have their records. `REQUEST_TIMED_OUT` says so, and idempotent producers retry with the same sequence numbers.
     /// After `NOT_LEADER_OR_FOLLOWER` librdkafka takes the records as not written, and may resend them under a new producer epoch.
     pub(in crate::replica) fn time_out_produces(&self) -> usize {
-        self.lock().commit.fail_uncommitted(ErrorCode::RequestTimedOut)
+        self.lock_unless_stalled()
+            .map_or(0, |mut state| state.commit.fail_uncommitted(ErrorCode::RequestTimedOut))
     }
 
     /// Waits until those who led before have given way.
@@ -288,7 +291,7 @@ impl Partition {
                     "Stepping down as leader of {}: the controller reports leader epoch {epoch}",
                     self.name()
                 );
-                state.role = Role::NotLeader { leader: NO_LEADER, epoch };
+                self.set_role(&mut state, Role::NotLeader { leader: NO_LEADER, epoch });
                 state.leads_no_more();
             }
             AfterAnswer::Stale | AfterAnswer::AwaitMetadata | AfterAnswer::SendAgain => {}
@@ -296,9 +299,9 @@ impl Partition {
         after
     }
 
-    /// The in-sync set as the controller has committed it; `None` if this broker does not lead.
+    /// The in-sync set as the controller has committed it; `None` if this broker does not lead, or the partition is stalled.
     pub fn isr(&self) -> Option<Vec<NodeId>> {
-        match &self.lock().role {
+        match &self.lock_unless_stalled()?.role {
             Role::Leader(leader) => Some(leader.isr().to_vec()),
             Role::NotLeader { .. } | Role::Offline | Role::Gone(_) => None,
         }

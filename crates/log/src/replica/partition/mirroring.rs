@@ -82,7 +82,7 @@ impl Partition {
     /// Blocks if the log has not been opened yet.
     #[doc(hidden)]
     pub fn mirror_position(&self) -> Result<MirrorPosition, MirrorLogError> {
-        let mut state = self.lock();
+        let mut state = self.lock_for_mirroring()?;
         let leader_epoch = state.leadership().map_err(|_| MirrorLogError::NotLeader)?;
         let has_open_transaction = state.log().has_open_transaction()?;
         let (next_offset, high_watermark) = (state.next_copied_offset(), state.commit.high_watermark());
@@ -115,7 +115,7 @@ impl Partition {
     /// The header of the last stored batch. Blocks.
     #[doc(hidden)]
     pub fn last_batch_header(&self) -> Result<Option<[u8; HEADER_BYTES]>, MirrorLogError> {
-        Ok(self.lock().log_if_any().ok_or(MirrorLogError::NotLeader)?.last_header()?)
+        Ok(self.lock_for_mirroring()?.log_if_any().ok_or(MirrorLogError::NotLeader)?.last_header()?)
     }
 
     /// Stores the source's batches unchanged, and returns their size. It skips batches that the log has, and a partial one at the end.
@@ -224,12 +224,20 @@ impl Partition {
             .await
             .map_err(|_| ErrorCode::NotLeaderOrFollower)?;
         // After a failover, local batches take the offsets of the records that were not copied.
-        let is_copied = self.lock().copied_end().is_ok_and(|copied_end| end <= copied_end);
+        let is_copied = self.lock_for_request()?.copied_end().is_ok_and(|copied_end| end <= copied_end);
         if is_copied { Ok(()) } else { Err(ErrorCode::RequestTimedOut) }
     }
 
+    /// Fails if the partition hangs, because one task copies the partitions of all log directories.
+    fn lock_for_mirroring(&self) -> Result<MutexGuard<'_, State>, MirrorLogError> {
+        self.lock_for_request().map_err(|error| match error {
+            ErrorCode::NotLeaderOrFollower => MirrorLogError::NotLeader,
+            _ => MirrorLogError::Unavailable("the log directory does not respond".to_owned()),
+        })
+    }
+
     fn lock_copying(&self, leader_epoch: LeaderEpoch) -> Result<MutexGuard<'_, State>, MirrorLogError> {
-        let state = self.lock();
+        let state = self.lock_for_mirroring()?;
         let is_copying = state.mirror_state().is_some_and(TopicState::is_copying);
         (is_copying && state.leadership_in(Some(leader_epoch)).is_ok())
             .then_some(state)

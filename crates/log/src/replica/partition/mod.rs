@@ -268,7 +268,7 @@ impl Partition {
 
     fn refuse_all(&self, error: ErrorCode) -> MutexGuard<'_, State> {
         let mut state = self.lock();
-        state.role = Role::Gone(error);
+        self.set_role(&mut state, Role::Gone(error));
         state.end_move();
         state.end_waits(error);
         state
@@ -298,7 +298,7 @@ impl Partition {
         tracing::error!("Partition {} is offline on this broker: {fault}", self.name());
         // Where only what is on the disk is at fault another replica may lead, and this one be repaired.
         if !state.damage.is_known() {
-            state.role = Role::Offline;
+            self.set_role(state, Role::Offline);
         }
         state.end_waits(ErrorCode::KafkaStorageError);
         // Of a directory that fails as a whole the heartbeats tell.

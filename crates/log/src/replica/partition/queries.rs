@@ -356,20 +356,20 @@ impl Partition {
         self.reading(|| state.log_if_any().is_none_or(|log| log.knows_producer(id).unwrap_or(true)))
     }
 
-    /// Whether no other broker leads what this one leads.
+    /// Whether no other broker leads what this one leads. False if the partition hangs.
     pub fn has_lease(&self) -> bool {
-        self.check_lease(&self.lock()).is_ok()
+        self.lock_for_request().and_then(|state| self.check_lease(&state)).is_ok()
     }
 
-    /// The epoch in which this broker leads; `None` if it does not.
-    pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
-        self.lock().leadership().ok()
-    }
-
-    /// The log start offset and the log end offset; zeros if the log is given up.
+    /// The log start offset and the log end offset; zeros if the log is given up. Waits for as long as the disk hangs.
     pub fn log_offsets(&self) -> (Offset, Offset) {
-        let mut state = self.lock();
-        state.log_if_any().map_or((0, 0), |log| (log.log_start_offset(), log.log_end_offset()))
+        self.lock().log_offsets()
+    }
+
+    /// [`Partition::log_offsets`] for a request, or a task that serves several log directories. Fails if the partition hangs.
+    #[doc(hidden)]
+    pub fn try_log_offsets(&self) -> Result<(Offset, Offset), ErrorCode> {
+        Ok(self.lock_for_request()?.log_offsets())
     }
 
     /// Records from `from` on, up to the end of the log and not to the high watermark: for coordinators, which read what
@@ -399,11 +399,15 @@ impl Partition {
 
     /// True if this broker leads the partition.
     pub fn is_leader(&self) -> bool {
-        matches!(self.lock().role, Role::Leader(_))
+        self.leader_epoch().is_some()
     }
 }
 
 impl State {
+    fn log_offsets(&self) -> (Offset, Offset) {
+        self.log.get().map_or((0, 0), |log| (log.log_start_offset(), log.log_end_offset()))
+    }
+
     /// [`Partition::end_of_epoch`] where this broker leads in epoch `current`.
     pub(super) fn end_of_epoch(
         &mut self,

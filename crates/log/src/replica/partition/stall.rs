@@ -4,13 +4,13 @@
 //! then on requests wait without a thread, and after [`HUNG_AFTER_MS`] they fail with a retriable error.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, Ordering};
 use std::time::Duration;
 
 use parking_lot::MutexGuard;
 use tokio::time::{sleep, timeout};
 
-use super::{Acks, Partition, State};
+use super::{Acks, Partition, Role, State};
 use crate::config::topic::Durability;
 use crate::env::block_in_place;
 use crate::replica::shared::DirWork;
@@ -25,6 +25,7 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// Requests wait this long from the start of a stall, so that a slow disk causes no errors.
 const HUNG_AFTER_MS: Ms = 2000;
 const NOT_STALLED: Ms = Ms::MAX;
+const NOT_LEADER: LeaderEpoch = LeaderEpoch::MIN;
 
 /// What is known about a partition without its lock.
 pub(in crate::replica) struct Availability {
@@ -35,6 +36,8 @@ pub(in crate::replica) struct Availability {
     changing_since: AtomicI64,
     /// Whether the newest metadata names this broker as the leader.
     is_assigned_leader: AtomicBool,
+    /// The epoch of the role under the lock, if that is the leader's.
+    leader_epoch: AtomicI32,
     /// See [`Partition::set_fetching_paused`].
     is_fetching_paused: AtomicBool,
 }
@@ -46,6 +49,7 @@ impl Default for Availability {
             role_changes: 0.into(),
             changing_since: 0.into(),
             is_assigned_leader: false.into(),
+            leader_epoch: NOT_LEADER.into(),
             is_fetching_paused: false.into(),
         }
     }
@@ -248,23 +252,37 @@ impl Partition {
         if !self.availability.is_assigned_leader.load(Ordering::Acquire) {
             return act(None);
         }
-        if let Some(state) = self.state.try_lock().filter(|_| !self.has_outdated_role()) {
-            let epoch = state.leadership().ok();
-            drop(state);
-            return act(epoch);
+        if !self.has_outdated_role() {
+            return act(self.leader_epoch());
         }
         let partition = Arc::clone(self);
         self.shared.tasks.spawn("deferred role check", async move {
-            let epoch = partition.until_readable().await.and_then(|()| partition.lock_for_request());
-            let epoch = epoch.ok().and_then(|state| state.leadership().ok());
-            act(epoch);
+            let is_readable = partition.until_readable().await.is_ok();
+            act(partition.leader_epoch().filter(|_| is_readable));
         });
     }
 
     /// Runs a call of a request thread that may read the disk.
-    pub(in crate::replica) fn reading<R>(&self, call: impl FnOnce() -> R) -> R {
+    #[doc(hidden)]
+    pub fn reading<R>(&self, call: impl FnOnce() -> R) -> R {
         let (shared, work) = (&self.shared, self.dir_work());
         work.reads.count(|| shared.now(), &work.changed, || shared.tasks.may_block(None, call))
+    }
+
+    /// Runs a blocking read on one of the threads of the partition's log directory. `None` if the node stops.
+    #[doc(hidden)]
+    pub async fn run_read<R: Send + 'static>(
+        self: &Arc<Self>,
+        read: impl FnOnce(&Arc<Partition>) -> R + Send + 'static,
+    ) -> Option<R> {
+        let (work, partition) = (Arc::clone(self.dir_work()), Arc::clone(self));
+        work.run_read(move || read(&partition)).await
+    }
+
+    /// The position of the partition's log directory in `log.dirs`.
+    #[doc(hidden)]
+    pub fn log_dir_index(&self) -> usize {
+        self.dir_work().index
     }
 
     /// Runs a call of a request thread that may write to the disk. Requests take the lock first: those that only wait for it must
@@ -287,6 +305,22 @@ impl Partition {
 
     pub(in crate::replica) fn is_fetching_paused(&self) -> bool {
         self.availability.is_fetching_paused.load(Ordering::Acquire)
+    }
+
+    /// Every change to or from [`Role::Leader`] goes through here, so that [`Partition::leader_epoch`] needs no lock.
+    pub(super) fn set_role(&self, state: &mut State, role: Role) {
+        let published = &self.availability.leader_epoch;
+        let epoch_of = |state: &State| state.leadership().unwrap_or(NOT_LEADER);
+        assert_eq!(published.load(Ordering::SeqCst), epoch_of(state), "{} published its role", self.name());
+        state.role = role;
+        published.store(epoch_of(state), Ordering::SeqCst);
+    }
+
+    /// The epoch in which this broker leads. `None` if it does not, or if a queued change ends its leadership. Does not wait.
+    pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
+        let known = &self.availability;
+        let is_replaced = self.has_outdated_role() && !known.is_assigned_leader.load(Ordering::Acquire);
+        Some(known.leader_epoch.load(Ordering::SeqCst)).filter(|epoch| *epoch != NOT_LEADER && !is_replaced)
     }
 
     /// Records whether the newest metadata names this broker as the leader.

@@ -26,13 +26,15 @@ impl ReplicaManager {
             .topic_by_id(TopicId(request.topic_id))
             .ok_or(ErrorCode::UnknownTopicId)?
             .partition(request.partition)?;
+        // `local_state` would wait for as long as the disk hangs.
+        drop(partition.lock_for_request()?);
         // The follower's other partitions wait for the response, so it does not wait for newer metadata.
         let uploaded_to = || {
             let (remote, local) = (partition.remote.get()?, partition.local_state().ok()?);
             Some(remote.uploaded_to(&remote.cached_view()?, &local))
         };
         let offset = request.skips_uploaded.then(uploaded_to).flatten().unwrap_or(Offset::MIN);
-        let mut state = partition.lock();
+        let mut state = partition.lock_for_request()?;
         let is_for_follower = request.leader_epoch != ANY_REPLICA;
         if is_for_follower {
             state.check_leader_epoch(request.leader_epoch)?;
