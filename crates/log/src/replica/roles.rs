@@ -7,6 +7,7 @@
 //! lock or the disk runs in `queues`, or in `late_opens`.
 
 mod late_opens;
+mod leadership;
 mod log_names;
 mod queues;
 

@@ -18,15 +18,16 @@ use crate::coordinator::group::streams::StreamsConfigs;
 use crate::coordinator::led_partition::LedPartition;
 use crate::coordinator::remote_log::RemoteLogShard;
 use crate::coordinator::routing::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
-use crate::coordinator::runtime::{Coordinator, Settings};
+use crate::coordinator::runtime::{Coordinator, Settings, SharedLog};
 use crate::coordinator::shard::Shard;
 use crate::coordinator::share::{ShareConfigs, ShareShard};
 use crate::coordinator::txn::{TxnConfigs, TxnShard};
 use crate::env::Env;
+use crate::env::net::BoxFuture;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::quorum::Publisher;
 use crate::tiered::METADATA_TOPIC;
-use crate::types::{LeaderEpoch, Ms, PartitionIndex, Rng};
+use crate::types::{LeaderEpoch, Ms, PartitionIndex, Rng, TopicId};
 use crate::wire::compress::{Codec, Compression};
 
 /// Commands that may be queued for one shard.
@@ -230,20 +231,32 @@ fn follow<S: Shard>(
             let Some(registration) = found.partition(index) else { continue };
             let led = registration.leader == broker.config.node_id;
             let epoch = registration.leader_epoch;
-            match broker.replicas.partition(topic, index) {
-                Ok(partition) if led => {
-                    let (clock, tasks) = (Arc::clone(&broker.clock), broker.tasks.clone());
-                    coordinator.elected(index, LedPartition::new(partition, epoch, clock, tasks));
-                    then(index, true, Some(epoch));
-                }
-                Ok(_) | Err(_) => {
-                    coordinator.resigned(index, Some(epoch));
-                    then(index, false, Some(epoch));
-                }
+            if led {
+                coordinator.assigned(index, epoch, log_finder(broker, (found.id, index), epoch));
+            } else {
+                coordinator.resigned(index, Some(epoch));
             }
+            then(index, led, Some(epoch));
         }
     }
     coordinator.metadata_changed((**image).clone(), Arc::clone(delta));
+}
+
+/// Finds the log of `partition` once it leads in `epoch`. The replica manager may apply that long after the metadata is published.
+fn log_finder(
+    broker: &Broker,
+    partition: (TopicId, PartitionIndex),
+    epoch: LeaderEpoch,
+) -> impl FnMut() -> BoxFuture<'static, Option<SharedLog>> + Send + use<> {
+    let (replicas, clock) = (Arc::clone(&broker.replicas), Arc::clone(&broker.clock));
+    let tasks = broker.tasks.clone();
+    move || {
+        let (replicas, clock, tasks) = (Arc::clone(&replicas), Arc::clone(&clock), tasks.clone());
+        Box::pin(async move {
+            let partition = replicas.until_leader_in(partition, epoch).await?;
+            Some(LedPartition::new(partition, epoch, clock, tasks) as SharedLog)
+        })
+    }
 }
 
 fn resign_all<S: Shard>(coordinator: &Coordinator<S>) {

@@ -1,18 +1,21 @@
 //! The way into the shards: who leads what, and where to queue.
 
 use std::collections::BTreeMap;
+use std::future::{pending, ready};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::replies::ReplyTo;
-use super::shard_task::ShardTask;
+use super::shard_task::{ShardStart, ShardTask};
 use super::{Refused, SharedLog};
 use crate::coordinator::shard::{Cx, Output, Shard, Work};
+use crate::env::net::BoxFuture;
 use crate::env::{Clock, Env, Seeds, Tasks};
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::replica::{TxnEnd, Verification};
@@ -116,7 +119,22 @@ impl<S: Shard> Coordinator<S> {
     /// This broker leads `partition` from now on: its shard is loaded and then serves. An epoch that is not newer than
     /// the one known changes nothing, unless the shard of that epoch has ended by itself.
     pub fn elected(self: &Arc<Self>, partition: PartitionIndex, log: SharedLog) {
-        let epoch = log.leader_epoch();
+        let (epoch, mut log) = (log.leader_epoch(), Some(log));
+        self.assigned(partition, epoch, move || match log.take() {
+            Some(log) => Box::pin(ready(Some(log))),
+            None => Box::pin(pending()),
+        });
+    }
+
+    /// [`Coordinator::elected`] for a log that may not lead in `epoch` yet. `find_log` waits until it does, and returns `None` if it
+    /// cannot now. Until the coordinator resigns, it calls `find_log` again after that and whenever the shard has exited.
+    #[doc(hidden)]
+    pub fn assigned(
+        self: &Arc<Self>,
+        partition: PartitionIndex,
+        epoch: LeaderEpoch,
+        mut find_log: impl FnMut() -> BoxFuture<'static, Option<SharedLog>> + Send + 'static,
+    ) {
         let mut shards = self.shards.lock();
         if let Some(known) = shards.get(&partition) {
             if known.epoch > epoch || (known.epoch == epoch && !known.mailbox.is_closed()) {
@@ -124,21 +142,53 @@ impl<S: Shard> Coordinator<S> {
             }
             known.stop.cancel();
         }
-        let (mailbox, queue) = mpsc::channel(self.settings.queue);
-        let is_active = Arc::new(AtomicBool::new(false));
         let stop = CancellationToken::new();
-        let task = ShardTask::new(
-            self.clone(),
-            partition,
-            log,
-            is_active.clone(),
-            stop.clone(),
-            self.metadata.subscribe(),
-            self.seeds.rng(),
-        );
-        shards.insert(partition, Handle { epoch, is_active, mailbox, stop });
+        let mut first = Some(self.open_mailbox(&mut shards, partition, epoch, &stop));
         drop(shards);
-        self.tasks.spawn(self.settings.name, task.run(queue));
+        let of = Arc::clone(self);
+        self.tasks.spawn(self.settings.name, async move {
+            while let Some(log) = stop.run_until_cancelled(find_log()).await {
+                // Clients get COORDINATOR_LOAD_IN_PROGRESS during the first wait. Once a mailbox is dropped they get NOT_COORDINATOR,
+                // because another broker may lead by then.
+                if let (start, Some(log)) = (first.take(), log) {
+                    assert_eq!(log.leader_epoch(), epoch, "a shard runs in the epoch of its election");
+                    let Some((start, queue)) = start.or_else(|| of.reopen_mailbox(partition, epoch, &stop))
+                    else {
+                        return;
+                    };
+                    ShardTask::new(Arc::clone(&of), partition, log, start).run(queue).await;
+                }
+                stop.run_until_cancelled(sleep(of.settings.load_retry)).await;
+            }
+        });
+    }
+
+    fn open_mailbox(
+        &self,
+        shards: &mut BTreeMap<PartitionIndex, Handle<S>>,
+        partition: PartitionIndex,
+        epoch: LeaderEpoch,
+        stop: &CancellationToken,
+    ) -> (ShardStart, mpsc::Receiver<Envelope<S>>) {
+        let (mailbox, queue) = mpsc::channel(self.settings.queue);
+        let (is_active, metadata) = (Arc::new(AtomicBool::new(false)), self.metadata.subscribe());
+        shards.insert(
+            partition,
+            Handle { epoch, is_active: Arc::clone(&is_active), mailbox, stop: stop.clone() },
+        );
+        let image = metadata.borrow().0.clone();
+        (ShardStart { is_active, stop: stop.clone(), metadata, image, rng: self.seeds.rng() }, queue)
+    }
+
+    /// `None` if the coordinator has resigned or has been elected again. Both cancel `stop` under the lock.
+    fn reopen_mailbox(
+        &self,
+        partition: PartitionIndex,
+        epoch: LeaderEpoch,
+        stop: &CancellationToken,
+    ) -> Option<(ShardStart, mpsc::Receiver<Envelope<S>>)> {
+        let mut shards = self.shards.lock();
+        (!stop.is_cancelled()).then(|| self.open_mailbox(&mut shards, partition, epoch, stop))
     }
 
     /// This broker does not lead `partition` any more, as of leader epoch `epoch`; `None` if the partition is gone.
@@ -174,8 +224,9 @@ impl<S: Shard> Coordinator<S> {
 
     /// True if `partition` is loaded and serves.
     pub fn is_active(&self, partition: PartitionIndex) -> bool {
-        let shards = self.shards.lock();
-        shards.get(&partition).is_some_and(|shard| shard.is_active.load(Ordering::Acquire))
+        let serves =
+            |shard: &Handle<S>| shard.is_active.load(Ordering::Acquire) && !shard.mailbox.is_closed();
+        self.shards.lock().get(&partition).is_some_and(serves)
     }
 
     /// Has the shard of `partition` carry out a command. Waits until the answer may be known to the world.
@@ -289,7 +340,7 @@ impl<S: Shard> Coordinator<S> {
         let mailbox = {
             let shards = self.shards.lock();
             let shard = shards.get(&partition).ok_or(Refused::NotCoordinator)?;
-            if in_epoch.is_some_and(|epoch| epoch != shard.epoch) {
+            if in_epoch.is_some_and(|epoch| epoch != shard.epoch) || shard.mailbox.is_closed() {
                 return Err(Refused::NotCoordinator);
             }
             if !shard.is_active.load(Ordering::Acquire) {

@@ -40,6 +40,33 @@ async fn elected(groups: &Groups, log: Arc<MemoryLog>) {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_shard_is_started_again_until_its_coordinator_resigns() {
+    let (groups, log) = (groups(Codec::None), Arc::new(MemoryLog::new(3)));
+    let (found, leads) = (Arc::clone(&log), watch::Sender::new(false));
+    let is_leader = leads.subscribe();
+    groups.assigned(0, 3, move || {
+        let log = is_leader.borrow().then(|| Arc::clone(&found) as SharedLog);
+        Box::pin(async move { log })
+    });
+    let retry = || tokio::time::sleep(Duration::from_millis(1500));
+    retry().await;
+    assert_eq!(groups.request(0, commit(1)).await.err(), Some(Refused::NotCoordinator));
+    leads.send_replace(true);
+    retry().await;
+    assert!(groups.request(0, commit(2)).await.is_ok());
+
+    *log.fail.lock() = Some(AppendError::NotLeader);
+    assert_eq!(groups.request(0, commit(3)).await.err(), Some(Refused::NotCoordinator));
+    *log.fail.lock() = None;
+    retry().await;
+    assert_eq!(fetched(&groups).await, 2);
+
+    groups.resigned(0, Some(4));
+    retry().await;
+    assert_eq!((groups.partitions(), leads.receiver_count()), (vec![], 0));
+}
+
 fn commit(offset: i64) -> Command {
     commit_of("g", -1, offset)
 }

@@ -66,6 +66,16 @@ impl<S: Shard> Decided<S> {
     }
 }
 
+/// What a shard gets when its mailbox is opened, which may be long before its log is ready.
+pub(super) struct ShardStart {
+    pub(super) is_active: Arc<AtomicBool>,
+    pub(super) stop: CancellationToken,
+    pub(super) metadata: watch::Receiver<Metadata>,
+    /// The image that `metadata` reports changes against.
+    pub(super) image: MetadataImage,
+    pub(super) rng: Rng,
+}
+
 pub(super) struct ShardTask<S: Shard> {
     of: Arc<Coordinator<S>>,
     partition: PartitionIndex,
@@ -95,12 +105,8 @@ impl<S: Shard> ShardTask<S> {
         of: Arc<Coordinator<S>>,
         partition: PartitionIndex,
         log: SharedLog,
-        is_active: Arc<AtomicBool>,
-        stop: CancellationToken,
-        metadata: watch::Receiver<Metadata>,
-        rng: Rng,
+        ShardStart { is_active, stop, metadata, image, rng }: ShardStart,
     ) -> ShardTask<S> {
-        let image = metadata.borrow().0.clone();
         let replies = Replies::new(of.settings.write_timeout);
         ShardTask {
             of,
