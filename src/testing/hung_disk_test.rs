@@ -3,6 +3,8 @@
 //! The sweep runs a few of its cases. `OTTLA_HANG_SEED=N` chooses others, and `OTTLA_HANG_SEED=all` runs every one.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)] // These tests run in real time.
 
+#[path = "hung_coordinator_test.rs"]
+mod coordinators;
 #[path = "hanging_disk_test.rs"]
 mod hanging_disk;
 

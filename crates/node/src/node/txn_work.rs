@@ -248,7 +248,7 @@ impl Worker {
     }
 
     /// Has `node` write the markers of `partitions`, which it leads in `image`. Fails as soon as one of them has another leader, because
-    /// `node` may hang. What it still writes is harmless: each marker names its leader epoch, and a retry on `node` is ordered behind it.
+    /// `node` may hang. What it still writes is harmless: each marker names its leader epoch, and one that a retry has overtaken is rejected.
     async fn write_while_led(
         &self,
         node: NodeId,

@@ -60,6 +60,22 @@ impl Partition {
         self.writing(|| self.append_marker_locked(state, end, now, index, wait))
     }
 
+    /// [`Partition::append_marker`] for a request, which fails if the partition hangs. `check_in_time` runs under the lock, so a marker
+    /// that passes it precedes every retry in the log.
+    #[doc(hidden)]
+    pub fn append_marker_in_time(
+        self: &Arc<Self>,
+        end: &TxnEnd,
+        check_in_time: impl FnOnce() -> Result<(), ErrorCode>,
+        now: Ms,
+        index: usize,
+        wait: &mut ProduceWaitSlot,
+    ) -> Result<Appended, AppendError> {
+        let state = self.lock_for_request()?;
+        check_in_time()?;
+        self.writing(|| self.append_marker_locked(state, end, now, index, wait))
+    }
+
     fn append_marker_locked(
         self: &Arc<Self>,
         mut state: MutexGuard<'_, State>,
