@@ -71,6 +71,12 @@ impl Hang {
         self.state.lock().hanging = Some((call, dir.to_owned()));
     }
 
+    /// Releases the blocked calls, and hangs others instead.
+    pub(super) fn switch_to(&self, call: Call, dir: &Path) {
+        self.begin(call, dir);
+        self.ended.notify_all();
+    }
+
     pub(super) fn end(&self) {
         self.state.lock().hanging = None;
         self.ended.notify_all();

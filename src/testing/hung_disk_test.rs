@@ -7,6 +7,8 @@
 mod coordinators;
 #[path = "hanging_disk_test.rs"]
 mod hanging_disk;
+#[path = "hung_work_test.rs"]
+mod hung_work;
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read as _, Write as _};

@@ -6,7 +6,6 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use imbl::Vector;
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::Semaphore;
 
 use super::following::assignment::Fetchers;
 use super::kept_logs::KeptLogs;
@@ -14,7 +13,7 @@ use super::leading::follower_waits::FollowerWaits;
 use super::leading::lease::Lease;
 use super::partition::Partition;
 use super::roles::{Applied, ChangeQueues, LogNames, SettingsOf};
-use super::shared::{Shared, run_bounded};
+use super::shared::Shared;
 use super::upkeep::cleaner::Cleaner;
 use super::upkeep::moves::Moves;
 use crate::env::Env;
@@ -22,9 +21,6 @@ use crate::storage::Manager as LogManager;
 use crate::types::{
     ErrorCode, FastMap, Ms, NodeId, Offset, PartitionIndex, Rng, TopicId, TopicName, TopicPartition,
 };
-
-/// How many blocking threads run requests that visit all log directories.
-const SURVEY_THREADS_MAX: usize = 8;
 
 /// The partitions that this broker holds replicas of.
 pub struct ReplicaManager {
@@ -46,7 +42,6 @@ pub struct ReplicaManager {
     pub(super) applied: Mutex<Applied>,
     pub(super) changes: Arc<ChangeQueues>,
     pub(super) log_names: Arc<LogNames>,
-    survey_threads: Arc<Semaphore>,
     this: Weak<ReplicaManager>,
     pub(super) settings_of: SettingsOf,
     pub(super) rng: Mutex<Rng>,
@@ -124,7 +119,6 @@ impl ReplicaManager {
             applied: Mutex::default(),
             changes: ChangeQueues::new(env.tasks.clone(), logs.dirs().len()),
             log_names: Arc::default(),
-            survey_threads: Arc::new(Semaphore::new(SURVEY_THREADS_MAX)),
             this: Weak::clone(replicas),
             logs,
             fetchers: OnceLock::new(),
@@ -142,15 +136,6 @@ impl ReplicaManager {
 
     pub(super) fn arc(&self) -> Arc<ReplicaManager> {
         self.this.upgrade().expect("a manager exists only in an `Arc`")
-    }
-
-    /// Runs a blocking call that needs every log directory. Any of them can stall it, so such calls share a few threads.
-    #[doc(hidden)]
-    pub async fn run_in_all_dirs<R: Send + 'static>(
-        &self,
-        call: impl FnOnce() -> R + Send + 'static,
-    ) -> Option<R> {
-        run_bounded(&self.env.tasks, &self.survey_threads, call).await
     }
 
     /// How long a follower may lag before it leaves the in-sync replicas: `replica.lag.time.max.ms`.

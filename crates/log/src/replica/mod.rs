@@ -15,6 +15,7 @@
 //! - `upkeep`: what replicas need besides: retention, compaction, repair, moves to other disks.
 
 mod decompression;
+mod dir_usage;
 mod fetch_plan;
 mod following;
 mod journal_syncer;
@@ -38,6 +39,8 @@ mod upkeep;
 
 pub use crate::storage::MirrorLogError;
 pub use decompression::{INLINE_BYTES_MAX, MEDIUM_BYTES_MAX};
+#[doc(hidden)]
+pub use dir_usage::{DirUsage, ReplicaUsage};
 pub use fetch_plan::{FetchClient, FetchPlan, FetchReads, FetchTarget};
 pub use following::assignment::{Endpoints, FetcherSettings};
 pub use following::leader_endpoint::{

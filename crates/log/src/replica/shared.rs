@@ -29,7 +29,7 @@ use crate::metadata::Brokers;
 use crate::storage::dir::LogDir;
 use crate::types::{BrokerEpoch, Ms, NodeId};
 
-pub(super) use dir_work::{DirWork, run_bounded};
+pub(super) use dir_work::DirWork;
 
 /// Default of `replica.lag.time.max.ms`.
 const LAG_MS_MAX: Ms = 30_000;

@@ -26,21 +26,22 @@ impl Api for AlterReplicaLogDirs {
     async fn handle(cx: &RequestContext, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
         let is_authorized = cx.authorize(Operation::Alter, Resource::Cluster);
         let replicas = &cx.broker.replicas;
-        let results = wanted(request.dirs).into_iter().map(|(topic, partitions)| {
-            let each = partitions.into_iter().map(|(index, dir)| {
+        let mut results = Vec::new();
+        for (topic, dirs) in wanted(request.dirs) {
+            let mut partitions = Vec::new();
+            for (index, dir) in dirs {
                 let error = if is_authorized {
-                    replicas.place(&topic, index, Path::new(&*dir)).err()
+                    replicas.place_unless_hung(&topic, index, Path::new(&*dir)).await.err()
                 } else {
                     Some(ErrorCode::ClusterAuthorizationFailed)
                 };
-                AlterReplicaLogDirPartitionResult::default()
-                    .with_partition_index(index)
-                    .with_error_code(error.unwrap_or(ErrorCode::None).code())
-            });
-            let partitions = each.collect();
-            AlterReplicaLogDirTopicResult::default().with_topic_name(topic.into()).with_partitions(partitions)
-        });
-        AlterReplicaLogDirsResponse::default().with_results(results.collect())
+                let result = AlterReplicaLogDirPartitionResult::default().with_partition_index(index);
+                partitions.push(result.with_error_code(error.unwrap_or(ErrorCode::None).code()));
+            }
+            let result = AlterReplicaLogDirTopicResult::default().with_topic_name(topic.into());
+            results.push(result.with_partitions(partitions));
+        }
+        AlterReplicaLogDirsResponse::default().with_results(results)
     }
 }
 

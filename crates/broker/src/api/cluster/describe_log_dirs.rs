@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use kafka_protocol::protocol::StrBytes;
 
@@ -34,24 +33,13 @@ impl Api for DescribeLogDirs {
             let error_code = ErrorCode::ClusterAuthorizationFailed.code();
             return DescribeLogDirsResponse { error_code, ..Default::default() };
         }
-        let replicas = Arc::clone(&cx.broker.replicas);
         let wanted = request.topics.map(Wanted::of);
-        // Sizes are asked of the disk, which may be slow.
-        let described =
-            cx.broker.replicas.run_in_all_dirs(move || describe(&replicas, wanted.as_ref())).await;
+        let dirs = describe(&cx.broker.replicas, wanted.as_ref()).await;
         // Before this version it has no effect.
         let knows_cordons = cx.broker.image().features().metadata_version() >= CORDONED_LOG_DIRS;
-        match described {
-            Some(dirs) => {
-                let shown = |dir: Described| Described { cordoned: dir.cordoned && knows_cordons, ..dir };
-                let results = dirs.into_iter().map(|(path, dir)| shown(dir).wire(&path)).collect();
-                cx.listed(DescribeLogDirsResponse { results, ..Default::default() })
-            }
-            None => {
-                let error_code = ErrorCode::KafkaStorageError.code();
-                DescribeLogDirsResponse { error_code, ..Default::default() }
-            }
-        }
+        let shown = |dir: Described| Described { cordoned: dir.cordoned && knows_cordons, ..dir };
+        let results = dirs.into_iter().map(|(path, dir)| shown(dir).wire(&path)).collect();
+        cx.listed(DescribeLogDirsResponse { results, ..Default::default() })
     }
 }
 
@@ -75,6 +63,7 @@ impl Wanted {
 /// One log directory.
 #[derive(Default)]
 struct Described {
+    /// It is offline, or it hangs.
     failed: bool,
     cordoned: bool,
     /// Bytes of its file system, if known: all, and free.
@@ -92,35 +81,23 @@ struct Held {
 }
 
 /// The directories and, in those that work, the replicas that were asked for; `None` asks for all.
-fn describe(replicas: &ReplicaManager, wanted: Option<&Wanted>) -> BTreeMap<PathBuf, Described> {
+async fn describe(replicas: &ReplicaManager, wanted: Option<&Wanted>) -> BTreeMap<PathBuf, Described> {
     let logs = replicas.logs();
     let mut dirs: BTreeMap<PathBuf, Described> = BTreeMap::new();
-    for dir in logs.dirs() {
-        let failed = dir.is_failed();
-        let space =
-            || Some((dir.disk().total_space(dir.path()).ok()?, dir.disk().free_space(dir.path()).ok()?));
-        let space = if failed { None } else { space() };
+    let usage = replicas.dir_usage(|topic, index| wanted.is_none_or(|it| it.has(topic, index))).await;
+    for (dir, usage) in logs.dirs().iter().zip(&usage) {
+        let (failed, space) = (usage.is_none(), usage.as_ref().and_then(|it| it.space));
         let cordoned = dir.is_cordoned();
         dirs.insert(dir.path().to_owned(), Described { failed, cordoned, space, ..Described::default() });
     }
     for (path, _fault) in logs.unusable() {
         dirs.insert(path.clone(), Described { failed: true, ..Described::default() });
     }
-    for topic in replicas.topics() {
-        for partition in topic.iter() {
-            let index = partition.index();
-            if wanted.is_some_and(|wanted| !wanted.has(&topic.name, index)) {
-                continue;
-            }
-            let copy = partition.future_log();
-            let copy = copy.map(|(path, bytes, lag)| (path, Held { bytes, lag, is_copy: true }));
-            // The log last: the copy may have taken its place between.
-            let log = partition.log_size().map(|(path, bytes)| (path, Held { bytes, ..Held::default() }));
-            for (path, held) in copy.into_iter().chain(log) {
-                if let Some(dir) = dirs.get_mut(&path).filter(|dir| !dir.failed) {
-                    dir.replicas.entry(Arc::clone(&topic.name)).or_default().insert(index, held);
-                }
-            }
+    for replica in usage.into_iter().flatten().flat_map(|it| it.replicas) {
+        if let Some(dir) = dirs.get_mut(&replica.dir).filter(|dir| !dir.failed) {
+            let (lag, is_copy) = (replica.future_lag.unwrap_or(0), replica.future_lag.is_some());
+            let held = Held { bytes: replica.bytes, lag, is_copy };
+            dir.replicas.entry(replica.name.topic).or_default().insert(replica.name.partition, held);
         }
     }
     dirs

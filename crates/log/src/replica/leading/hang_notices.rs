@@ -29,7 +29,7 @@ const NOTICE_BYTES_MAX: usize = 8192;
 #[derive(Default)]
 pub(in crate::replica) struct HangNotices {
     /// What hangs on this broker, according to the disk watchdog.
-    pub(super) own: watch::Sender<Option<String>>,
+    pub(in crate::replica) own: watch::Sender<Option<String>>,
     /// The last notice of each broker, and when it arrived.
     received: Mutex<BTreeMap<NodeId, (Instant, String)>>,
 }

@@ -1,7 +1,7 @@
 //! Hands partitions over to other ISR members when their log directory hangs.
 //!
-//! A disk that hangs returns no error, so it shows in other ways: an fsync or a cold read does not finish, or a partition's lock stays
-//! held by a read or write. That may block threads that serve requests. The watchdog therefore runs on the vital threads, never waits for a
+//! A disk that hangs returns no error, so it shows in other ways: a disk call, a sync or a cold read does not finish, or a partition's lock
+//! stays held. That may block threads that serve requests. The watchdog therefore runs on the vital threads, never waits for a
 //! partition's lock, and builds its AlterPartition requests from the metadata image.
 
 use std::collections::BTreeSet;
@@ -14,25 +14,27 @@ use futures_util::future::select;
 use tokio::task::JoinHandle;
 
 use super::alter_partition::{AlterPartition, CHANGES_MAX, IsrChange};
+use super::hung_calls::CallWatch;
 use super::leader::Proposal;
 use crate::config::topic::Durability;
-use crate::env::Tasks;
+use crate::env::{Tasks, shortage};
 use crate::health::Code;
-use crate::metadata::MetadataImage;
+use crate::metadata::{MetadataImage, Partition as Registration};
 use crate::publish::Publisher;
-use crate::replica::{Partition, ReplicaManager};
+use crate::replica::manager::Slot;
+use crate::replica::{Partition, PartitionSettings, ReplicaManager};
 use crate::storage::dir::LogDir;
 use crate::types::{Allowance, ErrorCode, LeaderEpoch, Ms, PartitionIndex, TopicId};
 
 /// The time between two checks. Waits are counted in checks, so a pause of the whole process is not blamed on the disk.
-const CHECK_EVERY_MS: Ms = 500;
+pub(super) const CHECK_EVERY_MS: Ms = 500;
 /// An only broker has no partitions to hand over, so it pauses for this long after a check that found no operation in progress, or
 /// until the next write.
 const ONLY_BROKER_PAUSE: Duration = Duration::from_secs(5);
 /// A disk hangs if one operation takes this long.
 const HUNG_AFTER_MS_MIN: Ms = 2500;
 /// The limit grows up to this value on a disk whose operations are slow but finish, so that leadership does not flap.
-const HUNG_AFTER_MS_MAX: Ms = 15_000;
+pub(super) const HUNG_AFTER_MS_MAX: Ms = 15_000;
 /// A check that begins this late shows that the process waits for a CPU, and so do the threads that use the disk.
 const STARVED_DELAY_MS: Ms = 100;
 
@@ -54,6 +56,7 @@ struct DirWatch {
     syncs: [Option<(u64, Ms)>; 3],
     /// The number of an overdue cold read, and for how long no other has finished.
     read: Option<(usize, Ms)>,
+    calls: CallWatch,
     sync_progress: Progress,
     /// Of syncs and of the creation of logs.
     any_progress: Progress,
@@ -82,9 +85,9 @@ impl Progress {
     }
 }
 
-/// What of a log directory hangs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Hang {
+/// What of a log directory hangs. The later kind blocks more.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Hang {
     Fsync,
     ReadOrWrite,
 }
@@ -98,6 +101,9 @@ impl Hang {
 impl DiskWatchdog {
     pub async fn run(self) {
         let mut watches: Vec<DirWatch> = self.replicas.logs().dirs().iter().map(DirWatch::new).collect();
+        if self.tasks.has_threads() {
+            watches.iter().for_each(|watch| watch.dir.calls.watch());
+        }
         loop {
             if watches.iter().all(DirWatch::is_idle) {
                 let (second_broker, write) =
@@ -200,7 +206,20 @@ impl DiskWatchdog {
                 self.await_locks(here.cloned().collect()).map(|task| (task, 0))
             }
         };
-        watch.hang(watch.limit(now))
+        let slowest_call = watch.calls.check(&watch.dir.calls, shortage::recent_warning().is_some());
+        watch.hung_after.observe(slowest_call, now);
+        let is_switching = !self.replicas.moves.switching_in(&watch.dir).is_empty();
+        if is_switching {
+            // Locks and syncs may wait for the other directory of the move, so only the calls show which one hangs.
+            watch.syncs = [None; 3];
+            watch.read = None;
+            watch.locks.iter_mut().for_each(|(_, waited)| *waited = 0);
+        }
+        let limit = watch.limit(now);
+        let is_awaited =
+            || is_switching || !self.partitions(|it| it.has_outdated_role() && watch.contains(it)).is_empty();
+        let of_calls = watch.calls.hang(limit, is_awaited);
+        watch.hang(limit).max(of_calls)
     }
 
     /// A busy partition can be locked at every check, so only waiting for its lock tells whether it is ever released.
@@ -216,16 +235,21 @@ impl DiskWatchdog {
     async fn leave_isrs(&self, watch: &mut DirWatch, hang: Hang) {
         let image = self.publisher.image();
         let key = |change: &IsrChange| (change.topic_id, change.partition, change.proposal.leader_epoch);
-        let partitions = self.partitions(|partition| watch.contains(partition));
+        let mut partitions = self.partitions(|partition| watch.contains(partition));
+        let switching = self.replicas.moves.switching_in(&watch.dir);
+        partitions.extend(switching.into_iter().filter(|it| !watch.contains(it) && it.state.is_locked()));
         let changes = partitions.iter().filter_map(|partition| {
             let change = self.leave_isr(partition, &image, hang)?;
             if hang == Hang::ReadOrWrite && !partition.is_fetching_paused() {
                 partition.set_fetching_paused(true);
                 watch.paused.push(Arc::downgrade(partition));
+                // It may have left and rejoined while it could still fetch.
+                watch.left.remove(&key(&change));
             }
             Some(change)
         });
-        let changes: Vec<IsrChange> = changes.filter(|change| !watch.left.contains(&key(change))).collect();
+        let mut changes: Vec<IsrChange> = changes.chain(self.leave_unopened(&image)).collect();
+        changes.retain(|change| !watch.left.contains(&key(change)));
         let left_before = watch.left.len();
         for changes in changes.chunks(CHANGES_MAX) {
             // Changes that fail are built again from newer metadata at the next check.
@@ -250,22 +274,54 @@ impl DiskWatchdog {
 
     /// The change that removes this broker from the ISR of `partition`, if the hang blocks the partition and the others can continue.
     fn leave_isr(&self, partition: &Partition, image: &MetadataImage, hang: Hang) -> Option<IsrChange> {
-        let (me, settings) = (self.replicas.node_id, partition.settings());
-        let registration = image.topics().get_by_id(partition.topic_id())?.partition(partition.index())?;
-        let isr: Vec<_> = registration.isr.iter().filter(|id| **id != me).map(|id| (*id, -1)).collect();
+        let (id, index, settings) = (partition.topic_id(), partition.index(), partition.settings());
+        let registration = image.topics().get_by_id(id)?.partition(index)?;
+        let is_blocked =
+            hang == Hang::ReadOrWrite || partition.has_outdated_role() || partition.is_switching_dirs();
+        let is_behind = || partition.state.try_lock().is_none_or(|state| state.log.is_dirty());
         // With `replicated` durability no produce waits for an fsync, and a healthy disk may take long over a whole segment.
-        let is_affected = hang == Hang::ReadOrWrite || settings.durability == Durability::Fsync;
-        let leaves = if registration.leader == me {
-            !isr.is_empty()
-        } else {
-            // A follower is only in the way of acks=all, so it does not leave at the cost of the last redundant copy.
-            let is_behind = || partition.state.try_lock().is_none_or(|state| state.log.is_dirty());
-            isr.len() >= settings.min_insync_replicas.max(2) && (hang == Hang::ReadOrWrite || is_behind())
+        let awaits_fsync = || {
+            settings.durability == Durability::Fsync
+                && (registration.leader == self.replicas.node_id || is_behind())
         };
+        (is_blocked || awaits_fsync())
+            .then(|| self.without_this_broker((id, index), registration, &settings))?
+    }
+
+    /// The same for the replicas whose logs are still waiting to be opened. They have no directory yet, and serve nothing.
+    fn leave_unopened(&self, image: &MetadataImage) -> Vec<IsrChange> {
+        let mut changes = Vec::new();
+        for replicas in self.replicas.topics() {
+            let Some(topic) = image.topics().get_by_id(replicas.id) else { continue };
+            for (index, _) in
+                (0..).zip(&replicas.partitions).filter(|(_, slot)| matches!(slot, Slot::Elsewhere))
+            {
+                if let Some(registration) =
+                    topic.partition(index).filter(|it| it.isr.contains(&self.replicas.node_id))
+                {
+                    let settings = (self.replicas.settings_of)(image, &topic.name);
+                    changes.extend(self.without_this_broker((topic.id, index), registration, &settings));
+                }
+            }
+        }
+        changes
+    }
+
+    /// `None` if the other replicas cannot continue without this one.
+    fn without_this_broker(
+        &self,
+        (topic_id, partition): (TopicId, PartitionIndex),
+        registration: &Registration,
+        settings: &PartitionSettings,
+    ) -> Option<IsrChange> {
+        let me = self.replicas.node_id;
+        let isr: Vec<_> = registration.isr.iter().filter(|id| **id != me).map(|id| (*id, -1)).collect();
+        // A follower is only in the way of acks=all, so it does not leave at the cost of the last redundant copy.
+        let needed = if registration.leader == me { 1 } else { settings.min_insync_replicas.max(2) };
         let (leader_epoch, partition_epoch) = (registration.leader_epoch, registration.partition_epoch);
-        (is_affected && leaves && registration.isr.contains(&me)).then(|| IsrChange {
-            topic_id: partition.topic_id(),
-            partition: partition.index(),
+        (isr.len() >= needed && registration.isr.contains(&me)).then_some(IsrChange {
+            topic_id,
+            partition,
             proposal: Proposal { leader_epoch, partition_epoch, isr },
         })
     }
@@ -280,6 +336,7 @@ impl DirWatch {
             starved_until: 0,
             syncs: [None; 3],
             read: None,
+            calls: CallWatch::default(),
             sync_progress: Progress { steps: dir.sync_steps(), stalled_ms: 0 },
             any_progress: Progress {
                 steps: dir.sync_steps().wrapping_add(dir.creation_steps()),
@@ -293,12 +350,16 @@ impl DirWatch {
     }
 
     fn is_idle(&self) -> bool {
-        self.locks.is_none() && self.read.is_none() && self.syncs.iter().all(Option::is_none)
+        self.calls.is_idle()
+            && self.locks.is_none()
+            && self.read.is_none()
+            && self.syncs.iter().all(Option::is_none)
     }
 
     fn longest_wait(&self) -> Ms {
         let for_locks = self.locks.as_ref().map_or(0, |(_, waited)| *waited);
-        let for_locks = for_locks.max(self.read.map_or(0, |(_, waited)| waited));
+        let for_locks =
+            for_locks.max(self.read.map_or(0, |(_, waited)| waited)).max(self.calls.longest_wait());
         self.syncs.iter().flatten().map(|(_, waited)| *waited).fold(for_locks, Ms::max)
     }
 

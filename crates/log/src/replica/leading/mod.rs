@@ -8,7 +8,7 @@
 //! - `probes` collects `confirmations` from other brokers, which stand in for an expired lease. `cut_off` handles having neither.
 //!   `probe_schedule` decides which brokers are probed.
 //! - `unreachable`: shrinks ISRs early when a follower can reach the controller but not this broker.
-//! - `hung_disk`: hands partitions over when their log directory hangs.
+//! - `hung_disk`: hands partitions over when their log directory hangs. `hung_calls` judges its single disk calls.
 //! - `hang_notices`: notifies other brokers of such a hang, for the diagnosis.
 
 pub(super) mod alter_partition;
@@ -17,6 +17,7 @@ mod cut_off;
 pub mod fetch_session;
 pub(super) mod follower_waits;
 pub(super) mod hang_notices;
+mod hung_calls;
 pub(super) mod hung_disk;
 pub mod leader;
 pub(super) mod lease;

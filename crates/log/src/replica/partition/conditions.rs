@@ -89,6 +89,12 @@ impl ReplicaManager {
         for (path, _) in self.logs.unusable() {
             conditions.add(Code::LogDirectoryFailed, &path.to_string_lossy());
         }
+        // The scan may have reported the same hang.
+        if let Some(detail) =
+            self.shared.conditions.hangs.own.borrow().clone().filter(|_| !conditions.has(Code::DiskHung))
+        {
+            conditions.add(Code::DiskHung, &detail);
+        }
         for detail in self.shared.conditions.hangs.of_other_brokers() {
             conditions.add(Code::DiskHung, &detail);
         }
@@ -132,6 +138,8 @@ impl ReplicaManager {
         loop {
             let oldest = self.shared.oldest_syncs(dir.path());
             let is_waiting = first.into_iter().zip(oldest).any(|(then, now)| then.is_some() && then == now);
+            // A sync may wait for the lock of a partition that moves, and so for another disk.
+            let is_waiting = is_waiting && self.moves.switching_in(dir).is_empty();
             if !is_waiting || dir.sync_steps() != steps || dir.is_failed() || dir.is_full() {
                 return None;
             }
@@ -146,9 +154,14 @@ impl ReplicaManager {
     pub(in crate::replica) fn code_of_slow_sync(&self, dir: &LogDir) -> Code {
         let topics = self.topics();
         let is_awaited = topics.iter().flat_map(|topic| topic.iter()).any(|it| {
-            it.settings().durability == Durability::Fsync && it.log_dir.load().path() == dir.path()
+            (it.settings().durability == Durability::Fsync || it.has_outdated_role())
+                && it.log_dir.load().path() == dir.path()
         });
-        if is_awaited { Code::DiskHung } else { Code::LimitedEvidence }
+        if is_awaited || !self.moves.switching_in(dir).is_empty() {
+            Code::DiskHung
+        } else {
+            Code::LimitedEvidence
+        }
     }
 
     async fn list_stray_logs(&self) -> Option<Vec<String>> {
@@ -185,7 +198,7 @@ impl ReplicaManager {
                         let dir = partition.log_dir.load_full();
                         let creations = dir.creation_steps();
                         let Some(mut state) = partition.state.try_lock_for(lock_wait) else {
-                            if !std::mem::take(&mut lock_wait).is_zero() {
+                            if !std::mem::take(&mut lock_wait).is_zero() && !partition.is_switching_dirs() {
                                 // A disk on which logs are being created is only busy.
                                 let is_busy = dir.creation_steps() != creations;
                                 let code = if is_busy { Code::LimitedEvidence } else { Code::DiskHung };
@@ -264,6 +277,18 @@ fn hang(operation: &str, dir: &LogDir) -> String {
 mod tests {
     use super::*;
     use crate::replica::test_cluster::Cluster;
+
+    #[tokio::test]
+    async fn a_hang_that_only_the_watchdog_has_found_is_reported() {
+        let cluster = Cluster::with_partition(Durability::Fsync, 2);
+        let image = Arc::new(cluster.state.lock().image.clone());
+        for hang in [Some("a read in /d hangs".to_owned()), None] {
+            cluster.manager(1).shared.conditions.hangs.own.send_replace(hang.clone());
+            let (conditions, _) = cluster.manager(1).check_conditions(Arc::clone(&image)).await;
+            assert_eq!(conditions.has(Code::DiskHung), hang.is_some());
+        }
+        cluster.stop().await;
+    }
 
     #[tokio::test]
     async fn a_slow_fsync_is_a_hang_only_if_writes_wait_for_it() {

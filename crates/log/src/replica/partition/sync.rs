@@ -44,7 +44,9 @@ impl Partition {
 
     /// Lets through what has waited for a commit of the journal. Records that it did not cover are committed or synced next.
     pub(in crate::replica) fn journal_committed(self: &Arc<Self>, round: Round) {
-        let mut state = self.lock();
+        let Some(mut state) = self.lock_unless_stalled_by_move() else {
+            return self.when_responsive(move |partition| partition.journal_committed(round));
+        };
         let outcome = state.log.end_commit(round);
         self.after_sync(state, outcome);
     }

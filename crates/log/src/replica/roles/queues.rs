@@ -19,7 +19,7 @@ type Job = Box<dyn FnOnce() + Send>;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(in crate::replica) enum QueueId {
-    /// The partitions of the log directory at this position.
+    /// The partitions of the log directory at this position. Further positions are for [`QueuePlace::begin_switch`].
     Dir(u32),
     /// Replicas that have no open log.
     OfflineReplicas,
@@ -29,6 +29,7 @@ pub(in crate::replica) enum QueueId {
 
 pub(in crate::replica) struct ChangeQueues {
     tasks: Tasks,
+    dirs: usize,
     state: Mutex<State>,
     idle: Condvar,
 }
@@ -56,12 +57,35 @@ pub(in crate::replica) struct QueuePlace {
     /// The log directory whose queue has those jobs.
     pub(super) dir: AtomicU32,
     is_removed: AtomicBool,
+    is_switching: AtomicBool,
 }
 
 impl QueuePlace {
     /// True once the metadata no longer has the replica. Queued changes from before that are skipped.
     pub(in crate::replica) fn is_removed(&self) -> bool {
         self.is_removed.load(Ordering::SeqCst)
+    }
+
+    /// Sends the partition's jobs to a queue for this pair of the `dirs` log directories, because either disk can then block its lock.
+    /// Fails while it has jobs. The caller holds the lock under which jobs are submitted.
+    pub(in crate::replica) fn begin_switch(&self, (from, to): (usize, usize), dirs: usize) -> bool {
+        assert!(from < dirs && to < dirs, "a replica moves between the broker's log directories");
+        let is_idle = self.jobs.compare_exchange(0, 1, Ordering::AcqRel, Ordering::Acquire).is_ok();
+        if is_idle {
+            self.dir.store((dirs + from * dirs + to) as u32, Ordering::Release);
+            self.is_switching.store(true, Ordering::SeqCst);
+        }
+        is_idle
+    }
+
+    pub(in crate::replica) fn end_switch(&self) {
+        let was_switching = self.is_switching.swap(false, Ordering::SeqCst);
+        assert!(was_switching, "a switch ends that has not begun");
+        self.jobs.fetch_sub(1, Ordering::AcqRel);
+    }
+
+    pub(in crate::replica) fn is_switching(&self) -> bool {
+        self.is_switching.load(Ordering::SeqCst)
     }
 
     pub(super) fn mark_removed(&self) {
@@ -82,9 +106,9 @@ impl QueueId {
 
 impl ChangeQueues {
     pub(in crate::replica) fn new(tasks: Tasks, dirs: usize) -> Arc<ChangeQueues> {
-        let queues = (0..2 + dirs).map(|_| Queue::default()).collect();
+        let queues = (0..2 + dirs + dirs * dirs).map(|_| Queue::default()).collect();
         let state = Mutex::new(State { queues, unordered: 0, unordered_awaited: 0, timeouts: 0 });
-        Arc::new(ChangeQueues { tasks, state, idle: Condvar::new() })
+        Arc::new(ChangeQueues { tasks, dirs, state, idle: Condvar::new() })
     }
 
     pub(super) fn submit(self: &Arc<Self>, id: QueueId, job: Job) {
@@ -134,7 +158,8 @@ impl ChangeQueues {
     /// Waits up to [`PATIENCE`] for the jobs that are neither overdue nor in a log directory that `is_hung`.
     pub(super) fn wait_briefly(&self, is_hung: impl Fn(usize) -> bool) {
         let is_awaited = |(at, queue): (usize, &Queue)| {
-            queue.is_running && !queue.is_overdue && !at.checked_sub(2).is_some_and(&is_hung)
+            let dir = at.checked_sub(2).filter(|dir| *dir < self.dirs);
+            queue.is_running && !queue.is_overdue && !dir.is_some_and(&is_hung)
         };
         let is_busy = |state: &mut State| {
             state.unordered_awaited > 0 || state.queues.iter().enumerate().any(is_awaited)

@@ -66,7 +66,7 @@ pub(in crate::replica) struct Calls {
 }
 
 /// [`Tasks::run_blocking`] with a permit of `threads`. A request that waits for one occupies no thread.
-pub(in crate::replica) async fn run_bounded<R: Send + 'static>(
+async fn run_bounded<R: Send + 'static>(
     tasks: &Tasks,
     threads: &Arc<Semaphore>,
     call: impl FnOnce() -> R + Send + 'static,
@@ -133,6 +133,17 @@ impl DirWork {
 
     pub(in crate::replica) fn is_hung(&self) -> bool {
         self.is_io_hung.load(Ordering::Acquire) || self.is_fsync_hung.load(Ordering::Acquire)
+    }
+
+    /// Waits until the findings of the disk watchdog satisfy `condition`.
+    pub(in crate::replica) async fn until(&self, condition: impl Fn(&DirWork) -> bool) {
+        loop {
+            let changed = self.changed.notified();
+            if condition(self) {
+                return;
+            }
+            changed.await;
+        }
     }
 
     /// `None` unless a read is overdue. The number stays the same until some read ends.

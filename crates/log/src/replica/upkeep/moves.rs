@@ -19,19 +19,21 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use futures_util::future::select;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore};
 use uuid::Uuid;
 
-use crate::env::Env;
+use crate::env::{Env, block_in_place};
 use crate::metadata::ReplicaInDir;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Partition, State, fault_code};
-use crate::replica::shared::Shared;
+use crate::replica::shared::{DirWork, Shared};
 use crate::storage::dir::LogDir;
 use crate::storage::{self, Log, Manager as LogManager, StorageError};
 use crate::types::{ErrorCode, Ms, Offset, PartitionIndex, TopicPartition};
@@ -42,9 +44,16 @@ const STEP_BYTES: u32 = 1 << 20;
 const REST_BYTES: u32 = 4 << 20;
 /// Replicas that are not here yet and whose directories are remembered.
 const REMEMBERED_MAX: usize = 100_000;
+/// How long a request waits for a move to begin if the disk watchdog finds no hang.
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often the last step of a move is tried while the partition has queued metadata changes.
+const SWITCH_RETRY_INTERVAL: Duration = Duration::from_millis(20);
+/// How long work for several partitions waits for a lock that a move may hold across a disk call.
+const LOCK_WAIT: Duration = Duration::from_millis(200);
 
 /// One replica on its way.
 pub(in crate::replica) struct Move {
+    from: Arc<LogDir>,
     to: Arc<LogDir>,
     /// Makes names unique.
     unique: Uuid,
@@ -69,6 +78,8 @@ pub(in crate::replica) struct Moves {
     remembered: Mutex<BTreeMap<TopicPartition, PathBuf>>,
     /// Moves whose task has not ended, also those that were called off.
     begun: Mutex<BTreeMap<Uuid, (Arc<Partition>, Arc<Move>)>>,
+    /// The moves that are in their last step: see [`Partition::is_switching_dirs`].
+    switching: Mutex<BTreeMap<Uuid, (Arc<Partition>, Arc<Move>)>>,
 }
 
 /// Why a move has ended early.
@@ -98,7 +109,14 @@ enum Came {
 impl Moves {
     pub(in crate::replica) fn new(dirs: usize) -> Moves {
         let turns = Semaphore::new(dirs.max(1));
-        Moves { turns, remembered: Mutex::default(), begun: Mutex::default() }
+        Moves { turns, remembered: Mutex::default(), begun: Mutex::default(), switching: Mutex::default() }
+    }
+
+    /// The partitions that [switch](Partition::is_switching_dirs) to or from `dir`.
+    pub(in crate::replica) fn switching_in(&self, dir: &LogDir) -> Vec<Arc<Partition>> {
+        let switching = self.switching.lock();
+        let here = switching.values().filter(|(_, it)| [it.from.path(), it.to.path()].contains(&dir.path()));
+        here.map(|(partition, _)| Arc::clone(partition)).collect()
     }
 
     /// Where a replica that is made now was told to be.
@@ -107,11 +125,11 @@ impl Moves {
     }
 
     /// Has copies forget the same producers as the logs: else they know all that ever wrote, and every segment gets a snapshot of
-    /// them. Blocks while a copy is written to.
+    /// them. A copy that stays locked is skipped, because its disk may hang.
     pub(super) fn expire_producers(&self, now: Ms, expire_after: Ms) {
         let begun: Vec<_> = self.begun.lock().values().map(|(_, moving)| Arc::clone(moving)).collect();
         for moving in begun {
-            if let Some(copy) = moving.copy.lock().as_mut() {
+            if let Some(copy) = moving.copy.try_lock_for(LOCK_WAIT).as_mut().and_then(|it| it.as_mut()) {
                 copy.remove_expired_producers(now, expire_after);
             }
         }
@@ -168,6 +186,13 @@ impl State {
         if self.moving.is_some() { None } else { self.log_if_any() }
     }
 
+    /// See [`Partition::future_log`].
+    pub(in crate::replica) fn future_log(&self) -> Option<(PathBuf, u64, Offset)> {
+        let (moving, end) = (self.moving.as_ref()?, self.log.get()?.log_end_offset());
+        let lag = (end - moving.copied_to.load(Ordering::Relaxed)).max(0);
+        Some((moving.to.path().to_owned(), moving.copied_bytes.load(Ordering::Relaxed), lag))
+    }
+
     /// Ends the move that is under way, if one is. Its task cleans up.
     pub(in crate::replica) fn end_move(&mut self) {
         if let Some(moving) = self.moving.take() {
@@ -177,6 +202,26 @@ impl State {
 }
 
 impl Partition {
+    /// True during the last step of a move. Only then is the partition's lock held across calls to another log directory, so a wait for
+    /// it does not show which disk hangs.
+    pub(in crate::replica) fn is_switching_dirs(&self) -> bool {
+        self.queue_place.is_switching()
+    }
+
+    /// True if the last step of a move keeps the lock. Work for a whole log directory skips the partition then.
+    pub(in crate::replica) fn is_stalled_by_move(&self) -> bool {
+        self.is_switching_dirs() && !self.is_responsive()
+    }
+
+    /// [`Partition::lock`] that returns `None` instead of waiting for the last step of a move.
+    pub(in crate::replica) fn lock_unless_stalled_by_move(&self) -> Option<MutexGuard<'_, State>> {
+        let mut state = self.lock_unless_stalled();
+        while state.is_none() && !self.is_switching_dirs() {
+            state = block_in_place(|| self.state.try_lock_for(LOCK_WAIT));
+        }
+        state
+    }
+
     /// Copies a little. Blocks, but not the partition.
     fn copy_on(&self, moving: &Arc<Move>, now: Ms) -> Result<Came, MoveError> {
         let mut copy = moving.copy.lock();
@@ -246,11 +291,7 @@ impl Partition {
 
     /// The copy in another log directory, if there is one: its path, its bytes and how many records it lacks.
     pub fn future_log(&self) -> Option<(PathBuf, u64, Offset)> {
-        let mut state = self.lock();
-        let moving = Arc::clone(state.moving.as_ref()?);
-        let end = state.log_if_any()?.log_end_offset();
-        let lag = (end - moving.copied_to.load(Ordering::Relaxed)).max(0);
-        Some((moving.to.path().to_owned(), moving.copied_bytes.load(Ordering::Relaxed), lag))
+        self.lock().future_log()
     }
 
     /// Takes away the copy of a move that has ended early. Blocks.
@@ -291,6 +332,44 @@ impl ReplicaManager {
     /// for a cordoned directory; `INVALID_TOPIC_EXCEPTION` for a name that is too long for a copy; and for replicas that are
     /// not here yet `UNKNOWN_TOPIC_OR_PARTITION` or `REPLICA_NOT_AVAILABLE`.
     pub fn place(&self, topic: &str, index: PartitionIndex, dir: &Path) -> Result<(), ErrorCode> {
+        let (partition, to) = self.check_placement(topic, index, dir)?;
+        self.move_to(&partition, to, || true)
+    }
+
+    /// [`ReplicaManager::place`] for a request thread. It returns `KAFKA_STORAGE_ERROR` if the source or the target hangs.
+    #[doc(hidden)]
+    pub async fn place_unless_hung(
+        &self,
+        topic: &str,
+        index: PartitionIndex,
+        dir: &Path,
+    ) -> Result<(), ErrorCode> {
+        if !self.env.tasks.has_threads() {
+            return self.place(topic, index, dir);
+        }
+        let (partition, to) = self.check_placement(topic, index, dir)?;
+        let (source, target) = (Arc::clone(partition.dir_work()), self.shared.dir_work(to));
+        // The call outlives a request that fails, and must not begin the move then.
+        let request = Arc::new(());
+        let (replicas, to, waiting) = (self.arc(), Arc::clone(to), Arc::downgrade(&request));
+        let begin = move || replicas.move_to(&partition, &to, || waiting.strong_count() > 0);
+        self.shared.note_write();
+        let begun = tokio::select! {
+            biased;
+            () = until_either_hangs(&source, target) => None,
+            begun = tokio::time::timeout(BEGIN_TIMEOUT, target.run_write(begin)) => begun.ok().flatten(),
+        };
+        drop(request);
+        begun.unwrap_or(Err(ErrorCode::KafkaStorageError))
+    }
+
+    /// Finds the replica and the target of a move, or remembers the target of a replica that is not here yet.
+    fn check_placement(
+        &self,
+        topic: &str,
+        index: PartitionIndex,
+        dir: &Path,
+    ) -> Result<(Arc<Partition>, &Arc<LogDir>), ErrorCode> {
         let name = TopicPartition::new(topic, index);
         if !LogManager::can_be_copied(&name) {
             return Err(ErrorCode::InvalidTopicException);
@@ -301,7 +380,7 @@ impl ReplicaManager {
             return Err(ErrorCode::InvalidReplicaAssignment);
         }
         match self.partition(topic, index) {
-            Ok(partition) => self.move_to(&partition, to),
+            Ok(partition) => Ok((partition, to)),
             Err(ErrorCode::KafkaStorageError) => Err(ErrorCode::KafkaStorageError),
             Err(not_here) => {
                 let mut remembered = self.moves.remembered.lock();
@@ -332,7 +411,7 @@ impl ReplicaManager {
             && partition.lock().log_if_any().is_some_and(|log| is_future_replaceable(log));
         if may_resume
             && let Some(to) = self.logs.take_future(&partition.name(), partition.topic_id())
-            && let Err(error) = self.move_to(partition, &to)
+            && let Err(error) = self.move_to(partition, &to, || true)
         {
             tracing::error!(
                 "Cannot resume the move of {} between log directories: {error}",
@@ -341,11 +420,14 @@ impl ReplicaManager {
         }
     }
 
-    /// Begins a move, in place of one to elsewhere. That one goes on if this one cannot begin.
-    fn move_to(&self, partition: &Arc<Partition>, to: &Arc<LogDir>) -> Result<(), ErrorCode> {
-        let mut state = partition.lock();
+    /// Returns the log if it needs a new copy to get to `to`. Ends the move of a log that is there already.
+    fn log_to_copy<'a>(
+        &self,
+        state: &'a mut State,
+        to: &Arc<LogDir>,
+    ) -> Result<Option<&'a mut Log>, ErrorCode> {
         if state.moving.as_ref().is_some_and(|moving| Arc::ptr_eq(&moving.to, to)) {
-            return Ok(());
+            return Ok(None);
         }
         let Some(log) = state.log_if_any() else { return Err(ErrorCode::ReplicaNotAvailable) };
         if log.is_offline() {
@@ -353,15 +435,52 @@ impl ReplicaManager {
         }
         if Arc::ptr_eq(log.log_dir(), to) {
             state.end_move();
-            return Ok(());
+            return Ok(None);
         }
         // Where a directory is out of use there may be another copy in it.
         if !self.logs.has_all_dirs() {
             return Err(ErrorCode::KafkaStorageError);
         }
-        let unique = self.rng.lock().uuid();
-        let copy = log.copy_in(to, unique).map_err(fault_code)?;
+        Ok(state.log_if_any())
+    }
+
+    /// Begins a move, in place of one to elsewhere. That one goes on if this one cannot begin. Blocks, but not the partition.
+    fn move_to(
+        &self,
+        partition: &Arc<Partition>,
+        to: &Arc<LogDir>,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<(), ErrorCode> {
+        let lock = || loop {
+            let state = partition.state.try_lock_for(LOCK_WAIT);
+            if !is_wanted() {
+                return Err(ErrorCode::KafkaStorageError);
+            } else if let Some(state) = state {
+                return Ok(state);
+            }
+        };
+        let (unique, mut copy, is_on_disk) = {
+            let mut state = lock()?;
+            let Some(log) = self.log_to_copy(&mut state, to)? else { return Ok(()) };
+            let unique = self.rng.lock().uuid();
+            (unique, log.unwritten_copy(to, unique), log.is_on_disk())
+        };
+        copy.create_copy(is_on_disk).map_err(fault_code)?;
+        // Another request, a deletion or a disk failure may have come first meanwhile.
+        let checked = lock().and_then(|mut state| {
+            let Some(log) = self.log_to_copy(&mut state, to)? else { return Ok(None) };
+            log.stop_compaction().map_err(fault_code)?;
+            let from = Arc::clone(log.log_dir());
+            Ok(Some((state, from)))
+        });
+        let Ok(Some((mut state, from))) = checked else {
+            if let Err(fault) = self.logs.discard(copy, unique) {
+                tracing::error!("Failed to delete the future replica of {}: {fault}", partition.name());
+            }
+            return checked.map(drop);
+        };
         let moving = Arc::new(Move {
+            from,
             to: Arc::clone(to),
             unique,
             copy: Mutex::new(Some(copy)),
@@ -376,6 +495,7 @@ impl ReplicaManager {
         self.moves.begun.lock().insert(unique, (Arc::clone(partition), Arc::clone(&moving)));
         drop(state);
         let mover = Mover {
+            replicas: Arc::downgrade(&self.arc()),
             env: self.env.clone(),
             logs: Arc::clone(&self.logs),
             shared: Arc::clone(&self.shared),
@@ -386,10 +506,35 @@ impl ReplicaManager {
         self.env.tasks.spawn("move a replica", mover.run());
         Ok(())
     }
+
+    /// Runs the last step of a move. Returns `None` if the partition has queued metadata changes, which would wait for both disks.
+    fn switch_dirs(
+        &self,
+        partition: &Arc<Partition>,
+        moving: &Arc<Move>,
+        now: Ms,
+    ) -> Option<Result<Came, MoveError>> {
+        let [from, to] = [&moving.from, &moving.to].map(|dir| self.shared.dir_work(dir).index);
+        {
+            let _no_new_jobs = self.applied.lock();
+            partition.queue_place.begin_switch((from, to), self.shared.dirs.len()).then_some(())?;
+        }
+        self.moves.switching.lock().insert(moving.unique, (Arc::clone(partition), Arc::clone(moving)));
+        self.shared.note_write();
+        let came = partition.replace_log(moving, &self.logs, now);
+        self.moves.switching.lock().remove(&moving.unique);
+        partition.queue_place.end_switch();
+        Some(came)
+    }
+}
+
+async fn until_either_hangs(source: &DirWork, target: &DirWork) {
+    select(pin!(source.until(DirWork::is_hung)), pin!(target.until(DirWork::is_hung))).await;
 }
 
 /// The task of one move.
 struct Mover {
+    replicas: Weak<ReplicaManager>,
     env: Env,
     logs: Arc<LogManager>,
     shared: Arc<Shared>,
@@ -424,12 +569,8 @@ impl Mover {
     }
 
     async fn arrive(&self) -> Result<Came, MoveError> {
-        {
-            // It is never closed.
-            let _turn = self.moves.turns.acquire().await;
-            if self.catch_up().await? == Came::Nowhere {
-                return Ok(Came::Nowhere);
-            }
+        if self.catch_up_in_turn().await? == Came::Nowhere {
+            return Ok(Came::Nowhere);
         }
         // If the log is lost from here on, the next start has to find the copy, also after a power loss: else it makes an empty log.
         let persisted = self.run_blocking(|partition, moving, _, _| {
@@ -449,18 +590,51 @@ impl Mover {
             self.shared.assignments.tell_now(ReplicaInDir { dir, topic, partition }).await;
         }
         loop {
+            self.until_disks_respond().await;
             // So that little is left to do while the partition waits.
             self.sync().await?;
             if self.catch_up().await? == Came::Nowhere {
                 return Ok(Came::Nowhere);
             }
-            let came =
-                self.run_blocking(|partition, moving, logs, now| partition.replace_log(moving, logs, now));
-            match came.await.unwrap_or(Ok(Came::Nowhere))? {
-                Came::On(_) | Came::ToTheEnd => {}
-                over => return Ok(over),
+            let Some(replicas) = self.replicas.upgrade() else { return Ok(Came::Nowhere) };
+            let came = self
+                .run_blocking(move |partition, moving, _, now| replicas.switch_dirs(partition, moving, now));
+            match came.await.unwrap_or(Some(Ok(Came::Nowhere))).transpose()? {
+                None => tokio::time::sleep(SWITCH_RETRY_INTERVAL).await,
+                Some(Came::On(_) | Came::ToTheEnd) => {}
+                Some(over) => return Ok(over),
             }
         }
+    }
+
+    fn dirs(&self) -> [&DirWork; 2] {
+        [&self.moving.from, &self.moving.to].map(|dir| &**self.shared.dir_work(dir))
+    }
+
+    async fn until_disks_respond(&self) {
+        while let Some(hung) = self.dirs().into_iter().find(|work| work.is_hung()) {
+            hung.until(|work| !work.is_hung()).await;
+        }
+    }
+
+    /// A move whose disk hangs gives up its turn, so that moves between other directories continue.
+    async fn catch_up_in_turn(&self) -> Result<Came, MoveError> {
+        let [source, target] = self.dirs();
+        let turn = loop {
+            self.until_disks_respond().await;
+            // It is never closed.
+            let turn = self.moves.turns.acquire().await;
+            if !source.is_hung() && !target.is_hung() {
+                break turn;
+            }
+        };
+        let mut copying = pin!(self.catch_up());
+        tokio::select! {
+            biased;
+            came = &mut copying => return came,
+            () = until_either_hangs(source, target) => drop(turn),
+        }
+        copying.await
     }
 
     /// Copies until the end of the log, or until the move is over.
@@ -511,7 +685,7 @@ impl Mover {
     /// `None` if the node dies.
     async fn run_blocking<R: Send + 'static>(
         &self,
-        work: impl FnOnce(&Partition, &Arc<Move>, &LogManager, Ms) -> R + Send + 'static,
+        work: impl FnOnce(&Arc<Partition>, &Arc<Move>, &LogManager, Ms) -> R + Send + 'static,
     ) -> Option<R> {
         let (partition, moving) = (Arc::clone(&self.partition), Arc::clone(&self.moving));
         let (logs, now) = (Arc::clone(&self.logs), self.env.clock.now());

@@ -126,7 +126,10 @@ impl ReplicaManager {
     /// Visits the partitions of the log directory at `index`, without waiting for any other.
     fn for_each_in(&self, index: usize, mut act: impl FnMut(&Arc<Partition>)) {
         for topic in self.topics() {
-            topic.iter().filter(|partition| partition.dir_work().index == index).for_each(&mut act);
+            topic
+                .iter()
+                .filter(|it| it.dir_work().index == index && !it.is_stalled_by_move())
+                .for_each(&mut act);
         }
     }
 
@@ -153,7 +156,9 @@ impl ReplicaManager {
     }
 
     fn with(&self, name: &TopicPartition, act: impl FnOnce(&Arc<Partition>)) {
-        if let Ok(partition) = self.partition(&name.topic, name.partition) {
+        if let Ok(partition) = self.partition(&name.topic, name.partition)
+            && !partition.is_stalled_by_move()
+        {
             act(&partition);
         }
     }

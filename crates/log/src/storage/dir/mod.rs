@@ -7,6 +7,7 @@
 //! its logs have been durable).
 
 mod bulk_sync;
+mod calls;
 mod checkpoints;
 mod condition;
 mod journaling;
@@ -31,6 +32,7 @@ use marks::Table;
 use synced_offsets::SyncedOffsetsFile;
 
 pub(crate) use bulk_sync::{BulkSync, SYNCED_ONE_BY_ONE_MAX};
+pub(crate) use calls::{CallKind, DiskCalls};
 pub use condition::DirNews;
 pub(super) use journaling::UnsyncedSegments;
 pub(super) use marks::Marks;
@@ -42,6 +44,8 @@ pub const LOCK_FILE: &str = ".lock";
 /// A log directory. Shared by the manager and the logs in it.
 pub struct LogDir {
     disk: Arc<dyn Disk>,
+    /// The calls that are made through `disk`.
+    pub(crate) calls: Arc<DiskCalls>,
     path: PathBuf,
     /// `directory.id`; not set where nobody needs it.
     id: OnceLock<Uuid>,
@@ -84,8 +88,10 @@ impl LogDir {
             }
             Err(e) => return Err(StorageError::io(&lock_path, e)),
         };
+        let calls = Arc::<DiskCalls>::default();
         Ok(LogDir {
-            disk,
+            disk: Arc::new(calls::CountedDisk { disk, calls: Arc::clone(&calls) }),
+            calls,
             path,
             id: OnceLock::new(),
             news,

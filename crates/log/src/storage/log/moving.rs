@@ -61,26 +61,43 @@ impl Log {
     /// A copy of this log in `to`, with nothing in it yet. `unique` becomes part of its name. Ends what a pass of compaction was
     /// about to change in the log; no other may begin before the copy is gone, or has taken the log's place.
     pub fn copy_in(&mut self, to: &Arc<LogDir>, unique: Uuid) -> Result<Log, StorageError> {
+        let mut copy = self.unwritten_copy(to, unique);
+        self.stop_compaction()?;
+        copy.create_copy(self.has_dir)?;
+        Ok(copy)
+    }
+
+    /// The part of [`Log::copy_in`] that may call this log's disk.
+    pub(crate) fn stop_compaction(&mut self) -> Result<(), StorageError> {
         let settled = self.settle_swap();
-        self.after(settled)?;
+        self.after(settled)
+    }
+
+    /// The part of [`Log::copy_in`] that calls no disk. [`Log::create_copy`] has to follow.
+    pub(crate) fn unwritten_copy(&self, to: &Arc<LogDir>, unique: Uuid) -> Log {
         // What the directory is told of it must not pass for news of a log with the partition's name.
         let name = format!("{}.{}", self.tp, unique.simple());
         let path = to.path().join(format!("{name}{FUTURE}"));
         let key = TopicPartition::new(name, self.tp.partition);
         let mut copy = Log::dormant(to.clone(), key, self.topic_id, self.config.clone(), 0, 0, false);
         copy.path = path.into_boxed_path();
-        if self.has_dir {
+        copy
+    }
+
+    /// The part of [`Log::copy_in`] that calls the disk of this copy. It does not need the source log.
+    pub(crate) fn create_copy(&mut self, is_source_on_disk: bool) -> Result<(), StorageError> {
+        if is_source_on_disk {
             // So that a start after a kill knows of the move.
-            let made = copy.make_dir();
-            if let Err(fault) = copy.after(made) {
+            let made = self.make_dir();
+            if let Err(fault) = self.after(made) {
                 // It must not go on with what was refused.
-                to.forget(&copy.tp);
-                to.doom(Ms::MIN, copy.path.to_path_buf());
+                self.dir.forget(&self.tp);
+                self.dir.doom(Ms::MIN, self.path.to_path_buf());
                 return Err(fault);
             }
         }
-        to.count_log();
-        Ok(copy)
+        self.dir.count_log();
+        Ok(())
     }
 
     /// Up to where a copy is still right when this log has just been cut.
