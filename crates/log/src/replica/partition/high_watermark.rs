@@ -13,7 +13,7 @@ use crate::storage::{ReadError, StorageError};
 use crate::types::{ErrorCode, Offset};
 
 impl Partition {
-    pub(super) fn rules(&self, settings: &PartitionSettings) -> Rules {
+    pub(in crate::replica) fn rules(&self, settings: &PartitionSettings) -> Rules {
         Rules {
             durability: settings.durability,
             min_insync_replicas: settings.min_insync_replicas,
@@ -88,7 +88,10 @@ impl State {
         self.report_change(PartitionChange::Routine);
         let ends_transaction = self.log().on_high_watermark(to);
         let log_end = self.log().log_end_offset();
-        self.commit.advance(to, log_end, ends_transaction, failed);
+        // A log is opened on first use, and may then turn out shorter than its checkpoint.
+        if to <= log_end || !self.log().is_offline() {
+            self.commit.advance(to, log_end, ends_transaction, failed);
+        }
     }
 
     /// Adopts the leader's high watermark and log start offset, as far as this log reaches. A new leader may report a lower high watermark,

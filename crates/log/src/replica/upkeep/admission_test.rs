@@ -193,6 +193,20 @@ async fn an_eligible_replica_that_cannot_be_opened_is_reported_as_lost_before_it
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_only_replica_that_turns_out_short_keeps_its_high_watermark_within_the_log() {
+    let cluster = with_segments(&[1], false).await;
+    cluster.shut_down(1).await;
+    lose(&cluster, 1, SEGMENTS - 1, Loss::Removed);
+    cluster.start(1);
+    let partition = cluster.partition(1);
+    let mut state = partition.lock();
+    assert!(state.log().read(0, 100, 1, true).is_err());
+    state.commit.reset_to(0);
+    partition.advance(&mut state, &partition.rules(&partition.settings()));
+    assert!(state.commit.high_watermark() <= state.log().log_end_offset());
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_only_replica_reports_a_gap_without_being_read_and_stays_unopened_without_one() {
     let losses = LOSSES.into_iter().flat_map(|loss| [Some((1, loss)), Some((SEGMENTS - 1, loss))]);
     for case in losses.chain([None]) {
