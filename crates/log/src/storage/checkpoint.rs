@@ -5,7 +5,7 @@
 //! when it formats: a file of 0 bytes counts as absent, as does one of zeros, which a power cut can leave of
 //! a file that was not synced.
 //!
-//! A checkpoint of offsets has a CRC, because a wrong digit would delete records. Kafka rejects extra lines and words but ignores
+//! A checkpoint has a CRC, because a wrong digit would delete records. Kafka rejects extra lines and words but ignores
 //! trailing blanks, so the last entry ends in one space or tab for each bit. A file that Kafka or an older release wrote has none.
 
 use std::collections::BTreeMap;
@@ -65,6 +65,9 @@ pub(super) fn entry_lines(text: &str) -> Result<Vec<&str>, String> {
     // Of a line that was cut off the rest may pass for whole.
     if !text.ends_with('\n') {
         return Err("the last line is truncated".to_owned());
+    }
+    if split_checksum(text).is_some_and(|(content, blanks)| blanks != checksum_blanks(content)) {
+        return Err("its checksum does not match".to_owned());
     }
     let mut lines = text.lines();
     match lines.next().map(str::trim) {
@@ -138,9 +141,6 @@ pub fn write_recent_points<'a>(
 }
 
 fn parse_offsets(path: &Path, text: &str) -> Result<Offsets, StorageError> {
-    if split_checksum(text).is_some_and(|(content, blanks)| blanks != checksum_blanks(content)) {
-        return Err(malformed(path, "its checksum does not match"));
-    }
     let mut offsets = Offsets::new();
     for line in entry_lines(text).map_err(|why| malformed(path, why))? {
         let mut words = line.split_whitespace();
@@ -169,12 +169,17 @@ pub fn write_offsets<'a>(
 }
 
 fn offsets_content<'a>(offsets: impl ExactSizeIterator<Item = (&'a TopicPartition, Offset)>) -> String {
-    let (mut text, has_entries) = (format!("0\n{}\n", offsets.len()), offsets.len() > 0);
+    let mut text = format!("0\n{}\n", offsets.len());
     for (tp, offset) in offsets {
         // Writing to a String cannot fail.
         let _ = writeln!(text, "{} {} {offset}", tp.topic, tp.partition);
     }
-    if has_entries {
+    with_checksum(text)
+}
+
+/// Adds the checksum to the content of a checkpoint, if that has an entry.
+pub(super) fn with_checksum(mut text: String) -> String {
+    if text.lines().nth(2).is_some() {
         let end = text.len() - 1;
         text.insert_str(end, &checksum_blanks(&text[..end]));
     }

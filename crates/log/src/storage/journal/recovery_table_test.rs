@@ -357,3 +357,15 @@ fn held_entries_do_not_overwrite_the_records_of_another_server() {
     assert_starts(&disk, [EndsAt(1), EndsAt(1)]);
     assert_eq!(own_files(&disk), [format!("journal-{}-0.outdated", topic_id(0))]);
 }
+
+#[test]
+fn a_flipped_leader_epoch_is_rebuilt_from_the_log() {
+    let (disk, tp) = (crashed(Crash::Kill), TopicPartition::new("t", 1));
+    let epoch = || {
+        let manager = Manager::open(Arc::new(disk.clone()), &["/d".into()], ManagerConfig::default(), NOW);
+        manager.unwrap().log(&tp, topic_id(0), Arc::default(), None).unwrap().epoch_for_offset(0).unwrap()
+    };
+    let before = epoch();
+    assert!(disk.rot(Path::new("/d/t-1/leader-epoch-checkpoint"), 4, 1));
+    assert_eq!(epoch(), before);
+}

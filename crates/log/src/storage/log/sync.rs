@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::{LEADER_EPOCHS, Log, files};
 use crate::env::File;
 use crate::env::disk::{put_in_place, replace_file, write_beside};
+use crate::storage::checkpoint::with_checksum;
 use crate::storage::dir::{BulkSync, LogDir, Marks};
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{FUTURE, Files};
@@ -186,7 +187,7 @@ impl Log {
         }
         let mut replace = Vec::new();
         if std::mem::take(&mut self.epochs_dirty) && self.has_dir {
-            replace.push((self.path.join(LEADER_EPOCHS), self.epochs.to_text().into_bytes()));
+            replace.push((self.path.join(LEADER_EPOCHS), with_checksum(self.epochs.to_text()).into_bytes()));
         }
         let mut dirs = Vec::new();
         if std::mem::take(&mut self.dir_dirty) {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::{LEADER_EPOCHS, Log, files};
 use crate::env::disk::{OpenMode, replace_file};
+use crate::storage::checkpoint::with_checksum;
 use crate::storage::dir::LogDir;
 use crate::storage::evicted_batches::EvictedBatches;
 use crate::storage::fault::{At, StorageError, synced};
@@ -291,7 +292,8 @@ impl Log {
         synced(snapshot.sync(), &path)?;
         EvictedBatches::below(&start.producers, start.offset).write(&**self.dir.disk(), &self.path)?;
         let path = self.path.join(LEADER_EPOCHS);
-        replace_file(&**self.dir.disk(), &path, start.epochs.to_text().as_bytes()).at(&path)?;
+        replace_file(&**self.dir.disk(), &path, with_checksum(start.epochs.to_text()).as_bytes())
+            .at(&path)?;
         self.forget_durable(0)?;
         for empty in self.segments.split_off(0) {
             self.remove_files(empty.base, 0, false)?;
