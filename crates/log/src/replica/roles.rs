@@ -551,7 +551,12 @@ impl ReplicaManager {
             }
             // One that has lost its id, and is still here, may have what nobody else has.
             let topic = match id {
-                Some(id) => image.topics().get_by_id(id),
+                Some(id) => image.topics().get_by_id(id).or_else(|| {
+                    image
+                        .topics()
+                        .get(&name.topic)
+                        .filter(|topic| crate::storage::checkpoint::is_corrupted_id(id, topic.id))
+                }),
                 None => image.topics().get(&name.topic),
             };
             let topic = topic.filter(|topic| topic.name == name.topic);

@@ -214,6 +214,13 @@ pub fn partition_metadata_content(topic_id: TopicId) -> Vec<u8> {
     format!("version: 0\ntopic_id: {topic_id}").into_bytes()
 }
 
+/// True if `found` is `id` with up to two corrupt bytes. Topic ids are random, so no other topic has one that close.
+pub(crate) fn is_corrupted_id(found: TopicId, id: TopicId) -> bool {
+    let differing = found.0.as_bytes().iter().zip(id.0.as_bytes()).filter(|(a, b)| a != b).count();
+    // Reserved ids are small numbers.
+    (1..=2).contains(&differing) && id.0.as_u128() > u128::from(u64::MAX)
+}
+
 /// The topic id in a partition's directory; `None` if the file is absent or was never written through.
 pub fn read_partition_metadata(disk: &dyn Disk, dir: &Path) -> Result<Option<TopicId>, StorageError> {
     let path = dir.join(PARTITION_METADATA);

@@ -369,3 +369,15 @@ fn a_flipped_leader_epoch_is_rebuilt_from_the_log() {
     assert!(disk.rot(Path::new("/d/t-1/leader-epoch-checkpoint"), 4, 1));
     assert_eq!(epoch(), before);
 }
+
+#[test]
+fn a_topic_id_with_a_flipped_bit_is_corrupt_and_no_earlier_topic() {
+    let (disk, tp) = (crashed(Crash::Kill), TopicPartition::new("t", 1));
+    let id = |last: u128| TopicId(uuid::Uuid::from_u128(0x5a5a << 100 | last));
+    let content = crate::storage::checkpoint::partition_metadata_content(id(1));
+    replace_file(&disk, Path::new("/d/t-1/partition.metadata"), &content).unwrap();
+    let manager = Manager::open(Arc::new(disk), &["/d".into()], ManagerConfig::default(), NOW).unwrap();
+    let open = |id| manager.log(&tp, id, Arc::default(), None);
+    assert!(matches!(open(id(0x0f0f_0f0f)), Err(StorageError::TopicId { .. })));
+    assert!(matches!(open(id(3)), Err(StorageError::Corrupt { .. })));
+}

@@ -10,7 +10,7 @@ use super::format::Placement;
 use super::held::HeldEntries;
 use crate::env::File;
 use crate::env::disk::read_exact_at;
-use crate::storage::checkpoint::{Offsets, read_partition_metadata};
+use crate::storage::checkpoint::{Offsets, is_corrupted_id, read_partition_metadata};
 use crate::storage::dir::{LogDir, SyncedEnd, UnsyncedSegments};
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{Files, LOG};
@@ -94,7 +94,9 @@ impl<'a> Restorer<'a> {
                 })
             }
         };
-        if log.owner == Owner::Removed || matches!(log.owner, Owner::Topic(id) if id != at.topic_id) {
+        if log.owner == Owner::Removed
+            || matches!(log.owner, Owner::Topic(id) if id != at.topic_id && !is_corrupted_id(id, at.topic_id))
+        {
             return Ok(());
         }
         self.dir

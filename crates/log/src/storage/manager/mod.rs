@@ -276,7 +276,8 @@ impl Manager {
             }
             // One without any segment was being deleted.
             let has_segments = || entry.dir.watch(Files::new(&**entry.dir.disk(), &path).list(LOG));
-            if found.is_nil() && entry.durable_end(tp) > 0 && !has_segments()?.is_empty() {
+            let is_unreadable = found.is_nil() || checkpoint::is_corrupted_id(found, topic_id);
+            if is_unreadable && entry.durable_end(tp) > 0 && !has_segments()?.is_empty() {
                 return Err(without_id(tp, &entry, &path));
             }
             return Err(StorageError::TopicId { path, found, expected: topic_id });
@@ -325,8 +326,10 @@ fn topic_id_in(dir: &LogDir, path: &Path) -> Result<Option<TopicId>, StorageErro
 fn without_id(tp: &TopicPartition, entry: &Entry, path: &Path) -> StorageError {
     entry.dir.note_found(tp, entry.recovery_point, entry.start.unwrap_or(0));
     entry.dir.note_fault(tp);
-    let why =
-        format!("the topic id is missing, but records were durable up to offset {}", entry.durable_end(tp));
+    let why = format!(
+        "the topic id is missing or corrupt, but records were durable up to offset {}",
+        entry.durable_end(tp)
+    );
     StorageError::Corrupt { path: path.join(checkpoint::PARTITION_METADATA), position: 0, why }
 }
 
