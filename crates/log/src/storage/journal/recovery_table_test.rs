@@ -381,3 +381,14 @@ fn a_topic_id_with_a_flipped_bit_is_corrupt_and_no_earlier_topic() {
     assert!(matches!(open(id(0x0f0f_0f0f)), Err(StorageError::TopicId { .. })));
     assert!(matches!(open(id(3)), Err(StorageError::Corrupt { .. })));
 }
+
+#[test]
+fn after_a_graceful_shutdown_the_high_watermarks_stand_in_for_lost_recovery_points() {
+    let disk = crashed(Crash::Kill);
+    start(&disk);
+    replace_file(&disk, Path::new("/d/replication-offset-checkpoint"), b"0\n1\nt 0 4\n").unwrap();
+    disk.remove_file(Path::new("/d/recovery-point-offset-checkpoint")).unwrap();
+    disk.remove_dir_all(Path::new("/d/t-0")).unwrap();
+    disk.settle();
+    assert_starts(&disk, [Missing, EndsAt(1)]);
+}

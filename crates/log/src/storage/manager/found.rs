@@ -90,6 +90,12 @@ impl Manager {
         let read = |name: &str| checkpoint::read_offsets_if_whole(&*disk, &path.join(name));
         let points = checkpoint::read_recovery_points(&*disk, path)?;
         let starts = read(checkpoint::LOG_START)?.unwrap_or_default();
+        if clean.is_some() && points.as_ref().is_none_or(Offsets::is_empty) {
+            // A graceful shutdown has synced every record, so the high watermarks stand in for lost recovery points.
+            for (tp, offset) in read(checkpoint::HIGH_WATERMARK)?.unwrap_or_default() {
+                dir.raise_synced_end(&tp, SyncedEnd { offset, ..SyncedEnd::default() });
+            }
+        }
         let clean = clean.is_some() && points.is_some();
         let points = points.unwrap_or_default();
         replay_journal(&dir, &points, &starts, clean)?;
