@@ -133,7 +133,7 @@ impl ChangeQueues {
                 return;
             };
             drop(state);
-            job();
+            contain(job);
         }
     }
 
@@ -147,7 +147,7 @@ impl ChangeQueues {
         };
         let queues = Arc::clone(self);
         self.tasks.launch_blocking(move || {
-            job();
+            contain(job);
             let mut state = queues.state.lock();
             state.unordered -= 1;
             state.unordered_awaited -= usize::from(state.timeouts == timeouts);
@@ -180,5 +180,30 @@ impl ChangeQueues {
     pub(in crate::replica) fn drain(&self) {
         let is_busy = |state: &mut State| state.unordered > 0 || state.queues.iter().any(|it| it.is_running);
         self.idle.wait_while(&mut self.state.lock(), is_busy);
+    }
+}
+
+/// A bug in the change of one partition must not stop the changes of all others.
+fn contain(job: impl FnOnce()) {
+    if std::panic::catch_unwind(std::panic::AssertUnwindSafe(job)).is_err() {
+        tracing::error!(
+            "A metadata change of a replica has panicked and is incomplete. Restart the broker, and report the panic"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_job_that_panics_does_not_stop_its_queue() {
+        let queues = ChangeQueues::new(crate::env::Env::os().tasks, 1);
+        let has_run = Arc::new(AtomicBool::new(false));
+        let ran = Arc::clone(&has_run);
+        queues.submit(QueueId::Dir(0), Box::new(|| panic!("a bug")));
+        queues.submit(QueueId::Dir(0), Box::new(move || ran.store(true, Ordering::SeqCst)));
+        queues.drain();
+        assert!(has_run.load(Ordering::SeqCst));
     }
 }
