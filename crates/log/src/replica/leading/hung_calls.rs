@@ -26,9 +26,10 @@ fn is_bulk(kind: CallKind) -> bool {
 /// The kinds whose progress shows that a call of `kind` is only slow. A frozen file system still serves reads.
 fn excuses(kind: CallKind) -> &'static [CallKind] {
     match kind {
-        CallKind::Lookup | CallKind::Write => &[CallKind::Write, CallKind::Remove, CallKind::Sync],
+        CallKind::Lookup | CallKind::Write | CallKind::Remove => {
+            &[CallKind::Write, CallKind::Remove, CallKind::Sync]
+        }
         CallKind::Read => &[CallKind::Read, CallKind::Write, CallKind::Remove, CallKind::Sync],
-        CallKind::Remove => &[CallKind::Remove],
         CallKind::Sync => &[CallKind::Sync],
     }
 }
@@ -55,11 +56,11 @@ impl CallWatch {
         slowest
     }
 
-    /// `is_awaited` says whether a partition cannot serve until some work of the directory ends. Bulk calls then have the same limit.
-    pub(super) fn hang(&self, limit: Ms, is_awaited: impl Fn() -> bool) -> Option<Hang> {
+    /// `is_awaited` says that a partition has waited for `limit` for some work of the directory. Bulk calls then have the same limits.
+    pub(super) fn hang(&self, limit: Ms, is_awaited: bool) -> Option<Hang> {
         let (kind, _) = CallKind::ALL.into_iter().zip(&self.0).find(|(kind, watch)| {
-            if is_bulk(*kind) {
-                watch.stalled_ms >= HUNG_AFTER_MS_MAX || (watch.stalled_ms >= limit && is_awaited())
+            if is_bulk(*kind) && !is_awaited {
+                watch.stalled_ms >= HUNG_AFTER_MS_MAX
             } else {
                 watch.stalled_ms >= limit || watch.waited_ms >= HUNG_AFTER_MS_MAX
             }
@@ -89,7 +90,7 @@ mod tests {
             (0..100).map(|check| check * CHECK_EVERY_MS).find(|_| {
                 other.into_iter().for_each(|other| calls.count(other, || {}));
                 watch.check(&calls, false);
-                watch.hang(2500, || is_awaited).is_some()
+                watch.hang(2500, is_awaited).is_some()
             })
         })
     }
@@ -107,7 +108,9 @@ mod tests {
             (Remove, None, false, Some(HUNG_AFTER_MS_MAX)),
             (Sync, Some(Write), false, Some(HUNG_AFTER_MS_MAX)),
             (Sync, Some(Write), true, Some(2500)),
-            (Sync, Some(Sync), true, None),
+            (Sync, Some(Sync), false, None),
+            (Sync, Some(Sync), true, Some(HUNG_AFTER_MS_MAX)),
+            (Remove, Some(Write), false, None),
         ] {
             assert_eq!(hangs_after(kind, other, is_awaited), expected, "{kind:?} beside {other:?}");
         }
@@ -119,7 +122,7 @@ mod tests {
         calls.watch();
         for kind in CallKind::ALL.into_iter().flat_map(|kind| [kind; 100]) {
             calls.count(kind, || watch.check(&calls, false));
-            assert_eq!((watch.is_idle(), watch.hang(2500, || true)), (false, None));
+            assert_eq!((watch.is_idle(), watch.hang(2500, true)), (false, None));
         }
         watch.check(&calls, false);
         assert!(watch.is_idle());
@@ -130,6 +133,6 @@ mod tests {
         let (calls, mut watch) = (DiskCalls::default(), CallWatch::default());
         calls.watch();
         calls.count(CallKind::Lookup, || (0..100).for_each(|_| _ = watch.check(&calls, true)));
-        assert_eq!(watch.hang(2500, || true), None);
+        assert_eq!(watch.hang(2500, true), None);
     }
 }

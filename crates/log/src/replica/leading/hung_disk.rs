@@ -4,7 +4,7 @@
 //! stays held. That may block threads that serve requests. The watchdog therefore runs on the vital threads, never waits for a
 //! partition's lock, and builds its AlterPartition requests from the metadata image.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -57,6 +57,8 @@ struct DirWatch {
     /// The number of an overdue cold read, and for how long no other has finished.
     read: Option<(usize, Ms)>,
     calls: CallWatch,
+    /// For how long each partition has had a queued role change, or has been in the last step of a move.
+    waiting: BTreeMap<(TopicId, PartitionIndex), Ms>,
     sync_progress: Progress,
     /// Of syncs and of the creation of logs.
     any_progress: Progress,
@@ -208,17 +210,23 @@ impl DiskWatchdog {
         };
         let slowest_call = watch.calls.check(&watch.dir.calls, shortage::recent_warning().is_some());
         watch.hung_after.observe(slowest_call, now);
-        let is_switching = !self.replicas.moves.switching_in(&watch.dir).is_empty();
-        if is_switching {
+        let switching = self.replicas.moves.switching_in(&watch.dir);
+        if !switching.is_empty() {
             // Locks and syncs may wait for the other directory of the move, so only the calls show which one hangs.
             watch.syncs = [None; 3];
             watch.read = None;
             watch.locks.iter_mut().for_each(|(_, waited)| *waited = 0);
         }
         let limit = watch.limit(now);
-        let is_awaited =
-            || is_switching || !self.partitions(|it| it.has_outdated_role() && watch.contains(it)).is_empty();
-        let of_calls = watch.calls.hang(limit, is_awaited);
+        // Only a partition that keeps waiting shows that it waits for the call, and not for one short step after another.
+        let before = std::mem::take(&mut watch.waiting);
+        if !watch.calls.is_idle() {
+            let waiting = self.partitions(|it| it.has_outdated_role() && watch.contains(it));
+            for key in waiting.iter().chain(&switching).map(|it| (it.topic_id(), it.index())) {
+                watch.waiting.insert(key, before.get(&key).unwrap_or(&0) + CHECK_EVERY_MS);
+            }
+        }
+        let of_calls = watch.calls.hang(limit, watch.waiting.values().any(|waited| *waited >= limit));
         watch.hang(limit).max(of_calls)
     }
 
@@ -337,6 +345,7 @@ impl DirWatch {
             syncs: [None; 3],
             read: None,
             calls: CallWatch::default(),
+            waiting: BTreeMap::new(),
             sync_progress: Progress { steps: dir.sync_steps(), stalled_ms: 0 },
             any_progress: Progress {
                 steps: dir.sync_steps().wrapping_add(dir.creation_steps()),
