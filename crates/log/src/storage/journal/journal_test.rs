@@ -669,3 +669,23 @@ fn a_shutdown_during_a_hung_sync_fails_verification_and_names_the_log() {
 
 #[path = "recovery_table_test.rs"]
 mod recovery_table;
+
+#[test]
+fn an_idle_journal_gives_its_space_to_a_full_disk() {
+    let disk = formatted_disk();
+    let mut broker = Broker::with_records(&disk, 2);
+    let checkpoint_while_due = |dir: &LogDir| {
+        while dir.is_journal_checkpoint_due() {
+            dir.begin_journal_checkpoint().and_then(|_| dir.end_journal_checkpoint()).unwrap();
+        }
+    };
+    for _ in 0..2 {
+        broker.produce();
+        broker.dir().begin_journal_checkpoint().and_then(|_| broker.dir().end_journal_checkpoint()).unwrap();
+    }
+    let sizes = || ["/d/journal.0", "/d/journal.1"].map(|it| disk.metadata(Path::new(it)).unwrap().len);
+    let before = sizes();
+    broker.dir().journal().unwrap().tick(NOW, true);
+    checkpoint_while_due(broker.dir());
+    assert!(sizes().into_iter().zip(before).all(|(now, before)| now < before), "{:?} {before:?}", sizes());
+}

@@ -136,6 +136,7 @@ struct State {
     /// Where the durable frames end. `None` while there are no files.
     end: Option<JournalEnd>,
     scrub: Scrub,
+    was_disk_full: bool,
 }
 
 impl State {
@@ -326,6 +327,9 @@ impl Journal {
             (state.buffer, state.spare) = Default::default();
         }
         let interval = self.config.checkpoint_after_ms.unsigned_abs();
+        // Idle files keep their size and their reserve.
+        let was_full = std::mem::replace(&mut state.was_disk_full, is_disk_full);
+        state.scrub.is_wanted |= is_disk_full && !was_full && state.end.is_some();
         if state.scrub.is_wanted && state.scrub.began_at.is_none_or(|at| now.abs_diff(at) >= interval) {
             // A checkpoint that is in progress may have passed the point where it decides.
             let files_left = 2 + u8::from(state.sealed.is_some());

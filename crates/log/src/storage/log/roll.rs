@@ -152,7 +152,10 @@ impl Log {
         if self.config.preallocate
             && let Ok(file) = self.dir.disk().open(&files!(self).path(segment.base, LOG), OpenMode::Write)
         {
-            let _ = file.allocate(0, u64::from(self.config.segment_bytes));
+            if file.allocate(0, u64::from(self.config.segment_bytes)).is_err() {
+                // ext4 keeps the part that it could allocate, which is all free space.
+                let _best_effort = file.len().and_then(|len| file.trim_to(len));
+            }
             segment.has_spare_room = true;
         }
     }
