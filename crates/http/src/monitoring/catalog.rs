@@ -202,10 +202,10 @@ metrics! {
         CLEANER_DEAD_THREADS: Gauge "kafka_log_logcleaner_deadthreadcount" [];
         /// The highest dirty ratio of a log at the cleaner's last scan.
         CLEANER_MAX_DIRTY: Gauge "kafka_log_logcleanermanager_max_dirty_percent" [];
-        /// The time since the cleaner last scanned the logs.
-        CLEANER_SINCE_LAST_RUN: Gauge "kafka_log_logcleanermanager_time_since_last_run_ms" [];
+        /// The time since the cleaner last scanned the logs. Kafka has it in milliseconds.
+        CLEANER_SINCE_LAST_RUN: Gauge "kafka_log_logcleanermanager_time_since_last_run_seconds" [];
         /// Logs whose last pass failed.
-        UNCLEANABLE_PARTITIONS: Gauge "kafka_log_logcleanermanager_uncleanable_partitions_count" [logDirectory];
+        UNCLEANABLE_PARTITIONS: Untyped "kafka_log_logcleanermanager_uncleanable_partitions_count" [logDirectory];
         /// The uncompacted bytes of those logs.
         UNCLEANABLE_BYTES: Gauge "kafka_log_logcleanermanager_uncleanable_bytes" [logDirectory];
         /// Logs that keep expired tombstones or transaction markers until other replicas have compacted them.

@@ -94,7 +94,7 @@ fn write_cleaner(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Result {
     out.single(metric::CLEANER_DELAY, stats.compaction_delay_secs)?;
     out.single(metric::CLEANER_DEAD_THREADS, 0)?;
     out.single(metric::CLEANER_MAX_DIRTY, stats.dirty_percent)?;
-    out.single(metric::CLEANER_SINCE_LAST_RUN, stats.since_last_run_ms)?;
+    out.single(metric::CLEANER_SINCE_LAST_RUN, stats.since_last_run_ms / 1000)?;
     out.single(metric::CLEANER_HELD_PARTITIONS, stats.held_partitions)?;
     let mut partitions = out.family(metric::UNCLEANABLE_PARTITIONS)?;
     for (dir, (count, _)) in &stats.uncleanable {
