@@ -1,4 +1,4 @@
-//! All nodes crash, and then one region of a journal or an active segment is corrupted, zeroed, cut or removed.
+//! All nodes crash or shut down, and then one region of a journal or an active segment is corrupted, zeroed, cut or removed.
 //!
 //! A seed chooses the records and a part of the cases. `OTTLA_SWEEP_SEED=N` runs all cases with that seed.
 
@@ -29,6 +29,8 @@ const REGIONS: u64 = 6;
 enum Crash {
     Kill,
     PowerLoss,
+    /// The logs are not opened at the next start. There is no journal then.
+    Shutdown,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,8 +55,9 @@ struct Case {
 fn cases(stride: usize) -> Vec<Case> {
     let seed = std::env::var("OTTLA_SWEEP_SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
     let mut cases = Vec::new();
-    for crash in [Crash::Kill, Crash::PowerLoss] {
-        for file in ["journal.0", "t-0/00000000000000000000.log"] {
+    for crash in [Crash::Kill, Crash::PowerLoss, Crash::Shutdown] {
+        let files = ["journal.0", "t-0/00000000000000000000.log"];
+        for &file in &files[usize::from(crash == Crash::Shutdown)..] {
             for fault in [Fault::Flipped, Fault::Zeroed, Fault::Cut, Fault::Absent] {
                 for region in 0..if fault == Fault::Absent { 1 } else { REGIONS } {
                     let seed = seed.unwrap_or(0) * 1000 + cases.len() as u64;
@@ -111,13 +114,15 @@ impl Case {
             // In the second before a power loss, nothing tells an only replica's lost records from unfinished writes.
             sleep(ms(1100)).await;
         }
-        join_all(nodes.iter().map(|node| async {
-            match self.crash {
-                Crash::Kill => scenario.kill(*node).await,
-                Crash::PowerLoss => scenario.lose_power(*node).await,
+        match self.crash {
+            Crash::Kill => drop(join_all(nodes.iter().map(|node| scenario.kill(*node))).await),
+            Crash::PowerLoss => drop(join_all(nodes.iter().map(|node| scenario.lose_power(*node))).await),
+            Crash::Shutdown => {
+                for node in nodes.iter().rev() {
+                    scenario.stop(*node).await;
+                }
             }
-        }))
-        .await;
+        }
         // Broker 1 is the last leader, which the controller elects again.
         let victim = if rng.chance(4) { nodes[nodes.len() - 1] } else { 1 };
         self.damage(&scenario.hosts[&victim].disk, rng);
@@ -179,8 +184,10 @@ async fn has_problem(scenario: &Scenario, node: NodeId) -> bool {
 
 fn sweep(nodes: &[NodeId], stride: usize, check: impl AsyncFn(&Scenario, Case, &[Vec<u8>])) {
     Threshold::set_all(vec![(Threshold::DirectBlockBytes, 512)]);
-    let min_isr = if nodes.len() == 1 { "min.insync.replicas=1" } else { "min.insync.replicas=2" };
     for case in cases(stride) {
+        // With 2, the follower that is shut down last would stay eligible.
+        let is_alone = nodes.len() == 1 || case.crash == Crash::Shutdown;
+        let min_isr = if is_alone { "min.insync.replicas=1" } else { "min.insync.replicas=2" };
         println!("{case:?}");
         with_brokers(nodes, nodes, &[min_isr, "message.max.bytes=2000000"], async |scenario| {
             let acknowledged = Box::pin(case.run(scenario, nodes)).await;

@@ -25,6 +25,7 @@ use super::manager::{ReplicaManager, Slot, TopicReplicas};
 use super::partition::Partition;
 use super::settings::PartitionSettings;
 use super::upkeep::damage::may_be_fetched_again;
+use super::upkeep::successor::is_last_electable;
 use crate::config::remote_storage::TopicTiering;
 use crate::config::schema_validation::SchemaValidation;
 use crate::health::Code;
@@ -454,7 +455,11 @@ impl ReplicaManager {
         let is_tiered = is_restored && image.is_tiered(&topic.name);
         let kept_high_watermark = self.logs.prepare_restored(&name, topic.id, is_tiered);
         let preferred = self.preferred_dir(&name, registration).or_else(|| self.responsive_dir());
-        let open = || self.logs.log(&name, topic.id, Arc::clone(&settings.log), preferred.as_deref());
+        // Only a replica whose log has not been handed out can look for a successor.
+        let must_load = is_last_electable(registration, self.node_id);
+        let open = || {
+            self.logs.take_log(&name, topic.id, Arc::clone(&settings.log), preferred.as_deref(), must_load)
+        };
         let opened = open().or_else(|fault| match fault {
             // A kept log that could not be renamed must not become a stray.
             StorageError::TopicId { found, .. } if self.is_kept(image, found, index) => Err(fault),

@@ -1,6 +1,6 @@
 //! Hands a partition to a replica that has its acknowledged records, when the elected leader's log is corrupt or missing.
 //!
-//! After all replicas have crashed, the controller elects the last known leader and no other. If that replica reported itself as lost, the
+//! After all replicas have stopped, the controller elects the last known leader and no other. If that replica reported itself as lost, the
 //! partition would wait for an unclean election although an intact copy exists. So it lets itself be elected, serves nothing, and
 //!
 //! 1. asks the other replicas for their last leader epoch and log end offset, as in [`super::tail_recovery`];
@@ -103,6 +103,16 @@ fn choose(evidence: Evidence, ends: &[Option<ReplicaEnd>], is_overdue: bool) -> 
     }
 }
 
+/// True if the partition has other replicas, but none in the ISR, and the controller has elected the one on `me` or may do so.
+pub(in crate::replica) fn is_last_electable(registration: &Registration, me: NodeId) -> bool {
+    let mut electable = registration.isr.iter().chain(&registration.elr).chain(&registration.last_known_elr);
+    registration.replicas.len() > 1
+        && [me, NO_LEADER].contains(&registration.leader)
+        && registration.isr.iter().all(|node| *node == me)
+        && electable.any(|node| *node == me)
+        && registration.directory_of(me) != Some(directory::LOST)
+}
+
 impl ReplicaManager {
     /// Returns true if a replica whose log could not be opened must not be reported as lost yet. Begins the search once it is elected.
     pub(super) fn seeks_successor(
@@ -113,13 +123,7 @@ impl ReplicaManager {
     ) -> bool {
         let (key, me) = ((topic.id, index), self.node_id);
         let mut searches = self.shared.successions.searches.lock();
-        let mut electable =
-            registration.isr.iter().chain(&registration.elr).chain(&registration.last_known_elr);
-        let is_last = registration.replicas.len() > 1
-            && [me, NO_LEADER].contains(&registration.leader)
-            && registration.isr.iter().all(|node| *node == me)
-            && electable.any(|node| *node == me)
-            && registration.directory_of(me) != Some(directory::LOST);
+        let is_last = is_last_electable(registration, me);
         let Some(fetchers) = self.fetchers.get().filter(|_| is_last && registration.leader == me) else {
             searches.remove(&key);
             return is_last;

@@ -248,6 +248,19 @@ impl Manager {
         config: Arc<LogConfig>,
         preferred: Option<&Path>,
     ) -> Result<Log, StorageError> {
+        self.take_log(tp, topic_id, config, preferred, false)
+    }
+
+    /// [`Manager::log`]. With `must_load`, a log that was shut down gracefully is opened now and not at its first use, so that one whose
+    /// end is missing or corrupt stays with the manager, as after a crash.
+    pub(crate) fn take_log(
+        &self,
+        tp: &TopicPartition,
+        topic_id: TopicId,
+        config: Arc<LogConfig>,
+        preferred: Option<&Path>,
+        must_load: bool,
+    ) -> Result<Log, StorageError> {
         if *tp.topic == *CLUSTER_METADATA {
             // Where this node is a controller, too, the quorum's log is there.
             let (path, found) = (PathBuf::from(tp.to_string()), TopicId::METADATA);
@@ -272,7 +285,7 @@ impl Manager {
         };
         if found != topic_id {
             if self.take_namesake(tp, found, topic_id) {
-                return self.log(tp, topic_id, config, preferred);
+                return self.take_log(tp, topic_id, config, preferred, must_load);
             }
             // One without any segment was being deleted.
             let has_segments = || entry.dir.watch(Files::new(&**entry.dir.disk(), &path).list(LOG));
@@ -290,6 +303,9 @@ impl Manager {
         assert_eq!(*log.path, path, "the log is the one whose topic id was checked");
         log.set_config(config);
         log.topic_id = topic_id;
+        if must_load && let Err(fault @ StorageError::Corrupt { .. }) = log.ready() {
+            return Err(fault);
+        }
         if !entry.clean {
             entry.dir.watch(unmark(&entry.dir, &path))?;
         }
