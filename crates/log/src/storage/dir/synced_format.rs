@@ -47,7 +47,8 @@ impl Record {
         match self {
             Record::Journal(end) => {
                 out.put_u8(JOURNAL);
-                [end.salt, end.generation, end.position].into_iter().for_each(|field| out.put_u64(field));
+                let fields = [end.salt, end.generation, end.position, end.sealed_position];
+                fields.into_iter().for_each(|field| out.put_u64(field));
             }
             Record::ShutDown => out.put_u8(SHUT_DOWN),
             Record::Log(tp, end) => {
@@ -76,6 +77,7 @@ impl Record {
                 salt: rest.get_u64(),
                 generation: rest.get_u64(),
                 position: rest.get_u64(),
+                sealed_position: rest.get_u64(),
             }),
             SHUT_DOWN => Record::ShutDown,
             _ if is_log => {
@@ -104,7 +106,7 @@ mod tests {
                 SyncedEnd { offset: 9, is_unknown, topic_id: TopicId::METADATA },
             )
         };
-        let journal = Record::Journal(JournalEnd { salt: 1, generation: 2, position: 3 });
+        let journal = Record::Journal(JournalEnd { salt: 1, generation: 2, position: 3, sealed_position: 4 });
         for record in [journal, Record::ShutDown, log(30, false), log(31, true), log(249, false)] {
             let bytes = record.encode();
             assert_eq!(Record::decode(&bytes), Some((record, bytes.len())));

@@ -254,12 +254,14 @@ impl LogDir {
     pub(super) fn record_journal_end(&self, end: JournalEnd) -> Result<(), StorageError> {
         let mut table = self.table.lock();
         let before = table.synced.journal;
-        if before >= Some(end) {
+        let end = before.map_or(end, |before| before.merge(end));
+        if before == Some(end) {
             return Ok(());
         }
         table.synced.journal = Some(end);
         // The file of an earlier generation may be emptied.
-        let is_lowering = before.is_some_and(|before| before.generation < end.generation);
+        let is_lowering = before
+            .is_some_and(|it| it.generation < end.generation || it.sealed_position > end.sealed_position);
         table.synced.change(0, Record::Journal(end).encode(), is_lowering);
         drop(table);
         self.write_synced_offsets(&mut self.synced_file.writer.lock()).map(drop)

@@ -91,7 +91,7 @@ impl Journal {
             writer.place(generation, bytes, logs, lane, overlapped).inspect_err(|error| self.stall(error))?;
         let is_first = frame.position == frame.header.first_frame();
         let position = frame.position + frame.header.frame_bytes(frame.len - FRAME_HEADER_BYTES);
-        let end = JournalEnd { salt: frame.header.salt, generation, position };
+        let end = JournalEnd { salt: frame.header.salt, generation, position, sealed_position: 0 };
         let commit = Arc::new(Commit { round, end, lane, frame: Mutex::new(Some(frame)) });
         self.state.lock().in_flight.push_back(Arc::clone(&commit));
         if is_first {
@@ -125,7 +125,9 @@ impl Journal {
             if state.in_flight.pop_front_if(|it| it.round == oldest.round).is_some()
                 && state.stalled_in.is_none()
             {
-                let before = state.end.replace(oldest.end);
+                let sealed = state.end.zip(oldest.end.generation.checked_sub(1));
+                let sealed_position = sealed.map_or(0, |(end, sealed)| end.position_in(sealed));
+                let before = state.end.replace(JournalEnd { sealed_position, ..oldest.end });
                 assert!(before < Some(oldest.end), "frames become durable in order");
                 self.committed.fetch_max(oldest.round, Ordering::AcqRel);
             }

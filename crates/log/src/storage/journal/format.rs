@@ -45,6 +45,28 @@ pub(in crate::storage) struct JournalEnd {
     pub(in crate::storage) generation: u64,
     /// The position in the generation's file, or 0 before its first frame.
     pub(in crate::storage) position: u64,
+    /// Where the frames of the preceding generation end, or 0 if it has none or its file may have been retired.
+    pub(in crate::storage) sealed_position: u64,
+}
+
+impl JournalEnd {
+    /// Where the durable frames of `generation` end, or 0 if its file need not have any.
+    pub(super) fn position_in(self, generation: u64) -> u64 {
+        match self.generation.checked_sub(generation) {
+            Some(0) => self.position,
+            Some(1) => self.sealed_position,
+            _ => 0,
+        }
+    }
+
+    /// The later of two ends. A generation that either has retired stays retired.
+    pub(in crate::storage) fn merge(self, other: JournalEnd) -> JournalEnd {
+        let later = self.max(other);
+        match self.generation == other.generation {
+            true => JournalEnd { sealed_position: self.sealed_position.min(other.sealed_position), ..later },
+            false => later,
+        }
+    }
 }
 
 /// A frame's place among the others.

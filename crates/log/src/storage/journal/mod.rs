@@ -356,7 +356,8 @@ impl Journal {
     /// [`Journal::end`], moved out of the sealed generation.
     pub(super) fn end_after_retirement(&self) -> Option<JournalEnd> {
         let state = self.state.lock();
-        state.end.map(|end| end.max(JournalEnd { generation: state.active.number, position: 0, ..end }))
+        let generation = state.active.number;
+        state.end.map(|end| end.merge(JournalEnd { generation, position: 0, sealed_position: 0, ..end }))
     }
 
     pub(super) fn is_checkpoint_due(&self) -> bool {

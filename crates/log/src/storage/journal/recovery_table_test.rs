@@ -192,6 +192,30 @@ fn the_recorded_end_shows_that_the_last_frames_were_durable() {
 }
 
 #[test]
+fn the_recorded_end_covers_the_sealed_generation_until_it_is_retired() {
+    for (len, is_retired) in [(frame(0), false), (0, false), (0, true)] {
+        let disk = formatted_disk();
+        let mut broker = Broker::with_records(&disk, 2);
+        broker.dir().write_recovery_points().unwrap();
+        let commit = |broker: &mut Broker, log: usize| {
+            append(&mut broker.logs[log], VALUE_BYTES).unwrap();
+            assert!(broker.logs[log].journal_tail() && broker.dir().commit_journal().unwrap());
+            broker.dir().checkpoint_synced_offsets().unwrap();
+        };
+        commit(&mut broker, 0);
+        broker.dir().begin_journal_checkpoint().unwrap();
+        commit(&mut broker, 1);
+        if is_retired {
+            broker.dir().end_journal_checkpoint().unwrap();
+            commit(&mut broker, 1);
+        }
+        lose_journaled_records(&disk, broker);
+        disk.open(Path::new(JOURNAL), OpenMode::Write).unwrap().set_len(len).unwrap();
+        assert_eq!(start(&disk)[0], if is_retired { EndsAt(2) } else { UnknownEnd }, "{len}");
+    }
+}
+
+#[test]
 fn the_entries_of_a_missing_log_are_held_until_it_is_back() {
     let disk = crashed(Crash::PowerLoss);
     disk.rename(Path::new("/d/t-0"), Path::new("/away")).unwrap();

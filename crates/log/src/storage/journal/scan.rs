@@ -89,10 +89,13 @@ impl JournalFiles {
                 let why = format!("journal format version {version} needs a newer release of ottla");
                 return Err(StorageError::Corrupt { path, position: 0, why });
             }
-            let needed = recorded_end.filter(|end| end.generation % 2 == parity && end.position > 0);
+            let needed = recorded_end.and_then(|end| {
+                let generation = end.generation.checked_sub((end.generation ^ parity) % 2)?;
+                (end.position_in(generation) > 0).then_some(generation)
+            });
             // The copies differ if a crash interrupted the retirement of a generation, whose segments are durable by then.
             match copies.iter().flatten().copied().max_by_key(|header| header.generation) {
-                Some(header) if needed.is_none_or(|end| end.generation <= header.generation) => {
+                Some(header) if needed.is_none_or(|generation| generation <= header.generation) => {
                     found.files.push(FoundFile { path, file, header });
                 }
                 // A retirement on a full disk empties the file.
@@ -125,8 +128,7 @@ impl JournalFiles {
             let (header, mut is_torn) = (*header, false);
             let mut reader = Reader::new(&**file, header).at(path)?;
             let mut expected = Expected { position: header.first_frame(), sequence };
-            let recorded = self.recorded_end.filter(|end| end.generation == header.generation);
-            let recorded = recorded.map_or(0, |end| end.position);
+            let recorded = self.recorded_end.map_or(0, |end| end.position_in(header.generation));
             let mut durable_to = recorded;
             while let Some(frame) = reader.next_frame().at(path)? {
                 if !frame.is_valid {
