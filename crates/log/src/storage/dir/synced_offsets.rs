@@ -378,6 +378,14 @@ impl LogDir {
             return self.remove_synced_offsets(&mut self.synced_file.writer.lock());
         }
         self.retain_synced_ends(|tp| kept.contains(tp));
+        self.sync_offsets_of_shutdown()
+    }
+
+    /// Makes the records durable, so that they count with a clean shutdown marker too. Blocks.
+    pub(in crate::storage) fn sync_offsets_of_shutdown(&self) -> Result<(), StorageError> {
+        if self.table.lock().synced.logs.is_empty() {
+            return Ok(());
+        }
         self.table.lock().synced.change(0, Record::ShutDown.encode(), false);
         self.sync_synced_offsets()
     }

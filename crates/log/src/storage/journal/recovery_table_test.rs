@@ -406,13 +406,30 @@ fn a_topic_id_with_a_flipped_bit_is_corrupt_and_no_earlier_topic() {
     assert!(matches!(open(id(3)), Err(StorageError::Corrupt { .. })));
 }
 
-#[test]
-fn after_a_graceful_shutdown_the_high_watermarks_stand_in_for_lost_recovery_points() {
+fn without_recovery_points_and_log() -> SimDisk {
     let disk = crashed(Crash::Kill);
     start(&disk);
     replace_file(&disk, Path::new("/d/replication-offset-checkpoint"), b"0\n1\nt 0 4\n").unwrap();
     disk.remove_file(Path::new("/d/recovery-point-offset-checkpoint")).unwrap();
     disk.remove_dir_all(Path::new("/d/t-0")).unwrap();
     disk.settle();
+    disk
+}
+
+#[test]
+fn after_a_graceful_shutdown_the_high_watermarks_stand_in_for_lost_recovery_points() {
+    assert_starts(&without_recovery_points_and_log(), [Missing, EndsAt(1)]);
+
+    let disk = without_recovery_points_and_log();
+    drop(Manager::open(Arc::new(disk.clone()), &["/d".into()], ManagerConfig::default(), NOW).unwrap());
+    disk.crash(&mut Rng::new(0));
+    assert_starts(&disk, [Missing, EndsAt(1)]);
+
+    // The repair of another log removes the clean shutdown marker too.
+    let disk = without_recovery_points_and_log();
+    let dir = StoppedDir::open(Arc::new(disk.clone()), Path::new("/d")).unwrap();
+    assert_eq!(dir.missing_logs().unwrap(), [TopicPartition::new("t", 0)]);
+    dir.mend(&TopicPartition::new("t", 1), &[], uuid::Uuid::from_u128(1)).unwrap();
+    drop(dir);
     assert_starts(&disk, [Missing, EndsAt(1)]);
 }

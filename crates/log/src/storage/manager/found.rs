@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use super::dir_name::{DirKind, classify};
 use super::kept::KeptLog;
+use super::last_stop::LastStop;
 use super::missing::{missing_logs, replay_journal};
 use super::moves::set_moved_aside;
 use super::{Entry, Manager, ManagerConfig, State, topic_id_in};
@@ -14,7 +15,6 @@ use crate::env::Disk;
 use crate::storage::checkpoint::{self, Offsets};
 use crate::storage::dir::{LogDir, SyncedEnd};
 use crate::storage::fault::{At, StorageError};
-use crate::storage::journal::replay::{has_journal, is_recorded_journal};
 use crate::storage::log::moving::is_marked;
 use crate::types::{Ms, TopicId, TopicPartition};
 
@@ -78,9 +78,9 @@ impl Manager {
 
     fn open_dir(&mut self, disk: Arc<dyn Disk>, path: &Path, state: &mut State) -> Result<(), StorageError> {
         let dir = Arc::new(LogDir::lock(disk.clone(), path.to_owned(), Arc::clone(&self.news))?);
-        // A graceful shutdown removes the journal first, so a marker beside one is from an earlier shutdown.
-        let clean = checkpoint::take_clean_shutdown(&*disk, path)?.filter(|_| !has_journal(&dir));
-        dir.read_synced_offsets(clean.is_some(), |end| is_recorded_journal(&dir, end))?;
+        let stop = LastStop::read(&dir)?;
+        stop.remove_marker(&dir)?;
+        let LastStop { clean_epoch: clean, recovery_points: points } = stop;
         // The broker epoch counts only if every directory agrees.
         self.clean_epoch = match (self.clean_epoch, clean) {
             (Some(-1), epoch) => epoch,
@@ -88,14 +88,7 @@ impl Manager {
             _ => None,
         };
         let read = |name: &str| checkpoint::read_offsets_if_whole(&*disk, &path.join(name));
-        let points = checkpoint::read_recovery_points(&*disk, path)?;
         let starts = read(checkpoint::LOG_START)?.unwrap_or_default();
-        if clean.is_some() && points.as_ref().is_none_or(Offsets::is_empty) {
-            // A graceful shutdown has synced every record, so the high watermarks stand in for lost recovery points.
-            for (tp, offset) in read(checkpoint::HIGH_WATERMARK)?.unwrap_or_default() {
-                dir.raise_synced_end(&tp, SyncedEnd { offset, ..SyncedEnd::default() });
-            }
-        }
         let clean = clean.is_some() && points.is_some();
         let points = points.unwrap_or_default();
         replay_journal(&dir, &points, &starts, clean)?;

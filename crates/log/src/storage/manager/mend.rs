@@ -20,6 +20,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::dir_name::{DirKind, classify};
+use super::last_stop::LastStop;
 use super::missing::{self, Listing};
 use super::removal::{other_path, sync_names};
 use super::{old_format, topic_id_in};
@@ -29,7 +30,7 @@ use crate::storage::checkpoint::{self, Offsets};
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, INDEX, LOG, TIME_INDEX, TXN_INDEX, UNFINISHED};
-use crate::storage::journal::replay::{has_journal, is_recorded_journal};
+use crate::storage::journal::replay::has_journal;
 use crate::storage::leader_epochs::LeaderEpochs;
 use crate::storage::log::directory_id::remove_directory_id;
 use crate::storage::padding::is_padding;
@@ -52,6 +53,7 @@ const PIECE_BYTES: usize = 1 << 20;
 /// A log directory that no node uses.
 pub struct StoppedDir {
     dir: LogDir,
+    last_stop: LastStop,
     recovery_points: Offsets,
     starts: Offsets,
     cleaned: Offsets,
@@ -115,14 +117,14 @@ impl StoppedDir {
         // One that is not there would be made.
         disk.metadata(path).at(path)?;
         let dir = LogDir::lock(Arc::clone(&disk), path.to_owned(), Arc::default())?;
-        let recovery_points = checkpoint::read_recovery_points(&*disk, path)?.unwrap_or_default();
-        let is_shut_down = checkpoint::read_clean_shutdown(&*disk, path)?.is_some() && !has_journal(&dir);
-        dir.read_synced_offsets(is_shut_down, |end| is_recorded_journal(&dir, end))?;
+        let last_stop = LastStop::read(&dir)?;
+        let recovery_points = last_stop.recovery_points.clone().unwrap_or_default();
         let starts = checkpoint::read_offsets_if_whole(&*disk, &path.join(checkpoint::LOG_START))?;
         let cleaned =
             checkpoint::read_offsets_if_whole(&*disk, &path.join(checkpoint::CLEANED))?.unwrap_or_default();
         Ok(StoppedDir {
             dir,
+            last_stop,
             recovery_points,
             cleaned,
             starts: starts.unwrap_or_default(),
@@ -254,7 +256,7 @@ impl StoppedDir {
         // The journal's entries name positions, which a repair changes.
         self.replay_journal()?;
         // Whoever lacks records must not pass for a broker that has all it had when it was stopped.
-        checkpoint::take_clean_shutdown(disk, self.dir.path())?;
+        self.last_stop.remove_marker(&self.dir)?;
         // The metadata may have the replica as lost, which matches no stored id.
         remove_directory_id(disk, &path)?;
         let aside = damage.iter().any(|damage| !damage.bytes.is_empty());

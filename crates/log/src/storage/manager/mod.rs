@@ -33,6 +33,7 @@ mod dir_name;
 mod doubles;
 mod found;
 mod kept;
+mod last_stop;
 mod mend;
 mod missing;
 mod moves;
