@@ -15,6 +15,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Args;
+use ottla_log::storage::checkpoint::is_corrupted_id;
 use uuid::Uuid;
 
 use super::{CliError, Environment, read_config, sole_controller};
@@ -139,6 +140,12 @@ struct Known {
 }
 
 impl Known {
+    /// True if the node keeps the log offline because its topic id is that of the metadata with corrupt bytes.
+    fn is_id_corrupt(&self, tp: &TopicPartition, found: &Examined) -> bool {
+        let topic = self.image.topics().get(&tp.topic);
+        found.topic.zip(topic).is_some_and(|(id, topic)| is_corrupted_id(id, topic.id))
+    }
+
     /// The topic of a log that is to be mended, or why it is not.
     fn topic_to_mend(&self, tp: &TopicPartition, found: &Examined) -> Result<TopicId, &'static str> {
         let topics = self.image.topics();
@@ -213,7 +220,10 @@ fn look_through(
 ) -> Result<bool, StorageError> {
     let path = dir.path_of(tp);
     let mut say = |what: String| say(format!("{}: {what}", path.display()));
-    let found = dir.examine(tp)?;
+    let mut found = dir.examine(tp)?;
+    if known.is_some_and(|known| known.is_id_corrupt(tp, &found)) {
+        (found.topic, found.has_lost_id) = (None, true);
+    }
     if found.is_whole() {
         say("no corruption".to_owned());
         return Ok(true);
@@ -264,6 +274,7 @@ mod tests {
     use crate::sim::disk::SimDisk;
     use crate::storage::checkpoint::{LOG_START, RECOVERY_POINT, read_partition_metadata};
     use crate::storage::test_log::make_log;
+    use crate::types::uuid_to_base64;
     use crate::wire::records::BatchBuilder;
 
     /// Of a node of Apache Kafka, which has the topic `alpha`.
@@ -325,6 +336,13 @@ mod tests {
             assert_eq!(said.contains(": repaired"), partition.is_some(), "{said}");
         }
         assert!(mend(false, None).ends_with("0 of 1 logs are corrupt"));
+
+        let id = read_partition_metadata(&*env.disk, &log).unwrap().unwrap();
+        let flipped = uuid_to_base64(Uuid::from_u128(id.0.as_u128() ^ 4));
+        write(log.join("partition.metadata"), format!("version: 0\ntopic_id: {flipped}").as_bytes());
+        assert!(mend(true, None).contains("name it with -p"));
+        assert!(mend(true, Some("alpha-0")).contains(": repaired"));
+        assert_eq!(read_partition_metadata(&*env.disk, &log).unwrap(), Some(id));
     }
 
     fn with_tiered_topic(is_named: bool) -> Known {

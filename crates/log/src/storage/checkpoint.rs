@@ -215,7 +215,8 @@ pub fn partition_metadata_content(topic_id: TopicId) -> Vec<u8> {
 }
 
 /// True if `found` is `id` with up to two corrupt bytes. Topic ids are random, so no other topic has one that close.
-pub(crate) fn is_corrupted_id(found: TopicId, id: TopicId) -> bool {
+#[doc(hidden)]
+pub fn is_corrupted_id(found: TopicId, id: TopicId) -> bool {
     let differing = found.0.as_bytes().iter().zip(id.0.as_bytes()).filter(|(a, b)| a != b).count();
     // Reserved ids are small numbers.
     (1..=2).contains(&differing) && id.0.as_u128() > u128::from(u64::MAX)
