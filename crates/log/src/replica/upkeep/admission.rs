@@ -183,8 +183,9 @@ impl Partition {
         let (Some(registration), Some(log)) = (&state.registration, state.log.get_mut()) else {
             return false;
         };
-        let is_compacted = log.config().cleanup.compact && self.shared.upkeep.peers.transport.get().is_some();
         let has_evicted = log.local_start_offset().is_ok_and(|start| start > log.log_start_offset());
+        let is_compacted = (log.config().cleanup.compact || (log.may_be_compacted() && !has_evicted))
+            && self.shared.upkeep.peers.transport.get().is_some();
         let admission = &mut state.upkeep.admission;
         if !(is_compacted || has_evicted)
             || registration.isr.contains(&self.shared.node_id)
@@ -308,9 +309,9 @@ impl State {
     /// a compacted one does not know how far that was, but only committed records are compacted.
     pub(in crate::replica) fn is_compacted_beyond(&self, offset: Offset) -> bool {
         self.log.get().is_some_and(|log| {
-            let compacted_to =
-                log.compacted_to().max(self.upkeep.removal.removed_below).max(self.commit.high_watermark());
-            log.config().cleanup.compact && log.log_start_offset() < offset && offset < compacted_to
+            let committed = if log.config().cleanup.compact { self.commit.high_watermark() } else { 0 };
+            let compacted_to = log.compacted_to().max(self.upkeep.removal.removed_below).max(committed);
+            log.log_start_offset() < offset && offset < compacted_to
         })
     }
 }

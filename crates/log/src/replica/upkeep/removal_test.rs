@@ -119,6 +119,12 @@ impl Cluster {
         conditions.0.remove("TOMBSTONE_REMOVAL_HELD").unwrap_or_default().details
     }
 
+    fn set_compacted(&self, node: NodeId, compact: bool) {
+        let mut settings = self.settings.clone();
+        Arc::make_mut(&mut settings.log).cleanup = CleanupPolicy { delete: !compact, compact };
+        self.partition(node).set_settings(settings);
+    }
+
     fn restart(self: &Arc<Self>, node: NodeId) {
         self.start(node);
         self.begin_to_compact(node);
@@ -295,6 +301,15 @@ async fn a_new_replica_holds_up_removal_until_it_has_compacted() {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_is_truncated_below_its_compaction_fetches_the_replaced_values_again() {
+    truncate_below_compaction(true).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn replaced_values_are_fetched_again_after_compaction_is_disabled() {
+    truncate_below_compaction(false).await;
+}
+
+async fn truncate_below_compaction(stays_compacted: bool) {
     let cluster = with_expiring_tombstones();
     cluster.put(1, "replaced", Some("old")).await;
     cluster.put(1, "kept", Some("value")).await;
@@ -303,6 +318,7 @@ async fn a_follower_that_is_truncated_below_its_compaction_fetches_the_replaced_
     cluster.put(1, "replaced", Some("lost in the election")).await;
     cluster.run_passes(&[1, 2]).await;
     cluster.start(3);
+    (1..=3).for_each(|node| cluster.set_compacted(node, stays_compacted));
     cluster.elect(3, &[3]);
     cluster.until_in_sync(&[1, 2, 3]).await;
     assert!((1..=3).all(|node| cluster.keeps(node, &["kept", "replaced"])), "{:?}", cluster.kept(1));

@@ -242,7 +242,8 @@ impl TailRecovery {
     /// False if continuing from replica `node` would keep deleted values. Without its report, the missing records count for more.
     async fn has_tombstones_from_own_end(&self, node: NodeId) -> bool {
         let partition = &self.partition;
-        if !partition.settings.load().log.cleanup.compact
+        let may_be_compacted = |state: &mut State| state.log.get().is_some_and(Log::may_be_compacted);
+        if self.with_state(may_be_compacted) != Some(true)
             || partition.shared.upkeep.peers.transport.get().is_none()
         {
             return true;

@@ -84,6 +84,11 @@ impl Log {
         cleaned_to.map_or(start, |to| to.max(start))
     }
 
+    /// True if compaction may have removed readable records, also under an earlier `cleanup.policy`. Does not use the disk.
+    pub(crate) fn may_be_compacted(&self) -> bool {
+        self.config.cleanup.compact || self.compacted_to() > self.log_start_offset()
+    }
+
     /// Durably marks that the log is about to be copied from one that lacks tombstones or transaction markers below `offset`. Blocks.
     pub(crate) fn inherit_removals(&mut self, offset: Offset) -> Result<(), StorageError> {
         self.ready()?;

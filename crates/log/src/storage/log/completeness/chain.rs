@@ -23,6 +23,8 @@ pub(crate) struct ChainCheck {
     /// Changes whenever the log's segments are truncated or replaced.
     version: (u32, u32),
     is_compacted: bool,
+    /// See [`Log::may_be_compacted`].
+    may_have_removals: bool,
     scope: Scope,
 }
 
@@ -60,7 +62,7 @@ impl ChainCheck {
     /// Blocks for a few small reads per segment.
     pub(crate) fn run(self) -> ChainChecked {
         let files = Files::new(&**self.dir.disk(), &self.path);
-        let removals = if self.is_compacted { removals::read(files) } else { Ok(Removals::default()) };
+        let removals = if self.may_have_removals { removals::read(files) } else { Ok(Removals::default()) };
         let findings = match &self.scope {
             // Opening the log reports any error.
             &Scope::Unopened { start, end } => {
@@ -131,7 +133,7 @@ impl Log {
     /// False if a check would have nothing to read.
     pub(crate) fn needs_chain_check(&self) -> bool {
         let is_trivial = match self.loaded {
-            true => self.segments.len() < 2 && (!self.config.cleanup.compact || self.end == 0),
+            true => self.segments.len() < 2 && (!self.may_be_compacted() || self.end == 0),
             false => self.end == self.start,
         };
         !is_trivial && self.has_dir && !self.is_offline()
@@ -142,14 +144,21 @@ impl Log {
         if !self.needs_chain_check() {
             return None;
         }
-        let is_compacted = self.config.cleanup.compact;
+        let (is_compacted, may_have_removals) = (self.config.cleanup.compact, self.may_be_compacted());
         let scope = if self.loaded {
             self.open_scope()
         } else {
             Scope::Unopened { start: self.start, end: self.end }
         };
         let (dir, path) = (Arc::clone(&self.dir), self.path.clone());
-        Some(ChainCheck { dir, path, version: (self.generation, self.swaps), is_compacted, scope })
+        Some(ChainCheck {
+            dir,
+            path,
+            version: (self.generation, self.swaps),
+            is_compacted,
+            may_have_removals,
+            scope,
+        })
     }
 
     fn open_scope(&self) -> Scope {
