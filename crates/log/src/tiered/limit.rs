@@ -20,6 +20,7 @@ impl Limit {
         }
     }
 
+    #[cfg(any(test, feature = "sim"))]
     pub(crate) fn size(&self) -> usize {
         self.0.lock().0
     }

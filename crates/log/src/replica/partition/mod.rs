@@ -277,6 +277,9 @@ impl Partition {
     /// Takes new settings into use, from the next append on.
     pub(super) fn set_settings(self: &Arc<Self>, settings: PartitionSettings) {
         let mut state = self.lock();
+        if settings.log.cleanup.compact && !self.settings.load().log.cleanup.compact {
+            state.on_compaction_enabled();
+        }
         if let Some(log) = state.log.get_mut() {
             log.set_config(Arc::clone(&settings.log));
             if settings.durability != Durability::Fsync

@@ -19,8 +19,8 @@ use tokio::time::Instant;
 use super::compaction_reports::{LOCK_ATTEMPTS, NoReport, QUERIES_MAX, Query, Report};
 use crate::health::{Code, Conditions};
 use crate::replica::manager::ReplicaManager;
-use crate::replica::partition::Partition;
-use crate::storage::{Cleaning, Expiry};
+use crate::replica::partition::{Partition, State};
+use crate::storage::{Cleaning, Expiry, Log};
 use crate::types::{NodeId, Offset, TopicPartition};
 
 /// How long a pass waits for the reports.
@@ -44,6 +44,13 @@ pub(in crate::replica) struct RemovalState {
 impl RemovalState {
     pub(super) fn may_lack_below(&self) -> Offset {
         self.removed_below.max(self.removing_below)
+    }
+}
+
+impl State {
+    /// A log that was compacted before may have kept expired records for other replicas.
+    pub(in crate::replica) fn on_compaction_enabled(&mut self) {
+        self.upkeep.removal.is_pass_due |= self.log.get().is_some_and(Log::may_be_compacted);
     }
 }
 

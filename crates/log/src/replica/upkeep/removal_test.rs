@@ -166,6 +166,10 @@ async fn removal_waits_for_a_replica_that_is_down_across_elections_and_restarts(
     }
     cluster.elect(1, &[1, 2]);
     cluster.until("the finding of an idle partition", |cluster| !cluster.findings(1).is_empty()).await;
+    cluster.set_compacted(1, false);
+    cluster.until("the end of the finding", |cluster| cluster.findings(1).is_empty()).await;
+    cluster.set_compacted(1, true);
+    cluster.until("the finding after a policy change", |cluster| !cluster.findings(1).is_empty()).await;
     for node in [1, 2] {
         cluster.crash(node, true).await;
         cluster.restart(node);

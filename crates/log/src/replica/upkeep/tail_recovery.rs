@@ -27,6 +27,7 @@ use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Partition, Role, State};
 use crate::replica::{FetchedFrom, FetchedPartition, FollowerFetchRequest, LeaderEndpoint};
+use crate::storage::Log;
 use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use crate::wire::batch::Batch;
 

@@ -47,7 +47,7 @@ pub(in crate::storage) fn raise(files: Files<'_>, to: Offset) -> Result<(), Stor
 }
 
 /// Without the marker a removal only waits for the next regular pass, so a failure is ignored. Blocks.
-pub(super) fn set_held(files: Files<'_>, is_held: bool) {
+pub(in crate::storage) fn set_held(files: Files<'_>, is_held: bool) {
     let path = files.dir.join(HELD);
     let _best_effort = match is_held {
         true => files.disk.open(&path, OpenMode::Create).map(drop),

@@ -264,9 +264,12 @@ impl Log {
     }
 
     fn give_name_to(&mut self, copy: &mut Log, path: &Path) -> Result<(), StorageError> {
-        let removed_below = if self.has_dir { removals::read(files!(self))?.below } else { 0 };
-        if removed_below > 0 {
-            copy.inherit_removals(removed_below)?;
+        let marked = if self.has_dir { removals::read(files!(self))? } else { Default::default() };
+        if marked.below > 0 {
+            copy.inherit_removals(marked.below)?;
+        }
+        if marked.is_held {
+            removals::set_held(files!(copy), true);
         }
         copy.sync_now()?;
         let to = Arc::clone(&copy.dir);

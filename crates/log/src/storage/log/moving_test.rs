@@ -97,6 +97,21 @@ fn a_copy_keeps_no_transaction_in_mind_that_has_ended() {
 }
 
 #[test]
+fn a_move_copies_the_markers_of_removed_and_held_tombstones() {
+    let disk = SimDisk::new();
+    let (manager, mut log) = log_of_two(&disk);
+    append(&mut log, &batch(3, NOW)).unwrap();
+    let markers = ["ottla-removed-below-2", "ottla-removal-held"];
+    let path = |dir: &str, marker: &str| Path::new(dir).join(tp().to_string()).join(marker);
+    for marker in markers {
+        disk.open(&path("/data", marker), OpenMode::Create).unwrap();
+    }
+    let mut copy = copy_in(&manager, &mut log, 1);
+    log.give_place_to(&mut copy).unwrap();
+    assert_eq!(markers.map(|marker| disk.exists(&path("/other", marker))), [true, true]);
+}
+
+#[test]
 fn a_log_that_ends_behind_its_records_can_move() {
     let disk = SimDisk::new();
     lose_what_was_deleted(&disk);
