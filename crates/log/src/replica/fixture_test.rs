@@ -432,6 +432,7 @@ impl Controller {
             partition_id: change.partition,
             topic_id: change.topic_id.0,
             isr: Some(isr.clone()),
+            leader_recovery_state: 0,
             leader: if isr.contains(&partition.leader) { LEADER_STAYS } else { isr[0] },
             ..PartitionChangeRecord::default()
         };

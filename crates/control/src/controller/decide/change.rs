@@ -196,7 +196,9 @@ impl Change<'_> {
     /// The record that makes the change; `None` if nothing changes.
     pub(super) fn record(mut self) -> Option<PartitionChangeRecord> {
         let before = self.before;
-        self.complete_reassignment();
+        if !self.recovering {
+            self.complete_reassignment();
+        }
         let mut elr = self.eligible();
         let (leader, is_unclean) = self.elect(&elr);
         let unchanged = PartitionChangeRecord {
@@ -219,8 +221,11 @@ impl Change<'_> {
                     elr.clear();
                 }
             }
-            // The election may have put the last awaited replica into the ISR, and its leader has no ISR change to report.
-            self.complete_reassignment();
+            // The election may have put the last awaited replica into the ISR, and its leader has no ISR change to report. The last
+            // known leader may lack records that it has yet to fetch from the removed replicas, so it reports when it has recovered.
+            if !self.recovering || (is_unclean && *before.last_known_elr != [leader]) {
+                self.complete_reassignment();
+            }
             elr.retain(|node| self.replicas.contains(node));
         } else if before.replicas.iter().any(|node| !self.replicas.contains(node)) {
             // Who holds no replica any more has to notice, and so have those that fetch.

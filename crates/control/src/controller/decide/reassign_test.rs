@@ -144,6 +144,20 @@ fn the_election_of_an_eligible_replica_completes_the_reassignment() {
 }
 
 #[test]
+fn the_last_known_leader_completes_the_reassignment_only_when_it_has_recovered() {
+    let mut cluster = Cluster::with_elr(3, 1);
+    cluster.create_on(&[1, 3]);
+    cluster.fence(3);
+    cluster.register(1, false);
+    cluster.reassign(Some(&[1])).unwrap();
+    cluster.unfence(1);
+    cluster.unfence(3);
+    assert_eq!(shape(&cluster), (vec![1, 3], vec![], vec![3], vec![1], 1));
+    cluster.alter_isr("t", 0, &[1]).unwrap();
+    assert_eq!(shape(&cluster), (vec![1], vec![], vec![], vec![1], 1));
+}
+
+#[test]
 fn it_can_be_given_up() {
     let mut cluster = on(&[1, 2]);
     let none = cluster.reassign(None).unwrap_err();

@@ -183,12 +183,15 @@ enum Isr {
     PendingExpand { committed: Box<[NodeId]>, joining: NodeId },
     /// Fewer replicas were proposed.
     PendingShrink { committed: Box<[NodeId]>, staying: Box<[NodeId]> },
+    /// The same replicas were proposed, to end the leader recovery state.
+    PendingRecovery(Box<[NodeId]>),
 }
 
 impl Isr {
     fn committed(&self) -> &[NodeId] {
         match self {
             Isr::Committed(isr)
+            | Isr::PendingRecovery(isr)
             | Isr::PendingExpand { committed: isr, .. }
             | Isr::PendingShrink { committed: isr, .. } => isr,
         }
@@ -338,7 +341,9 @@ impl Leader {
     pub(in crate::replica) fn may_succeed(&self, node: NodeId, rules: &Rules) -> bool {
         let smallest_isr = match &self.isr {
             Isr::PendingShrink { staying, .. } => staying,
-            Isr::Committed(isr) | Isr::PendingExpand { committed: isr, .. } => isr,
+            Isr::Committed(isr) | Isr::PendingRecovery(isr) | Isr::PendingExpand { committed: isr, .. } => {
+                isr
+            }
         };
         self.isr.may_contain(node) || smallest_isr.len() < self.effective_min_isr(rules)
     }
@@ -560,6 +565,14 @@ impl Leader {
         Some(self.begin_shrink(staying, own_epoch))
     }
 
+    /// The request that tells the controller that this leader has recovered. Any other pending change does that too.
+    pub(in crate::replica) fn propose_recovered(&mut self, own_epoch: BrokerEpoch) -> Option<Proposal> {
+        let Isr::Committed(committed) = &self.isr else { return None };
+        let (pending, proposal) =
+            (Isr::PendingRecovery(committed.clone()), self.proposal(committed, own_epoch));
+        Some(self.begin_change(pending, proposal))
+    }
+
     fn begin_shrink(&mut self, staying: Box<[NodeId]>, own_epoch: BrokerEpoch) -> Proposal {
         let proposal = self.proposal(&staying, own_epoch);
         self.begin_change(Isr::PendingShrink { committed: self.isr.committed().into(), staying }, proposal)
@@ -580,7 +593,7 @@ impl Leader {
         assert!(!is_follower(self.me), "a leader does not follow itself: {self:?}");
         assert!(self.followers.len() <= self.replicas, "every follower is a replica: {self:?}");
         match &self.isr {
-            Isr::Committed(_) => {}
+            Isr::Committed(_) | Isr::PendingRecovery(_) => {}
             Isr::PendingExpand { committed, joining } => {
                 assert!(!committed.contains(joining), "an expansion adds a replica: {self:?}");
                 assert!(is_follower(*joining), "a joining replica holds the high watermark: {self:?}");
@@ -663,7 +676,9 @@ impl Leader {
                 Isr::PendingExpand { committed, joining } => {
                     wanted.eq(committed.iter().copied().chain([*joining]))
                 }
-                Isr::PendingShrink { staying, .. } => wanted.eq(staying.iter().copied()),
+                Isr::PendingShrink { staying: isr, .. } | Isr::PendingRecovery(isr) => {
+                    wanted.eq(isr.iter().copied())
+                }
             }
     }
 

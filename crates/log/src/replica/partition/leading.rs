@@ -83,6 +83,15 @@ impl Partition {
             self.name()
         );
         self.lead_no_longer_if_damaged(&mut state);
+        // The controller holds the reassignment back until the log ends have been compared, and no follower may ever join the ISR.
+        let is_reassigned = !registration.removing.is_empty() || !registration.adding.is_empty();
+        if registration.recovering
+            && is_reassigned
+            && let Role::Leader(leader) = &mut state.role
+            && let Some(proposal) = leader.propose_recovered(self.shared.own_epoch())
+        {
+            self.shared.isr_changes.add(Arc::clone(self), proposal);
+        }
         let rules = self.rules(&self.settings.load());
         self.advance(&mut state, &rules);
         // What a crash of the process has left unsynced must be synced before it may be read.

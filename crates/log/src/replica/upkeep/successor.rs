@@ -103,12 +103,14 @@ fn choose(evidence: Evidence, ends: &[Option<ReplicaEnd>], is_overdue: bool) -> 
     }
 }
 
-/// True if the partition has other replicas, but none in the ISR, and the controller has elected the one on `me` or may do so.
+/// True if the partition has other replicas, but none in the ISR, and the controller has elected the one on `me` or may do so. False
+/// during a reassignment that its election or the handover could complete, which would delete the intact replicas.
 pub(in crate::replica) fn is_last_electable(registration: &Registration, me: NodeId) -> bool {
     let mut electable = registration.isr.iter().chain(&registration.elr).chain(&registration.last_known_elr);
     registration.replicas.len() > 1
         && [me, NO_LEADER].contains(&registration.leader)
         && registration.isr.iter().all(|node| *node == me)
+        && (registration.removing.is_empty() || registration.removing.contains(&me))
         && electable.any(|node| *node == me)
         && registration.directory_of(me) != Some(directory::LOST)
 }

@@ -135,6 +135,28 @@ async fn the_last_known_leader_fetches_what_its_outdated_disk_lacks() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_reassigned_leader_reports_its_recovery_after_the_comparison_although_no_follower_joins() {
+    let cluster = with_outdated_disk(4, true).await;
+    cluster.start(1);
+    let election = PartitionChangeRecord {
+        partition_id: 0,
+        topic_id: TOPIC.0,
+        leader: 1,
+        isr: Some(vec![1]),
+        removing_replicas: Some(vec![2, 3]),
+        leader_recovery_state: 1,
+        ..Default::default()
+    };
+    cluster.publish(&[election.into()]);
+    let is_recovering =
+        |cluster: &Cluster| cluster.state.lock().image.topics().partition("t", 0).unwrap().recovering;
+    sleep(REPLICA_WAIT - RETRY_AFTER).await;
+    assert!(is_recovering(&cluster));
+    cluster.until("the report", |cluster| !is_recovering(cluster)).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_crashed_leader_does_not_wait_and_a_late_replica_saves_what_it_truncates() {
     let cluster = with_outdated_disk(4, false).await;
     cluster.start(1);
