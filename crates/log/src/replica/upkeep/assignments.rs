@@ -305,13 +305,17 @@ impl Partition {
         let stored = self.lock().log_if_any().map_or(Ok(None), |log| log.stored_directory_id());
         let Ok(stored) = stored else { return true };
         let Some(stored) = stored.filter(|&stored| stored != known) else { return false };
+        let why = match known {
+            directory::LOST => {
+                "the replica was reported as lost since. An unclean election can use it".to_owned()
+            }
+            _ => format!("a newer log under {} has replaced it", uuid_to_base64(known)),
+        };
         tracing::error!(
-            "Not reporting the log of {} in {} to the controller: it was registered under directory id {}, and a newer log \
-             under {} has replaced it",
+            "Not reporting the log of {} in {} to the controller: it was registered under directory id {}, and {why}",
             self.name(),
             self.log_dir.load().path().display(),
-            uuid_to_base64(stored),
-            uuid_to_base64(known)
+            uuid_to_base64(stored)
         );
         true
     }

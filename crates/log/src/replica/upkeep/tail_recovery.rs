@@ -68,7 +68,7 @@ struct History {
     is_comparing: bool,
     /// The change restores the deleted topic.
     is_restored: bool,
-    /// The broker found clean shutdown markers when it started.
+    /// The broker found a clean shutdown marker in any log directory when it started.
     had_clean_shutdown: bool,
 }
 
@@ -87,7 +87,7 @@ impl ReplicaManager {
         let history = History {
             is_comparing: pending.is_some(),
             is_restored,
-            had_clean_shutdown: self.logs.clean_shutdown_epoch().is_some(),
+            had_clean_shutdown: self.logs.had_clean_shutdown_marker(),
         };
         let Some(fetchers) = fetchers.filter(|_| partition.defer_leadership(registration, history)) else {
             let was_pending = pending.take().is_some();
@@ -144,7 +144,7 @@ impl Partition {
             return false;
         }
         if is_last_known_leader && history.had_clean_shutdown {
-            // The controller trusts a broker whose marker is from its last run, so this disk is from an earlier one.
+            // The controller trusts a broker whose markers are all from its last run, so a disk is from an earlier one.
             log.mark_as_outdated();
         }
         let must_compare = history.is_comparing

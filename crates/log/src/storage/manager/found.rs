@@ -34,6 +34,7 @@ impl Manager {
             news: Arc::default(),
             unusable: Vec::new(),
             clean_epoch: Some(-1),
+            markers: Vec::new(),
             state: Mutex::default(),
             is_tiered: std::sync::OnceLock::new(),
             is_local_only: false,
@@ -73,7 +74,20 @@ impl Manager {
             });
         }
         manager.dirs.iter().for_each(|dir| manager.measure_space(dir, now));
+        manager.warn_of_older_markers();
         Ok(manager)
+    }
+
+    /// Nothing shows whether such a directory was offline since, or was restored from a copy.
+    fn warn_of_older_markers(&self) {
+        let newest = self.markers.iter().map(|(_, epoch)| *epoch).max().unwrap_or(-1);
+        for (path, epoch) in self.markers.iter().filter(|(_, epoch)| (0..newest).contains(epoch)) {
+            tracing::warn!(
+                "Log directory {} was last shut down in broker epoch {epoch}, and another one in epoch {newest}. If it is an older \
+                 copy, its partitions without another replica have lost their later records",
+                path.display()
+            );
+        }
     }
 
     fn open_dir(&mut self, disk: Arc<dyn Disk>, path: &Path, state: &mut State) -> Result<(), StorageError> {
@@ -81,6 +95,7 @@ impl Manager {
         let stop = LastStop::read(&dir)?;
         stop.remove_marker(&dir)?;
         let LastStop { clean_epoch: clean, recovery_points: points } = stop;
+        self.markers.extend(clean.map(|epoch| (path.to_owned(), epoch)));
         // The broker epoch counts only if every directory agrees.
         self.clean_epoch = match (self.clean_epoch, clean) {
             (Some(-1), epoch) => epoch,

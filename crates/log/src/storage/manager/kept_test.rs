@@ -160,6 +160,35 @@ fn a_log_that_cannot_be_restored_stays_kept_and_is_reported() {
     assert_eq!((manager.is_unrestored(OLD, 0), offsets(&manager, "a")), (false, (2, 5)));
 }
 
+fn open_two(disk: &SimDisk) -> Manager {
+    let dirs = ["/data", "/other"].map(PathBuf::from);
+    Manager::open(Arc::new(disk.clone()), &dirs, ManagerConfig::default(), NOW).unwrap()
+}
+
+#[test]
+fn a_kept_log_in_a_failed_directory_does_not_block_its_name_and_is_not_replaced() {
+    let manager = open_two(&SimDisk::new());
+    let old = old_log(&manager);
+    let dir = Arc::clone(old.log_dir());
+    dir.fail(&dir.offline());
+    manager.close_to_keep(vec![(old, 5)]);
+    sort(&manager, None);
+    append(&mut log(&manager, "a", NEW).unwrap(), 1).unwrap();
+    sort(&manager, Some("b"));
+    assert!(manager.is_unrestored(OLD, 0));
+}
+
+#[test]
+fn clean_shutdown_markers_that_differ_count_for_the_comparison_of_log_ends() {
+    let disk = SimDisk::new();
+    assert!(!open_two(&disk).had_clean_shutdown_marker());
+    for (dir, epoch) in [("/data", 21), ("/other", 11)] {
+        crate::storage::checkpoint::write_clean_shutdown(&disk, Path::new(dir), epoch).unwrap();
+    }
+    let manager = open_two(&disk);
+    assert_eq!((manager.clean_shutdown_epoch(), manager.had_clean_shutdown_marker()), (None, true));
+}
+
 #[test]
 fn the_longest_name_fits_and_is_read_back() {
     let name = KeptName {

@@ -153,6 +153,8 @@ pub struct Manager {
     /// Directories that could not be used from the start, and why.
     unusable: Vec<(PathBuf, StorageError)>,
     clean_epoch: Option<BrokerEpoch>,
+    /// The broker epochs in the clean shutdown markers, by log directory.
+    markers: Vec<(PathBuf, BrokerEpoch)>,
     state: Mutex<State>,
     /// See [`Manager::set_tiered_topics`].
     is_tiered: OnceLock<Box<dyn Fn(&str) -> bool + Send + Sync>>,
@@ -170,6 +172,11 @@ impl Manager {
     /// The broker epoch of the last run, if every directory was stopped in order; -1 if that did not say.
     pub fn clean_shutdown_epoch(&self) -> Option<BrokerEpoch> {
         self.clean_epoch
+    }
+
+    /// True if any log directory had a clean shutdown marker at the start.
+    pub(crate) fn had_clean_shutdown_marker(&self) -> bool {
+        !self.markers.is_empty()
     }
 
     /// The log directories in use, in the order of the configuration. Some may have failed since.
@@ -277,7 +284,17 @@ impl Manager {
             return Err(twice(tp, &entry, others));
         }
         if entry.dir.is_failed() {
-            return Err(entry.dir.offline());
+            let Some(other) =
+                entry.topic_id.filter(|id| *id != topic_id && entry.kept_high_watermark.is_some())
+            else {
+                return Err(entry.dir.offline());
+            };
+            // The log of a deleted topic could not be renamed. It must not keep a new topic of that name offline.
+            let mut state = self.state.lock();
+            state.found.remove(tp);
+            state.namesakes.push((tp.clone(), other, entry));
+            drop(state);
+            return self.take_log(tp, topic_id, config, preferred, must_load);
         }
         let path = entry.dir.path_of(tp);
         let found = match entry.topic_id {
