@@ -3,6 +3,7 @@
 
 #[cfg(target_os = "linux")]
 mod linux;
+mod locked_dirs;
 mod mark;
 #[cfg(target_os = "linux")]
 mod page_cache;
@@ -109,7 +110,10 @@ impl<P: Platform> OsFile<P> {
     }
 }
 
-struct OsLock(#[allow(dead_code)] std::fs::File);
+struct OsLock {
+    _file: std::fs::File,
+    _dir: locked_dirs::Registration,
+}
 
 impl LockGuard for OsLock {}
 
@@ -130,11 +134,13 @@ fn open_options(mode: OpenMode) -> std::fs::OpenOptions {
 
 impl<P: Platform> Disk for OsDisk<P> {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
+        locked_dirs::check(path)?;
         let file = FILES.acquire(|| open_options(mode).open(path))?;
         Ok(Arc::new(OsFile::<P>::new(path, file, mode)))
     }
 
     fn open_secret(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
+        locked_dirs::check(path)?;
         let file = FILES.acquire(|| open_options(mode).mode(SECRET_MODE).open(path))?;
         if mode != OpenMode::Read && file.metadata()?.permissions().mode() & 0o077 != 0 {
             // This fails for another user's file and on file systems without modes. The node must still be able to use its data there.
@@ -148,22 +154,27 @@ impl<P: Platform> Disk for OsDisk<P> {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        locked_dirs::check(path)?;
         retry(|| std::fs::create_dir_all(path))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        locked_dirs::check(path)?;
         FILES.unlink(path, || retry(|| std::fs::remove_file(path)))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        locked_dirs::check(path)?;
         FILES.unlink(path, || FILES.acquire(|| remove_tree(path)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        locked_dirs::check(to)?;
         FILES.rename(from, to)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        locked_dirs::check(path)?;
         // The parent of a relative path of one name is the empty path, which nobody can open.
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
         let dir = FILES.acquire(|| std::fs::File::open(path))?;
@@ -190,6 +201,7 @@ impl<P: Platform> Disk for OsDisk<P> {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        locked_dirs::check(path)?;
         FILES.acquire(|| list(path))
     }
 
@@ -207,7 +219,11 @@ impl<P: Platform> Disk for OsDisk<P> {
             // The one keeps out another ottla, also an older one, the other Kafka.
             let locked = rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive);
             match locked.map_err(io::Error::from).and_then(|()| P::lock_for_java(&file)) {
-                Ok(()) => return Ok(Box::new(OsLock(file))),
+                Ok(()) => {
+                    let dir =
+                        path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+                    return Ok(Box::new(OsLock { _file: file, _dir: locked_dirs::Registration::new(dir)? }));
+                }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock && std::time::Instant::now() < deadline => {
                     std::thread::sleep(LOCK_RETRY);
                 }
@@ -217,6 +233,7 @@ impl<P: Platform> Disk for OsDisk<P> {
     }
 
     fn sync_all(&self, path: &Path) -> io::Result<bool> {
+        locked_dirs::check(path)?;
         if !P::sync_file_system(path)? {
             return Ok(false);
         }
@@ -472,6 +489,32 @@ mod tests {
         let _held = OsDisk::<Portable>::new().lock(&portables).unwrap();
         assert_eq!(Linux::lock_for_java(&open(&portables)).unwrap_err().kind(), io::ErrorKind::WouldBlock);
         assert_eq!(Portable::lock_for_java(&open(&ours)).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    }
+
+    #[test]
+    fn a_directory_in_the_place_of_a_locked_one_is_not_touched() {
+        let root = tempfile::tempdir().unwrap();
+        let [dir, away] = ["data", "away"].map(|name| root.path().join(name));
+        let journal = dir.join("journal.0");
+        DISK.create_dir_all(&dir).unwrap();
+        let lock = DISK.lock(&dir.join(".lock")).unwrap();
+        std::fs::remove_file(dir.join(".lock")).unwrap();
+        DISK.open(&journal, OpenMode::Create).unwrap();
+        std::fs::rename(&dir, &away).unwrap();
+        assert_eq!(DISK.create_dir_all(&dir.join("t-0")).unwrap_err().kind(), io::ErrorKind::Other);
+        std::fs::create_dir(&dir).unwrap();
+        std::fs::write(&journal, b"records").unwrap();
+        let calls = [
+            DISK.remove_file(&journal),
+            DISK.remove_dir_all(&dir),
+            DISK.rename(&journal, &dir.join("other")),
+            DISK.open(&journal, OpenMode::Write).map(drop),
+            DISK.list(&dir).map(drop),
+            DISK.sync_dir(&dir),
+        ];
+        assert!(calls.iter().all(|call| call.as_ref().is_err_and(|it| it.to_string().contains("replaced"))));
+        drop(lock);
+        assert_eq!(read_file(&DISK, &journal, 100).unwrap(), b"records");
     }
 
     #[test]
