@@ -259,6 +259,13 @@ def test_balance_drain_reassign_and_health(new_cluster, tmp_path):
         assert result(node, "reassign", "list") == {"reassignments": []}
         until("the throttles are removed", lambda stop=stop: throttles() == (["5:1"] if stop == signal.SIGINT else []))
 
+    create_topics(cluster, "doomed", assignment=[[1]])
+    cli(node, "produce", "doomed", stdin=lines(["x" * 100_000] * 120))
+    with running(node, "reassign", "start", "doomed", "-p", 0, "-r", 3, "--throttle", 1, "--yes") as mover:
+        until("the move starts", lambda: result(node, "reassign", "list")["reassignments"])
+        cli(node, "topics", "delete", "doomed", "--yes")
+        assert b"deleted during the move" in mover.communicate(timeout=30)[1] and mover.returncode == 1
+
     assert b"broker 9" in cli(node, "reassign", "start", "t", "-p", 1, "-r", "1,9", "--yes", status=1).stderr
     plan = tmp_path / "plan.json"
     targets = [{"topic": "t", "partition": 1, "replicas": [3, 1, 2]}, {"topic": "t", "partition": 2, "replicas": [1, 3]}]

@@ -126,8 +126,17 @@ pub(super) async fn execute(
     if !moves.is_empty() {
         out.confirm(options.confirmation, &format!("Reassign {summary}?"))?;
     }
-    let (errors, elected) =
+    let (mut errors, elected) =
         if dry_run { (PartitionErrors::new(), 0) } else { carry_out(out, client, moves, &options).await? };
+    if options.waits && !dry_run && !moves.is_empty() {
+        // A reassignment also disappears when its topic is deleted.
+        let states = client.retrying(async || partition_states(client).await).await?;
+        for it in moves.iter().filter(|it| !states.contains_key(&it.partition)) {
+            let deleted =
+                KafkaError::new(ErrorCode::UnknownTopicOrPartition, "The topic was deleted during the move");
+            errors.entry(it.partition.clone()).or_insert(deleted);
+        }
+    }
     let items = moves.iter().map(|it| {
         let error = out.item_error(errors.get(&it.partition));
         json::Move {
