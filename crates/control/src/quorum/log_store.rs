@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use uuid::Uuid;
 
+use crate::env::shortage::Shortage;
 use crate::env::{Clock, Disk, Tasks};
 use crate::types::{CollectBTree, NodeId, Offset, Threshold};
 
@@ -375,7 +376,7 @@ impl Shared {
         let Some(last) = written.last().map(|append| append.number) else { return };
         // Others may read the files meanwhile.
         let file = self.files.lock().file_to_sync();
-        let synced = file.map_or(Ok(()), |file| file.sync());
+        let synced = file.map_or(Ok(()), |file| file.sync()).and_then(|()| self.mark_synced());
         match &synced {
             Ok(()) => self.log.lock().stored(last),
             Err(_) => self.files.lock().fail(),
@@ -384,10 +385,20 @@ impl Shared {
             let outcome = synced.as_ref().copied().map_err(|e| io::Error::new(e.kind(), e.to_string()));
             append.flushed.io_completed(outcome);
         }
-        if synced.is_ok() {
-            let end = self.files.lock().contents.end_offset();
+    }
+
+    /// This is the only call by path of an append, so it also finds a directory that was unmounted or mounted over.
+    fn mark_synced(&self) -> io::Result<()> {
+        use io::ErrorKind::{QuotaExceeded, StorageFull};
+        let end = self.files.lock().contents.end_offset();
+        match SYNCED_OFFSET.set(&*self.disk, &self.dir, end.unsigned_abs()) {
             // A marker that stays behind is still true, and the next sync tries again.
-            let _ = SYNCED_OFFSET.set(&*self.disk, &self.dir, end.unsigned_abs());
+            Err(error)
+                if matches!(error.kind(), StorageFull | QuotaExceeded) || Shortage::of(&error).is_some() =>
+            {
+                Ok(())
+            }
+            marked => marked,
         }
     }
 }

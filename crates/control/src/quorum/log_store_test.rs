@@ -328,3 +328,13 @@ async fn a_controller_finds_room_for_a_leaders_snapshot_on_a_full_disk() {
     machine.install_snapshot(&meta, snapshot).await.unwrap();
     assert_eq!(store.snapshot(), Some((log_id(1, 9), 21)));
 }
+
+#[tokio::test]
+async fn an_append_fails_if_its_directory_cannot_be_reached_by_its_path() {
+    let disk = SimDisk::new();
+    let mut store = open_on(&disk);
+    store.blocking_append([blank(0)]).await.unwrap();
+    let path_contains = "ottla-synced-offset".to_owned();
+    disk.inject(Fault { path_contains, call: Call::Name, after: 0, times: 1 });
+    assert!(store.blocking_append([blank(1)]).await.is_err());
+}
