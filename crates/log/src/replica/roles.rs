@@ -456,8 +456,7 @@ impl ReplicaManager {
         let kept_high_watermark = self.logs.prepare_restored(&name, topic.id, is_tiered);
         let preferred = self.preferred_dir(&name, registration).or_else(|| self.responsive_dir());
         // Only a replica whose log has not been handed out can look for a successor.
-        let must_load = is_last_electable(registration, self.node_id)
-            && registration.elr.iter().all(|node| *node == self.node_id);
+        let must_load = is_last_electable(registration, self.node_id);
         let open = || {
             self.logs.take_log(&name, topic.id, Arc::clone(&settings.log), preferred.as_deref(), must_load)
         };

@@ -175,24 +175,15 @@ async fn an_eligible_replica_with_a_gap_leaves_the_elr_to_be_repaired() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_eligible_replica_that_cannot_be_opened_is_reported_as_lost_before_it_is_elected() {
-    report_lost_before_election(&[1, 2], &[]).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_last_eligible_replica_seeks_no_successor_that_its_election_would_remove() {
-    report_lost_before_election(&[2], &[1]).await;
-}
-
-async fn report_lost_before_election(elr: &[NodeId], removing: &[NodeId]) {
+async fn an_eligible_replica_that_cannot_be_opened_is_reported_as_lost_before_it_completes_a_reassignment() {
     let cluster = with_segments(&[1, 2], false).await;
     cluster.shut_down(2).await;
     cluster.elect(NO_LEADER, &[]);
-    set_elr(&cluster, elr);
+    set_elr(&cluster, &[2]);
     let reassignment = PartitionChangeRecord {
         partition_id: 0,
         topic_id: TOPIC.0,
-        removing_replicas: Some(removing.to_vec()),
+        removing_replicas: Some(vec![1]),
         ..PartitionChangeRecord::default()
     };
     cluster.publish(&[reassignment.into()]);

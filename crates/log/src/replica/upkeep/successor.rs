@@ -103,16 +103,21 @@ fn choose(evidence: Evidence, ends: &[Option<ReplicaEnd>], is_overdue: bool) -> 
     }
 }
 
-/// True if the partition has other replicas, but none in the ISR, and the controller has elected the one on `me` or may do so. False
-/// during a reassignment that its election or the handover could complete, which would delete the intact replicas.
+/// True if the partition has other replicas, but none in the ISR, and the controller has elected the one on `me` or may do so.
 pub(in crate::replica) fn is_last_electable(registration: &Registration, me: NodeId) -> bool {
     let mut electable = registration.isr.iter().chain(&registration.elr).chain(&registration.last_known_elr);
     registration.replicas.len() > 1
         && [me, NO_LEADER].contains(&registration.leader)
         && registration.isr.iter().all(|node| *node == me)
-        && (registration.removing.is_empty() || registration.removing.contains(&me))
         && electable.any(|node| *node == me)
         && registration.directory_of(me) != Some(directory::LOST)
+}
+
+/// True if the reassignment may complete with `me` as the only remaining ISR member, which would delete the intact replicas.
+fn may_complete_with(registration: &Registration, me: NodeId) -> bool {
+    let Registration { replicas, removing, adding, .. } = registration;
+    let is_only_target = replicas.iter().all(|node| removing.contains(node) != (*node == me));
+    !removing.is_empty() && (is_only_target || **adding == [me])
 }
 
 impl ReplicaManager {
@@ -125,7 +130,7 @@ impl ReplicaManager {
     ) -> bool {
         let (key, me) = ((topic.id, index), self.node_id);
         let mut searches = self.shared.successions.searches.lock();
-        let is_last = is_last_electable(registration, me);
+        let is_last = is_last_electable(registration, me) && !may_complete_with(registration, me);
         let Some(fetchers) = self.fetchers.get().filter(|_| is_last && registration.leader == me) else {
             searches.remove(&key);
             return is_last;
@@ -245,6 +250,29 @@ impl Search {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_reassignment_that_waits_for_this_replica_alone_prevents_a_handover() {
+        let may_complete = |replicas: &[NodeId], removing: &[NodeId], adding: &[NodeId]| {
+            let registration = Registration {
+                replicas: replicas.into(),
+                isr: [].into(),
+                removing: removing.into(),
+                adding: adding.into(),
+                elr: [1].into(),
+                last_known_elr: [].into(),
+                directories: [].into(),
+                leader: NO_LEADER,
+                leader_epoch: 1,
+                partition_epoch: 1,
+                recovering: false,
+            };
+            may_complete_with(&registration, 1)
+        };
+        assert!(may_complete(&[1, 2, 3], &[2, 3], &[]) && may_complete(&[1, 2, 3], &[3], &[1]));
+        assert!(!may_complete(&[1, 2, 3], &[3], &[]) && !may_complete(&[1, 4, 2], &[2], &[4]));
+        assert!(!may_complete(&[1, 2], &[], &[]) && !may_complete(&[2, 1], &[1], &[]));
+    }
 
     #[test]
     fn a_successor_has_every_durable_record_and_a_silent_replica_proves_nothing() {
