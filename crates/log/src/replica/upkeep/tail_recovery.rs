@@ -5,7 +5,7 @@
 //! take the role at once:
 //!
 //! 1. It asks the other replicas for their last leader epoch and log end offset, for up to [`REPLICA_WAIT`].
-//! 2. It fetches the missing records from the most advanced replica whose log continues its own.
+//! 2. It truncates uncommitted records that a newer log lacks, and fetches from the most advanced replica whose log continues its own.
 //! 3. It syncs them and begins to lead. Until then no follower truncates, because it gets no response from a leader.
 //!
 //! The last known leader (KIP-966) may run on an older copy of its disk, and the leader of a restored topic may have lost its kept log.
@@ -171,7 +171,7 @@ struct TailRecovery {
 
 impl TailRecovery {
     async fn run(self) {
-        let (name, own_end) = (self.partition.name(), self.partition.log_offsets().1);
+        let (name, mut own_end) = (self.partition.name(), self.partition.log_offsets().1);
         let is_marked = self.with_state(|state| state.log().was_truncated()) == Some(true);
         if is_marked {
             tracing::warn!(
@@ -190,9 +190,14 @@ impl TailRecovery {
         let own_epoch = self.with_state(|state| state.log().epoch_for_offset(own_end - 1).ok()?).flatten();
         // A replica that has newer records, which this one cannot fetch.
         let mut better_replica = None;
-        for ((epoch, end, start), (node, endpoint)) in
-            ahead.into_iter().filter(|&((_, end, _), _)| end > own_end)
-        {
+        for ((epoch, end, start), (node, endpoint)) in ahead {
+            if is_marked && own_epoch.is_some_and(|own| own < epoch) {
+                self.truncate_diverged(*node, &**endpoint).await;
+                own_end = self.partition.log_offsets().1;
+            }
+            if end <= own_end {
+                continue;
+            }
             let is_newer = Some(epoch) >= own_epoch;
             self.with_state(|state| {
                 // A broker that dies while it fetches must compare again.
@@ -238,6 +243,34 @@ impl TailRecovery {
             sleep(SYNC_POLL).await;
         }
         self.finish();
+    }
+
+    /// Removes the records that replica `node` lacks although it has some of a later leader epoch. The leader of that epoch had every
+    /// committed record, unless its election was unclean, so nothing is removed below the high watermark.
+    async fn truncate_diverged(&self, node: NodeId, endpoint: &dyn LeaderEndpoint) -> Option<()> {
+        loop {
+            let (offset, last_epoch) = self.with_state(fetch_position)?;
+            let (epoch, end) = self.fetch(endpoint, offset, last_epoch, true).await?.diverging?;
+            let truncate = |state: &mut State| {
+                let own = state.log().end_offset_for_epoch(epoch).ok()?;
+                let to = own.map_or(end, |(_, own_end)| own_end.min(end));
+                let committed = state.commit.high_watermark().max(state.log().log_start_offset());
+                if !(committed..offset).contains(&to) || state.is_compacted_beyond(to) {
+                    return None;
+                }
+                let name = self.partition.name();
+                tracing::warn!(
+                    "Truncating {name} to offset {to}, where it diverges from the newer log of replica {node}"
+                );
+                // The checkpointed high watermark may be outdated, so the records are saved.
+                let truncated = state.log().truncate_committed(to);
+                state.log_was_cut();
+                let offsets = state.log().log_start_offset()..state.log().log_end_offset();
+                state.commit.clamp_to(offsets);
+                truncated.inspect_err(|error| tracing::warn!("Failed to truncate {name}: {error}")).ok()
+            };
+            self.with_state(truncate)??;
+        }
     }
 
     /// False if continuing from replica `node` would keep deleted values. Without its report, the missing records count for more.
@@ -310,12 +343,8 @@ impl TailRecovery {
     async fn fetch_up_to(&self, end: Offset, endpoint: &dyn LeaderEndpoint) -> bool {
         // The semaphore is never closed.
         let _turn = self.partition.shared.tail_recoveries.fetches.acquire().await;
-        let position = |state: &mut State| {
-            let offset = state.log().log_end_offset();
-            (offset, state.log().epoch_for_offset(offset - 1).ok().flatten().unwrap_or(-1))
-        };
         loop {
-            let Some((offset, last_epoch)) = self.with_state(position) else { return false };
+            let Some((offset, last_epoch)) = self.with_state(fetch_position) else { return false };
             if offset >= end {
                 return true;
             }
@@ -404,6 +433,12 @@ pub(super) fn single_fetch(
         partitions: vec![from],
         forgotten: Vec::new(),
     }
+}
+
+/// The log end offset, and the leader epoch of the last record.
+fn fetch_position(state: &mut State) -> (Offset, LeaderEpoch) {
+    let offset = state.log().log_end_offset();
+    (offset, state.log().epoch_for_offset(offset - 1).ok().flatten().unwrap_or(-1))
 }
 
 /// Lets a log whose records are all deleted start at `offset`.

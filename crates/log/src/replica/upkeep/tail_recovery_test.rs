@@ -135,6 +135,37 @@ async fn the_last_known_leader_fetches_what_its_outdated_disk_lacks() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_outdated_leader_truncates_its_uncommitted_records_to_continue_from_a_newer_log() {
+    for uncommitted in [1, 10] {
+        let cluster = Cluster::without_journal(1);
+        cluster.produce_each(1, 0..4).await;
+        cluster.shut_down(2).await;
+        cluster.shut_down(3).await;
+        for _ in 0..uncommitted {
+            cluster.append(1, "uncommitted", &mut Default::default()).unwrap();
+        }
+        cluster.shut_down(1).await;
+        cluster.start(2);
+        cluster.elect(2, &[2]);
+        cluster.produce_each(2, 4..10).await;
+        let acknowledged = cluster.content(2);
+        cluster.elect(NO_LEADER, &[]);
+        let change = PartitionChangeRecord {
+            partition_id: 0,
+            topic_id: TOPIC.0,
+            last_known_elr: Some(vec![1]),
+            ..Default::default()
+        };
+        cluster.publish(&[change.into()]);
+        cluster.start(1);
+        cluster.elect(1, &[1]);
+        cluster.until_in_sync(&[1, 2]).await;
+        assert_eq!(cluster.content(1), acknowledged, "{uncommitted}");
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_reassigned_leader_reports_its_recovery_after_the_comparison_although_no_follower_joins() {
     let cluster = with_outdated_disk(4, true).await;
     cluster.start(1);
