@@ -242,9 +242,7 @@ impl<S: Shard> Coordinator<S> {
         verification: Verification,
     ) -> Result<S::Reply, Refused> {
         let (to, reply) = oneshot::channel();
-        self.send(partition, None, Envelope::Command { command, verification, to }).await?;
-        // Either end gone means that the shard is.
-        reply.await.unwrap_or(Err(Refused::NotCoordinator))
+        self.ask(partition, Envelope::Command { command, verification, to }, reply).await?
     }
 
     /// Like [`Coordinator::request`], but the shard's task calls `prepare` immediately before it decides the command.
@@ -256,8 +254,7 @@ impl<S: Shard> Coordinator<S> {
         prepare: Prepare<S>,
     ) -> Result<S::Reply, Refused> {
         let (to, reply) = oneshot::channel();
-        self.send(partition, None, Envelope::Prepared { command, prepare, to }).await?;
-        reply.await.unwrap_or(Err(Refused::NotCoordinator))
+        self.ask(partition, Envelope::Prepared { command, prepare, to }, reply).await?
     }
 
     /// Calls `read` with the state of a shard. Returns `None` unless the shard is loaded here.
@@ -269,8 +266,7 @@ impl<S: Shard> Coordinator<S> {
     ) -> Option<R> {
         let (to, result) = oneshot::channel();
         let envelope = Envelope::Inspect(Box::new(move |hard, soft| drop(to.send(read(hard, soft)))));
-        self.send(partition, None, envelope).await.ok()?;
-        result.await.ok()
+        self.ask(partition, envelope, result).await.ok()
     }
 
     /// Like [`Coordinator::request`], for the commands of private RPCs, which must not become part of the public [`Shard::Command`].
@@ -284,8 +280,7 @@ impl<S: Shard> Coordinator<S> {
         let ((to, replicated), (decided, result)) = (oneshot::channel(), oneshot::channel());
         let call: Call<S> =
             Box::new(move |hard, soft, cx, out| drop(decided.send(decide(hard, soft, cx, out))));
-        self.send(partition, None, Envelope::Call { call, to }).await?;
-        replicated.await.unwrap_or(Err(Refused::NotCoordinator))?;
+        self.ask(partition, Envelope::Call { call, to }, replicated).await??;
         result.await.map_err(|_| Refused::NotCoordinator)
     }
 
@@ -330,14 +325,30 @@ impl<S: Shard> Coordinator<S> {
         });
     }
 
-    /// Queues what is meant for the shard of `partition`: for the one of `in_epoch` only, if that is set.
+    /// Queues `envelope` and waits for its `reply`. The shard's task may be blocked in a hung append, so the wait also ends when the
+    /// coordinator resigns.
+    async fn ask<R>(
+        &self,
+        partition: PartitionIndex,
+        envelope: Envelope<S>,
+        reply: oneshot::Receiver<R>,
+    ) -> Result<R, Refused> {
+        let stop = self.send(partition, None, envelope).await?;
+        tokio::select! {
+            biased;
+            reply = reply => reply.map_err(|_| Refused::NotCoordinator),
+            () = stop.cancelled() => Err(Refused::NotCoordinator),
+        }
+    }
+
+    /// Queues what is meant for the shard of `partition`: for the one of `in_epoch` only, if that is set. Returns the shard's stop token.
     async fn send(
         &self,
         partition: PartitionIndex,
         in_epoch: Option<LeaderEpoch>,
         envelope: Envelope<S>,
-    ) -> Result<(), Refused> {
-        let mailbox = {
+    ) -> Result<CancellationToken, Refused> {
+        let (mailbox, stop) = {
             let shards = self.shards.lock();
             let shard = shards.get(&partition).ok_or(Refused::NotCoordinator)?;
             if in_epoch.is_some_and(|epoch| epoch != shard.epoch) || shard.mailbox.is_closed() {
@@ -346,8 +357,9 @@ impl<S: Shard> Coordinator<S> {
             if !shard.is_active.load(Ordering::Acquire) {
                 return Err(Refused::Loading);
             }
-            shard.mailbox.clone()
+            (shard.mailbox.clone(), shard.stop.clone())
         };
-        mailbox.send(envelope).await.map_err(|_| Refused::NotCoordinator)
+        let is_sent = matches!(stop.run_until_cancelled(mailbox.send(envelope)).await, Some(Ok(())));
+        is_sent.then_some(stop).ok_or(Refused::NotCoordinator)
     }
 }

@@ -2,6 +2,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+use futures_util::future::join_all;
+
 use super::memory_log::MemoryLog;
 use super::*;
 use crate::coordinator::group::command::*;
@@ -65,6 +68,21 @@ async fn a_shard_is_started_again_until_its_coordinator_resigns() {
     groups.resigned(0, Some(4));
     retry().await;
     assert_eq!((groups.partitions(), leads.receiver_count()), (vec![], 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_behind_a_blocked_shard_fail_when_its_coordinator_resigns() {
+    let groups = groups(Codec::None);
+    elected(&groups, Arc::new(MemoryLog::new(3))).await;
+    let (_unblock, blocked) = std::sync::mpsc::channel::<()>();
+    let mut hung = Box::pin(groups.inspect(0, move |_, _| blocked.recv()));
+    assert!((&mut hung).now_or_never().is_none());
+    // More than the mailbox holds.
+    let mut commits = Box::pin(join_all((0..20).map(|offset| groups.request(0, commit(offset)))));
+    assert!((&mut commits).now_or_never().is_none());
+    groups.resigned(0, Some(4));
+    let results = tokio::time::timeout(Duration::from_secs(60), commits).await.unwrap();
+    assert!(results.into_iter().all(|result| result.err() == Some(Refused::NotCoordinator)));
 }
 
 fn commit(offset: i64) -> Command {
