@@ -13,6 +13,7 @@ use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, TXN_INDEX};
 use crate::storage::recovery::producers::{newest_snapshot, read_snapshot, replay_segment};
+use crate::storage::recovery::txn_index_sizes;
 use crate::storage::segment::{AbortedTxn, Segment};
 use crate::types::Offset;
 
@@ -198,6 +199,9 @@ impl Log {
             let path = files!(self).path(made.base, TXN_INDEX);
             let is_written = is_beside && unless_full(put_in_place(&**self.dir.disk(), &path).at(&path))?;
             segment.aborted.complete(list, made.upto, is_written);
+            if is_written {
+                txn_index_sizes::record(files!(self), made.base)?;
+            }
         }
         Ok(())
     }

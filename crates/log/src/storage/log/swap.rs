@@ -23,6 +23,7 @@ use crate::storage::cleaner::tombstones::TombstoneScan;
 use crate::storage::cleaner::{Begin, CleanerMemory, Cleaning, Dirty, Ready};
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{CLEANED, Files, INDEX, LOG, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX};
+use crate::storage::recovery::txn_index_sizes;
 use crate::types::{Ms, Offset};
 
 /// The files of a segment that is written anew, the records last.
@@ -309,6 +310,7 @@ impl Log {
         self.swap = None;
         self.swaps = self.swaps.wrapping_add(1);
         self.forget_named();
+        txn_index_sizes::record(files!(self), swap.base)?;
         unless_full(self.store_max_timestamps())
     }
 

@@ -423,6 +423,12 @@ fn aborted_transactions_are_listed_also_after_recovery() {
             disk.remove_file(&PathBuf::from("/data/t-0").join(&entry.name)).unwrap();
         }
     }
+    let (manager, mut log) = log_on(&disk, small());
+    assert_eq!(pairs(&mut log, 0, end), expected);
+
+    stop(&disk, manager, log, 1);
+    // The last byte of the first entry's first offset.
+    assert!(disk.rot(Path::new("/data/t-0/00000000000000000000.txnindex"), 17, 0));
     let (_manager, mut log) = log_on(&disk, small());
     assert_eq!(pairs(&mut log, 0, end), expected);
 }

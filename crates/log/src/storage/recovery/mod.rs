@@ -46,7 +46,7 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
     let (recovery_point, synced_end) = (log.synced, log.dir.synced_end(&log.tp));
     let durable_end = recovery_point.max(synced_end.offset);
     let mut segments = left_overs::clear(log)?;
-    txn_index_sizes::remove_short_indexes(files!(log))?;
+    txn_index_sizes::remove_corrupt_indexes(files!(log))?;
     max_timestamps::load(files!(log), &mut segments)?;
     log.epochs = read_epochs(files!(log))?;
     log.was_truncated = truncated::is_marked(files!(log));
