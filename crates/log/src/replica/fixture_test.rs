@@ -67,6 +67,8 @@ pub(super) struct ClusterState {
     pub(super) old_releases: Vec<NodeId>,
     pub(super) compaction_queries: usize,
     has_journal: bool,
+    /// Shared, so that a restart does not set a broker's time back.
+    clock: Arc<SimClock>,
 }
 
 impl Cluster {
@@ -86,6 +88,7 @@ impl Cluster {
             old_releases: Vec::new(),
             compaction_queries: 0,
             has_journal: true,
+            clock: Arc::new(SimClock::new()),
         };
         let disks = (1..=3).map(|node| (node, SimDisk::new())).collect();
         Arc::new(Cluster { disks, settings, state: Mutex::new(state) })
@@ -117,7 +120,7 @@ impl Cluster {
     pub(super) fn start(self: &Arc<Self>, node: NodeId) {
         let mut state = self.state.lock();
         let env = Env {
-            clock: Arc::new(SimClock::new()),
+            clock: state.clock.clone(),
             disk: Arc::new(self.disks[&node].clone()),
             net: Env::os().net,
             seeds: Seeds::from_seed(state.rng.next_u64()),
