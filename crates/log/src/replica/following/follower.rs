@@ -187,6 +187,13 @@ impl Following {
         self.last_epoch = log.last_epoch;
     }
 
+    /// Ends the backoff if the log has skipped ahead to `end`. Otherwise the leader could evict that offset before each next fetch.
+    pub(in crate::replica) fn skipped_to(&mut self, end: Offset) {
+        if end > self.offset {
+            (self.failures, self.due_at) = (0, Ms::MIN);
+        }
+    }
+
     /// What came could not be appended: damaged, or not what continues the log. It is fetched again.
     pub fn append_failed(&mut self, log: LogView, now: Ms) {
         self.log_changed(log);

@@ -234,6 +234,18 @@ fn who_starts_over_fetches_at_once() {
 }
 
 #[test]
+fn a_follower_that_has_skipped_remote_records_fetches_at_once() {
+    let log = MemoryLog::default().view();
+    let (mut following, _) = Following::begin(0, BACKOFF_MS, log);
+    following.on_fetched(0, failed(ErrorCode::OffsetMovedToTieredStorage), 0, |_| None, 0);
+    following.skipped_to(0);
+    assert!(matches!(following.next(0), Next::WaitUntil(_)));
+    following.skipped_to(7);
+    following.log_changed(LogView { end: 7, ..log });
+    assert!(matches!(following.next(0), Next::Fetch { offset: 7, .. }));
+}
+
+#[test]
 fn what_cannot_be_appended_is_fetched_again() {
     let log = LogView { start: 0, end: 10, last_epoch: Some(2), high_watermark: 5 };
     let (mut following, _) = Following::begin(3, BACKOFF_MS, log);

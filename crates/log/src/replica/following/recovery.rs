@@ -132,6 +132,9 @@ impl Fetcher {
                 }
             });
             for (key, changed) in join_all(restarts).await.into_iter().flatten() {
+                if let (Ok(view), Some(followed)) = (&changed, self.followed.get_mut(&key)) {
+                    followed.following.skipped_to(view.end);
+                }
                 self.log_changed(key, changed);
             }
         }
