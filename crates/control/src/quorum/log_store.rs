@@ -389,15 +389,10 @@ impl Shared {
 
     /// This is the only call by path of an append, so it also finds a directory that was unmounted or mounted over.
     fn mark_synced(&self) -> io::Result<()> {
-        use io::ErrorKind::{QuotaExceeded, StorageFull};
         let end = self.files.lock().contents.end_offset();
         match SYNCED_OFFSET.set(&*self.disk, &self.dir, end.unsigned_abs()) {
             // A marker that stays behind is still true, and the next sync tries again.
-            Err(error)
-                if matches!(error.kind(), StorageFull | QuotaExceeded) || Shortage::of(&error).is_some() =>
-            {
-                Ok(())
-            }
+            Err(error) if is_full(&error) || Shortage::of(&error).is_some() => Ok(()),
             marked => marked,
         }
     }
