@@ -23,6 +23,7 @@ use crate::config::property::one_line;
 use crate::env::Env;
 use crate::metadata::{MetadataImage, NO_LEADER};
 use crate::quorum::stored_image;
+use crate::schema::mirror::TopicState;
 use crate::storage::{Examined, StoppedDir, StorageError};
 use crate::types::{NodeId, TopicId, TopicPartition};
 
@@ -173,6 +174,15 @@ impl Known {
                 "remote storage may have its records, and the running node then serves them from there; name it with -p to give them up",
             );
         }
+        // The mirror would pass over the repaired offsets, and a promotion would not notice.
+        if !self.is_named
+            && self.image.mirrored_topic(topic.id).is_some_and(|it| it.state != TopicState::Stopped)
+        {
+            return Err(
+                "the mirror's source may have its records, but they are not copied again after a repair; mirror the topic again, \
+                 or name it with -p to give them up",
+            );
+        }
         // Its own topic may have been deleted, and this one made, while the node was away.
         if !self.is_named && found.has_lost_id {
             return Err(
@@ -231,7 +241,14 @@ fn look_through(
     if found.has_lost_id {
         say("has lost its topic id".to_owned());
     }
-    found.damage.iter().for_each(|damage| say(damage.to_string()));
+    for damage in &found.damage {
+        say(damage.to_string());
+        for (producer, offset) in dir.undecided_transactions(tp, damage)? {
+            say(format!(
+                "the outcome of the transaction of producer {producer} from offset {offset} is lost; a repair aborts it"
+            ));
+        }
+    }
     let Some(known) = known else { return Ok(false) };
     let topic = match known.topic_to_mend(tp, &found) {
         Ok(topic) => topic,

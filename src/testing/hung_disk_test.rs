@@ -66,7 +66,7 @@ impl<R: Request> Pending<R> {
         }
         let (length, body) = self.received.split_first_chunk()?;
         let mut body = Bytes::copy_from_slice(body.get(..u32::from_be_bytes(*length) as usize)?);
-        let header_version = versions::api(R::KEY).unwrap().response_header_version(self.version);
+        let header_version = versions::known(R::KEY).unwrap().response_header_version(self.version);
         decode_response(&mut body, header_version).unwrap();
         Some(R::Response::decode(&mut body, self.version).unwrap())
     }
@@ -148,7 +148,7 @@ impl Rig {
     fn send<R: Request>(&self, id: NodeId, version: i16, request: &R) -> Pending<R> {
         let mut out = BytesMut::new();
         let start = frame::begin(&mut out);
-        encode_request(&mut out, versions::api(R::KEY).unwrap(), version, 1, None);
+        encode_request(&mut out, versions::known(R::KEY).unwrap(), version, 1, None);
         request.encode(&mut out, version).unwrap();
         frame::finish(&mut out, start, 0).unwrap();
         let servers = self.cluster.bootstrap_servers();

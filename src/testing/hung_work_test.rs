@@ -4,6 +4,7 @@ use kafka_protocol::messages::AlterReplicaLogDirsRequest;
 use kafka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 
 use super::*;
+use crate::schema::messages::restore_topic::RestoreTopicRequest;
 
 const STORAGE_ERROR: i16 = ErrorCode::KafkaStorageError as i16;
 
@@ -99,4 +100,31 @@ fn log_directories_are_described_while_the_size_of_one_hangs() {
     rig.hangs[&1].begin(Call::Stat, &rig.log_dir(1, 1));
     until_described_as(&rig, [0, STORAGE_ERROR]);
     assert_eq!(rig.stored_in(1, 0, "t"), healthy);
+}
+
+#[test]
+fn a_deletion_that_hangs_delays_no_restore_or_recreation_in_another_directory() {
+    let rig = Rig::start(1, 2, &[("topic.deletion.grace.ms", "600000")]);
+    let topics = ["a", "b", "c", "d"];
+    for topic in topics {
+        rig.create(1, topic, &[vec![1]], EVENTUALLY_TICKS);
+        rig.write(&[(topic, 0)], EVENTUALLY_TICKS);
+    }
+    let (mut healthy, mut hung): (Vec<_>, Vec<_>) =
+        topics.into_iter().partition(|topic| !rig.stored_in(1, 0, topic).is_empty());
+    let (restored, recreated, hung) = (healthy.remove(0), healthy.remove(0), hung.remove(0));
+    rig.hangs[&1].begin(Call::Rename, &rig.log_dir(1, 1).join(format!("{hung}-0")));
+    for topic in [hung, restored, recreated] {
+        assert_eq!(rig.delete(1, topic).wait(UNAFFECTED_TICKS).responses[0].error_code, 0);
+        until_blocked(&rig, 1);
+    }
+    rig.create(1, recreated, &[vec![1]], UNAFFECTED_TICKS);
+    assert_eq!(rig.write(&[(recreated, 0)], UNAFFECTED_TICKS), 0);
+    for topic in [hung, restored] {
+        let request = RestoreTopicRequest { name: topic.into(), timeout_ms: 60_000, ..Default::default() };
+        assert_eq!(rig.send(1, 0, &request).wait(UNAFFECTED_TICKS).error_code, 0);
+    }
+    assert_eq!(rig.write(&[(restored, 0)], UNAFFECTED_TICKS), 1);
+    rig.hangs[&1].end();
+    assert_eq!(rig.write(&[(hung, 0)], EVENTUALLY_TICKS), 1);
 }

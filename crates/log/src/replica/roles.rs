@@ -26,6 +26,7 @@ use super::partition::Partition;
 use super::settings::PartitionSettings;
 use super::upkeep::damage::may_be_fetched_again;
 use super::upkeep::successor::is_last_electable;
+use super::upkeep::verification::TAIL_BYTES;
 use crate::config::remote_storage::TopicTiering;
 use crate::config::schema_validation::SchemaValidation;
 use crate::health::Code;
@@ -34,6 +35,7 @@ use crate::metadata::{
     ConfigResource, MetadataDelta, MetadataImage, Partition as Registration, ResourceType, Topic,
 };
 use crate::schema::mirror::TopicState;
+use crate::storage::OpenCheck;
 use crate::storage::dir::LogDir;
 use crate::storage::{Log, StorageError};
 use crate::types::{
@@ -114,7 +116,7 @@ impl ReplicaManager {
     }
 
     /// False while the caller of [`ReplicaManager::apply`] does all the work: in the simulator, and until the broker has opened its logs.
-    fn defers_changes(&self) -> bool {
+    pub(super) fn defers_changes(&self) -> bool {
         self.env.tasks.has_threads() && self.is_caught_up.load(Ordering::Acquire)
     }
 
@@ -125,6 +127,15 @@ impl ReplicaManager {
         }
         let replicas = self.arc();
         self.changes.submit(queue, Box::new(move || job(&replicas)));
+    }
+
+    /// Runs `job` on a thread of its own.
+    pub(super) fn submit_unordered(&self, job: impl FnOnce(&ReplicaManager) + Send + 'static) {
+        if !self.defers_changes() {
+            return job(self);
+        }
+        let replicas = self.arc();
+        self.changes.submit_unordered(move || job(&replicas));
     }
 
     /// Runs `job` after the earlier jobs of `partition`. With `changes_role`, the partition does not serve as the leader until then.
@@ -456,10 +467,16 @@ impl ReplicaManager {
         let kept_high_watermark = self.logs.prepare_restored(&name, topic.id, is_tiered);
         let preferred = self.preferred_dir(&name, registration).or_else(|| self.responsive_dir());
         // Only a replica whose log has not been handed out can look for a successor.
-        let must_load = is_last_electable(registration, self.node_id);
-        let open = || {
-            self.logs.take_log(&name, topic.id, Arc::clone(&settings.log), preferred.as_deref(), must_load)
+        let check = match is_last_electable(registration, self.node_id) {
+            false => OpenCheck::None,
+            // The election of this replica may complete a reassignment, which deletes the others.
+            true if registration.removing.iter().any(|node| *node != self.node_id) => {
+                OpenCheck::Tail(TAIL_BYTES)
+            }
+            true => OpenCheck::End,
         };
+        let open =
+            || self.logs.take_log(&name, topic.id, Arc::clone(&settings.log), preferred.as_deref(), check);
         let opened = open().or_else(|fault| match fault {
             // A kept log that could not be renamed must not become a stray.
             StorageError::TopicId { found, .. } if self.is_kept(image, found, index) => Err(fault),

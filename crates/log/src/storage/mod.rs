@@ -65,12 +65,12 @@ pub use log::{
 };
 pub(crate) use log::{Integrity, LocalSegment, LocalStart, LogRead, SegmentExport, VerifyJob};
 pub(crate) use manager::DurableEnd;
-pub(crate) use manager::LogFate;
 pub use manager::REMOTE_STORAGE_DIR;
 pub use manager::{
     ConfigOf, Damage, Due, Examined, Manager, ManagerConfig, RecoveryProgress, Retired, StoppedDir,
 };
 pub use manager::{DirSurvey, LogSurvey};
+pub(crate) use manager::{LogFate, OpenCheck};
 pub use segment::AbortedTxn;
 pub use slice::{FileSlice, first_damage};
 

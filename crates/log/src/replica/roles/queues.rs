@@ -23,8 +23,6 @@ pub(in crate::replica) enum QueueId {
     Dir(u32),
     /// Replicas that have no open log.
     OfflineReplicas,
-    /// Closing, renaming and restoring the logs of deleted topics.
-    KeptLogs,
 }
 
 pub(in crate::replica) struct ChangeQueues {
@@ -98,15 +96,14 @@ impl QueueId {
     fn position(self) -> usize {
         match self {
             QueueId::OfflineReplicas => 0,
-            QueueId::KeptLogs => 1,
-            QueueId::Dir(index) => 2 + index as usize,
+            QueueId::Dir(index) => 1 + index as usize,
         }
     }
 }
 
 impl ChangeQueues {
     pub(in crate::replica) fn new(tasks: Tasks, dirs: usize) -> Arc<ChangeQueues> {
-        let queues = (0..2 + dirs + dirs * dirs).map(|_| Queue::default()).collect();
+        let queues = (0..1 + dirs + dirs * dirs).map(|_| Queue::default()).collect();
         let state = Mutex::new(State { queues, unordered: 0, unordered_awaited: 0, timeouts: 0 });
         Arc::new(ChangeQueues { tasks, dirs, state, idle: Condvar::new() })
     }
@@ -158,7 +155,7 @@ impl ChangeQueues {
     /// Waits up to [`PATIENCE`] for the jobs that are neither overdue nor in a log directory that `is_hung`.
     pub(super) fn wait_briefly(&self, is_hung: impl Fn(usize) -> bool) {
         let is_awaited = |(at, queue): (usize, &Queue)| {
-            let dir = at.checked_sub(2).filter(|dir| *dir < self.dirs);
+            let dir = at.checked_sub(1).filter(|dir| *dir < self.dirs);
             queue.is_running && !queue.is_overdue && !dir.is_some_and(&is_hung)
         };
         let is_busy = |state: &mut State| {

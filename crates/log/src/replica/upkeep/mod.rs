@@ -20,7 +20,7 @@ mod routine;
 mod scrubber;
 pub(super) mod successor;
 pub(super) mod tail_recovery;
-mod verification;
+pub(super) mod verification;
 
 use std::sync::{Arc, Weak};
 

@@ -78,7 +78,7 @@ impl ReplicaManager {
     }
 
     /// An empty directory gets a checkpoint too, or it would keep the high watermarks of logs that have left it.
-    fn checkpoint_high_watermarks_in(&self, index: usize) {
+    pub(in crate::replica) fn checkpoint_high_watermarks_in(&self, index: usize) {
         let dir = &self.logs.dirs()[index];
         let (mut written, now) = (self.written_high_watermarks[index].lock(), self.now());
         let mut offsets = BTreeMap::new();

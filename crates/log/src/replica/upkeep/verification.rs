@@ -28,7 +28,7 @@ const JOBS_PER_READ_MAX: usize = 4;
 /// What a lane verifies at least, so that the next reads of a consumer do not wait.
 const READ_AHEAD_BYTES: u32 = 4 << 20;
 /// So many bytes at the end of each replicated log are verified after a start, whether or not anything reads them.
-const TAIL_BYTES: u32 = 64 << 20;
+pub(in crate::replica) const TAIL_BYTES: u32 = 64 << 20;
 /// The size of one step of that.
 const TAIL_STEP_BYTES: u32 = 1 << 20;
 /// The pause after a whole step, which limits the rate to about 32 MiB/s.

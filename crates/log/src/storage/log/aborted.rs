@@ -106,6 +106,16 @@ impl Log {
         upto: Offset,
     ) -> Result<Option<Vec<AbortedTxn>>, StorageError> {
         self.ready()?;
+        let first = self.segments.floor(from);
+        // The check of the segments after a start may not have reached this log yet.
+        for base in self.unread_lists(from).collect::<Vec<_>>() {
+            match self.verify_segment_end(base) {
+                Ok(()) | Err(StorageError::Corrupt { .. }) => {}
+                Err(fault) => return Err(fault),
+            }
+        }
+        let decided = self.check_decided(first, upto);
+        self.after_read(decided)?;
         let found = self.find_aborted(from, upto);
         self.after(found)
     }

@@ -7,6 +7,7 @@ use std::ops::Range;
 use super::{Log, files};
 use crate::storage::fault::StorageError;
 use crate::storage::files::Files;
+use crate::storage::recovery::producers::producers_at;
 use crate::storage::segment::{EndCheck, Segment};
 use crate::storage::{contiguous, gaps};
 use crate::types::Offset;
@@ -71,6 +72,28 @@ impl Log {
         if self.config.cleanup.compact { Offset::MAX } else { self.dir.cleaned_to(&self.tp).unwrap_or(0) }
     }
 
+    /// Fails with [`StorageError::Corrupt`] if a transaction that began below `upto` is open where records are lost, in segment `first`
+    /// or after it. Its abort marker may be among them.
+    pub(super) fn check_decided(&mut self, first: usize, upto: Offset) -> Result<(), StorageError> {
+        if self.corrupt_from.is_none() {
+            return Ok(());
+        }
+        let gap = |i| {
+            let check = self.segments.get(i)?.end_check.filter(|it| it.generation == self.generation)?;
+            Some((i, check.lost_from?, check))
+        };
+        let Some((i, lost_from, mut check)) = (first..self.segments.len()).find_map(gap) else {
+            return Ok(());
+        };
+        if check.undecided_from.is_none() {
+            let before: Vec<_> = self.segments.iter().take(i + 1).map(|it| (it.base, it.size)).collect();
+            let open = producers_at(files!(self), &before, lost_from)?.first_undecided_offset();
+            check.undecided_from = Some(open.unwrap_or(Offset::MAX));
+            self.segments.get_mut(i).into_iter().for_each(|segment| segment.end_check = Some(check));
+        }
+        if check.undecided_from < Some(upto) { self.check_complete(i) } else { Ok(()) }
+    }
+
     /// Fails with [`StorageError::Corrupt`] if records are lost between segment `i` and the next one.
     pub(super) fn check_complete(&mut self, i: usize) -> Result<(), StorageError> {
         let (Some(segment), Some(next)) = (self.segments.get(i), self.segments.get(i + 1)) else {
@@ -80,17 +103,17 @@ impl Log {
             return Ok(());
         }
         let generation = self.generation;
-        let lost_from = match segment.end_check.filter(|check| check.generation == generation) {
-            Some(check) => check.lost_from,
+        let check = match segment.end_check.filter(|check| check.generation == generation) {
+            Some(check) => check,
             None => {
                 let (later, cleaned_to) = (self.segments.iter().skip(i + 1), self.may_be_compacted_below());
-                gaps::lost_after(files!(self), segment, later, cleaned_to, self.contiguous_from)?
-                    .map(|lost| lost.start)
+                let lost = gaps::lost_after(files!(self), segment, later, cleaned_to, self.contiguous_from)?;
+                EndCheck { generation, lost_from: lost.map(|lost| lost.start), undecided_from: None }
             }
         };
-        let lost = lost_from.map(|from| gaps::corruption(files!(self), segment, from..next.base));
+        let lost = check.lost_from.map(|from| gaps::corruption(files!(self), segment, from..next.base));
         if let Some(segment) = self.segments.get_mut(i) {
-            segment.end_check = Some(EndCheck { generation, lost_from });
+            segment.end_check = Some(check);
         }
         lost.map_or(Ok(()), Err)
     }

@@ -13,8 +13,8 @@ use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, LOG};
 use crate::storage::leader_epochs::LeaderEpochs;
 use crate::storage::recovery::chunks::Chunks;
-use crate::storage::recovery::producers::{newest_snapshot, replay_segment};
-use crate::storage::segment::{AbortedTxn, Segment};
+use crate::storage::recovery::producers::producers_at;
+use crate::storage::segment::AbortedTxn;
 use crate::storage::validate::check_stored;
 use crate::types::{Ms, Offset};
 
@@ -96,7 +96,8 @@ impl ExportJob {
     /// Reads the whole segment. Blocks.
     pub(crate) fn run(mut self) -> Result<SegmentExport, StorageError> {
         self.verify_and_index()?;
-        self.export.producer_snapshot = self.producer_snapshot()?;
+        self.export.producer_snapshot =
+            producers_at(files!(self), &self.segments, self.export.end)?.to_bytes();
         Ok(self.export)
     }
 
@@ -138,21 +139,5 @@ impl ExportJob {
             export.max_timestamp = max.0;
         }
         Ok(())
-    }
-
-    /// Normally the roll has written the snapshot. If it is missing, the segments since the last one are replayed.
-    fn producer_snapshot(&self) -> Result<Vec<u8>, StorageError> {
-        let files = files!(self);
-        let mut producers = newest_snapshot(files, self.export.end)?.unwrap_or_default();
-        let ends = self.segments.iter().skip(1).map(|&(next, _)| next).chain([self.export.end]);
-        for (&(base, size), end) in self.segments.iter().zip(ends) {
-            let from = producers.end_offset();
-            if end > from {
-                let mut segment = Segment::found(base, size, 0);
-                replay_segment(files, &mut segment, 0, from..Offset::MAX, &mut producers, &mut Vec::new())?;
-                producers.advance_to(end);
-            }
-        }
-        Ok(producers.to_bytes())
     }
 }

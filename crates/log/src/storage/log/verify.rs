@@ -15,7 +15,7 @@ use super::{Log, ReadOutcome, WaitsFor, files};
 use crate::env::shortage;
 use crate::storage::fault::{At, ReadError, StorageError};
 use crate::storage::files::{Files, LOG, parse};
-use crate::storage::segment::BatchAt;
+use crate::storage::segment::{BatchAt, Segment};
 use crate::types::{Offset, Threshold};
 
 /// A reader that may wait for small reads verifies up to so many cached bytes itself.
@@ -59,6 +59,21 @@ impl Log {
     /// The offset at which the log must be truncated to remove all corruption that was found in it.
     pub(crate) fn corrupt_from(&self) -> Option<Offset> {
         self.corrupt_from
+    }
+
+    /// Takes the log offline if corruption was found in it, as recovery does.
+    pub(in crate::storage) fn fail_if_corrupt(&mut self) -> Result<(), StorageError> {
+        let Some(from) = self.corrupt_from else { return Ok(()) };
+        let corrupt =
+            |segment: &Segment| Some((segment.base, segment.verified.first_corrupt(0..segment.size)?));
+        let holding = self.segments.get(self.segments.floor(from)).map_or(from, |segment| segment.base);
+        let (base, position) = self.segments.iter().find_map(corrupt).unwrap_or((holding, 0));
+        let why = format!("a batch at or after offset {from} is corrupt");
+        self.after(Err(StorageError::Corrupt {
+            path: files!(self).path(base, LOG),
+            position: position.into(),
+            why,
+        }))
     }
 
     /// [`Log::read_with`], limited to verified batches. With `distrust` the bytes are verified again even if they were before.

@@ -9,7 +9,7 @@
 //! * The checkpoints forget a log only after its new name is durable.
 //! * The checkpoints describe a restored log durably before it gets the partition's name.
 //!
-//! A crash therefore leaves each log with its own offsets under either name, and [`Manager::sort_logs`] finishes the step at the next start.
+//! A crash therefore leaves each log with its own offsets under either name, and [`Manager::sort_logs_in`] finishes the step at the next start.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -97,7 +97,7 @@ impl KeptLog {
 }
 
 impl Manager {
-    /// Closes the logs of deleted topics, each with its high watermark. They keep their names until [`Manager::sort_logs`]. Blocks.
+    /// Closes the logs of deleted topics, each with its high watermark. They keep their names until [`Manager::sort_logs_in`]. Blocks.
     pub(crate) fn close_to_keep(&self, logs: Vec<(Log, Offset)>) {
         let (logs, empty): (Vec<_>, Vec<_>) = logs.into_iter().partition(|(log, _)| log.is_on_disk());
         for (log, _) in empty {
@@ -132,29 +132,45 @@ impl Manager {
         }
     }
 
-    /// Gives the logs that are not in use the names that `fate` calls for: it keeps those of deleted topics, returns those of restored
-    /// topics to where [`Manager::log`] finds them, and deletes kept logs that are no longer needed. `high_watermark` returns the
-    /// checkpointed one of a log. No caller may open the affected logs meanwhile. Blocks.
+    /// [`Manager::sort_logs_in`] for all log directories and topics. Blocks.
+    #[cfg(test)]
     pub(crate) fn sort_logs(
         &self,
         fate: impl Fn(TopicId, PartitionIndex) -> LogFate,
         high_watermark: impl Fn(&TopicPartition) -> Option<Offset>,
+        unique: impl FnMut() -> Uuid,
+    ) {
+        self.sort_logs_in(&self.dirs, |_| true, fate, high_watermark, unique);
+    }
+
+    /// Gives the unopened logs in `dirs` the names that `fate` calls for: it keeps those of deleted topics, deletes kept logs that are no
+    /// longer needed, and returns those of the topics that it `restores` to where [`Manager::log`] finds them. `high_watermark` returns
+    /// the checkpointed one of a log. No caller may open the affected logs or sort one of `dirs` meanwhile. Blocks.
+    pub(crate) fn sort_logs_in(
+        &self,
+        dirs: &[Arc<LogDir>],
+        restores: impl Fn(TopicId) -> bool,
+        fate: impl Fn(TopicId, PartitionIndex) -> LogFate,
+        high_watermark: impl Fn(&TopicPartition) -> Option<Offset>,
         mut unique: impl FnMut() -> Uuid,
     ) {
-        self.state.lock().unrestored.clear();
-        self.keep_found(&fate, high_watermark, &mut unique);
-        let all = std::mem::take(&mut self.state.lock().kept);
+        let is_gone = |id, index| matches!(fate(id, index), LogFate::Gone);
+        self.state.lock().unrestored.retain(|&(id, index)| !restores(id) && !is_gone(id, index));
+        dirs.iter().for_each(|dir| self.keep_found(dir, &fate, &high_watermark, &mut unique));
         let (mut restored, mut purged) = (Vec::new(), Vec::new());
-        for log in all {
+        let mut state = self.state.lock();
+        for log in std::mem::take(&mut state.kept) {
+            let is_here = dirs.iter().any(|dir| Arc::ptr_eq(dir, &log.dir));
             match fate(log.name.topic_id, log.name.tp.partition) {
-                LogFate::Live(topic, dir) => {
+                LogFate::Live(topic, dir) if is_here && restores(log.name.topic_id) => {
                     let tp = TopicPartition::new(topic, log.name.tp.partition);
                     restored.push((dir.is_some() && log.dir.id() == dir, tp, log));
                 }
-                LogFate::Gone if !log.dir.is_failed() => purged.push(log),
-                LogFate::Kept | LogFate::Gone => self.state.lock().kept.push(log),
+                LogFate::Gone if is_here && !log.dir.is_failed() => purged.push(log),
+                LogFate::Live(..) | LogFate::Kept | LogFate::Gone => state.kept.push(log),
             }
         }
+        drop(state);
         if let Some(first) = purged.first() {
             let (count, KeptName { tp, topic_id, .. }) = (purged.len(), &first.name);
             tracing::info!(
@@ -166,7 +182,23 @@ impl Manager {
         self.restore_kept(restored, &mut unique);
     }
 
-    /// Stops managing the kept logs whose topic is not `is_known`, so that [`Manager::sort_logs`] does not remove them. They keep their
+    /// True if `dir` has a kept or unopened log for whose topic name and id `matches` holds. Does not use the disk.
+    pub(crate) fn has_closed_log_in(
+        &self,
+        dir: &Arc<LogDir>,
+        matches: impl Fn(&str, Option<TopicId>) -> bool,
+    ) -> bool {
+        let state = self.state.lock();
+        let found = state.found.iter().map(|(tp, entry)| (tp, entry.topic_id, &entry.dir));
+        let namesakes = state.namesakes.iter().map(|(tp, id, entry)| (tp, Some(*id), &entry.dir));
+        let kept = state.kept.iter().map(|log| (&log.name.tp, Some(log.name.topic_id), &log.dir));
+        found
+            .chain(namesakes)
+            .chain(kept)
+            .any(|(tp, id, its)| Arc::ptr_eq(its, dir) && matches(&tp.topic, id))
+    }
+
+    /// Stops managing the kept logs whose topic is not `is_known`, so that [`Manager::sort_logs_in`] does not remove them. They keep their
     /// names, and a start with metadata that knows them uses them again.
     pub(crate) fn ignore_unknown_kept(&self, is_known: impl Fn(TopicId) -> bool) {
         for log in self.state.lock().kept.extract_if(.., |log| !is_known(log.name.topic_id)) {
@@ -199,12 +231,13 @@ impl Manager {
     /// Renames the logs that still have the name of a deleted topic, or the old name of a restored one.
     fn keep_found(
         &self,
+        dir: &Arc<LogDir>,
         fate: &impl Fn(TopicId, PartitionIndex) -> LogFate,
-        high_watermark: impl Fn(&TopicPartition) -> Option<Offset>,
+        high_watermark: &impl Fn(&TopicPartition) -> Option<Offset>,
         unique: &mut impl FnMut() -> Uuid,
     ) {
         let mut renamed = Vec::new();
-        for (tp, topic_id, entry) in self.identify_found() {
+        for (tp, topic_id, entry) in self.identify_found(dir) {
             let is_live = match fate(topic_id, tp.partition) {
                 LogFate::Live(topic, _) if topic == tp.topic => continue,
                 LogFate::Gone => {
@@ -225,13 +258,13 @@ impl Manager {
                 high_watermark: entry.kept_high_watermark.or_else(|| high_watermark(&tp)).unwrap_or(-1),
                 is_clean: entry.clean,
             };
-            let (from, dir) = (entry.dir.path_of(&tp), entry.dir);
+            let from = dir.path_of(&tp);
             let outcome = match dir.is_failed() {
                 true => Err(dir.offline()),
-                false => dir.watch(dir.disk().rename(&from, &name.path_in(&dir)).at(&from)),
+                false => dir.watch(dir.disk().rename(&from, &name.path_in(dir)).at(&from)),
             };
             match outcome {
-                Ok(()) => renamed.push(KeptLog { dir, name }),
+                Ok(()) => renamed.push(name),
                 Err(error) => {
                     tracing::error!(
                         "Failed to rename the log {} of a deleted topic: {error}",
@@ -243,28 +276,38 @@ impl Manager {
                 }
             }
         }
-        for dir in self.dirs.iter().filter(|dir| renamed.iter().any(|log| Arc::ptr_eq(&log.dir, dir))) {
-            // After a failure the directory is offline, and writes no checkpoint.
-            if let Err(fault) = sync_names(dir) {
-                dir.fail(&fault);
-            }
+        // After a failure the directory is offline, and writes no checkpoint.
+        if !renamed.is_empty()
+            && let Err(fault) = sync_names(dir)
+        {
+            dir.fail(&fault);
         }
-        for log in renamed {
-            self.forget_found(&log.name.tp, &log.dir);
-            self.state.lock().kept.push(log);
+        for name in renamed {
+            // In this order, so that `has_closed_log_in` sees the log at all times.
+            let tp = name.tp.clone();
+            self.state.lock().kept.push(KeptLog { dir: Arc::clone(dir), name });
+            self.forget_found(&tp, dir);
         }
     }
 
-    /// The logs that are not open and that have a topic id. Each id is read once.
-    fn identify_found(&self) -> Vec<(TopicPartition, TopicId, Entry)> {
-        let state = &mut *self.state.lock();
-        let mut logs = state.namesakes.clone();
-        for (tp, entry) in &mut state.found {
-            if entry.topic_id.is_none() && !entry.dir.is_failed() {
+    /// The logs in `dir` that are not open and that have a topic id. Each id is read once.
+    fn identify_found(&self, dir: &Arc<LogDir>) -> Vec<(TopicPartition, TopicId, Entry)> {
+        let is_here = |entry: &Entry| Arc::ptr_eq(&entry.dir, dir);
+        let state = self.state.lock();
+        let mut logs: Vec<_> =
+            state.namesakes.iter().filter(|(_, _, entry)| is_here(entry)).cloned().collect();
+        let found = state.found.iter().filter(|(_, entry)| is_here(entry));
+        let found: Vec<_> = found.map(|(tp, entry)| (tp.clone(), entry.clone())).collect();
+        drop(state);
+        for (tp, mut entry) in found {
+            if entry.topic_id.is_none() && !dir.is_failed() {
                 // Opening the log reports the error again.
-                entry.topic_id = topic_id_in(&entry.dir, &entry.dir.path_of(tp)).ok().flatten();
+                let id = topic_id_in(dir, &dir.path_of(&tp)).ok().flatten();
+                let mut state = self.state.lock();
+                let Some(known) = state.found.get_mut(&tp).filter(|known| is_here(known)) else { continue };
+                (known.topic_id, entry.topic_id) = (id, id);
             }
-            logs.extend(entry.topic_id.map(|id| (tp.clone(), id, entry.clone())));
+            logs.extend(entry.topic_id.map(|id| (tp, id, entry)));
         }
         logs
     }

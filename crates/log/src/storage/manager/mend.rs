@@ -21,6 +21,7 @@ use uuid::Uuid;
 
 use super::dir_name::{DirKind, classify};
 use super::last_stop::LastStop;
+use super::lost_markers::{self, LostMarker, Outcome};
 use super::missing::{self, Listing};
 use super::removal::{other_path, sync_names};
 use super::{old_format, topic_id_in};
@@ -40,7 +41,7 @@ use crate::storage::recovery::tail::{Broken, find_good, judge};
 use crate::storage::segment::{AbortedTxn, Segment};
 use crate::storage::validate::{StoredError, check_stored};
 use crate::storage::{contiguous, gaps};
-use crate::types::{Offset, TopicId, TopicPartition};
+use crate::types::{Offset, ProducerId, TopicId, TopicPartition};
 use crate::wire::batch::BatchHeader;
 use crate::wire::control::{EndTxnMarker, end_txn_batch};
 use crate::wire::records::BatchBuilder;
@@ -91,6 +92,15 @@ pub struct Damage {
 
 /// The journal has lost frames that may have had later records of the log.
 const UNKNOWN_END: Damage = Damage { segment: Offset::MAX, bytes: 0..0, offsets: 0..0 };
+
+impl Damage {
+    fn lost_markers(&self, files: Files<'_>) -> Result<Vec<LostMarker>, StorageError> {
+        match self.offsets.is_empty() {
+            true => Ok(Vec::new()),
+            false => lost_markers::find(files, (self.segment, &self.bytes), &self.offsets),
+        }
+    }
+}
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -235,6 +245,18 @@ impl StoppedDir {
     pub fn fills_head(&self, tp: &TopicPartition, damage: &[Damage]) -> Result<bool, StorageError> {
         let bases = Files::new(&**self.dir.disk(), &self.path_of(tp)).list(LOG)?;
         Ok(damage.iter().any(|damage| bases.first().is_none_or(|first| damage.segment < *first)))
+    }
+
+    /// The producer id and the first offset of each transaction whose outcome is lost with `damage`. A repair aborts them. Blocks.
+    #[doc(hidden)]
+    pub fn undecided_transactions(
+        &self,
+        tp: &TopicPartition,
+        damage: &Damage,
+    ) -> Result<Vec<(ProducerId, Offset)>, StorageError> {
+        let markers = damage.lost_markers(Files::new(&**self.dir.disk(), &self.path_of(tp)))?;
+        let unknown = markers.iter().filter(|marker| marker.outcome == Outcome::Unknown);
+        Ok(unknown.map(|marker| (marker.txn.producer_id, marker.txn.first_offset)).collect())
     }
 
     /// Writes down anew which topic the log of `tp` is of. Blocks.
@@ -419,18 +441,17 @@ fn write_anew(files: Files<'_>, damage: &[Damage]) -> Result<(), StorageError> {
     let Some(base) = damage.first().map(|damage| damage.segment) else { return Ok(()) };
     let path = files.path(base, LOG);
     let epochs = read_epochs(files)?;
-    let mut segment = Segment::found(base, 0, 0);
-    let aborted: &[AbortedTxn] = if segment.aborted.load(files)? { segment.aborted.all() } else { &[] };
+    let markers = damage.iter().map(|damage| damage.lost_markers(files)).collect::<Result<Vec<_>, _>>()?;
     // Where a segment is missing there is none yet.
     let old = files.open(base, LOG, OpenMode::Create)?;
     let new = files.with_tail(UNFINISHED).open(base, LOG, OpenMode::Create)?;
     let write = || -> io::Result<()> {
         new.set_len(0)?;
         let mut from = 0;
-        for damage in damage {
+        for (damage, markers) in damage.iter().zip(&markers) {
             copy(&*old, from..damage.bytes.start, &*new)?;
             if !damage.offsets.is_empty() {
-                let batches = without_records(&damage.offsets, &epochs, aborted);
+                let batches = without_records(&damage.offsets, &epochs, markers);
                 new.write_at(new.len()?, &[IoSlice::new(&batches)])?;
             }
             from = damage.bytes.end;
@@ -443,32 +464,55 @@ fn write_anew(files: Files<'_>, damage: &[Damage]) -> Result<(), StorageError> {
     for suffix in [INDEX, TIME_INDEX] {
         files.remove(base, suffix)?;
     }
+    add_to_txn_index(files, base, markers.iter().flatten())?;
     files.disk.sync_dir(files.dir).at(files.dir)?;
     put_in_place(files.disk, &path).at(&path)?;
-    files.disk.sync_dir(files.dir).at(files.dir)
+    files.disk.sync_dir(files.dir).at(files.dir)?;
+    let is_filled = |other: &Offset| *other != base && damage.iter().any(|it| it.offsets.contains(other));
+    let mut orphans = files.list(TXN_INDEX)?.into_iter().filter(is_filled);
+    orphans.try_for_each(|orphan| files.remove(orphan, TXN_INDEX))
+}
+
+/// Lists the aborts among `markers` in the transaction index of the segment at `base`. A lost index is rebuilt from the markers later.
+fn add_to_txn_index<'a>(
+    files: Files<'_>,
+    base: Offset,
+    markers: impl Iterator<Item = &'a LostMarker>,
+) -> Result<(), StorageError> {
+    let mut index = Segment::found(base, 0, 0).aborted;
+    if !index.load(files)? {
+        return Ok(());
+    }
+    let aborted = markers.filter(|marker| marker.outcome != Outcome::Committed).map(|marker| marker.txn);
+    let mut list: Vec<AbortedTxn> = index.all().iter().copied().chain(aborted).collect();
+    list.sort_by_key(|txn| txn.last_offset);
+    list.dedup();
+    if list == index.all() {
+        return Ok(());
+    }
+    let path = files.path(base, TXN_INDEX);
+    replace_file(files.disk, &path, &AbortedTxn::encode_all(&list)).at(&path)
 }
 
 /// Batches that have these offsets, and none of their records.
 ///
 /// Each is of one leader epoch, as all are: a follower says of which its last one is, and would be told without end to cut off what belongs
-/// to the next. Where a transaction was `aborted` there is a marker again: readers of committed records know of it from the list, and leave
-/// out all that its producer has written up to there.
-fn without_records(offsets: &Range<Offset>, epochs: &LeaderEpochs, aborted: &[AbortedTxn]) -> Vec<u8> {
+/// to the next. The `markers` take their offsets among them.
+fn without_records(offsets: &Range<Offset>, epochs: &LeaderEpochs, markers: &[LostMarker]) -> Vec<u8> {
     let (mut batches, mut at) = (Vec::new(), offsets.start);
     while at < offsets.end {
         let epoch = epochs.epoch_for(at).unwrap_or(-1);
-        let next_aborted = aborted.get(aborted.partition_point(|txn| txn.last_offset < at));
-        if let Some(txn) = next_aborted.filter(|txn| txn.last_offset == at) {
-            // The list does not say which epochs it had.
-            let marker = EndTxnMarker { commit: false, coordinator_epoch: 0 };
-            batches.extend(end_txn_batch(at, epoch, txn.producer_id, -1, marker, -1));
+        let next_marker = markers.get(markers.partition_point(|it| it.txn.last_offset < at));
+        if let Some(lost) = next_marker.filter(|it| it.txn.last_offset == at) {
+            let marker = EndTxnMarker { commit: lost.outcome == Outcome::Committed, coordinator_epoch: 0 };
+            batches.extend(end_txn_batch(at, epoch, lost.txn.producer_id, lost.epoch, marker, -1));
             at += 1;
             continue;
         }
         let known = epochs.entries();
         let next_epoch = known.get(known.partition_point(|entry| entry.start_offset <= at));
         let end = next_epoch.map_or(offsets.end, |next| next.start_offset.min(offsets.end));
-        let end = next_aborted.map_or(end, |txn| txn.last_offset.min(end));
+        let end = next_marker.map_or(end, |it| it.txn.last_offset.min(end));
         let mut batch = BatchBuilder::new(at).leader_epoch(epoch);
         batch.keep_last_offset_delta((end - 1 - at) as i32);
         batches.extend(batch.finish());

@@ -371,3 +371,73 @@ fn recovery_keeps_the_modification_time_when_it_removes_padding() {
     let recovered = disk.metadata(path).unwrap();
     assert_eq!((recovered.len, recovered.modified), (len, NOW));
 }
+
+/// A stopped log whose second segment has only the marker of the transaction at offset 2. The producer's next transaction, at offset 4, has
+/// the opposite outcome. The files of that segment with the `lost` suffixes are gone.
+fn disk_without_marker(commit: bool, lost: &[&str]) -> SimDisk {
+    let disk = SimDisk::new();
+    let (manager, log) = open(&disk);
+    let mut log = log.unwrap();
+    append(&mut log);
+    let mut builder = BatchBuilder::new(0).producer(7, 0, 0).transactional();
+    builder.append(NOW, None, Some(b"value"));
+    let input = builder.finish();
+    let mut plan = validate(&input, &log.config().validate.clone(), AppendOrigin::Client, NOW).unwrap();
+    log.append_as_leader(&input, &mut plan, AppendBy::client(3), NOW).unwrap();
+    log.roll_now(NOW).unwrap();
+    log.append_marker((7, 0), EndTxnMarker { commit, coordinator_epoch: 0 }, 0, 3, NOW).unwrap();
+    log.roll_now(NOW).unwrap();
+    append_transaction(&mut log, 1, !commit);
+    manager.close_logs([log]).unwrap();
+    manager.close(1).unwrap();
+    drop(manager);
+    lost.iter().for_each(|it| disk.remove_file(Path::new(&format!("/data/t-0/{:020}.{it}", 3))).unwrap());
+    disk.settle();
+    disk
+}
+
+#[test]
+fn a_transaction_whose_marker_is_in_a_missing_segment_is_not_served_as_committed() {
+    for lost in [&[LOG][..], &crate::storage::files::OF_SEGMENT] {
+        let (_manager, log) = open(&disk_without_marker(false, lost));
+        let mut log = log.unwrap();
+        assert!(matches!(log.aborted_transactions(0, 3), Err(StorageError::Corrupt { .. })), "{lost:?}");
+        assert_eq!(log.aborted_transactions(0, 2).unwrap(), Some(Vec::new()));
+        assert_eq!(log.aborted_transactions(4, 6).unwrap(), Some(Vec::new()));
+    }
+}
+
+#[test]
+fn a_repair_restores_the_markers_of_a_missing_segment_and_aborts_what_it_cannot_decide() {
+    let all = &crate::storage::files::OF_SEGMENT[..];
+    for (commit, lost, served) in [
+        (false, &[LOG][..], &[0, 1, 4][..]),
+        (true, &[LOG], &[0, 1, 2]),
+        (false, all, &[0, 1, 4]),
+        (true, all, &[0, 1]),
+    ] {
+        let disk = disk_without_marker(commit, lost);
+        // A broker has opened the log before the operator learns of the loss.
+        open(&disk).1.unwrap().size().unwrap();
+        let dir = stopped(&disk);
+        let undecided = dir.undecided_transactions(&tp(), &dir.examine(&tp()).unwrap().damage[0]).unwrap();
+        assert_eq!(undecided, if lost == all { vec![(7, 2)] } else { Vec::new() });
+        drop(dir);
+        mend(&disk, 1);
+        assert_eq!(committed(&mut open(&disk).1.unwrap()), served, "commit {commit}, lost {lost:?}");
+        disk.remove_file(Path::new(&FIRST_SEGMENT.replace(LOG, TXN_INDEX))).unwrap();
+        assert_eq!(committed(&mut open(&disk).1.unwrap()), served, "with a rebuilt index");
+    }
+}
+
+#[test]
+fn a_log_with_a_corrupt_tail_stays_with_the_manager_if_its_tail_is_checked() {
+    let disk = disk_without_marker(true, &[]);
+    assert!(disk.rot(Path::new(FIRST_SEGMENT), IN_RECORDS, 3));
+    let paths = [PathBuf::from("/data")];
+    let manager = Manager::open(Arc::new(disk), &paths, ManagerConfig::default(), NOW).unwrap();
+    let opened =
+        manager.take_log(&tp(), TOPIC, Arc::default(), None, crate::storage::OpenCheck::Tail(1 << 20));
+    assert!(matches!(opened, Err(StorageError::Corrupt { position: 0, .. })), "{opened:?}");
+    assert_eq!(manager.found(), [tp()]);
+}

@@ -34,10 +34,12 @@ mod doubles;
 mod found;
 mod kept;
 mod last_stop;
+mod lost_markers;
 mod mend;
 mod missing;
 mod moves;
 mod old_format;
+mod open_check;
 mod placement;
 mod recovery;
 mod removal;
@@ -66,6 +68,7 @@ pub(super) use dir_name::log_of_dir_name;
 pub(crate) use kept::LogFate;
 pub use mend::{Damage, Examined, StoppedDir};
 pub(crate) use missing::DurableEnd;
+pub(crate) use open_check::OpenCheck;
 pub use recovery::{ConfigOf, RecoveryProgress};
 pub use removal::Retired;
 pub use survey::{DirSurvey, LogSurvey};
@@ -256,18 +259,17 @@ impl Manager {
         config: Arc<LogConfig>,
         preferred: Option<&Path>,
     ) -> Result<Log, StorageError> {
-        self.take_log(tp, topic_id, config, preferred, false)
+        self.take_log(tp, topic_id, config, preferred, OpenCheck::None)
     }
 
-    /// [`Manager::log`]. With `must_load`, a log that was shut down gracefully is opened now and not at its first use, so that one whose
-    /// end is missing or corrupt stays with the manager, as after a crash.
+    /// [`Manager::log`]. A log that fails `check` stays with the manager, as after a crash.
     pub(crate) fn take_log(
         &self,
         tp: &TopicPartition,
         topic_id: TopicId,
         config: Arc<LogConfig>,
         preferred: Option<&Path>,
-        must_load: bool,
+        check: OpenCheck,
     ) -> Result<Log, StorageError> {
         if *tp.topic == *CLUSTER_METADATA {
             // Where this node is a controller, too, the quorum's log is there.
@@ -294,7 +296,7 @@ impl Manager {
             state.found.remove(tp);
             state.namesakes.push((tp.clone(), other, entry));
             drop(state);
-            return self.take_log(tp, topic_id, config, preferred, must_load);
+            return self.take_log(tp, topic_id, config, preferred, check);
         }
         let path = entry.dir.path_of(tp);
         let found = match entry.topic_id {
@@ -303,7 +305,7 @@ impl Manager {
         };
         if found != topic_id {
             if self.take_namesake(tp, found, topic_id) {
-                return self.take_log(tp, topic_id, config, preferred, must_load);
+                return self.take_log(tp, topic_id, config, preferred, check);
             }
             // One without any segment was being deleted.
             let has_segments = || entry.dir.watch(Files::new(&**entry.dir.disk(), &path).list(LOG));
@@ -321,7 +323,7 @@ impl Manager {
         assert_eq!(*log.path, path, "the log is the one whose topic id was checked");
         log.set_config(config);
         log.topic_id = topic_id;
-        if must_load && let Err(fault @ StorageError::Corrupt { .. }) = log.ready() {
+        if let Err(fault @ StorageError::Corrupt { .. }) = check.run(&mut log) {
             return Err(fault);
         }
         if !entry.clean {

@@ -41,6 +41,8 @@ pub(super) fn clear(log: &mut Log) -> Result<Vec<Segment>, StorageError> {
         }
         match parse(name) {
             Some((base, LOG)) => segments.push(Segment::on_disk(files, base)?),
+            // Only this file shows how the transactions in a lost segment have ended, which a repair needs to know.
+            Some((base, TXN_INDEX)) if !segments.is_empty() && (start..log.synced).contains(&base) => {}
             Some((base, INDEX | TIME_INDEX | TXN_INDEX)) => {
                 let log_name = format!("{base:020}.{LOG}");
                 if names.binary_search(&log_name).is_err() {

@@ -124,6 +124,26 @@ pub(in crate::storage) fn newest_snapshot(
     Ok(None)
 }
 
+/// The state of the producers at `end`. `segments` are the base offsets and sizes of the log up to there. Without a snapshot at `end`, the
+/// segments since the last one are replayed. Blocks.
+pub(in crate::storage) fn producers_at(
+    files: Files<'_>,
+    segments: &[(Offset, u32)],
+    end: Offset,
+) -> Result<ProducerState, StorageError> {
+    let mut producers = newest_snapshot(files, end)?.unwrap_or_default();
+    let ends = segments.iter().skip(1).map(|&(next, _)| next).chain([end]);
+    for (&(base, size), end) in segments.iter().zip(ends) {
+        let from = producers.end_offset();
+        if end > from {
+            let mut segment = Segment::found(base, size, 0);
+            replay_segment(files, &mut segment, 0, from..Offset::MAX, &mut producers, &mut Vec::new())?;
+            producers.advance_to(end);
+        }
+    }
+    Ok(producers)
+}
+
 /// What the snapshot at `at` says; `None` if it is not there or cannot be used.
 pub(in crate::storage) fn read_snapshot(
     files: Files<'_>,

@@ -53,6 +53,8 @@ pub(super) struct EndCheck {
     pub(super) generation: u32,
     /// The first offset that is lost, if any is.
     pub(super) lost_from: Option<Offset>,
+    /// The first offset of the transactions that are open at `lost_from`, or `Offset::MAX`. `None` until it is needed.
+    pub(super) undecided_from: Option<Offset>,
 }
 
 /// See the module.

@@ -192,7 +192,8 @@ impl Log {
             };
             let checked = match finding {
                 Ok(Finding::End(lost_from)) => {
-                    segment.end_check = Some(EndCheck { generation: self.generation, lost_from });
+                    segment.end_check =
+                        Some(EndCheck { generation: self.generation, lost_from, undecided_from: None });
                     self.check_complete(i)
                 }
                 Ok(Finding::Unchanged) => Ok(()),
