@@ -495,13 +495,13 @@ impl ReplicaManager {
         });
         match opened {
             Ok(mut log) => {
-                log.verify_first_segment();
+                log.verifier().verify_first_segment();
                 let identity = (Arc::clone(&topic.name), topic.id, index);
                 // Where there is one replica, what is readable follows from what is there.
                 let known = (registration.replicas.len() > 1)
                     .then(|| kept_high_watermark.or_else(|| self.known_high_watermark(&name)));
                 if let Some(high_watermark) = known.flatten().filter(|_| !is_new_here) {
-                    log.mark_if_shorter_than(high_watermark);
+                    log.repair().mark_if_shorter_than(high_watermark);
                 }
                 let shared = Arc::clone(&self.shared);
                 let partition = Partition::new(shared, identity, log, known.flatten(), settings.clone());

@@ -36,13 +36,13 @@ mod gaps;
 mod journal;
 pub mod leader_epochs;
 mod log;
+mod log_ops;
 mod manager;
 mod padding;
 pub mod producer_state;
 mod recovery;
 pub mod retention;
 mod segment;
-mod segments;
 mod slice;
 mod tail;
 pub mod validate;
@@ -55,15 +55,15 @@ pub(crate) use file_read::FileRead;
 pub use gaps::check_for_lost_records;
 pub use journal::JournalConfig;
 pub(crate) use journal::{FRAMES_IN_FLIGHT_MAX, Round};
-pub use log::MirrorLogError;
-pub(crate) use log::SourceBatches;
-pub(crate) use log::TimestampLookup;
-pub use log::WriteMode;
-pub use log::{
-    AppendBy, AppendError, AppendInfo, Checked, Cold, IndexJob, IndexMade, Log, Missing, ReadOutcome,
-    SegmentCheck, SyncDone, SyncJob, TimestampFound, TxnIndexJob, TxnIndexMade, WaitsFor,
+pub use log::{AppendBy, AppendError, AppendInfo, Log, SyncDone, SyncJob, WriteMode};
+pub(crate) use log_ops::{
+    ChainCheck, ExportJob, Integrity, LocalSegment, LocalStart, LogRead, SegmentExport, SourceBatches,
+    TimestampLookup, VerifyJob,
 };
-pub(crate) use log::{Integrity, LocalSegment, LocalStart, LogRead, SegmentExport, VerifyJob};
+pub use log_ops::{
+    Checked, Cold, IndexJob, IndexMade, MirrorLogError, Missing, ReadOutcome, SegmentCheck, TimestampFound,
+    TxnIndexJob, TxnIndexMade, WaitsFor,
+};
 pub(crate) use manager::DurableEnd;
 pub use manager::REMOTE_STORAGE_DIR;
 pub use manager::{

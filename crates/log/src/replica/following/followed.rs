@@ -157,10 +157,12 @@ impl<'a> FollowerReplica<'a> {
         };
         if let Some(offset) = diverged_from {
             // The next fetch shows whether more has to go.
-            return self.shorten(|log| log.truncate_diverged(offset));
+            return self.shorten(|log| log.mirror_copy().truncate_diverged(offset));
         }
         let is_committed = to < self.partition.high_watermark();
-        self.shorten(|log| if is_committed { log.truncate_committed(to) } else { log.truncate_to(to) })
+        self.shorten(
+            |log| if is_committed { log.repair().truncate_committed(to) } else { log.truncate_to(to) },
+        )
     }
 
     /// Removes every record; the next one has the offset `at`. Blocks for the disk.

@@ -71,9 +71,11 @@ impl ReplicaManager {
         let (high_watermark, is_corrupt) = (state.commit.high_watermark(), state.damage.is_known());
         let log = state.log_if_any().ok_or(ErrorCode::NotLeaderOrFollower)?;
         if !has_remote_retention {
-            holds.extend(log.retention_holds(high_watermark, now).map_err(storage_error)?);
+            holds.extend(log.retention().retention_holds(high_watermark, now).map_err(storage_error)?);
         }
-        let Some((mut hold, scan)) = log.compaction_hold(high_watermark, now).map_err(storage_error)? else {
+        let Some((mut hold, scan)) =
+            log.compactor().compaction_hold(high_watermark, now).map_err(storage_error)?
+        else {
             return Ok(holds);
         };
         drop(state);

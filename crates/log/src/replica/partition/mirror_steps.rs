@@ -21,7 +21,7 @@ impl Partition {
             return Ok(None);
         }
         let colliding_ids = state.mirror.as_ref().map_or(0, |mirror| mirror.colliding_ids);
-        let markers = state.log().sealing_markers(colliding_ids, epoch, now)?;
+        let markers = state.log().mirror_copy().sealing_markers(colliding_ids, epoch, now)?;
         if !markers.is_empty() {
             return self.store(state, SourceBatches::read(&markers), LeaderEpoch::MAX, now).map(|_| None);
         }
@@ -56,7 +56,7 @@ impl Partition {
     pub fn truncate_mirror(self: &Arc<Self>) -> Result<Option<StepDone>, MirrorLogError> {
         let (mut state, topic, _) = self.lock_in(TopicState::Truncating)?;
         if let Some(offset) = state.diverged_from() {
-            self.truncate_as_leader(&mut state, |log| log.truncate_diverged(offset))?;
+            self.truncate_as_leader(&mut state, |log| log.mirror_copy().truncate_diverged(offset))?;
             let sync = state.log.is_dirty();
             self.unlock(state, sync);
             return Ok(None);
@@ -149,7 +149,9 @@ impl State {
     pub(super) fn stores_marker_of(&mut self, producer: ProducerId) -> Result<bool, ErrorCode> {
         match self.mirror_state() {
             None | Some(TopicState::Stopped) => Ok(true),
-            Some(TopicState::Fenced) => self.log().has_open_transaction_of(producer).map_err(fault_code),
+            Some(TopicState::Fenced) => {
+                self.log().mirror_copy().has_open_transaction_of(producer).map_err(fault_code)
+            }
             Some(_) => Ok(false),
         }
     }

@@ -74,7 +74,7 @@ impl Partition {
         if let Some(copied_end) = mirror.offset_in(TopicState::Stopped)
             && (0..mirror.colliding_ids).contains(&producer)
         {
-            state.log().forget_producer_below(producer, copied_end);
+            state.log().mirror_copy().forget_producer_below(producer, copied_end);
         }
         self.mirror_rejection().map_or(Ok(()), Err)
     }
@@ -84,7 +84,7 @@ impl Partition {
     pub fn mirror_position(&self) -> Result<MirrorPosition, MirrorLogError> {
         let mut state = self.lock_for_mirroring()?;
         let leader_epoch = state.leadership().map_err(|_| MirrorLogError::NotLeader)?;
-        let has_open_transaction = state.log().has_open_transaction()?;
+        let has_open_transaction = state.log().mirror_copy().has_open_transaction()?;
         let (next_offset, high_watermark) = (state.next_copied_offset(), state.commit.high_watermark());
         let log = state.log();
         let (log_start, log_end) = (log.log_start_offset(), log.log_end_offset());
@@ -115,7 +115,12 @@ impl Partition {
     /// The header of the last stored batch. Blocks.
     #[doc(hidden)]
     pub fn last_batch_header(&self) -> Result<Option<[u8; HEADER_BYTES]>, MirrorLogError> {
-        Ok(self.lock_for_mirroring()?.log_if_any().ok_or(MirrorLogError::NotLeader)?.last_header()?)
+        Ok(self
+            .lock_for_mirroring()?
+            .log_if_any()
+            .ok_or(MirrorLogError::NotLeader)?
+            .mirror_copy()
+            .last_header()?)
     }
 
     /// Stores the source's batches unchanged, and returns their size. It skips batches that the log has, and a partial one at the end.
@@ -149,8 +154,11 @@ impl Partition {
         epoch_limit: LeaderEpoch,
         now: Ms,
     ) -> Result<u64, MirrorLogError> {
-        let appended =
-            state.log.for_append(WriteMode::Deferred).append_copied(&mut batches, epoch_limit, now);
+        let appended = state.log.for_append(WriteMode::Deferred).mirror_copy().append_copied(
+            &mut batches,
+            epoch_limit,
+            now,
+        );
         // A failed append may have written some of the batches.
         let (bytes, records) = batches.size_below(state.log().log_end_offset());
         if let Err(error) = appended {
@@ -196,7 +204,7 @@ impl Partition {
         if offset < source_end {
             return Ok(());
         }
-        let batch = state.log().empty_batch_before(offset)?;
+        let batch = state.log().mirror_copy().empty_batch_before(offset)?;
         self.store(state, SourceBatches::read(&batch), leader_epoch, now).map(drop)
     }
 

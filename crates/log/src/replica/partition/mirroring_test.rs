@@ -286,7 +286,7 @@ async fn a_failback_truncates_every_replica_and_empties_a_compacted_log() {
         assert_eq!(cluster.partition(1).truncate_mirror(), Ok(None));
         assert!(cluster.partition(1).truncate_mirror().unwrap_err().to_string().contains("replica 3"));
         // The leader loses power, and runs a tail recovery against replicas that have the diverged records.
-        cluster.partition(1).lock().log().mark_as_outdated();
+        cluster.partition(1).lock().log().repair().mark_as_outdated();
         cluster.crash(1, true).await;
         cluster.elect(1, &[1]);
         cluster.start(3);

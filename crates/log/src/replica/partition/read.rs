@@ -294,7 +294,7 @@ impl Partition {
                 state.check_leader_epoch(-1)?;
                 let (upto, waits_for) = (state.log().log_end_offset(), WaitsFor::Index);
                 let read = LogRead { from, max_bytes: bytes_max, upto, min_one_message: true, waits_for };
-                let outcome = state.log().read_verified(read, false);
+                let outcome = state.log().verifier().read_verified(read, false);
                 self.start_repair_if_corrupt(&mut state);
                 outcome.map_err(verified_read_error_code)?
             };
@@ -505,7 +505,7 @@ impl State {
             waits_for,
         };
         let (outcome, integrity) =
-            self.log().read_verified(wanted, is_repeat).map_err(verified_read_error_code)?;
+            self.log().verifier().read_verified(wanted, is_repeat).map_err(verified_read_error_code)?;
         if integrity == Integrity::Corrupt {
             return Err(ErrorCode::KafkaStorageError);
         }

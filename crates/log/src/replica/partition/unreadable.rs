@@ -39,7 +39,7 @@ fn is_unreadable(slot: &Slot) -> bool {
         // A hung disk can hold the lock forever, so a busy partition is left to the next check.
         Slot::Here(partition) => partition.state.try_lock().is_some_and(|mut state| {
             let is_outdated = matches!(state.role, Role::NotLeader { .. })
-                && state.log_if_any().is_some_and(|log| log.was_truncated());
+                && state.log_if_any().is_some_and(|log| log.repair().was_truncated());
             is_outdated || state.damage.is_known() || matches!(state.role, Role::Offline)
         }),
     }

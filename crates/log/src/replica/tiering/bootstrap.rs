@@ -42,7 +42,7 @@ impl ReplicaManager {
             return Err(ErrorCode::KafkaStorageError);
         }
         let log = state.log_if_any().ok_or(ErrorCode::NotLeaderOrFollower)?;
-        let start = log.local_start_at(offset).map_err(fault_code)?;
+        let start = log.local_tier().local_start_at(offset).map_err(fault_code)?;
         drop(state);
         if is_for_follower {
             partition.check_follower_may_skip()?;
@@ -98,8 +98,9 @@ pub(in crate::replica) fn restart_at(
     let mut epochs = LeaderEpochs::new();
     response.epochs.iter().for_each(|entry| _ = epochs.assign(entry.leader_epoch, entry.offset));
     epochs.truncate_from_start(log_start);
-    let view = FollowerReplica::new(partition, epoch)
-        .shorten(|log| log.restart_at(LocalStart { log_start, offset, epochs, producers }).map(drop))?;
+    let view = FollowerReplica::new(partition, epoch).shorten(|log| {
+        log.local_tier().restart_at(LocalStart { log_start, offset, epochs, producers }).map(drop)
+    })?;
     if view.end == offset {
         tracing::info!(
             "Starting the replica of {} at offset {offset}; offsets from {log_start} on are in remote storage",

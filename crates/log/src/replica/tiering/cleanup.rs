@@ -64,7 +64,7 @@ impl Cleanup {
         if local.complete_with(&view) {
             let (epochs, now) = (local.lineage.epochs.clone(), self.now());
             self.with_log(move |log| {
-                log.restore_remote_epochs(epochs, now);
+                log.local_tier().restore_remote_epochs(epochs, now);
                 Ok(())
             })
             .await?;
@@ -87,6 +87,7 @@ impl Cleanup {
         let (config, now) = (self.config, self.now());
         self.with_log(move |log| {
             let first = log
+                .local_tier()
                 .local_segment(Offset::MIN)?
                 .filter(|first| first.info.base < forced_to || exceeds_local_retention(first, &config, now));
             if first.is_some_and(|first| first.is_active) && !log.log_dir().is_full() {
@@ -102,8 +103,9 @@ impl Cleanup {
         if !self.partition.is_damaged() || !self.partition.lock().is_alone() {
             return Ok(None);
         }
-        let corrupt =
-            self.with_log(|log| log.corrupt_from().map_or(Ok(None), |from| log.local_segment(from))).await?;
+        let corrupt = self
+            .with_log(|log| log.corrupt_from().map_or(Ok(None), |from| log.local_tier().local_segment(from)))
+            .await?;
         let Some(segment) = corrupt.filter(|it| !it.is_active).map(|it| it.info) else { return Ok(None) };
         let Some(pieces) = self.remote_copy(view, local, &segment) else { return Ok(None) };
         for piece in pieces {
@@ -119,7 +121,7 @@ impl Cleanup {
         while let Some(segment) = self.due_for_eviction(forced_to).await? {
             let Some(pieces) = self.remote_copy(view, local, &segment) else { break };
             let begin = move |partition: &Arc<Partition>| {
-                unless_moving(partition, |log| log.begin_eviction(segment.base))
+                unless_moving(partition, |log| log.local_tier().begin_eviction(segment.base))
             };
             let Some(eviction) = self.remote.blocking(&self.partition, begin).await? else {
                 self.partition.request_sync();
@@ -134,11 +136,11 @@ impl Cleanup {
             let now = self.now();
             let evict = move |partition: &Arc<Partition>| {
                 eviction.prepare()?;
-                if !unless_moving(partition, |log| log.evict(&eviction, now))? {
+                if !unless_moving(partition, |log| log.local_tier().evict(&eviction, now))? {
                     return Err(TieringError::Superseded);
                 }
                 eviction.sync()?;
-                partition.with_tiered_log(|log| log.finish_eviction(&eviction, now))
+                partition.with_tiered_log(|log| log.local_tier().finish_eviction(&eviction, now))
             };
             self.remote.blocking(&self.partition, evict).await?;
             if segment.end == forced_to {
@@ -185,14 +187,16 @@ impl Cleanup {
         let deleted_to = view.end_of_deleted(local.log_start, &local.lineage);
         let (log_start, local_start, now) = (local.log_start, local.local_start, self.now());
         self.with_log(move |log| {
-            let Some(first) = log.local_segment(Offset::MIN)?.filter(|first| first.info.base == local_start)
+            let Some(first) =
+                log.local_tier().local_segment(Offset::MIN)?.filter(|first| first.info.base == local_start)
             else {
                 return Ok(());
             };
             let end = log.log_end_offset();
             segments.extend(local_tier(&first, end));
             let expired = &segments[..retention::deletable(&segments, log.config(), log_start, end, now)];
-            log.expire_remote(expired.last().map(|last| last.end).max(deleted_to).unwrap_or(log_start));
+            log.local_tier()
+                .expire_remote(expired.last().map(|last| last.end).max(deleted_to).unwrap_or(log_start));
             Ok(())
         })
         .await

@@ -6,6 +6,7 @@ use super::remote_log::RemoteLog;
 use super::{TieringError, wait_for_quota};
 use crate::config::remote_storage::TopicTiering;
 use crate::replica::partition::Partition;
+use crate::storage::ExportJob;
 use crate::storage::leader_epochs::EpochEntry;
 use crate::storage::{LocalSegment, SegmentExport, StorageError};
 use crate::tiered::{RemoteError, RemoteSegment, SegmentState};
@@ -149,10 +150,11 @@ fn export_segment(
     offset: i64,
     is_due: impl FnOnce(&LocalSegment) -> bool,
 ) -> Result<Option<SegmentExport>, TieringError> {
-    let job = partition.with_tiered_log(|log| match log.local_segment(offset)?.filter(is_due) {
-        Some(segment) => log.export_job(segment.info.base),
-        None => Ok(None),
-    })?;
+    let job =
+        partition.with_tiered_log(|log| match log.local_tier().local_segment(offset)?.filter(is_due) {
+            Some(segment) => ExportJob::of(log, segment.info.base),
+            None => Ok(None),
+        })?;
     let Some(job) = job else {
         partition.look_for_lost_index();
         partition.look_for_lost_txn_index();

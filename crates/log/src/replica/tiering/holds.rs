@@ -26,7 +26,7 @@ impl Partition {
             (remote.tiering.has_problem_with(&remote.key), self.high_watermark());
         let config = remote.config();
         self.with_tiered_log(|log| {
-            let Some(first) = log.local_segment(Offset::MIN)? else { return Ok(Vec::new()) };
+            let Some(first) = log.local_tier().local_segment(Offset::MIN)? else { return Ok(Vec::new()) };
             let (mut holds, end) = (Vec::new(), log.log_end_offset());
             if let Some(pieces) = pieces {
                 let segments: Vec<_> =
@@ -34,13 +34,13 @@ impl Partition {
                 holds = retention::holds(&segments, log.config(), local.log_start, end, -1, now);
             }
             let local_bytes = first.info.size + first.bytes_after;
-            let (count, bytes) = log.closed_segments_from(uploaded_to);
+            let (count, bytes) = log.local_tier().closed_segments_from(uploaded_to);
             let upload = if has_failed {
                 Some(Hold::new(HoldReason::RemoteStorageUnavailable, local_bytes))
             } else if config.is_copy_disabled {
                 Some(Hold::new(HoldReason::CopyDisabled, local_bytes))
             } else {
-                log.local_segment(uploaded_to)?.filter(|next| !next.is_active).map(|next| {
+                log.local_tier().local_segment(uploaded_to)?.filter(|next| !next.is_active).map(|next| {
                     let reason = if next.info.end > high_watermark {
                         HoldReason::HighWatermark
                     } else if next.info.end > local.last_stable_offset {

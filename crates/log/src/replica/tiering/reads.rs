@@ -316,7 +316,7 @@ impl RemoteLog {
             return TieringError::Gap(offset);
         };
         let expired = partition.with_tiered_log(|log| {
-            log.expire_remote(deleted_to);
+            log.local_tier().expire_remote(deleted_to);
             Ok(())
         });
         expired.err().unwrap_or(TieringError::Superseded)

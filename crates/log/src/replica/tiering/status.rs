@@ -204,7 +204,7 @@ impl RemoteLog {
         let mut gauges = PartitionGauges::default();
         if local.leader_epoch.is_some() {
             let uploaded_to = self.uploaded_to(view, local);
-            let lag = partition.with_tiered_log(|log| Ok(log.closed_segments_from(uploaded_to)));
+            let lag = partition.with_tiered_log(|log| Ok(log.local_tier().closed_segments_from(uploaded_to)));
             if !self.config().is_copy_disabled {
                 (gauges.copy_lag_segments, gauges.copy_lag_bytes) = lag.unwrap_or_default();
             }

@@ -23,7 +23,9 @@ impl RemoteLog {
         }
         // Kafka's compaction can remove the end of a segment on every replica.
         let last = self
-            .blocking(partition, move |it| it.with_tiered_log(|log| log.last_offset_in(start..end)))
+            .blocking(partition, move |it| {
+                it.with_tiered_log(|log| log.local_tier().last_offset_in(start..end))
+            })
             .await?;
         let Some(last) = last else { return Ok(()) };
         if !self.reaches(&segment, last).await? {

@@ -23,6 +23,7 @@ use crate::health::{Code, Conditions};
 use crate::replica::following::assignment::Fetchers;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Partition, State};
+use crate::storage::ChainCheck;
 use crate::storage::dir::LogDir;
 use crate::telemetry::text::counted;
 use crate::types::{CollectBTree, LeaderEpoch, NodeId, Offset};
@@ -134,11 +135,11 @@ impl Partition {
 
     /// Returns false if the check has to be repeated. Blocks, and reads the segments without the lock.
     fn try_check(self: &Arc<Self>) -> bool {
-        let check = self.lock().log.get().and_then(|log| log.chain_check());
+        let check = self.lock().log.get().and_then(ChainCheck::of);
         let done = check.map(|check| check.run());
         let mut state = self.lock();
         assert!(state.upkeep.admission.is_checking, "a replica has one check at a time");
-        match state.log_if_any().zip(done).map(|(log, done)| log.apply_chain_check(done)) {
+        match state.log_if_any().zip(done).map(|(log, done)| done.apply(log)) {
             Some(Ok(None)) => return false,
             Some(Ok(Some(removals))) => {
                 state.note_removed_below(removals.below);
@@ -246,7 +247,7 @@ impl Partition {
         let mark = move || {
             let mut state = partition.lock();
             let log = state.log_if_any().filter(|log| log.log_end_offset() < offset);
-            let marked = log.map_or(Ok(()), |log| log.inherit_removals(offset));
+            let marked = log.map_or(Ok(()), |log| log.compactor().inherit_removals(offset));
             marked.inspect(|()| state.note_removed_below(offset)).is_ok()
         };
         offset == 0 || self.shared.tasks.run_blocking(mark).await == Some(true)
@@ -293,7 +294,7 @@ impl Partition {
 
 impl State {
     fn has_segments_to_check(&self) -> bool {
-        self.log.get().is_some_and(|log| log.needs_chain_check())
+        self.log.get().is_some_and(ChainCheck::is_needed)
     }
 
     fn may_be_elected_over_others(&self, me: NodeId) -> bool {

@@ -416,7 +416,7 @@ fn dirty(partition: &Arc<Partition>, now: Ms) -> Option<(Option<Dirty>, bool)> {
     let log = state.log_to_clean()?;
     // Replicas roll at different offsets. In an idle partition, the records that another replica waits for could stay in the active segment.
     let is_awaited = awaited > log.compacted_to();
-    if is_awaited && log.roll_to_compact(awaited, now).unwrap_or(false) {
+    if is_awaited && log.compactor().roll_to_compact(awaited, now).unwrap_or(false) {
         drop(state);
         partition.request_sync();
         return None;
@@ -442,7 +442,7 @@ fn begin_cleaning(
     let high_watermark = state.commit.high_watermark();
     let is_forced = std::mem::take(&mut state.upkeep.removal.is_pass_due);
     let Some(log) = state.log_to_clean() else { return Ok(None) };
-    let begun = log.begin_pass(high_watermark, memory, now, is_forced)?;
+    let begun = log.compactor().begin_pass(high_watermark, memory, now, is_forced)?;
     let awaits_txn_index = begun.is_none() && log.txn_index_job().is_some();
     state.upkeep.removal.is_pass_due |= is_forced && awaits_txn_index;
     if awaits_txn_index && state.lost_lists == Lost::Nothing {

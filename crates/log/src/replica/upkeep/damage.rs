@@ -208,7 +208,7 @@ impl Partition {
             return Err(FollowError::NotFollowing);
         }
         let start = state.log().log_start_offset().max(leader_start);
-        let tail = if from < start { Ok(None) } else { state.log().segment_tail(from) };
+        let tail = if from < start { Ok(None) } else { state.log().repair().segment_tail(from) };
         // The copy can be as large as a segment, so it is written without the lock.
         drop(state);
         let saved = tail.and_then(|tail| tail.map_or(Ok(()), |tail| tail.save()));
@@ -221,7 +221,7 @@ impl Partition {
             return self.cut_damage(epoch, leader_start);
         }
         let start = state.log().log_start_offset().max(start);
-        let cut = saved.and_then(|()| state.log().truncate_corrupt(from, start));
+        let cut = saved.and_then(|()| state.log().repair().truncate_corrupt(from, start));
         state.log_was_cut();
         if let Err(fault) = cut {
             if fault.is_transient() {
@@ -266,7 +266,7 @@ impl State {
         if !self.damage.is_known()
             && let Some(log) = self.log_if_any()
         {
-            log.release_saved();
+            log.repair().release_saved();
         }
     }
 

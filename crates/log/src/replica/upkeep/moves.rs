@@ -463,13 +463,13 @@ impl ReplicaManager {
             let mut state = lock()?;
             let Some(log) = self.log_to_copy(&mut state, to)? else { return Ok(()) };
             let unique = self.rng.lock().uuid();
-            (unique, log.unwritten_copy(to, unique), log.is_on_disk())
+            (unique, log.mover().unwritten_copy(to, unique), log.is_on_disk())
         };
-        copy.create_copy(is_on_disk).map_err(fault_code)?;
+        copy.mover().create_copy(is_on_disk).map_err(fault_code)?;
         // Another request, a deletion or a disk failure may have come first meanwhile.
         let checked = lock().and_then(|mut state| {
             let Some(log) = self.log_to_copy(&mut state, to)? else { return Ok(None) };
-            log.stop_compaction().map_err(fault_code)?;
+            log.mover().stop_compaction().map_err(fault_code)?;
             let from = Arc::clone(log.log_dir());
             Ok(Some((state, from)))
         });
@@ -574,7 +574,7 @@ impl Mover {
         }
         // If the log is lost from here on, the next start has to find the copy, also after a power loss: else it makes an empty log.
         let persisted = self.run_blocking(|partition, moving, _, _| {
-            partition.lock().log_on(moving).map_or(Ok(()), Log::persist_dir)
+            partition.lock().log_on(moving).map_or(Ok(()), |log| log.mover().persist_dir())
         });
         persisted.await.unwrap_or(Ok(()))?;
         self.sync().await?;

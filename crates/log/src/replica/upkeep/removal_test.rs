@@ -259,7 +259,7 @@ async fn an_outdated_leader_does_not_continue_from_a_replica_that_has_removed_to
     cluster.assign(&[1, 2, 3], &[1, 2]);
     cluster.elect(NO_LEADER, &[]);
     cluster.start(3);
-    cluster.partition(3).lock().log().mark_as_outdated();
+    cluster.partition(3).lock().log().repair().mark_as_outdated();
     cluster.elect(3, &[3]);
     sleep(Duration::from_secs(60)).await;
     assert!(!cluster.partition(3).is_leader());

@@ -105,7 +105,7 @@ fn next_check(partition: &Partition, from: Offset) -> Option<SegmentCheck> {
 /// Starts the repair if the segment that holds `offset` has lost its end. Blocks.
 fn verify_segment_end(partition: &Arc<Partition>, offset: Offset) {
     let mut state = partition.lock();
-    if state.log_if_any().is_some_and(|log| log.verify_segment_end(offset).is_err()) {
+    if state.log_if_any().is_some_and(|log| log.verifier().verify_segment_end(offset).is_err()) {
         partition.start_repair_if_corrupt(&mut state);
     }
 }
@@ -116,10 +116,10 @@ fn report_corruption(partition: &Arc<Partition>, check: &SegmentCheck, at: Offse
     if state.log_if_any().is_none_or(|log| log.is_cut_since(check)) {
         return;
     }
-    state.log().flag_corrupt_segment(at);
+    state.log().verifier().flag_corrupt_segment(at);
     if state.damage.is_known() {
         return;
     }
-    state.log().distrust_segment_of(at);
+    state.log().verifier().distrust_segment_of(at);
     partition.note_damage(&mut state, at);
 }

@@ -138,19 +138,19 @@ impl Partition {
         let Some(log) = state.log_if_any() else { return false };
         let is_in_isr_with_others = registration.isr.len() > 1 && registration.isr.contains(&me);
         if is_in_isr_with_others || registration.replicas.len() == 1 {
-            log.forget_truncation();
+            log.repair().forget_truncation();
         }
         if !is_candidate || registration.leader != me || registration.replicas.len() == 1 {
             return false;
         }
         if is_last_known_leader && history.had_clean_shutdown {
             // The controller trusts a broker whose markers are all from its last run, so a disk is from an earlier one.
-            log.mark_as_outdated();
+            log.repair().mark_as_outdated();
         }
         let must_compare = history.is_comparing
             || is_last_known_leader
             || (history.is_restored && !log.is_on_disk())
-            || (!is_in_isr_with_others && log.was_truncated());
+            || (!is_in_isr_with_others && log.repair().was_truncated());
         if !must_compare {
             return false;
         }
@@ -172,7 +172,7 @@ struct TailRecovery {
 impl TailRecovery {
     async fn run(self) {
         let (name, mut own_end) = (self.partition.name(), self.partition.log_offsets().1);
-        let is_marked = self.with_state(|state| state.log().was_truncated()) == Some(true);
+        let is_marked = self.with_state(|state| state.log().repair().was_truncated()) == Some(true);
         if is_marked {
             tracing::warn!(
                 "Recovery truncated {name} at offset {own_end}, or the log is outdated. Comparing log end offsets with the other \
@@ -201,7 +201,7 @@ impl TailRecovery {
             let is_newer = Some(epoch) >= own_epoch;
             self.with_state(|state| {
                 // A broker that dies while it fetches must compare again.
-                state.log().mark_as_outdated();
+                state.log().repair().mark_as_outdated();
                 // The replica's log start offset shows that all records of this log have been deleted.
                 if is_newer && start > state.log().log_end_offset() {
                     restart_empty_log(state, start);
@@ -237,7 +237,7 @@ impl TailRecovery {
         self.partition.request_sync();
         let deadline = Instant::now() + REPLICA_WAIT;
         let is_syncing = |state: &mut State| {
-            state.log().was_truncated() && state.log.is_dirty() && !state.log().is_offline()
+            state.log().repair().was_truncated() && state.log.is_dirty() && !state.log().is_offline()
         };
         while self.with_state(is_syncing) == Some(true) && Instant::now() < deadline {
             sleep(SYNC_POLL).await;
@@ -263,7 +263,7 @@ impl TailRecovery {
                     "Truncating {name} to offset {to}, where it diverges from the newer log of replica {node}"
                 );
                 // The checkpointed high watermark may be outdated, so the records are saved.
-                let truncated = state.log().truncate_committed(to);
+                let truncated = state.log().repair().truncate_committed(to);
                 state.log_was_cut();
                 let offsets = state.log().log_start_offset()..state.log().log_end_offset();
                 state.commit.clamp_to(offsets);
@@ -303,7 +303,7 @@ impl TailRecovery {
         if let Some(registration) = pending.take_if(|known| known.leader_epoch == self.epoch) {
             self.with_state(|state| {
                 if !state.log.is_dirty() {
-                    state.log().forget_truncation();
+                    state.log().repair().forget_truncation();
                 }
             });
             self.partition.become_what(&registration);

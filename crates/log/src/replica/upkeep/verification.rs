@@ -52,7 +52,7 @@ impl Partition {
                 let (from, upto) = (from.max(log.local_start_offset().ok()?), log.log_end_offset());
                 let waits_for = WaitsFor::Disk;
                 let read = LogRead { from, max_bytes: bytes, upto, min_one_message: true, waits_for };
-                log.verify_job(read, ahead, distrust && round == 0).ok().flatten()
+                log.verifier().verify_job(read, ahead, distrust && round == 0).ok().flatten()
             };
             if self.run_verify_job(job).is_none() {
                 return;
@@ -62,7 +62,7 @@ impl Partition {
 
     /// Starts the repair if the segment that `fault` names is corrupt. Blocks.
     pub(in crate::replica) fn verify_after(self: &Arc<Self>, fault: &StorageError) {
-        self.run_verify_job(|log| log.verify_job_for(fault).ok().flatten());
+        self.run_verify_job(|log| log.verifier().verify_job_for(fault).ok().flatten());
         self.start_repair_if_corrupt(&mut self.lock());
     }
 
@@ -72,7 +72,7 @@ impl Partition {
         let bytes = job.bytes();
         let done = job.run();
         // The log has logged a failure of the disk.
-        self.lock().log_if_any()?.apply_verification(done).ok()?;
+        self.lock().log_if_any()?.verifier().apply_verification(done).ok()?;
         Some(bytes)
     }
 
@@ -105,8 +105,9 @@ impl Partition {
 
     /// Verifies one step of the log's tail. Returns its size, or `None` if nothing is left to do. Blocks.
     fn verify_tail_step(self: &Arc<Self>) -> Option<u32> {
-        let bytes =
-            self.run_verify_job(|log| log.verify_job_in_tail(TAIL_BYTES, TAIL_STEP_BYTES).ok().flatten());
+        let bytes = self.run_verify_job(|log| {
+            log.verifier().verify_job_in_tail(TAIL_BYTES, TAIL_STEP_BYTES).ok().flatten()
+        });
         let mut state = self.lock();
         self.start_repair_if_corrupt(&mut state);
         bytes.filter(|_| !state.damage.is_known())

@@ -444,7 +444,7 @@ fn retention_and_compaction_wait_for_each_other() {
     for is_swapped in [true, false] {
         let (mut bench, mut pass) = with_a_ready_segment();
         bench.end_transactions();
-        let start = bench.log.segments.end_of(1, 0);
+        let start = bench.log.segments().end_of(1, 0);
         bench.log.advance_log_start_offset(start).unwrap();
         bench.manager.tick(bench.now);
         assert_eq!(bench.log.reap(bench.now).unwrap(), 0, "the pass reads them");
@@ -473,7 +473,7 @@ fn retention_does_not_wait_for_a_swap_that_no_pass_will_end() {
             assert!(bench.log.swap_in(&mut pass, bench.now).unwrap());
         }
         pass.abandon();
-        let start = bench.log.segments.end_of(0, 0);
+        let start = bench.log.segments().end_of(0, 0);
         bench.log.advance_log_start_offset(start).unwrap();
         bench.manager.tick(bench.now);
         assert_eq!(bench.log.reap(bench.now).unwrap(), 1);
@@ -792,7 +792,7 @@ fn a_log_moves_with_its_gaps_and_with_how_far_it_is_compacted() {
     };
     let before = known(&mut bench);
     assert!(before.2.is_some_and(|to| to > 50));
-    bench.log.inherit_removals(1 << 20).unwrap();
+    bench.log.compactor().inherit_removals(1 << 20).unwrap();
     let from = move_away(&mut bench);
     assert!(!Arc::ptr_eq(&from, bench.log.log_dir()));
     assert_eq!(removals::read(Files::new(&bench.disk, Path::new("/other/t-0"))).unwrap().below, 1 << 20);

@@ -21,7 +21,7 @@
 //! # Rooms
 //!
 //! In the order in which a record passes through them: `plan` (what is to be done), `source` (reading), `offset_map` (keys),
-//! `transactions` and `filter` (what stays), `output` (writing). How segments are swapped stands with the log, in `log/swap`.
+//! `transactions` and `filter` (what stays), `output` (writing). How segments are swapped is in `log/state/swap.rs`.
 
 mod filter;
 pub(in crate::storage) mod holds;

@@ -3,9 +3,7 @@
 //! One that *fails* is out of use until the node starts again. One that *has no room* is not: what is in it can be read, and appends
 //! are tried as ever. It counts as full from the first write that found no room until there has been some for a while.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
-use tokio::sync::Notify;
+use std::sync::atomic::Ordering;
 
 use super::LogDir;
 use crate::storage::fault::StorageError;
@@ -17,26 +15,6 @@ const ROOM_SHARE: u64 = 20;
 /// For so many looks in a row no write may have found the directory full before it counts as having room: a quota may be used
 /// up where the file system has room.
 const ROOM_LOOKS: u32 = 3;
-
-/// What becomes of the log directories of a broker, for those who act on it.
-#[derive(Default, Debug)]
-pub struct DirNews {
-    /// Something is to be told to the controller.
-    changed: Notify,
-    room_changes: AtomicU64,
-}
-
-impl DirNews {
-    /// Waits until a directory fails, or is cordoned or no longer. For one waiter; what came before is told at once.
-    pub async fn changed(&self) {
-        self.changed.notified().await;
-    }
-
-    /// How often a directory has run full or got room again.
-    pub fn room_changes(&self) -> u64 {
-        self.room_changes.load(Ordering::Acquire)
-    }
-}
 
 impl LogDir {
     /// Records progress within a sync that takes several fsyncs, as that of a new log does.
@@ -69,7 +47,7 @@ impl LogDir {
                 "Log directory {} has failed and is offline: {why}. Repair or replace the disk and restart the broker",
                 self.path.display()
             );
-            self.news.changed.notify_one();
+            self.news.notify_changed();
         }
     }
 
@@ -85,7 +63,7 @@ impl LogDir {
                 self.path.display(),
                 if cordoned { "cordoned" } else { "no longer cordoned" }
             );
-            self.news.changed.notify_one();
+            self.news.notify_changed();
         }
     }
 
@@ -101,7 +79,7 @@ impl LogDir {
                 "No space left on device: {}. Writes resume when space is free",
                 self.path.display()
             );
-            self.news.room_changes.fetch_add(1, Ordering::AcqRel);
+            self.news.count_room_change();
         }
     }
 
@@ -121,7 +99,7 @@ impl LogDir {
         let is_newest = self.full_for.compare_exchange(looks, next, Ordering::AcqRel, Ordering::Acquire);
         if has_room && is_newest.is_ok() {
             tracing::info!("Log directory {} has free space again", self.path.display());
-            self.news.room_changes.fetch_add(1, Ordering::AcqRel);
+            self.news.count_room_change();
         }
     }
 

@@ -12,6 +12,7 @@ mod checkpoints;
 mod condition;
 mod journaling;
 mod marks;
+mod news;
 mod synced_format;
 mod synced_offsets;
 
@@ -33,9 +34,9 @@ use synced_offsets::SyncedOffsetsFile;
 
 pub(crate) use bulk_sync::{BulkSync, SYNCED_ONE_BY_ONE_MAX};
 pub(crate) use calls::{CallKind, DiskCalls};
-pub use condition::DirNews;
 pub(super) use journaling::UnsyncedSegments;
 pub(super) use marks::Marks;
+pub use news::DirNews;
 pub(super) use synced_format::SyncedEnd;
 
 /// Kafka's lock file in each log directory.

@@ -140,7 +140,7 @@ fn committed_records_survive_a_power_loss() {
     lose_journaled_records(&disk, broker);
     let mut broker = Broker::open(&disk, 3);
     assert_eq!(broker.ends(), [5, 5, 5]);
-    assert!(!broker.logs[0].was_truncated());
+    assert!(!broker.logs[0].repair().was_truncated());
     assert_eq!((journal_bytes(&disk), meta_properties(&disk).as_str()), (0, META));
     drop(broker);
     disk.crash(&mut Rng::new(2));
@@ -363,7 +363,7 @@ fn no_flipped_bit_in_the_journal_loses_records_silently() {
         let manager =
             Manager::open(Arc::new(disk.clone()), &["/d".into()], ManagerConfig::default(), NOW).unwrap();
         match manager.log(&TopicPartition::new("t", 0), topic_id(0), Arc::default(), None) {
-            Ok(mut log) => assert!(log.log_end_offset() == 4 && !log.was_truncated(), "byte {at}"),
+            Ok(mut log) => assert!(log.log_end_offset() == 4 && !log.repair().was_truncated(), "byte {at}"),
             Err(error) => {
                 assert!(matches!(error, StorageError::Corrupt { .. }), "byte {at}: {error}");
                 assert!(at >= 2 * SECTOR, "the other header is intact: byte {at}");
@@ -589,7 +589,7 @@ fn the_records_of_a_deleted_log_leave_both_files() {
 #[test]
 fn a_lost_index_is_rebuilt_with_the_batches_in_the_tail() {
     let (_manager, mut log) = log_with_tail();
-    log.segments.active().unwrap().lacks_indexes = true;
+    log.segments_mut().1.active().unwrap().lacks_indexes = true;
     log.index_made(log.index_job().unwrap().run()).unwrap();
     assert!(log.index_job().is_none());
 }
@@ -597,7 +597,7 @@ fn a_lost_index_is_rebuilt_with_the_batches_in_the_tail() {
 #[test]
 fn a_lost_transaction_index_is_rebuilt_without_writing_the_tail() {
     let (_manager, mut log) = log_with_tail();
-    log.segments.active().unwrap().aborted.drop_list();
+    log.segments_mut().1.active().unwrap().aborted.drop_list();
     assert!(log.aborted_transactions(0, 20).unwrap().is_none());
     log.txn_index_made(log.txn_index_job().unwrap().run()).unwrap();
     assert!(log.aborted_transactions(0, 20).unwrap().is_some());

@@ -189,7 +189,7 @@ impl Survey {
         let (disk, paths) = (&**dir.disk(), logs.iter().map(|tp| dir.path_of(tp)));
         paths
             .filter(|log| disk.exists(&log.join(PARTITION_METADATA)))
-            .try_for_each(|log| truncated::mark(Files::new(disk, &log), &mut false))
+            .try_for_each(|log| truncated::mark(Files::new(disk, &log)))
     }
 
     /// After a gap, records for each log whose end cannot be known that it is not. Returns the logs whose segments have every append.

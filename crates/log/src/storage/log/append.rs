@@ -1,98 +1,24 @@
-//! What comes in: batches of a leader's clients, and batches that a follower got from its leader.
+//! Appends to the active segment, and rolls to the next one. Neither syncs: see `sync.rs`.
 
 use std::io::IoSlice;
 
-use super::{Log, files};
+use super::state::{Incoming, needs_roll, new_segment};
+use super::{AppendBy, AppendError, AppendInfo, Log};
 use crate::env::shortage;
 use crate::storage::fault::{StorageError, unless_full};
-use crate::storage::files::Files;
-use crate::storage::producer_state::{ProducerError, ReplayError, Verdict, VerificationGuard, marker_of};
+use crate::storage::files::LOG;
+use crate::storage::gaps::UNSPANNED_GAP_MIN;
+use crate::storage::producer_state::{Verdict, marker_of};
+use crate::storage::recovery::max_timestamps;
+use crate::storage::recovery::producers::write_snapshot;
 use crate::storage::segment::BatchAt;
-use crate::storage::validate::{AppendOrigin, AppendPlan, StoredError, check_stored};
-use crate::types::{LeaderEpoch, Ms, Offset, ProducerEpoch, ProducerId, Threshold};
-use crate::wire::batch::{Batch, BatchHeader, HEADER_BYTES};
+use crate::storage::validate::{AppendPlan, StoredError, check_stored};
+use crate::types::{LeaderEpoch, Ms, Offset, ProducerEpoch, ProducerId};
+use crate::wire::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES};
 use crate::wire::control::{EndTxnMarker, end_txn_batch};
 
-/// Batches at the end of the log whose places are remembered, so that tailing readers cost no search.
-const RECENT_MAX: usize = 64;
-
 /// A verified batch of another log, with the end of a transaction that it holds.
-pub(super) type StoredBatch<'a> = (Batch<'a>, Option<EndTxnMarker>);
-
-/// What an append did.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct AppendInfo {
-    /// Offset of the first record.
-    pub first_offset: Offset,
-    /// Offset of the last record.
-    pub last_offset: Offset,
-    /// The append time, where the topic has append times.
-    pub append_time: Option<Ms>,
-    /// The log start offset.
-    pub log_start_offset: Offset,
-    /// Bytes that the log grew by; 0 for a duplicate.
-    pub bytes: u64,
-    /// True if the batch had been appended before; the offsets are those it got then.
-    pub duplicate: bool,
-}
-
-/// In whose name a leader appends.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct AppendBy {
-    /// Client or coordinator.
-    pub origin: AppendOrigin,
-    /// The leader's epoch.
-    pub leader_epoch: LeaderEpoch,
-    /// What [`Log::begin_verification`] gave, if the transaction was verified.
-    pub guard: Option<VerificationGuard>,
-    /// `transaction.partition.verification.enable`: a first transactional batch must have been verified.
-    pub verify: bool,
-}
-
-impl AppendBy {
-    /// A client's batch outside of verified transactions.
-    pub fn client(leader_epoch: LeaderEpoch) -> AppendBy {
-        AppendBy { origin: AppendOrigin::Client, leader_epoch, guard: None, verify: false }
-    }
-
-    /// A batch of one of this node's coordinators.
-    pub fn coordinator(leader_epoch: LeaderEpoch) -> AppendBy {
-        AppendBy { origin: AppendOrigin::Coordinator, ..AppendBy::client(leader_epoch) }
-    }
-}
-
-/// Why an append was refused.
-#[derive(Debug, thiserror::Error)]
-pub enum AppendError {
-    /// The producer may not write this now.
-    #[error(transparent)]
-    Producer(#[from] ProducerError),
-    /// The batch is larger than a segment.
-    #[error("a batch of {bytes} bytes exceeds segment.bytes ({max})")]
-    TooLarge {
-        /// Bytes of the batch.
-        bytes: u64,
-        /// `segment.bytes`.
-        max: u32,
-    },
-    /// The leader's batches do not continue this log.
-    #[error("the leader sent offset {found}, the log ends at {end}")]
-    UnexpectedOffset {
-        /// The first offset that came.
-        found: Offset,
-        /// The log end offset.
-        end: Offset,
-    },
-    /// What the leader sent is damaged.
-    #[error(transparent)]
-    Stored(#[from] StoredError),
-    /// A control batch that cannot be read.
-    #[error(transparent)]
-    Control(#[from] ReplayError),
-    /// The disk.
-    #[error(transparent)]
-    Fault(#[from] StorageError),
-}
+pub(in crate::storage) type StoredBatch<'a> = (Batch<'a>, Option<EndTxnMarker>);
 
 impl Log {
     /// Appends a batch that [`crate::storage::validate::validate`] has let pass. `input` is what was validated.
@@ -105,27 +31,25 @@ impl Log {
         now: Ms,
     ) -> Result<AppendInfo, AppendError> {
         self.ready()?;
-        let first = self.end;
-        plan.assign(first, by.leader_epoch);
+        plan.assign(self.offsets.end(), by.leader_epoch);
         let mut info = AppendInfo {
-            first_offset: first,
+            first_offset: self.offsets.end(),
             last_offset: plan.last_offset(),
             append_time: plan.append_time,
-            log_start_offset: self.log_start_offset(),
+            log_start_offset: self.offsets.log_start(),
             bytes: plan.bytes as u64,
             duplicate: false,
         };
-        match self.producers.check(plan.header(), by.origin, by.guard, by.verify)? {
-            Verdict::Append => {}
-            Verdict::Duplicate(batch) => {
-                if self.deferral.is_immediate() {
-                    self.release_tail()?;
-                }
-                (info.first_offset, info.last_offset) = (batch.first_offset(), batch.last_offset);
-                info.append_time = info.append_time.map(|_| batch.timestamp);
-                (info.bytes, info.duplicate) = (0, true);
-                return Ok(info);
+        if let Verdict::Duplicate(batch) =
+            self.producers.check(plan.header(), by.origin, by.guard, by.verify)?
+        {
+            if self.deferral.is_immediate() {
+                self.release_tail()?;
             }
+            (info.first_offset, info.last_offset) = (batch.first_offset(), batch.last_offset);
+            info.append_time = info.append_time.map(|_| batch.timestamp);
+            (info.bytes, info.duplicate) = (0, true);
+            return Ok(info);
         }
         // Followers take what is in their leader's log, which may be older than the setting: it gets a segment of its own.
         if info.bytes > u64::from(self.config.segment_bytes) {
@@ -139,7 +63,7 @@ impl Log {
         let place = BatchAt::new(plan.header(), 0, plan.bytes as u32);
         let parts = [IoSlice::new(plan.header_bytes()), IoSlice::new(plan.payload(input))];
         self.write(&parts, &[place], now)?;
-        self.took(plan.header(), marker, now)?;
+        self.apply_to_producer(plan.header(), marker, now)?;
         Ok(info)
     }
 
@@ -155,173 +79,258 @@ impl Log {
     ) -> Result<AppendInfo, AppendError> {
         self.ready()?;
         self.producers.check_marker(id, epoch, marker, txn_version)?;
-        let batch = end_txn_batch(self.end, leader_epoch, id, epoch, marker, now);
+        let batch = end_txn_batch(self.offsets.end(), leader_epoch, id, epoch, marker, now);
         let header = Batch::first_of(&batch).map_err(StoredError::Batch)?.header();
         let place = BatchAt::new(header, 0, batch.len() as u32);
         self.write(&[IoSlice::new(&batch)], &[place], now)?;
-        self.took(header, Some(marker), now)?;
+        self.apply_to_producer(header, Some(marker), now)?;
         Ok(AppendInfo {
             first_offset: place.base_offset,
             last_offset: place.last_offset,
             append_time: None,
-            log_start_offset: self.log_start_offset(),
+            log_start_offset: self.offsets.log_start(),
             bytes: u64::from(place.bytes),
             duplicate: false,
         })
     }
 
-    /// Appends what the leader sent, as it is. A batch that is cut off at the end is left out. Gives back how
-    /// many bytes were appended.
+    /// Appends what the leader sent, as it is, without a partial batch at its end. Returns the number of bytes that were appended.
     pub fn append_as_follower(&mut self, input: &[u8], now: Ms) -> Result<u64, AppendError> {
         self.ready()?;
-        let mut rest = input;
-        let mut places: Vec<BatchAt> = Vec::new();
-        let mut batches = Vec::new();
-        let mut expected = self.end;
+        let (mut rest, mut expected) = (input, self.offsets.end());
+        let (mut places, mut batches) = (Vec::new(), Vec::new());
         while !rest.is_empty() {
             let batch = match check_stored(rest, expected) {
                 Ok(batch) => batch,
-                Err(StoredError::Batch(crate::wire::batch::BatchError::Truncated { .. })) => break,
+                Err(StoredError::Batch(BatchError::Truncated { .. })) => break,
                 Err(StoredError::Offset { found, expected }) if places.is_empty() => {
                     return Err(AppendError::UnexpectedOffset { found, end: expected });
                 }
                 Err(error) => return Err(error.into()),
             };
-            let header = batch.header();
-            places.push(BatchAt::new(header, 0, batch.bytes().len() as u32));
+            places.push(BatchAt::new(batch.header(), 0, batch.bytes().len() as u32));
             batches.push((batch, marker_of(&batch)?));
-            expected = header.next_offset();
-            rest = &rest[batch.bytes().len()..];
+            (rest, expected) = (&rest[batch.bytes().len()..], batch.header().next_offset());
         }
         self.append_stored(input, &places, &batches, now)
     }
 
     /// Appends `batches`, which are at the front of `input` and continue the log.
-    pub(super) fn append_stored(
+    pub(in crate::storage) fn append_stored(
         &mut self,
         input: &[u8],
-        places: &[BatchAt],
+        mut places: &[BatchAt],
         batches: &[StoredBatch<'_>],
         now: Ms,
     ) -> Result<u64, AppendError> {
-        let mut batches = batches.iter();
-        let mut taken = 0;
-        let mut left = places;
-        while !left.is_empty() {
-            let run = self.run_that_fits(left);
-            let bytes: usize = left[..run].iter().map(|place| place.bytes as usize).sum();
-            self.write(&[IoSlice::new(&input[taken..taken + bytes])], &left[..run], now)?;
-            for (batch, marker) in batches.by_ref().take(run) {
+        let (mut batches, mut taken) = (batches.iter(), 0);
+        while !places.is_empty() {
+            let (run, rest) = places.split_at(self.count_fitting(places));
+            let bytes: usize = run.iter().map(|place| place.bytes as usize).sum();
+            self.write(&[IoSlice::new(&input[taken..taken + bytes])], run, now)?;
+            for (batch, marker) in batches.by_ref().take(run.len()) {
                 self.producers.apply_reset(batch);
-                self.took(batch.header(), *marker, now)?;
+                self.apply_to_producer(batch.header(), *marker, now)?;
             }
-            taken += bytes;
-            left = &left[run..];
+            (taken, places) = (taken + bytes, rest);
         }
         Ok(taken as u64)
     }
 
     /// How many of `places`, at least one, go into the segment that will take the first of them.
-    fn run_that_fits(&mut self, places: &[BatchAt]) -> usize {
-        let room = u64::from(self.config.segment_bytes);
-        let (mut used, base) = match self.segments.active() {
-            Some(active) if active.size > 0 => (u64::from(active.size), active.base),
-            _ => (0, self.end),
+    fn count_fitting(&self, places: &[BatchAt]) -> usize {
+        let capacity = u64::from(self.config.segment_bytes);
+        let (mut used, base) = match self.segments.end_position() {
+            Some((base, size)) if size > 0 => (u64::from(size), base),
+            _ => (0, self.offsets.end()),
         };
-        if used + places.first().map_or(0, |place| u64::from(place.bytes)) > room {
+        if used + places.first().map_or(0, |place| u64::from(place.bytes)) > capacity {
             used = 0;
         }
-        let mut count = 0;
-        for place in places {
+        let overflows = |(index, place): (usize, &BatchAt)| {
             used += u64::from(place.bytes);
-            if count > 0 && (used > room || place.last_offset - base > i64::from(i32::MAX)) {
-                break;
-            }
-            count += 1;
-        }
-        count
+            index > 0 && (used > capacity || place.last_offset - base > i64::from(i32::MAX))
+        };
+        places.iter().enumerate().position(overflows).unwrap_or(places.len())
     }
 
-    /// Writes `parts`, which hold the batches at `places`, and takes them into indexes and epochs.
-    fn write(&mut self, parts: &[IoSlice<'_>], places: &[BatchAt], now: Ms) -> Result<(), AppendError> {
+    /// Writes `parts`, which hold the batches at `places`, to one segment, and journals them if it may.
+    fn write(&mut self, parts: &[IoSlice<'_>], places: &[BatchAt], now: Ms) -> Result<(), StorageError> {
         let (Some(first), Some(last)) = (places.first(), places.last()) else { return Ok(()) };
-        let bytes: u64 = places.iter().map(|place| u64::from(place.bytes)).sum();
-        let max_timestamp = places.iter().map(|place| place.max_timestamp).max().unwrap_or(-1);
-        // Compaction leaves gaps in a leader's log. A follower's new segment begins where the last one ends all the same, so that no gap
-        // between two files passes for one that was lost.
-        let reaches = last.last_offset - self.end <= i64::from(i32::MAX);
-        let begin = if reaches { self.end } else { first.base_offset };
-        let made =
-            shortage::failing_fast(|| self.make_room(bytes, begin, last.last_offset, max_timestamp, now));
-        self.after(made)?;
-        let Some(from) = self.end_position() else { return Err(self.dir.offline().into()) };
-        let (interval, mut position) = (self.config.index_interval_bytes, from.1);
-        let written = self.defer(parts, places, bytes, now).unwrap_or_else(|| {
-            let active = self.segments.active().expect("the log has an end position");
-            active.append(files!(self), parts, places, interval, now)
-        });
+        let end_before = self.offsets.end();
+        assert!(first.base_offset >= end_before, "an offset is not used twice");
+        let incoming = Incoming {
+            bytes: places.iter().map(|place| u64::from(place.bytes)).sum(),
+            last_offset: last.last_offset,
+            max_timestamp: places.iter().map(|place| place.max_timestamp).max().unwrap_or(-1),
+        };
+        // Compaction leaves gaps in a leader's log. A follower's new segment still begins where the last one ends, so that no gap
+        // between two files passes for lost records.
+        let base =
+            if last.last_offset - end_before <= i64::from(i32::MAX) { end_before } else { first.base_offset };
+        let prepared = shortage::failing_fast(|| self.prepare_segment(incoming, base, now));
+        self.after(prepared)?;
+        let Some(active) = self.segments.active() else { return Err(self.dir.log_dir().offline()) };
+        let from = (active.base, active.size);
+        let journal = self.dir.log_dir().journal().filter(|_| self.durability.wants_journal());
+        let written = self.deferral.append(active, (&self.dir, &self.config, journal), (parts, places), now);
         if written.is_err() {
-            self.journal.write_failed();
-            if from.0 > self.end {
+            self.durability.write_failed();
+            if from.0 > end_before {
                 // An empty segment after a gap would move the log end offset at the next start, and could not take a lower offset.
                 self.segments.split_off(self.segments.len() - 1);
-                let removed = self.remove_files(from.0, 0, true);
+                let removed = self.dir.remove_segment_and_snapshot(from.0, 0);
                 self.after(removed)?;
             }
         }
         self.after(written)?;
-        for place in places {
-            if self.recent.len() == Threshold::RecentBatches.or(RECENT_MAX) {
-                self.recent.pop_front();
-            }
-            self.recent.push_back(BatchAt { position, ..*place });
-            position += place.bytes;
-            if place.leader_epoch >= 0 {
-                self.epochs_dirty |= self.epochs.assign(place.leader_epoch, place.base_offset);
-            }
+        self.segments.note_appended(from.1, places);
+        for place in places.iter().filter(|place| place.leader_epoch >= 0) {
+            self.epochs.assign(place.leader_epoch, place.base_offset);
         }
-        assert!(first.base_offset >= self.end, "an offset is not used twice");
-        let end_before = std::mem::replace(&mut self.end, last.last_offset + 1);
-        self.journal_append(from, end_before, parts);
-        self.changed = true;
-        self.note_unsynced(now);
-        if !self.data_noted {
-            self.data_noted = true;
-            self.dir.note_data(&self.tp);
+        self.offsets.extend_to(last.last_offset + 1);
+        if self.durability.appended(from, end_before) {
+            self.add_to_journal(from, parts);
         }
+        self.mark_unsynced(now);
+        self.dir.note_data();
         Ok(())
     }
 
-    pub(super) fn note_unsynced(&mut self, now: Ms) {
-        if !self.unsynced_noted {
-            self.unsynced_noted = true;
-            (self.unsynced_since, self.unsynced_from) = (now, self.synced);
-            self.dir.note_unsynced(&self.tp, now);
-        }
-    }
-
-    /// Takes a batch that was written into the state of its producer.
-    fn took(
+    fn apply_to_producer(
         &mut self,
         header: BatchHeader<'_>,
         marker: Option<EndTxnMarker>,
         now: Ms,
     ) -> Result<(), StorageError> {
-        if let Some(txn) = self.producers.apply(header, marker, now) {
-            let added = match self.segments.active() {
-                Some(active) => active.aborted.add(files!(self), txn),
-                None => Ok(()),
-            };
-            // It is in memory, and can be had from the log.
-            unless_full(self.after(added))?;
-        }
-        Ok(())
+        let Some(aborted) = self.producers.apply(header, marker, now) else { return Ok(()) };
+        let added =
+            self.segments.active().map_or(Ok(()), |active| active.aborted.add(self.dir.files(), aborted));
+        // On a full disk the entry stays in memory, and can be rebuilt from the log.
+        unless_full(self.after(added))
+    }
+
+    /// Takes note of the high watermark, below which ended transactions are stable. True if some became so by that.
+    pub fn on_high_watermark(&mut self, high_watermark: Offset) -> bool {
+        self.producers.on_high_watermark(high_watermark)
+    }
+
+    /// Forgets the batches of producer `id` below `offset`, so that they do not make later ones duplicates.
+    pub(in crate::storage) fn forget_batches_below(&mut self, id: ProducerId, offset: Offset) {
+        self.producers.forget_batches_below(id, offset);
     }
 
     /// Notes that a leader with `epoch` begins at the log end offset.
     pub fn begin_epoch(&mut self, epoch: LeaderEpoch) -> Result<(), StorageError> {
         self.ready()?;
-        self.epochs_dirty |= self.epochs.assign(epoch, self.end);
+        self.epochs.assign(epoch, self.offsets.end());
+        Ok(())
+    }
+
+    /// Provides an active segment that can take `incoming`. A new one begins at `base`.
+    fn prepare_segment(&mut self, incoming: Incoming, base: Offset, now: Ms) -> Result<(), StorageError> {
+        let Some(active) = self.segments.active() else { return self.create_first_segment(base, now) };
+        if needs_roll(&self.dir, &self.config, active, incoming, now)? {
+            return self.roll(base, now);
+        }
+        if !self.snapshots.is_due(&self.config, active, &self.producers, now) {
+            return Ok(());
+        }
+        let state = (&self.producers, self.offsets.end());
+        unless_full(self.snapshots.write(self.dir.files(), &mut self.segments, state, now))
+    }
+
+    fn create_first_segment(&mut self, base: Offset, now: Ms) -> Result<(), StorageError> {
+        self.create_dir()?;
+        self.dir.log_dir().count_creation_step();
+        self.segments.push(new_segment(self.dir.files(), &self.config, base, now)?);
+        self.durability.name_added();
+        Ok(())
+    }
+
+    /// Creates the partition directory unless it exists. The next sync makes it durable.
+    pub(in crate::storage) fn create_dir(&mut self) -> Result<(), StorageError> {
+        if self.condition.has_dir() {
+            return Ok(());
+        }
+        self.dir.create(self.offsets.local_start())?;
+        let topic_id = self.dir.write_topic_id();
+        self.durability.dir_created(topic_id.is_ok());
+        self.durability.files_written([topic_id?]);
+        self.condition = self.condition.opened();
+        self.epochs.mark_dirty();
+        shortage::waiting(|| self.store_directory_id());
+        Ok(())
+    }
+
+    /// Closes the active segment if it has records. For retention and tests.
+    pub fn roll_now(&mut self, now: Ms) -> Result<(), StorageError> {
+        self.ready()?;
+        if self.segments.end_position().is_none_or(|(_, size)| size == 0) {
+            return Ok(());
+        }
+        let rolled = self.roll(self.offsets.end(), now);
+        self.after(rolled)
+    }
+
+    /// Closes the active segment and begins the next one at `base`.
+    ///
+    /// The roll writes the old segment's tail and indexes and a producer snapshot, and leaves them, the old segment and the new name to the
+    /// next sync. It syncs by itself only before a gap that no segment can span.
+    fn roll(&mut self, base: Offset, now: Ms) -> Result<(), StorageError> {
+        let Some(active) = self.segments.active() else {
+            self.take_snapshot(base)?;
+            return self.create_first_segment(base, now);
+        };
+        if active.base == base {
+            // The segment is empty, and can take whatever comes.
+            return self.take_snapshot(base);
+        }
+        active.give_back_room(self.dir.files(), &self.config)?;
+        // Recovery trusts the indexes up to the snapshot, so that comes last.
+        active.finish(self.dir.files())?;
+        let (index_files, spare_snapshot) = (active.index_files(), active.spare_snapshot);
+        unless_full(max_timestamps::store(self.dir.files(), &mut self.segments))?;
+        self.take_snapshot(base)?;
+        self.durability.files_written(index_files);
+        if base - self.durability.synced() >= UNSPANNED_GAP_MIN {
+            // Recovery accepts such a gap, so a power loss must not be able to create or widen one.
+            self.release_tail()?;
+            self.sync_segments()?;
+            self.dir.sync()?;
+        }
+        let files = self.dir.files();
+        match new_segment(files, &self.config, base, now) {
+            Ok(next) => self.segments.push(next),
+            // The active segment may still take smaller batches, and must not be followed by a file that begins before its end.
+            Err(error) => return files.remove(base, LOG).and(Err(error)),
+        }
+        // An append must not wait for the scan that a longer log needs.
+        if self.segments.len() == 2 && base == self.offsets.end() && self.config.cleanup.compact {
+            self.segments.mark_contiguous_from(files, self.offsets.local_start());
+        }
+        self.snapshots.rolled(files, spare_snapshot, base)?;
+        self.durability.name_added();
+        self.mark_unsynced(now);
+        self.segments.limit_open_files(self.segments.len() - 1);
+        Ok(())
+    }
+
+    /// Moves the log end offset to `end` without records, which leaves a gap between two segments.
+    pub(in crate::storage) fn skip_to(&mut self, end: Offset, now: Ms) -> Result<(), StorageError> {
+        let rolled = self
+            .create_dir()
+            .and_then(|()| self.segments.unmark_contiguous(self.dir.files()))
+            .and_then(|()| self.roll(end, now));
+        self.after(rolled)?;
+        self.offsets.extend_to(end);
+        Ok(())
+    }
+
+    /// Writes the producer state as the snapshot at `offset`. The next sync makes it durable.
+    pub(super) fn take_snapshot(&mut self, offset: Offset) -> Result<(), StorageError> {
+        self.durability.files_written([write_snapshot(self.dir.files(), offset, &self.producers)?]);
+        self.durability.name_added();
         Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::env::disk::{read_file, replace_file};
+use crate::storage::ExportJob;
 use crate::storage::{CleanerMemory, StoppedDir};
 
 #[derive(Clone, Copy, Debug)]
@@ -53,8 +54,8 @@ fn lost_records_are_not_skipped_moved_or_uploaded() {
         |log, from| log.read(from, 4096, Offset::MAX, true).is_err(),
         |log, from| log.missing_from(from, Offset::MAX, 4096).is_err(),
         |log, from| {
-            let base = log.local_segment(from).unwrap().unwrap().info.base;
-            log.export_job(base).is_err()
+            let base = log.local_tier().local_segment(from).unwrap().unwrap().info.base;
+            ExportJob::of(log, base).is_err()
         },
     ];
     for case @ (loss, i, is_clean) in every_loss() {
@@ -116,7 +117,7 @@ fn a_gap_is_served_if_the_policy_the_checkpoint_or_the_batches_show_compaction()
         }
         let (_manager, mut log) = log_on(&disk, if evidence == "policy" { compacted() } else { small() });
         assert_eq!(read_all(&mut log, 0, 4096)[1].0, gap.end, "{evidence}");
-        assert!(log.export_job(0).unwrap().unwrap().run().is_ok(), "{evidence}");
+        assert!(ExportJob::of(&mut log, 0).unwrap().unwrap().run().is_ok(), "{evidence}");
         assert_eq!(log.corrupt_from(), None, "{evidence}");
     }
 }
@@ -171,8 +172,8 @@ fn is_saved(name: &str) -> bool {
 }
 
 fn repair(log: &mut Log, from: Offset) -> Result<(), StorageError> {
-    log.segment_tail(from)?.unwrap().save()?;
-    log.truncate_corrupt(from, 0)
+    log.repair().segment_tail(from)?.unwrap().save()?;
+    log.repair().truncate_corrupt(from, 0)
 }
 
 #[test]
@@ -189,7 +190,7 @@ fn a_power_loss_at_any_step_of_a_repair_destroys_no_record() {
             let is_over = repair(&mut log, 0).is_ok() && !disk.is_without_power();
             drop((manager, log));
             disk.crash(&mut Rng::new(call));
-            log_on(&disk, config.clone()).1.release_saved();
+            log_on(&disk, config.clone()).1.repair().release_saved();
             assert!(on_disk() == before, "call {call}");
             if is_over {
                 break;
@@ -206,7 +207,7 @@ fn saved_records_are_deleted_as_they_become_durable_again() {
     let (all, bases) = (stored(&disk, |name| name.ends_with(".log")), bases(&log));
     repair(&mut log, 1).unwrap();
     let first_saved = |log: &mut Log| {
-        log.release_saved();
+        log.repair().release_saved();
         stored(&disk, is_saved).into_keys().next()
     };
     for (fetched, left) in [(1..bases[2], Some(bases[2])), (bases[2]..Offset::MAX, None)] {
@@ -228,10 +229,9 @@ fn removing_a_corrupt_segment_keeps_the_alarm_for_later_ones() {
     let files = crate::storage::files::Files::new(&disk, Path::new("/data/t-0"));
     let error = crate::storage::gaps::corruption(files, log.segments.get(1).unwrap(), bases[1]..bases[2]);
     assert!(log.after_read::<()>(Err(error)).is_err());
-    log.flag_corrupt_segment(bases[2]);
+    log.verifier().flag_corrupt_segment(bases[2]);
     for expected in [Some(bases[1]), Some(bases[2]), None] {
         drop(log.segments.take_front(1));
-        log.forget_removed_corruption();
         assert_eq!(log.corrupt_from(), expected);
     }
 }

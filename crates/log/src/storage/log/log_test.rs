@@ -11,8 +11,10 @@ use crate::env::disk::OpenMode;
 use crate::sim::disk::{Call, Fault, SimDisk};
 use crate::storage::manager::{Manager, ManagerConfig};
 use crate::storage::validate::{AppendOrigin, validate};
-use crate::storage::{CleanupPolicy, ReadError};
-use crate::types::Rng;
+use crate::storage::{
+    CleanupPolicy, LogRead, ReadError, ReadOutcome, TimestampFound, TxnIndexJob, TxnIndexMade, WaitsFor,
+};
+use crate::types::{Rng, TopicPartition};
 use crate::wire::batch::{batches, set_base_offset};
 use crate::wire::compress::{Codec, Compression};
 use crate::wire::records::BatchBuilder;
@@ -898,7 +900,7 @@ fn retention_looks_at_logs_that_nobody_has_used_since_the_start() {
     let (manager, mut log) = log_on(&disk, small());
     assert_eq!(manager.tick(NOW + 30_000).retention, [tp()]);
     assert_eq!(log.delete_old_segments(NOW + 30_000, end).unwrap(), 0);
-    assert!(!log.loaded, "their dates say enough");
+    assert!(!log.condition().is_loaded(), "their dates say enough");
     assert!(log.delete_old_segments(NOW + 8 * 24 * 3600 * 1000, end).unwrap() > 5);
 }
 
@@ -912,7 +914,7 @@ fn records_that_were_old_when_they_came_go_in_time_after_a_start() {
     stop(&disk, manager, log, 1);
     let (_manager, mut log) = log_on(&disk, small());
     assert_eq!(log.delete_old_segments(NOW + DAY, 3).unwrap(), 0);
-    assert!(!log.loaded, "the end of an index says enough");
+    assert!(!log.condition().is_loaded(), "the end of an index says enough");
     assert_eq!(log.delete_old_segments(NOW + 3 * DAY, 3).unwrap(), 1);
 }
 

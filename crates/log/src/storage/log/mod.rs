@@ -1,262 +1,150 @@
-//! The log of one partition: its only writer, its only reader.
+//! The log of one partition. Its owner keeps it behind a lock, and runs whatever waits long for the disk as a job without that lock.
 //!
-//! A plain struct; its owner keeps it behind a short lock. Appends and reads go to the page cache. Whatever
-//! waits for the disk is a [`SyncJob`] that the owner runs elsewhere and reports back ([`Log::sync_job`],
-//! [`Log::synced`]).
+//! | File | Contents |
+//! |---|---|
+//! | `state/` | One owner for each part of the state. `state/durability.rs` decides when a record is durable. |
+//! | this one | Opening the log, faults, and read access to the parts. |
+//! | `append.rs` | Appends and rolls. |
+//! | `sync.rs` | Syncs, journal commits and the graceful shutdown. |
+//! | `remove.rs` | Truncation, deletion, eviction and the swaps of compaction. |
+//! | `api.rs` | Thin methods for the rest of the broker. |
+//!
+//! Reads, retention, compaction, moves, verification, repair, tiering and mirroring are in [`super::log_ops`], outside this module.
 //!
 //! # Invariants
 //!
-//! * `start <= synced <= end` unless the start was moved past what is synced; all below `synced` is durable,
-//!   with the names, indexes and epochs that reading it back needs.
-//! * State changes after the write that it describes has succeeded. A write that fails is cut off again: the
-//!   log is as it was. Out of room is an answer ([`StorageError::Full`]); any other failure takes the log out
-//!   of use.
-//! * After a failed sync the log and its directory accept nothing more: the kernel has marked the pages
-//!   clean, so a second sync would lie (ATC'20, "Can applications recover from fsync failures?").
-//! * A log without records has no file and no directory; both come with the first append.
-//! * Truncations are synced before they return: they are rare, and a crash must not bring back what a later
-//!   append has half overwritten. Segments that retention removes go only when the new log start offset is
-//!   durable ([`Log::reap`]), so that no crash leaves a hole.
-//!
-//! # Rooms
-//!
-//! One [`Log`], its methods by what they do: `append` (what comes in), `roll` (files that are made for it), `sync` (what
-//! becomes durable, and the orderly end), `read`, `cold`, `lookup` and `aborted` (what goes out), `truncate` (what goes from the end), `trim`
-//! (what goes from the front), `swap` (what compaction writes anew), `producers`, `check` and `verify` (for corruption), `indexes` (that are lost), `moving`
-//! (to another log directory), `journaling` (durability without a sync of its own), `tiering` and `export` (tiered storage). How a log is opened is in [`super::recovery`].
+//! * State changes after the write that it describes has succeeded. A failed write is truncated again, and leaves the log as it was.
+//! * A full disk and a lack of file descriptors fail one call. Any other I/O error takes the log and its log directory offline.
+//! * A failed sync takes them offline whatever its error, and is never retried: the kernel has marked the pages clean, so a second sync
+//!   would succeed without writing them (ATC'20, "Can applications recover from fsync failures?").
+//! * A log without records has no directory. The first append creates it.
+//! * A truncation is synced before it returns, or a crash could bring back what a later append has half overwritten.
+//! * Retention deletes a segment only when the log start offset above it is durable, so that no crash leaves a gap.
 
-mod aborted;
+mod api;
 mod append;
-mod check;
-mod cold;
-mod completeness;
-mod deferral;
-pub(super) mod directory_id;
-mod export;
-mod indexes;
-mod journaling;
-mod lookup;
-mod mirroring;
-pub(super) mod moving;
-mod producers;
-mod read;
-mod roll;
-mod swap;
+mod append_types;
+mod remove;
+pub(super) mod state;
 mod sync;
-mod tiering;
-mod trim;
-mod truncate;
-mod verify;
-mod verify_job;
+mod sync_job;
 
-use std::collections::VecDeque;
-use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-pub use aborted::{TxnIndexJob, TxnIndexMade};
-pub use append::{AppendBy, AppendError, AppendInfo};
-pub use check::{Checked, SegmentCheck};
-pub use cold::Cold;
-pub use deferral::WriteMode;
-pub(crate) use export::SegmentExport;
-pub use indexes::{IndexJob, IndexMade};
-pub use lookup::TimestampFound;
-pub(crate) use lookup::TimestampLookup;
-pub use mirroring::MirrorLogError;
-pub(crate) use mirroring::SourceBatches;
-pub use moving::Missing;
-pub use read::{ReadOutcome, WaitsFor};
-pub use sync::{SyncDone, SyncJob};
-pub(crate) use tiering::{LocalSegment, LocalStart};
-pub(crate) use verify::{Integrity, LogRead};
-pub(crate) use verify_job::VerifyJob;
+use uuid::Uuid;
+
+pub(super) use append::StoredBatch;
+pub use append_types::{AppendBy, AppendError, AppendInfo};
+pub(super) use remove::RemovedSegments;
+pub use state::WriteMode;
+pub use sync_job::{SyncDone, SyncJob};
 
 use super::LogConfig;
-use super::dir::LogDir;
 use super::fault::StorageError;
+use super::files::Files;
 use super::leader_epochs::LeaderEpochs;
 use super::producer_state::ProducerState;
 use super::recovery;
-use super::segment::BatchAt;
-use super::segments::Segments;
-use crate::env::File;
-use crate::types::{Ms, Offset, TopicId, TopicPartition};
-use journaling::JournalProgress;
-use swap::Swap;
-
-/// Leader epochs in a partition's directory.
-pub(super) const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
+use super::recovery::repair_files::RepairFiles;
+use super::recovery::walk::{Recovery, Walked};
+use crate::types::{Ms, Offset, TopicId};
+use state::{
+    Condition, Contents, Deferral, Durability, EpochCache, LogOffsets, PartitionDir, SegmentSwap, Segments,
+    SnapshotSchedule,
+};
 
 /// One partition's log. See the module.
 pub struct Log {
-    pub(super) dir: Arc<LogDir>,
-    pub(super) path: Box<Path>,
-    pub(super) tp: TopicPartition,
-    pub(super) topic_id: TopicId,
-    pub(super) config: Arc<LogConfig>,
-    registration: u64,
-    /// See [`Log::register_in`].
-    registered_in: Option<uuid::Uuid>,
-    /// See [`Log::was_truncated`].
-    pub(super) was_truncated: bool,
-    /// The offset in the log's [`super::contiguous`] marker.
-    pub(super) contiguous_from: Offset,
-    /// Whether the directory has files of [`recovery::saved`].
-    pub(super) has_saved: bool,
-    /// Set while a repair truncates the log, which then saves the segments that it removes.
-    pub(super) is_saving: bool,
-    /// False until the directory was looked at, which the first use does.
-    pub(super) loaded: bool,
-    pub(super) has_dir: bool,
-    failed: bool,
-    /// See [`Log::corrupt_from`].
-    corrupt_from: Option<Offset>,
-    in_flight: bool,
-    /// Whether the sync that is under way is of more than records: of names, indexes or what is known of producers.
-    names_in_flight: bool,
-    /// Up to the segment that begins here all have durable names, and so has what was known of producers where they begin. Nothing was
-    /// renamed or removed since.
-    named_to: Offset,
-    /// What that is once the sync that is under way has ended.
-    naming: Option<Offset>,
-    pub(super) dir_dirty: bool,
-    parent_dirty: bool,
-    /// See [`Log::is_new`].
-    is_new: bool,
-    pub(super) epochs_dirty: bool,
-    /// Whether records came or went since the log was opened.
-    changed: bool,
-    unsynced_noted: bool,
-    data_noted: bool,
-    /// How often records were cut off the end.
-    generation: u32,
-    /// How often segments were replaced, or got other names, by compaction.
-    swaps: u32,
-    swap: Option<Swap>,
-    /// Held by the pass of compaction that is under way, if one is.
-    pass: Weak<()>,
-    /// The local log start offset. It is the log start offset too, unless `remote_from` is set.
-    pub(super) start: Offset,
-    /// The log start offset, if the records from there to `start` exist only in remote storage.
-    pub(super) remote_from: Option<Offset>,
-    /// Whether the topic has `remote.storage.enable`.
-    pub(super) is_tiered: bool,
-    /// What retention wants the start to be, once that is durable. Below the start where it wants nothing.
-    next_start: Offset,
-    pub(super) synced: Offset,
-    journal: JournalProgress,
-    deferral: deferral::Deferral,
-    pub(super) end: Offset,
-    unsynced_since: Ms,
-    unsynced_from: Offset,
-    pub(super) segments: Segments,
-    recent: VecDeque<BatchAt>,
-    pub(super) epochs: LeaderEpochs,
-    pub(super) producers: ProducerState,
-    /// Where producers were written down last within the active segment: see [`Log::settle_down`].
-    pub(super) settled: Option<Offset>,
-    /// How long the active segment was then.
-    settled_size: u32,
-    /// Files besides the segments' that the next sync covers.
-    pub(super) also_sync: Vec<Arc<dyn File>>,
+    dir: PartitionDir,
+    config: Arc<LogConfig>,
+    condition: Condition,
+    offsets: LogOffsets,
+    segments: Segments,
+    epochs: EpochCache,
+    producers: ProducerState,
+    durability: Durability,
+    deferral: Deferral,
+    snapshots: SnapshotSchedule,
+    swap: SegmentSwap,
+    repair_files: RepairFiles,
 }
 
 impl std::fmt::Debug for Log {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Log({} {}..{}..{})", self.tp, self.start, self.synced, self.end)
+        let (start, synced, end) = (self.offsets.local_start(), self.durability.synced(), self.offsets.end());
+        write!(f, "Log({} {start}..{synced}..{end})", self.dir.tp())
     }
 }
-
-macro_rules! files {
-    ($log:expr) => {
-        Files::new(&**$log.dir.disk(), &$log.path)
-    };
-}
-pub(super) use files;
 
 impl Log {
-    /// A log that is known by its name only: nothing is read before it is used. `start` and `end` are what
-    /// checkpoints say; `exists` is true if it has a directory.
-    pub(super) fn dormant(
-        dir: Arc<LogDir>,
-        tp: TopicPartition,
-        topic_id: TopicId,
-        config: Arc<LogConfig>,
-        start: Offset,
-        end: Offset,
-        exists: bool,
-    ) -> Log {
-        let path = dir.path_of(&tp).into_boxed_path();
-        let registration = if exists { dir.register(&tp, end, start) } else { 0 };
-        // Also where all of it was deleted: the last segment still has it.
-        let has_data = exists && end > 0;
-        if has_data {
-            dir.note_data(&tp);
-        }
+    /// A log that has no directory yet.
+    pub(super) fn empty(dir: PartitionDir, config: Arc<LogConfig>) -> Log {
         Log {
             dir,
-            path,
-            tp,
-            topic_id,
             config,
-            registration,
-            registered_in: None,
-            was_truncated: false,
-            contiguous_from: super::contiguous::UNKNOWN,
-            has_saved: false,
-            is_saving: false,
-            loaded: !exists,
-            has_dir: exists,
-            failed: false,
-            corrupt_from: None,
-            in_flight: false,
-            names_in_flight: false,
-            named_to: Offset::MIN,
-            naming: None,
-            dir_dirty: false,
-            parent_dirty: false,
-            is_new: false,
-            epochs_dirty: false,
-            changed: false,
-            unsynced_noted: false,
-            data_noted: has_data,
-            generation: 0,
-            swaps: 0,
-            swap: None,
-            pass: Weak::new(),
-            start,
-            remote_from: None,
-            is_tiered: false,
-            next_start: start,
-            synced: end,
-            journal: JournalProgress::default(),
-            deferral: Default::default(),
-            end,
-            unsynced_since: 0,
-            unsynced_from: end,
+            condition: Condition::Online(Contents::Absent),
+            offsets: LogOffsets::new(0, 0, false),
             segments: Segments::default(),
-            recent: VecDeque::new(),
-            epochs: LeaderEpochs::new(),
+            epochs: EpochCache::default(),
             producers: ProducerState::default(),
-            settled: None,
-            settled_size: 0,
-            also_sync: Vec::new(),
+            durability: Durability::new(0),
+            deferral: Deferral::default(),
+            snapshots: SnapshotSchedule::default(),
+            swap: SegmentSwap::default(),
+            repair_files: RepairFiles::default(),
         }
     }
 
-    /// The partition.
-    pub fn partition(&self) -> &TopicPartition {
-        &self.tp
+    /// A log whose directory is read at its first use. `offsets` come from the checkpoints, and end at the recovery point.
+    pub(super) fn unopened(mut dir: PartitionDir, config: Arc<LogConfig>, offsets: LogOffsets) -> Log {
+        dir.register(offsets.end(), offsets.log_start());
+        // Even if all records are deleted, the last segment still has them.
+        if offsets.end() > 0 {
+            dir.note_data();
+        }
+        let (condition, durability) = (Condition::Online(Contents::Unopened), Durability::new(offsets.end()));
+        Log { condition, offsets, durability, ..Log::empty(dir, config) }
     }
 
-    /// The topic's id.
-    pub fn topic_id(&self) -> TopicId {
-        self.topic_id
-    }
-
-    /// The directory it is in.
-    pub fn log_dir(&self) -> &Arc<LogDir> {
+    pub(super) fn dir(&self) -> &PartitionDir {
         &self.dir
+    }
+
+    pub(super) fn condition(&self) -> Condition {
+        self.condition
+    }
+
+    pub(super) fn offsets(&self) -> &LogOffsets {
+        &self.offsets
+    }
+
+    pub(super) fn segments(&self) -> &Segments {
+        &self.segments
+    }
+
+    /// The segments, for reads, which open files and record what they have verified. Only the log can add or remove segments.
+    pub(super) fn segments_mut(&mut self) -> (Files<'_>, &mut Segments) {
+        (self.dir.files(), &mut self.segments)
+    }
+
+    pub(super) fn epochs(&self) -> &LeaderEpochs {
+        &self.epochs
+    }
+
+    pub(super) fn producers(&self) -> &ProducerState {
+        &self.producers
+    }
+
+    pub(super) fn durability(&self) -> &Durability {
+        &self.durability
+    }
+
+    pub(super) fn swap(&self) -> &SegmentSwap {
+        &self.swap
+    }
+
+    pub(super) fn repair_files(&mut self) -> (&PartitionDir, &mut RepairFiles) {
+        (&self.dir, &mut self.repair_files)
     }
 
     /// The settings in use.
@@ -264,117 +152,184 @@ impl Log {
         &self.config
     }
 
-    /// True from the first write on until it is durable which topic the log belongs to: until then a power loss takes all of
-    /// it, so that it should be synced at once, whatever its settings.
-    pub fn is_new(&self) -> bool {
-        self.is_new
-    }
-
     /// Takes new settings into use, from the next append on.
     pub fn set_config(&mut self, config: Arc<LogConfig>) {
         self.config = config;
     }
 
-    /// Offset of the first record that may be read. In a tiered log that record may be in remote storage.
-    pub fn log_start_offset(&self) -> Offset {
-        self.remote_from.unwrap_or(self.start)
-    }
-
-    /// Offset behind the last record.
-    pub fn log_end_offset(&self) -> Offset {
-        self.end
-    }
-
-    /// Everything below it is durable.
-    pub fn synced_end_offset(&self) -> Offset {
-        self.synced.max(self.journal.committed)
+    pub(super) fn set_topic_id(&mut self, topic_id: TopicId) {
+        self.dir.set_topic_id(topic_id);
     }
 
     /// True once a fault took the log or its directory out of use.
     pub fn is_offline(&self) -> bool {
-        self.failed || self.dir.is_failed()
+        self.condition.is_failed() || self.dir.log_dir().is_failed()
     }
 
-    /// Bytes of all segments.
-    pub fn size(&mut self) -> Result<u64, StorageError> {
-        self.ready()?;
-        Ok(self.segments.bytes())
-    }
-
-    /// [`Log::size`] if that does not have to open the log.
-    pub(crate) fn size_if_known(&self) -> Option<u64> {
-        if self.loaded { Some(self.segments.bytes()) } else { (self.end == 0).then_some(0) }
-    }
-
-    /// Number of segments; 0 if nothing was ever appended.
-    pub fn segment_count(&mut self) -> Result<usize, StorageError> {
-        self.ready()?;
-        Ok(self.segments.len())
-    }
-
-    /// Looks at the directory if that has not happened yet.
+    /// Fails if the log is offline, and opens it if it is not open yet.
     pub(super) fn ready(&mut self) -> Result<(), StorageError> {
         if self.is_offline() {
-            return Err(StorageError::Offline { path: self.path.to_path_buf() });
+            return Err(self.dir.offline());
         }
-        if self.loaded {
-            return Ok(());
-        }
-        self.load(true)
+        if self.condition.is_loaded() { Ok(()) } else { self.load(true) }
     }
 
-    /// Looks at the directory; walks the log from its recovery point on unless the last stop was `clean`.
-    /// Blocks.
+    /// Reads the directory. Unless the last shutdown was `clean`, the log is verified from its recovery point on. Blocks.
     pub(super) fn load(&mut self, clean: bool) -> Result<(), StorageError> {
-        let loaded = recovery::load(self, clean);
-        // The log has all its records, so entries for a segment that it lacks are of no use.
-        let loaded = loaded.and_then(|()| self.dir.remove_held(&self.tp));
+        // The log has all its records then, so journal entries for a segment that it lacks are of no use.
+        let loaded = self.recover(clean).and_then(|()| self.dir.log_dir().remove_held(self.dir.tp()));
         self.after(loaded)?;
-        if self.end > 0 && !self.data_noted {
-            self.data_noted = true;
-            self.dir.note_data(&self.tp);
+        let (log_dir, end) = (Arc::clone(self.dir.log_dir()), self.offsets.end());
+        if end > 0 {
+            self.dir.note_data();
         }
-        self.unsynced_from = self.synced;
-        self.dir.note_start(&self.tp, self.registration, self.log_start_offset());
-        if self.dir.cleaned_to(&self.tp).is_some_and(|to| to > self.end) {
-            // What comes there next was never compacted. Without room for that it is written down later.
-            self.dir.note_cleaned_at_most(&self.tp, self.end);
-            let _ = self.dir.write_cleaned();
+        self.dir.note_start(self.offsets.log_start());
+        if self.dir.cleaned_to().is_some_and(|to| to > end) {
+            // The next records were never compacted. On a full disk the checkpoint is written later.
+            log_dir.note_cleaned_at_most(self.dir.tp(), end);
+            let _ = log_dir.write_cleaned();
         }
-        if self.segments.len() > 1 && self.segments.end_of(0, self.end) <= self.start {
-            // The last run ended before it had removed what lies below the start.
-            self.dir.reap_later(&self.tp);
+        if self.segments.get(1).is_some_and(|next| next.base <= self.offsets.local_start()) {
+            // The last run ended before it had removed the segments below the start.
+            self.dir.reap_later();
         }
-        let is_clean = self.synced == self.end && !self.is_unsynced();
-        self.dir.note_synced(&self.tp, self.registration, self.synced, is_clean);
+        let is_clean = self.durability.is_clean(self.log_end());
+        self.dir.note_synced(self.durability.synced(), is_clean);
         if !is_clean {
-            // For longer than anybody knows.
-            self.note_unsynced(Ms::MIN);
+            self.mark_unsynced(Ms::MIN);
         }
         self.store_directory_id();
-        self.mark_contiguous();
+        if self.config.cleanup.compact {
+            self.segments.mark_contiguous(self.dir.files());
+        }
         Ok(())
     }
 
-    fn fail(&mut self, error: &StorageError) {
-        if !self.failed {
-            tracing::error!("The log of {} is offline: {error}", self.tp);
+    fn recover(&mut self, clean: bool) -> Result<(), StorageError> {
+        let recovery_point = self.durability.synced();
+        let mut recovery = Recovery::new(&self.dir, &self.config, self.offsets.local_start(), recovery_point);
+        let walked = recovery::find_end(&mut recovery, clean);
+        // A repair goes by what was found, even in a log that is corrupt.
+        let Recovery { start, end, segments, epochs, repair_files, unsynced_files, .. } = recovery;
+        (self.segments, self.epochs, self.repair_files) = (segments, epochs, repair_files);
+        self.offsets.recovered(start, end);
+        self.durability.files_written(unsynced_files);
+        let walked = walked?;
+        self.epochs.truncate_from_end(end);
+        self.epochs.truncate_from_start(self.offsets.log_start());
+        self.durability.recovered(if clean { end } else { recovery_point.min(end) });
+        self.condition = self.condition.opened();
+        self.replay_producers(&walked)?;
+        if clean {
+            let files = self.dir.files();
+            return self
+                .segments
+                .active()
+                .map_or(Ok(()), |active| active.file(files).map(|it| it.mark_intact()));
         }
-        self.failed = true;
-        self.dir.note_fault(&self.tp);
-        if matches!(error, StorageError::Corrupt { .. }) {
-            self.dir.note_corrupt(&self.tp);
+        // What was found above the recovery point may be in the page cache only. Any successful sync has covered the topic id.
+        self.durability.dir_created(self.durability.synced() == 0);
+        let mut unsynced = Vec::new();
+        let is_new = self.durability.is_new();
+        let marked =
+            recovery::distrust(self.dir.files(), &mut self.segments, (recovery_point, is_new), &mut unsynced);
+        self.durability.files_written(unsynced);
+        marked?;
+        // Truncated bytes must not come back behind the next append. Any other log is synced while it is in use.
+        match walked.is_shorter.then(|| self.sync_now()) {
+            // Only the leader epochs lack space, and the records have those too.
+            Some(Err(error)) if error.is_full() && !self.is_offline() => Ok(()),
+            synced => synced.unwrap_or(Ok(())),
         }
     }
 
-    /// A fault that is not transient takes the log out of use.
-    fn after<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
+    /// Rebuilds the producer state at the log end offset.
+    fn replay_producers(&mut self, walked: &Walked) -> Result<(), StorageError> {
+        let replayed =
+            recovery::producers::replay(&self.dir, &self.config, &self.offsets, &mut self.segments, walked)?;
+        self.producers.reload(replayed.producers);
+        self.snapshots = SnapshotSchedule::found(replayed.snapshot_in_segment);
+        if replayed.has_new_snapshots {
+            self.durability.name_added();
+        }
+        Ok(())
+    }
+
+    /// The metadata names `id`, the directory that holds this log. A log that is not open stores that at its first use.
+    pub(crate) fn register_in(&mut self, id: Uuid) {
+        if self.dir.set_registered_in(Some(id)) {
+            self.store_directory_id();
+        }
+    }
+
+    /// The next sync makes the file durable.
+    fn store_directory_id(&mut self) {
+        if self.condition.contents() == Contents::Open && !self.is_offline() && self.dir.store_directory_id()
+        {
+            self.durability.name_added();
+        }
+    }
+
+    /// Gives a future replica what it cannot learn from the records of `source`.
+    pub(super) fn inherit_from(&mut self, source: &Log) {
+        if *self.epochs != *source.epochs {
+            self.epochs.replace(source.epochs.clone());
+        }
+        self.offsets.inherit_remote(&source.offsets);
+    }
+
+    /// Exchanges this log with its future replica, whose directory has got the partition's name and the entry `registration`.
+    pub(super) fn exchange_with(&mut self, future: &mut Log, registration: Option<u64>) {
+        future.dir.renamed(self.dir.tp(), registration);
+        future.config = Arc::clone(&self.config);
+        // No record has the verifications that are under way.
+        std::mem::swap(&mut self.producers, &mut future.producers);
+        future.segments.succeed(&self.segments);
+        future.durability.succeed(&self.durability);
+        std::mem::swap(self, future);
+    }
+
+    /// Passes `result` on. A fault that is not transient takes the log offline, and an I/O error its log directory too.
+    pub(super) fn after<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         if let Err(error) = &result
             && !error.is_transient()
         {
             self.fail(error);
         }
-        self.dir.watch(result)
+        self.dir.log_dir().watch(result)
+    }
+
+    /// Like [`Log::after`] for an operation that only reads: a corrupt segment is reported, and the log stays online.
+    pub(super) fn after_read<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
+        let Err(error @ StorageError::Corrupt { path, .. }) = &result else { return self.after(result) };
+        let Some(base) = self.segments.stored_at(path).and_then(|i| self.segments.get(i)).map(|it| it.base)
+        else {
+            return self.after(result);
+        };
+        self.segments.flag_corrupt(base);
+        if self.segments.corrupt_from().is_none_or(|known| known > base) {
+            tracing::error!("Found a corrupt record batch of {}: {error}", self.dir.tp());
+            self.segments.distrust(base);
+            self.note_corruption(base);
+        }
+        result
+    }
+
+    /// Requests a repair that truncates the log at `truncate_at` or below.
+    pub(super) fn note_corruption(&mut self, truncate_at: Offset) {
+        self.segments.note_corruption(truncate_at);
+        self.dir.log_dir().note_corrupt(self.dir.tp());
+    }
+
+    fn fail(&mut self, error: &StorageError) {
+        if !self.condition.is_failed() {
+            tracing::error!("The log of {} is offline: {error}", self.dir.tp());
+        }
+        self.condition = Condition::Failed(self.condition.contents());
+        self.dir.log_dir().note_fault(self.dir.tp());
+        if matches!(error, StorageError::Corrupt { .. }) {
+            self.dir.log_dir().note_corrupt(self.dir.tp());
+        }
     }
 }
 

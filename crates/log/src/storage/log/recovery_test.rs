@@ -957,8 +957,8 @@ fn a_segment_whose_records_a_power_loss_took_leaves_no_hole_in_a_compacted_log()
         assert!(bases.len() > 2);
         if is_compacted {
             open_in_kafka(&disk);
-            log.dir.note_cleaned(&log.tp, log.registration, bases[2]);
-            log.dir.write_cleaned().unwrap();
+            log.log_dir().note_cleaned(log.partition(), log.dir.registration(), bases[2]);
+            log.log_dir().write_cleaned().unwrap();
         }
         let whole = log.log_end_offset();
         drop((manager, log));
@@ -988,8 +988,8 @@ fn the_end_of_a_segment_that_a_power_loss_took_leaves_no_hole_in_a_compacted_log
         assert!(bases.len() > 2);
         if is_compacted {
             open_in_kafka(&disk);
-            log.dir.note_cleaned(&log.tp, log.registration, bases[2]);
-            log.dir.write_cleaned().unwrap();
+            log.log_dir().note_cleaned(log.partition(), log.dir.registration(), bases[2]);
+            log.log_dir().write_cleaned().unwrap();
         }
         let whole = log.log_end_offset();
         drop((manager, log));

@@ -38,8 +38,8 @@ fn a_fetch_can_be_repeated_after_a_shortage() {
             LogRead { from: 0, max_bytes: 300, upto: 9, min_one_message: true, waits_for: WaitsFor::Disk };
         disk.run_out_of_descriptors(failing, 1);
         assert!(
-            matches!(log.read_verified(read, false), Err(ReadError::Fault(fault)) if fault.is_shortage())
+            matches!(log.verifier().read_verified(read, false), Err(ReadError::Fault(fault)) if fault.is_shortage())
         );
-        assert!(log.read_verified(read, false).unwrap().0.slice.is_some());
+        assert!(log.verifier().read_verified(read, false).unwrap().0.slice.is_some());
     }
 }

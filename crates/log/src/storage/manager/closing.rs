@@ -32,7 +32,8 @@ impl Manager {
                     Some(job) => jobs.push((log, job)),
                     // It was out of use, or is since its files could not be opened to be synced.
                     None if log.is_offline() => {
-                        let path = if log.log_dir().is_failed() { log.log_dir().path() } else { &log.path };
+                        let path =
+                            if log.log_dir().is_failed() { log.log_dir().path() } else { log.dir().path() };
                         keep_first(&mut outcome, Err(StorageError::Offline { path: path.to_path_buf() }));
                     }
                     None => {}

@@ -1,13 +1,20 @@
 //! What the names of the directories in a log directory say.
 
-use super::kept::KeptName;
+use std::path::PathBuf;
+
+use uuid::Uuid;
+
+use crate::storage::dir::LogDir;
 use crate::storage::files::FUTURE;
-use crate::types::{CLUSTER_METADATA, PartitionIndex, TopicPartition};
+use crate::types::{CLUSTER_METADATA, Offset, PartitionIndex, TopicId, TopicPartition};
 
 /// The directory in the first log directory that is the object store of a single node without `remote.storage.url`.
 pub const REMOTE_STORAGE_DIR: &str = "remote-storage";
 /// Kafka's cache of remote indexes.
 const KAFKA_INDEX_CACHE_DIR: &str = "remote-log-index-cache";
+const KEPT_SUFFIX: &str = "-kept";
+/// Longest file name.
+pub(super) const NAME_BYTES_MAX: usize = 255;
 
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum DirKind {
@@ -23,6 +30,49 @@ pub(super) enum DirKind {
     /// A directory of tiered storage.
     Tiering,
     Unknown,
+}
+
+/// What the name of a kept log's directory says.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct KeptName {
+    /// The topic's name may be shortened.
+    pub(super) tp: TopicPartition,
+    pub(super) topic_id: TopicId,
+    pub(super) start: Option<Offset>,
+    pub(super) recovery_point: Offset,
+    pub(super) high_watermark: Offset,
+    /// False if the log needs recovery when it is opened.
+    pub(super) is_clean: bool,
+}
+
+impl KeptName {
+    pub(super) fn parse(name: &str) -> Option<KeptName> {
+        let (rest, state) = name.strip_suffix(KEPT_SUFFIX)?.rsplit_once('.')?;
+        let (tp, id) = rest.rsplit_once('.')?;
+        let (topic, partition) = tp.rsplit_once('-')?;
+        let [start, recovery_point, high_watermark, closed] = state.split('_').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        Some(KeptName {
+            tp: TopicPartition::new(topic, partition.parse().ok()?),
+            topic_id: TopicId(Uuid::try_parse(id).ok()?),
+            start: Some(start.parse().ok()?).filter(|start| *start >= 0),
+            recovery_point: recovery_point.parse().ok()?,
+            high_watermark: high_watermark.parse().ok()?,
+            is_clean: closed == "clean",
+        })
+    }
+
+    pub(super) fn path_in(&self, dir: &LogDir) -> PathBuf {
+        let (start, closed) = (self.start.unwrap_or(-1), if self.is_clean { "clean" } else { "unclean" });
+        let (partition, id) = (self.tp.partition, self.topic_id.0.simple());
+        let rest = format!(
+            "-{partition}.{id}.{start}_{}_{}_{closed}{KEPT_SUFFIX}",
+            self.recovery_point, self.high_watermark
+        );
+        let topic: String = self.tp.topic.chars().take(NAME_BYTES_MAX.saturating_sub(rest.len())).collect();
+        dir.path().join(format!("{topic}{rest}"))
+    }
 }
 
 pub(super) fn classify(name: &str) -> DirKind {

@@ -15,7 +15,7 @@ use crate::env::Disk;
 use crate::storage::checkpoint::{self, Offsets};
 use crate::storage::dir::{LogDir, SyncedEnd};
 use crate::storage::fault::{At, StorageError};
-use crate::storage::log::moving::is_marked;
+use crate::storage::log_ops::moving::is_marked;
 use crate::types::{Ms, TopicId, TopicPartition};
 
 impl Manager {

@@ -16,15 +16,14 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::removal::{NAME_BYTES_MAX, rename_dir, sync_names, take_away, take_name};
+use super::dir_name::KeptName;
+use super::removal::{rename_dir, sync_names, take_away, take_name};
 use super::{Entry, Manager, topic_id_in};
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, LOG};
 use crate::storage::log::Log;
 use crate::types::{CollectBTree, Ms, Offset, PartitionIndex, TopicId, TopicName, TopicPartition};
-
-const SUFFIX: &str = "-kept";
 
 /// What the metadata says about the partition of a log.
 pub(crate) enum LogFate {
@@ -34,49 +33,6 @@ pub(crate) enum LogFate {
     Kept,
     /// This broker no longer needs the log.
     Gone,
-}
-
-/// What the name of a kept log's directory says.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct KeptName {
-    /// The topic's name may be shortened.
-    tp: TopicPartition,
-    topic_id: TopicId,
-    start: Option<Offset>,
-    recovery_point: Offset,
-    high_watermark: Offset,
-    /// False if the log needs recovery when it is opened.
-    is_clean: bool,
-}
-
-impl KeptName {
-    pub(super) fn parse(name: &str) -> Option<KeptName> {
-        let (rest, state) = name.strip_suffix(SUFFIX)?.rsplit_once('.')?;
-        let (tp, id) = rest.rsplit_once('.')?;
-        let (topic, partition) = tp.rsplit_once('-')?;
-        let [start, recovery_point, high_watermark, closed] = state.split('_').collect::<Vec<_>>()[..] else {
-            return None;
-        };
-        Some(KeptName {
-            tp: TopicPartition::new(topic, partition.parse().ok()?),
-            topic_id: TopicId(Uuid::try_parse(id).ok()?),
-            start: Some(start.parse().ok()?).filter(|start| *start >= 0),
-            recovery_point: recovery_point.parse().ok()?,
-            high_watermark: high_watermark.parse().ok()?,
-            is_clean: closed == "clean",
-        })
-    }
-
-    fn path_in(&self, dir: &LogDir) -> PathBuf {
-        let (start, closed) = (self.start.unwrap_or(-1), if self.is_clean { "clean" } else { "unclean" });
-        let (partition, id) = (self.tp.partition, self.topic_id.0.simple());
-        let rest = format!(
-            "-{partition}.{id}.{start}_{}_{}_{closed}{SUFFIX}",
-            self.recovery_point, self.high_watermark
-        );
-        let topic: String = self.tp.topic.chars().take(NAME_BYTES_MAX.saturating_sub(rest.len())).collect();
-        dir.path().join(format!("{topic}{rest}"))
-    }
 }
 
 /// A kept log on disk.

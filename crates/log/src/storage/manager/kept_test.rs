@@ -3,6 +3,7 @@ use std::path::Path;
 use super::*;
 use crate::env::Disk as _;
 use crate::sim::disk::SimDisk;
+use crate::storage::manager::dir_name::NAME_BYTES_MAX;
 use crate::storage::validate::{AppendOrigin, validate};
 use crate::storage::{AppendBy, LogConfig, ManagerConfig};
 use crate::types::Rng;

@@ -6,9 +6,9 @@ use super::*;
 use crate::env::disk::OpenMode;
 use crate::env::{Disk, Tasks};
 use crate::sim::disk::{Call, Fault, SimDisk};
-use crate::storage::AppendBy;
 use crate::storage::files::MOVED;
 use crate::storage::validate::{AppendOrigin, validate};
+use crate::storage::{AppendBy, LogConfig};
 use crate::types::Rng;
 use crate::wire::records::BatchBuilder;
 
@@ -758,9 +758,9 @@ fn a_missing_first_segment_is_found_at_every_start_and_intact_logs_stay_closed()
             let mut manager = open(&disk);
             manager.set_local_only();
             let mut logs = ["a", "b", "c"].map(|topic| log(&manager, topic, id_of(topic)));
-            logs[0].verify_first_segment();
+            logs[0].verifier().verify_first_segment();
             assert_eq!(logs[0].lost_first_segment(), is_lost.then_some(0..1));
-            assert_eq!(logs[0].loaded, is_lost);
+            assert_eq!(logs[0].condition().is_loaded(), is_lost);
             manager.close_logs(logs).unwrap();
             manager.close(1).unwrap();
         }
@@ -815,7 +815,7 @@ fn a_log_without_its_journal_or_below_its_high_watermark_is_marked_as_truncated(
         crate::env::disk::replace_file(&disk, Path::new("/data/meta.properties"), b"version=1\n").unwrap();
         crate::config::directories::set_journal_guard(&disk, Path::new("/data"), had_journal).unwrap();
         let mut log = log(&open(&disk), "a", id_of("a"));
-        log.mark_if_shorter_than(high_watermark);
-        assert_eq!(log.was_truncated(), had_journal || high_watermark > 1);
+        log.repair().mark_if_shorter_than(high_watermark);
+        assert_eq!(log.repair().was_truncated(), had_journal || high_watermark > 1);
     }
 }

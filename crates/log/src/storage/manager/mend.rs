@@ -33,7 +33,7 @@ use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, INDEX, LOG, TIME_INDEX, TXN_INDEX, UNFINISHED};
 use crate::storage::journal::replay::has_journal;
 use crate::storage::leader_epochs::LeaderEpochs;
-use crate::storage::log::directory_id::remove_directory_id;
+use crate::storage::log::state::remove_directory_id;
 use crate::storage::padding::is_padding;
 use crate::storage::recovery::chunks::Chunks;
 use crate::storage::recovery::read_epochs;

@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::dir_name::log_of_dir_name;
-use super::removal::NAME_BYTES_MAX;
+use super::dir_name::{NAME_BYTES_MAX, log_of_dir_name};
 use super::{Entry, Manager, State, topic_id_in};
 use crate::config::directories::has_journal_guard;
 use crate::env::disk::DirEntry;
@@ -271,5 +270,5 @@ fn check_journal(dir: &LogDir) -> Result<(), StorageError> {
         .filter(|entry| log_of_dir_name(&entry.name).is_some())
         .map(|entry| path.join(&entry.name));
     logs.filter(|log| disk.exists(&log.join(PARTITION_METADATA)))
-        .try_for_each(|log| truncated::mark(Files::new(disk, &log), &mut false))
+        .try_for_each(|log| truncated::mark(Files::new(disk, &log)))
 }

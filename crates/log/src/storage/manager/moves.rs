@@ -1,4 +1,4 @@
-//! Logs that move to another log directory ([`crate::storage::log::moving`]): copies that are not needed any more, and what a
+//! Logs that move to another log directory ([`crate::storage::log_ops::moving`]): copies that are not needed any more, and what a
 //! stop in the middle of a move leaves.
 
 use std::path::{Path, PathBuf};
@@ -6,13 +6,15 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::removal::{NAME_BYTES_MAX, remove_records, rename_dir, sync_names, unregister};
+use super::dir_name::NAME_BYTES_MAX;
+use super::removal::{remove_records, rename_dir, sync_names, unregister};
 use super::{Entry, Manager, Retired};
 use crate::storage::checkpoint;
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{FUTURE, Files, LOG, is_of_segment};
 use crate::storage::log::Log;
+use crate::storage::log_ops::repair::may_have_saved_files;
 use crate::types::{Ms, Offset, TopicId, TopicPartition};
 
 /// Bytes of a dot and a [`Uuid`] in a name.
@@ -49,7 +51,7 @@ impl Manager {
 
     /// Retires the source of a finished move. A move does not copy saved records, so those stay in a stray log. Blocks.
     pub(crate) fn retire_source(&self, source: Log, unique: Uuid) -> Result<Option<Retired>, StorageError> {
-        if !source.may_have_saved_files() {
+        if !may_have_saved_files(&source) {
             return self.retire(source, unique);
         }
         let Some((dir, tp, from)) = unregister(source) else { return Ok(None) };
@@ -80,10 +82,11 @@ impl Manager {
     ) -> Result<(), StorageError> {
         let tp = source.partition();
         let Some((dir, path)) = self.state.lock().futures.get(tp).cloned() else { return Ok(()) };
-        let (own, copied) = (segment_sizes(source.log_dir(), &source.path)?, segment_sizes(&dir, &path)?);
+        let (own, copied) =
+            (segment_sizes(source.log_dir(), source.dir().path())?, segment_sizes(&dir, &path)?);
         let Some(&(last, _)) = copied.last() else { return Ok(()) };
         // A moving log is not compacted, so it has at least the bytes of its copy, except for the segments that retention has deleted.
-        let first = own.first().map_or(0, |(base, _)| *base).min(source.start);
+        let first = own.first().map_or(0, |(base, _)| *base).min(source.offsets().local_start());
         let bytes = |segments: &[(Offset, u64)]| -> u64 {
             segments.iter().filter(|(base, _)| (first..=last).contains(base)).map(|(_, len)| len).sum()
         };

@@ -25,10 +25,10 @@ impl OpenCheck {
         log.ready()?;
         let OpenCheck::Tail(bytes) = self else { return Ok(()) };
         while log.corrupt_from().is_none()
-            && let Some(job) = log.verify_job_in_tail(bytes, STEP_BYTES)?
+            && let Some(job) = log.verifier().verify_job_in_tail(bytes, STEP_BYTES)?
         {
-            log.apply_verification(job.run())?;
+            log.verifier().apply_verification(job.run())?;
         }
-        log.fail_if_corrupt()
+        log.verifier().fail_if_corrupt()
     }
 }

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::{Entry, Manager, open_log, topic_id_in};
+use super::opening::open_log;
+use super::{Entry, Manager, topic_id_in};
 use crate::env::Tasks;
 use crate::storage::LogConfig;
 use crate::storage::dir::LogDir;

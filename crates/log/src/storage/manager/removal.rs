@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use super::dir_name::NAME_BYTES_MAX;
 use super::{Entry, Manager, topic_id_in};
 use crate::env::{Disk, Env};
 use crate::storage::checkpoint;
@@ -14,9 +15,6 @@ use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::is_of_records;
 use crate::storage::log::Log;
 use crate::types::{Ms, TopicId, TopicPartition};
-
-/// Longest file name.
-pub(super) const NAME_BYTES_MAX: usize = 255;
 
 /// A log whose name was taken away, to be deleted.
 pub struct Retired {
@@ -276,7 +274,7 @@ fn remove_in_place(disk: &dyn Disk, log: &Path) -> Result<(), StorageError> {
 /// Drops a log and removes it from its log directory's table. Returns its location, unless it has no files or the directory is offline.
 pub(super) fn unregister(log: Log) -> Option<(Arc<LogDir>, TopicPartition, PathBuf)> {
     let (dir, tp) = (Arc::clone(log.log_dir()), log.partition().clone());
-    let path = log.has_dir.then(|| log.path.to_path_buf());
+    let path = log.is_on_disk().then(|| log.dir().path().to_owned());
     drop(log);
     dir.unregister(&tp);
     dir.discount_log();

@@ -13,7 +13,7 @@ use crate::storage::checkpoint::PARTITION_METADATA;
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError, synced};
 use crate::storage::files::{Files, INDEX, LOG, OF_SEGMENT, TIME_INDEX, TXN_INDEX, parse};
-use crate::storage::log::directory_id::remove_directory_id;
+use crate::storage::log::state::remove_directory_id;
 use crate::storage::recovery::saved::{self, SegmentTail};
 use crate::storage::recovery::truncated::{keep_aside, tracked};
 use crate::types::{Offset, TopicPartition};

@@ -1,17 +1,18 @@
 //! What is in a log's directory when it is opened: its segments, and what others left half done.
 
+use super::repair_files::RepairFiles;
+use super::walk::Recovery;
 use crate::storage::contiguous;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{
     CLEANED, DELETED, Files, INDEX, LOG, SNAPSHOT, SWAP, TIME_INDEX, TXN_INDEX, UNFINISHED, parse,
 };
-use crate::storage::log::{Log, files};
 use crate::storage::segment::Segment;
 use crate::types::Offset;
 
 /// Removes or finishes what was left, and gives back the segments in their order. Notes the log's marker and saved files.
-pub(super) fn clear(log: &mut Log) -> Result<Vec<Segment>, StorageError> {
-    let (files, start) = (files!(log), log.start);
+pub(super) fn clear(log: &mut Recovery<'_>) -> Result<Vec<Segment>, StorageError> {
+    let (files, start) = (log.files, log.start);
     let disk = files.disk;
     let mut names: Vec<String> = disk
         .list(files.dir)
@@ -29,8 +30,8 @@ pub(super) fn clear(log: &mut Log) -> Result<Vec<Segment>, StorageError> {
     let mut segments = Vec::new();
     log.contiguous_from =
         names.iter().filter_map(|name| contiguous::parse(name)).max().unwrap_or(contiguous::UNKNOWN);
-    log.has_saved = names.iter().any(|name| super::saved::end_in(name).is_some());
-    let mut was_cut = log.has_saved;
+    log.repair_files = RepairFiles::found(&names);
+    let mut was_cut = log.repair_files.has_saved();
     for name in names.iter().filter(|name| contiguous::parse(name).is_none()) {
         let path = files.dir.join(name);
         if name.ends_with(DELETED) || name.ends_with(UNFINISHED) {
@@ -42,7 +43,8 @@ pub(super) fn clear(log: &mut Log) -> Result<Vec<Segment>, StorageError> {
         match parse(name) {
             Some((base, LOG)) => segments.push(Segment::on_disk(files, base)?),
             // Only this file shows how the transactions in a lost segment have ended, which a repair needs to know.
-            Some((base, TXN_INDEX)) if !segments.is_empty() && (start..log.synced).contains(&base) => {}
+            Some((base, TXN_INDEX))
+                if !segments.is_empty() && (start..log.recovery_point).contains(&base) => {}
             Some((base, INDEX | TIME_INDEX | TXN_INDEX)) => {
                 let log_name = format!("{base:020}.{LOG}");
                 if names.binary_search(&log_name).is_err() {

@@ -7,8 +7,8 @@
 use super::number_pairs;
 use crate::storage::fault::StorageError;
 use crate::storage::files::Files;
+use crate::storage::log::state::Segments;
 use crate::storage::segment::{Segment, TimestampOffset};
-use crate::storage::segments::Segments;
 
 const FILE_NAME: &str = "max-timestamps";
 

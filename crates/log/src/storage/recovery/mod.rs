@@ -23,43 +23,41 @@ pub(super) mod max_timestamps;
 mod number_pairs;
 mod outdated_epochs;
 pub(super) mod producers;
+pub(super) mod repair_files;
 pub(super) mod rewrite;
 pub(super) mod saved;
 pub(super) mod tail;
 pub(super) mod truncated;
 pub(super) mod txn_index_sizes;
+pub(super) mod walk;
 
-use super::checkpoint::{malformed, read_text};
+use std::sync::Arc;
+
+use super::checkpoint::{PARTITION_METADATA, malformed, read_text};
 use super::fault::{StorageError, unless_full};
 use super::files::{Files, LOG, SNAPSHOT};
 use super::leader_epochs::LeaderEpochs;
-use super::log::{LEADER_EPOCHS, Log, files};
+use super::log::state::{EpochCache, LEADER_EPOCHS, Segments};
 use super::segment::Segment;
-use super::segments::Segments;
+use crate::env::File;
 use crate::env::disk::OpenMode;
 use crate::types::Offset;
 use rewrite::rewrite_file;
-use tail::Walked;
+use walk::{Recovery, Walked};
 
-/// Opens the log. `clean` says that the last stop was orderly, so that the log must end where its marks say.
-pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
-    let (recovery_point, synced_end) = (log.synced, log.dir.synced_end(&log.tp));
+/// Finds the log's segments, offsets and leader epochs. After a `clean` shutdown it must end at its recovery point.
+pub(super) fn find_end(log: &mut Recovery<'_>, clean: bool) -> Result<Walked, StorageError> {
+    let (recovery_point, synced_end) = (log.recovery_point, log.dir.log_dir().synced_end(log.dir.tp()));
     let durable_end = recovery_point.max(synced_end.offset);
     let mut segments = left_overs::clear(log)?;
-    txn_index_sizes::remove_corrupt_indexes(files!(log))?;
-    max_timestamps::load(files!(log), &mut segments)?;
-    log.epochs = read_epochs(files!(log))?;
-    log.was_truncated = truncated::is_marked(files!(log));
-    let first_base = segments.first().map(|s| s.base);
-    if let Some(base) = first_base.filter(|&base| base > log.start) {
-        // The missing segments of a tiered log were offloaded. Those of any other log were deleted.
-        log.remote_from = log.is_tiered.then_some(log.start);
-        log.start = base;
-    }
+    txn_index_sizes::remove_corrupt_indexes(log.files)?;
+    max_timestamps::load(log.files, &mut segments)?;
+    log.epochs = EpochCache::stored(read_epochs(log.files)?);
+    log.start = segments.first().map_or(log.start, |first| first.base.max(log.start));
     let stored_epoch = log.epochs.latest().map(|latest| latest.epoch);
     let mut walked = Walked::NONE;
     if clean {
-        let files = files!(log);
+        let files = log.files;
         log.end = match segments.last_mut() {
             // What was deleted before it was durable may be lost, so that the log begins behind its records.
             Some(last) => last.next_offset(files, log.config.index_interval_bytes)?.max(log.start),
@@ -68,7 +66,7 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
         if let Some(last) = segments.last_mut().filter(|_| (1..log.end).contains(&recovery_point)) {
             check_last_offset(files, last, recovery_point, log.config.index_interval_bytes)?;
         }
-        log.segments = Segments::from_ordered(segments);
+        log.segments = Segments::from_ordered(segments, log.contiguous_from);
     } else {
         walked = tail::recover(log, segments, recovery_point, durable_end)?;
     }
@@ -80,12 +78,12 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
                 log.end
             ),
         };
-        return Err(StorageError::Corrupt { path: log.path.to_path_buf(), position: 0, why });
+        return Err(StorageError::Corrupt { path: log.files.dir.to_path_buf(), position: 0, why });
     }
     if clean && log.end != recovery_point && recovery_point > 0 {
         tracing::warn!(
             "The log of {} ends at offset {}, beyond its recovery point {recovery_point}, although the shutdown was clean",
-            log.tp,
+            log.dir.tp(),
             log.end
         );
     }
@@ -94,60 +92,59 @@ pub(super) fn load(log: &mut Log, clean: bool) -> Result<(), StorageError> {
         None if log.end > log.start => rebuild_epochs(log)?,
         None => {}
     }
-    log.epochs_dirty |= log.epochs.truncate_from_end(log.end);
-    log.epochs_dirty |= log.epochs.truncate_from_start(log.log_start_offset());
-    log.synced = if clean { log.end } else { log.synced.min(log.end) };
-    log.loaded = true;
-    producers::replay(log, &walked)?;
-    if !clean {
-        log.end = log.end.max(log.start);
-        // What was found above the recovery point counts as durable only when it is; also what the next start will go by
-        // once the recovery point has passed it, or the segments before it are removed.
-        let files = files!(log);
-        // Segments below the log start offset are among them: they are looked at until they are removed.
-        let first = log.segments.floor(recovery_point);
-        let active = log.segments.active().map(|active| active.base);
-        log.segments.iter_mut().for_each(Segment::note_early_max);
-        let stored = max_timestamps::store(files, &mut log.segments);
-        let has_max_timestamps = stored.is_ok();
-        unless_full(stored)?;
-        for segment in log.segments.iter_mut().skip(first) {
-            segment.unsynced = true;
-            segment.aborted.distrust();
-            let file = segment.file(files)?;
-            // Indexes are synced when a segment or the log is closed, and that sync may have failed.
-            if !file.is_intact() || file.was_sync_interrupted() || Some(segment.base) != active {
-                segment.index_files().iter().try_for_each(|index| rewrite_file(files, &**index))?;
-            }
-            match segment.write_out_indexes(files) {
-                Ok(()) if has_max_timestamps => file.mark_intact(),
-                // The mark stays as it is. A new one would make the next start trust files that a power loss has shortened.
-                written => unless_full(written)?,
-            }
-            log.also_sync.extend(segment.index_files());
+    Ok(walked)
+}
+
+/// After an unclean shutdown, has the next sync cover all that was found above the recovery point, and what a later start goes by once
+/// the recovery point has passed it. Adds the files that are not segments to `unsynced`. `is_new` if the topic id may not be durable.
+pub(super) fn distrust(
+    files: Files<'_>,
+    segments: &mut Segments,
+    (recovery_point, is_new): (Offset, bool),
+    unsynced: &mut Vec<Arc<dyn File>>,
+) -> Result<(), StorageError> {
+    // Segments below the log start offset are among them: recovery reads them until they are removed.
+    let first = segments.floor(recovery_point);
+    let active = segments.active().map(|active| active.base);
+    segments.iter_mut().for_each(Segment::note_early_max);
+    let stored = max_timestamps::store(files, segments);
+    let has_max_timestamps = stored.is_ok();
+    unless_full(stored)?;
+    for segment in segments.iter_mut().skip(first) {
+        segment.unsynced = true;
+        segment.aborted.distrust();
+        let file = segment.file(files)?;
+        // Indexes are synced when a segment or the log is closed, and that sync may have failed.
+        if !file.is_intact() || file.was_sync_interrupted() || Some(segment.base) != active {
+            segment.index_files().iter().try_for_each(|index| rewrite_file(files, &**index))?;
         }
-        for at in files.list(SNAPSHOT)?.into_iter().filter(|&at| at >= recovery_point) {
-            let snapshot = files.open(at, SNAPSHOT, OpenMode::Write)?;
-            // Once retention has deleted the segments before it, this is the only record of their producers.
-            if log.segments.get(log.segments.floor(at)).is_some_and(|segment| segment.base == at) {
-                rewrite_file(files, &*snapshot)?;
-            }
-            log.also_sync.push(snapshot);
+        match segment.write_out_indexes(files) {
+            Ok(()) if has_max_timestamps => file.mark_intact(),
+            // The mark stays as it is. A new one would make the next start trust files that a power loss has shortened.
+            written => unless_full(written)?,
         }
-        log.distrust_names()?;
-        // Whoever cuts something off must see to it that it does not come back behind what is appended next. Where nothing was
-        // cut the log is as it was before the kill, and is synced like one that is written to, while it is in use.
-        if walked.is_shorter {
-            match log.sync_now() {
-                // Only for the leader epochs, which the records have too. Any other file would have put the log out of use.
-                Err(error) if error.is_full() && !log.is_offline() => {}
-                synced => synced?,
-            }
-        }
-    } else if let Some(active) = log.segments.active() {
-        active.file(files!(log))?.mark_intact();
+        unsynced.extend(segment.index_files());
     }
-    Ok(())
+    for at in files.list(SNAPSHOT)?.into_iter().filter(|&at| at >= recovery_point) {
+        let snapshot = files.open(at, SNAPSHOT, OpenMode::Write)?;
+        // Once retention has deleted the segments before it, this is the only record of their producers.
+        if segments.get(segments.floor(at)).is_some_and(|segment| segment.base == at) {
+            rewrite_file(files, &*snapshot)?;
+        }
+        unsynced.push(snapshot);
+    }
+    let path = files.dir.join(PARTITION_METADATA);
+    match files.disk.open(&path, OpenMode::Write) {
+        Ok(topic_id) => {
+            if is_new {
+                rewrite_file(files, &*topic_id)?;
+            }
+            unsynced.push(topic_id);
+            Ok(())
+        }
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(StorageError::io(&path, error)),
+    }
 }
 
 /// Detects a corrupt base offset in the last batch of a log that ended at `end` when it was closed. No CRC covers that field, and no
@@ -186,14 +183,14 @@ pub(super) fn read_epochs(files: Files<'_>) -> Result<LeaderEpochs, StorageError
     }
 }
 
-fn rebuild_epochs(log: &mut Log) -> Result<(), StorageError> {
-    let files = files!(log);
+fn rebuild_epochs(log: &mut Recovery<'_>) -> Result<(), StorageError> {
+    let files = log.files;
     for segment in log.segments.iter_mut() {
         let base = segment.base;
         let mut walk = segment.walk(files, 0)?;
         while let Some(batch) = walk.next(files, base)? {
             if batch.leader_epoch >= 0 {
-                log.epochs_dirty |= log.epochs.assign(batch.leader_epoch, batch.base_offset);
+                log.epochs.assign(batch.leader_epoch, batch.base_offset);
             }
         }
     }

@@ -2,9 +2,9 @@
 //!
 //! A leader that does not know its last epochs tells its followers to truncate the records of those epochs.
 
+use super::walk::Recovery;
 use crate::storage::fault::StorageError;
-use crate::storage::files::Files;
-use crate::storage::log::{LEADER_EPOCHS, Log, files};
+use crate::storage::log::state::LEADER_EPOCHS;
 use crate::types::{LeaderEpoch, Offset};
 
 /// No checksum covers a batch's epoch. A single batch that is further ahead of the file than this is more likely to be corrupt.
@@ -12,7 +12,7 @@ const SINGLE_BATCH_STEP_MAX: LeaderEpoch = 16;
 
 /// Adds the epochs after `stored`, the file's last one, if the log has any below `recovery_point`. The file is synced before that moves.
 pub(super) fn complete(
-    log: &mut Log,
+    log: &mut Recovery<'_>,
     stored: LeaderEpoch,
     recovery_point: Offset,
 ) -> Result<(), StorageError> {
@@ -25,15 +25,15 @@ pub(super) fn complete(
     }
     tracing::warn!(
         "Rebuilding the leader epoch checkpoint {} from the log: it ends with epoch {stored}, and the log with epoch {last}",
-        log.path.join(LEADER_EPOCHS).display()
+        log.files.dir.join(LEADER_EPOCHS).display()
     );
-    let files = files!(log);
+    let files = log.files;
     for segment in log.segments.iter_mut() {
         let base = segment.base;
         let mut walk = segment.walk(files, 0)?;
         while let Some(batch) = walk.next(files, base)? {
             if batch.leader_epoch > stored {
-                log.epochs_dirty |= log.epochs.assign(batch.leader_epoch, batch.base_offset);
+                log.epochs.assign(batch.leader_epoch, batch.base_offset);
             }
         }
     }
@@ -41,11 +41,11 @@ pub(super) fn complete(
 }
 
 /// The epoch and base offset of the batch that ends at `offset`. A batch that cannot be read is reported when it is fetched.
-fn batch_before(log: &mut Log, offset: Offset) -> Option<(LeaderEpoch, Offset)> {
+fn batch_before(log: &mut Recovery<'_>, offset: Offset) -> Option<(LeaderEpoch, Offset)> {
     if offset <= log.start {
         return None;
     }
-    let (files, index) = (files!(log), log.segments.floor(offset - 1));
+    let (files, index) = (log.files, log.segments.floor(offset - 1));
     let batch =
         log.segments.get_mut(index)?.find(files, offset - 1, log.config.index_interval_bytes).ok()??;
     (batch.last_offset + 1 == offset).then_some((batch.leader_epoch, batch.base_offset))

@@ -5,16 +5,16 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::chunks::Headers;
-use super::tail::Walked;
+use super::walk::Walked;
 use crate::env::File;
 use crate::env::disk::{OpenMode, read_exact_at, read_file};
+use crate::storage::LogConfig;
 use crate::storage::evicted_batches::EvictedBatches;
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{Files, LOG, SNAPSHOT};
-use crate::storage::log::{Log, files};
+use crate::storage::log::state::{LogOffsets, PartitionDir, Segments};
 use crate::storage::producer_state::{ProducerState, ReplayError};
 use crate::storage::segment::{AbortedTxn, Segment, plausible};
-use crate::storage::segments::Segments;
 use crate::types::{Ms, Offset};
 use crate::wire::batch::{Batch, BatchHeader};
 
@@ -24,42 +24,56 @@ const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 /// until no producer misses any. Five batches of the default size in flight are in the third one.
 const RECALL_BYTES: [u64; 4] = [64 << 10, 1 << 20, 16 << 20, 64 << 20];
 
+pub(in crate::storage) struct Replayed {
+    pub(in crate::storage) producers: ProducerState,
+    /// The offset of the snapshot that was used, if it is inside a segment.
+    pub(in crate::storage) snapshot_in_segment: Option<Offset>,
+    /// True if snapshots were created, whose names are not durable yet.
+    pub(in crate::storage) has_new_snapshots: bool,
+}
+
 /// Brings the producers to the log's end: the newest usable snapshot, and every batch after it. Segments that were `walked` get
 /// their index of aborted transactions anew, so the snapshot must not be above them; unless the system has lost nothing, and what is
 /// written of transactions before the snapshot is there.
 ///
 /// The snapshots above it are made anew too, where segments begin: once retention has removed the segments before, they
 /// are all that is known of the producers in them.
-pub(in crate::storage) fn replay(log: &mut Log, walked: &Walked) -> Result<(), StorageError> {
-    let files = files!(log);
+pub(in crate::storage) fn replay(
+    dir: &PartitionDir,
+    config: &LogConfig,
+    offsets: &LogOffsets,
+    segments: &mut Segments,
+    walked: &Walked,
+) -> Result<Replayed, StorageError> {
+    let (files, end, mut has_new_snapshots) = (dir.files(), offsets.end(), false);
     let snapshots = files.list(SNAPSHOT)?;
     // Where one is missing that retention will need, all are made anew.
     let has_snapshot = |s: &Segment| s.base <= walked.from || snapshots.binary_search(&s.base).is_ok();
-    let is_settled = walked.is_intact && log.segments.iter().all(has_snapshot);
-    let limit = if is_settled { log.end } else { walked.from.min(log.end) };
+    let is_settled = walked.is_intact && segments.iter().all(has_snapshot);
+    let limit = if is_settled { end } else { walked.from.min(end) };
     let newest = newest_snapshot(files, limit)?;
     let used = newest.as_ref().map(ProducerState::end_offset);
     for at in snapshots.into_iter().rev() {
         // An orderly stop leaves one where the log ends. Those of earlier stops would never go otherwise: they are of no segment.
-        let begins_segment = || log.segments.get(log.segments.floor(at)).is_some_and(|s| s.base == at);
+        let begins_segment = || segments.get(segments.floor(at)).is_some_and(|s| s.base == at);
         if used.is_none_or(|used| at > used || (at < used && !begins_segment())) {
             files.remove(at, SNAPSHOT)?;
         }
     }
-    log.settled = used.filter(|&at| log.segments.get(log.segments.floor(at)).is_some_and(|s| s.base < at));
-    let mut state =
-        newest.unwrap_or_else(|| ProducerState::new(log.segments.first_base().unwrap_or(log.end)));
+    let snapshot_in_segment =
+        used.filter(|&at| segments.get(segments.floor(at)).is_some_and(|s| s.base < at));
+    let mut state = newest.unwrap_or_else(|| ProducerState::new(segments.first_base().unwrap_or(end)));
     let from = state.end_offset();
-    let interval = log.config.index_interval_bytes;
-    recall_batches(files, &mut log.segments, interval, &mut state);
-    if log.is_tiered && state.misses_batches(None) {
+    let interval = config.index_interval_bytes;
+    recall_batches(files, segments, interval, &mut state);
+    if offsets.is_tiered() && state.misses_batches(None) {
         EvictedBatches::read(files.disk, files.dir).add_to(&mut state);
     }
     let mut aborted: Vec<(usize, Vec<AbortedTxn>)> = Vec::new();
     // Also a segment of which no record has survived may have an index with transactions that never were.
-    if from < log.end || walked.from <= log.end {
-        let first = log.segments.floor(from);
-        for (i, segment) in log.segments.iter_mut().enumerate().skip(first) {
+    if from < end || walked.from <= end {
+        let first = segments.floor(from);
+        for (i, segment) in segments.iter_mut().enumerate().skip(first) {
             let mut ended = Vec::new();
             if segment.base > from {
                 state.advance_to(segment.base);
@@ -70,14 +84,14 @@ pub(in crate::storage) fn replay(log: &mut Log, walked: &Walked) -> Result<(), S
                     Err(error) if error.is_full() => {
                         tracing::warn!(
                             "Failed to write a producer snapshot of {} at offset {}: {error}",
-                            log.tp,
+                            dir.tp(),
                             segment.base
                         );
                         files.remove(segment.base, SNAPSHOT)?;
                     }
                     other => other?,
                 }
-                log.dir_dirty = true;
+                has_new_snapshots = true;
             }
             let begin = if from <= segment.base {
                 Some(0)
@@ -100,15 +114,14 @@ pub(in crate::storage) fn replay(log: &mut Log, walked: &Walked) -> Result<(), S
             }
         }
     }
-    state.advance_to(log.end);
+    state.advance_to(end);
     for (i, ended) in aborted {
-        if let Some(segment) = log.segments.get_mut(i) {
+        if let Some(segment) = segments.get_mut(i) {
             // The list is in memory, and can be had from the log.
             unless_full(segment.aborted.recovered(files, ended))?;
         }
     }
-    log.producers.reload(state);
-    Ok(())
+    Ok(Replayed { producers: state, snapshot_in_segment, has_new_snapshots })
 }
 
 /// What the newest snapshot that can be used says of the producers, of those at or below `limit`.

@@ -12,13 +12,12 @@ use crate::env::File;
 use crate::env::disk::{OpenMode, put_in_place, read_exact_at, write_beside};
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError, unless_full};
-use crate::storage::files::{DELETED, Files, LOG};
+use crate::storage::files::{Files, LOG};
 use crate::storage::gaps;
-use crate::storage::log::{Log, files};
 use crate::storage::segment::Segment;
-use crate::types::{Ms, Offset};
+use crate::types::Offset;
 
-const PREFIX: &str = "saved-";
+pub(in crate::storage) const PREFIX: &str = "saved-";
 const CHUNK_BYTES: u64 = 1 << 20;
 
 /// The end offset in the name of a saved file.
@@ -68,7 +67,7 @@ pub(in crate::storage) fn save_segment(files: Files<'_>, offsets: Range<Offset>)
 }
 
 /// Exempts the saved files with records from `offset` on from deletion. The leader gives their offsets to other records.
-fn keep_permanently(files: Files<'_>, offset: Offset) -> io::Result<()> {
+pub(in crate::storage) fn keep_permanently(files: Files<'_>, offset: Offset) -> io::Result<()> {
     for entry in
         files.disk.list(files.dir)?.iter().filter(|it| end_in(&it.name).is_some_and(|end| end > offset))
     {
@@ -114,105 +113,5 @@ impl SegmentTail {
             put_in_place(disk, path)?;
         }
         disk.sync_dir(&self.log_path)
-    }
-}
-
-impl Log {
-    /// What a truncation to `offset` removes from the segment that it shortens. `None` if it removes only whole segments.
-    pub(crate) fn segment_tail(&mut self, offset: Offset) -> Result<Option<SegmentTail>, StorageError> {
-        if self.is_offline() || offset < self.start {
-            return Ok(None);
-        }
-        let (files, i) = (files!(self), self.segments.floor(offset));
-        let end = self.segments.end_of(i, self.end);
-        let Some(segment) = self.segments.get_mut(i) else { return Ok(None) };
-        let batch = segment.find(files, offset, self.config.index_interval_bytes).ok().flatten();
-        Ok(Some(SegmentTail {
-            dir: Arc::clone(&self.dir),
-            log_path: self.path.to_path_buf(),
-            file: segment.file(files)?,
-            offsets: segment.base..end,
-            position: batch.map_or(0, |batch| batch.position.into()),
-        }))
-    }
-
-    /// Truncates a corrupt log to `offset`, and saves the segments that this removes. The records below `start` are deleted anyway. The
-    /// caller has saved the [`Log::segment_tail`]. Blocks.
-    pub(crate) fn truncate_corrupt(&mut self, offset: Offset, start: Offset) -> Result<(), StorageError> {
-        if self.has_dir && !self.dir.is_failed() {
-            self.dir.watch(begin(files!(self)))?;
-            self.has_saved = true;
-        }
-        self.keep_aside_from(offset);
-        self.is_saving = true;
-        let truncated = match offset < start {
-            // The segment of the first record may begin before it. Corruption there would stay, and be found again.
-            true => self.truncate_fully_and_start_at(start),
-            false => self.truncate_to(offset),
-        };
-        let truncated = match truncated {
-            Err(StorageError::Corrupt { .. } | StorageError::Offline { .. }) => self.begin_anew(start),
-            truncated => truncated,
-        };
-        self.is_saving = false;
-        truncated
-    }
-
-    /// Truncates committed records that the leader lacks, and saves them as far as the disk allows. Blocks.
-    pub(crate) fn truncate_committed(&mut self, offset: Offset) -> Result<(), StorageError> {
-        self.ready()?;
-        if !self.has_dir || offset >= self.end {
-            return self.truncate_to(offset);
-        }
-        match self.segment_tail(offset).and_then(|tail| tail.map_or(Ok(()), |tail| tail.save())) {
-            Ok(()) => tracing::warn!(
-                "Saving the committed records from offset {offset} on in {}/{PREFIX}*. Delete the files when you no longer need them",
-                self.path.display()
-            ),
-            Err(error) => tracing::warn!("Cannot save all truncated records of {}: {error}", self.tp),
-        }
-        (self.has_saved, self.is_saving) = (true, true);
-        let truncated = self.truncate_to(offset);
-        self.is_saving = false;
-        if let Err(error) = keep_permanently(files!(self), offset) {
-            tracing::warn!(
-                "The saved records of {} are deleted when the log grows past them: {error}",
-                self.tp
-            );
-        }
-        truncated
-    }
-
-    /// True if the log's directory has saved files or cannot be listed. Blocks.
-    pub(in crate::storage) fn may_have_saved_files(&self) -> bool {
-        let is_saved = |name: &str| name.starts_with(PREFIX) && !name.ends_with(DELETED);
-        self.has_dir
-            && self
-                .dir
-                .disk()
-                .list(&self.path)
-                .ok()
-                .is_none_or(|entries| entries.iter().any(|it| is_saved(&it.name)))
-    }
-
-    /// Deletes the saved files whose offsets are durable in the log again. Must not be called while a repair is pending.
-    pub(crate) fn release_saved(&mut self) {
-        if !self.has_saved || self.is_offline() {
-            return;
-        }
-        let (disk, durable) = (self.dir.disk(), self.synced_end_offset().min(self.end));
-        // The next call repeats what fails here.
-        let Ok(entries) = disk.list(&self.path) else { return };
-        self.has_saved = false;
-        for (end, name) in entries.iter().filter_map(|entry| Some((end_in(&entry.name)?, &entry.name))) {
-            let (path, deleted) = (self.path.join(name), self.path.join(format!("{name}{DELETED}")));
-            if end > durable {
-                self.has_saved = true;
-            } else if disk.rename(&path, &deleted).is_ok() {
-                self.dir.doom(Ms::MIN, deleted);
-            } else {
-                self.has_saved |= disk.remove_file(&path).is_err();
-            }
-        }
     }
 }

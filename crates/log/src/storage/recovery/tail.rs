@@ -19,7 +19,7 @@
 //! entry of its index on.
 //!
 //! After a kill the system still has what was written ([`File::is_intact`]). Then the walk begins where the indexes were written out
-//! last ([`Log::settle_down`]), or near the end, so that the time it takes does not grow with what the log holds. That does not hold
+//! last (`SnapshotSchedule`), or near the end, so that the time it takes does not grow with what the log holds. That does not hold
 //! if an fsync failed, or the process died before it saw the result of one: then every batch above the recovery point is verified and
 //! rewritten ([`super::rewrite`]).
 
@@ -33,15 +33,15 @@ use super::producers::newest_snapshot;
 use super::rewrite::{TailRewriter, rewrite_file};
 use super::saved;
 use super::truncated::{self, KEPT_FILES_MAX};
+use super::walk::{Recovery, Walked};
 use crate::env::File;
 use crate::env::disk::read_exact_at;
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{Files, LOG, OF_SEGMENT};
 use crate::storage::gaps;
-use crate::storage::log::{Log, files};
+use crate::storage::log::state::Segments;
 use crate::storage::padding::is_padding;
 use crate::storage::segment::{Segment, Settled, plausible};
-use crate::storage::segments::Segments;
 use crate::storage::validate::{StoredError, check_stored};
 use crate::types::Offset;
 use crate::wire::batch::{Batch, BatchHeader, CHECKSUMMED_FROM, HEADER_BYTES};
@@ -51,31 +51,15 @@ const SECTOR: usize = 512;
 /// What is read at once for a checksum.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// What recovery has done to a log's segments.
-pub(in crate::storage) struct Walked {
-    /// Base of the first segment that was walked and has records that may be read; `Offset::MAX` if none was.
-    pub(super) from: Offset,
-    /// True if records, or what looks like some, were cut off or removed.
-    pub(super) is_shorter: bool,
-    /// True if the system has lost nothing of the segments that were walked, nor of what belongs to them.
-    pub(super) is_intact: bool,
-}
-
-impl Walked {
-    /// No segment was.
-    pub(in crate::storage) const NONE: Walked =
-        Walked { from: Offset::MAX, is_shorter: false, is_intact: false };
-}
-
 /// Walks the log from `recovery_point` on, and truncates a torn tail. Nothing below `durable_end` is one.
 pub(super) fn recover(
-    log: &mut Log,
+    log: &mut Recovery<'_>,
     segments: Vec<Segment>,
     recovery_point: Offset,
     durable_end: Offset,
 ) -> Result<Walked, StorageError> {
-    let known = log.dir.marks(&log.tp).is_some_and(|marks| marks.recovery_point > 0);
-    let cleaned_to = log.dir.cleaned_to(&log.tp).unwrap_or(0);
+    let known = log.dir.marks().is_some_and(|marks| marks.recovery_point > 0);
+    let cleaned_to = log.dir.cleaned_to().unwrap_or(0);
     let first_base = segments.first().map_or(log.start, |s| s.base);
     // A log whose first segment is above all that was ever durable has lost those before it.
     let mut end = if known { first_base.min(recovery_point.max(log.start)) } else { first_base };
@@ -99,9 +83,9 @@ pub(super) fn recover(
                 if is_last_closed && next_base == recovery_point {
                     // Its records were durable before it was closed. That says nothing of what was written of its indexes then.
                     let interval = log.config.index_interval_bytes;
-                    segment.complete_indexes(files!(log), interval, next_base, &log.epochs)?;
-                    segment.index_files().iter().try_for_each(|index| rewrite_file(files!(log), &**index))?;
-                    log.also_sync.extend(segment.index_files());
+                    segment.complete_indexes(log.files, interval, next_base, &log.epochs)?;
+                    segment.index_files().iter().try_for_each(|index| rewrite_file(log.files, &**index))?;
+                    log.unsynced_files.extend(segment.index_files());
                     // Nor is the removal of its padding known to be durable.
                     segment.unsynced = true;
                 }
@@ -130,9 +114,9 @@ pub(super) fn recover(
             && (!log.config.cleanup.compact || is_lost());
         // The segments before so wide a gap were synced before this one was created.
         let is_unspanned =
-            gap && segment.base - end >= gaps::UNSPANNED_GAP_MIN && begins_well(files!(log), &mut segment)?;
+            gap && segment.base - end >= gaps::UNSPANNED_GAP_MIN && begins_well(log.files, &mut segment)?;
         if gap && !is_unspanned && end.max(log.start) < durable_end && recovery_point < durable_end {
-            let path = files!(log).path(kept.last().map_or(end, |last| last.base), LOG);
+            let path = log.files.path(kept.last().map_or(end, |last| last.base), LOG);
             let why = format!(
                 "offsets {end} up to {} are missing, but the log was durable up to {durable_end}",
                 segment.base
@@ -146,7 +130,7 @@ pub(super) fn recover(
         if (gap && !is_unspanned) || segment.base < end {
             tracing::warn!(
                 "Deleting the segments of {} from offset {}: the preceding segment ends at offset {end}",
-                log.tp,
+                log.dir.tp(),
                 segment.base
             );
             gone.push(segment);
@@ -176,23 +160,23 @@ pub(super) fn recover(
     }
     is_shorter |= !gone.is_empty() || end < log.start;
     log.end = end.max(log.start);
-    log.segments = Segments::from_ordered(kept);
+    log.segments = Segments::from_ordered(kept, log.contiguous_from);
     // One file is left for the torn tail before them.
     for segment in gone.iter().filter(|segment| segment.size > 0).take(KEPT_FILES_MAX - 1) {
-        truncated::mark(files!(log), &mut log.was_truncated)?;
-        truncated::keep_aside(files!(log), segment.base, 0)?;
+        log.repair_files.mark_truncated(log.files)?;
+        truncated::keep_aside(log.files, segment.base, 0)?;
     }
     // After an interrupted repair, or behind a loss of durable records, these segments are no unsynced writes.
-    if log.has_saved || log.end < durable_end {
+    if log.repair_files.has_saved() || log.end < durable_end {
         let bases: Vec<_> =
             gone.iter().filter(|segment| segment.size > 0).map(|segment| segment.base).collect();
         for &base in &bases {
-            saved::save_segment(files!(log), saved::offsets_of(files!(log), &bases, base))?;
+            saved::save_segment(log.files, saved::offsets_of(log.files, &bases, base))?;
         }
     }
     for segment in &gone {
         for suffix in OF_SEGMENT {
-            files!(log).remove(segment.base, suffix)?;
+            log.files.remove(segment.base, suffix)?;
         }
     }
     Ok(Walked { from: recovered_from, is_shorter, is_intact })
@@ -204,12 +188,12 @@ pub(super) fn recover(
 /// With `next_is_empty`, batches behind `end` are not cut: true says that the log goes on here, and that the next segment is
 /// of a roll that failed.
 fn cut_behind_end(
-    log: &Log,
+    log: &Recovery<'_>,
     segment: &mut Segment,
     end: Offset,
     next_is_empty: bool,
 ) -> Result<bool, StorageError> {
-    let files = files!(log);
+    let files = log.files;
     let path = files.path(segment.base, LOG);
     let file = segment.file(files)?;
     let mut reader = Chunks::new(file.clone(), segment.size);
@@ -238,7 +222,7 @@ fn cut_behind_end(
                 let bytes = segment.size - position;
                 tracing::warn!(
                     "Truncating {bytes} bytes of a failed write from {} at byte {position} of segment {}",
-                    log.tp,
+                    log.dir.tp(),
                     segment.base
                 );
                 file.set_len(u64::from(position)).at(&path)?;
@@ -259,14 +243,14 @@ struct Recovered {
 /// Walks one segment: by its headers where what they say is known to be there, from there on by checksum. Also returns the bytes of
 /// padding that it has removed. Those need no sync, because zeros that come back are padding again.
 fn recover_segment(
-    log: &mut Log,
+    log: &mut Recovery<'_>,
     segment: &mut Segment,
     durable: Range<Offset>,
     later: &mut VecDeque<Segment>,
 ) -> Result<(Recovered, u32), StorageError> {
     let Range { start: recovery_point, end: durable_end } = durable;
     assert!(recovery_point <= durable_end, "everything below the recovery point is durable");
-    let files = files!(log);
+    let files = log.files;
     let interval = log.config.index_interval_bytes;
     let base = segment.base;
     let size = segment.size;
@@ -332,7 +316,7 @@ fn recover_segment(
             let bytes = size - position;
             tracing::warn!(
                 "Truncating {bytes} bytes of a failed write from {} at byte {position} of segment {base}",
-                log.tp
+                log.dir.tp()
             );
             file.set_len(u64::from(position)).at(&files.path(base, LOG))?;
             break Recovered { end, cut: false, is_intact };
@@ -343,7 +327,7 @@ fn recover_segment(
                 // The file may have an epoch whose records were cut off, and not the one that took their place.
                 let is_other = log.epochs.epoch_for(base_offset).is_some_and(|known| known != epoch);
                 if is_other || log.epochs.latest().is_none_or(|latest| epoch > latest.epoch) {
-                    log.epochs_dirty |= log.epochs.assign(epoch, base_offset);
+                    log.epochs.assign(epoch, base_offset);
                 }
                 last = Broken { position, end };
                 due = end + (batch.last_offset + 1 - base_offset);
@@ -369,9 +353,9 @@ fn recover_segment(
                 tracing::warn!(
                     "Truncating {} bytes of an incomplete write from {} at byte {position} of segment {base}",
                     size - position,
-                    log.tp
+                    log.dir.tp()
                 );
-                truncated::mark(files, &mut log.was_truncated)?;
+                log.repair_files.mark_truncated(files)?;
                 truncated::keep_aside(files, base, u64::from(position))?;
                 file.set_len(u64::from(position)).at(&files.path(base, LOG))?;
                 break Recovered { end, cut: true, is_intact };

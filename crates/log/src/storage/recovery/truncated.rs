@@ -3,7 +3,7 @@
 //! The recovery point on disk lags behind the last fsync, so corruption of acknowledged records can look like a torn tail. Two things limit
 //! the harm:
 //!
-//! * The file `tail-truncated` marks the log until its end was compared with the other replicas ([`Log::was_truncated`]).
+//! * The file `tail-truncated` marks the log until its end was compared with the other replicas.
 //! * The truncated bytes are kept in `truncated-<number>-segment-<base offset>-byte-<position>` for an operator. Nothing reads these
 //!   files, and Kafka and older releases ignore them.
 
@@ -12,10 +12,9 @@ use std::io::{self, IoSlice};
 use crate::env::disk::{OpenMode, read_exact_at};
 use crate::storage::fault::{At, StorageError, synced, unless_full};
 use crate::storage::files::{Files, LOG, parse};
-use crate::storage::log::{Log, files};
 use crate::types::Offset;
 
-const MARKER: &str = "tail-truncated";
+pub(super) const MARKER: &str = "tail-truncated";
 /// Exists while a segment is shortened and synced. Like any `.tmp` file, it is removed when the log is opened.
 const IN_PROGRESS: &str = "truncation.tmp";
 const PREFIX: &str = "truncated-";
@@ -28,65 +27,8 @@ const FREE_BYTES_MIN: u64 = 256 << 20;
 /// Bytes that are copied at once.
 const CHUNK_BYTES: u64 = 256 << 10;
 
-impl Log {
-    /// True if recovery truncated records off this log, and [`Log::forget_truncation`] was not called since, in any process. Opens the
-    /// log.
-    pub(crate) fn was_truncated(&mut self) -> bool {
-        self.ready().is_ok() && self.was_truncated
-    }
-
-    /// Marks a recovered log that ends below its checkpointed high watermark: it has lost records, even if it ends with a whole batch.
-    pub(crate) fn mark_if_shorter_than(&mut self, high_watermark: Offset) {
-        if self.loaded && self.has_dir && self.end < high_watermark {
-            let (path, end) = (self.path.display(), self.end);
-            tracing::warn!(
-                "The log {path} ends at offset {end}, below its checkpointed high watermark {high_watermark}"
-            );
-            // A failure takes the log directory offline and is logged there.
-            let _ = self.dir.watch(mark(files!(self), &mut self.was_truncated));
-        }
-    }
-
-    /// Marks a log that may lack records which another replica has. Without a directory, only this process remembers it. Opens the log.
-    pub(crate) fn mark_as_outdated(&mut self) {
-        if self.ready().is_ok() && self.has_dir {
-            // A failure takes the log directory offline and is logged there.
-            let _ = self.dir.watch(mark(files!(self), &mut self.was_truncated));
-        }
-        self.was_truncated = true;
-    }
-
-    /// The log is known to lack nothing that another replica could give it. A log that was not opened yet stays as it is.
-    pub(crate) fn forget_truncation(&mut self) {
-        if std::mem::take(&mut self.was_truncated) {
-            // A marker that stays only causes another comparison.
-            let _ = self.dir.disk().remove_file(&self.path.join(MARKER));
-        }
-    }
-
-    /// Keeps a copy of the bytes from `offset` on before a repair truncates them. The repair does not depend on it. Blocks.
-    pub(super) fn keep_aside_from(&mut self, offset: Offset) {
-        // The truncation reports a failure.
-        let _ = self.release_tail();
-        let (files, interval) = (files!(self), self.config.index_interval_bytes);
-        let Some(segment) = self.segments.get_mut(self.segments.floor(offset)) else { return };
-        let position = segment.find(files, offset, interval).ok().flatten().map_or(0, |batch| batch.position);
-        if let Err(error) = keep_aside(files, segment.base, u64::from(position)) {
-            tracing::warn!("Cannot keep the truncated bytes of {}: {error}", self.tp);
-        }
-    }
-}
-
-/// True if the log has the marker.
-pub(super) fn is_marked(files: Files<'_>) -> bool {
-    files.disk.exists(&files.dir.join(MARKER))
-}
-
 /// Durably marks a log that is about to be truncated. On a full disk only this process remembers it.
-pub(in crate::storage) fn mark(files: Files<'_>, is_marked: &mut bool) -> Result<(), StorageError> {
-    if std::mem::replace(is_marked, true) {
-        return Ok(());
-    }
+pub(in crate::storage) fn mark(files: Files<'_>) -> Result<(), StorageError> {
     let (disk, path) = (files.disk, files.dir.join(MARKER));
     unless_full(disk.open(&path, OpenMode::Create).and_then(|_| disk.sync_dir(files.dir)).at(&path))
 }

@@ -4,24 +4,23 @@
 //! the start only if the files show a gap.
 
 use std::io::ErrorKind;
-use std::path::Path;
 use std::sync::Arc;
 
+use super::compaction::may_be_compacted;
+use super::completeness::{check_complete, known_end, may_be_compacted_below, must_reach, record};
 use crate::storage::cleaner::removals::{self, Removals};
-use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, LOG, parse};
-use crate::storage::log::{Log, files};
+use crate::storage::log::Log;
+use crate::storage::log::state::{LogPath, Version};
 use crate::storage::segment::{EndCheck, Segment};
 use crate::storage::{contiguous, gaps};
 use crate::types::Offset;
 
 /// What a check needs to know of a log.
 pub(crate) struct ChainCheck {
-    dir: Arc<LogDir>,
-    path: Box<Path>,
-    /// Changes whenever the log's segments are truncated or replaced.
-    version: (u32, u32),
+    log: LogPath,
+    version: Version,
     is_compacted: bool,
     /// See [`Log::may_be_compacted`].
     may_have_removals: bool,
@@ -40,11 +39,11 @@ struct SegmentCheck {
     reads_end: bool,
 }
 
-/// The result of a [`ChainCheck`], for [`Log::apply_chain_check`].
+/// The result of a [`ChainCheck`], for [`ChainChecked::apply`].
 #[must_use = "the log must be told"]
 pub(crate) struct ChainChecked {
-    dir: Arc<LogDir>,
-    version: (u32, u32),
+    log: LogPath,
+    version: Version,
     removals: Result<Removals, StorageError>,
     /// By base offset. `None` if the log has to be opened for a reliable result.
     findings: Option<Vec<(Offset, Result<Finding, StorageError>)>>,
@@ -59,9 +58,30 @@ enum Finding {
 }
 
 impl ChainCheck {
+    /// False if a check would have nothing to read.
+    pub(crate) fn is_needed(log: &Log) -> bool {
+        let (condition, offsets) = (log.condition(), log.offsets());
+        let is_trivial = match condition.is_loaded() {
+            true => log.segments().len() < 2 && (!may_be_compacted(log) || offsets.end() == 0),
+            false => offsets.end() == offsets.local_start(),
+        };
+        !is_trivial && condition.has_dir() && !log.is_offline()
+    }
+
+    /// The check of the log's segments, if it needs one. Does not use the disk.
+    pub(crate) fn of(log: &Log) -> Option<ChainCheck> {
+        ChainCheck::is_needed(log).then(|| ChainCheck {
+            log: log.dir().location(),
+            version: log.segments().version(),
+            is_compacted: log.config().cleanup.compact,
+            may_have_removals: may_be_compacted(log),
+            scope: Scope::of(log),
+        })
+    }
+
     /// Blocks for a few small reads per segment.
     pub(crate) fn run(self) -> ChainChecked {
-        let files = Files::new(&**self.dir.disk(), &self.path);
+        let files = self.log.files();
         let removals = if self.may_have_removals { removals::read(files) } else { Ok(Removals::default()) };
         let findings = match &self.scope {
             // Opening the log reports any error.
@@ -73,7 +93,7 @@ impl ChainCheck {
                 Some(checks.iter().map(|it| (segments[it.index].base, check(it))).collect())
             }
         };
-        ChainChecked { version: self.version, removals, findings, dir: self.dir }
+        ChainChecked { version: self.version, removals, findings, log: self.log }
     }
 
     /// True if the segments hold every offset from the first one's base up to `end`.
@@ -129,93 +149,68 @@ impl SegmentCheck {
     }
 }
 
-impl Log {
-    /// False if a check would have nothing to read.
-    pub(crate) fn needs_chain_check(&self) -> bool {
-        let is_trivial = match self.loaded {
-            true => self.segments.len() < 2 && (!self.may_be_compacted() || self.end == 0),
-            false => self.end == self.start,
-        };
-        !is_trivial && self.has_dir && !self.is_offline()
-    }
-
-    /// The check of this log's segments, if it needs one. Does not use the disk.
-    pub(crate) fn chain_check(&self) -> Option<ChainCheck> {
-        if !self.needs_chain_check() {
-            return None;
+impl Scope {
+    fn of(log: &Log) -> Scope {
+        let (segments, start) = (log.segments(), log.offsets().local_start());
+        if !log.condition().is_loaded() {
+            return Scope::Unopened { start, end: log.offsets().end() };
         }
-        let (is_compacted, may_have_removals) = (self.config.cleanup.compact, self.may_be_compacted());
-        let scope = if self.loaded {
-            self.open_scope()
-        } else {
-            Scope::Unopened { start: self.start, end: self.end }
-        };
-        let (dir, path) = (Arc::clone(&self.dir), self.path.clone());
-        Some(ChainCheck {
-            dir,
-            path,
-            version: (self.generation, self.swaps),
-            is_compacted,
-            may_have_removals,
-            scope,
-        })
-    }
-
-    fn open_scope(&self) -> Scope {
-        let pairs = self.segments.iter().zip(self.segments.iter().skip(1)).enumerate();
-        let readable = pairs.filter(|(_, (segment, next))| !segment.is_unnamed && next.base > self.start);
-        let checks = readable.map(|(index, (segment, next))| {
-            let is_known = segment.end_check.is_some_and(|check| check.generation == self.generation);
-            SegmentCheck { index, reads_end: !is_known && self.must_reach(segment, next.base) }
+        let pairs = segments.iter().zip(segments.iter().skip(1)).enumerate();
+        let readable = pairs.filter(|(_, (segment, next))| !segment.is_unnamed && next.base > start);
+        let checks = readable.map(|(index, (segment, next))| SegmentCheck {
+            index,
+            reads_end: known_end(log, segment).is_none() && must_reach(log, segment, next.base),
         });
         Scope::Open {
-            segments: self.segments.iter().map(|it| Segment::found(it.base, it.size, 0)).collect(),
+            segments: segments.iter().map(|it| Segment::found(it.base, it.size, 0)).collect(),
             checks: checks.collect(),
-            cleaned_to: self.may_be_compacted_below(),
-            contiguous_from: self.contiguous_from,
+            cleaned_to: may_be_compacted_below(log),
+            contiguous_from: segments.contiguous_from(),
         }
     }
+}
 
+impl ChainChecked {
     /// Reports each gap through [`Log::corrupt_from`], and returns the log's [`removals`] markers. Returns `None` if the check has to be
     /// repeated. An I/O error takes the log directory offline.
-    pub(crate) fn apply_chain_check(&mut self, done: ChainChecked) -> Result<Option<Removals>, StorageError> {
-        if done.version != (self.generation, self.swaps) || !Arc::ptr_eq(&done.dir, &self.dir) {
+    pub(crate) fn apply(self, log: &mut Log) -> Result<Option<Removals>, StorageError> {
+        if self.version != log.segments().version() || !Arc::ptr_eq(self.log.log_dir(), log.dir().log_dir()) {
             return Ok(None);
         }
-        let Some(findings) = done.findings else { return self.ready().map(|()| None) };
+        let Some(findings) = self.findings else { return log.ready().map(|()| None) };
         for (base, finding) in findings {
-            let i = self.segments.floor(base);
+            let (segments, i) = (log.segments(), log.segments().floor(base));
             // Retention or eviction may have removed the segment meanwhile.
-            let is_readable = self.segments.end_of(i, self.end) > self.start;
-            let Some(segment) = self.segments.get_mut(i).filter(|it| it.base == base && is_readable) else {
+            let is_readable = segments.end_of(i, log.offsets().end()) > log.offsets().local_start();
+            if !is_readable || segments.get(i).is_none_or(|segment| segment.base != base) {
                 continue;
-            };
-            let checked = match finding {
-                Ok(Finding::End(lost_from)) => {
-                    segment.end_check =
-                        Some(EndCheck { generation: self.generation, lost_from, undecided_from: None });
-                    self.check_complete(i)
+            }
+            let checked = finding.and_then(|finding| match finding {
+                Finding::End(lost_from) => {
+                    let generation = self.version.generation;
+                    record(log, i, EndCheck { generation, lost_from, undecided_from: None });
+                    check_complete(log, i)
                 }
-                Ok(Finding::Unchanged) => Ok(()),
-                Ok(Finding::Shrunk) => {
-                    self.note_shrunk_segment(base);
+                Finding::Unchanged => Ok(()),
+                Finding::Shrunk => {
+                    report_shrunk_segment(log, base);
                     Ok(())
                 }
-                Err(error) => Err(error),
-            };
-            match self.after_read(checked) {
+            });
+            match log.after_read(checked) {
                 Ok(()) | Err(StorageError::Corrupt { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
-        self.after(done.removals).map(Some)
+        log.after(self.removals).map(Some)
     }
+}
 
-    fn note_shrunk_segment(&mut self, base: Offset) {
-        let path = files!(self).path(base, LOG);
-        tracing::error!("The segment {} was removed or shortened while its log was open", path.display());
-        self.flag_corrupt_segment(base);
-        // A truncation inside the segment would have to read it.
-        self.note_corruption(base - 1);
-    }
+fn report_shrunk_segment(log: &mut Log, base: Offset) {
+    let (files, segments) = log.segments_mut();
+    let path = files.path(base, LOG);
+    tracing::error!("The segment {} was removed or shortened while its log was open", path.display());
+    segments.flag_corrupt(base);
+    // A truncation inside the segment would have to read it.
+    log.note_corruption(base - 1);
 }

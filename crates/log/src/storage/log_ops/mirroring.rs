@@ -1,11 +1,11 @@
 //! The operations on a log that is a copy of a partition in another cluster. See `docs/architecture/mirror-log.md`.
 
-use super::append::StoredBatch;
-use super::{AppendError, Log, files};
+use super::repair::LogRepair;
 use crate::env::disk::read_exact_at;
 use crate::storage::fault::{At, StorageError};
-use crate::storage::files::{Files, LOG, OFFSET_MAX};
+use crate::storage::files::{LOG, OFFSET_MAX};
 use crate::storage::gaps::UNSPANNED_GAP_MIN;
+use crate::storage::log::{AppendError, Log, RemovedSegments, StoredBatch};
 use crate::storage::producer_state::{NO_EPOCH, marker_of};
 use crate::storage::segment::BatchAt;
 use crate::storage::validate::{StoredError, check_stored};
@@ -130,7 +130,16 @@ impl<'a> SourceBatches<'a> {
     }
 }
 
-impl Log {
+/// A log that is a copy of a partition in another cluster.
+pub(crate) struct MirrorCopy<'a> {
+    log: &'a mut Log,
+}
+
+impl<'a> MirrorCopy<'a> {
+    pub(in crate::storage) fn new(log: &'a mut Log) -> MirrorCopy<'a> {
+        MirrorCopy { log }
+    }
+
     /// Appends `source` unchanged, up to the first batch that cannot continue the log. That batch sets [`SourceBatches::error`].
     pub(crate) fn append_copied(
         &mut self,
@@ -138,17 +147,18 @@ impl Log {
         local_epoch: LeaderEpoch,
         now: Ms,
     ) -> Result<u64, AppendError> {
-        let last = self.epoch_for_offset(self.end - 1)?.unwrap_or(-1);
-        source.retain_continuing(self.end, last, local_epoch);
-        self.append_stored(source.bytes, &source.places, &source.batches, now)
+        self.log.ready()?;
+        let last = self.log.epochs().epoch_for(self.log.offsets().end() - 1).unwrap_or(-1);
+        source.retain_continuing(self.log.offsets().end(), last, local_epoch);
+        self.log.append_stored(source.bytes, &source.places, &source.batches, now)
     }
 
     /// The header of the batch that ends the log, even if it is below the log start offset. May read the disk.
     pub(crate) fn last_header(&mut self) -> Result<Option<[u8; HEADER_BYTES]>, StorageError> {
-        self.ready()?;
-        let (files, last, interval) = (files!(self), self.end - 1, self.config.index_interval_bytes);
-        let Some(segment) = self.segments.get_mut(self.segments.floor(last)).filter(|it| it.base <= last)
-        else {
+        self.log.ready()?;
+        let (last, interval) = (self.log.offsets().end() - 1, self.log.config().index_interval_bytes);
+        let (files, segments) = self.log.segments_mut();
+        let Some(segment) = segments.get_mut(segments.floor(last)).filter(|it| it.base <= last) else {
             return Ok(None);
         };
         let read = segment.find(files, last, interval).and_then(|found| {
@@ -157,26 +167,28 @@ impl Log {
             read_exact_at(&*segment.file(files)?, batch.position.into(), &mut header).at(&path)?;
             Ok(Some(header))
         });
-        self.after_read(read)
+        self.log.after_read(read)
     }
 
     /// A batch without records that moves the log end offset to `end`, and continues the last leader epoch.
     pub(crate) fn empty_batch_before(&mut self, end: Offset) -> Result<Vec<u8>, StorageError> {
         let stored = self.last_header()?.map(|header| BatchHeader::of(&header).partition_leader_epoch());
-        let epoch = stored.max(self.epochs.epoch_for(self.log_start_offset().max(self.end - 1)));
+        let epoch = stored.max(
+            self.log.epochs().epoch_for(self.log.offsets().log_start().max(self.log.offsets().end() - 1)),
+        );
         let mut batch = BatchBuilder::new(end - 1).leader_epoch(epoch.unwrap_or(-1));
         batch.keep_last_offset_delta(0);
         Ok(batch.finish())
     }
 
     pub(crate) fn has_open_transaction(&mut self) -> Result<bool, StorageError> {
-        self.ready()?;
-        Ok(self.producers.first_undecided_offset().is_some())
+        self.log.ready()?;
+        Ok(self.log.producers().first_undecided_offset().is_some())
     }
 
     pub(crate) fn has_open_transaction_of(&mut self, id: ProducerId) -> Result<bool, StorageError> {
-        self.ready()?;
-        Ok(self.producers.producer(id).is_some_and(|entry| entry.current_txn_first_offset.is_some()))
+        self.log.ready()?;
+        Ok(self.log.producers().producer(id).is_some_and(|entry| entry.current_txn_first_offset.is_some()))
     }
 
     /// The abort markers that the copy still needs before it is writable. They end the open transactions, and clear the producer and
@@ -187,8 +199,8 @@ impl Log {
         leader_epoch: LeaderEpoch,
         now: Ms,
     ) -> Result<Vec<u8>, StorageError> {
-        self.ready()?;
-        let producers = self.producers.producers().into_iter().filter(|(id, entry)| {
+        self.log.ready()?;
+        let producers = self.log.producers().producers().into_iter().filter(|(id, entry)| {
             if entry.current_txn_first_offset.is_some() {
                 return !WriteBug::MirrorKeepsOpenTransactions.is_planted();
             }
@@ -196,7 +208,7 @@ impl Log {
             *id < colliding_ids && has_marker && entry.epoch != NO_EPOCH
         });
         let abort = EndTxnMarker { commit: false, coordinator_epoch: 0 };
-        let markers = producers.zip(self.end..).flat_map(|((id, entry), offset)| {
+        let markers = producers.zip(self.log.offsets().end()..).flat_map(|((id, entry), offset)| {
             let epoch = if id < colliding_ids { NO_EPOCH } else { entry.epoch };
             end_txn_batch(offset, leader_epoch, id, epoch, abort, now)
         });
@@ -206,8 +218,8 @@ impl Log {
     /// Forgets the batches of producer `id` below `offset`, because a producer of another cluster wrote them.
     pub(crate) fn forget_producer_below(&mut self, id: ProducerId, offset: Offset) {
         // The append that follows reports a failure.
-        if self.ready().is_ok() {
-            self.producers.forget_batches_below(id, offset);
+        if self.log.ready().is_ok() {
+            self.log.forget_batches_below(id, offset);
         }
     }
 
@@ -216,19 +228,18 @@ impl Log {
     /// A compacted log is emptied, because diverged records may have replaced older values. A replica cannot rule that out: it may have
     /// fetched the log after another replica compacted it.
     pub(crate) fn truncate_diverged(&mut self, offset: Offset) -> Result<(), StorageError> {
-        self.ready()?;
-        let is_compacted = self.config.cleanup.compact || self.dir.cleaned_to(&self.tp) > Some(offset);
-        if offset >= self.end || !is_compacted {
-            return self.truncate_to(offset);
+        self.log.ready()?;
+        let is_compacted = self.log.config().cleanup.compact || self.log.dir().cleaned_to() > Some(offset);
+        if offset >= self.log.offsets().end() || !is_compacted {
+            return self.log.truncate(offset, RemovedSegments::Deleted);
         }
         tracing::warn!(
             "Copying {} again from its start: compaction may have replaced values with the diverged records from offset {offset} on",
-            self.tp
+            self.log.dir().tp()
         );
         // A crash must not leave a part of the log that ends below `offset`, which would pass for complete.
-        self.next_start = self.end;
-        self.dir.note_start(&self.tp, self.registration, self.end);
-        self.dir.write_starts()?;
-        self.truncate_committed(0)
+        self.log.schedule_start(self.log.offsets().end());
+        self.log.dir().log_dir().write_starts()?;
+        LogRepair::new(self.log).truncate_committed(0)
     }
 }

@@ -3,15 +3,15 @@
 //! The upload becomes the only copy of the records, so every batch and the segment's end are verified first. The offset and time indexes are
 //! built in the same pass: the local ones have no checksums.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use super::{Log, files};
+use super::completeness::verify_segment_end;
 use crate::env::File;
-use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
-use crate::storage::files::{Files, LOG};
+use crate::storage::files::LOG;
 use crate::storage::leader_epochs::LeaderEpochs;
+use crate::storage::log::Log;
+use crate::storage::log::state::LogPath;
 use crate::storage::recovery::chunks::Chunks;
 use crate::storage::recovery::producers::producers_at;
 use crate::storage::segment::AbortedTxn;
@@ -23,8 +23,7 @@ const INDEX_INTERVAL_MIN: u32 = 4096;
 
 /// A segment to verify and index. [`ExportJob::run`] does not need the log.
 pub(crate) struct ExportJob {
-    dir: Arc<LogDir>,
-    path: Box<Path>,
+    log: LogPath,
     index_interval: u32,
     /// The base offsets and sizes of the log's segments, up to and including this one.
     segments: Vec<(Offset, u32)>,
@@ -49,30 +48,33 @@ pub(crate) struct SegmentExport {
     pub(crate) txn_index: Vec<u8>,
 }
 
-impl Log {
+impl ExportJob {
     /// The job for the closed segment at `base`. Returns `None` if there is none, or while its transaction index is lost.
-    pub(crate) fn export_job(&mut self, base: Offset) -> Result<Option<ExportJob>, StorageError> {
-        self.ready()?;
-        self.verify_segment_end(base)?;
-        let job = self.plan_export(base);
-        self.after(job)
+    pub(crate) fn of(log: &mut Log, base: Offset) -> Result<Option<ExportJob>, StorageError> {
+        log.ready()?;
+        verify_segment_end(log, base)?;
+        let job = ExportJob::plan(log, base);
+        log.after(job)
     }
 
-    fn plan_export(&mut self, base: Offset) -> Result<Option<ExportJob>, StorageError> {
-        let i = self.segments.floor(base);
-        let Some(end) = self.segments.get(i + 1).map(|next| next.base) else { return Ok(None) };
-        let segments = self.segments.iter().take(i + 1).map(|segment| (segment.base, segment.size)).collect();
-        self.segments.limit_open_files(i);
-        let Some(segment) = self.segments.get_mut(i).filter(|it| it.base == base) else { return Ok(None) };
-        if self.swap.is_some() || !segment.aborted.load(files!(self))? {
+    fn plan(log: &mut Log, base: Offset) -> Result<Option<ExportJob>, StorageError> {
+        let i = log.segments().floor(base);
+        let Some(next) = log.segments().get(i + 1).filter(|_| !log.swap().is_under_way()) else {
+            return Ok(None);
+        };
+        let (end, mut epochs) = (next.base, log.epochs().clone());
+        epochs.truncate_from_end(end);
+        let (files, all) = log.segments_mut();
+        let segments = all.iter().take(i + 1).map(|segment| (segment.base, segment.size)).collect();
+        all.limit_open_files(i);
+        let Some(segment) = all.get_mut(i).filter(|it| it.base == base) else { return Ok(None) };
+        if !segment.aborted.load(files)? {
             return Ok(None);
         }
-        let mut epochs = self.epochs.clone();
-        epochs.truncate_from_end(end);
         let export = SegmentExport {
             base,
             end,
-            file: segment.file(files!(self))?,
+            file: segment.file(files)?,
             size: segment.size,
             max_timestamp: segment.modified,
             epochs,
@@ -81,28 +83,20 @@ impl Log {
             producer_snapshot: Vec::new(),
             txn_index: AbortedTxn::encode_all(segment.aborted.all()),
         };
-        let index_interval = self.config.index_interval_bytes.max(INDEX_INTERVAL_MIN);
-        Ok(Some(ExportJob {
-            dir: Arc::clone(&self.dir),
-            path: self.path.clone(),
-            index_interval,
-            segments,
-            export,
-        }))
+        let index_interval = log.config().index_interval_bytes.max(INDEX_INTERVAL_MIN);
+        Ok(Some(ExportJob { log: log.dir().location(), index_interval, segments, export }))
     }
-}
 
-impl ExportJob {
     /// Reads the whole segment. Blocks.
     pub(crate) fn run(mut self) -> Result<SegmentExport, StorageError> {
         self.verify_and_index()?;
         self.export.producer_snapshot =
-            producers_at(files!(self), &self.segments, self.export.end)?.to_bytes();
+            producers_at(self.log.files(), &self.segments, self.export.end)?.to_bytes();
         Ok(self.export)
     }
 
     fn verify_and_index(&mut self) -> Result<(), StorageError> {
-        let path = files!(self).path(self.export.base, LOG);
+        let path = self.log.files().path(self.export.base, LOG);
         let export = &mut self.export;
         let mut chunks = Chunks::new(Arc::clone(&export.file), export.size);
         let (mut position, mut indexed_at, mut next_offset) = (0, 0, export.base);

@@ -8,13 +8,14 @@
 //! owner of the log starts the repair ([`Log::corrupt_from`]).
 
 use std::ops::Range;
-use std::path::Path;
 
+use super::completeness::{empty_first_segment, verify_segment_end};
+use super::read::{self, Located, LogRead, ReadOutcome, WaitsFor};
 use super::verify_job::{Verification, VerifyJob};
-use super::{Log, ReadOutcome, WaitsFor, files};
 use crate::env::shortage;
 use crate::storage::fault::{At, ReadError, StorageError};
-use crate::storage::files::{Files, LOG, parse};
+use crate::storage::files::LOG;
+use crate::storage::log::Log;
 use crate::storage::segment::{BatchAt, Segment};
 use crate::types::{Offset, Threshold};
 
@@ -25,22 +26,12 @@ const INLINE_JOBS_MAX: usize = 4;
 /// The most that one job verifies, apart from the rest of its last batch.
 const JOB_BYTES_MAX: u32 = 16 << 20;
 
-/// The arguments of [`Log::read_with`].
-#[derive(Clone, Copy)]
-pub(crate) struct LogRead {
-    pub(crate) from: Offset,
-    pub(crate) max_bytes: u32,
-    pub(crate) upto: Offset,
-    pub(crate) min_one_message: bool,
-    pub(crate) waits_for: WaitsFor,
-}
-
 /// How the bytes of a read stand with verification.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Integrity {
     /// The read has all the bytes that it can have.
     Verified,
-    /// The read was shortened, possibly to nothing, and returns more after [`Log::verify_job`].
+    /// The read was shortened, possibly to nothing, and returns more after [`Verifier::verify_job`].
     Unverified,
     /// The first batch is corrupt, and the read has no bytes.
     Corrupt,
@@ -55,25 +46,14 @@ struct Inspection {
     needed: Option<(usize, Range<u32>, u32)>,
 }
 
-impl Log {
-    /// The offset at which the log must be truncated to remove all corruption that was found in it.
-    pub(crate) fn corrupt_from(&self) -> Option<Offset> {
-        self.corrupt_from
-    }
+/// Verifies the batches of a log, and records the corruption that it finds.
+pub(crate) struct Verifier<'a> {
+    log: &'a mut Log,
+}
 
-    /// Takes the log offline if corruption was found in it, as recovery does.
-    pub(in crate::storage) fn fail_if_corrupt(&mut self) -> Result<(), StorageError> {
-        let Some(from) = self.corrupt_from else { return Ok(()) };
-        let corrupt =
-            |segment: &Segment| Some((segment.base, segment.verified.first_corrupt(0..segment.size)?));
-        let holding = self.segments.get(self.segments.floor(from)).map_or(from, |segment| segment.base);
-        let (base, position) = self.segments.iter().find_map(corrupt).unwrap_or((holding, 0));
-        let why = format!("a batch at or after offset {from} is corrupt");
-        self.after(Err(StorageError::Corrupt {
-            path: files!(self).path(base, LOG),
-            position: position.into(),
-            why,
-        }))
+impl<'a> Verifier<'a> {
+    pub(in crate::storage) fn new(log: &'a mut Log) -> Verifier<'a> {
+        Verifier { log }
     }
 
     /// [`Log::read_with`], limited to verified batches. With `distrust` the bytes are verified again even if they were before.
@@ -124,7 +104,9 @@ impl Log {
         let Some((i, mut range, resume_at)) = self.inspect(read.from, i, batch, len).needed else {
             return Ok(None);
         };
-        if let Some(all) = self.segments.get(i).and_then(|it| it.verified.first_unverified(range.clone())) {
+        if let Some(all) =
+            self.log.segments().get(i).and_then(|it| it.verified.first_unverified(range.clone()))
+        {
             range.end = range.end.max(range.start.saturating_add(ahead)).min(all.end);
         }
         Ok(Some(self.job_for(i, range, resume_at)?))
@@ -136,9 +118,11 @@ impl Log {
         mut tail: u32,
         bytes: u32,
     ) -> Result<Option<VerifyJob>, StorageError> {
-        self.ready()?;
-        for i in (self.segments.floor(self.start)..self.segments.len()).rev() {
-            let Some(segment) = self.segments.get(i).filter(|_| tail > 0) else { break };
+        self.log.ready()?;
+        for i in
+            (self.log.segments().floor(self.log.offsets().local_start())..self.log.segments().len()).rev()
+        {
+            let Some(segment) = self.log.segments().get(i).filter(|_| tail > 0) else { break };
             let window = segment.size.saturating_sub(tail)..segment.size;
             tail -= window.end - window.start;
             if let Some(range) = segment.verified.first_unverified(window) {
@@ -152,9 +136,9 @@ impl Log {
 
     /// A job that confirms or refutes the corruption that `fault` reports in a segment.
     pub(crate) fn verify_job_for(&mut self, fault: &StorageError) -> Result<Option<VerifyJob>, StorageError> {
-        self.ready()?;
+        self.log.ready()?;
         let StorageError::Corrupt { path, position, .. } = fault else { return Ok(None) };
-        let (Some(i), Ok(position)) = (self.segment_at(path), u32::try_from(*position)) else {
+        let (Some(i), Ok(position)) = (self.log.segments().stored_at(path), u32::try_from(*position)) else {
             return Ok(None);
         };
         self.job_for(i, position..position.saturating_add(1), 0).map(Some)
@@ -162,102 +146,71 @@ impl Log {
 
     /// Takes the result of a job. An I/O error takes the log directory offline.
     pub(crate) fn apply_verification(&mut self, done: Verification) -> Result<(), StorageError> {
-        let i = self.segments.floor(done.base);
-        let is_there = self.segments.get(i).is_some_and(|segment| segment.base == done.base);
-        if !is_there || done.version != (self.generation, self.swaps) {
+        let (segments, i) = (self.log.segments(), self.log.segments().floor(done.base));
+        if done.version != segments.version() || segments.get(i).is_none_or(|it| it.base != done.base) {
             return Ok(());
         }
-        let path = files!(self).path(done.base, LOG);
-        let findings = self.after(done.findings.at(&path))?;
-        let Some(segment) = self.segments.get_mut(i) else { return Ok(()) };
+        let (tp, path) = (self.log.dir().tp().clone(), self.log.dir().files().path(done.base, LOG));
+        let findings = self.log.after(done.findings.at(&path))?;
+        let Some(segment) = self.log.segments_mut().1.get_mut(i) else { return Ok(()) };
         findings.intact.iter().for_each(|range| segment.verified.confirm(range));
-        let mut truncate_at = None;
-        for batch in findings.corrupt {
-            if segment.verified.add_corrupt(batch.bytes.clone()) {
-                tracing::error!(
-                    "Found a corrupt record batch of {} in {} at byte {}, at or after offset {}: {}",
-                    self.tp,
-                    path.display(),
-                    batch.bytes.start,
-                    batch.truncate_at,
-                    batch.why
-                );
-            }
-            truncate_at.get_or_insert(batch.truncate_at);
+        for batch in findings.corrupt.iter().filter(|it| segment.verified.add_corrupt(it.bytes.clone())) {
+            tracing::error!(
+                "Found a corrupt record batch of {tp} in {} at byte {}, at or after offset {}: {}",
+                path.display(),
+                batch.bytes.start,
+                batch.truncate_at,
+                batch.why
+            );
         }
-        truncate_at.into_iter().for_each(|offset| self.note_corruption(offset));
+        findings.corrupt.first().into_iter().for_each(|first| self.log.note_corruption(first.truncate_at));
         Ok(())
+    }
+
+    /// Reports corruption through [`Log::corrupt_from`] if the segment that holds `offset` has lost its end.
+    pub(crate) fn verify_segment_end(&mut self, offset: Offset) -> Result<(), StorageError> {
+        verify_segment_end(self.log, offset)
+    }
+
+    /// Reports corruption through [`Log::corrupt_from`] if the first segment has lost all its records. Does not open the log.
+    pub(crate) fn verify_first_segment(&mut self) {
+        if let Some(offsets) = empty_first_segment(self.log) {
+            let _logged = self.verify_segment_end(offsets.start);
+        }
     }
 
     /// Has the segment that holds `offset` verified again before any of it is served.
     pub(crate) fn distrust_segment_of(&mut self, offset: Offset) {
-        if let Some(segment) = self.segments.get_mut(self.segments.floor(offset)) {
-            segment.verified.distrust(0..segment.size);
-        }
+        self.log.segments_mut().1.distrust(offset);
     }
 
-    /// Records corruption in the segment that holds `offset`, so that the removal of an earlier corrupt segment does not clear the alarm.
+    /// Records corruption in the segment that holds `offset`.
     pub(crate) fn flag_corrupt_segment(&mut self, offset: Offset) {
-        if let Some(segment) = self.segments.get_mut(self.segments.floor(offset))
-            && segment.base <= offset
-        {
-            segment.corrupt_from = Some(segment.corrupt_from.map_or(offset, |known| known.min(offset)));
-        }
+        self.log.segments_mut().1.flag_corrupt(offset);
     }
 
-    /// Like [`Log::after`] for an operation that only reads: a corrupt segment is reported, and the log stays online.
-    pub(super) fn after_read<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
-        let Err(error @ StorageError::Corrupt { path, .. }) = &result else { return self.after(result) };
-        let Some(base) = self.segment_at(path).and_then(|i| self.segments.get(i)).map(|it| it.base) else {
-            return self.after(result);
-        };
-        self.flag_corrupt_segment(base);
-        if self.corrupt_from.is_none_or(|known| known > base) {
-            tracing::error!("Found a corrupt record batch of {}: {error}", self.tp);
-            self.distrust_segment_of(base);
-            self.note_corruption(base);
-        }
-        result
+    /// Takes the log offline if corruption was found in it, as recovery does.
+    pub(in crate::storage) fn fail_if_corrupt(&mut self) -> Result<(), StorageError> {
+        let segments = self.log.segments();
+        let Some(from) = segments.corrupt_from() else { return Ok(()) };
+        let corrupt =
+            |segment: &Segment| Some((segment.base, segment.verified.first_corrupt(0..segment.size)?));
+        let holding = segments.get(segments.floor(from)).map_or(from, |segment| segment.base);
+        let (base, position) = segments.iter().find_map(corrupt).unwrap_or((holding, 0));
+        let (path, why) =
+            (self.log.dir().files().path(base, LOG), format!("a batch at or after offset {from} is corrupt"));
+        self.log.after(Err(StorageError::Corrupt { path, position: position.into(), why }))
     }
 
-    pub(super) fn note_corruption(&mut self, truncate_at: Offset) {
-        self.corrupt_from = Some(self.corrupt_from.map_or(truncate_at, |known| known.min(truncate_at)));
-        self.dir.note_corrupt(&self.tp);
-    }
-
-    /// Moves [`Log::corrupt_from`] to the next segment with known corruption, if its own has been removed from the start of the log.
-    pub(super) fn forget_removed_corruption(&mut self) {
-        if self.corrupt_from.zip(self.segments.get(0)).is_some_and(|(from, first)| from < first.base) {
-            let next = self.segments.iter().find(|it| {
-                let end_check = it.end_check.filter(|check| check.generation == self.generation);
-                it.corrupt_from.is_some()
-                    || it.verified.first_corrupt(0..it.size).is_some()
-                    || end_check.is_some_and(|check| check.lost_from.is_some())
-            });
-            self.corrupt_from = next.map(|segment| segment.base);
-        }
-    }
-
-    /// The index of the segment whose records are stored at `path`.
-    fn segment_at(&self, path: &Path) -> Option<usize> {
-        let (base, _) = parse(path.file_name()?.to_str()?).filter(|&(_, suffix)| suffix == LOG)?;
-        let i = self.segments.floor(base);
-        (self.segments.get(i)?.base == base).then_some(i)
-    }
-
-    fn locate_to_verify(
-        &mut self,
-        read: LogRead,
-        distrust: bool,
-    ) -> Result<(ReadOutcome, Option<(usize, BatchAt)>), ReadError> {
-        let LogRead { from, max_bytes, upto, min_one_message, waits_for } = read;
-        self.ready_to_read(from)?;
-        let mut locate = || self.locate(from, max_bytes, upto.min(self.end), min_one_message, waits_for);
-        let located = if waits_for == WaitsFor::Index { locate() } else { shortage::failing_fast(locate) };
-        let (outcome, first) = self.after_read(located)?;
+    fn locate_to_verify(&mut self, read: LogRead, distrust: bool) -> Result<Located, ReadError> {
+        read::open_at(self.log, read.from)?;
+        let mut locate = || read::locate(self.log, read);
+        let located =
+            if read.waits_for == WaitsFor::Index { locate() } else { shortage::failing_fast(locate) };
+        let (outcome, first) = self.log.after_read(located)?;
         if distrust
             && let (Some((i, batch)), Some(slice)) = (first, &outcome.slice)
-            && let Some(segment) = self.segments.get_mut(i)
+            && let Some(segment) = self.log.segments_mut().1.get_mut(i)
         {
             segment.verified.distrust(batch.position..batch.position + slice.len);
         }
@@ -267,11 +220,11 @@ impl Log {
     /// Inspects `len` bytes from `batch` on, which a reader of offset `from` located in segment `i`.
     fn inspect(&self, from: Offset, i: usize, batch: BatchAt, len: u32) -> Inspection {
         let corrupt = Inspection { integrity: Integrity::Corrupt, servable: 0, needed: None };
-        let Some(segment) = self.segments.get(i) else { return corrupt };
+        let Some(segment) = self.log.segments().get(i) else { return corrupt };
         // The lookup passes over a batch whose base offset is too low. That looks like a gap from compaction.
         if batch.base_offset > from
             && let Some((before, end)) = self.end_of_previous(from, i, batch.position)
-            && let Some(previous) = self.segments.get(before)
+            && let Some(previous) = self.log.segments().get(before)
         {
             if previous.verified.first_corrupt(end - 1..end).is_some() {
                 return corrupt;
@@ -302,15 +255,16 @@ impl Log {
         if position > 0 {
             return Some((i, position));
         }
-        let before = Some(self.segments.floor(from)).filter(|&before| before < i)?;
-        Some((before, self.segments.get(before)?.size)).filter(|&(_, size)| size > 0)
+        let before = Some(self.log.segments().floor(from)).filter(|&before| before < i)?;
+        Some((before, self.log.segments().get(before)?.size)).filter(|&(_, size)| size > 0)
     }
 
     fn job_for(&mut self, i: usize, range: Range<u32>, resume_at: u32) -> Result<VerifyJob, StorageError> {
-        let (version, end) = ((self.generation, self.swaps), self.segments.end_of(i, self.end));
-        self.segments.limit_open_files(i);
-        let files = files!(self);
-        let Some(segment) = self.segments.get_mut(i) else { return Err(self.dir.offline()) };
+        let log_end = self.log.offsets().end();
+        let (files, segments) = self.log.segments_mut();
+        let (version, end) = (segments.version(), segments.end_of(i, log_end));
+        segments.limit_open_files(i);
+        let segment = segments.get_mut(i).expect("the caller has found this segment");
         let (offsets, size) = (segment.base..end, segment.size);
         let start = range.start.min(size);
         let range = start..range.end.min(size).min(start.saturating_add(JOB_BYTES_MAX));
@@ -322,6 +276,6 @@ impl Log {
         let job = lead_in.and_then(|lead_in| {
             Ok(VerifyJob { version, file: segment.file(files)?, offsets, size, range, lead_in, resume_at })
         });
-        self.after(job)
+        self.log.after(job)
     }
 }

@@ -1,9 +1,11 @@
 //! A tiered log on a simulated disk, through restarts and power losses.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::*;
 use crate::sim::disk::SimDisk;
+use crate::storage::ExportJob;
 use crate::storage::manager::{Manager, ManagerConfig};
 use crate::storage::validate::{AppendOrigin, validate};
 use crate::storage::{AbortedTxn, AppendBy, LogConfig};
@@ -56,16 +58,16 @@ fn filled(disk: &SimDisk, transactions: i32) -> (Manager, Log) {
 }
 
 fn bases(log: &Log) -> Vec<Offset> {
-    log.segments.iter().map(|segment| segment.base).collect()
+    log.segments().iter().map(|segment| segment.base).collect()
 }
 
 fn evict(log: &mut Log, count: usize) -> Result<(), StorageError> {
     for base in bases(log).into_iter().take(count) {
-        let eviction = log.begin_eviction(base)?.expect("the log is durable");
+        let eviction = log.local_tier().begin_eviction(base)?.expect("the log is durable");
         eviction.prepare()?;
-        assert!(log.evict(&eviction, NOW)?);
+        assert!(log.local_tier().evict(&eviction, NOW)?);
         eviction.sync()?;
-        log.finish_eviction(&eviction, NOW)?;
+        log.local_tier().finish_eviction(&eviction, NOW)?;
     }
     Ok(())
 }
@@ -160,14 +162,16 @@ fn eviction_keeps_the_log_start_offset_over_restarts() {
 #[test]
 fn only_the_first_closed_segment_of_an_unchanged_log_is_evicted() {
     let (_manager, mut log) = filled(&SimDisk::new(), TRANSACTIONS);
-    assert!(log.begin_eviction(bases(&log)[1]).unwrap().is_none());
-    let eviction = log.begin_eviction(0).unwrap().unwrap();
+    let second = bases(&log)[1];
+    assert!(log.local_tier().begin_eviction(second).unwrap().is_none());
+    let eviction = log.local_tier().begin_eviction(0).unwrap().unwrap();
     log.truncate_to(END - 2).unwrap();
-    assert!(!log.evict(&eviction, NOW).unwrap());
+    assert!(!log.local_tier().evict(&eviction, NOW).unwrap());
     log.sync_now().unwrap();
     let closed = bases(&log).len() - 1;
     evict(&mut log, closed).unwrap();
-    assert!(log.begin_eviction(bases(&log)[0]).unwrap().is_none());
+    let active = bases(&log)[0];
+    assert!(log.local_tier().begin_eviction(active).unwrap().is_none());
 }
 
 #[test]
@@ -189,8 +193,8 @@ fn a_power_loss_during_a_restart_at_the_leaders_local_start_leaves_an_intact_log
     let (_manager, leader, local_start) = evicted(&SimDisk::new());
     let leader = std::cell::RefCell::new(leader);
     let restart = |log: &mut Log| {
-        let start = leader.borrow_mut().local_start_at(0).unwrap();
-        log.restart_at(start).map(|is_restarted| assert!(is_restarted))
+        let start = leader.borrow_mut().local_tier().local_start_at(0).unwrap();
+        log.local_tier().restart_at(start).map(|is_restarted| assert!(is_restarted))
     };
     let old_bases = bases(&filled(&SimDisk::new(), 9).1);
     with_power_losses(9, restart, |log, is_done, context| {
@@ -209,7 +213,7 @@ fn a_power_loss_during_a_restart_at_the_leaders_local_start_leaves_an_intact_log
 #[test]
 fn the_last_five_batches_of_a_producer_outlive_their_segments() {
     let retained = |log: &Log| {
-        let batches = log.producers.producer(7).unwrap().batches().iter();
+        let batches = log.producers().producer(7).unwrap().batches().iter();
         batches.map(|batch| (batch.last_sequence, batch.last_offset)).collect::<Vec<_>>()
     };
     let restarted = |disk: &SimDisk| {
@@ -229,7 +233,7 @@ fn the_last_five_batches_of_a_producer_outlive_their_segments() {
     assert_eq!((bases(&leader), retained(&leader)), (vec![END], expected.clone()));
 
     let (manager, mut follower) = filled(&follower_disk, 3);
-    assert!(follower.restart_at(leader.local_start_at(0).unwrap()).unwrap());
+    assert!(follower.local_tier().restart_at(leader.local_tier().local_start_at(0).unwrap()).unwrap());
     assert_eq!(retained(&follower), expected);
     drop((manager, follower));
     assert_eq!(retained(&restarted(&follower_disk).1), expected);
@@ -237,7 +241,7 @@ fn the_last_five_batches_of_a_producer_outlive_their_segments() {
 
 #[test]
 fn corrupt_evicted_batches_are_rejected() {
-    let batches = EvictedBatches::below(&filled(&SimDisk::new(), TRANSACTIONS).1.producers, END);
+    let batches = EvictedBatches::below(filled(&SimDisk::new(), TRANSACTIONS).1.producers(), END);
     let bytes = batches.to_bytes();
     assert_eq!(EvictedBatches::from_bytes(&bytes), Some(batches));
     for at in 0..bytes.len() {
@@ -256,7 +260,7 @@ fn turning_tiering_off_raises_the_log_start_offset() {
     log.set_tiered(false).unwrap();
     assert_eq!(offsets(&mut log), (local_start, local_start, END));
     assert_eq!(log.leader_epochs().unwrap().entries()[0].start_offset, local_start);
-    assert!(log.begin_eviction(local_start).unwrap().is_none());
+    assert!(log.local_tier().begin_eviction(local_start).unwrap().is_none());
     manager.settle_starts();
     assert_eq!(log.durable_log_start(), local_start);
 }
@@ -265,7 +269,7 @@ fn turning_tiering_off_raises_the_log_start_offset() {
 #[test]
 fn remote_records_expire_once_the_new_log_start_offset_is_durable() {
     let (manager, mut log, local_start) = evicted(&SimDisk::new());
-    log.expire_remote(12);
+    log.local_tier().expire_remote(12);
     log.reap(NOW).unwrap();
     assert_eq!((log.log_start_offset(), log.durable_log_start()), (LOG_START, LOG_START));
     manager.settle_starts();
@@ -316,8 +320,8 @@ fn an_export_describes_the_segment_and_detects_corruption() {
     let disk = SimDisk::new();
     let (_manager, mut log) = filled(&disk, TRANSACTIONS);
     let bases = bases(&log);
-    assert!(log.export_job(*bases.last().unwrap()).unwrap().is_none(), "the segment is active");
-    let export = log.export_job(0).unwrap().unwrap().run().unwrap();
+    assert!(ExportJob::of(&mut log, *bases.last().unwrap()).unwrap().is_none(), "the segment is active");
+    let export = ExportJob::of(&mut log, 0).unwrap().unwrap().run().unwrap();
     assert_eq!((export.base, export.end, export.max_timestamp), (0, bases[1], NOW + (bases[1] - 1) / 2));
     assert_eq!(AbortedTxn::decode_all(&export.txn_index).unwrap().len() as Offset, bases[1] / 2);
     assert_eq!(
@@ -328,7 +332,7 @@ fn an_export_describes_the_segment_and_detects_corruption() {
     // These bytes are in a base offset, a length, a CRC and a record.
     for byte in [7, 8, 18, u64::from(export.size) - 1] {
         assert!(disk.rot(path, byte, 0));
-        let result = log.export_job(0).unwrap().unwrap().run().map(drop);
+        let result = ExportJob::of(&mut log, 0).unwrap().unwrap().run().map(drop);
         assert!(matches!(result, Err(StorageError::Corrupt { .. })), "byte {byte}: {result:?}");
         disk.rot(path, byte, 0);
     }

@@ -1,19 +1,16 @@
 //! What a reader would have to wait for the disk for: brought into memory before he comes again, while the log is in use.
 
-use std::path::Path;
-use std::sync::Arc;
-
-use super::{Log, files};
+use super::aborted::unread_lists;
 use crate::env::File;
-use crate::storage::dir::LogDir;
-use crate::storage::files::{Files, TXN_INDEX};
+use crate::storage::files::TXN_INDEX;
+use crate::storage::log::Log;
+use crate::storage::log::state::LogPath;
 use crate::storage::segment::{Indexed, Segment};
 use crate::types::Offset;
 
 /// Where a reader wants to begin.
 pub struct Cold {
-    dir: Arc<LogDir>,
-    path: Box<Path>,
+    log: LogPath,
     /// The segment that should have the offset, and the one behind it: others on the same files. What they open is closed with them: the
     /// log's own may be cut meanwhile, or go.
     segments: Vec<Segment>,
@@ -25,10 +22,21 @@ pub struct Cold {
 }
 
 impl Cold {
+    pub(in crate::storage) fn of(log: &Log, from: Offset, is_committed: bool) -> Option<Cold> {
+        let first = log.segments().floor(from);
+        Some(Cold {
+            position: log.segments().get(first)?.indexed_position(log.dir().files(), from).ok()?,
+            log: log.dir().location(),
+            segments: log.segments().iter().skip(first).take(2).map(Segment::reader).collect(),
+            from,
+            lists: if is_committed { unread_lists(log, from).collect() } else { Vec::new() },
+        })
+    }
+
     /// Reads what the reader will: the indexes, if they are not open, the headers up to where he begins, and lists. Blocks. What goes wrong he
     /// will meet himself. -> how many bytes there are from there on in the segment
     pub fn read(self) -> u32 {
-        let files = files!(self);
+        let files = self.log.files();
         let read = |file: &dyn File| file.len().and_then(|len| file.prefetch(0, len));
         for base in self.lists {
             let _read = files.open_if_there(base, TXN_INDEX).map(|list| list.map(|list| read(&*list)));
@@ -51,22 +59,5 @@ impl Cold {
             }
         }
         0
-    }
-}
-
-impl Log {
-    /// What has to be read for a reader from `from` on who was told that it is not in memory. `is_committed` if he reads committed records.
-    pub fn cold(&self, from: Offset, is_committed: bool) -> Option<Cold> {
-        let first = self.segments.floor(from);
-        let position = self.segments.get(first)?.indexed_position(files!(self), from).ok()?;
-        let others = self.segments.iter().skip(first).take(2);
-        Some(Cold {
-            dir: Arc::clone(&self.dir),
-            path: self.path.clone(),
-            segments: others.map(Segment::reader).collect(),
-            from,
-            position,
-            lists: if is_committed { self.unread_lists(from).collect() } else { Vec::new() },
-        })
     }
 }

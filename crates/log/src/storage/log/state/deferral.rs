@@ -2,10 +2,11 @@
 
 use std::io::IoSlice;
 
-use super::{Log, files};
-use crate::storage::fault::{At, StorageError};
-use crate::storage::files::Files;
-use crate::storage::segment::BatchAt;
+use super::partition_dir::PartitionDir;
+use crate::storage::LogConfig;
+use crate::storage::fault::StorageError;
+use crate::storage::journal::Journal;
+use crate::storage::segment::{BatchAt, Segment};
 use crate::storage::tail::DIRECT_BYTES_MIN;
 use crate::types::{Ms, Threshold, WriteBug};
 
@@ -29,7 +30,7 @@ pub enum WriteMode {
 }
 
 #[derive(Default)]
-pub(super) struct Deferral {
+pub(in crate::storage::log) struct Deferral {
     mode: WriteMode,
     /// How many large appends are written at once before one may begin a tail.
     countdown: u16,
@@ -48,58 +49,47 @@ impl Deferral {
         is_admitted
     }
 
-    pub(super) fn is_immediate(&self) -> bool {
+    pub(in crate::storage::log) fn is_immediate(&self) -> bool {
         self.mode == WriteMode::Immediate && !WriteBug::DefersAcknowledgedAppends.is_planted()
     }
 
     fn back_off(&mut self) {
         self.countdown = Threshold::AppendsBeforeTail.or(BACKOFF_APPENDS);
     }
-}
 
-impl Log {
-    /// Sets the mode of the following appends.
-    #[doc(hidden)]
-    pub fn set_write_mode(&mut self, mode: WriteMode) {
-        self.deferral.mode = mode;
+    pub(in crate::storage::log) fn set_mode(&mut self, mode: WriteMode) {
+        self.mode = mode;
     }
 
-    /// Appends `bytes` to the tail of the active segment. Returns `None` if they have to be written to its file instead.
+    /// Appends `parts`, which hold the batches at `places`, to the file or the tail of `active`. `journal` is set if the log uses it.
     ///
     /// A small append joins a tail that exists, because the bytes before it may not be in the file yet.
-    pub(super) fn defer(
+    pub(in crate::storage::log) fn append(
         &mut self,
-        parts: &[IoSlice<'_>],
-        places: &[BatchAt],
-        bytes: u64,
+        active: &mut Segment,
+        (dir, config, journal): (&PartitionDir, &LogConfig, Option<&Journal>),
+        (parts, places): (&[IoSlice<'_>], &[BatchAt]),
         now: Ms,
-    ) -> Option<Result<(), StorageError>> {
-        let journal = self.dir.journal().filter(|_| self.journal.is_wanted())?;
-        if self.deferral.is_immediate() {
-            self.deferral.back_off();
-            return None;
+    ) -> Result<(), StorageError> {
+        let (files, interval) = (dir.files(), config.index_interval_bytes);
+        match journal {
+            Some(_) if self.is_immediate() => self.back_off(),
+            // The removal of a tail's padding would undo `preallocate`.
+            Some(journal) if !config.preallocate && !dir.log_dir().is_full() => {
+                let bytes: u64 = places.iter().map(|place| u64::from(place.bytes)).sum();
+                let large_from = DIRECT_BYTES_MIN.max(u64::from(journal.append_bytes_max()) + 1);
+                let is_large = bytes >= Threshold::DirectWriteBytes.or(large_from) && self.admit(now);
+                if is_large {
+                    active.allow_tail(journal.tails());
+                }
+                match active.defer(files, parts, places, interval, is_large, now) {
+                    Some(deferred) => return deferred,
+                    None if is_large => self.back_off(),
+                    None => {}
+                }
+            }
+            _ => {}
         }
-        // The removal of a tail's padding would undo `preallocate`.
-        if self.config.preallocate || self.dir.is_full() {
-            return None;
-        }
-        let large_from = DIRECT_BYTES_MIN.max(u64::from(journal.append_bytes_max()) + 1);
-        let is_large = bytes >= Threshold::DirectWriteBytes.or(large_from) && self.deferral.admit(now);
-        let (active, interval) = (self.segments.active()?, self.config.index_interval_bytes);
-        if is_large {
-            active.allow_tail(journal.tails());
-        }
-        let deferred = active.defer(files!(self), parts, places, interval, is_large, now);
-        if is_large && deferred.is_none() {
-            self.deferral.back_off();
-        }
-        deferred
-    }
-
-    /// Writes all deferred appends, and frees their memory. Blocks.
-    pub(in crate::storage) fn release_tail(&mut self) -> Result<(), StorageError> {
-        let tail = self.segments.active().and_then(|active| active.tail());
-        let released = tail.map_or(Ok(()), |tail| tail.release()).at(&self.path);
-        self.after(released)
+        active.append(files, parts, places, interval, now)
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crate::env::File;
 use crate::env::disk::read_exact_at;
+use crate::storage::log::state::Version;
 use crate::storage::segment::{BatchAt, plausible};
 use crate::types::Offset;
 use crate::wire::batch::{BatchHeader, CHECKSUMMED_FROM, HEADER_BYTES};
@@ -20,8 +21,7 @@ const HEADER_CHUNK_BYTES: u32 = 4096;
 
 /// A range of a segment that has to be verified.
 pub(crate) struct VerifyJob {
-    /// Changes whenever the log's segments are truncated or replaced.
-    pub(super) version: (u32, u32),
+    pub(super) version: Version,
     pub(super) file: Arc<dyn File>,
     /// The offsets of the segment.
     pub(super) offsets: Range<Offset>,
@@ -35,10 +35,10 @@ pub(crate) struct VerifyJob {
     pub(super) resume_at: u32,
 }
 
-/// The result of a [`VerifyJob`], for [`super::Log::apply_verification`].
+/// The result of a [`VerifyJob`], for [`super::Verifier::apply_verification`].
 #[must_use = "the log must be told"]
 pub(crate) struct Verification {
-    pub(super) version: (u32, u32),
+    pub(super) version: Version,
     pub(super) base: Offset,
     pub(super) findings: io::Result<Findings>,
 }

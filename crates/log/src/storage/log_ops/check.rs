@@ -2,9 +2,9 @@
 
 use std::io;
 
-use super::{Log, files};
 use crate::env::disk::OpenMode;
-use crate::storage::files::{Files, LOG};
+use crate::storage::files::LOG;
+use crate::storage::log::Log;
 use crate::storage::recovery::chunks::Chunks;
 use crate::storage::validate::{StoredError, check_stored};
 use crate::types::Offset;
@@ -35,6 +35,27 @@ pub enum Checked {
 }
 
 impl SegmentCheck {
+    pub(in crate::storage) fn of(log: &Log, from: Offset) -> Option<SegmentCheck> {
+        let segments = log.segments();
+        let i = segments.floor(from.max(log.offsets().local_start()));
+        let (segment, next) = (segments.get(i).filter(|segment| !segment.unsynced)?, segments.get(i + 1)?);
+        // It has its own handle, so that those of readers stay open. A reader reports a failure of the disk.
+        let file = log.dir().files().open(segment.base, LOG, OpenMode::Read).ok()?;
+        Some(SegmentCheck {
+            generation: segments.version().generation,
+            reader: Chunks::new(file, segment.size),
+            size: segment.size,
+            position: 0,
+            next: segment.base,
+            before: segment.base,
+            end: next.base,
+        })
+    }
+
+    pub(in crate::storage) fn is_outdated(&self, log: &Log) -> bool {
+        self.generation != log.segments().version().generation
+    }
+
     /// Checks the next `bytes`, and the batch that they end in. Blocks.
     pub fn run(&mut self, bytes: u32) -> io::Result<Checked> {
         let upto = self.position.saturating_add(bytes).min(self.size);
@@ -61,31 +82,5 @@ impl SegmentCheck {
     /// Where the next segment begins.
     pub fn end(&self) -> Offset {
         self.end
-    }
-}
-
-impl Log {
-    /// The first closed segment that has records from `from` on, to be checked; `None` if there is none. A log that has not been
-    /// used yet stays as it is, and has none.
-    pub fn segment_check(&self, from: Offset) -> Option<SegmentCheck> {
-        let i = self.segments.floor(from.max(self.start));
-        let segment = self.segments.get(i).filter(|s| i + 1 < self.segments.len() && !s.unsynced)?;
-        let files = files!(self);
-        // A handle of its own: what is open for readers stays open. If the disk fails, whoever needs the file will meet that.
-        let file = files.open(segment.base, LOG, OpenMode::Read).ok()?;
-        Some(SegmentCheck {
-            generation: self.generation,
-            reader: Chunks::new(file, segment.size),
-            size: segment.size,
-            position: 0,
-            next: segment.base,
-            before: segment.base,
-            end: self.segments.end_of(i, self.end),
-        })
-    }
-
-    /// True if something was cut off the end of the log since the check began: what it has found says nothing then.
-    pub fn is_cut_since(&self, check: &SegmentCheck) -> bool {
-        check.generation != self.generation
     }
 }

@@ -1,11 +1,12 @@
-//! Which offset it is: by timestamp, by leader epoch.
+//! Finds records by their timestamps.
 
 use std::ops::ControlFlow;
 
-use super::{Log, files};
+use super::completeness::check_complete;
 use crate::env::disk::read_exact_at;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::{Files, LOG};
+use crate::storage::log::Log;
 use crate::storage::segment::{BatchAt, Segment, TimestampOffset};
 use crate::types::{LeaderEpoch, Ms, Offset};
 use crate::wire::batch::Batch;
@@ -122,120 +123,84 @@ enum SearchError {
     Unreadable,
 }
 
-impl Log {
-    /// The first record at or above the log start offset with a timestamp at or after `timestamp`.
-    pub fn offset_for_timestamp(&mut self, timestamp: Ms) -> Result<Option<TimestampFound>, StorageError> {
-        Ok(self.look_up_timestamp(timestamp, usize::MAX)?.map(TimestampLookup::finish))
-    }
+/// [`Log::offset_for_timestamp`] that decompresses at most `work_max` bytes of a batch.
+pub(in crate::storage) fn by_timestamp(
+    log: &mut Log,
+    timestamp: Ms,
+    work_max: usize,
+) -> Result<Option<TimestampLookup>, StorageError> {
+    log.ready()?;
+    let found = find_timestamp(log, timestamp, work_max).and_then(|lookup| {
+        // The wanted record may be among lost ones that precede the result.
+        let end = log.offsets().end();
+        let offset = lookup.as_ref().map_or(end, |lookup| lookup.found.offset);
+        let before = log.segments().floor(offset - 1);
+        if log.segments().end_of(before, end) == offset {
+            check_complete(log, before)?;
+        }
+        Ok(lookup)
+    });
+    log.after_read(found)
+}
 
-    /// [`Log::offset_for_timestamp`] that decompresses at most `work_max` bytes of a batch.
-    pub(crate) fn look_up_timestamp(
-        &mut self,
-        timestamp: Ms,
-        work_max: usize,
-    ) -> Result<Option<TimestampLookup>, StorageError> {
-        self.ready()?;
-        let found = self.find_timestamp(timestamp, work_max).and_then(|lookup| {
-            // The wanted record may be among lost ones that precede the result.
-            let offset = lookup.as_ref().map_or(self.end, |lookup| lookup.found.offset);
-            let before = self.segments.floor(offset - 1);
-            if self.segments.end_of(before, self.end) == offset {
-                self.check_complete(before)?;
-            }
-            Ok(lookup)
-        });
-        self.after_read(found)
-    }
-
-    fn find_timestamp(
-        &mut self,
-        timestamp: Ms,
-        work_max: usize,
-    ) -> Result<Option<TimestampLookup>, StorageError> {
-        let interval = self.config.index_interval_bytes;
-        let cx = files!(self);
-        let first = self.segments.floor(self.start);
-        let limit = self.config.validate.max_decompressed_bytes;
-        let mut budget = SKIPPED_BYTES_VERIFIED;
-        for segment in self.segments.iter_mut().skip(first) {
-            if segment.max_timestamp(cx, interval)?.timestamp < timestamp {
+fn find_timestamp(
+    log: &mut Log,
+    timestamp: Ms,
+    work_max: usize,
+) -> Result<Option<TimestampLookup>, StorageError> {
+    let (interval, limit) = (log.config().index_interval_bytes, log.config().validate.max_decompressed_bytes);
+    let start = log.offsets().local_start();
+    let (files, segments) = log.segments_mut();
+    let first = segments.floor(start);
+    let mut budget = SKIPPED_BYTES_VERIFIED;
+    for segment in segments.iter_mut().skip(first) {
+        if segment.max_timestamp(files, interval)?.timestamp < timestamp {
+            continue;
+        }
+        let hint = segment.time_hint(files, timestamp, interval)?.max(start);
+        let Some(at) = segment.find(files, hint, interval)? else { continue };
+        let mut walk = segment.walk(files, at.position)?;
+        while let Some(batch) = walk.next(files, segment.base)? {
+            if batch.max_timestamp < timestamp {
+                let bytes = batch.position..batch.position + batch.bytes;
+                if batch.bytes <= budget && segment.verified.first_unverified(bytes).is_some() {
+                    budget -= batch.bytes;
+                    read_batch(segment, files, batch)?;
+                }
                 continue;
             }
-            let hint = segment.time_hint(cx, timestamp, interval)?.max(self.start);
-            let Some(at) = segment.find(cx, hint, interval)? else { continue };
-            let mut walk = segment.walk(cx, at.position)?;
-            while let Some(batch) = walk.next(cx, segment.base)? {
-                if batch.max_timestamp < timestamp {
-                    let bytes = batch.position..batch.position + batch.bytes;
-                    if batch.bytes <= budget && segment.verified.first_unverified(bytes).is_some() {
-                        budget -= batch.bytes;
-                        read_batch(segment, cx, batch)?;
-                    }
-                    continue;
-                }
-                if let Some(found) =
-                    first_record(segment, cx, batch, (timestamp, self.start), (limit, work_max))?
-                {
-                    return Ok(Some(found));
-                }
+            if let Some(found) = first_record(segment, files, batch, (timestamp, start), (limit, work_max))? {
+                return Ok(Some(found));
             }
         }
-        Ok(None)
     }
+    Ok(None)
+}
 
-    /// The first of the records with the largest timestamp; `None` in an empty log.
-    pub fn max_timestamp_offset(&mut self) -> Result<Option<TimestampFound>, StorageError> {
-        Ok(self.look_up_max_timestamp(usize::MAX)?.map(TimestampLookup::finish))
-    }
+/// [`Log::max_timestamp_offset`] that decompresses at most `work_max` bytes of a batch.
+pub(in crate::storage) fn max_timestamp(
+    log: &mut Log,
+    work_max: usize,
+) -> Result<Option<TimestampLookup>, StorageError> {
+    log.ready()?;
+    let found = find_max_timestamp(log, work_max);
+    log.after_read(found)
+}
 
-    /// [`Log::max_timestamp_offset`] that decompresses at most `work_max` bytes of a batch.
-    pub(crate) fn look_up_max_timestamp(
-        &mut self,
-        work_max: usize,
-    ) -> Result<Option<TimestampLookup>, StorageError> {
-        self.ready()?;
-        let found = self.find_max_timestamp(work_max);
-        self.after_read(found)
-    }
-
-    fn find_max_timestamp(&mut self, work_max: usize) -> Result<Option<TimestampLookup>, StorageError> {
-        let interval = self.config.index_interval_bytes;
-        let cx = files!(self);
-        let limit = self.config.validate.max_decompressed_bytes;
-        let mut best: Option<(usize, TimestampOffset)> = None;
-        for (i, segment) in self.segments.iter_mut().enumerate() {
-            let max = segment.max_timestamp(cx, interval)?;
-            if max.timestamp >= 0 && best.is_none_or(|(_, b)| max.timestamp > b.timestamp) {
-                best = Some((i, max));
-            }
+fn find_max_timestamp(log: &mut Log, work_max: usize) -> Result<Option<TimestampLookup>, StorageError> {
+    let (interval, limit) = (log.config().index_interval_bytes, log.config().validate.max_decompressed_bytes);
+    let (files, segments) = log.segments_mut();
+    let mut best: Option<(usize, TimestampOffset)> = None;
+    for (i, segment) in segments.iter_mut().enumerate() {
+        let max = segment.max_timestamp(files, interval)?;
+        if max.timestamp >= 0 && best.is_none_or(|(_, b)| max.timestamp > b.timestamp) {
+            best = Some((i, max));
         }
-        let Some((i, max)) = best else { return Ok(None) };
-        let Some(segment) = self.segments.get_mut(i) else { return Ok(None) };
-        let Some(batch) = segment.find(cx, max.offset, interval)? else { return Ok(None) };
-        first_record(segment, cx, batch, (max.timestamp, Offset::MIN), (limit, work_max))
     }
-
-    /// KIP-101/279: the largest epoch at or below `epoch` that this log has records of, and the offset where
-    /// it ends.
-    pub fn end_offset_for_epoch(
-        &mut self,
-        epoch: LeaderEpoch,
-    ) -> Result<Option<(LeaderEpoch, Offset)>, StorageError> {
-        self.ready()?;
-        Ok(self.epochs.end_offset_for(epoch, self.end))
-    }
-
-    /// The newest leader epoch that the log knows.
-    pub fn latest_epoch(&mut self) -> Result<Option<LeaderEpoch>, StorageError> {
-        self.ready()?;
-        Ok(self.epochs.latest().map(|entry| entry.epoch))
-    }
-
-    /// The epoch of the leader that appended (or will append) `offset`.
-    pub fn epoch_for_offset(&mut self, offset: Offset) -> Result<Option<LeaderEpoch>, StorageError> {
-        self.ready()?;
-        Ok(self.epochs.epoch_for(offset))
-    }
+    let Some((i, max)) = best else { return Ok(None) };
+    let Some(segment) = segments.get_mut(i) else { return Ok(None) };
+    let Some(batch) = segment.find(files, max.offset, interval)? else { return Ok(None) };
+    first_record(segment, files, batch, (max.timestamp, Offset::MIN), (limit, work_max))
 }
 
 /// The first record of a batch that is wanted by its timestamp and offset. For a batch that is as it was appended and

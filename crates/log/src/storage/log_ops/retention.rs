@@ -1,0 +1,204 @@
+//! Retention: schedules a new log start offset, and deletes the segments below it once a checkpoint has it.
+//!
+//! [`crate::storage::retention`] decides which segments are due.
+
+use std::sync::Arc;
+
+use crate::schema::messages::describe_partition_activity::Hold;
+use crate::storage::fault::{At, StorageError};
+use crate::storage::files::LOG;
+use crate::storage::log::Log;
+use crate::storage::retention::{self, Breach, SegmentInfo};
+use crate::storage::segment::noted_max_timestamp;
+use crate::telemetry::text::counted;
+use crate::types::{Ms, Offset};
+
+/// Applies the retention settings to a log.
+pub(crate) struct Retention<'a> {
+    log: &'a mut Log,
+}
+
+impl<'a> Retention<'a> {
+    pub(in crate::storage) fn new(log: &'a mut Log) -> Retention<'a> {
+        Retention { log }
+    }
+
+    /// See [`Log::make_room_for_start`].
+    pub(in crate::storage) fn free_space_for_start(&mut self) -> Result<(), StorageError> {
+        let log_dir = self.log.dir().log_dir();
+        if !log_dir.is_full() || !log_dir.starts_moved() {
+            return Ok(());
+        }
+        self.log.ready()?;
+        self.empty_indexes(self.log.segments().floor(self.log.offsets().next_local_start()))
+    }
+
+    /// Frees a little space on a full disk with the indexes of the first `count` segments.
+    pub(super) fn empty_indexes(&mut self, count: usize) -> Result<(), StorageError> {
+        let (files, segments) = self.log.segments_mut();
+        let emptied = segments.empty_indexes(files, count);
+        self.log.after(emptied)
+    }
+
+    /// See [`Log::delete_old_segments`].
+    pub(in crate::storage) fn schedule(
+        &mut self,
+        now: Ms,
+        high_watermark: Offset,
+    ) -> Result<usize, StorageError> {
+        if !self.log.condition().is_loaded() && !self.log.is_offline() {
+            let may_be_old = self.files_may_be_old(now);
+            if !self.log.after(may_be_old)? {
+                return Ok(0);
+            }
+        }
+        self.log.ready()?;
+        let infos = self.segment_infos(now);
+        let (infos, start) = (self.log.after(infos)?, self.log.offsets().next_local_start());
+        let (mut count, breach) = retention::breach(&infos, self.log.config(), start, high_watermark, now);
+        if count == 0 {
+            return Ok(0);
+        }
+        let closed = infos.len() - 1;
+        if self.log.dir().log_dir().is_full() {
+            // A roll takes disk space, so the closed segments go first.
+            count = count.min(closed.max(1));
+            self.empty_indexes(count)?;
+        }
+        if count > closed {
+            self.log.roll_now(now)?;
+        }
+        let count = count.min(self.log.segments().len() - 1);
+        let Some(base) = self.log.segments().get(count).map(|segment| segment.base) else { return Ok(0) };
+        self.log_deletion(count, breach);
+        self.log.schedule_start(base.max(start));
+        if self.log.offsets().scheduled_start() == self.log.offsets().log_start() {
+            // DeleteRecords had moved the start here before the segment was closed, so no checkpoint follows.
+            self.log.dir().reap_later();
+        }
+        Ok(count)
+    }
+
+    /// See [`Log::reap`].
+    pub(in crate::storage) fn reap(&mut self, now: Ms) -> Result<usize, StorageError> {
+        let log = &mut *self.log;
+        log.ready()?;
+        let durable = log.dir().durable_start();
+        log.apply_scheduled_start(durable);
+        if log.swap().has_pass() {
+            // The segments that compaction reads stay until its pass has ended.
+            log.dir().reap_later();
+            return Ok(0);
+        }
+        // A pass may have ended in the middle of a swap, for example on a full disk. The next one waits for this deletion.
+        let settled = log.settle_swap().inspect_err(|_| log.dir().reap_later());
+        log.after(settled)?;
+        // The name and the producer snapshot of the first segment that stays must be durable first. A log whose segments fill within a
+        // second always has one for which that does not hold yet.
+        let last = if log.durability().are_names_durable() {
+            log.segments().len().saturating_sub(1)
+        } else {
+            log.dir().reap_later();
+            log.segments().floor(log.durability().named_to())
+        };
+        let start = log.offsets().local_start();
+        let durable = durable.min(start);
+        let count = log.segments().iter().skip(1).take(last).take_while(|next| next.base <= durable).count();
+        if count > 0 {
+            self.log_deletion(count, Breach::LogStart(start));
+            self.log.delete_segments(count, durable, now)?;
+        }
+        Ok(count)
+    }
+
+    /// Why retention keeps the first segment.
+    pub(crate) fn retention_holds(
+        &mut self,
+        high_watermark: Offset,
+        now: Ms,
+    ) -> Result<Vec<Hold>, StorageError> {
+        self.log.ready()?;
+        let (files, segments) = self.log.segments_mut();
+        let first = segments.get_mut(0).map_or(Ok(None), |first| first.first_timestamp(files));
+        let oldest = self.log.after_read(first)?.unwrap_or(-1);
+        let infos = self.segment_infos(now);
+        let (infos, start) = (self.log.after_read(infos)?, self.log.offsets().next_local_start());
+        Ok(retention::holds(&infos, self.log.config(), start, high_watermark, oldest, now))
+    }
+
+    /// Logs why the first `count` segments are deleted, except for those that retention has already logged.
+    fn log_deletion(&self, count: usize, breach: Breach) {
+        let (segments, offsets) = (self.log.segments(), self.log.offsets());
+        let first = segments.floor(offsets.scheduled_start());
+        let Some(from) = segments.get(first).filter(|_| first < count).map(|it| it.base) else { return };
+        let bytes: u64 = segments.iter().take(count).skip(first).map(|it| u64::from(it.size)).sum();
+        tracing::info!(
+            "Deleting {} of {} due to {breach}: offsets {from} to {}, {bytes} bytes",
+            counted(count - first, "segment"),
+            self.log.dir().tp(),
+            segments.end_of(count - 1, offsets.end()) - 1
+        );
+    }
+
+    /// What names, sizes and dates of the files say of a log that was not used since the start, and the end of one index: false if nothing
+    /// has to be removed. So it need not be opened for that.
+    fn files_may_be_old(&self, now: Ms) -> Result<bool, StorageError> {
+        let (files, config) = (self.log.dir().files(), self.log.config());
+        let bases = files.list(LOG)?;
+        if bases.get(1).is_some_and(|&next| next <= self.log.offsets().local_start()) {
+            // The last run ended before it had removed what lies below the start.
+            return Ok(true);
+        }
+        if !config.cleanup.delete {
+            return Ok(false);
+        }
+        let (mut bytes, mut oldest) = (0, Ms::MAX);
+        for base in bases {
+            let path = files.path(base, LOG);
+            let found = files.disk.metadata(&path).at(&path)?;
+            if found.len > 0 {
+                if bytes == 0 && config.retention_ms >= 0 {
+                    // Records may have been old when they came.
+                    oldest = noted_max_timestamp(files, base)?.unwrap_or(Ms::MAX);
+                }
+                oldest = oldest.min(found.modified);
+            }
+            bytes += found.len;
+        }
+        let by_age = config.retention_ms >= 0 && now.saturating_sub(oldest) > config.retention_ms;
+        let by_size = u64::try_from(config.retention_bytes).is_ok_and(|limit| bytes > limit);
+        Ok(by_age || by_size)
+    }
+
+    fn segment_infos(&mut self, now: Ms) -> Result<Vec<SegmentInfo>, StorageError> {
+        let (config, end) = (Arc::clone(self.log.config()), self.log.offsets().end());
+        let (interval, (files, segments)) = (config.index_interval_bytes, self.log.segments_mut());
+        let ends: Vec<Offset> = (0..segments.len()).map(|i| segments.end_of(i, end)).collect();
+        let mut infos = Vec::with_capacity(ends.len());
+        let mut all_old = config.retention_ms >= 0 && config.cleanup.delete;
+        for (i, (segment, &end)) in segments.iter_mut().zip(&ends).enumerate() {
+            // Only the oldest segments are asked for their age, up to the first that is young enough. A closed one whose index is lost passes
+            // for that until it is made anew ([`Log::index_job`]): all of the segment is walked for it, and nobody could use the log meanwhile.
+            let mut largest_timestamp = Ms::MAX;
+            if all_old {
+                let max = match i + 1 == ends.len() {
+                    true => Some(segment.max_timestamp(files, interval)?),
+                    false => segment.indexed_max_timestamp(files)?,
+                };
+                largest_timestamp = match max.map(|max| max.timestamp) {
+                    Some(timestamp) if timestamp < 0 => segment.modified,
+                    known => known.unwrap_or(Ms::MAX),
+                };
+                all_old = now.saturating_sub(largest_timestamp) > config.retention_ms;
+            }
+            infos.push(SegmentInfo {
+                base: segment.base,
+                end,
+                size: u64::from(segment.size),
+                largest_timestamp,
+            });
+        }
+        segments.limit_open_files(usize::MAX);
+        Ok(infos)
+    }
+}
