@@ -46,7 +46,7 @@ impl ReplicaManager {
                 groups[partition.dir_work().index].push(Arc::clone(partition));
             }
         }
-        self.shared.note_write();
+        self.shared.dirs.note_write();
         let dirs = self.shared.dirs.iter().zip(groups).map(|(work, partitions)| async move {
             let own = Arc::clone(work);
             tokio::select! {
@@ -73,8 +73,8 @@ fn measure(work: &DirWork, partitions: &[Arc<Partition>]) -> Option<DirUsage> {
     let mut replicas = Vec::new();
     for partition in partitions {
         let state = loop {
-            let state = partition.state.try_lock_for(LOCK_WAIT);
-            let dirs = &partition.shared.dirs;
+            let state = partition.state_lock().try_lock_for(LOCK_WAIT);
+            let dirs = &partition.shared().dirs;
             if state.is_some() || (partition.is_switching_dirs() && dirs.iter().any(|it| it.is_hung())) {
                 break state;
             }

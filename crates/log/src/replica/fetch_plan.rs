@@ -12,9 +12,11 @@ use tokio::time::{Instant, timeout_at};
 use super::fetch_session::{FetchKey, Wanted};
 use super::partition::{Deferred, FollowerRead, Isolation, Partition, PartitionRead, Rack, Read};
 use super::purgatory::FetchWaiter;
-use super::state::SessionNews;
+use super::queries::stalled_reads::StalledRead;
+use super::replica_throttle::ReplicaThrottle;
+use super::state::{Reader, SessionNews};
 use super::tiering::PendingRead;
-use super::upkeep::damage::Reader;
+use super::upkeep::verification::Verifier;
 use crate::storage::{FileSlice, WaitsFor};
 use crate::types::{BrokerEpoch, ErrorCode, NodeId, Offset};
 
@@ -43,7 +45,7 @@ impl FetchTarget {
 
     /// True if a read that blocks could hold up the fetch's partitions in another log directory.
     fn has_sibling_dirs(&self) -> bool {
-        self.found.as_ref().is_ok_and(|it| it.shared.dirs.len() > 1 && it.shared.tasks.has_threads())
+        self.found.as_ref().is_ok_and(|it| it.shared().dirs.len() > 1 && it.shared().tasks.has_threads())
     }
 }
 
@@ -274,7 +276,9 @@ impl FetchPlan {
             let warm = move |mut space: u32| {
                 for (count, (_, partition, wanted)) in (1..).zip(&cold) {
                     let bytes_max = (wanted.max_bytes.max(0) as u32).min(space);
-                    space -= partition.warm_up(wanted.fetch_offset, isolation, bytes_max).min(bytes_max);
+                    space -= Verifier::new(partition)
+                        .warm_up(wanted.fetch_offset, isolation, bytes_max)
+                        .min(bytes_max);
                     if space == 0 {
                         return (count, None);
                     }
@@ -314,7 +318,7 @@ impl FetchPlan {
             let wanted = &self.targets[index].wanted;
             let limits = ((wanted.max_bytes.max(0) as u32).min(attempt.bytes_max), attempt.whole_batch);
             let unlocked = match self.follower {
-                None => partition.read_during_stall(wanted, self.isolation, limits).await,
+                None => StalledRead::new(partition).read_during_stall(wanted, self.isolation, limits).await,
                 Some(_) => None,
             };
             if let Some(read) = unlocked.as_ref().filter(|read| read.records.is_some()) {
@@ -374,8 +378,9 @@ impl FetchPlan {
                 return PartitionRead::failed(*error);
             }
         };
-        let is_throttled =
-            self.follower.is_some_and(|(node, _)| partition.is_readable() && partition.holds_back(node));
+        let is_throttled = self.follower.is_some_and(|(node, _)| {
+            partition.is_readable() && ReplicaThrottle::new(partition).holds_back(node)
+        });
         let request = Read {
             offset: wanted.fetch_offset,
             bytes_max: if is_throttled { 0 } else { (wanted.max_bytes.max(0) as u32).min(attempt.bytes_max) },
@@ -414,7 +419,7 @@ impl FetchPlan {
             None => {}
         }
         if self.follower.is_some() {
-            partition.sent_to_follower(read.records_len());
+            ReplicaThrottle::new(partition).sent_to_follower(read.records_len());
             let is_uncached = |it: &FileSlice| !it.is_new && !it.file.is_resident(it.position, it.len.into());
             if self.targets[index].has_sibling_dirs() && read.records.as_ref().is_some_and(is_uncached) {
                 reads.is_cold = true;

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::leading::leader::Altered;
-use super::upkeep::compaction_reports::{NoReport, Transport};
+use super::upkeep::peers::{NoReport, Transport};
 use super::{
     Acks, AlterPartition, Append, Asked, BoundsAnswer, EndpointError, Endpoints, FetchWaiter, FetchedFrom,
     FetchedPartition, FetcherSettings, FollowerFetchAnswer, FollowerFetchRequest, FollowerRead, Isolation,
@@ -162,7 +162,7 @@ impl Cluster {
             backoff_ms: 200,
         };
         manager.start_fetching(endpoints, fetching);
-        assert!(manager.shared.upkeep.peers.transport.set(self.transport(node)).is_ok());
+        assert!(manager.shared.peers.transport.set(self.transport(node)).is_ok());
         manager.start_altering(Arc::new(Controller { cluster: Arc::clone(self), me: node }));
         let whole = MetadataDelta::of_snapshot(&MetadataImage::empty(), &state.image);
         manager.apply(&state.image, &whole);

@@ -7,21 +7,26 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::manager::ReplicaManager;
 use super::partition::Partition;
 use crate::env::Tasks;
 use crate::storage::dir::{LogDir, SYNCED_ONE_BY_ONE_MAX};
 use crate::storage::{FRAMES_IN_FLIGHT_MAX, Round, SyncDone};
+use crate::types::TopicPartition;
 
 /// Faster commits do not overlap: they wait for the CPU more than for the disk.
 const SLOW_COMMIT: Duration = Duration::from_micros(500);
 /// A task completes a commit of more partitions, so that the next commit does not wait for their locks and wake-ups.
 const COMPLETED_INLINE_MAX: usize = 2;
 
+/// The partitions of a broker.
+pub(super) trait PartitionTable: Send + Sync {
+    fn find(&self, name: &TopicPartition) -> Option<Arc<Partition>>;
+}
+
 pub(super) struct JournalSyncer {
     tasks: Tasks,
     dir: Arc<LogDir>,
-    replicas: Weak<ReplicaManager>,
+    replicas: Weak<dyn PartitionTable>,
     queue: Mutex<Queue>,
     is_checkpointing: AtomicBool,
 }
@@ -45,7 +50,11 @@ struct Queue {
 }
 
 impl JournalSyncer {
-    pub(super) fn new(tasks: Tasks, dir: Arc<LogDir>, replicas: Weak<ReplicaManager>) -> Arc<JournalSyncer> {
+    pub(super) fn new(
+        tasks: Tasks,
+        dir: Arc<LogDir>,
+        replicas: Weak<dyn PartitionTable>,
+    ) -> Arc<JournalSyncer> {
         Arc::new(JournalSyncer {
             tasks,
             dir,
@@ -113,7 +122,7 @@ impl JournalSyncer {
             if let (Some(duration), Some(partition)) =
                 (duration, waiting.iter().find_map(|(_, it)| it.upgrade()))
             {
-                partition.shared.stats.record_fsync(self.dir.path(), duration);
+                partition.shared().stats.record_fsync(self.dir.path(), duration);
             }
             let count = waiting.len();
             let complete = move || {
@@ -164,8 +173,7 @@ impl JournalSyncer {
     /// A failure takes the log directory offline and is logged there. On a full disk the next tick tries again.
     fn checkpoint(self: &Arc<Self>) {
         if let (Some(replicas), Ok(logs)) = (self.replicas.upgrade(), self.dir.begin_journal_checkpoint()) {
-            let partitions = logs.iter().filter_map(|tp| replicas.partition(&tp.topic, tp.partition).ok());
-            self.sync_logs(partitions.collect());
+            self.sync_logs(logs.iter().filter_map(|name| replicas.find(name)).collect());
             let _ = self.dir.end_journal_checkpoint();
         }
         self.is_checkpointing.store(false, Ordering::Release);

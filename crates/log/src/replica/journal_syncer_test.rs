@@ -2,8 +2,9 @@ use std::path::Path;
 
 use crate::config::topic::Durability;
 use crate::env::Disk as _;
+use crate::replica::ProduceWaitSlot;
+use crate::replica::partition::{Acks, Append};
 use crate::replica::test_cluster::{Cluster, new_partition};
-use crate::replica::{Acks, Append, ProduceWaitSlot};
 use crate::sim::disk::{Call, Fault};
 use crate::storage::dir::SYNCED_ONE_BY_ONE_MAX;
 use crate::types::ErrorCode;
@@ -95,7 +96,7 @@ async fn the_watchdog_sees_a_checkpoint_only_if_it_holds_up_a_log() {
     cluster.produce_each(1, 0..3).await;
     let (partition, dir) = (cluster.partition(1), cluster.manager(1).logs().dirs()[0].clone());
     let job = partition.begin_checkpoint_sync(&dir).unwrap();
-    let is_awaited = || partition.shared.oldest_syncs(dir.path())[2].is_some();
+    let is_awaited = || partition.shared().oldest_syncs(dir.path())[2].is_some();
     cluster.produce(1, "small").await.unwrap();
     assert!(!is_awaited());
     cluster.append(1, &"large".repeat(1000), &mut ProduceWaitSlot::default()).unwrap();

@@ -14,6 +14,7 @@ use uuid::Uuid;
 use super::manager::{ReplicaManager, TopicReplicas};
 use super::partition::Partition;
 use super::roles::NameHold;
+use super::upkeep::role_change::RoleChange;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::publish::Publisher;
 use crate::storage::{LogFate, Manager as LogManager};
@@ -330,7 +331,7 @@ impl ReplicaManager {
         let is_deferred = tasks.has_threads();
         self.env.tasks.spawn("check restored transactions", async move {
             for partition in partitions.iter().filter(|_| is_deferred) {
-                partition.until_role_is_taken().await;
+                RoleChange::new(partition).until_role_is_taken().await;
             }
             tasks.run_blocking(report).await;
         });

@@ -5,23 +5,22 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use super::partition::Partition;
 use crate::env::Tasks;
 
-/// Does one kind of work on one node's partitions.
-pub(super) struct Lanes {
+/// Runs one kind of job on partitions of type `P`.
+pub(super) struct Lanes<P> {
     tasks: Tasks,
     name: &'static str,
     lanes_max: usize,
-    /// Blocks.
-    work: fn(&Arc<Partition>),
-    queue: Mutex<Queue>,
+    queue: Mutex<Queue<P>>,
 }
 
-#[derive(Default)]
-struct Queue {
+/// A blocking job for one partition.
+type Work<P> = fn(&Arc<P>);
+
+struct Queue<P> {
     /// Partitions own their lanes, so these do not own them.
-    partitions: VecDeque<Weak<Partition>>,
+    partitions: VecDeque<(Weak<P>, Work<P>)>,
     lanes: usize,
     /// How many jobs have been started, which is also the number of the next one.
     started: u64,
@@ -29,22 +28,18 @@ struct Queue {
     running: Vec<u64>,
 }
 
-impl Lanes {
+impl<P: Send + Sync + 'static> Lanes<P> {
     /// Lanes without work.
-    pub(super) fn new(
-        tasks: Tasks,
-        name: &'static str,
-        lanes_max: usize,
-        work: fn(&Arc<Partition>),
-    ) -> Arc<Lanes> {
-        Arc::new(Lanes { tasks, name, lanes_max, work, queue: Mutex::default() })
+    pub(super) fn new(tasks: Tasks, name: &'static str, lanes_max: usize) -> Arc<Self> {
+        let queue = Queue { partitions: VecDeque::new(), lanes: 0, started: 0, running: Vec::new() };
+        Arc::new(Lanes { tasks, name, lanes_max, queue: Mutex::new(queue) })
     }
 
     /// Has the work done on `partition` as soon as a lane is free. The partition asks once for each time; it knows by itself
     /// whether it is queued already.
-    pub(super) fn request(self: &Arc<Self>, partition: Arc<Partition>) {
+    pub(super) fn request(self: &Arc<Self>, partition: &Arc<P>, work: Work<P>) {
         let mut queue = self.queue.lock();
-        queue.partitions.push_back(Arc::downgrade(&partition));
+        queue.partitions.push_back((Arc::downgrade(partition), work));
         if queue.lanes < self.lanes_max {
             queue.lanes += 1;
             drop(queue);
@@ -80,9 +75,9 @@ impl Lanes {
                 }
                 next
             };
-            let Some(next) = next else { return };
+            let Some((next, work)) = next else { return };
             if let Some(partition) = next.upgrade() {
-                (self.work)(&partition);
+                work(&partition);
             }
         }
     }

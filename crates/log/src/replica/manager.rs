@@ -8,6 +8,9 @@ use imbl::Vector;
 use parking_lot::{Mutex, RwLock};
 
 use super::following::assignment::Fetchers;
+use super::following::leader_endpoint::ReplicaSynced;
+use super::hooks::Hooks;
+use super::journal_syncer::PartitionTable;
 use super::kept_logs::KeptLogs;
 use super::leading::follower_waits::FollowerWaits;
 use super::leading::lease::Lease;
@@ -15,7 +18,7 @@ use super::partition::Partition;
 use super::roles::{Applied, ChangeQueues, LogNames, SettingsOf};
 use super::shared::Shared;
 use super::upkeep::cleaner::Cleaner;
-use super::upkeep::moves::Moves;
+use super::upkeep::move_registry::Moves;
 use crate::env::Env;
 use crate::storage::Manager as LogManager;
 use crate::types::{
@@ -111,10 +114,10 @@ impl ReplicaManager {
         settings_of: SettingsOf,
     ) -> Arc<ReplicaManager> {
         let moves = Arc::new(Moves::new(logs.dirs().len()));
-        Arc::new_cyclic(|replicas| ReplicaManager {
+        Arc::new_cyclic(|replicas: &Weak<ReplicaManager>| ReplicaManager {
             node_id,
             env: env.clone(),
-            shared: Shared::new(node_id, env, logs.dirs(), replicas),
+            shared: Shared::new(node_id, env, logs.dirs(), &(Weak::clone(replicas) as _), &Hooks),
             written_high_watermarks: logs.dirs().iter().map(|_| Mutex::default()).collect(),
             applied: Mutex::default(),
             changes: ChangeQueues::new(env.tasks.clone(), logs.dirs().len()),
@@ -186,5 +189,40 @@ impl ReplicaManager {
     /// The log directories and what is in them.
     pub fn logs(&self) -> &Arc<LogManager> {
         &self.logs
+    }
+
+    /// Tells partitions that are led here of syncs at a follower: the handling of ReplicaSynced. Partitions that are not here
+    /// or are led by others are passed over; whoever leads them is told by the next fetch.
+    pub fn on_synced(&self, told: &ReplicaSynced) {
+        if told.end_wait {
+            self.follower_waits().end(told.node);
+        }
+        for synced in &told.partitions {
+            let Some(topic) = self.topic_by_id(synced.topic_id) else { continue };
+            if let Ok(partition) = topic.partition(synced.partition) {
+                let (node, broker_epoch) = (told.node, told.broker_epoch);
+                let (epoch, offset) = (synced.leader_epoch, synced.synced);
+                partition.when_responsive(move |it| it.on_replica_synced(node, broker_epoch, epoch, offset));
+            }
+        }
+    }
+
+    /// The rates from now on, in bytes each second: `leader.replication.throttled.rate` and
+    /// `follower.replication.throttled.rate`; [`UNLIMITED_RATE`](super::UNLIMITED_RATE) where there is none.
+    pub fn set_throttled_rates(&self, leader: i64, follower: i64) {
+        let now = self.shared.now();
+        self.shared.throttles.leader.set(leader, now);
+        self.shared.throttles.follower.set(follower, now);
+    }
+
+    /// How many bytes each second may be copied to other log directories: `replica.alter.log.dirs.io.max.bytes.per.second`.
+    pub fn set_move_rate(&self, rate: i64) {
+        self.shared.throttles.moves.set(rate, self.shared.now());
+    }
+}
+
+impl PartitionTable for ReplicaManager {
+    fn find(&self, name: &TopicPartition) -> Option<Arc<Partition>> {
+        self.partition(&name.topic, name.partition).ok()
     }
 }

@@ -4,27 +4,35 @@
 //! change comes in through [`roles`](ReplicaManager::apply); appends and reads go to a [`Partition`]; what must wait does
 //! so in `purgatory`; what waits for the disk does so in `lanes` or `journal_syncer`.
 //!
-//! # Rooms
+//! # Layers
 //!
-//! - `state`: the types that own a partition's log, high watermark and replication state. They do not import `partition`.
-//! - `partition`: one partition, with the lock around those types and the operations that span them.
-//! - `leading`: what is done for followers. What a leader concludes from them is [`leader`], pure.
-//! - `following`: how records are copied from leaders. What a follower does next is [`follower`], pure.
-//! - `fetch_plan`: the reads of one fetch.
-//! - `tiering`: uploads to remote storage, and reads from it.
-//! - `upkeep`: what replicas need besides: retention, compaction, repair, moves to other disks.
+//! Each uses only those before it.
+//!
+//! 1. `state`: the owners of a partition's log, high watermark and replication state. What a leader concludes from its followers is
+//!    [`leader`], and what a follower does next is [`follower`]. Both are pure.
+//! 2. `partition`: roles, append, read and the high watermark. `shared` has what all partitions of a broker use.
+//! 3. The features, as types that borrow a partition: `following`, `queries`, `validation`, `mirroring`, `tiering`, `upkeep`,
+//!    `replica_throttle` and `fetch_plan`. `hooks` lets the partition call them, and `partition_api` lets other crates.
+//! 4. `manager`: the table of partitions.
+//! 5. The tasks that visit all partitions: `roles`, `diagnosis`, and those in `leading`, `tiering` and `upkeep`.
 
 mod decompression;
+mod diagnosis;
 mod dir_usage;
 mod fetch_plan;
 mod following;
+mod hooks;
 mod journal_syncer;
 mod kept_logs;
 mod lanes;
 mod leading;
 mod manager;
+mod mirroring;
 mod partition;
+mod partition_api;
 mod purgatory;
+mod queries;
+mod replica_throttle;
 mod roles;
 mod settings;
 mod shared;
@@ -36,9 +44,12 @@ mod test_cluster;
 mod throttle;
 mod tiering;
 mod upkeep;
+mod validation;
 
 pub use crate::storage::MirrorLogError;
 pub use decompression::{INLINE_BYTES_MAX, MEDIUM_BYTES_MAX};
+pub use diagnosis::conditions::IdleTransaction;
+pub use diagnosis::status::ReplicaStatus;
 #[doc(hidden)]
 pub use dir_usage::{DirUsage, ReplicaUsage};
 pub use fetch_plan::{FetchClient, FetchPlan, FetchReads, FetchTarget};
@@ -50,7 +61,7 @@ pub use following::leader_endpoint::{
 pub use following::remote_leader::{FollowerIdentity, ask_to_give_way, remote_endpoints};
 pub use following::{follower, leader_messages};
 pub use kept_logs::PurgedTopics;
-pub use leading::alter_partition::{AlterPartition, IsrChange};
+pub use leading::controller::{AlterPartition, IsrChange};
 pub use leading::follower_waits::FollowerWaits;
 pub use leading::hung_disk::DiskWatchdog;
 pub use leading::lease::Lease;
@@ -60,19 +71,19 @@ pub use leading::session_shards::ShardedSessions;
 pub use leading::{fetch_session, leader};
 pub use manager::{ReplicaManager, TopicReplicas};
 pub use partition::{
-    Acks, Append, AppendError, Appended, Deleted, FollowerRead, Isolation, OffsetAsker, OffsetAt,
-    OffsetQuery, Partition, PartitionRead, Rack, Read, TxnBegin, TxnEnd, Verification,
+    Acks, Append, AppendError, Appended, FollowerRead, Isolation, Partition, PartitionRead, Rack, Read,
+    TxnBegin, TxnEnd, Verification,
 };
-pub use partition::{IdleTransaction, ReplicaStatus};
 pub use purgatory::{FetchWaiter, ProduceWait, ProduceWaitSlot, WaitingFetches};
+pub use queries::deletion::Deleted;
+pub use queries::offsets::{OffsetAsker, OffsetAt, OffsetQuery};
 pub use roles::SettingsOf;
 pub use settings::PartitionSettings;
-pub use state::SessionNews;
+pub use state::{Reader, SessionNews};
 pub use stats::Traffic;
 pub use throttle::UNLIMITED as UNLIMITED_RATE;
 pub use tiering::{Activity, RemoteLogMetadata, TierOffset, Tiering, TieringError, TopicTieringStatus};
-pub use upkeep::assignments::AssignReplicasToDirs;
+pub use upkeep::assignment_queue::AssignReplicasToDirs;
 pub use upkeep::cleaner::CleanerSettings;
 #[doc(hidden)]
 pub use upkeep::cleaner_stats::CleanerStats;
-pub use upkeep::damage::Reader;

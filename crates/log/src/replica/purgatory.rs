@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 
-use super::upkeep::damage::Reader;
+use super::state::Reader;
 use crate::types::{ErrorCode, Offset};
 
 /// What a connection's fetches wait with. A connection has one, for all its fetches: only one of them is under way at a

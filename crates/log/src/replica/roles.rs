@@ -6,6 +6,7 @@
 //! The controller and the heartbeats depend on that caller, so it only decides, and changes the table of slots. What needs a partition's
 //! lock or the disk runs in `queues`, or in `late_opens`.
 
+mod applied;
 mod late_opens;
 mod leadership;
 mod log_names;
@@ -19,12 +20,12 @@ use std::sync::atomic::Ordering;
 use imbl::Vector;
 use uuid::Uuid;
 
-use self::late_opens::LateOpens;
+use self::applied::LateOpens;
 use super::kept_logs::{is_restored, kept_directory};
 use super::manager::{ReplicaManager, Slot, TopicReplicas};
-use super::partition::Partition;
+use super::partition::{Partition, may_be_fetched_again};
 use super::settings::PartitionSettings;
-use super::upkeep::damage::may_be_fetched_again;
+use super::tiering::TieredPartition;
 use super::upkeep::successor::is_last_electable;
 use super::upkeep::verification::TAIL_BYTES;
 use crate::config::remote_storage::TopicTiering;
@@ -42,26 +43,13 @@ use crate::types::{
     CollectBTree, ErrorCode, NodeId, Offset, PartitionIndex, ShrinkIfSparse as _, TopicId, TopicPartition,
 };
 
+pub(super) use applied::Applied;
+pub use applied::SettingsOf;
 pub(super) use log_names::{LogNames, NameHold};
 pub(super) use queues::{ChangeQueues, QueueId, QueuePlace};
 
 /// How many damaged places of one log are cut away at the start, each before the last one.
 const CUTS_MAX: usize = 16;
-
-/// Works out a topic's settings from the image and the broker's own configuration.
-pub type SettingsOf = Box<dyn Fn(&MetadataImage, &str) -> PartitionSettings + Send + Sync>;
-
-/// The newest metadata that the slots follow.
-pub(super) struct Applied {
-    image: Arc<MetadataImage>,
-    late_opens: LateOpens,
-}
-
-impl Default for Applied {
-    fn default() -> Applied {
-        Applied { image: Arc::new(MetadataImage::empty()), late_opens: LateOpens::new() }
-    }
-}
 
 /// What the new replicas of a topic are configured with.
 struct NewReplicaConfig {
@@ -149,21 +137,17 @@ impl ReplicaManager {
             return job(self, partition);
         }
         debug_assert!(self.applied.is_locked(), "jobs are submitted in the order of the metadata");
-        let place = &partition.queue_place;
-        // A log that moves to another directory keeps its queue while it has jobs there, or they would run out of order.
-        if place.jobs.fetch_add(1, Ordering::AcqRel) == 0 {
-            place.dir.store(partition.dir_work().index as u32, Ordering::Release);
-        }
+        let queue = partition.queue_place().add_job(|| partition.dir_work().index);
         if changes_role {
-            partition.begin_role_change();
+            partition.state_lock().begin_role_change();
         }
-        let (queue, partition) = (QueueId::Dir(place.dir.load(Ordering::Acquire)), Arc::clone(partition));
+        let partition = Arc::clone(partition);
         self.submit(queue, move |replicas| {
             job(replicas, &partition);
             if changes_role {
-                partition.end_role_change();
+                partition.state_lock().end_role_change();
             }
-            partition.queue_place.jobs.fetch_sub(1, Ordering::AcqRel);
+            partition.queue_place().end_job();
         });
     }
 
@@ -175,7 +159,7 @@ impl ReplicaManager {
         job: impl FnOnce(&ReplicaManager, &Arc<Partition>) + Send + 'static,
     ) {
         self.submit_for(partition, changes_role, move |replicas, partition| {
-            if !partition.queue_place.is_removed() {
+            if !partition.queue_place().is_removed() {
                 job(replicas, partition);
             }
         });
@@ -187,8 +171,8 @@ impl ReplicaManager {
         partition: &Arc<Partition>,
         job: impl FnOnce(&ReplicaManager, &Arc<Partition>) + Send + 'static,
     ) {
-        partition.queue_place.mark_removed();
-        partition.set_assigned_leader(false);
+        partition.queue_place().mark_removed();
+        partition.published_role().set_assigned_leader(false);
         if let Some(fetchers) = self.fetchers.get() {
             fetchers.leave(partition.topic_id(), partition.index());
         }
@@ -327,10 +311,10 @@ impl ReplicaManager {
         // The settings of a log that was opened late may have changed meanwhile.
         let is_current = Arc::ptr_eq(&partition.settings().log, &config.settings.log);
         let settings = (!is_current).then(|| config.settings.clone());
-        partition.set_schema_validation(config.validation.clone());
+        partition.schema_rules().set(config.validation.clone());
         self.update(partition, true, move |_, partition| {
             settings.into_iter().for_each(|settings| partition.set_settings(settings));
-            partition.set_tiering(tiering);
+            TieredPartition::new(partition).apply_tiering(tiering);
             partition.set_mirroring(&image);
         });
     }
@@ -363,7 +347,7 @@ impl ReplicaManager {
                     before.leader == registration.leader
                         && registration.leader_epoch <= before.leader_epoch + 1
                 });
-                partition.set_assigned_leader(registration.leader == self.node_id);
+                partition.published_role().set_assigned_leader(registration.leader == self.node_id);
                 self.update(partition, !keeps_role, move |replicas, partition| {
                     replicas.assign_role(partition, &registration, is_restored);
                     if let Some(fetchers) = replicas.fetchers.get() {
@@ -676,9 +660,9 @@ impl ReplicaManager {
                 let settings = settings.clone();
                 self.update(partition, false, move |_, partition| {
                     partition.set_settings(settings);
-                    partition.set_tiering(tiering);
+                    TieredPartition::new(partition).apply_tiering(tiering);
                 });
-                partition.set_schema_validation(validation.clone());
+                partition.schema_rules().set(validation.clone());
             }
         }
     }

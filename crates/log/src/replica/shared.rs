@@ -3,43 +3,95 @@
 mod dir_work;
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
-use tokio::sync::Notify;
-use tokio::time::Instant;
 
 use super::decompression::DecompressionBudget;
-use super::journal_syncer::JournalSyncer;
-use super::leading::alter_partition::IsrChanges;
+use super::diagnosis::known::ConditionState;
+use super::journal_syncer::{JournalSyncer, PartitionTable};
+use super::lanes::Lanes;
+use super::leading::isr_changes::IsrChanges;
 use super::leading::lease::Lease;
 use super::leading::predecessors::Predecessors;
-use super::manager::ReplicaManager;
-use super::partition::{ConditionState, Partition};
+use super::partition::{Partition, Read, State};
 use super::stats::ReplicaStats;
 use super::throttle::Throttles;
-use super::tiering::Tiering;
-use super::upkeep::BrokerUpkeep;
-use super::upkeep::assignments::Assignments;
-use super::upkeep::successor::Successions;
-use super::upkeep::tail_recovery::TailRecoveries;
+use super::tiering::{RemoteRead, Tiering};
+use super::upkeep::admission_queue::Admissions;
+use super::upkeep::assignment_queue::Assignments;
+use super::upkeep::deferred_elections::TailRecoveries;
+use super::upkeep::peers::Peers;
+use super::upkeep::successions::Successions;
 use crate::env::{Env, Tasks};
 use crate::metadata::Brokers;
 use crate::storage::dir::LogDir;
-use crate::types::{BrokerEpoch, Ms, NodeId};
+use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, Ms, NodeId, Offset};
 
-pub(super) use dir_work::DirWork;
+pub(super) use dir_work::{DirSet, DirWork};
 
 /// Default of `replica.lag.time.max.ms`.
 const LAG_MS_MAX: Ms = 30_000;
 
+/// How many logs are synced at once. A network disk reaches its bandwidth only with many requests in flight.
+const SYNC_LANES: usize = 64;
+
+/// How many partitions are verified concurrently for waiting reads.
+const VERIFIER_LANES: usize = 4;
+
+/// What a partition needs from the features that are built on it. The partition's lock is held, unless a method says otherwise.
+pub(super) trait PartitionHooks: Send + Sync {
+    /// The partition has a new registration, and is about to take the role in it.
+    fn on_registration(&self, partition: &Arc<Partition>, state: &mut State);
+
+    /// Verifies the bytes that `read` is about to return. Blocks, and is called without the lock.
+    fn verify(&self, partition: &Partition, read: &Read<'_>);
+
+    /// A read has ended, and may have found corruption or a missing index. `unverified` is set if it stopped at unverified bytes.
+    fn on_read(&self, partition: &Arc<Partition>, state: &mut State, unverified: Option<&Read<'_>>);
+
+    /// Serves a read from remote storage, below `end`. It must not wait.
+    fn read_remote(
+        &self,
+        partition: &Arc<Partition>,
+        read: &Read<'_>,
+        end: Offset,
+        epoch: LeaderEpoch,
+    ) -> Result<RemoteRead, ErrorCode>;
+}
+
+/// The partitions that wait for the disk of one log directory.
+pub(super) struct DirQueues {
+    pub(super) journal: Arc<JournalSyncer>,
+    /// Syncs the files of logs.
+    pub(super) syncs: Arc<Lanes<Partition>>,
+    /// Rebuilds transaction indexes, one at a time because it reads whole segments.
+    pub(super) txn_indexes: Arc<Lanes<Partition>>,
+    /// Rebuilds offset and time indexes, also one at a time.
+    pub(super) indexes: Arc<Lanes<Partition>>,
+    /// Verifies batches for reads that cannot wait for the disk.
+    pub(super) verifications: Arc<Lanes<Partition>>,
+}
+
+impl DirQueues {
+    fn new(tasks: &Tasks, dir: &Arc<LogDir>, replicas: &Weak<dyn PartitionTable>) -> DirQueues {
+        DirQueues {
+            journal: JournalSyncer::new(tasks.clone(), Arc::clone(dir), Weak::clone(replicas)),
+            syncs: Lanes::new(tasks.clone(), "sync lane", SYNC_LANES),
+            txn_indexes: Lanes::new(tasks.clone(), "aborted transactions", 1),
+            indexes: Lanes::new(tasks.clone(), "lost indexes", 1),
+            verifications: Lanes::new(tasks.clone(), "verifier", VERIFIER_LANES),
+        }
+    }
+}
+
 pub(super) struct Shared {
     pub(super) node_id: NodeId,
-    /// One for each log directory, in the order of `log.dirs`.
-    pub(super) dirs: Vec<Arc<DirWork>>,
-    /// One for each log directory.
-    pub(super) journal_syncers: Vec<Arc<JournalSyncer>>,
+    pub(super) dirs: Arc<DirSet>,
+    /// One for each log directory, in the same order.
+    pub(super) queues: Vec<DirQueues>,
+    pub(super) hooks: &'static dyn PartitionHooks,
     /// Bounds the memory and the threads for decompressing large batches.
     pub(super) decompression: DecompressionBudget,
     /// Changes of in-sync sets, on their way to the controller.
@@ -59,15 +111,13 @@ pub(super) struct Shared {
     pub(super) successions: Successions,
     pub(super) conditions: ConditionState,
     pub(super) stats: ReplicaStats,
-    pub(super) upkeep: BrokerUpkeep,
+    pub(super) admissions: Admissions,
+    pub(super) peers: Peers,
     pub(super) tiering: OnceLock<Arc<Tiering>>,
     pub(super) tasks: Tasks,
     /// Counts the changes of [`Partition::set_fetching_paused`].
     pub(super) fetch_pauses: AtomicU64,
-    is_watchdog_paused: AtomicBool,
-    written: Notify,
     lag_ms_max: AtomicI64,
-    started: Instant,
 }
 
 impl Shared {
@@ -76,16 +126,15 @@ impl Shared {
         node_id: NodeId,
         env: &Env,
         dirs: &[Arc<LogDir>],
-        replicas: &Weak<ReplicaManager>,
+        replicas: &Weak<dyn PartitionTable>,
+        hooks: &'static dyn PartitionHooks,
     ) -> Arc<Shared> {
         let tasks = &env.tasks;
         Arc::new(Shared {
             node_id,
-            dirs: dirs.iter().enumerate().map(|(index, dir)| DirWork::new(tasks, index, dir)).collect(),
-            journal_syncers: dirs
-                .iter()
-                .map(|dir| JournalSyncer::new(tasks.clone(), Arc::clone(dir), Weak::clone(replicas)))
-                .collect(),
+            dirs: DirSet::new(tasks, dirs),
+            queues: dirs.iter().map(|dir| DirQueues::new(tasks, dir, replicas)).collect(),
+            hooks,
             decompression: DecompressionBudget::new(tasks.clone()),
             isr_changes: Arc::default(),
             assignments: Arc::default(),
@@ -97,63 +146,27 @@ impl Shared {
             conditions: ConditionState::default(),
             tail_recoveries: TailRecoveries::default(),
             stats: ReplicaStats::new(dirs),
-            upkeep: BrokerUpkeep::new(dirs, replicas),
+            admissions: Admissions::new(dirs),
+            peers: Peers::default(),
             tiering: OnceLock::new(),
             tasks: tasks.clone(),
             fetch_pauses: AtomicU64::new(0),
-            is_watchdog_paused: AtomicBool::new(false),
-            written: Notify::new(),
             lag_ms_max: AtomicI64::new(LAG_MS_MAX),
-            started: Instant::now(),
         })
-    }
-
-    /// Has what a partition has appended synced. Everything that is appended while one of its syncs runs waits for the next, which
-    /// covers it all.
-    pub(super) fn request_sync(&self, partition: Arc<Partition>) {
-        partition.dir_work().syncer.request(Arc::clone(&partition));
-    }
-
-    pub(super) fn dir_work(&self, dir: &Arc<LogDir>) -> &Arc<DirWork> {
-        let work = self.dirs.iter().find(|work| Arc::ptr_eq(&work.dir, dir));
-        work.expect("logs are in the broker's log directories")
-    }
-
-    /// Ends a pause of the disk watchdog.
-    pub(super) fn note_write(&self) {
-        if self.is_watchdog_paused.load(Ordering::Relaxed)
-            && self.is_watchdog_paused.swap(false, Ordering::AcqRel)
-        {
-            self.written.notify_waiters();
-        }
-    }
-
-    /// Waits until a request thread is in a write.
-    pub(super) async fn next_write(&self) {
-        let written = self.written.notified();
-        self.is_watchdog_paused.store(true, Ordering::SeqCst);
-        if self.dirs.iter().all(|work| work.writes.is_idle()) {
-            written.await;
-        }
-    }
-
-    pub(super) fn journal_syncer_of(&self, partition: &Partition) -> &Arc<JournalSyncer> {
-        let dir = partition.log_dir.load();
-        let syncer = self.journal_syncers.iter().find(|syncer| Arc::ptr_eq(syncer.dir(), &dir));
-        syncer.expect("logs are in the broker's log directories")
     }
 
     /// The numbers of the unfinished syncs that appends in a log directory wait for: [`super::lanes::Lanes::oldest`] and [`JournalSyncer::awaited`].
     pub(super) fn oldest_syncs(&self, dir: &Path) -> [Option<u64>; 3] {
-        let journal = self.journal_syncers.iter().find(|syncer| syncer.dir().path() == dir);
-        let [commit, checkpoint] = journal.map_or([None; 2], |syncer| syncer.awaited());
-        let work = self.dirs.iter().find(|work| work.dir.path() == dir);
-        [work.and_then(|work| work.syncer.oldest()), commit, checkpoint]
+        let Some(queues) = self.queues.iter().find(|it| it.journal.dir().path() == dir) else {
+            return [None; 3];
+        };
+        let [commit, checkpoint] = queues.journal.awaited();
+        [queues.syncs.oldest(), commit, checkpoint]
     }
 
     /// A clock that does not jump.
     pub(super) fn now(&self) -> Ms {
-        self.started.elapsed().as_millis() as Ms
+        self.dirs.now()
     }
 
     pub(super) fn set_lag_ms_max(&self, ms: Ms) {

@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::partition::Partition;
 use crate::config::ThrottledReplicas;
 use crate::types::{Ms, NodeId, PartitionIndex};
 
@@ -108,94 +107,16 @@ const WAIT_MS_MAX: Ms = 1000;
 /// A broker's rates.
 #[derive(Default)]
 pub(super) struct Throttles {
-    leader: Quota,
-    follower: Quota,
+    pub(super) leader: Quota,
+    pub(super) follower: Quota,
     /// Of copies in other log directories (KIP-113).
     pub(super) moves: Quota,
 }
 
-fn holds(replicas: &ThrottledReplicas, partition: PartitionIndex, node: NodeId) -> bool {
+pub(super) fn holds(replicas: &ThrottledReplicas, partition: PartitionIndex, node: NodeId) -> bool {
     match replicas {
         ThrottledReplicas::All => true,
         ThrottledReplicas::Some(pairs) => pairs.contains(&(partition, node)),
-    }
-}
-
-impl Partition {
-    /// True if `follower` gets nothing of what this broker leads now: it is not in sync, and too much was sent to such.
-    pub fn holds_back(&self, follower: NodeId) -> bool {
-        let quota = &self.shared.throttles.leader;
-        quota.limited().is_some()
-            && throttles_leader(self)
-            && self.isr().is_some_and(|isr| !isr.contains(&follower))
-            && quota.holds_back_for(self.shared.now()).is_some()
-    }
-
-    /// So many bytes of records go to a follower.
-    pub fn sent_to_follower(&self, bytes: u32) {
-        let quota = &self.shared.throttles.leader;
-        if bytes > 0 && quota.limited().is_some() && throttles_leader(self) {
-            quota.take(i64::from(bytes), self.shared.now());
-        }
-    }
-
-    /// True while its log directory is full.
-    pub(super) fn has_no_room(&self) -> bool {
-        self.log_dir.load().is_full()
-    }
-
-    /// Whether the leader rate and the follower rate are set and apply to this replica.
-    pub(super) fn throttles_in_effect(&self) -> (bool, bool) {
-        let Throttles { leader, follower, .. } = &self.shared.throttles;
-        (
-            leader.limited().is_some() && throttles_leader(self),
-            follower.limited().is_some() && throttles_follower(self),
-        )
-    }
-}
-
-/// How long the follower must not fetch the partition, if at all. A follower with a full disk does not fetch: it would count as
-/// caught up while the partition is idle, and then delay the first produce.
-pub(super) fn fetch_delay(partition: &Partition) -> Option<Ms> {
-    if partition.has_no_room() {
-        return Some(LOOK_FOR_ROOM_MS);
-    }
-    let quota = &partition.shared.throttles.follower;
-    quota.limited()?;
-    if !throttles_follower(partition) || partition.lock().may_elect(partition.shared.node_id) {
-        return None;
-    }
-    quota.holds_back_for(partition.shared.now())
-}
-
-/// Counts fetched bytes against the follower rate.
-pub(super) fn record_fetched(partition: &Partition, bytes: usize) {
-    let quota = &partition.shared.throttles.follower;
-    if bytes > 0 && quota.limited().is_some() && throttles_follower(partition) {
-        quota.take(bytes as i64, partition.shared.now());
-    }
-}
-
-fn throttles_leader(partition: &Partition) -> bool {
-    holds(&partition.settings.load().leader_throttled, partition.index(), partition.shared.node_id)
-}
-
-fn throttles_follower(partition: &Partition) -> bool {
-    holds(&partition.settings.load().follower_throttled, partition.index(), partition.shared.node_id)
-}
-
-impl super::ReplicaManager {
-    /// The rates from now on, in bytes each second: `leader.replication.throttled.rate` and
-    /// `follower.replication.throttled.rate`; [`UNLIMITED`] where there is none.
-    pub fn set_throttled_rates(&self, leader: i64, follower: i64) {
-        let now = self.shared.now();
-        self.shared.throttles.leader.set(leader, now);
-        self.shared.throttles.follower.set(follower, now);
-    }
-
-    /// How many bytes each second may be copied to other log directories: `replica.alter.log.dirs.io.max.bytes.per.second`.
-    pub fn set_move_rate(&self, rate: i64) {
-        self.shared.throttles.moves.set(rate, self.shared.now());
     }
 }
 

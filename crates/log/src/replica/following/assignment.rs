@@ -2,7 +2,7 @@
 //!
 //! A fetcher blocks while its disk hangs, so it has no partitions of another log directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -15,9 +15,9 @@ use crate::client::ANSWER_BYTES_MAX;
 use crate::config::BrokerConfig;
 use crate::env::Env;
 use crate::metadata::{NO_LEADER, Partition as Registration};
-use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
 use crate::replica::shared::Shared;
+use crate::replica::upkeep::admission_queue::FetcherControl;
 use crate::storage::dir::DirNews;
 use crate::types::{CollectBTree, LeaderEpoch, Ms, NodeId, PartitionIndex, TopicId};
 
@@ -30,7 +30,7 @@ pub type Endpoints = Box<dyn Fn(NodeId, u32) -> Arc<dyn LeaderEndpoint> + Send +
 /// How to fetch.
 #[derive(Clone, Copy, Debug)]
 pub struct FetcherSettings {
-    /// `num.replica.fetchers` to begin with, from 1 to 32; see [`ReplicaManager::set_fetchers`].
+    /// `num.replica.fetchers` to begin with, from 1 to 32; see [`ReplicaManager::set_fetchers`](crate::replica::ReplicaManager::set_fetchers).
     pub slots: u32,
     /// `replica.fetch.wait.max.ms`.
     pub wait_ms_max: i32,
@@ -90,16 +90,18 @@ struct Assigned {
 }
 
 impl Fetchers {
-    pub(super) fn new(
-        manager: &ReplicaManager,
+    pub(in crate::replica) fn new(
+        env: &Env,
+        shared: &Arc<Shared>,
+        dir_news: &Arc<DirNews>,
         endpoints: Endpoints,
         settings: FetcherSettings,
     ) -> Arc<Fetchers> {
         let state = State { slots: settings.slots, inboxes: BTreeMap::new(), followed: BTreeMap::new() };
         let fetchers = Fetchers {
-            env: manager.env.clone(),
-            shared: Arc::clone(&manager.shared),
-            dir_news: Arc::clone(manager.logs.news()),
+            env: env.clone(),
+            shared: Arc::clone(shared),
+            dir_news: Arc::clone(dir_news),
             endpoints,
             settings,
             state: Mutex::new(state),
@@ -113,9 +115,9 @@ impl Fetchers {
     }
 
     /// Shares the partitions out to so many loops for each leader from now on.
-    fn set_slots(self: &Arc<Self>, slots: u32) {
+    pub(in crate::replica) fn set_slots(self: &Arc<Self>, count: usize) {
         let mut state = self.state.lock();
-        state.slots = slots;
+        state.slots = slots(count);
         self.pass_on(&mut state);
     }
 
@@ -161,7 +163,7 @@ impl Fetchers {
             (state.damage.is_known(), state.followed_epoch())
         };
         let mut state = self.state.lock();
-        if partition.queue_place.is_removed() {
+        if partition.queue_place().is_removed() {
             return;
         }
         let mut slot = slot_of(partition, state.slots);
@@ -188,15 +190,6 @@ impl Fetchers {
         }
     }
 
-    /// Gives a partition to its fetcher again, which let it go until its log was checked.
-    pub(in crate::replica) fn resume(self: &Arc<Self>, key: Key) {
-        let mut state = self.state.lock();
-        let Some(now) = state.followed.get(&key) else { return };
-        let (leader, slot, follow) =
-            (now.leader, now.slot, Change::Follow(Arc::clone(&now.partition), now.epoch));
-        state.inbox(self, leader, slot).tell(key, follow);
-    }
-
     /// The partition is gone.
     pub(in crate::replica) fn leave(self: &Arc<Self>, topic_id: TopicId, partition: PartitionIndex) {
         let key = (topic_id, partition);
@@ -205,13 +198,28 @@ impl Fetchers {
             state.inbox(self, gone.leader, gone.slot).tell(key, Change::Leave);
         }
     }
+
+    #[cfg(any(test, feature = "sim"))]
+    pub(in crate::replica) fn slots(&self) -> u32 {
+        self.state.lock().slots
+    }
+
+    /// The fetches per second of the slowest fetcher that has partitions.
+    pub(in crate::replica) fn min_fetch_rate(&self) -> Option<f64> {
+        let state = self.state.lock();
+        let busy: BTreeSet<_> = state.followed.values().map(|it| (it.leader, it.slot)).collect_btree();
+        busy.iter()
+            .filter_map(|key| state.inboxes.get(key))
+            .map(|it| it.fetches.per_second())
+            .reduce(f64::min)
+    }
 }
 
 /// Which of a leader's loops a partition is for.
 fn slot_of(partition: &Partition, slots: u32) -> u32 {
     let id = partition.topic_id().0.as_u128() as u64;
     let hash = id.wrapping_mul(31).wrapping_add(partition.index() as u64);
-    let (lanes, dirs) = (FETCH_LANES.len() as u32, partition.shared.dirs.len() as u32);
+    let (lanes, dirs) = (FETCH_LANES.len() as u32, partition.shared().dirs.len() as u32);
     let per_dir = slots.min(lanes / dirs).max(1);
     (partition.dir_work().index as u32 * per_dir + (hash % u64::from(per_dir)) as u32) % lanes
 }
@@ -223,39 +231,17 @@ impl State {
     }
 }
 
-impl ReplicaManager {
-    /// Begins to fetch what other brokers lead, as the metadata names it from here on: call it before any is applied.
-    pub fn start_fetching(&self, endpoints: Endpoints, settings: FetcherSettings) {
-        if self.fetchers.set(Fetchers::new(self, endpoints, settings)).is_err() {
-            tracing::error!("The replica fetchers were started twice");
-        }
+impl FetcherControl for Fetchers {
+    fn resume(self: Arc<Self>, key: Key) {
+        let mut state = self.state.lock();
+        let Some(now) = state.followed.get(&key) else { return };
+        let (leader, slot, follow) =
+            (now.leader, now.slot, Change::Follow(Arc::clone(&now.partition), now.epoch));
+        state.inbox(&self, leader, slot).tell(key, follow);
     }
 
-    /// Takes a new `num.replica.fetchers` into use. A partition changes from one loop to another between two fetches.
-    pub fn set_fetchers(&self, count: usize) {
-        if let Some(fetchers) = self.fetchers.get() {
-            fetchers.set_slots(slots(count));
-        }
-    }
-
-    /// The `num.replica.fetchers` in use; 0 before anything is fetched.
-    #[cfg(any(test, feature = "sim"))]
-    #[doc(hidden)]
-    pub fn fetchers(&self) -> u32 {
-        self.fetchers.get().map_or(0, |fetchers| fetchers.state.lock().slots)
-    }
-
-    /// The fetches per second of the slowest fetcher that has partitions, or 0 if none has any.
-    #[doc(hidden)]
-    pub fn min_fetch_rate(&self) -> f64 {
-        let Some(state) = self.fetchers.get().map(|fetchers| fetchers.state.lock()) else { return 0.0 };
-        let busy: std::collections::BTreeSet<_> =
-            state.followed.values().map(|it| (it.leader, it.slot)).collect_btree();
-        busy.iter()
-            .filter_map(|key| state.inboxes.get(key))
-            .map(|it| it.fetches.per_second())
-            .reduce(f64::min)
-            .unwrap_or(0.0)
+    fn endpoint(&self, node: NodeId, slot: u32) -> Arc<dyn LeaderEndpoint> {
+        Fetchers::endpoint(self, node, slot)
     }
 }
 

@@ -25,8 +25,9 @@ use super::leader_endpoint::{
 use super::notice_delivery::send_notices;
 use super::sync_notices::SyncNotices;
 use crate::replica::partition::Partition;
-use crate::replica::throttle;
+use crate::replica::replica_throttle;
 use crate::replica::tiering::bootstrap;
+use crate::replica::upkeep::damage::Repair;
 use crate::storage::AppendError;
 use crate::telemetry::Repeats;
 use crate::types::{ErrorCode, FastMap, LeaderEpoch, Ms, NodeId, Offset, ShrinkIfSparse as _};
@@ -43,7 +44,11 @@ const PAUSED_CHECK_MS: Ms = 500;
 
 /// For how long a partition must not be fetched.
 fn fetch_delay(partition: &Partition) -> Option<Ms> {
-    if partition.is_fetching_paused() { Some(PAUSED_CHECK_MS) } else { throttle::fetch_delay(partition) }
+    if partition.is_fetching_paused() {
+        Some(PAUSED_CHECK_MS)
+    } else {
+        replica_throttle::fetch_delay(partition)
+    }
 }
 
 /// What a loop is told. A partition is in it at most once.
@@ -218,9 +223,10 @@ impl Fetcher {
         // Also if that has shown itself only now.
         if partition.is_damaged() {
             self.drop_out(key);
-            partition.leave_if_damaged();
+            Repair::new(&partition).leave_if_damaged();
             let cut = Arc::clone(&partition);
-            let may_go_on = self.blocking(move || cut.cut_damage(epoch, leader_start)).await;
+            let may_go_on =
+                self.blocking(move || FollowerReplica::new(&cut, epoch).cut_damage(leader_start)).await;
             view = may_go_on.and_then(|()| FollowerReplica::new(&partition, epoch).follow(&self.notices));
         }
         let view = match view {
@@ -449,7 +455,7 @@ impl Fetcher {
                     log_start: fetched.log_start,
                 };
                 let (partition, now) = (Arc::clone(partition), self.fetchers.env.clock.now());
-                throttle::record_fetched(&partition, fetched.records.len());
+                replica_throttle::record_fetched(&partition, fetched.records.len());
                 let take = || partition.writing(|| FollowerReplica::new(&partition, epoch).take(took, now));
                 match take() {
                     Err(FollowError::Refused(AppendError::UnexpectedOffset { .. })) => {

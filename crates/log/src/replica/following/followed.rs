@@ -9,6 +9,7 @@ use parking_lot::MutexGuard;
 use super::follower::LogView;
 use super::sync_notices::SyncNotices;
 use crate::replica::partition::{Partition, State};
+use crate::replica::upkeep::admission::AdmissionCheck;
 use crate::storage::{self, Log, StorageError, WriteMode};
 use crate::types::{LeaderEpoch, Ms, Offset};
 use crate::wire::batch::{Batch, batches};
@@ -65,20 +66,20 @@ impl<'a> FollowerReplica<'a> {
     /// Starts following, unless the log has to be checked first. Completed syncs are reported to `notices` from now on.
     pub(super) fn follow(&self, notices: &Arc<SyncNotices>) -> Result<LogView, FollowError> {
         let mut state = self.lock()?;
-        retract_sync_notice(self.partition, &state);
+        state.follower.retract_notice(self.partition.key());
         state.follower.report_to(notices);
         let view = view(&mut state).map_err(|fault| {
             // A cleanly closed log is first read here. Marking it corrupt makes the fetcher truncate it at once.
-            if state.is_log_damaged() && !state.may_elect(self.partition.shared.node_id) {
+            if state.is_log_damaged() && !state.may_elect(self.partition.shared().node_id) {
                 state.damage.found(0);
             }
             self.failed(&mut state, &fault)
         })?;
-        if !self.partition.admit_follower(&mut state, self.epoch) {
+        if !AdmissionCheck::new(self.partition).admit_follower(&mut state, self.epoch) {
             return Err(FollowError::NotFollowing);
         }
         // Records from an earlier leader also count only once they are synced.
-        let sync = state.log.needs_sync(self.partition.settings.load().durability);
+        let sync = state.log.needs_sync(self.partition.load_settings().durability);
         self.partition.unlock(state, sync);
         Ok(view)
     }
@@ -112,7 +113,7 @@ impl<'a> FollowerReplica<'a> {
             return Err(FollowError::NoRoom);
         }
         let view = view(&mut state).map_err(|fault| self.failed(&mut state, &fault))?;
-        let sync = state.log.needs_sync_after_append(self.partition.settings.load().durability);
+        let sync = state.log.needs_sync_after_append(self.partition.load_settings().durability);
         self.partition.unlock(state, sync);
         Ok(view)
     }
@@ -139,7 +140,7 @@ impl<'a> FollowerReplica<'a> {
         if start != end || !(0..end).contains(&base) || next <= end {
             return Ok(());
         }
-        retract_sync_notice(self.partition, &state);
+        state.follower.retract_notice(self.partition.key());
         let begun = state.log().truncate_fully_and_start_at(base);
         state.log_was_cut();
         begun.map_err(|fault| self.failed(&mut state, &fault))?;
@@ -152,7 +153,7 @@ impl<'a> FollowerReplica<'a> {
         let diverged_from = {
             let state = self.lock()?;
             let is_refetched =
-                state.is_compacted_beyond(to) && !state.may_elect(self.partition.shared.node_id);
+                state.is_compacted_beyond(to) && !state.may_elect(self.partition.shared().node_id);
             state.diverged_from().or(is_refetched.then_some(to))
         };
         if let Some(offset) = diverged_from {
@@ -175,7 +176,7 @@ impl<'a> FollowerReplica<'a> {
         cut: impl FnOnce(&mut Log) -> Result<(), StorageError>,
     ) -> Result<LogView, FollowError> {
         let mut state = self.lock()?;
-        retract_sync_notice(self.partition, &state);
+        state.follower.retract_notice(self.partition.key());
         let is_failback = state.diverged_from().is_some();
         let outcome = cut(state.log());
         state.log_was_cut();
@@ -194,9 +195,55 @@ impl<'a> FollowerReplica<'a> {
         assert!(!state.follower.is_validated_in(self.epoch), "a truncated log is validated again");
         let view = view(&mut state).map_err(|fault| self.failed(&mut state, &fault))?;
         // The leader may have nothing new to send, and waits for what is left to be durable.
-        let sync = state.log.needs_sync(self.partition.settings.load().durability);
+        let sync = state.log.needs_sync(self.partition.load_settings().durability);
         self.partition.unlock(state, sync);
         Ok(view)
+    }
+
+    /// Cuts a damaged log, for a follower that is not in sync. Its leader has deleted what lies before `leader_start`, as far as is
+    /// known. Blocks for the disk.
+    pub(in crate::replica) fn cut_damage(&self, leader_start: Offset) -> Result<(), FollowError> {
+        let mut state = self.lock()?;
+        let Some(from) = state.damage.corrupt_from() else { return Ok(()) };
+        if state.may_elect(self.partition.shared().node_id) {
+            return Err(FollowError::NotFollowing);
+        }
+        let start = state.log().log_start_offset().max(leader_start);
+        let tail = if from < start { Ok(None) } else { state.log().repair().segment_tail(from) };
+        // The copy can be as large as a segment, so it is written without the lock.
+        drop(state);
+        let saved = tail.and_then(|tail| tail.map_or(Ok(()), |tail| tail.save()));
+        let mut state = self.lock()?;
+        if state.may_elect(self.partition.shared().node_id) {
+            return Err(FollowError::NotFollowing);
+        }
+        if state.damage.corrupt_from() != Some(from) {
+            drop(state);
+            return self.cut_damage(leader_start);
+        }
+        let start = state.log().log_start_offset().max(start);
+        let cut = saved.and_then(|()| state.log().repair().truncate_corrupt(from, start));
+        state.log_was_cut();
+        if let Err(fault) = cut {
+            if fault.is_transient() {
+                // What the leader has deleted goes here too, and may make some room. If the disk fails, the next attempt meets that.
+                let high_watermark = state.commit.high_watermark();
+                let _ = state.take_over(high_watermark, leader_start);
+                return Err(FollowError::NoRoom);
+            }
+            self.partition.went_offline(&mut state, &fault);
+            return Err(FollowError::Disk);
+        }
+        let (start, end) = (state.log().log_start_offset(), state.log().log_end_offset());
+        tracing::warn!(
+            "Truncated the corrupt replica of {} to offset {end}; fetching the rest from the leader. Until then the \
+             truncated records stay in the saved-* files of its directory",
+            self.partition.name()
+        );
+        state.damage.on_repair();
+        state.admission.on_repair();
+        state.commit.clamp_to(start..end);
+        Ok(())
     }
 
     /// The log as its fetcher sees it.
@@ -234,13 +281,6 @@ pub(super) fn own_end_of(partition: &Partition, epoch: LeaderEpoch) -> Option<(L
     partition.lock().log_if_any()?.end_offset_for_epoch(epoch).ok()?
 }
 
-/// Keeps a queued notice from being sent once the log may be truncated. See [`State::synced_end`].
-pub(in crate::replica) fn retract_sync_notice(partition: &Partition, state: &State) {
-    if let Some(notices) = state.follower.notices() {
-        notices.retract((partition.topic_id(), partition.index()));
-    }
-}
-
 /// What of `records` comes before the first batch of an epoch after `epoch`. An answer goes out from the leader's file. Where another leads
 /// meanwhile, the file has been cut, and records of the next epoch may lie where the answer goes on. With them in it a log would pass for that of
 /// the next leader, whatever went out before.
@@ -259,7 +299,7 @@ fn of_leader(epoch: LeaderEpoch, records: &[u8]) -> &[u8] {
 fn view(state: &mut State) -> Result<LogView, StorageError> {
     let high_watermark = state.commit.high_watermark();
     // A source's batches without an epoch precede every local epoch. Truncating them to the high watermark could lose committed ones.
-    let unknown_epoch = state.mirror_state().map(|_| 0);
+    let unknown_epoch = state.mirror.state().map(|_| 0);
     let log = state.log();
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
     let last_epoch = if end > start { log.epoch_for_offset(end - 1)?.or(unknown_epoch) } else { None };

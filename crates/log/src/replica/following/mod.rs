@@ -6,6 +6,7 @@
 //! - `fetch_session_state` and `sync_notices` track what the leader has yet to learn. `notice_delivery` sends the notices.
 
 pub(super) mod assignment;
+mod control;
 mod fetch_session_state;
 mod fetcher;
 pub(super) mod followed;

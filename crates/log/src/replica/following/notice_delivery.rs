@@ -1,4 +1,4 @@
-//! Delivers sync notices: the follower's sender task, and the entry point on the leader.
+//! The task that sends a follower's sync notices. The leader receives them in `ReplicaManager::on_synced`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep_until};
 
 use super::leader_endpoint::LeaderEndpoint;
 use super::sync_notices::SyncNotices;
-use crate::replica::manager::ReplicaManager;
 
 /// The most notices of one fetcher that await a response. Later offsets are merged into the next notice or fetch.
 const IN_FLIGHT_MAX: usize = 4;
@@ -58,24 +57,6 @@ async fn send(endpoint: &dyn LeaderEndpoint, notices: &SyncNotices) {
         }
     };
     tokio::join!(report, end_wait);
-}
-
-impl ReplicaManager {
-    /// Tells partitions that are led here of syncs at a follower: the handling of ReplicaSynced. Partitions that are not here
-    /// or are led by others are passed over; whoever leads them is told by the next fetch.
-    pub fn on_synced(&self, told: &super::leader_endpoint::ReplicaSynced) {
-        if told.end_wait {
-            self.follower_waits().end(told.node);
-        }
-        for synced in &told.partitions {
-            let Some(topic) = self.topic_by_id(synced.topic_id) else { continue };
-            if let Ok(partition) = topic.partition(synced.partition) {
-                let (node, broker_epoch) = (told.node, told.broker_epoch);
-                let (epoch, offset) = (synced.leader_epoch, synced.synced);
-                partition.when_responsive(move |it| it.on_replica_synced(node, broker_epoch, epoch, offset));
-            }
-        }
-    }
 }
 
 #[cfg(test)]

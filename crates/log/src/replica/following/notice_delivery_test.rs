@@ -11,6 +11,7 @@ use crate::replica::following::assignment::Fetchers;
 use crate::replica::following::followed::FollowerReplica;
 use crate::replica::following::sync_notices::REPEAT_AFTER;
 use crate::replica::test_cluster::{Cluster, DEADLINE, TOPIC};
+use crate::replica::upkeep::damage::Repair;
 use crate::replica::{
     Asked, BoundsAnswer, EndpointError, FetchedFrom, FetchedPartition, FollowerFetchAnswer,
     FollowerFetchRequest, SyncedPartition,
@@ -76,11 +77,17 @@ impl Script {
         let ((fetch_calls, mut fetches), (notice_calls, notices)) = (mpsc::channel(16), mpsc::channel(16));
         let leader: Arc<dyn LeaderEndpoint> =
             Arc::new(ScriptedLeader { fetches: fetch_calls, notices: notice_calls });
-        let fetchers = Fetchers::new(&manager, Box::new(move |_, _| Arc::clone(&leader)), original.settings);
+        let fetchers = Fetchers::new(
+            &manager.env,
+            &manager.shared,
+            manager.logs.news(),
+            Box::new(move |_, _| Arc::clone(&leader)),
+            original.settings,
+        );
         // A new log syncs by itself, so the first record is appended and synced in advance.
         partition.lock().log().append_as_follower(&batch(0), 0).unwrap();
         partition.sync();
-        let registration = partition.lock().registration.clone().unwrap();
+        let registration = partition.lock().registration().cloned().unwrap();
         fetchers.assign(&partition, &registration);
         let waiting_fetch = Some(next(&mut fetches).await.1);
         Script { cluster, fetches, notices, waiting_fetch }
@@ -170,7 +177,7 @@ async fn truncation_and_corruption_retract_a_queued_notice() {
         let mut script = Script::start().await;
         let mut in_flight = script.fill_window().await;
         if is_corrupt {
-            script.cluster.partition(2).leave_if_damaged();
+            Repair::new(&script.cluster.partition(2)).leave_if_damaged();
         } else {
             FollowerReplica::new(&script.cluster.partition(2), 0).truncate(1).unwrap();
         }
@@ -262,7 +269,7 @@ async fn synced_after_reordered_notices() -> Option<Offset> {
     }
     // The fetches for this record carry an older synced offset.
     cluster.produce(1, "d").await.unwrap();
-    let synced = match &cluster.partition(1).lock().role {
+    let synced = match cluster.partition(1).lock().role() {
         crate::replica::partition::Role::Leader(leader) => {
             leader.followers().iter().find(|it| it.node == 2).unwrap().synced
         }

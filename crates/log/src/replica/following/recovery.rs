@@ -35,7 +35,7 @@ impl Fetcher {
         let mut answers = self.endpoint.bounds(&asked).await.unwrap_or_default().into_iter();
         for (key, (partition, epoch)) in std::mem::take(&mut self.without_room) {
             let leader_start = answers.next().and_then(Result::ok).map_or(0, |(start, _)| start);
-            if partition.has_no_room() && leader_start <= partition.log_offsets().0 {
+            if partition.log_dir().is_full() && leader_start <= partition.log_offsets().0 {
                 self.without_room.insert(key, (partition, epoch));
             } else {
                 self.follow(key, partition, epoch, leader_start).await;
@@ -146,8 +146,8 @@ impl Fetcher {
         if now < self.starts_due {
             return;
         }
-        let (keys, asked) =
-            self.asking(|partition, next| matches!(next, Next::Fetch { .. }) && partition.has_no_room());
+        let (keys, asked) = self
+            .asking(|partition, next| matches!(next, Next::Fetch { .. }) && partition.log_dir().is_full());
         if asked.is_empty() {
             return;
         }

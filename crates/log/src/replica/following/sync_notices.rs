@@ -67,7 +67,7 @@ impl SyncNotices {
     }
 
     /// Drops the notices of a partition whose log may be truncated. A queued offset would count for the records that replace the tail.
-    pub(super) fn retract(&self, key: Key) {
+    pub(in crate::replica) fn retract(&self, key: Key) {
         if WriteBug::SendsRetractedNotice.is_planted() {
             return;
         }

@@ -3,69 +3,18 @@
 //! A partition has at most one change under way; it counts as pending from the moment it is proposed until its fate is
 //! known. All that gather while one request is under way go with the next.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use tokio::sync::Notify;
-
-use super::leader::{AfterAnswer, Altered, Proposal};
-use super::unreachable::FollowerContacts;
-use crate::env::net::BoxFuture;
+use super::controller::{AlterPartition, IsrChange};
+use super::isr_changes::IsrChanges;
+use super::leader::{AfterAnswer, Proposal};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
-use crate::types::{ErrorCode, PartitionIndex, Threshold, TopicId};
+use crate::types::ErrorCode;
 
 /// After a request that failed for reasons that may pass.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// Partitions in one request at most.
-pub(super) const CHANGES_MAX: usize = 10_000;
-
-/// The change of one partition.
-#[derive(Clone, Debug)]
-pub struct IsrChange {
-    /// The topic.
-    pub topic_id: TopicId,
-    /// The partition.
-    pub partition: PartitionIndex,
-    /// What the leader wants.
-    pub proposal: Proposal,
-}
-
-/// The way to the active controller.
-pub trait AlterPartition: Send + Sync {
-    /// Asks for the changes in this broker's name. The answers are in their order; as a whole it fails if it is not known
-    /// what became of them, or if the controller does not take this broker for what it is.
-    fn alter<'a>(
-        &'a self,
-        changes: &'a [IsrChange],
-    ) -> BoxFuture<'a, Result<Vec<Result<Altered, ErrorCode>>, ErrorCode>>;
-}
-
-/// The changes that wait for the next request. Bounded by the number of partitions, each has one at most.
-#[derive(Default)]
-pub(in crate::replica) struct IsrChanges {
-    /// Partitions own the way to the controller, so it does not own them.
-    waiting: Mutex<Vec<(Weak<Partition>, Proposal)>>,
-    wake: Notify,
-    pub(super) contacts: FollowerContacts,
-}
-
-impl IsrChanges {
-    pub(in crate::replica) fn add(&self, partition: Arc<Partition>, proposal: Proposal) {
-        self.waiting.lock().push((Arc::downgrade(&partition), proposal));
-        self.wake.notify_one();
-    }
-
-    fn take(&self) -> Vec<(Arc<Partition>, Proposal)> {
-        let mut waiting = self.waiting.lock();
-        let count = waiting.len().min(Threshold::IsrChangesPerRequest.or(CHANGES_MAX));
-        waiting
-            .drain(..count)
-            .filter_map(|(partition, proposal)| Some((partition.upgrade()?, proposal)))
-            .collect()
-    }
-}
 
 impl ReplicaManager {
     /// Sends changes of in-sync sets to `controller`, and looks from time to time for followers that do not keep up.
@@ -76,7 +25,7 @@ impl ReplicaManager {
             loop {
                 let batch = changes.take();
                 if batch.is_empty() {
-                    changes.wake.notified().await;
+                    changes.added().await;
                 } else if !send(&*controller, &changes, batch).await {
                     tokio::time::sleep(RETRY_AFTER).await;
                 }
@@ -123,7 +72,7 @@ async fn send(
         if !partition.is_responsive() {
             partition.when_responsive(move |partition| {
                 if partition.on_isr_answer(&proposal, answer) == AfterAnswer::SendAgain {
-                    partition.shared.isr_changes.add(Arc::clone(partition), proposal);
+                    partition.shared().isr_changes.add(Arc::clone(partition), proposal);
                 }
             });
         } else if partition.on_isr_answer(&proposal, answer) == AfterAnswer::SendAgain {

@@ -3,13 +3,10 @@
 //! The broker itself may be unable to report it. It is fenced if its metadata log is on the same disk.
 //! Notices are therefore sent from the vital threads, in a tagged field that Kafka and older releases ignore.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use parking_lot::Mutex;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use crate::client::ToBrokers;
@@ -21,27 +18,9 @@ use crate::schema::api::DescribeClusterRequest;
 use crate::types::NodeId;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-const EXPIRY: Duration = Duration::from_secs(5);
 /// Several brokers are notified, because the sender's metadata may be too old to show which of them run.
 const RECIPIENTS_MAX: usize = 3;
 const NOTICE_BYTES_MAX: usize = 8192;
-
-#[derive(Default)]
-pub(in crate::replica) struct HangNotices {
-    /// What hangs on this broker, according to the disk watchdog.
-    pub(in crate::replica) own: watch::Sender<Option<String>>,
-    /// The last notice of each broker, and when it arrived.
-    received: Mutex<BTreeMap<NodeId, (Instant, String)>>,
-}
-
-impl HangNotices {
-    /// Describes the hangs of other brokers whose notices have not expired.
-    pub(in crate::replica) fn of_other_brokers(&self) -> Vec<String> {
-        let mut received = self.received.lock();
-        received.retain(|_, (at, _)| at.elapsed() < EXPIRY);
-        received.iter().map(|(id, (_, hang))| format!("broker {id} reports that {hang}")).collect()
-    }
-}
 
 impl ReplicaManager {
     #[doc(hidden)]
@@ -73,7 +52,7 @@ impl ReplicaManager {
             && let Ok((id, hang)) = serde_json::from_slice::<(NodeId, String)>(notice)
             && image.brokers().get(id).is_some()
         {
-            self.shared.conditions.hangs.received.lock().insert(id, (Instant::now(), hang));
+            self.shared.conditions.hangs.receive(id, hang);
         }
     }
 }
@@ -90,6 +69,7 @@ fn recipients(image: &MetadataImage, me: NodeId) -> Vec<NodeId> {
 mod tests {
     use super::*;
     use crate::config::topic::Durability;
+    use crate::replica::diagnosis::known::EXPIRY;
     use crate::replica::test_cluster::Cluster;
 
     #[tokio::test(start_paused = true)]

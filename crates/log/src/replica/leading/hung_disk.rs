@@ -13,8 +13,9 @@ use std::time::Duration;
 use futures_util::future::select;
 use tokio::task::JoinHandle;
 
-use super::alter_partition::{AlterPartition, CHANGES_MAX, IsrChange};
+use super::controller::{AlterPartition, IsrChange};
 use super::hung_calls::CallWatch;
+use super::isr_changes::CHANGES_MAX;
 use super::leader::Proposal;
 use crate::config::topic::Durability;
 use crate::env::{Tasks, shortage};
@@ -109,13 +110,13 @@ impl DiskWatchdog {
         loop {
             if watches.iter().all(DirWatch::is_idle) {
                 let (second_broker, write) =
-                    (pin!(self.wait_for_second_broker()), pin!(self.replicas.shared.next_write()));
+                    (pin!(self.wait_for_second_broker()), pin!(self.replicas.shared.dirs.next_write()));
                 let _still_idle = tokio::time::timeout(ONLY_BROKER_PAUSE, select(second_broker, write)).await;
             }
             let due = self.replicas.now() + CHECK_EVERY_MS;
             tokio::time::sleep(Duration::from_millis(CHECK_EVERY_MS.unsigned_abs())).await;
             watches.iter_mut().for_each(|watch| watch.note_wake_up(due, self.replicas.now()));
-            let locked = self.partitions(|partition| partition.state.is_locked());
+            let locked = self.partitions(|partition| partition.state_lock().is_locked());
             let hangs: Vec<_> = watches.iter_mut().map(|watch| self.check(watch, &locked)).collect();
             self.replicas.lease().set_requests_blocked(hangs.contains(&Some(Hang::ReadOrWrite)));
             self.report(&mut watches, &hangs);
@@ -149,7 +150,7 @@ impl DiskWatchdog {
             let blocking = hang.filter(|hang| {
                 *hang == Hang::ReadOrWrite || self.replicas.code_of_slow_sync(&watch.dir) == Code::DiskHung
             });
-            let work = self.replicas.shared.dir_work(&watch.dir);
+            let work = self.replicas.shared.dirs.of(&watch.dir);
             let set = |flag: &AtomicBool, hang| {
                 flag.swap(blocking == Some(hang), Ordering::AcqRel) != (blocking == Some(hang))
             };
@@ -196,7 +197,7 @@ impl DiskWatchdog {
                 }
             };
         }
-        watch.read = match (watch.read, self.replicas.shared.dir_work(&watch.dir).overdue_read()) {
+        watch.read = match (watch.read, self.replicas.shared.dirs.of(&watch.dir).overdue_read()) {
             (Some((number, waited)), Some(now)) if number == now => Some((number, waited + CHECK_EVERY_MS)),
             (_, overdue) => overdue.map(|number| (number, 0)),
         };
@@ -221,7 +222,7 @@ impl DiskWatchdog {
         // Only a partition that keeps waiting shows that it waits for the call, and not for one short step after another.
         let before = std::mem::take(&mut watch.waiting);
         if !watch.calls.is_idle() {
-            let waiting = self.partitions(|it| it.has_outdated_role() && watch.contains(it));
+            let waiting = self.partitions(|it| it.published_role().is_outdated() && watch.contains(it));
             for key in waiting.iter().chain(&switching).map(|it| (it.topic_id(), it.index())) {
                 watch.waiting.insert(key, before.get(&key).unwrap_or(&0) + CHECK_EVERY_MS);
             }
@@ -245,7 +246,8 @@ impl DiskWatchdog {
         let key = |change: &IsrChange| (change.topic_id, change.partition, change.proposal.leader_epoch);
         let mut partitions = self.partitions(|partition| watch.contains(partition));
         let switching = self.replicas.moves.switching_in(&watch.dir);
-        partitions.extend(switching.into_iter().filter(|it| !watch.contains(it) && it.state.is_locked()));
+        partitions
+            .extend(switching.into_iter().filter(|it| !watch.contains(it) && it.state_lock().is_locked()));
         let changes = partitions.iter().filter_map(|partition| {
             let change = self.leave_isr(partition, &image, hang)?;
             if hang == Hang::ReadOrWrite && !partition.is_fetching_paused() {
@@ -284,9 +286,10 @@ impl DiskWatchdog {
     fn leave_isr(&self, partition: &Partition, image: &MetadataImage, hang: Hang) -> Option<IsrChange> {
         let (id, index, settings) = (partition.topic_id(), partition.index(), partition.settings());
         let registration = image.topics().get_by_id(id)?.partition(index)?;
-        let is_blocked =
-            hang == Hang::ReadOrWrite || partition.has_outdated_role() || partition.is_switching_dirs();
-        let is_behind = || partition.state.try_lock().is_none_or(|state| state.log.is_dirty());
+        let is_blocked = hang == Hang::ReadOrWrite
+            || partition.published_role().is_outdated()
+            || partition.is_switching_dirs();
+        let is_behind = || partition.state_lock().try_lock().is_none_or(|state| state.log.is_dirty());
         // With `replicated` durability no produce waits for an fsync, and a healthy disk may take long over a whole segment.
         let awaits_fsync = || {
             settings.durability == Durability::Fsync
@@ -397,7 +400,7 @@ impl DirWatch {
     }
 
     fn contains(&self, partition: &Partition) -> bool {
-        partition.log_dir.load().path() == self.dir.path()
+        partition.log_dir().path() == self.dir.path()
     }
 }
 
@@ -477,7 +480,7 @@ mod tests {
         assert_eq!(report(&mut watch, Some(Hang::Fsync)), None, "no produce waits for one");
         {
             let _write = partition.lock();
-            let locked = watchdog.partitions(|partition| partition.state.is_locked());
+            let locked = watchdog.partitions(|partition| partition.state_lock().is_locked());
             for _ in 0..HUNG_AFTER_MS_MIN / CHECK_EVERY_MS {
                 assert_eq!(watchdog.check(&mut watch, &locked), None);
             }

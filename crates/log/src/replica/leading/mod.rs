@@ -11,14 +11,17 @@
 //! - `hung_disk`: hands partitions over when their log directory hangs. `hung_calls` judges its single disk calls.
 //! - `hang_notices`: notifies other brokers of such a hang, for the diagnosis.
 
-pub(super) mod alter_partition;
+mod alter_partition;
 mod confirmations;
+pub(super) mod controller;
 mod cut_off;
 pub mod fetch_session;
 pub(super) mod follower_waits;
-pub(super) mod hang_notices;
+mod handover;
+mod hang_notices;
 mod hung_calls;
 pub(super) mod hung_disk;
+pub(super) mod isr_changes;
 pub mod leader;
 pub(super) mod lease;
 pub(super) mod predecessors;

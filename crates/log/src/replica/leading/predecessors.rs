@@ -13,20 +13,19 @@
 //! Followers are served at once, and so are coordinators that write: what every in-sync replica must have is safe whoever believes to lead.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::lease::Lease;
 use super::taken_partitions::{PartitionId, TakenPartitions};
 use crate::env::net::BoxFuture;
 use crate::metadata::{MetadataDelta, MetadataImage};
-use crate::replica::ReplicaManager;
 use crate::types::{BrokerEpoch, CollectBTree, ErrorCode, NodeId, Offset};
 
 /// How often it is looked whether somebody who does not answer can lead at all any more.
@@ -217,7 +216,7 @@ impl Predecessors {
     }
 
     /// What is waited for, and how long requests wait with it; `None` if nothing is, or it takes longer than that.
-    fn under_way(&self) -> Option<(Offset, Instant)> {
+    pub(super) fn under_way(&self) -> Option<(Offset, Instant)> {
         let wanted = self.wanted.load(Ordering::Acquire);
         if self.check(wanted).is_ok() {
             return None;
@@ -227,7 +226,7 @@ impl Predecessors {
     }
 
     /// Asks whenever something begins to wait. `lease` is this broker's own.
-    async fn run(&self, ask: &AskToGiveWay, lease: &Lease) {
+    pub(super) async fn run(&self, ask: &AskToGiveWay, lease: &Lease) {
         // Each broker has its own request, so that a silent one does not delay the handover from the others.
         let (mut requests, mut in_flight) = (FuturesUnordered::new(), BTreeSet::new());
         // For each offset that is waited for, the brokers that have yet to step down, and up to which offset.
@@ -338,38 +337,14 @@ impl Predecessors {
         }
         self.lease_max.get().is_some_and(|lease_max| it.may_lead(*since, *lease_max))
     }
-}
 
-impl ReplicaManager {
-    /// From here on this broker serves as a leader only once those before it have given way, as `ask` has them do. To be called before any
-    /// metadata are applied. `lease_max`: how long a broker may lead at most after it was replaced.
-    pub fn start_replacing(&self, ask: AskToGiveWay, lease_max: Duration) {
-        let shared = Arc::clone(&self.shared);
-        if shared.predecessors.lease_max.set(lease_max).is_err() {
-            tracing::error!("The leader handover was started twice");
-            return;
-        }
-        self.env.tasks.spawn("leaders before", async move {
-            shared.predecessors.run(&ask, &shared.lease).await;
-        });
+    /// Begins to wait for replaced leaders, which may lead for up to `lease_max`. Returns false if it has begun before.
+    pub(super) fn enable(&self, lease_max: Duration) -> bool {
+        self.lease_max.set(lease_max).is_ok()
     }
 
-    /// Has this broker lead nothing until it knows the metadata log up to `offset`, by which others lead in its stead. Where they could not
-    /// ask for that, they would wait as long as it counts.
-    pub fn give_way(&self, offset: Offset) {
-        let lease_max = self.shared.predecessors.lease_max.get().copied().unwrap_or_default();
-        self.shared.lease.give_way(offset, Instant::now() + lease_max);
-    }
-
-    /// For a request to a leader that comes while others are just giving way to this broker: the short wait for that. A client that is
-    /// refused takes its time before it asks again.
-    pub fn giving_way(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
-        let (wanted, until) = self.shared.predecessors.under_way()?;
-        let shared = Arc::clone(&self.shared);
-        Some(async move {
-            // In time or not, the partitions know whom they may serve.
-            let _in_time = timeout_at(until, shared.predecessors.until_settled(wanted, None)).await;
-        })
+    pub(super) fn lease_max(&self) -> Duration {
+        self.lease_max.get().copied().unwrap_or_default()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Who is asked to give way, and for how long nobody is served.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use uuid::Uuid;
 

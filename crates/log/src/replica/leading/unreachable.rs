@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
@@ -16,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use super::probes::Prober;
 use crate::env::Tasks;
 use crate::replica::ReplicaManager;
-use crate::types::{Allowance, CollectBTree, Ms, NodeId};
+use crate::types::{Allowance, Ms, NodeId};
 
 /// Silence is counted in checks, so a pause of this process is not blamed on the followers.
 const CHECK_EVERY_MS: Ms = 500;
@@ -31,17 +30,11 @@ const UNREACHABLE_AFTER_MS_MAX: Ms = 15_000;
 /// An outage that begins this soon after the previous one shows a slow link.
 const RELAPSE_MS: Ms = 10_000;
 
-/// For each watched follower, whether a fetch or a ping response has arrived since the last check.
-#[derive(Default)]
-pub(super) struct FollowerContacts(Mutex<BTreeMap<NodeId, bool>>);
-
 impl ReplicaManager {
     /// Records that a message from the follower `node` has arrived.
     #[doc(hidden)]
     pub fn note_follower_contact(&self, node: NodeId) {
-        if let Some(has_arrived) = self.shared.isr_changes.contacts.0.lock().get_mut(&node) {
-            *has_arrived = true;
-        }
+        self.shared.isr_changes.contacts.note(node);
     }
 }
 
@@ -104,8 +97,7 @@ impl Prober {
             if due.elapsed() >= STARVED_DELAY {
                 continue;
             }
-            let next = followers.borrow().iter().map(|node| (*node, false)).collect_btree();
-            let contacts = std::mem::replace(&mut *self.replicas.shared.isr_changes.contacts.0.lock(), next);
+            let contacts = self.replicas.shared.isr_changes.contacts.restart(&followers.borrow());
             watched.retain(|node, _| contacts.contains_key(node));
             for (node, has_arrived) in contacts {
                 let new = || WatchedFollower { silence: Silence::new(), ping: None };

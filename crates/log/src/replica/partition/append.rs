@@ -1,117 +1,77 @@
-//! Appending as the leader.
+//! An append, from the checks under the lock until its records are durable and committed.
+//!
+//! 1. [`Partition::append`] checks the role and the ISR, and hands the batch to the log.
+//! 2. [`Partition::after_append`] registers the producer's wait, and queues a journal commit or a sync of the log's files.
+//! 3. That runs outside the lock, and ends in [`Partition::after_sync`].
+//! 4. [`Partition::advance`] raises the high watermark, which completes the wait. With `acks.all.durability=fsync` a replica counts with
+//!    what it has synced. With `replicated` it counts with what it has appended, as in Kafka.
 
 use std::sync::Arc;
 
 use parking_lot::MutexGuard;
+use tokio::sync::watch;
 
-use super::{Partition, Role, State};
+use super::lock::Write;
+use super::{
+    Acks, Append, AppendError, Appended, Partition, Role, State, TxnBegin, TxnEnd, Verification, fault_code,
+};
 use crate::config::topic::Durability;
+use crate::replica::leading::leader::{Local, Rules};
 use crate::replica::purgatory::ProduceWaitSlot;
 use crate::replica::settings::PartitionSettings;
+use crate::replica::state::{SyncOutcome, SyncRequest};
 use crate::replica::stats::Traffic;
+use crate::schema::mirror::TopicState;
+use crate::storage::dir::LogDir;
 use crate::storage::producer_state::VerificationGuard;
-use crate::storage::validate::{AppendOrigin, AppendPlan, ValidateError, validate};
-use crate::storage::{self, AppendBy, AppendInfo, WriteMode};
-use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId, Offset};
-
-/// How much of an append a client wants to be told: the `acks` of a produce.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Acks {
-    /// Nothing.
-    None,
-    /// That the leader has appended.
-    Leader,
-    /// That every in-sync replica has it, as durably as `acks.all.durability` says.
-    All,
-}
-
-impl Acks {
-    /// What a produce says with -1, 0 or 1.
-    pub fn from_code(code: i16) -> Option<Acks> {
-        match code {
-            0 => Some(Acks::None),
-            1 => Some(Acks::Leader),
-            -1 => Some(Acks::All),
-            _ => None,
-        }
-    }
-}
-
-/// An append to make.
-pub struct Append {
-    /// What to wait for.
-    pub acks: Acks,
-    /// Who made the records.
-    pub origin: AppendOrigin,
-    /// The wall clock.
-    pub now: Ms,
-    /// The partition's place in its produce, for [`ProduceWaitSlot`].
-    pub index: usize,
-    /// Whether a transaction's first batch must have been verified, and by what it was (KIP-890).
-    pub verification: Verification,
-    /// Set where the append is good in one leader epoch only; in another it is answered `NOT_LEADER_OR_FOLLOWER`.
-    pub in_epoch: Option<LeaderEpoch>,
-}
-
-#[cfg(any(test, feature = "sim"))]
-impl Append {
-    /// A client's, outside of transactions.
-    #[doc(hidden)]
-    pub fn of_client(acks: Acks, now: Ms) -> Append {
-        let (origin, verification) = (AppendOrigin::Client, Verification::default());
-        Append { acks, origin, now, index: 0, verification, in_epoch: None }
-    }
-}
-
-/// How far it is known that a transactional batch is part of a transaction.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Verification {
-    /// `transaction.partition.verification.enable`.
-    pub is_required: bool,
-    /// What [`Partition::begin_verification`] gave, once the coordinator has said yes.
-    pub guard: Option<VerificationGuard>,
-}
-
-/// What an append has done.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Appended {
-    /// Offset of the first record; of a retry, the offset that the first try got.
-    pub first_offset: Offset,
-    /// Offset of the last record.
-    pub last_offset: Offset,
-    /// The time the records were stamped with, or -1 where they keep the producer's.
-    pub log_append_time: Ms,
-    /// The log start offset.
-    pub log_start_offset: Offset,
-}
-
-/// Why an append was refused, in the client's terms.
-#[derive(Debug)]
-pub struct AppendError {
-    /// Kafka's error.
-    pub code: ErrorCode,
-    /// More about it.
-    pub message: Option<String>,
-    /// Records that are at fault, by their index in the batch.
-    pub records: Vec<(i32, Option<String>)>,
-    /// Who leads, where the client asked the wrong broker.
-    pub current_leader: Option<(NodeId, LeaderEpoch)>,
-}
-
-impl From<ErrorCode> for AppendError {
-    fn from(code: ErrorCode) -> AppendError {
-        AppendError { code, message: None, records: Vec::new(), current_leader: None }
-    }
-}
-
-impl From<ValidateError> for AppendError {
-    fn from(e: ValidateError) -> AppendError {
-        let records = e.refused_records().iter().map(|r| (r.batch_index, Some(r.message()))).collect();
-        AppendError { code: e.code(), message: Some(e.to_string()), records, current_leader: None }
-    }
-}
+use crate::storage::validate::{AppendOrigin, AppendPlan, validate};
+use crate::storage::{self, AppendBy, AppendInfo, Round, SyncDone, SyncJob, WriteMode};
+use crate::types::{ErrorCode, Ms, Offset, ProducerId};
 
 impl Partition {
+    /// `None` if a produce has to wait in [`Partition::until_writable`]. Does not wait.
+    #[doc(hidden)]
+    pub fn check_writable(&self, acks: Acks) -> Option<Result<(), ErrorCode>> {
+        self.lock.check_writable(Write { acks, settings: &self.settings })
+    }
+
+    /// Waits, without a thread, for the end of a stall.
+    #[doc(hidden)]
+    pub async fn until_writable(&self, acks: Acks) -> Result<(), ErrorCode> {
+        self.lock.until_writable(Write { acks, settings: &self.settings }).await
+    }
+
+    /// Begins the verification that a batch is part of a transaction which its coordinator knows of. `None` if the
+    /// transaction is open here already, so that nothing has to be asked.
+    ///
+    /// # Errors
+    ///
+    /// `NOT_LEADER_OR_FOLLOWER`, and what else keeps a partition from being written to.
+    pub fn begin_verification(
+        &self,
+        begin: &TxnBegin,
+        now: Ms,
+    ) -> Result<Option<VerificationGuard>, ErrorCode> {
+        let mut state = self.lock_for_request()?;
+        state.check_leader_epoch(-1)?;
+        let TxnBegin { producer_id, producer_epoch, sequence, supports_epoch_bump } = *begin;
+        let begun = self.reading(|| {
+            state.log().begin_verification(producer_id, producer_epoch, sequence, supports_epoch_bump, now)
+        });
+        begun.map_err(fault_code)
+    }
+
+    /// True if an append would treat the batch as a retry, and write nothing. Fails unless this broker is the leader.
+    #[cfg(feature = "schema-registry")]
+    #[doc(hidden)]
+    pub fn is_duplicate(&self, header: crate::wire::batch::BatchHeader<'_>) -> Result<bool, AppendError> {
+        let mut state = self.lock.lock_for_produce()?;
+        state.leadership_in(None)?;
+        self.check_lease(&state)?;
+        let found = self.reading(|| state.log().is_duplicate(header));
+        found.map_err(|fault| self.refused(&mut state, fault.into()))
+    }
+
     /// Appends as the leader. `records` is one batch as it came from whoever made it. A wait that the append calls for
     /// is added to `wait`.
     pub fn append(
@@ -136,11 +96,11 @@ impl Partition {
     ) -> Result<Appended, AppendError> {
         // A coordinator has one task for each partition, and would unload its state after an error.
         let is_coordinator = append.origin == AppendOrigin::Coordinator;
-        let state = if is_coordinator { self.lock() } else { self.lock_for_produce()? };
+        let state = if is_coordinator { self.lock() } else { self.lock.lock_for_produce()? };
         let appended = self.writing(|| self.append_locked(state, records, checked, append, wait))?;
         // The write may have hung while another broker became the leader, and no replica confirms this acknowledgement.
         if append.acks != Acks::All {
-            self.check_role_is_current()?;
+            self.published_role().check_is_current()?;
         }
         Ok(appended)
     }
@@ -161,9 +121,7 @@ impl Partition {
             self.check_lease(&state)?;
         }
         let mut plan = checked?;
-        if state.mirror.is_some() {
-            self.admit_local_write(&mut state, plan.header().producer_id())?;
-        }
+        self.admit_local_write(&mut state, plan.header().producer_id())?;
         let rules = self.rules(&settings);
         if let Role::Leader(leader) = &state.role
             && append.acks == Acks::All
@@ -183,8 +141,100 @@ impl Partition {
         Ok(self.after_append(state, &settings, &info, append.acks, append.now, append.index, wait))
     }
 
+    /// Appends the marker that ends a transaction, under the rules of acks=all, as the leader. The wait that this calls for
+    /// is added to `wait` under `index`.
+    ///
+    /// # Errors
+    ///
+    /// `INVALID_PRODUCER_EPOCH` for a marker of an earlier transaction, `TRANSACTION_COORDINATOR_FENCED` for one of an
+    /// earlier coordinator, and what every append may answer.
+    pub fn append_marker(
+        self: &Arc<Self>,
+        end: &TxnEnd,
+        now: Ms,
+        index: usize,
+        wait: &mut ProduceWaitSlot,
+    ) -> Result<Appended, AppendError> {
+        // Only a coordinator names an epoch. It would unload its state after an error.
+        let state = if end.in_epoch.is_some() { self.lock() } else { self.lock_for_request()? };
+        self.writing(|| self.append_marker_locked(state, end, now, index, wait))
+    }
+
+    /// [`Partition::append_marker`] for a request, which fails if the partition hangs. `check_in_time` runs under the lock, so a marker
+    /// that passes it precedes every retry in the log.
+    #[doc(hidden)]
+    pub fn append_marker_in_time(
+        self: &Arc<Self>,
+        end: &TxnEnd,
+        check_in_time: impl FnOnce() -> Result<(), ErrorCode>,
+        now: Ms,
+        index: usize,
+        wait: &mut ProduceWaitSlot,
+    ) -> Result<Appended, AppendError> {
+        let state = self.lock_for_request()?;
+        check_in_time()?;
+        self.writing(|| self.append_marker_locked(state, end, now, index, wait))
+    }
+
+    fn append_marker_locked(
+        self: &Arc<Self>,
+        mut state: MutexGuard<'_, State>,
+        end: &TxnEnd,
+        now: Ms,
+        index: usize,
+        wait: &mut ProduceWaitSlot,
+    ) -> Result<Appended, AppendError> {
+        let settings = self.settings.load();
+        let epoch = state.leadership_in(end.in_epoch)?;
+        if !state.stores_marker_of(end.producer_id)? {
+            // An error would make the coordinator retry forever.
+            let log_start_offset = state.log().log_start_offset();
+            return Ok(Appended { first_offset: -1, last_offset: -1, log_append_time: -1, log_start_offset });
+        }
+        if state.mirror.state() == Some(TopicState::Stopped) {
+            self.admit_local_write(&mut state, end.producer_id)?;
+        }
+        let rules = self.rules(&settings);
+        if let Role::Leader(leader) = &state.role {
+            leader.check_before_append(&rules)?;
+        }
+        let producer = (end.producer_id, end.producer_epoch);
+        let appended = self.serving_reads(&mut state, |state| {
+            state.log.for_append(WriteMode::Deferred).append_marker(
+                producer,
+                end.marker,
+                end.txn_version,
+                epoch,
+                now,
+            )
+        });
+        let info: AppendInfo = match appended {
+            Ok(info) => info,
+            Err(e) => return Err(self.refused(&mut state, e)),
+        };
+        Ok(self.after_append(state, &settings, &info, Acks::All, now, index, wait))
+    }
+
+    /// Rejects a write to a mirrored copy. After the switch, it keeps the source's producer with the same id from affecting the write.
+    fn admit_local_write(&self, state: &mut State, producer: ProducerId) -> Result<(), AppendError> {
+        if state.mirror.state().is_none() {
+            return Ok(());
+        }
+        if let Some(copied_end) = state.mirror.offset_in(TopicState::Stopped)
+            && (0..state.mirror.colliding_ids()).contains(&producer)
+        {
+            state.log().mirror_copy().forget_producer_below(producer, copied_end);
+        }
+        let Some(topic) = self.mirrored() else { return Ok(()) };
+        let (name, mirror, state) = (&self.topic, &topic.mirror, topic.state.name());
+        let message = format!(
+            "Topic {name} is a read-only copy in mirror {mirror} (state {state}). Write to the source cluster, or promote the topic"
+        );
+        Err(AppendError { message: Some(message), ..ErrorCode::PolicyViolation.into() })
+    }
+
     /// Draws the conclusions from an append of this leader, with what `acks` calls for added to `wait` under `index`.
-    pub(super) fn after_append(
+    fn after_append(
         self: &Arc<Self>,
         mut state: MutexGuard<'_, State>,
         settings: &PartitionSettings,
@@ -231,7 +281,7 @@ impl Partition {
     }
 
     /// What an error of the log means to the client; takes the partition offline where it must.
-    pub(super) fn refused(&self, state: &mut State, error: storage::AppendError) -> AppendError {
+    pub(in crate::replica) fn refused(&self, state: &mut State, error: storage::AppendError) -> AppendError {
         let code = match &error {
             storage::AppendError::Producer(e) => e.code(),
             storage::AppendError::TooLarge { .. } => ErrorCode::RecordListTooLarge,
@@ -248,3 +298,146 @@ impl Partition {
         AppendError { message: Some(error.to_string()), ..AppendError::from(code) }
     }
 }
+
+// Durability.
+impl Partition {
+    /// Ends a use of the state. With `sync`, the log is made durable as soon as possible: through the journal if that takes it.
+    pub(in crate::replica) fn unlock(self: &Arc<Self>, mut state: MutexGuard<'_, State>, sync: bool) {
+        if sync {
+            let request = state.log.request_durability(self.settings.load().durability);
+            self.unlock_and_queue(state, request);
+        }
+    }
+
+    /// Has the log's own files synced, as soon as the syncer can.
+    pub(in crate::replica) fn request_sync(self: &Arc<Self>) {
+        let mut state = self.lock();
+        if state.log.get().is_some() {
+            let request = state.log.request_file_sync();
+            self.unlock_and_queue(state, request);
+        }
+    }
+
+    fn unlock_and_queue(self: &Arc<Self>, state: MutexGuard<'_, State>, request: SyncRequest) {
+        match request {
+            SyncRequest::Commit(round) => {
+                drop(state);
+                self.queues().journal.request(round.map(|round| (round, self)));
+            }
+            SyncRequest::Files => {
+                drop(state);
+                self.queues().syncs.request(self, Partition::sync);
+            }
+            // The lock stays held, so the checkpoint cannot end first.
+            SyncRequest::AfterCheckpoint => self.queues().journal.checkpoint_is_awaited(),
+            SyncRequest::Pending => {}
+        }
+    }
+
+    /// Syncs what is appended, and lets through what has waited for it. Blocks; the syncer calls it.
+    pub(in crate::replica) fn sync(self: &Arc<Self>) {
+        let job = self.begin_sync();
+        self.end_sync(job.map(|job| self.run_timed(job)));
+    }
+
+    fn run_timed(&self, job: SyncJob) -> SyncDone {
+        let started = tokio::time::Instant::now();
+        let done = job.run();
+        self.shared.stats.record_fsync(self.log_dir().path(), started.elapsed());
+        done
+    }
+
+    pub(in crate::replica) fn begin_sync(&self) -> Option<SyncJob> {
+        self.serving_reads(&mut self.lock(), |state| state.log.begin_sync())
+    }
+
+    /// Begins a sync for a checkpoint of the journal of `dir`, unless the lanes have one queued or running.
+    /// [`Partition::end_sync`] has to follow a job.
+    pub(in crate::replica) fn begin_checkpoint_sync(&self, dir: &Arc<LogDir>) -> Option<SyncJob> {
+        self.serving_reads(&mut self.lock(), |state| state.log.begin_checkpoint_sync(dir))
+    }
+
+    pub(in crate::replica) fn end_sync(self: &Arc<Self>, done: Option<SyncDone>) {
+        let mut state = self.lock();
+        let outcome = self.serving_reads(&mut state, |state| state.log.end_sync(done));
+        self.sync_ended.notify_all();
+        self.after_sync(state, outcome);
+    }
+
+    /// Lets through what has waited for a commit of the journal. Records that it did not cover are committed or synced next.
+    pub(in crate::replica) fn journal_committed(self: &Arc<Self>, round: Round) {
+        let Some(mut state) = self.lock_unless_stalled_by_move() else {
+            return self.when_responsive(move |partition| partition.journal_committed(round));
+        };
+        let outcome = state.log.end_commit(round);
+        self.after_sync(state, outcome);
+    }
+
+    fn after_sync(self: &Arc<Self>, mut state: MutexGuard<'_, State>, outcome: Option<SyncOutcome>) {
+        let Some(SyncOutcome { result, again }) = outcome else { return };
+        match result {
+            Ok(()) => self.report_synced(&mut state),
+            // The tail keeps the records, and a later sync writes them. A producer's retry is recognised as a duplicate.
+            Err(error) if error.is_full() && !state.log().is_offline() => {
+                state.commit.fail_all(ErrorCode::KafkaStorageError);
+            }
+            Err(error) => self.went_offline(&mut state, &error),
+        }
+        self.unlock(state, again);
+    }
+
+    fn report_synced(&self, state: &mut State) {
+        let synced = state.log().synced_end_offset();
+        let end = state.log().log_end_offset();
+        assert!(synced <= end, "{} is synced up to offset {synced}, beyond its end {end}", self.name());
+        state.commit.on_sync(synced);
+        let rules = self.rules(&self.settings.load());
+        if rules.durability == Durability::Fsync || state.is_alone() {
+            self.advance(state, &rules);
+        }
+        if let Some(notices) = state.follower.notices() {
+            notices.add((self.topic_id(), self.index()), state.synced_end());
+        }
+    }
+}
+
+// The high watermark.
+impl Partition {
+    pub(in crate::replica) fn rules(&self, settings: &PartitionSettings) -> Rules {
+        Rules {
+            durability: settings.durability,
+            min_insync_replicas: settings.min_insync_replicas,
+            lag_ms_max: self.shared.lag_ms_max(),
+        }
+    }
+
+    /// Raises the high watermark as far as it may go now.
+    pub(in crate::replica) fn advance(&self, state: &mut State, rules: &Rules) {
+        let (Some(log), Role::Leader(leader)) = (state.log.get(), &state.role) else { return };
+        let local = Local { log_end: log.log_end_offset(), synced: log.synced_end_offset() };
+        let to = if leader.followers().is_empty() {
+            Some(local.counted(rules.durability))
+        } else {
+            leader.high_watermark(local, rules, &self.shared.brokers.load(), self.shared.now())
+        };
+        let mut acknowledged = leader.check_after_append(rules);
+        // An unclean election waits for nothing but the end of the lease, and gives the partition to a replica that may lack this.
+        if leader.is_alone() && !leader.followers().is_empty() {
+            acknowledged = acknowledged.and_then(|()| self.check_not_replaced_in(state));
+        }
+        let failed = acknowledged.err();
+        if let Some(to) = to {
+            state.advance_high_watermark(to, failed);
+            state.apply_pending_start();
+        }
+    }
+
+    /// Follows the high watermark. The sender goes away when the partition is not led here any more.
+    pub fn watch_high_watermark(&self) -> watch::Receiver<Offset> {
+        self.lock().watch_high_watermark()
+    }
+}
+
+#[cfg(test)]
+#[path = "transactions_test.rs"]
+mod tests;

@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::config::topic::Durability;
+use crate::replica::partition::{FollowerRead, Rack, Read};
 use crate::replica::test_cluster::{Cluster, DEADLINE, consumer_read};
-use crate::replica::{FetchWaiter, FollowerRead, ProduceWaitSlot, Rack, Read};
+use crate::replica::{FetchWaiter, ProduceWaitSlot};
 use crate::schema::metadata::RegisterBrokerRecord;
 
 #[tokio::test(start_paused = true)]

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::offset_lookups::OffsetLookups;
-use super::read::{FollowerRead, PartitionRead, Read};
-use super::{AppendError, Partition, Role, State};
+use super::{FollowerRead, Partition, PartitionRead, Read, Role, State};
 use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::leading::leader::{AfterAnswer, Altered, FollowerFetch, Leader, Proposal};
-use crate::replica::state::PartitionChange;
+use crate::replica::state::{OffsetLookups, PartitionChange};
+use crate::storage::{Log, StorageError};
 use crate::telemetry::text::id_list;
 use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
 
@@ -16,6 +15,13 @@ use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
 const LOCK_WAIT_DURING_HANG: Duration = Duration::from_millis(10);
 
 impl Partition {
+    /// Every change to or from [`Role::Leader`] goes through here, so that [`Partition::leader_epoch`] needs no lock.
+    pub(super) fn set_role(&self, state: &mut State, role: Role) {
+        let before = state.leadership().ok();
+        state.role = role;
+        self.lock.role().publish(before, state.leadership().ok());
+    }
+
     /// Rejects every request from here on, because the topic is deleted. The log stays open until it is given up.
     pub(in crate::replica) fn mark_deleted(&self) {
         drop(self.refuse_all(ErrorCode::UnknownTopicOrPartition));
@@ -41,7 +47,7 @@ impl Partition {
             stats.isr_shrinks.add(before.isr.iter().any(|id| !registration.isr.contains(id)).into());
             stats.isr_expands.add(registration.isr.iter().any(|id| !before.isr.contains(id)).into());
         }
-        self.check_segments_if_due(&mut state);
+        self.shared.hooks.on_registration(self, &mut state);
         if registration.leader != self.shared.node_id {
             let (leader, epoch) = (registration.leader, registration.leader_epoch);
             self.set_role(&mut state, Role::NotLeader { leader, epoch });
@@ -54,26 +60,9 @@ impl Partition {
                 leader.update(registration)
             }
             _ => {
-                // Followers that have records of later epochs than this log must be told where theirs end. A log without
-                // followers learns of the epoch with its first batch.
-                if registration.replicas.len() > 1
-                    && !state.is_copy()
-                    && let Err(fault) = state.log().begin_epoch(registration.leader_epoch)
-                {
-                    self.went_offline(&mut state, &fault);
-                    return;
+                if let Err(fault) = self.become_leader(&mut state, registration) {
+                    return self.went_offline(&mut state, &fault);
                 }
-                // Nobody has led before the first epoch, nor between two of its own.
-                let epoch = registration.leader_epoch;
-                let leads_on = matches!(&state.role, Role::Leader(leader) if leader.epoch() + 1 == epoch);
-                if epoch > 0 && !leads_on {
-                    state.offset_lookups = OffsetLookups::after_leader_change(self.shared.now());
-                    state.leader.begin_handover(self.shared.predecessors.begin());
-                }
-                let end = state.log().log_end_offset();
-                let leader = Leader::begin(self.shared.node_id, registration, end, self.shared.now());
-                self.set_role(&mut state, Role::Leader(leader));
-                state.follower.stop_reporting();
             }
         }
         assert_eq!(
@@ -99,6 +88,27 @@ impl Partition {
         self.unlock(state, sync);
     }
 
+    /// Begins a leader epoch.
+    fn become_leader(&self, state: &mut State, registration: &Registration) -> Result<(), StorageError> {
+        // Followers that have records of later epochs than this log must be told where theirs end. A log without
+        // followers learns of the epoch with its first batch.
+        if registration.replicas.len() > 1 && !state.mirror.is_copy() {
+            state.log().begin_epoch(registration.leader_epoch)?;
+        }
+        // Nobody has led before the first epoch, nor between two of its own.
+        let epoch = registration.leader_epoch;
+        let leads_on = matches!(&state.role, Role::Leader(leader) if leader.epoch() + 1 == epoch);
+        if epoch > 0 && !leads_on {
+            state.offset_lookups = OffsetLookups::after_leader_change(self.shared.now());
+            state.leader.begin_handover(self.shared.predecessors.begin());
+        }
+        let end = state.log().log_end_offset();
+        let leader = Leader::begin(self.shared.node_id, registration, end, self.shared.now());
+        self.set_role(state, Role::Leader(leader));
+        state.follower.stop_reporting();
+        Ok(())
+    }
+
     /// That no other broker leads what this one leads: it has not been replaced, and who led before has given way.
     pub(in crate::replica) fn check_lease(&self, state: &State) -> Result<(), ErrorCode> {
         self.check_not_replaced_in(state)?;
@@ -106,25 +116,25 @@ impl Partition {
     }
 
     /// `NOT_LEADER_OR_FOLLOWER` while an earlier leader of this partition may still serve it.
-    pub(super) fn check_handover(&self, state: &State) -> Result<(), ErrorCode> {
+    pub(in crate::replica) fn check_handover(&self, state: &State) -> Result<(), ErrorCode> {
         self.shared.predecessors.check_partition(state.leader.led_since(), (self.topic_id(), self.index()))
     }
 
     /// `NOT_LEADER_OR_FOLLOWER` unless the controller lease holds, or this broker leads and the other replicas confirm that.
     #[doc(hidden)]
     pub fn check_not_replaced(&self) -> Result<(), ErrorCode> {
-        self.check_role_is_current()?;
+        self.published_role().check_is_current()?;
         let Err(expired) = self.shared.lease.check() else { return Ok(()) };
         // Metadata and FindCoordinator call this, and must respond while a hung write holds the lock.
         let state = match self.shared.lease.are_requests_blocked() {
-            true => self.state.try_lock_for(LOCK_WAIT_DURING_HANG).ok_or(expired)?,
+            true => self.lock.try_lock_for(LOCK_WAIT_DURING_HANG).ok_or(expired)?,
             false => self.lock_for_request().map_err(|_| expired)?,
         };
         self.check_not_replaced_in(&state)
     }
 
     pub(super) fn check_not_replaced_in(&self, state: &State) -> Result<(), ErrorCode> {
-        self.check_role_is_current()?;
+        self.published_role().check_is_current()?;
         let Err(expired) = self.shared.lease.check() else { return Ok(()) };
         let Role::Leader(leader) = &state.role else { return Err(expired) };
         let settings = self.settings.load();
@@ -133,6 +143,11 @@ impl Partition {
         let may_succeed =
             |node| settings.unclean_elections || leader.may_succeed(node, &rules) || is_eligible(node);
         self.shared.lease.check_confirmed(leader.followers().iter().map(|f| (f.node, may_succeed(f.node))))
+    }
+
+    /// Whether no other broker leads what this one leads. False if the partition hangs.
+    pub fn has_lease(&self) -> bool {
+        self.lock_for_request().and_then(|state| self.check_lease(&state)).is_ok()
     }
 
     /// True if another replica may have led, and acknowledged records, since the controller lease expired. A follower whose port refuses
@@ -147,7 +162,7 @@ impl Partition {
 
     /// True if this broker leads as far as it knows, and may have been replaced. Does not wait for a partition that is in use.
     pub(in crate::replica) fn is_cut_off(&self) -> bool {
-        let Some(state) = self.state.try_lock() else { return false };
+        let Some(state) = self.lock.try_lock() else { return false };
         matches!(state.role, Role::Leader(_)) && self.check_not_replaced_in(&state).is_err()
     }
 
@@ -249,12 +264,26 @@ impl Partition {
     /// Removes the `unreachable` followers from the ISR if they hold up the high watermark. Skips a partition that is in use, because a
     /// hung disk can hold its lock: the caller repeats this for as long as the outage lasts.
     pub(in crate::replica) fn shrink_isr_without(self: &Arc<Self>, unreachable: &[NodeId]) {
-        let Some(mut state) = self.state.try_lock() else { return };
+        let Some(mut state) = self.lock.try_lock() else { return };
         let State { log, role: Role::Leader(leader), .. } = &mut *state else { return };
         let Some(end) = log.get().map(|log| log.log_end_offset()) else { return };
         let (rules, own) = (self.rules(&self.settings.load()), self.shared.own_epoch());
         if let Some(proposal) = leader.propose_shrink_without(unreachable, end, &rules, own) {
             self.send_shrink(leader, proposal, end);
+        }
+    }
+
+    /// Has another replica lead, if there is one in sync.
+    pub(in crate::replica) fn lead_no_longer_if_damaged(self: &Arc<Self>, state: &mut State) {
+        if let Role::Leader(leader) = &mut state.role
+            && state.damage.is_known()
+            && let Some(proposal) = leader.propose_leave(self.shared.own_epoch())
+        {
+            tracing::warn!(
+                "Leaving the ISR of {} because this replica is corrupt, so that another broker leads",
+                self.name()
+            );
+            self.shared.isr_changes.add(Arc::clone(self), proposal);
         }
     }
 
@@ -315,64 +344,26 @@ impl Partition {
             Role::NotLeader { .. } | Role::Offline | Role::Gone(_) => None,
         }
     }
-}
 
-impl State {
-    /// The epoch in which this broker leads, for whoever does not believe in another one; -1 believes nothing (KIP-320).
-    /// A broker that does not lead judges the epoch first, as in Kafka: that says whose news of the leader is older.
-    pub(in crate::replica) fn check_leader_epoch(
+    /// Truncates within a leader epoch. Each follower finds the divergence with its next fetch. Blocks.
+    pub(in crate::replica) fn truncate_as_leader(
         &self,
-        believed: LeaderEpoch,
-    ) -> Result<LeaderEpoch, ErrorCode> {
-        if let Role::NotLeader { epoch, .. } = self.role {
-            check_epoch(believed, epoch)?;
+        state: &mut State,
+        truncate: impl FnOnce(&mut Log) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        let truncated = truncate(state.log());
+        state.log_was_cut();
+        state.wake_followers();
+        let (start, end) = (state.log().log_start_offset(), state.log().log_end_offset());
+        state.commit.clamp_to(start..end);
+        if let Role::Leader(leader) = &mut state.role {
+            leader.on_truncation(end, self.shared.now());
         }
-        let epoch = self.leadership().map_err(|refused| refused.code)?;
-        check_epoch(believed, epoch)
-    }
-
-    /// The current leader epoch, if this replica is online and does not lead.
-    pub(in crate::replica) fn followed_epoch(&self) -> Option<LeaderEpoch> {
-        match self.role {
-            Role::NotLeader { epoch, .. } => Some(epoch),
-            Role::Leader(_) | Role::Offline | Role::Gone(_) => None,
+        if let Err(fault) = &truncated
+            && state.log().is_offline()
+        {
+            self.went_offline(state, fault);
         }
-    }
-
-    /// True if this broker leads and nobody else is or may be in sync.
-    pub(in crate::replica) fn is_alone(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if leader.is_alone())
-    }
-
-    /// The epoch in which this broker leads.
-    pub(in crate::replica) fn leadership(&self) -> Result<LeaderEpoch, AppendError> {
-        match self.role {
-            Role::Leader(ref leader) => Ok(leader.epoch()),
-            Role::NotLeader { leader, epoch } => Err(AppendError {
-                current_leader: Some((leader, epoch)),
-                ..AppendError::from(ErrorCode::NotLeaderOrFollower)
-            }),
-            Role::Offline => Err(ErrorCode::KafkaStorageError.into()),
-            Role::Gone(error) => Err(error.into()),
-        }
-    }
-
-    /// The same, and that it is `wanted` if that is set.
-    pub(super) fn leadership_in(&self, wanted: Option<LeaderEpoch>) -> Result<LeaderEpoch, AppendError> {
-        let epoch = self.leadership()?;
-        match wanted {
-            Some(wanted) if wanted != epoch => Err(ErrorCode::NotLeaderOrFollower.into()),
-            Some(_) | None => Ok(epoch),
-        }
-    }
-}
-
-/// The epoch that there is, for who does not believe in another one; -1 believes nothing (KIP-320).
-pub(super) fn check_epoch(believed: LeaderEpoch, epoch: LeaderEpoch) -> Result<LeaderEpoch, ErrorCode> {
-    match believed {
-        -1 => Ok(epoch),
-        older if older < epoch => Err(ErrorCode::FencedLeaderEpoch),
-        newer if newer > epoch => Err(ErrorCode::UnknownLeaderEpoch),
-        _ => Ok(epoch),
+        truncated
     }
 }

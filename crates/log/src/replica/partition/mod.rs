@@ -1,162 +1,87 @@
-//! One partition on this broker: its log, who leads it, and who waits for it.
+//! One partition on this broker: its role, its log and its high watermark.
 //!
-//! Everything that must stay consistent is behind one lock. Syncs run outside of it, but writes do not: `stall` handles those that hang.
+//! This file has the partition's identity, lock and lifetime. `leading` has its roles and the ISR, `append` the way of a record to the high
+//! watermark, and `read` the fetches. Everything that must stay consistent is in [`State`], behind one lock. Syncs run outside of it, but
+//! writes do not: `lock` handles those that hang.
 //!
-//! [`State`] combines the role with the types in [`super::state`]. The modules here have the operations that span them: `append`, `sync`,
-//! `high_watermark`, `read`, `idle`, `leading` (roles and the ISR), `transactions`, `queries`, `mirroring` and `mirror_steps`.
+//! Other features, such as repair, tiering and mirroring, are types that borrow a partition. It calls them only through
+//! [`super::shared::PartitionHooks`].
 
-mod activity;
 mod append;
-mod conditions;
-mod high_watermark;
-mod idle;
+mod append_types;
 mod leading;
-mod mirror_steps;
-mod mirroring;
-mod offset_lookups;
-mod queries;
+mod lock;
 mod read;
-mod schema_validation;
-mod stall;
-mod stalled_reads;
-mod status;
-mod sync;
-mod transactions;
-mod unreadable;
-mod validation;
+mod read_types;
+mod state;
 
-use std::sync::atomic::{AtomicBool, AtomicI64};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
+use tokio::time::timeout;
 
-use super::leading::leader::Leader;
-use super::purgatory::FetchWaiter;
+use self::lock::PartitionLock;
 use super::roles::QueuePlace;
 use super::settings::PartitionSettings;
-use super::shared::Shared;
-use super::state::{
-    CommitState, FollowerState, LeaderState, LocalLog, MirrorState, PartitionChange, PendingOffsets,
-};
+use super::shared::{DirQueues, DirWork, Shared};
+use super::state::{CommittedOffsets, PublishedOffsets, PublishedRole, SchemaRules};
 use super::stats::TopicTraffic;
 use super::tiering::RemoteLog;
-use super::upkeep::damage::Damage;
-use super::upkeep::moves::Move;
-use crate::config::schema_validation::SchemaValidation;
+use super::upkeep::deferred_elections::DeferredElection;
+use super::upkeep::move_state::Move;
 use crate::config::topic::Durability;
-use crate::metadata::Partition as Registration;
+use crate::env::block_in_place;
+use crate::metadata::MetadataImage;
 use crate::metadata::topics::directory;
-use crate::schema::mirror::MirroredTopic;
+use crate::schema::mirror::{MirroredTopic, TopicState};
 use crate::storage::dir::LogDir;
-use crate::storage::{Log, ReadError, StorageError};
-use crate::types::{
-    ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicName, TopicPartition,
-};
+use crate::storage::{Log, StorageError};
+use crate::types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName, TopicPartition};
 
-pub use append::{Acks, Append, AppendError, Appended, Verification};
-pub(super) use conditions::ConditionState;
-pub use conditions::IdleTransaction;
-pub use queries::{Deleted, OffsetAsker, OffsetAt, OffsetQuery};
-pub(super) use read::Deferred;
-pub use read::{FollowerRead, Isolation, PartitionRead, Rack, Read};
-pub use status::ReplicaStatus;
-pub use transactions::{TxnBegin, TxnEnd};
+pub use append_types::{Acks, Append, AppendError, Appended, TxnBegin, TxnEnd, Verification};
+pub(super) use lock::LOCK_ATTEMPTS;
+pub(super) use read_types::{Deferred, fault_code, read_error_code, verified_read_error_code};
+pub use read_types::{FollowerRead, Isolation, PartitionRead, Rack, Read};
+pub(super) use state::{Role, State, may_be_fetched_again};
 
 /// How long the end of a sync is waited for when the log is to be closed. A disk that hangs longer has failed.
 const SYNC_WAIT: Duration = Duration::from_secs(10);
 
+/// How often a wait for the lock checks whether a move holds it.
+const MOVE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
 /// A partition that this broker holds a replica of.
 pub struct Partition {
-    pub(super) shared: Arc<Shared>,
+    shared: Arc<Shared>,
     topic: TopicName,
     topic_id: TopicId,
     index: PartitionIndex,
-    pub(super) settings: ArcSwap<PartitionSettings>,
-    /// The log directory that the log is in.
-    pub(super) log_dir: ArcSwap<LogDir>,
-    /// Tells those who wait until every replica has deleted records of each fetch of a follower.
+    lock: Arc<PartitionLock>,
+    /// Changes only under the lock.
+    settings: ArcSwap<PartitionSettings>,
+    /// The topic's mirroring entry, unless it is stopped. Changes only under the lock.
+    mirrored: ArcSwapOption<MirroredTopic>,
+    schema_rules: SchemaRules,
+    published_offsets: PublishedOffsets,
+    /// Notified of each follower fetch, which may report a new log start offset.
     starts: Notify,
-    /// Tells whoever closes the log that a sync of it has ended.
+    /// Notified when a sync ends, for the thread that closes the log.
     sync_ended: Condvar,
     traffic: Arc<TopicTraffic>,
-    /// The size of the log while it is not open; -1 until a scrape has needed it.
-    unopened_bytes: AtomicI64,
     /// Set once the topic has been tiered.
-    pub(super) remote: OnceLock<Arc<RemoteLog>>,
-    /// The entry of [`State::mirror`] unless it is stopped. It changes only under the lock.
-    mirrored: ArcSwapOption<MirroredTopic>,
-    schema_validation: ArcSwapOption<SchemaValidation>,
-    /// Spares topics without validation the load of `schema_validation`.
-    has_schema_validation: AtomicBool,
-    this: Weak<Partition>,
-    availability: stall::Availability,
-    /// Set while the holder of the lock is in a write.
-    committed_offsets: Mutex<Option<stalled_reads::CommittedOffsets>>,
-    pub(super) queue_place: QueuePlace,
-    /// The newest registration while the replica is elected and compares log ends. The lock is held while it takes that role.
-    pub(super) tail_recovery: Mutex<Option<Arc<Registration>>>,
-    pub(super) state: Mutex<State>,
-}
-
-pub(super) struct State {
-    pub(super) log: LocalLog,
-    pub(super) commit: CommitState,
-    leader: LeaderState,
-    pub(super) follower: FollowerState,
-    pub(super) role: Role,
-    mirror: Option<Box<MirrorState>>,
-    /// What the metadata say of the partition, as far as its role follows them; `None` until they have given it one.
-    pub(super) registration: Option<Arc<Registration>>,
-    offset_lookups: offset_lookups::OffsetLookups,
-    pub(super) damage: Damage,
-    pub(super) upkeep: super::upkeep::ReplicaUpkeep,
-    /// Lists of aborted transactions, without which committed records cannot be read.
-    pub(super) lost_lists: Lost,
-    /// Indexes of closed segments.
-    lost_index: Lost,
-    /// The log's way to another log directory.
-    pub(super) moving: Option<Arc<Move>>,
-    #[cfg(any(test, feature = "sim"))]
-    read_count: usize,
-}
-
-/// Where a partition stands with files of its log that can be made anew.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Lost {
-    /// None is missing, as far as is known.
-    Nothing,
-    /// Somebody has found one missing.
-    Found,
-    /// It is being made anew.
-    BeingMade,
-}
-
-/// What this broker is to the partition.
-pub(super) enum Role {
-    /// It leads.
-    Leader(Leader),
-    /// Another broker leads, or none.
-    NotLeader { leader: NodeId, epoch: LeaderEpoch },
-    /// The disk failed it, or what is on the disk is damaged.
-    Offline,
-    /// The topic is deleted, or the node stops.
-    Gone(ErrorCode),
-}
-
-impl Role {
-    fn as_leader(&mut self) -> Option<&mut Leader> {
-        match self {
-            Role::Leader(leader) => Some(leader),
-            Role::NotLeader { .. } | Role::Offline | Role::Gone(_) => None,
-        }
-    }
+    remote: OnceLock<Arc<RemoteLog>>,
+    queue_place: QueuePlace,
+    deferred_election: Mutex<DeferredElection>,
+    is_fetching_paused: AtomicBool,
 }
 
 impl Partition {
-    /// A partition with its log, which nobody leads yet. `high_watermark` is what was written down of it.
+    /// A partition without a role. `high_watermark` is the checkpointed one.
     pub(super) fn new(
         shared: Arc<Shared>,
         (topic, topic_id, index): (TopicName, TopicId, PartitionIndex),
@@ -164,73 +89,31 @@ impl Partition {
         high_watermark: Option<Offset>,
         settings: PartitionSettings,
     ) -> Arc<Partition> {
-        let (start, end) = (log.log_start_offset(), log.log_end_offset());
         assert_eq!(
             *log.partition(),
             TopicPartition::new(Arc::clone(&topic), index),
             "a partition has its own log"
         );
-        let log_dir = ArcSwap::new(Arc::clone(log.log_dir()));
-        let state = State {
-            log: LocalLog::new(log),
-            commit: CommitState::new(high_watermark, start..end),
-            leader: LeaderState::new(topic_id, index),
-            follower: FollowerState::new(),
-            role: Role::NotLeader { leader: -1, epoch: -1 },
-            mirror: None,
-            registration: None,
-            offset_lookups: Default::default(),
-            damage: Damage::default(),
-            upkeep: Default::default(),
-            lost_lists: Lost::Nothing,
-            lost_index: Lost::Nothing,
-            moving: None,
-            #[cfg(any(test, feature = "sim"))]
-            read_count: 0,
-        };
-        let settings = ArcSwap::from_pointee(settings);
-        let (starts, state) = (Notify::new(), Mutex::new(state));
-        Arc::new_cyclic(|this| Partition {
+        let log_dir = Arc::clone(log.log_dir());
+        let state = State::new(topic_id, log, high_watermark);
+        Arc::new(Partition {
+            lock: PartitionLock::new(state, log_dir, Arc::clone(&shared.dirs)),
             traffic: shared.stats.topic(topic_id, &topic),
-            unopened_bytes: AtomicI64::new(-1),
             shared,
             topic,
             topic_id,
             index,
-            settings,
-            log_dir,
-            starts,
+            settings: ArcSwap::from_pointee(settings),
+            mirrored: ArcSwapOption::empty(),
+            schema_rules: SchemaRules::default(),
+            published_offsets: PublishedOffsets::default(),
+            starts: Notify::new(),
             sync_ended: Condvar::new(),
             remote: OnceLock::new(),
-            mirrored: ArcSwapOption::empty(),
-            schema_validation: ArcSwapOption::empty(),
-            has_schema_validation: AtomicBool::new(false),
-            this: Weak::clone(this),
-            availability: stall::Availability::default(),
-            committed_offsets: Mutex::new(None),
             queue_place: QueuePlace::default(),
-            tail_recovery: Mutex::new(None),
-            state,
+            deferred_election: Mutex::default(),
+            is_fetching_paused: AtomicBool::new(false),
         })
-    }
-
-    /// A fetch gave up waiting here.
-    pub fn forget_waiter(&self, waiter: &Arc<FetchWaiter>) {
-        // A waiter that stays is dropped with the partition's next change.
-        let Some(mut state) = self.lock_unless_stalled() else { return };
-        state.commit.consumers().forget(waiter);
-        state.leader.fetches().forget(waiter);
-    }
-
-    /// How many connections have fetches waiting here, or watch this partition for their session.
-    pub fn waiting_fetches(&self) -> usize {
-        let mut state = self.lock();
-        state.commit.consumers().len() + state.leader.fetches().len()
-    }
-
-    /// Its settings, as they are now.
-    pub fn settings(&self) -> Arc<PartitionSettings> {
-        self.settings.load_full()
     }
 
     /// The topic's name.
@@ -253,32 +136,89 @@ impl Partition {
         TopicPartition::new(Arc::clone(&self.topic), self.index)
     }
 
-    /// Gives the log up: the topic is deleted. From here on every request is refused with `error`.
-    pub(super) fn give_up_log(&self, error: ErrorCode) -> Option<Log> {
-        self.refuse_all(error).log.take()
+    /// Its settings, as they are now.
+    pub fn settings(&self) -> Arc<PartitionSettings> {
+        self.settings.load_full()
     }
 
-    /// Gives the log up to be closed: the node stops. One that is just being synced could not be closed in order, so that is
-    /// waited for. Blocks.
-    pub(super) fn give_up_log_to_close(&self) -> Option<Log> {
-        let mut state = self.refuse_all(ErrorCode::NotLeaderOrFollower);
-        self.sync_ended.wait_while_for(&mut state, |state| state.log.is_syncing(), SYNC_WAIT);
-        state.log.take()
+    /// The epoch in which this broker leads. `None` if it does not, or if a queued change ends its leadership. Does not wait.
+    pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
+        self.lock.role().leader_epoch()
     }
 
-    fn refuse_all(&self, error: ErrorCode) -> MutexGuard<'_, State> {
-        let mut state = self.lock();
-        self.set_role(&mut state, Role::Gone(error));
-        state.end_move();
-        state.end_waits(error);
-        state
+    /// The log start offset and the log end offset; zeros if the log is given up. Waits for as long as the disk hangs.
+    pub fn log_offsets(&self) -> (Offset, Offset) {
+        self.lock().log_offsets()
+    }
+
+    /// [`Partition::log_offsets`] for a request, or a task that serves several log directories. Fails if the partition hangs.
+    #[doc(hidden)]
+    pub fn try_log_offsets(&self) -> Result<(Offset, Offset), ErrorCode> {
+        Ok(self.lock_for_request()?.log_offsets())
+    }
+
+    /// The high watermark.
+    pub fn high_watermark(&self) -> Offset {
+        self.lock().commit.high_watermark()
+    }
+
+    /// True if this broker leads the partition.
+    pub fn is_leader(&self) -> bool {
+        self.leader_epoch().is_some()
+    }
+
+    /// The topic's mirroring entry, unless the topic is writable. Takes no lock.
+    #[doc(hidden)]
+    pub fn mirrored(&self) -> Option<Arc<MirroredTopic>> {
+        self.mirrored.load_full()
+    }
+
+    #[doc(hidden)]
+    pub fn traffic(&self) -> &TopicTraffic {
+        &self.traffic
+    }
+
+    /// True if the log is corrupt, and has to be truncated before it can follow.
+    pub(super) fn is_damaged(&self) -> bool {
+        self.lock().damage.is_known()
+    }
+
+    /// Adopts the topic's mirroring state in `image`.
+    pub(super) fn set_mirroring(&self, image: &MetadataImage) {
+        let (topic, mut state) = (image.mirrored_topic(self.topic_id), self.lock());
+        if state.mirror.is_current(topic.as_ref()) {
+            return;
+        }
+        self.mirrored.store(topic.clone().filter(|it| it.state != TopicState::Stopped));
+        state.mirror.update(topic, self.index, image.producer_ids_before_mirroring());
+        // A consumer that waits beyond the end of the copy may now be out of range.
+        state.commit.consumers().report_change();
+    }
+
+    /// Pauses the fetches of a replica that leaves the ISR for a hung disk. An idle one would rejoin at once, and block the next produce.
+    pub(super) fn set_fetching_paused(&self, is_paused: bool) {
+        if self.is_fetching_paused.swap(is_paused, Ordering::AcqRel) != is_paused {
+            self.shared.fetch_pauses.fetch_add(1, Ordering::AcqRel);
+        }
+    }
+
+    pub(super) fn is_fetching_paused(&self) -> bool {
+        self.is_fetching_paused.load(Ordering::Acquire)
+    }
+
+    /// The copy of `moving` has taken the place of the log.
+    pub(super) fn on_log_moved(&self, state: &mut State, moving: &Arc<Move>) {
+        state.moving.end(moving);
+        self.lock.set_log_dir(Arc::clone(state.log().log_dir()));
     }
 
     /// Takes new settings into use, from the next append on.
     pub(super) fn set_settings(self: &Arc<Self>, settings: PartitionSettings) {
         let mut state = self.lock();
         if settings.log.cleanup.compact && !self.settings.load().log.cleanup.compact {
-            state.on_compaction_enabled();
+            // A log that was compacted before may have kept expired records for other replicas.
+            let was_compacted = state.log.get().is_some_and(Log::may_be_compacted);
+            state.removal.request_pass_if(was_compacted);
         }
         if let Some(log) = state.log.get_mut() {
             log.set_config(Arc::clone(&settings.log));
@@ -297,6 +237,27 @@ impl Partition {
         self.unlock(state, sync);
     }
 
+    /// Gives the log up: the topic is deleted. From here on every request is refused with `error`.
+    pub(super) fn give_up_log(&self, error: ErrorCode) -> Option<Log> {
+        self.refuse_all(error).log.take()
+    }
+
+    /// Gives the log up to be closed: the node stops. One that is just being synced could not be closed in order, so that is
+    /// waited for. Blocks.
+    pub(super) fn give_up_log_to_close(&self) -> Option<Log> {
+        let mut state = self.refuse_all(ErrorCode::NotLeaderOrFollower);
+        self.sync_ended.wait_while_for(&mut state, |state| state.log.is_syncing(), SYNC_WAIT);
+        state.log.take()
+    }
+
+    fn refuse_all(&self, error: ErrorCode) -> MutexGuard<'_, State> {
+        let mut state = self.lock();
+        self.set_role(&mut state, Role::Gone(error));
+        state.moving.cancel();
+        state.end_waits(error);
+        state
+    }
+
     pub(super) fn went_offline(&self, state: &mut State, fault: &StorageError) {
         tracing::error!("Partition {} is offline on this broker: {fault}", self.name());
         // Where only what is on the disk is at fault another replica may lead, and this one be repaired.
@@ -305,83 +266,163 @@ impl Partition {
         }
         state.end_waits(ErrorCode::KafkaStorageError);
         // Of a directory that fails as a whole the heartbeats tell.
-        let log_dir = self.log_dir.load();
+        let log_dir = self.log_dir();
         let is_alone = matches!(state.role, Role::Offline) && !log_dir.is_failed();
         if is_alone && log_dir.id().is_some() {
-            self.shared.assignments.tell((self.topic_id, self.index), directory::LOST);
+            self.shared.assignments.tell(self.key(), directory::LOST);
         }
     }
 }
 
-/// What a fault of the disk is to a client.
-pub(super) fn fault_code(fault: StorageError) -> ErrorCode {
-    tracing::error!("Failed to read a log: {fault}");
-    ErrorCode::KafkaStorageError
-}
+// The parts that need no lock.
+impl Partition {
+    pub(super) fn key(&self) -> (TopicId, PartitionIndex) {
+        (self.topic_id, self.index)
+    }
 
-/// What a read that has failed is to a client.
-fn read_error_code(error: ReadError) -> ErrorCode {
-    match error {
-        ReadError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-        ReadError::Fault(fault) => fault_code(fault),
+    pub(super) fn shared(&self) -> &Shared {
+        &self.shared
+    }
+
+    /// [`Partition::settings`] for a brief use, without counting a reference.
+    pub(super) fn load_settings(&self) -> Guard<Arc<PartitionSettings>> {
+        self.settings.load()
+    }
+
+    pub(super) fn log_dir(&self) -> Guard<Arc<LogDir>> {
+        self.lock.log_dir()
+    }
+
+    /// The threads of the partition's log directory.
+    pub(super) fn dir_work(&self) -> &Arc<DirWork> {
+        self.lock.dir_work()
+    }
+
+    pub(super) fn queues(&self) -> &DirQueues {
+        &self.shared.queues[self.dir_work().index]
+    }
+
+    pub(super) fn queue_place(&self) -> &QueuePlace {
+        &self.queue_place
+    }
+
+    pub(super) fn published_role(&self) -> &PublishedRole {
+        self.lock.role()
+    }
+
+    /// `None` unless a leader is in a write, and may serve consumers.
+    pub(super) fn published_offsets(&self) -> Option<CommittedOffsets> {
+        self.published_offsets.get()
+    }
+
+    pub(super) fn deferred_election(&self) -> &Mutex<DeferredElection> {
+        &self.deferred_election
+    }
+
+    pub(super) fn schema_rules(&self) -> &SchemaRules {
+        &self.schema_rules
+    }
+
+    pub(super) fn next_follower_fetch(&self) -> Notified<'_> {
+        self.starts.notified()
+    }
+
+    /// `None` unless the topic is or was tiered.
+    pub(super) fn remote(&self) -> Option<&Arc<RemoteLog>> {
+        self.remote.get()
+    }
+
+    pub(super) fn enabled_remote(&self) -> Option<&Arc<RemoteLog>> {
+        self.remote().filter(|remote| remote.is_enabled())
+    }
+
+    pub(super) fn remote_or_init(&self, create: impl FnOnce() -> RemoteLog) -> &RemoteLog {
+        self.remote.get_or_init(|| Arc::new(create()))
     }
 }
 
-impl State {
-    /// True if `me` is in sync, or eligible (KIP-966), as the metadata have it: it may be elected.
-    pub(super) fn may_elect(&self, me: NodeId) -> bool {
-        self.registration.as_ref().is_some_and(|known| known.isr.contains(&me) || known.elr.contains(&me))
+// The lock. `PartitionLock` describes how each way to take it behaves during a stall.
+impl Partition {
+    pub(super) fn state_lock(&self) -> &Arc<PartitionLock> {
+        &self.lock
     }
 
-    /// The log of a partition that has a role: [`State::leadership`] was asked before.
-    pub(super) fn log(&mut self) -> &mut Log {
-        self.log.expect_open()
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.lock.lock()
     }
 
-    pub(super) fn log_if_any(&mut self) -> Option<&mut Log> {
-        self.log.get_mut()
+    pub(super) fn lock_unless_stalled(&self) -> Option<MutexGuard<'_, State>> {
+        self.lock.lock_unless_stalled()
     }
 
-    /// To be called whenever records were cut off the end of the log, or all of them removed.
-    pub(super) fn log_was_cut(&mut self) {
-        self.follower.invalidate();
-        self.commit.consumers().report_change();
-        let Some(log) = self.log.get() else { return };
-        self.commit.on_truncation(log.log_start_offset()..log.log_end_offset());
-        if let Some(moving) = &self.moving {
-            moving.log_was_cut(log.end_in_common());
+    pub(super) fn lock_for_request(&self) -> Result<MutexGuard<'_, State>, ErrorCode> {
+        self.lock.lock_for_request()
+    }
+
+    pub(super) fn writing<R>(&self, call: impl FnOnce() -> R) -> R {
+        self.lock.writing(call)
+    }
+
+    #[doc(hidden)]
+    pub fn reading<R>(&self, call: impl FnOnce() -> R) -> R {
+        self.lock.reading(call)
+    }
+
+    #[doc(hidden)]
+    pub fn is_responsive(&self) -> bool {
+        self.lock.is_responsive()
+    }
+
+    /// Runs `act` now, or on another task once the partition's lock is no longer stuck. Deferred calls run in no particular order.
+    pub(super) fn when_responsive(self: &Arc<Self>, act: impl FnOnce(&Arc<Partition>) + Send + 'static) {
+        if self.is_responsive() {
+            return act(self);
         }
+        let partition = Arc::clone(self);
+        self.shared.tasks.spawn("deferred partition update", async move {
+            loop {
+                let changed = partition.dir_work().changed.notified();
+                if partition.is_responsive() {
+                    return act(&partition);
+                }
+                let _changed_or_due = timeout(Duration::from_secs(1), changed).await;
+            }
+        });
     }
 
-    /// What is appended and waits for the replicas goes on to wait; that this broker syncs it says nothing any more.
-    fn another_leads(&mut self) {
-        self.leads_no_more();
-        self.commit.consumers().wake_all();
+    /// True during the last step of a move. Only then is the partition's lock held across calls to another log directory, so a wait for
+    /// it does not show which disk hangs.
+    pub(super) fn is_switching_dirs(&self) -> bool {
+        self.queue_place.is_switching()
     }
 
-    /// The same while it is not known who does. Consumers wait until it is, as with Kafka: told now, they would ask brokers that
-    /// may not know it either, be sent here again, and take their time before they ask once more.
-    fn leads_no_more(&mut self) {
-        assert!(
-            !matches!(self.role, Role::Leader(_)),
-            "the role changes before the waiting requests are woken"
-        );
-        if let Some(mirror) = &mut self.mirror {
-            mirror.pending = PendingOffsets::default();
+    /// True if the last step of a move keeps the lock. Work for a whole log directory skips the partition then.
+    pub(super) fn is_stalled_by_move(&self) -> bool {
+        self.is_switching_dirs() && !self.is_responsive()
+    }
+
+    /// [`Partition::lock`] that returns `None` instead of waiting for the last step of a move.
+    pub(super) fn lock_unless_stalled_by_move(&self) -> Option<MutexGuard<'_, State>> {
+        let mut state = self.lock_unless_stalled();
+        while state.is_none() && !self.is_switching_dirs() {
+            state = block_in_place(|| self.lock.try_lock_for(MOVE_CHECK_INTERVAL));
         }
-        self.commit.on_leadership_lost();
-        self.wake_followers();
+        state
     }
 
-    fn end_waits(&mut self, error: ErrorCode) {
-        self.commit.fail_all(error);
-        self.wake_followers();
+    /// Runs a write under the lock. Consumers are served without the lock if it stalls.
+    pub(super) fn serving_reads<R>(&self, state: &mut State, write: impl FnOnce(&mut State) -> R) -> R {
+        self.published_offsets.during(self.committed_offsets_of(state), || write(state))
     }
 
-    fn wake_followers(&mut self) {
-        self.leader.fetches().wake_all();
-        self.report_change(PartitionChange::Urgent);
-        self.commit.close_subscriptions();
+    fn committed_offsets_of(&self, state: &State) -> Option<CommittedOffsets> {
+        let (Role::Leader(leader), Some(log)) = (&state.role, state.log.get()) else { return None };
+        let high_watermark = state.commit.high_watermark();
+        let may_serve =
+            state.mirror.state().is_none() && !state.damage.is_known() && self.check_handover(state).is_ok();
+        let last_stable = high_watermark - log.stable_lag_if_known(high_watermark).filter(|_| may_serve)?;
+        let (leader_epoch, log_start) = (leader.epoch(), log.log_start_offset());
+        Some(CommittedOffsets { leader_epoch, log_start, last_stable, high_watermark })
     }
 }
 

@@ -12,11 +12,10 @@ use crate::config::topic::Durability;
 use crate::env::Disk as _;
 use crate::metadata::MetadataDelta;
 use crate::replica::leader::AfterAnswer;
+use crate::replica::partition::{FollowerRead, Isolation, Rack, Read};
+use crate::replica::queries::offsets::{OffsetAsker, OffsetQuery};
 use crate::replica::test_cluster::{Cluster, DEADLINE, TOPIC, consumer_read, new_partition};
-use crate::replica::{
-    AskToGiveWay, FetchWaiter, FollowerRead, Isolation, OffsetAsker, OffsetQuery, PartitionSettings,
-    ProduceWaitSlot, Rack, Read,
-};
+use crate::replica::{AskToGiveWay, FetchWaiter, PartitionSettings, ProduceWaitSlot};
 use crate::schema::metadata::{BrokerEndpoint, PartitionChangeRecord, RegisterBrokerRecord, TopicRecord};
 use crate::storage::{LogConfig, WaitsFor};
 use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId};

@@ -1,131 +1,20 @@
 //! Reading, for consumers and followers.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 
-use super::leading::check_epoch;
-use super::{Lost, Partition, Role, State, fault_code, read_error_code};
+use super::state::check_epoch;
+use super::{
+    Deferred, Isolation, Partition, PartitionRead, Rack, Read, Role, State, fault_code,
+    verified_read_error_code,
+};
 use crate::replica::purgatory::FetchWaiter;
 use crate::replica::state::SessionNews;
 use crate::replica::tiering::{PendingRead, RemoteRead};
-use crate::replica::upkeep::damage::Reader;
-use crate::storage::{
-    Cold, FileSlice, IndexJob, Integrity, LogRead, ReadError, StorageError, WaitsFor, first_damage,
-};
-use crate::types::{BrokerEpoch, Bug, ErrorCode, LeaderEpoch, NodeId, Offset, ProducerId};
-use crate::wire::batch::batches;
-
-/// Which records a reader may see.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Isolation {
-    /// Everything up to the high watermark.
-    ReadUncommitted,
-    /// What no open transaction may still take back.
-    ReadCommitted,
-}
-
-impl Isolation {
-    /// What `isolation_level` says on the wire: 0 uncommitted, anything else committed.
-    pub fn from_level(level: i8) -> Isolation {
-        if level == 0 { Isolation::ReadUncommitted } else { Isolation::ReadCommitted }
-    }
-}
-
-/// The rack of a consumer that is to be sent to a replica there (KIP-392).
-#[derive(Clone, Copy, Debug)]
-pub struct Rack<'a> {
-    /// Its name.
-    pub name: &'a str,
-    /// The listener by which the consumer comes. It knows of no broker that does not have it.
-    pub listener: &'a str,
-}
-
-/// A read to make.
-pub struct Read<'a> {
-    /// The first offset wanted.
-    pub offset: Offset,
-    /// The most bytes to return.
-    pub bytes_max: u32,
-    /// Return the first batch whole even if it is larger than that.
-    pub whole_batch: bool,
-    /// Which records may be seen.
-    pub isolation: Isolation,
-    /// The leader epoch that the reader believes in, or -1.
-    pub current_leader_epoch: LeaderEpoch,
-    /// The epoch of the last record that the reader has, or -1 (KIP-595).
-    pub last_fetched_epoch: LeaderEpoch,
-    /// Whom to tell of what arrives from here on.
-    pub waiter: Option<&'a Arc<FetchWaiter>>,
-    /// Set if a follower reads, which does so to the end of the log.
-    pub follower: Option<FollowerRead>,
-    /// True for a consumer that may read from followers (KIP-392): one whose fetch has a place for the rack.
-    pub from_any_replica: bool,
-    /// The consumer's rack, where consumers are to be sent to replicas in their racks.
-    pub rack: Option<Rack<'a>>,
-    /// The session of a follower, which passes by what it need not look at.
-    pub news: Option<&'a Arc<SessionNews>>,
-    /// Who reads, with the first look of each request: whoever asks for the same records again may have found them damaged.
-    pub reader: Option<Reader>,
-    /// What it may hold its thread up for. Who does not wait for an index that is lost is given nothing until it is made anew, and his
-    /// waiter is told then.
-    pub waits_for: WaitsFor,
-}
-
-/// What a follower says of itself with a read.
-#[derive(Clone, Copy, Debug)]
-pub struct FollowerRead {
-    /// Which broker it is.
-    pub node: NodeId,
-    /// The epoch of its registration, or -1 (KIP-903).
-    pub broker_epoch: BrokerEpoch,
-    /// Its log start offset, or -1.
-    pub log_start: Offset,
-    /// Everything below it is on its disk; `None` if it does not tell.
-    pub synced: Option<Offset>,
-    /// False where a fetch that waited reads again: what it said of itself is old by then.
-    pub is_first: bool,
-}
-
-/// What a read has found.
-#[derive(Clone, Debug)]
-pub struct PartitionRead {
-    /// Kafka's error.
-    pub error: ErrorCode,
-    /// The high watermark; -1 with an error.
-    pub high_watermark: Offset,
-    /// The last stable offset; -1 with an error.
-    pub last_stable_offset: Offset,
-    /// The log start offset; -1 with an error.
-    pub log_start_offset: Offset,
-    /// Set where the reader's log is not a prefix of this one: the largest common epoch and its end.
-    pub diverging_epoch: Option<(LeaderEpoch, Offset)>,
-    /// Who leads, where the reader asked the wrong broker.
-    pub current_leader: Option<(NodeId, LeaderEpoch)>,
-    /// Aborted transactions in the range, for a reader of committed records: producer id and first offset.
-    pub aborted: Option<Vec<(ProducerId, Offset)>>,
-    /// Which replica the consumer should read from instead (KIP-392).
-    pub preferred_replica: Option<NodeId>,
-    /// True if the session need not look here again before it is told to.
-    pub is_quiet: bool,
-    /// True if there are more records than these, in the next segment of the log or beyond the bytes wanted: to wait brings none of them.
-    pub goes_on: bool,
-    /// True if the disk would have to be waited for, and the reader does not: it is as if he had not been here. After
-    /// [`Partition::warm`] he has little to wait for.
-    pub is_cold: bool,
-    /// The records.
-    pub records: Option<FileSlice>,
-}
-
-/// Why a read returned without the records that it wants.
-pub(in crate::replica) enum Deferred {
-    /// They have to be read from the disk: see [`PartitionRead::is_cold`].
-    Cold,
-    /// The partition is stalled: see [`Partition::until_readable`]. The result is an error.
-    Stalled,
-    /// They are being read from remote storage. The reader's waiter is woken when they are ready.
-    Remote(PendingRead),
-}
+use crate::storage::{Integrity, LogRead, ReadOutcome, StorageError, WaitsFor};
+use crate::types::{Bug, ErrorCode, LeaderEpoch, NodeId, Offset, ProducerId};
 
 /// What [`State::read`] leaves for its caller.
 #[derive(Default)]
@@ -135,51 +24,12 @@ struct Unfinished {
     remote: Option<PendingRead>,
 }
 
-impl PartitionRead {
-    /// A read that failed.
-    pub fn failed(error: ErrorCode) -> PartitionRead {
-        PartitionRead {
-            error,
-            high_watermark: -1,
-            last_stable_offset: -1,
-            log_start_offset: -1,
-            diverging_epoch: None,
-            current_leader: None,
-            aborted: None,
-            preferred_replica: None,
-            is_quiet: false,
-            goes_on: false,
-            is_cold: false,
-            records: None,
-        }
-    }
-
-    /// Bytes of records found.
-    pub fn records_len(&self) -> u32 {
-        self.records.as_ref().map_or(0, |slice| slice.len)
-    }
-
-    /// Whether the consumer has every record that it may see. An empty result alone may be due to a full response or a deferred read.
-    fn is_at_end(&self, read: &Read<'_>) -> bool {
-        let end = match read.isolation {
-            Isolation::ReadUncommitted => self.high_watermark,
-            Isolation::ReadCommitted => self.last_stable_offset,
-        };
-        read.offset >= end && self.records.is_none() && !self.is_urgent()
-    }
-
-    /// True if it says something that must not wait for more data.
-    pub fn is_urgent(&self) -> bool {
-        self.error.is_err() || self.diverging_epoch.is_some() || self.preferred_replica.is_some()
-    }
-}
-
 impl Partition {
     /// Reads as the leader; for consumers that may read from followers (KIP-392), also as a follower. A follower's read tells
     /// how far the follower is.
     pub fn read(self: &Arc<Self>, read: &Read<'_>) -> PartitionRead {
         if read.waits_for == WaitsFor::Index && self.is_responsive() {
-            self.reading(|| self.verify(read.offset, read.bytes_max, 0, false));
+            self.reading(|| self.shared.hooks.verify(self, read));
         }
         match self.lock_for_request() {
             Ok(state) => self.reading(|| self.read_locked(state, read, None).0),
@@ -194,7 +44,7 @@ impl Partition {
         read: &Read<'_>,
         watch: Option<(&Arc<FetchWaiter>, usize)>,
     ) -> (PartitionRead, Option<Deferred>) {
-        match self.is_readable().then(|| self.lock_unless_stalled()).flatten() {
+        match self.lock.is_readable().then(|| self.lock_unless_stalled()).flatten() {
             Some(state) => self.reading(|| self.read_locked(state, read, watch)),
             None => (PartitionRead::failed(ErrorCode::KafkaStorageError), Some(Deferred::Stalled)),
         }
@@ -234,11 +84,6 @@ impl Partition {
         {
             found.error = ErrorCode::NotLeaderOrFollower;
         }
-        if unfinished.is_unverified {
-            self.request_verification(&mut state, read.offset, read.bytes_max);
-        }
-        self.have_aborted_found(&mut state);
-        self.have_index_made(&mut state);
         if let Some(follower) = &read.follower
             && follower.is_first
             && !found.is_urgent()
@@ -253,107 +98,42 @@ impl Partition {
                 Role::NotLeader { .. } | Role::Offline | Role::Gone(_) => None,
             };
         }
-        if let (Some(news), Some(follower)) = (read.news, &read.follower)
-            && !found.is_urgent()
-        {
-            found.is_quiet = state.try_mark_idle(follower.node, news);
-        }
-        if let Some((waiter, slot)) = watch
-            && found.is_at_end(read)
-            && unfinished.remote.is_none()
-            && !read.rack.is_some_and(|rack| state.may_redirect(self, rack))
-        {
-            state.commit.consumers().watch(waiter, slot);
-            found.is_quiet = true;
-        }
-        if let Some(waiter) = read.waiter
-            && !found.is_urgent()
-            && !found.is_quiet
-        {
-            match read.follower {
-                None => state.commit.consumers().add(waiter),
-                Some(_) => state.leader.fetches().add(waiter),
-            }
+        if !found.is_urgent() {
+            let watch = watch.filter(|_| unfinished.remote.is_none());
+            found.is_quiet = self.register_reader(&mut state, read, watch, &found);
         }
         if let Some(reader) = read.reader.filter(|_| found.records.is_some()) {
             state.damage.sent(reader, read.offset);
         }
-        self.start_repair_if_corrupt(&mut state);
+        self.shared.hooks.on_read(self, &mut state, unfinished.is_unverified.then_some(read));
         (found, unfinished.remote.map(Deferred::Remote))
     }
 
-    /// Whole, intact batches from `from` on, up to the log end offset, for a coordinator that loads its state. Corruption starts the
-    /// repair and fails the read that begins at it. Blocks.
-    #[doc(hidden)]
-    pub fn read_batches(self: &Arc<Self>, from: Offset, bytes_max: u32) -> Result<Vec<u8>, ErrorCode> {
-        // The second round is for bytes that became corrupt after they were verified.
-        for distrust in [false, true] {
-            self.verify(from, bytes_max, 0, distrust);
-            let (outcome, integrity) = {
-                let mut state = self.lock();
-                state.check_leader_epoch(-1)?;
-                let (upto, waits_for) = (state.log().log_end_offset(), WaitsFor::Index);
-                let read = LogRead { from, max_bytes: bytes_max, upto, min_one_message: true, waits_for };
-                let outcome = state.log().verifier().read_verified(read, false);
-                self.start_repair_if_corrupt(&mut state);
-                outcome.map_err(verified_read_error_code)?
-            };
-            let mut bytes = match outcome.slice {
-                Some(slice) => slice.read().map_err(|error| {
-                    tracing::error!("Cannot read {} at offset {from}: {error}", self.name());
-                    ErrorCode::KafkaStorageError
-                })?,
-                None if integrity == Integrity::Verified => return Ok(Vec::new()),
-                None => break,
-            };
-            // The slice may end inside a batch.
-            let whole = batches(&bytes).map_while(Result::ok).map(|batch| batch.bytes().len()).sum();
-            if whole > 0 && first_damage(&bytes, from).is_none() {
-                bytes.truncate(whole);
-                return Ok(bytes);
-            }
+    /// Has the reader notified of the next change. Returns true if its session may skip the partition until then.
+    fn register_reader(
+        &self,
+        state: &mut State,
+        read: &Read<'_>,
+        watch: Option<(&Arc<FetchWaiter>, usize)>,
+        found: &PartitionRead,
+    ) -> bool {
+        let mut is_idle = match (read.news, &read.follower) {
+            (Some(news), Some(follower)) => state.try_mark_idle(follower.node, news),
+            _ => false,
+        };
+        if let Some((waiter, slot)) = watch
+            && found.is_at_end(read)
+            && !read.rack.is_some_and(|rack| state.may_redirect(self, rack))
+        {
+            state.commit.consumers().watch(waiter, slot);
+            is_idle = true;
         }
-        Err(ErrorCode::KafkaStorageError)
-    }
-
-    /// Reads what a reader from `offset` on would have to wait for. Blocks, while the partition is in use. -> how many bytes he may then
-    /// find at most
-    pub fn warm(&self, offset: Offset, isolation: Isolation) -> u32 {
-        let is_committed = isolation == Isolation::ReadCommitted;
-        let cold =
-            self.lock_for_request().ok().and_then(|mut state| state.log_if_any()?.cold(offset, is_committed));
-        cold.map_or(0, Cold::read)
-    }
-
-    /// Has a lost index made anew if retention has come upon one: it leaves the segment alone until then.
-    pub(in crate::replica) fn look_for_lost_index(self: &Arc<Self>) {
-        let mut state = self.lock();
-        let is_lost = state.log_if_any().is_some_and(|log| !log.is_offline() && log.index_job().is_some());
-        if is_lost && state.lost_index == Lost::Nothing {
-            state.lost_index = Lost::Found;
-            self.have_index_made(&mut state);
+        match (read.waiter.filter(|_| !is_idle), read.follower) {
+            (Some(waiter), None) => state.commit.consumers().add(waiter),
+            (Some(waiter), Some(_)) => state.leader.fetches().add(waiter),
+            (None, _) => {}
         }
-    }
-
-    fn have_index_made(self: &Arc<Self>, state: &mut State) {
-        if state.lost_index == Lost::Found {
-            state.lost_index = Lost::BeingMade;
-            self.dir_work().index_maker.request(Arc::clone(self));
-        }
-    }
-
-    /// Makes a lost index anew, and wakes those who may have waited for it. Blocks, while the partition is in use.
-    pub(in crate::replica) fn make_index(self: &Arc<Self>) {
-        let job = self.lock().log_if_any().and_then(|log| log.index_job());
-        let made = job.map(IndexJob::run);
-        let mut state = self.lock();
-        state.lost_index = Lost::Nothing;
-        let Some(log) = state.log_if_any() else { return };
-        if let Some(Err(fault)) = made.map(|made| log.index_made(made)) {
-            // Whoever reads on is told that the log is out of use.
-            tracing::error!("Failed to rebuild an index of {}: {fault}", self.name());
-        }
-        state.wake_fetches();
+        is_idle
     }
 
     /// The in-sync follower in `rack` to which a consumer at `offset` is to be sent, as Kafka's rack-aware selector chooses:
@@ -369,14 +149,43 @@ impl Partition {
         let is_known = |node| in_rack(node).is_some_and(|broker| broker.endpoint(rack.listener).is_some());
         leader.readable_follower(offset, is_known)
     }
-}
 
-/// The log reports corruption once. Clients retry, and must not fill the broker's log with it.
-fn verified_read_error_code(error: ReadError) -> ErrorCode {
-    match error {
-        ReadError::Fault(StorageError::Corrupt { .. }) => ErrorCode::KafkaStorageError,
-        ReadError::Fault(fault) if fault.is_shortage() => ErrorCode::KafkaStorageError,
-        other => read_error_code(other),
+    /// A fetch gave up waiting here.
+    pub fn forget_waiter(&self, waiter: &Arc<FetchWaiter>) {
+        // A waiter that stays is dropped with the partition's next change.
+        let Some(mut state) = self.lock_unless_stalled() else { return };
+        state.commit.consumers().forget(waiter);
+        state.leader.fetches().forget(waiter);
+    }
+
+    /// How many connections have fetches waiting here, or watch this partition for their session.
+    pub fn waiting_fetches(&self) -> usize {
+        let mut state = self.lock();
+        state.commit.consumers().len() + state.leader.fetches().len()
+    }
+
+    /// Unregisters a session that no longer fetches this partition.
+    pub fn forgotten_by(&self, session: &Arc<SessionNews>) {
+        // The caller holds the lock of other sessions too. The partition's next append unregisters all sessions.
+        let Some(state) = &mut self.lock_unless_stalled() else { return };
+        let state = &mut **state;
+        if let Some(leader) = state.role.as_leader() {
+            state.leader.remove_idle(session, leader);
+        }
+    }
+
+    /// The number of followers that skip the partition.
+    #[cfg(any(test, feature = "sim"))]
+    #[doc(hidden)]
+    pub fn passed_by(&self) -> usize {
+        self.lock().leader.idle_count()
+    }
+
+    /// The number of reads since the last call.
+    #[cfg(any(test, feature = "sim"))]
+    #[doc(hidden)]
+    pub fn take_read_count(&self) -> usize {
+        std::mem::take(&mut self.lock().read_count)
     }
 }
 
@@ -387,12 +196,6 @@ impl State {
         let brokers = partition.shared.brokers.load();
         let in_rack = |node| brokers.get(node).is_some_and(|b| b.rack.as_deref() == Some(rack.name));
         leader.followers().iter().any(|follower| in_rack(follower.node))
-    }
-
-    /// Wakes the waiting fetches of consumers and followers.
-    pub(in crate::replica) fn wake_fetches(&mut self) {
-        self.commit.consumers().wake_all();
-        self.leader.fetches().wake_all();
     }
 
     /// What a leader answers that sends a consumer to another replica: no records, and where its log is.
@@ -416,48 +219,11 @@ impl State {
         read: &Read<'_>,
         unfinished: &mut Unfinished,
     ) -> Result<PartitionRead, ErrorCode> {
-        let may_read = match self.role {
-            // A replica without a role may still be restoring its tail. OFFSET_OUT_OF_RANGE would reset the consumer.
-            Role::NotLeader { epoch, .. }
-                if epoch >= 0 && read.from_any_replica && read.follower.is_none() =>
-            {
-                check_epoch(read.current_leader_epoch, epoch)
-            }
-            // A newly elected leader restores what its recovery truncated: see `upkeep::tail_recovery`.
-            Role::NotLeader { leader, epoch }
-                if epoch == read.current_leader_epoch
-                    && read.follower.is_some_and(|it| it.node == leader) =>
-            {
-                Ok(epoch)
-            }
-            _ => self.check_leader_epoch(read.current_leader_epoch),
-        };
-        let leader_epoch = may_read?;
-        self.check_not_diverged()?;
-        if let (Some(follower), Role::Leader(leader)) = (&read.follower, &self.role) {
-            leader.check_follower(follower.node, read.current_leader_epoch >= 0)?;
-        }
+        let leader_epoch = self.check_reader(read)?;
         let mut found = self.without_records()?;
-        if read.last_fetched_epoch >= 0 {
-            let end_of_last = if matches!(self.role, Role::Leader(_)) {
-                self.end_of_epoch(read.last_fetched_epoch, leader_epoch)?
-            } else {
-                match self.log().end_offset_for_epoch(read.last_fetched_epoch).map_err(fault_code)? {
-                    None if read.follower.is_some() => {
-                        let end = self.log().log_end_offset();
-                        Some((self.log().epoch_for_offset(end - 1).map_err(fault_code)?.unwrap_or(0), end))
-                    }
-                    known => known,
-                }
-            };
-            match end_of_last {
-                None => return Err(ErrorCode::OffsetOutOfRange),
-                Some((epoch, end)) if epoch < read.last_fetched_epoch || end < read.offset => {
-                    found.diverging_epoch = Some((epoch, end));
-                    return Ok(found);
-                }
-                Some(_same_history) => {}
-            }
+        found.diverging_epoch = self.diverging_epoch(read, leader_epoch)?;
+        if found.diverging_epoch.is_some() {
+            return Ok(found);
         }
         if read.follower.is_none() && self.is_ahead_of_copy(read.offset) {
             // OFFSET_OUT_OF_RANGE would reset a consumer that brings its position from the source.
@@ -479,7 +245,7 @@ impl State {
             }
             let is_committed = read.isolation == Isolation::ReadCommitted;
             let without_records = PartitionRead { aborted: is_committed.then(Vec::new), ..found.clone() };
-            match partition.read_remote(read, end, leader_epoch)? {
+            match partition.shared.hooks.read_remote(partition, read, end, leader_epoch)? {
                 RemoteRead::Records(slice, aborted) => {
                     let aborted = is_committed.then_some(aborted);
                     return Ok(PartitionRead { records: Some(slice), aborted, goes_on: true, ..found });
@@ -494,6 +260,66 @@ impl State {
                 }
             }
         }
+        self.read_local(read, from..end, found, unfinished)
+    }
+
+    /// Fails unless this replica serves the reader. Returns the current leader epoch.
+    fn check_reader(&self, read: &Read<'_>) -> Result<LeaderEpoch, ErrorCode> {
+        let leader_epoch = match self.role {
+            // A replica without a role may still be restoring its tail. OFFSET_OUT_OF_RANGE would reset the consumer.
+            Role::NotLeader { epoch, .. }
+                if epoch >= 0 && read.from_any_replica && read.follower.is_none() =>
+            {
+                check_epoch(read.current_leader_epoch, epoch)
+            }
+            // A newly elected leader restores what its recovery truncated: see `upkeep::tail_recovery`.
+            Role::NotLeader { leader, epoch }
+                if epoch == read.current_leader_epoch
+                    && read.follower.is_some_and(|it| it.node == leader) =>
+            {
+                Ok(epoch)
+            }
+            _ => self.check_leader_epoch(read.current_leader_epoch),
+        }?;
+        self.check_not_diverged()?;
+        if let (Some(follower), Role::Leader(leader)) = (&read.follower, &self.role) {
+            leader.check_follower(follower.node, read.current_leader_epoch >= 0)?;
+        }
+        Ok(leader_epoch)
+    }
+
+    /// The largest common epoch and its end, if the reader's log is not a prefix of this one (KIP-595).
+    fn diverging_epoch(
+        &mut self,
+        read: &Read<'_>,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
+        if read.last_fetched_epoch < 0 {
+            return Ok(None);
+        }
+        let end_of_last = if matches!(self.role, Role::Leader(_)) {
+            self.end_of_epoch(read.last_fetched_epoch, leader_epoch)?
+        } else {
+            match self.log().end_offset_for_epoch(read.last_fetched_epoch).map_err(fault_code)? {
+                None if read.follower.is_some() => {
+                    let end = self.log().log_end_offset();
+                    Some((self.log().epoch_for_offset(end - 1).map_err(fault_code)?.unwrap_or(0), end))
+                }
+                known => known,
+            }
+        };
+        let (epoch, end) = end_of_last.ok_or(ErrorCode::OffsetOutOfRange)?;
+        Ok((epoch < read.last_fetched_epoch || end < read.offset).then_some((epoch, end)))
+    }
+
+    /// Adds the records of the local log to `found`.
+    fn read_local(
+        &mut self,
+        read: &Read<'_>,
+        Range { start: from, end }: Range<Offset>,
+        mut found: PartitionRead,
+        unfinished: &mut Unfinished,
+    ) -> Result<PartitionRead, ErrorCode> {
         // A remote result is handed out once, so the read that follows it cannot be deferred again.
         let waits_for = if from == read.offset { read.waits_for } else { WaitsFor::Disk };
         let is_repeat = read.reader.is_some_and(|reader| self.damage.take_repeat(reader, read.offset));
@@ -513,8 +339,8 @@ impl State {
         if outcome.is_cold || (unfinished.is_unverified && waits_for == WaitsFor::Nothing) {
             return Ok(PartitionRead { is_cold: true, ..found });
         }
-        if outcome.lacks_index && self.lost_index == Lost::Nothing {
-            self.lost_index = Lost::Found;
+        if outcome.lacks_index {
+            self.index.note_missing();
         }
         if read.isolation == Isolation::ReadCommitted && read.follower.is_none() {
             if waits_for == WaitsFor::Nothing
@@ -533,5 +359,25 @@ impl State {
         found.goes_on = outcome.goes_on && outcome.slice.is_some();
         found.records = outcome.slice;
         Ok(found)
+    }
+
+    /// The aborted transactions that concern what a reader of committed records was given: bounded by the bytes it was
+    /// given, for every such transaction has records or a marker among them. `None` while that is not known.
+    fn aborted_in(
+        &mut self,
+        from: Offset,
+        read: &ReadOutcome,
+        end: Offset,
+    ) -> Result<Option<Vec<(ProducerId, Offset)>>, StorageError> {
+        if read.slice.is_none() {
+            return Ok(Some(Vec::new()));
+        }
+        let log = self.log();
+        let upto = log.offset_behind(read, end)?;
+        let aborted = log.aborted_transactions(from, upto)?;
+        if aborted.is_none() {
+            self.txn_index.note_missing();
+        }
+        Ok(aborted.map(|all| all.iter().map(|txn| (txn.producer_id, txn.first_offset)).collect()))
     }
 }

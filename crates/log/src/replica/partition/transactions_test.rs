@@ -4,11 +4,12 @@ use std::path::PathBuf;
 
 use crate::config::topic::Durability;
 use crate::env::Disk as _;
-use crate::replica::test_cluster::{Cluster, DEADLINE, consumer_read};
-use crate::replica::{
-    Acks, Append, FetchWaiter, Isolation, OffsetQuery, PartitionRead, ProduceWaitSlot, Read, TxnBegin,
-    TxnEnd, Verification,
+use crate::replica::partition::{
+    Acks, Append, Isolation, PartitionRead, Read, TxnBegin, TxnEnd, Verification,
 };
+use crate::replica::queries::offsets::OffsetQuery;
+use crate::replica::test_cluster::{Cluster, DEADLINE, consumer_read};
+use crate::replica::{FetchWaiter, ProduceWaitSlot};
 use crate::storage::validate::AppendOrigin;
 use crate::types::{ErrorCode, Ms, NodeId, Offset};
 use crate::wire::batch::batches;

@@ -1,17 +1,13 @@
 //! Opens the logs that need the disk while the broker runs: those of restored topics, of corrupt replicas, and of partitions whose name
 //! an earlier log still has. Until then the partition's slot stays as it was, and clients get a retriable error.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::NewReplicaConfig;
+use super::applied::LateOpens;
 use crate::metadata::{MetadataImage, Topic};
 use crate::replica::manager::{ReplicaManager, Slot};
 use crate::types::{PartitionIndex, TopicId, TopicPartition};
-
-/// The replicas that are waiting to be opened, each with the metadata offset that requested it. A replica that the metadata removes loses
-/// its entry, which cancels the request.
-pub(super) type LateOpens = BTreeMap<(TopicId, PartitionIndex), i64>;
 
 impl ReplicaManager {
     /// True if opening this log takes a disk call, or has to wait for one.

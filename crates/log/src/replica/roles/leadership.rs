@@ -4,13 +4,13 @@
 //! new leader may first compare log ends.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
+use crate::replica::upkeep::role_change::RoleChange;
 use crate::types::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
 
 /// The longest pause between two checks.
@@ -30,8 +30,8 @@ impl ReplicaManager {
             match self.topic_by_id(topic)?.partition(index) {
                 Ok(partition) => {
                     // This is read first, so that a job that ends meanwhile is not missed.
-                    let has_jobs = partition.queue_place.jobs.load(Ordering::Acquire) > 0;
-                    partition.until_role_is_taken().await;
+                    let has_jobs = partition.queue_place().has_jobs();
+                    RoleChange::new(&partition).until_role_is_taken().await;
                     if partition.leader_epoch() == Some(epoch) {
                         return Some(partition);
                     }

@@ -51,9 +51,9 @@ struct Queue {
 /// A partition's place in the queues.
 #[derive(Default)]
 pub(in crate::replica) struct QueuePlace {
-    pub(super) jobs: AtomicU32,
+    jobs: AtomicU32,
     /// The log directory whose queue has those jobs.
-    pub(super) dir: AtomicU32,
+    dir: AtomicU32,
     is_removed: AtomicBool,
     is_switching: AtomicBool,
 }
@@ -79,7 +79,7 @@ impl QueuePlace {
     pub(in crate::replica) fn end_switch(&self) {
         let was_switching = self.is_switching.swap(false, Ordering::SeqCst);
         assert!(was_switching, "a switch ends that has not begun");
-        self.jobs.fetch_sub(1, Ordering::AcqRel);
+        self.end_job();
     }
 
     pub(in crate::replica) fn is_switching(&self) -> bool {
@@ -89,6 +89,24 @@ impl QueuePlace {
     pub(super) fn mark_removed(&self) {
         let was_removed = self.is_removed.swap(true, Ordering::SeqCst);
         assert!(!was_removed, "a replica is removed once");
+    }
+
+    /// Counts a job, and returns its queue. A log that moves to another `dir` keeps its queue while it has jobs there, or they would run
+    /// out of order.
+    pub(super) fn add_job(&self, dir: impl FnOnce() -> usize) -> QueueId {
+        if self.jobs.fetch_add(1, Ordering::AcqRel) == 0 {
+            self.dir.store(dir() as u32, Ordering::Release);
+        }
+        QueueId::Dir(self.dir.load(Ordering::Acquire))
+    }
+
+    pub(super) fn end_job(&self) {
+        let before = self.jobs.fetch_sub(1, Ordering::AcqRel);
+        assert!(before > 0, "a job ends that was not counted");
+    }
+
+    pub(super) fn has_jobs(&self) -> bool {
+        self.jobs.load(Ordering::Acquire) > 0
     }
 }
 

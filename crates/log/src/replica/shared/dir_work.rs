@@ -5,18 +5,12 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::env::Tasks;
-use crate::replica::lanes::Lanes;
-use crate::replica::partition::Partition;
 use crate::storage::dir::LogDir;
 use crate::types::Ms;
 
-/// How many logs are synced at once. A network disk reaches its bandwidth only with many requests in flight.
-const SYNC_LANES: usize = 64;
-/// How many partitions are verified concurrently for waiting reads.
-const VERIFIER_LANES: usize = 4;
 /// How many blocking threads read for requests at once.
 const READ_THREADS_MAX: usize = 64;
 /// How many blocking threads write for requests other than produces at once.
@@ -32,13 +26,6 @@ pub(in crate::replica) struct DirWork {
     pub(in crate::replica) dir: Arc<LogDir>,
     /// Its position in `log.dirs`.
     pub(in crate::replica) index: usize,
-    pub(in crate::replica) syncer: Arc<Lanes>,
-    /// Rebuilds lost transaction indexes, one at a time because it reads whole segments.
-    pub(in crate::replica) aborted_finder: Arc<Lanes>,
-    /// Rebuilds lost offset and time indexes, also one at a time.
-    pub(in crate::replica) index_maker: Arc<Lanes>,
-    /// Verifies batches for reads that cannot wait for the disk.
-    pub(in crate::replica) verifier: Arc<Lanes>,
     /// Reads are counted apart from writes, because a frozen file system still serves them.
     pub(in crate::replica) reads: Calls,
     pub(in crate::replica) writes: Calls,
@@ -54,7 +41,7 @@ pub(in crate::replica) struct DirWork {
     overdue_reads: AtomicUsize,
     /// Counts the reads of [`DirWork::read_in_time`] that have ended.
     finished_reads: AtomicUsize,
-    tasks: Tasks,
+    pub(in crate::replica) tasks: Tasks,
 }
 
 /// The calls of one kind that request threads have in progress.
@@ -109,14 +96,10 @@ impl Calls {
 }
 
 impl DirWork {
-    pub(super) fn new(tasks: &Tasks, index: usize, dir: &Arc<LogDir>) -> Arc<DirWork> {
+    fn new(tasks: &Tasks, index: usize, dir: &Arc<LogDir>) -> Arc<DirWork> {
         Arc::new(DirWork {
             dir: Arc::clone(dir),
             index,
-            syncer: Lanes::new(tasks.clone(), "sync lane", SYNC_LANES, Partition::sync),
-            aborted_finder: Lanes::new(tasks.clone(), "aborted transactions", 1, Partition::find_aborted),
-            index_maker: Lanes::new(tasks.clone(), "lost indexes", 1, Partition::make_index),
-            verifier: Lanes::new(tasks.clone(), "verifier", VERIFIER_LANES, Partition::verify_requested),
             reads: Calls::new(tasks),
             writes: Calls::new(tasks),
             stalled_partitions: 0.into(),
@@ -196,5 +179,61 @@ impl DirWork {
             }
         });
         None
+    }
+}
+
+/// The log directories of a broker, in the order of `log.dirs`, and the clock by which their stalls are timed.
+pub(in crate::replica) struct DirSet {
+    dirs: Vec<Arc<DirWork>>,
+    is_watchdog_paused: AtomicBool,
+    written: Notify,
+    started: Instant,
+}
+
+impl std::ops::Deref for DirSet {
+    type Target = [Arc<DirWork>];
+
+    fn deref(&self) -> &[Arc<DirWork>] {
+        &self.dirs
+    }
+}
+
+impl DirSet {
+    pub(super) fn new(tasks: &Tasks, dirs: &[Arc<LogDir>]) -> Arc<DirSet> {
+        let dirs = dirs.iter().enumerate().map(|(index, dir)| DirWork::new(tasks, index, dir)).collect();
+        Arc::new(DirSet {
+            dirs,
+            is_watchdog_paused: false.into(),
+            written: Notify::new(),
+            started: Instant::now(),
+        })
+    }
+
+    pub(in crate::replica) fn of(&self, dir: &Arc<LogDir>) -> &Arc<DirWork> {
+        let work = self.dirs.iter().find(|work| Arc::ptr_eq(&work.dir, dir));
+        work.expect("logs are in the broker's log directories")
+    }
+
+    /// Ends a pause of the disk watchdog.
+    pub(in crate::replica) fn note_write(&self) {
+        if self.is_watchdog_paused.load(Ordering::Relaxed)
+            && self.is_watchdog_paused.swap(false, Ordering::AcqRel)
+        {
+            self.written.notify_waiters();
+        }
+    }
+
+    /// Waits until a request thread is in a write.
+    pub(in crate::replica) async fn next_write(&self) {
+        let written = self.written.notified();
+        self.is_watchdog_paused.store(true, Ordering::SeqCst);
+        if self.dirs.iter().all(|work| work.writes.is_idle()) {
+            written.await;
+        }
+    }
+
+    /// A clock that does not jump.
+    pub(in crate::replica) fn now(&self) -> Ms {
+        self.started.elapsed().as_millis() as Ms
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::replica::following::sync_notices::SyncNotices;
-use crate::types::{LeaderEpoch, Offset};
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
 const NOT_VALIDATED: LeaderEpoch = -1;
 
@@ -60,6 +60,13 @@ impl FollowerState {
     /// How many offsets the log was behind the leader's high watermark at the last fetch.
     pub(in crate::replica) fn lag(&self) -> u32 {
         self.lag
+    }
+
+    /// Keeps a queued sync notice from being sent once the log may be truncated.
+    pub(in crate::replica) fn retract_notice(&self, key: (TopicId, PartitionIndex)) {
+        if let Some(notices) = &self.notices {
+            notices.retract(key);
+        }
     }
 }
 

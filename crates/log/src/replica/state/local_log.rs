@@ -14,6 +14,8 @@ pub(in crate::replica) struct LocalLog {
     /// `None` once the replica is deleted or closed.
     log: Option<Log>,
     schedule: SyncSchedule,
+    /// The size of the log while it is not open, once a scrape has needed it.
+    unopened_bytes: Option<u64>,
 }
 
 /// What the caller has to do so that the log becomes durable.
@@ -39,7 +41,7 @@ pub(in crate::replica) struct SyncOutcome {
 
 impl LocalLog {
     pub(in crate::replica) fn new(log: Log) -> LocalLog {
-        LocalLog { log: Some(log), schedule: SyncSchedule::default() }
+        LocalLog { log: Some(log), schedule: SyncSchedule::default(), unopened_bytes: None }
     }
 
     pub(in crate::replica) fn get(&self) -> Option<&Log> {
@@ -137,6 +139,15 @@ impl LocalLog {
         let result = log.journal_committed();
         Some(SyncOutcome { again: result.is_ok() && log.awaited_round().is_some(), result })
     }
+
+    /// The log's size if it is open, and else the one that was last measured.
+    pub(in crate::replica) fn size_if_known(&self) -> Option<u64> {
+        self.get()?.size_if_known().or(self.unopened_bytes)
+    }
+
+    pub(in crate::replica) fn set_unopened_size(&mut self, bytes: u64) {
+        self.unopened_bytes = Some(bytes);
+    }
 }
 
 #[cfg(test)]
@@ -144,7 +155,7 @@ mod tests {
     use super::*;
 
     fn without_log() -> LocalLog {
-        LocalLog { log: None, schedule: SyncSchedule::default() }
+        LocalLog { log: None, schedule: SyncSchedule::default(), unopened_bytes: None }
     }
 
     #[test]

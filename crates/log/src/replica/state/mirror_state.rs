@@ -3,30 +3,97 @@
 use std::sync::Arc;
 
 use crate::schema::mirror::{MirroredTopic, TopicState};
-use crate::types::{Offset, ProducerId};
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, ProducerId};
 
-/// Exists while the metadata has a mirroring entry for the topic, also a stopped one.
-pub(in crate::replica) struct MirrorState {
-    pub(in crate::replica) topic: Arc<MirroredTopic>,
+/// Empty unless the metadata has a mirroring entry for the topic, which may be a stopped one.
+#[derive(Default)]
+pub(in crate::replica) struct MirrorState(Option<Box<Entry>>);
+
+struct Entry {
+    topic: Arc<MirroredTopic>,
     /// This partition's element of [`MirroredTopic::offsets`].
-    pub(in crate::replica) offset: Option<Offset>,
+    offset: Option<Offset>,
     /// Both clusters may have issued the producer ids below this one.
-    pub(in crate::replica) colliding_ids: ProducerId,
-    pub(in crate::replica) pending: PendingOffsets,
+    colliding_ids: ProducerId,
+    pending: PendingOffsets,
 }
 
 /// The offsets that a copying leader has chosen, and that its log has not reached yet.
 #[derive(Clone, Copy, Default)]
-pub(in crate::replica) struct PendingOffsets {
+struct PendingOffsets {
     /// Source batches that end before it are not copied.
-    pub(in crate::replica) next: Offset,
+    next: Offset,
     /// Becomes the log start offset when the high watermark reaches it.
-    pub(in crate::replica) start: Offset,
+    start: Offset,
 }
 
 impl MirrorState {
+    /// Whether `topic` is the entry that is in use.
+    pub(in crate::replica) fn is_current(&self, topic: Option<&Arc<MirroredTopic>>) -> bool {
+        self.0.as_ref().map(|it| Arc::as_ptr(&it.topic)) == topic.map(Arc::as_ptr)
+    }
+
+    /// Adopts a new entry. The pending offsets last only as long as the copying does.
+    pub(in crate::replica) fn update(
+        &mut self,
+        topic: Option<Arc<MirroredTopic>>,
+        index: PartitionIndex,
+        colliding_ids: ProducerId,
+    ) {
+        let pending = self.0.as_ref().map(|it| it.pending);
+        self.0 = topic.map(|topic| {
+            let offset = usize::try_from(index).ok().and_then(|at| topic.offsets.get(at).copied());
+            let pending = pending.filter(|_| topic.state.is_copying()).unwrap_or_default();
+            Box::new(Entry { topic, offset, colliding_ids, pending })
+        });
+    }
+
+    pub(in crate::replica) fn state(&self) -> Option<TopicState> {
+        self.0.as_ref().map(|it| it.topic.state)
+    }
+
+    /// True if the log's epochs are the source's, and not those of its leaders.
+    pub(in crate::replica) fn is_copy(&self) -> bool {
+        self.state().is_some_and(TopicState::is_copy)
+    }
+
     /// This partition's stored offset, if the topic is in `state`.
     pub(in crate::replica) fn offset_in(&self, state: TopicState) -> Option<Offset> {
-        self.offset.filter(|_| self.topic.state == state)
+        self.0.as_ref().filter(|it| it.topic.state == state)?.offset
+    }
+
+    pub(in crate::replica) fn colliding_ids(&self) -> ProducerId {
+        self.0.as_ref().map_or(0, |it| it.colliding_ids)
+    }
+
+    /// The first leader epoch after the switch to this cluster.
+    pub(in crate::replica) fn first_local_epoch(&self) -> Option<LeaderEpoch> {
+        Some(self.0.as_ref()?.topic.switch.as_ref()?.first_local_epoch)
+    }
+
+    /// The offset to copy next into a log that ends at `log_end`.
+    pub(in crate::replica) fn next_offset(&self, log_end: Offset) -> Offset {
+        log_end.max(self.0.as_ref().map_or(0, |it| it.pending.next))
+    }
+
+    /// Continues the copy at `next`, and replaces the pending log start offset with `start` if that is set.
+    pub(in crate::replica) fn continue_at(&mut self, next: Offset, start: Option<Offset>) {
+        if let Some(entry) = &mut self.0 {
+            entry.pending = PendingOffsets { next, start: start.unwrap_or(entry.pending.start) };
+        }
+    }
+
+    pub(in crate::replica) fn pending_start(&self) -> Option<Offset> {
+        self.0.as_ref().map(|it| it.pending.start)
+    }
+
+    pub(in crate::replica) fn raise_pending_start(&mut self, offset: Offset) {
+        if let Some(entry) = &mut self.0 {
+            entry.pending.start = entry.pending.start.max(offset);
+        }
+    }
+
+    pub(in crate::replica) fn on_leadership_lost(&mut self) {
+        self.continue_at(0, Some(0));
     }
 }

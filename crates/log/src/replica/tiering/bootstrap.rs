@@ -5,65 +5,19 @@
 
 use std::sync::Arc;
 
-use super::coverage::ANY_REPLICA;
 use crate::replica::following::followed::{FollowError, FollowerReplica};
 use crate::replica::following::follower::LogView;
-use crate::replica::manager::ReplicaManager;
-use crate::replica::partition::{Partition, fault_code};
+use crate::replica::partition::Partition;
 use crate::schema::messages::remote_log::{LocalStartRequest, LocalStartResponse};
-use crate::schema::remote_log::SegmentLeaderEpochEntry;
 use crate::storage::LocalStart;
 use crate::storage::evicted_batches::EvictedBatches;
 use crate::storage::leader_epochs::LeaderEpochs;
 use crate::storage::producer_state::ProducerState;
-use crate::types::{ErrorCode, LeaderEpoch, Offset, TopicId};
-
-impl ReplicaManager {
-    /// Serves the LocalStart RPC. Blocks.
-    #[doc(hidden)]
-    pub fn local_start(&self, request: &LocalStartRequest) -> Result<LocalStartResponse, ErrorCode> {
-        let partition = self
-            .topic_by_id(TopicId(request.topic_id))
-            .ok_or(ErrorCode::UnknownTopicId)?
-            .partition(request.partition)?;
-        // `local_state` would wait for as long as the disk hangs.
-        drop(partition.lock_for_request()?);
-        // The follower's other partitions wait for the response, so it does not wait for newer metadata.
-        let uploaded_to = || {
-            let (remote, local) = (partition.remote.get()?, partition.local_state().ok()?);
-            Some(remote.uploaded_to(&remote.cached_view()?, &local))
-        };
-        let offset = request.skips_uploaded.then(uploaded_to).flatten().unwrap_or(Offset::MIN);
-        let mut state = partition.lock_for_request()?;
-        let is_for_follower = request.leader_epoch != ANY_REPLICA;
-        if is_for_follower {
-            state.check_leader_epoch(request.leader_epoch)?;
-        } else if state.damage.is_known() {
-            return Err(ErrorCode::KafkaStorageError);
-        }
-        let log = state.log_if_any().ok_or(ErrorCode::NotLeaderOrFollower)?;
-        let start = log.local_tier().local_start_at(offset).map_err(fault_code)?;
-        drop(state);
-        if is_for_follower {
-            partition.check_follower_may_skip()?;
-        }
-        let epochs = start.epochs.entries().iter();
-        Ok(LocalStartResponse {
-            error_code: 0,
-            log_start_offset: start.log_start,
-            offset: start.offset,
-            epochs: epochs
-                .map(|it| SegmentLeaderEpochEntry { leader_epoch: it.epoch, offset: it.start_offset })
-                .collect(),
-            producer_snapshot: start.producers.to_bytes().into(),
-            evicted_batches: EvictedBatches::below(&start.producers, start.offset).to_bytes().into(),
-        })
-    }
-}
+use crate::types::LeaderEpoch;
 
 /// Whether this replica is empty and `follower.fetch.last.tiered.offset.enable` lets it skip all uploaded records (KIP-1023).
 pub(in crate::replica) fn skips_uploaded(partition: &Partition) -> bool {
-    partition.remote.get().is_some_and(|remote| {
+    partition.remote().is_some_and(|remote| {
         let (start, end) = partition.log_offsets();
         remote.config().is_enabled && remote.tiering.settings().skips_uploaded && start == end
     })
@@ -75,7 +29,7 @@ pub(in crate::replica) fn local_start_request(
     leader_epoch: LeaderEpoch,
 ) -> Result<LocalStartRequest, String> {
     let remote =
-        partition.remote.get().ok_or("this broker has not seen remote.storage.enable for the topic yet")?;
+        partition.remote().ok_or("this broker has not seen remote.storage.enable for the topic yet")?;
     remote.tiering.backend.as_ref().map_err(String::clone)?;
     let skips_uploaded = skips_uploaded(partition);
     let (topic_id, partition) = (partition.topic_id().0, partition.index());
@@ -107,7 +61,7 @@ pub(in crate::replica) fn restart_at(
             partition.name()
         );
         // A leader of an older release does not check that.
-        if let Some(remote) = partition.remote.get() {
+        if let Some(remote) = partition.remote() {
             remote.state.lock().is_covered = false;
         }
         // Only committed records are uploaded.

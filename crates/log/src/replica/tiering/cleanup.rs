@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::TieringError;
 use super::copy::SKIPPED_MAX;
 use super::remote_log::{LocalState, RemoteLog};
+use super::tiered_partition::TieredPartition;
 use crate::config::remote_storage::TopicTiering;
 use crate::replica::partition::Partition;
 use crate::storage::retention::{self, SegmentInfo};
@@ -42,11 +43,13 @@ impl Cleanup {
         &self,
         act: impl FnOnce(&mut Log) -> Result<T, StorageError> + Send + 'static,
     ) -> Result<T, TieringError> {
-        self.remote.blocking(&self.partition, |partition| partition.with_tiered_log(act)).await
+        self.remote
+            .blocking(&self.partition, |partition| TieredPartition::new(partition).with_tiered_log(act))
+            .await
     }
 
     async fn local_state(&self) -> Result<LocalState, TieringError> {
-        self.remote.blocking(&self.partition, |partition| partition.local_state()).await
+        self.remote.blocking(&self.partition, |partition| TieredPartition::new(partition).local_state()).await
     }
 
     async fn run(&self) -> Result<(), TieringError> {
@@ -140,7 +143,8 @@ impl Cleanup {
                     return Err(TieringError::Superseded);
                 }
                 eviction.sync()?;
-                partition.with_tiered_log(|log| log.local_tier().finish_eviction(&eviction, now))
+                TieredPartition::new(partition)
+                    .with_tiered_log(|log| log.local_tier().finish_eviction(&eviction, now))
             };
             self.remote.blocking(&self.partition, evict).await?;
             if segment.end == forced_to {
@@ -312,7 +316,7 @@ fn unless_moving<T: Default>(
     act: impl FnOnce(&mut Log) -> Result<T, StorageError>,
 ) -> Result<T, TieringError> {
     let mut state = partition.lock();
-    if state.moving.is_some() {
+    if state.moving.current().is_some() {
         return Ok(T::default());
     }
     Ok(act(state.log_if_any().ok_or(TieringError::Superseded)?)?)

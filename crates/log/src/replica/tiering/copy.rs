@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
+use super::TieringError;
 use super::remote_log::RemoteLog;
-use super::{TieringError, wait_for_quota};
+use super::tiered_partition::{TieredPartition, wait_for_quota};
 use crate::config::remote_storage::TopicTiering;
 use crate::replica::partition::Partition;
+use crate::replica::upkeep::indexes::IndexRebuilder;
+use crate::replica::upkeep::verification::verify_after;
 use crate::storage::ExportJob;
 use crate::storage::leader_epochs::EpochEntry;
 use crate::storage::{LocalSegment, SegmentExport, StorageError};
@@ -54,7 +57,7 @@ pub(super) async fn run(remote: Arc<RemoteLog>, partition: Arc<Partition>) -> Re
 /// Uploads the first segment that remote storage lacks. Returns false if none is due.
 async fn copy_next(remote: &Arc<RemoteLog>, partition: &Arc<Partition>) -> Result<bool, TieringError> {
     let view = remote.refresh().await?;
-    let mut local = remote.blocking(partition, |it| it.local_state()).await?;
+    let mut local = remote.blocking(partition, |it| TieredPartition::new(it).local_state()).await?;
     local.complete_with(&view);
     remote.measure(partition, &view, &local);
     let (config, now) = (remote.config(), remote.tiering.clock.now());
@@ -71,7 +74,7 @@ async fn copy_next(remote: &Arc<RemoteLog>, partition: &Arc<Partition>) -> Resul
         return Ok(false);
     };
     // No lineage would match the segment, so it would be uploaded again and again.
-    if export.epochs.latest().is_none() && partition.lock().mirror_state().is_some() {
+    if export.epochs.latest().is_none() && partition.lock().mirror.state().is_some() {
         return Err(TieringError::NoEpochs(export.base));
     }
     let store = &remote.tiering.backend()?.store;
@@ -90,7 +93,7 @@ async fn copy_next(remote: &Arc<RemoteLog>, partition: &Arc<Partition>) -> Resul
     let quota = &remote.tiering.copy_quota;
     let throttle = |bytes: u64| async move {
         wait_for_quota(quota, partition).await;
-        quota.take(bytes as i64, partition.shared.now());
+        quota.take(bytes as i64, partition.shared().now());
     };
     let buffers = &remote.tiering.pools_of(partition).upload_buffers;
     let uploaded: Result<(), RemoteError> = store.upload(&segment, export, buffers, throttle).await;
@@ -138,7 +141,7 @@ fn describe(
         epochs: epochs.unwrap_or_else(|| vec![EpochEntry { epoch, start_offset: export.base }]),
         state: SegmentState::CopyStarted,
         is_txn_index_empty: export.txn_index.is_empty(),
-        broker: partition.shared.node_id,
+        broker: partition.shared().node_id,
         created: now,
         custom_metadata: None,
     }
@@ -150,19 +153,20 @@ fn export_segment(
     offset: i64,
     is_due: impl FnOnce(&LocalSegment) -> bool,
 ) -> Result<Option<SegmentExport>, TieringError> {
-    let job =
-        partition.with_tiered_log(|log| match log.local_tier().local_segment(offset)?.filter(is_due) {
+    let job = TieredPartition::new(partition).with_tiered_log(|log| {
+        match log.local_tier().local_segment(offset)?.filter(is_due) {
             Some(segment) => ExportJob::of(log, segment.info.base),
             None => Ok(None),
-        })?;
+        }
+    })?;
     let Some(job) = job else {
-        partition.look_for_lost_index();
-        partition.look_for_lost_txn_index();
+        IndexRebuilder::new(partition).look_for_lost_index();
+        IndexRebuilder::new(partition).look_for_lost_txn_index();
         return Ok(None);
     };
     job.run().map(Some).map_err(|fault| {
         if matches!(fault, StorageError::Corrupt { .. }) {
-            partition.verify_after(&fault);
+            verify_after(partition, &fault);
         }
         fault.into()
     })

@@ -7,22 +7,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::remote_log::{LocalState, RemoteLog};
-use super::{Activity, Tiering, TieringError};
-use crate::replica::manager::ReplicaManager;
+use super::tiered_partition::TieredPartition;
+use super::{Activity, TieringError};
 use crate::replica::partition::Partition;
-use crate::replica::upkeep::tail_recovery::SLOT;
+use crate::replica::upkeep::damage::Repair;
 use crate::replica::{Asked, LeaderEndpoint};
 use crate::schema::messages::remote_log::LocalStartRequest;
-use crate::tiered::{PartitionKey, View};
+use crate::tiered::View;
 use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 /// The leader epoch of a LocalStart request that a follower serves too.
 pub(super) const ANY_REPLICA: LeaderEpoch = -2;
-/// The pause before the first check. It grows to the task interval.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
 const REPLICA_WAIT: Duration = Duration::from_secs(5);
 
 /// The first offset that is in neither tier, and that no leader has deleted.
@@ -40,9 +38,9 @@ fn first_gap(view: &View, mut local: LocalState) -> Option<Offset> {
 }
 
 /// Fails with [`TieringError::Gap`] if the current metadata shows a gap.
-async fn check(remote: Arc<RemoteLog>, partition: Arc<Partition>) -> Result<(), TieringError> {
+pub(super) async fn check(remote: Arc<RemoteLog>, partition: Arc<Partition>) -> Result<(), TieringError> {
     // The view is the newer of the two, so it has every segment that was evicted.
-    let local = remote.blocking(&partition, |it| it.local_state()).await?;
+    let local = remote.blocking(&partition, |it| TieredPartition::new(it).local_state()).await?;
     let gap = match local.log_start < local.local_start {
         true => first_gap(&remote.refresh().await?, local),
         false => None,
@@ -51,12 +49,21 @@ async fn check(remote: Arc<RemoteLog>, partition: Arc<Partition>) -> Result<(), 
     gap.map_or(Ok(()), |offset| Err(TieringError::Gap(offset)))
 }
 
-impl Partition {
+/// Checks one replica for offsets that are in neither tier.
+pub(in crate::replica) struct Coverage<'a> {
+    partition: &'a Arc<Partition>,
+}
+
+impl<'a> Coverage<'a> {
+    pub(in crate::replica) fn new(partition: &'a Arc<Partition>) -> Self {
+        Coverage { partition }
+    }
+
     /// The first offset in the local log of another replica, if it responds.
     pub(in crate::replica) async fn local_start_on(&self, replica: &dyn LeaderEndpoint) -> Option<Offset> {
         let request = LocalStartRequest {
-            topic_id: self.topic_id().0,
-            partition: self.index(),
+            topic_id: self.partition.topic_id().0,
+            partition: self.partition.index(),
             leader_epoch: ANY_REPLICA,
             skips_uploaded: false,
         };
@@ -67,16 +74,17 @@ impl Partition {
     /// Starts the repair of a follower that has not fetched yet, if it lacks offsets that only `leader` has. Returns false if
     /// `__remote_log_metadata` or the leader cannot be asked.
     pub(in crate::replica) async fn check_coverage_with(
-        self: &Arc<Self>,
+        &self,
         leader: (NodeId, LeaderEpoch),
         endpoint: &dyn LeaderEndpoint,
     ) -> bool {
-        let Some(remote) = self.remote.get().filter(|it| it.config().is_enabled) else { return true };
-        let gap = match check(Arc::clone(remote), Arc::clone(self)).await {
+        let Some(remote) = self.partition.enabled_remote() else { return true };
+        let gap = match check(Arc::clone(remote), Arc::clone(self.partition)).await {
             Err(TieringError::Gap(offset)) => offset,
             checked => return checked.is_ok(),
         };
-        let (topic_id, topic, partition) = (self.topic_id(), Arc::clone(self.topic()), self.index());
+        let (topic_id, topic, partition) =
+            (self.partition.topic_id(), Arc::clone(self.partition.topic()), self.partition.index());
         let asked = [Asked { topic_id, topic, partition, leader_epoch: leader.1 }];
         let Some(Ok((_, end))) = endpoint.bounds(&asked).await.ok().and_then(|mut bounds| bounds.pop())
         else {
@@ -85,87 +93,28 @@ impl Partition {
         let Some(start) = self.local_start_on(endpoint).await else { return false };
         let repair = move |partition: &Arc<Partition>| {
             // A leader that ends earlier, after an unclean election, cannot replace the records that the repair truncates.
-            if start <= gap && partition.local_state()?.local_start <= end {
+            if start <= gap && TieredPartition::new(partition).local_state()?.local_start <= end {
                 start_repair(partition, gap, leader.0);
             }
             Ok(())
         };
-        remote.blocking(self, repair).await.is_ok()
+        remote.blocking(self.partition, repair).await.is_ok()
     }
 
     /// Fails unless remote storage is known to have all records that a follower would skip. The follower retries. Blocks.
-    pub(super) fn check_follower_may_skip(self: &Arc<Self>) -> Result<(), ErrorCode> {
-        let Some(remote) = self.remote.get() else { return Ok(()) };
-        let local = self.local_state().map_err(|error| error.code())?;
+    pub(in crate::replica) fn check_follower_may_skip(&self) -> Result<(), ErrorCode> {
+        let Some(remote) = self.partition.remote() else { return Ok(()) };
+        let local = TieredPartition::new(self.partition).local_state().map_err(|error| error.code())?;
         if first_gap(&remote.cached_view().unwrap_or_default(), local).is_none() {
             return Ok(());
         }
         // The cached view may be outdated.
-        remote.spawn_once(self, Activity::Read, check);
+        remote.spawn_once(self.partition, Activity::Read, check);
         Err(ErrorCode::ReplicaNotAvailable)
     }
 }
 
-impl ReplicaManager {
-    /// Checks each tiered replica of the log directory at index `dir` until it is found complete.
-    pub(super) async fn watch_coverage(self: Arc<Self>, tiering: Arc<Tiering>, dir: usize) {
-        let (mut pause, mut with_gap) = (PAUSE_MIN, BTreeSet::<Arc<PartitionKey>>::new());
-        loop {
-            sleep(pause).await;
-            pause = (pause + pause / 4).min(tiering.settings().interval).max(PAUSE_MIN);
-            let (mut unchecked, had_gap) = (Vec::new(), std::mem::take(&mut with_gap));
-            for topic in self.topics() {
-                unchecked.extend(topic.iter().filter(|it| it.dir_work().index == dir).filter_map(
-                    |partition| {
-                        let remote = partition.remote.get().filter(|it| it.config().is_enabled)?;
-                        (!remote.state.lock().is_covered || had_gap.contains(&remote.key))
-                            .then(|| (Arc::clone(remote), Arc::clone(partition)))
-                    },
-                ));
-            }
-            for (remote, partition) in unchecked {
-                // The periodic tasks report the other errors.
-                let checked = check(Arc::clone(&remote), Arc::clone(&partition)).await;
-                if checked.is_ok() && had_gap.contains(&remote.key) {
-                    tiering.report(Activity::Read, Some(&remote.key), Ok(()));
-                }
-                let Err(TieringError::Gap(offset)) = checked else { continue };
-                with_gap.insert(Arc::clone(&remote.key));
-                match self.isr_member_with(&partition, offset).await {
-                    Some(node) => start_repair(&partition, offset, node),
-                    None if partition.is_leader() => {
-                        tiering.report(Activity::Read, Some(&remote.key), checked)
-                    }
-                    None => {}
-                }
-            }
-        }
-    }
-
-    /// Another ISR member whose local log has `offset`.
-    async fn isr_member_with(&self, partition: &Partition, offset: Offset) -> Option<NodeId> {
-        let isr = {
-            let state = partition.lock();
-            let registration = state.registration.as_ref()?;
-            // A replica reports only where its log starts. It ends above the gap if this log is a prefix of the leader's.
-            let is_prefix = registration.leader == self.node_id
-                || state.follower.is_validated_in(registration.leader_epoch);
-            is_prefix.then(|| registration.isr.to_vec())?
-        };
-        for node in isr {
-            if node == self.node_id {
-                continue;
-            }
-            let endpoint = self.fetchers.get()?.endpoint(node, SLOT);
-            if partition.local_start_on(&*endpoint).await.is_some_and(|start| start <= offset) {
-                return Some(node);
-            }
-        }
-        None
-    }
-}
-
-fn start_repair(partition: &Arc<Partition>, offset: Offset, complete: NodeId) {
+pub(super) fn start_repair(partition: &Arc<Partition>, offset: Offset, complete: NodeId) {
     let mut state = partition.lock();
     let is_missing = state.log_if_any().is_some_and(|log| log.is_remote(offset).unwrap_or(false));
     if is_missing && !state.damage.is_known() {
@@ -173,6 +122,6 @@ fn start_repair(partition: &Arc<Partition>, offset: Offset, complete: NodeId) {
         tracing::error!(
             "Offset {offset} of {name} is neither on this broker nor in remote storage, but broker {complete} has it"
         );
-        partition.note_damage(&mut state, offset);
+        Repair::new(partition).note_damage(&mut state, offset);
     }
 }

@@ -6,8 +6,10 @@ use tokio::time::{Instant, timeout_at};
 
 use super::TieringError;
 use super::remote_log::RemoteLog;
+use super::tiered_partition::TieredPartition;
 use crate::replica::decompression::INLINE_BYTES_MAX;
-use crate::replica::partition::{OffsetAsker, OffsetAt, OffsetQuery, Partition, fault_code};
+use crate::replica::partition::{Partition, fault_code};
+use crate::replica::queries::offsets::{OffsetAsker, OffsetAt, OffsetFinder, OffsetQuery};
 use crate::storage::TimestampLookup;
 use crate::tiered::{Piece, RemoteError, RemoteReader};
 use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset};
@@ -27,27 +29,27 @@ pub enum TierOffset {
     EarliestPendingUpload,
 }
 
-impl Partition {
-    fn tiered(&self) -> Option<&Arc<RemoteLog>> {
-        self.remote.get().filter(|remote| remote.config().is_enabled)
-    }
+/// Looks offsets up in both tiers of a partition.
+pub(in crate::replica) struct TieredLookup<'a> {
+    partition: &'a Arc<Partition>,
+}
 
-    #[doc(hidden)]
-    pub fn is_tiered(&self) -> bool {
-        self.tiered().is_some()
+impl<'a> TieredLookup<'a> {
+    pub(in crate::replica) fn new(partition: &'a Arc<Partition>) -> Self {
+        TieredLookup { partition }
     }
 
     /// Looks up a bound of the tiers. A partition that is not tiered has only the first one, which is its log start offset.
-    #[doc(hidden)]
-    pub async fn find_tier_offset(
-        self: &Arc<Self>,
+    pub(in crate::replica) async fn find_tier_offset(
+        &self,
         asker: OffsetAsker,
         wanted: TierOffset,
         leader_epoch: LeaderEpoch,
         deadline: Instant,
     ) -> Result<Option<OffsetAt>, ErrorCode> {
-        let earliest = self.find_offset_for(asker, OffsetQuery::Earliest, leader_epoch)?;
-        let Some(remote) = self.tiered() else {
+        let earliest =
+            OffsetFinder::new(self.partition).find_offset_for(asker, OffsetQuery::Earliest, leader_epoch)?;
+        let Some(remote) = self.partition.enabled_remote() else {
             return Ok(earliest.filter(|_| wanted == TierOffset::EarliestLocal));
         };
         let view = match wanted {
@@ -56,7 +58,7 @@ impl Partition {
                 timeout_at(deadline, remote.refresh()).await.map_err(|_| ErrorCode::RequestTimedOut)?,
             )?,
         };
-        let mut local = self.local_state().map_err(|error| error.code())?;
+        let mut local = TieredPartition::new(self.partition).local_state().map_err(|error| error.code())?;
         local.complete_with(&view);
         let offset = match wanted {
             TierOffset::EarliestLocal => Some(local.local_start),
@@ -74,9 +76,8 @@ impl Partition {
 
     /// [`Partition::find_offset_for`] for a query that reads segments. A search by timestamp starts in the remote tier, and fails with
     /// REQUEST_TIMED_OUT at `deadline`.
-    #[doc(hidden)]
-    pub async fn search_offset(
-        self: &Arc<Self>,
+    pub(in crate::replica) async fn search_offset(
+        &self,
         asker: OffsetAsker,
         query: OffsetQuery,
         leader_epoch: LeaderEpoch,
@@ -84,9 +85,12 @@ impl Partition {
     ) -> Result<Option<OffsetAt>, ErrorCode> {
         let mut searched_to = Offset::MIN;
         loop {
-            let partition = Arc::clone(self);
-            let search = move || partition.search_local_tier(asker, query, leader_epoch, searched_to);
+            let partition = Arc::clone(self.partition);
+            let search = move || {
+                TieredLookup::new(&partition).search_local_tier(asker, query, leader_epoch, searched_to)
+            };
             let found = match self
+                .partition
                 .dir_work()
                 .run_read(search)
                 .await
@@ -94,9 +98,14 @@ impl Partition {
             {
                 LocalSearch::Done(found) => found,
                 LocalSearch::RemoteFirst { remote, timestamp, from, end } => {
-                    let searched = timeout_at(deadline, remote.find_timestamp(self, timestamp, from)).await;
+                    let searched =
+                        timeout_at(deadline, remote.find_timestamp(self.partition, timestamp, from)).await;
                     // The leadership may have moved during the search (KAFKA-15859).
-                    self.find_offset_for(asker, OffsetQuery::Earliest, leader_epoch)?;
+                    OffsetFinder::new(self.partition).find_offset_for(
+                        asker,
+                        OffsetQuery::Earliest,
+                        leader_epoch,
+                    )?;
                     match remote.reported(searched.map_err(|_| ErrorCode::RequestTimedOut)?)? {
                         RemoteSearch::Found(lookup) if lookup.found.offset < end => Some(lookup),
                         // The high watermark of a new leader may still be behind.
@@ -109,7 +118,7 @@ impl Partition {
                 }
             };
             return match found {
-                Some(lookup) => Ok(Some(self.finish_lookup(lookup).await)),
+                Some(lookup) => Ok(Some(OffsetFinder::new(self.partition).finish_lookup(lookup).await)),
                 None => Ok(None),
             };
         }
@@ -123,14 +132,14 @@ impl Partition {
         epoch: LeaderEpoch,
         searched_to: Offset,
     ) -> Result<LocalSearch, ErrorCode> {
-        let found = self.look_up_offset(asker, query, epoch);
+        let found = OffsetFinder::new(self.partition).look_up_offset(asker, query, epoch);
         let (Some(remote), OffsetQuery::AtOrAfter(timestamp, isolation), Ok(_)) =
-            (self.tiered(), query, &found)
+            (self.partition.enabled_remote(), query, &found)
         else {
             return found.map(LocalSearch::Done);
         };
         // The local log start offset only grows, so checking it afterwards also covers an eviction during the lookup.
-        let mut state = self.lock();
+        let mut state = self.partition.lock();
         let log = state.log_if_any().ok_or(ErrorCode::NotLeaderOrFollower)?;
         let from = searched_to.max(log.log_start_offset());
         if !log.is_remote(from).map_err(fault_code)? {
@@ -142,13 +151,6 @@ impl Partition {
             from,
             end: asker.end(&mut state, isolation)?,
         })
-    }
-
-    /// The largest timestamp of the remote segment that holds `offset`, if its metadata is at hand. It makes no request.
-    pub(in crate::replica) fn remote_timestamp(&self, offset: Offset) -> Option<Ms> {
-        let (remote, local) = (self.tiered()?, self.local_state().ok()?);
-        let piece = remote.locate(&remote.cached_view()?, offset.max(local.log_start), &local.lineage)?;
-        Some(piece.segment.max_timestamp)
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! At each `remote.log.manager.task.interval.ms`, a tiered partition gets two tasks: `copy` uploads closed segments, and `cleanup` evicts
 //! local segments and deletes remote ones. `reads` serves fetches from the remote tier, `lookup` serves ListOffsets, and `bootstrap`
-//! starts a follower at the local log start offset. `remote_log` is the state that they share, and `status` what operators see of it.
+//! starts a follower at the local log start offset. `remote_log` is the state that they share, `tiered_partition` their
+//! access to the local log, and `status` what operators see of it.
 //! `adoption`, `verify` and `strays` gather the evidence for using a store, for an eviction and for a deletion. `coverage` finds
 //! offsets that are in neither tier.
 //!
@@ -14,39 +15,43 @@ mod cleanup;
 mod copy;
 mod coverage;
 mod holds;
+mod local_start;
 mod lookup;
+mod prepared_reads;
 mod reads;
 mod remote_log;
 mod status;
 mod strays;
+mod tasks;
+mod tiered_partition;
 mod verify;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::time::sleep;
 
-use super::manager::ReplicaManager;
-use super::partition::{Partition, Role};
 use super::throttle::Quota;
 use crate::config::Layers;
-use crate::config::internal_topics::is_always_false;
-use crate::config::remote_storage::TopicTiering;
 use crate::env::net::BoxFuture;
 use crate::env::{Clock, Env, Seeds, Tasks};
-use crate::metadata::{ConfigResource, MetadataImage};
 use crate::schema::messages::remote_log::{RemoteLogRequest, RemoteLogResponse};
 use crate::storage::StorageError;
 use crate::tiered::{Limit, PartitionKey, RemoteError, RemoteReader, RemoteStore};
-use crate::types::{ErrorCode, Ms, Offset};
+use crate::types::{ErrorCode, Ms};
 
+pub(super) use coverage::Coverage;
+pub(super) use holds::tiering_holds;
 pub use lookup::TierOffset;
-pub(crate) use reads::PendingRead;
-pub(super) use reads::RemoteRead;
+pub(super) use lookup::TieredLookup;
+pub(crate) use prepared_reads::PendingRead;
+pub(super) use prepared_reads::RemoteRead;
+pub(super) use reads::RemoteFetch;
 pub(super) use remote_log::RemoteLog;
 pub use status::{Activity, TopicTieringStatus};
+pub(super) use tiered_partition::TieredPartition;
 
 /// The cache releases what has not been read for so long.
 const CACHE_IDLE: Duration = Duration::from_secs(300);
@@ -151,7 +156,7 @@ pub struct Tiering {
     pools: Vec<DirPools>,
     copy_quota: Quota,
     fetch_quota: Quota,
-    read_budget: reads::ReadBudget,
+    read_budget: prepared_reads::ReadBudget,
     monitor: status::Monitor,
     /// Whether any topic has been tiered on this broker since it started.
     has_topics: AtomicBool,
@@ -184,7 +189,7 @@ impl Tiering {
             pools: Vec::new(),
             copy_quota: Quota::default(),
             fetch_quota: Quota::default(),
-            read_budget: reads::ReadBudget::default(),
+            read_budget: prepared_reads::ReadBudget::default(),
             monitor: status::Monitor::default(),
             has_topics: AtomicBool::new(false),
         };
@@ -224,10 +229,6 @@ impl Tiering {
         self.backend.as_ref().ok().map(|backend| &backend.store)
     }
 
-    fn pools_of(&self, partition: &Partition) -> &DirPools {
-        &self.pools[partition.dir_work().index]
-    }
-
     fn backend(&self) -> Result<&Backend, TieringError> {
         self.backend.as_ref().map_err(|why| RemoteError::Unavailable(why.clone()).into())
     }
@@ -248,129 +249,5 @@ impl Tiering {
             backend.reader.evict_idle(CACHE_IDLE);
             sleep(self.settings().interval).await;
         }
-    }
-}
-
-/// Waits until `quota` allows more bytes.
-async fn wait_for_quota(quota: &Quota, partition: &Partition) {
-    while let Some(ms) = quota.holds_back_for(partition.shared.now()) {
-        sleep(Duration::from_millis(ms.unsigned_abs())).await;
-    }
-}
-
-impl ReplicaManager {
-    /// Call this before any metadata is applied.
-    #[doc(hidden)]
-    pub fn set_tiering(&self, mut tiering: Tiering) {
-        let pools =
-            || DirPools { copiers: Limit::new(1), upload_buffers: Limit::new(1), cleaners: Limit::new(1) };
-        tiering.pools.resize_with(self.shared.dirs.len(), pools);
-        tiering.configure(&tiering.layers.load(), 0);
-        self.shared.tiering.get_or_init(|| Arc::new(tiering));
-    }
-
-    #[doc(hidden)]
-    pub fn tiering(&self) -> Option<&Arc<Tiering>> {
-        self.shared.tiering.get()
-    }
-
-    pub(super) fn topic_tiering(&self, image: &MetadataImage, topic: &str) -> TopicTiering {
-        let own = || image.configs().props(&ConfigResource::topic(topic));
-        let tiering = self.tiering().filter(|_| !is_always_false(topic, "remote.storage.enable"));
-        tiering.map(|tiering| TopicTiering::new(&tiering.layers.load(), &own())).unwrap_or_default()
-    }
-
-    /// Starts the periodic tasks, if the broker has a store.
-    #[doc(hidden)]
-    pub fn start_tiering(self: &Arc<Self>) {
-        let Some(tiering) = self.tiering().filter(|it| it.backend.is_ok()).cloned() else { return };
-        self.env.tasks.spawn("remote storage probe", Arc::clone(&tiering).watch_store());
-        for dir in 0..self.shared.dirs.len() {
-            self.env
-                .tasks
-                .spawn("remote log coverage", Arc::clone(self).watch_coverage(Arc::clone(&tiering), dir));
-        }
-        let replicas = Arc::clone(self);
-        self.env.tasks.spawn("remote log manager", async move {
-            loop {
-                sleep(tiering.settings().interval).await;
-                for topic in replicas.topics() {
-                    topic.iter().for_each(Partition::start_tiering_tasks);
-                }
-                tiering.monitor.retain_topics(|id| replicas.topic_by_id(id).is_some());
-            }
-        });
-    }
-}
-
-impl Partition {
-    /// Applies the topic's tiering settings.
-    pub(super) fn set_tiering(&self, config: TopicTiering) {
-        let Some(tiering) = self.shared.tiering.get() else { return };
-        if config.is_enabled && !tiering.has_topics.swap(true, Ordering::Relaxed) && !tiering.is_enabled {
-            tracing::error!(
-                "Topic {} has remote.storage.enable=true, but this broker has remote.log.storage.system.enable=false. It uploads nothing \
-                 and cannot serve remote records",
-                self.topic()
-            );
-        }
-        let was_turned_off = self.remote.get().is_some_and(|remote| remote.config().is_turned_off);
-        if config.is_enabled || config.deletes_on_disable || self.remote.get().is_some() {
-            self.remote.get_or_init(|| Arc::new(RemoteLog::new(tiering, self))).set_config(config);
-        }
-        let mut state = self.lock();
-        let Some(log) = state.log_if_any().filter(|log| log.is_tiered() != config.is_enabled) else { return };
-        if let Some(remote) = self.remote.get().filter(|_| config.is_enabled && !was_turned_off) {
-            remote.state.lock().strays.enabled_at = log.log_start_offset();
-        }
-        match log.set_tiered(config.is_enabled) {
-            Ok(()) => {
-                let log_start = log.log_start_offset();
-                state.commit.clamp_to(log_start..Offset::MAX);
-                state.wake_fetches();
-            }
-            Err(fault) => {
-                tracing::error!("Failed to apply remote.storage.enable to {}: {fault}", self.name())
-            }
-        }
-    }
-
-    /// Whether records exist only in remote storage, so that `cleanup` enforces the retention of both tiers together.
-    pub(super) fn has_remote_retention(&self) -> bool {
-        let has_backend = self.remote.get().is_some_and(|remote| remote.tiering.backend.is_ok());
-        has_backend
-            && self
-                .lock()
-                .log_if_any()
-                .is_some_and(|log| log.is_remote(log.log_start_offset()).unwrap_or(false))
-    }
-
-    /// A slow upload must not delay the eviction of earlier segments, so the two tasks are independent.
-    fn start_tiering_tasks(self: &Arc<Self>) {
-        let Some(remote) = self.remote.get() else { return };
-        let config = remote.config();
-        let is_leader =
-            || self.lock_unless_stalled().is_some_and(|state| matches!(state.role, Role::Leader(_)));
-        if config.is_enabled && !config.is_copy_disabled && is_leader() {
-            remote.spawn_once(self, Activity::Copy, copy::run);
-        }
-        if config.is_enabled || remote.may_have_segments() {
-            remote.spawn_once(self, Activity::Cleanup, cleanup::run);
-        }
-    }
-}
-
-#[cfg(any(test, feature = "sim"))]
-#[allow(clippy::unwrap_used)] // Only tests use it.
-impl Partition {
-    /// The dynamic settings of tiered storage that are in effect.
-    #[doc(hidden)]
-    pub fn describe_tiering(&self) -> String {
-        let remote = self.remote.get().unwrap();
-        let (tiering, reader) = (&remote.tiering, &remote.tiering.backend().unwrap().reader);
-        let pools = tiering.pools_of(self);
-        let pools = [pools.copiers.size(), pools.cleaners.size(), reader.downloads.size()];
-        let rates = [tiering.copy_quota.limited(), tiering.fetch_quota.limited()];
-        format!("{:?}", (remote.config(), tiering.settings(), pools, rates, reader.cache_capacity()))
     }
 }

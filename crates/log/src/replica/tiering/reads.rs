@@ -4,87 +4,32 @@
 //! offset. So a download that outlasts `remote.fetch.max.wait.ms` still serves the retry, and the other partitions of the fetch are served
 //! meanwhile.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_util::sync::CancellationToken;
 
+use super::prepared_reads::{ReadKey, Records, RemoteRead};
 use super::remote_log::{LocalState, RemoteLog};
-use super::{Activity, TieringError, wait_for_quota};
-use crate::env::MemoryFile;
+use super::tiered_partition::{TieredPartition, wait_for_quota};
+use super::{Activity, TieringError};
 use crate::replica::partition::{Isolation, Partition, Read};
-use crate::storage::{AbortedTxn, FileSlice};
+use crate::replica::upkeep::indexes::IndexRebuilder;
+use crate::storage::AbortedTxn;
 use crate::tiered::{Piece, RemoteBatches, RemoteError, RemoteReader, View};
-use crate::types::{ErrorCode, LeaderEpoch, Offset, ProducerId};
+use crate::types::{ErrorCode, LeaderEpoch, Offset};
 use crate::wire::batch::batches;
 
-/// The memory of all remote reads, from the download until the response is written.
-const BUDGET_BYTES: usize = 32 << 20;
 /// The most that one read returns for a partition, apart from a larger first batch.
 const READ_BYTES_MAX: u32 = 4 << 20;
 /// After so long a read goes ahead with a single batch, so that clients which do not read their sockets cannot stall the others.
 const BUDGET_WAIT: Duration = Duration::from_secs(1);
 /// A result is kept for at most so many seconds, and for one while other reads need its memory.
 const KEPT_SECONDS: u32 = 10;
-/// A fetch that has other records waits so long for a new remote read, which is enough for one from the cache.
-const CACHE_HIT_WAIT: Duration = Duration::from_millis(10);
 /// Read-ahead continues into so many small segments.
 const FOLLOWING_SEGMENTS: usize = 6;
-
-/// What the remote reads of a broker share.
-pub(super) struct ReadBudget {
-    bytes: Arc<Semaphore>,
-    /// Reads that are running or whose results are kept.
-    count: AtomicUsize,
-}
-
-impl Default for ReadBudget {
-    fn default() -> ReadBudget {
-        ReadBudget { bytes: Arc::new(Semaphore::new(BUDGET_BYTES)), count: AtomicUsize::new(0) }
-    }
-}
-
-/// A remote read that has no result yet.
-#[derive(Clone)]
-pub(crate) struct PendingRead {
-    pub(crate) done: CancellationToken,
-    /// Until when a fetch that has other records should wait for it.
-    pub(crate) worth_waiting_until: Instant,
-}
-
-/// What the remote tier has for a fetch.
-pub(in crate::replica) enum RemoteRead {
-    /// The aborted transactions are given by producer id and first offset.
-    Records(FileSlice, Vec<(ProducerId, Offset)>),
-    /// Compaction left no remote record from the wanted offset on, and the log continues at this local offset.
-    ContinueAt(Offset),
-    /// The response has no space for a batch.
-    Nothing,
-    Pending(PendingRead),
-}
-
-/// The offset, whether only committed records are wanted, and the leader epoch. A truncation comes with a new epoch.
-type ReadKey = (Offset, bool, LeaderEpoch);
-
-struct Records {
-    batches: RemoteBatches,
-    aborted: Vec<AbortedTxn>,
-}
-
-struct Prepared {
-    pending: PendingRead,
-    result: Option<Result<Records, ErrorCode>>,
-    taken: CancellationToken,
-}
-
-#[derive(Default)]
-pub(super) struct PreparedReads(Mutex<BTreeMap<ReadKey, Prepared>>);
 
 /// Bytes that count against the budget until the last slice of them is dropped.
 struct Budgeted {
@@ -98,93 +43,73 @@ impl AsRef<[u8]> for Budgeted {
     }
 }
 
-impl Partition {
+/// Reads a partition's records from remote storage.
+pub(in crate::replica) struct RemoteFetch<'a> {
+    partition: &'a Arc<Partition>,
+}
+
+impl<'a> RemoteFetch<'a> {
+    pub(in crate::replica) fn new(partition: &'a Arc<Partition>) -> Self {
+        RemoteFetch { partition }
+    }
+
     /// Takes the prepared result for `read`, or starts to prepare it. The read ends below `end`. It does not take the partition's lock.
-    pub(in crate::replica) fn read_remote(
-        self: &Arc<Self>,
+    pub(in crate::replica) fn read(
+        &self,
         read: &Read<'_>,
         end: Offset,
         epoch: LeaderEpoch,
     ) -> Result<RemoteRead, ErrorCode> {
-        let remote = self.remote.get().ok_or(ErrorCode::KafkaStorageError)?;
+        let remote = self.partition.remote().ok_or(ErrorCode::KafkaStorageError)?;
         if read.offset >= end || (read.bytes_max == 0 && !read.whole_batch) {
             return Ok(RemoteRead::Nothing);
         }
         let key = (read.offset, read.isolation == Isolation::ReadCommitted, epoch);
-        let mut prepared = remote.prepared.0.lock();
-        let Some(entry) = prepared.get(&key) else {
-            let pending = PendingRead { done: CancellationToken::new(), worth_waiting_until: Instant::now() };
-            let count = &remote.tiering.read_budget.count;
-            if count.load(Ordering::Relaxed) >= remote.tiering.settings().pending_reads_max {
-                return Ok(RemoteRead::Pending(pending));
-            }
-            count.fetch_add(1, Ordering::Relaxed);
-            let pending = PendingRead { worth_waiting_until: Instant::now() + CACHE_HIT_WAIT, ..pending };
-            prepared.insert(
-                key,
-                Prepared { pending: pending.clone(), result: None, taken: CancellationToken::new() },
+        let (tiering, bytes_max) = (&remote.tiering, read.bytes_max.clamp(1, READ_BYTES_MAX));
+        let start = || {
+            tiering.tasks.spawn(
+                "remote read",
+                prepare(Arc::clone(remote), Arc::clone(self.partition), key, end, bytes_max),
             );
-            let task = prepare(
-                Arc::clone(remote),
-                Arc::clone(self),
-                key,
-                end,
-                read.bytes_max.clamp(1, READ_BYTES_MAX),
-            );
-            remote.tiering.tasks.spawn("remote read", task);
-            return Ok(RemoteRead::Pending(pending));
         };
-        let result = match &entry.result {
-            None => return Ok(RemoteRead::Pending(entry.pending.clone())),
-            Some(Ok(records)) => match records.within(read) {
-                RemoteRead::Nothing => return Ok(RemoteRead::Nothing),
-                taken => Ok(taken),
-            },
-            Some(Err(error)) => Err(*error),
-        };
-        entry.taken.cancel();
-        prepared.remove(&key);
-        result
+        remote.prepared.take_or_start(
+            key,
+            read,
+            (&tiering.read_budget, tiering.settings().pending_reads_max),
+            start,
+        )
     }
 
     /// Reads batches from `offset` on, for a caller that can wait. They are empty if the remote tier has none.
-    #[doc(hidden)]
-    pub async fn read_remote_batches(
-        self: &Arc<Self>,
+    pub(in crate::replica) async fn read_remote_batches(
+        &self,
         offset: Offset,
         bytes_max: usize,
     ) -> Result<Bytes, ErrorCode> {
-        let is_remote = || self.with_tiered_log(|log| log.is_remote(offset)).unwrap_or(false);
-        let Some(remote) = self.remote.get().filter(|_| is_remote()) else { return Ok(Bytes::new()) };
-        let read = remote.read_batches(self, offset, Offset::MAX, bytes_max).await;
+        let is_remote = || {
+            TieredPartition::new(self.partition).with_tiered_log(|log| log.is_remote(offset)).unwrap_or(false)
+        };
+        let Some(remote) = self.partition.remote().filter(|_| is_remote()) else { return Ok(Bytes::new()) };
+        let read = remote.read_batches(self.partition, offset, Offset::MAX, bytes_max).await;
         Ok(remote.reported(read)?.bytes)
     }
-}
 
-impl Records {
-    /// The batches that fit into the response.
-    fn within(&self, read: &Read<'_>) -> RemoteRead {
-        if self.batches.bytes.is_empty() {
-            return RemoteRead::ContinueAt(self.batches.next_offset);
+    /// The transactions that began below `upto` and were aborted at or after `from`. `None` if `from` has just been evicted. Blocks.
+    fn local_aborted_transactions(
+        &self,
+        from: Offset,
+        upto: Offset,
+    ) -> Result<Option<Vec<AbortedTxn>>, TieringError> {
+        let found =
+            TieredPartition::new(self.partition).with_tiered_log(|log| match log.is_remote(from)? {
+                true => Ok(None),
+                false => log.aborted_transactions(from, upto).map(Some),
+            })?;
+        if matches!(found, Some(None)) {
+            IndexRebuilder::new(self.partition).look_for_lost_txn_index();
+            return Err(TieringError::Superseded);
         }
-        let (mut len, mut end) = (0, read.offset);
-        for batch in batches(&self.batches.bytes).map_while(Result::ok) {
-            if len + batch.bytes().len() > read.bytes_max as usize && !(len == 0 && read.whole_batch) {
-                break;
-            }
-            (len, end) = (len + batch.bytes().len(), batch.header().next_offset());
-        }
-        if len == 0 {
-            return RemoteRead::Nothing;
-        }
-        let slice = FileSlice {
-            file: Arc::new(MemoryFile(self.batches.bytes.clone())),
-            position: 0,
-            len: len as u32,
-            is_new: true,
-        };
-        let aborted = self.aborted.iter().filter(|txn| txn.first_offset < end);
-        RemoteRead::Records(slice, aborted.map(|txn| (txn.producer_id, txn.first_offset)).collect())
+        Ok(found.flatten())
     }
 }
 
@@ -201,30 +126,21 @@ async fn prepare(
         // Clients retry these errors at once (KAFKA-19599).
         sleep_until(started + tiering.settings().fetch_wait).await;
     }
-    let taken = remote.prepared.0.lock().get_mut(&key).map(|entry| {
-        entry.result = Some(result);
-        entry.pending.done.cancel();
-        entry.taken.clone()
-    });
+    let taken = remote.prepared.complete(key, result);
     partition.lock().commit.consumers().wake_all();
-    let (budget, taken) = (&tiering.read_budget, taken.unwrap_or_default());
+    let budget = &tiering.read_budget;
     for _ in 0..KEPT_SECONDS {
         tokio::select! {
             biased;
             () = taken.cancelled() => break,
             () = sleep(Duration::from_secs(1)) => {}
         }
-        let is_full = budget.count.load(Ordering::Relaxed) >= tiering.settings().pending_reads_max;
+        let is_full = budget.is_full(tiering.settings().pending_reads_max);
         if is_full || budget.bytes.available_permits() < READ_BYTES_MAX as usize {
             break;
         }
     }
-    // If the result was taken, the key may already belong to a later read.
-    let mut prepared = remote.prepared.0.lock();
-    if !taken.is_cancelled() {
-        prepared.remove(&key);
-    }
-    budget.count.fetch_sub(1, Ordering::Relaxed);
+    remote.prepared.release(key, &taken, budget);
 }
 
 impl RemoteLog {
@@ -288,7 +204,7 @@ impl RemoteLog {
                 Some(view) => view,
                 None => self.refresh().await?,
             };
-            let mut local = partition.local_state()?;
+            let mut local = TieredPartition::new(partition).local_state()?;
             if offset >= local.local_start {
                 return Ok(None);
             } else if offset < local.log_start {
@@ -315,7 +231,7 @@ impl RemoteLog {
         let Some(deleted_to) = view.end_of_deleted(offset, &local.lineage) else {
             return TieringError::Gap(offset);
         };
-        let expired = partition.with_tiered_log(|log| {
+        let expired = TieredPartition::new(partition).with_tiered_log(|log| {
             log.local_tier().expire_remote(deleted_to);
             Ok(())
         });
@@ -345,7 +261,7 @@ impl RemoteLog {
             let Some((read, id)) = read.await? else { break };
             if !read.bytes.is_empty() {
                 self.counters.fetch_bytes.add(read.bytes.len() as u64);
-                self.tiering.fetch_quota.take(read.bytes.len() as i64, partition.shared.now());
+                self.tiering.fetch_quota.take(read.bytes.len() as i64, partition.shared().now());
                 return Ok(read);
             }
             // Another copy may have the records that this one lacks.
@@ -383,7 +299,9 @@ impl RemoteLog {
             let (found, next) = match step.await? {
                 Some(step) => step,
                 None => match self
-                    .blocking(partition, move |it| it.local_aborted_transactions(offset, upto))
+                    .blocking(partition, move |it| {
+                        RemoteFetch::new(it).local_aborted_transactions(offset, upto)
+                    })
                     .await?
                 {
                     Some(found) => (found, None),
@@ -409,23 +327,4 @@ async fn aborted_in(
         || (piece.end == piece.segment.end && reader.ends_transactions_below(&piece.segment, upto).await?);
     aborted.retain(|txn| txn.first_offset < upto);
     Ok((aborted, (!is_complete).then_some(piece.end)))
-}
-
-impl Partition {
-    /// The transactions that began below `upto` and were aborted at or after `from`. `None` if `from` has just been evicted. Blocks.
-    fn local_aborted_transactions(
-        self: &Arc<Self>,
-        from: Offset,
-        upto: Offset,
-    ) -> Result<Option<Vec<AbortedTxn>>, TieringError> {
-        let found = self.with_tiered_log(|log| match log.is_remote(from)? {
-            true => Ok(None),
-            false => log.aborted_transactions(from, upto).map(Some),
-        })?;
-        if matches!(found, Some(None)) {
-            self.look_for_lost_txn_index();
-            return Err(TieringError::Superseded);
-        }
-        Ok(found.flatten())
-    }
 }

@@ -1,21 +1,18 @@
 //! The remote half of one partition: its view of `__remote_log_metadata`, and how that relates to the local log.
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::reads::PreparedReads;
+use super::prepared_reads::PreparedReads;
 use super::status::{Activity, PartitionGauges, TopicCounters};
 use super::strays::Strays;
 use super::{Tiering, TieringError};
 use crate::config::remote_storage::TopicTiering;
-use crate::replica::partition::Partition;
 use crate::schema::messages::remote_log::{RemoteLogRequest, RemoteLogResponse};
-use crate::storage::{Log, StorageError};
 use crate::tiered::{Lineage, PartitionKey, Piece, RemoteError, RemoteSegment, SegmentState, View};
 use crate::types::{ErrorCode, LeaderEpoch, Offset};
 
@@ -36,7 +33,7 @@ pub(super) struct RemoteState {
     pub(super) view: Option<View>,
     /// Segments whose objects were missing or corrupt. Another copy is preferred, and the leader uploads one if it still can.
     pub(super) suspects: BTreeSet<Uuid>,
-    running: BTreeSet<Activity>,
+    pub(super) running: BTreeSet<Activity>,
     /// The segment that this broker is uploading.
     pub(super) uploading: Option<Uuid>,
     pub(super) failed_copies: u32,
@@ -52,7 +49,7 @@ pub(super) struct RemoteState {
 }
 
 /// The local log at one moment.
-pub(super) struct LocalState {
+pub(in crate::replica) struct LocalState {
     /// Set if this broker is the leader and no other broker can be.
     pub(super) leader_epoch: Option<LeaderEpoch>,
     pub(super) log_start: Offset,
@@ -66,45 +63,6 @@ impl LocalState {
     /// Adds the epochs that a rebuilt leader epoch checkpoint lacks, and returns whether there were any.
     pub(super) fn complete_with(&mut self, view: &View) -> bool {
         view.complete(&mut self.lineage, self.log_start, self.local_start)
-    }
-}
-
-impl Partition {
-    /// The bytes in remote storage, which only the leader measures. `None` if the partition is not tiered.
-    #[doc(hidden)]
-    pub fn remote_bytes(&self) -> Option<u64> {
-        Some(self.remote.get()?.state.lock().gauges.remote_bytes)
-    }
-
-    /// Blocks if the log has not been opened yet.
-    pub(super) fn local_state(&self) -> Result<LocalState, TieringError> {
-        let mut state = self.lock();
-        // A failback truncates within a leader epoch, which an upload would not notice.
-        let leader_epoch = state
-            .leadership()
-            .ok()
-            .filter(|_| self.check_lease(&state).is_ok() && state.diverged_from().is_none());
-        let high_watermark = state.commit.high_watermark();
-        let log = state.log_if_any().filter(|log| !log.is_offline()).ok_or(TieringError::Superseded)?;
-        Ok(LocalState {
-            leader_epoch,
-            lineage: Lineage { epochs: log.leader_epochs()?.clone(), log_end: log.log_end_offset() },
-            log_start: log.log_start_offset(),
-            durable_log_start: log.durable_log_start(),
-            local_start: log.local_start_offset()?,
-            last_stable_offset: log.last_stable_offset(high_watermark)?,
-        })
-    }
-
-    pub(super) fn with_tiered_log<T>(
-        &self,
-        act: impl FnOnce(&mut Log) -> Result<T, StorageError>,
-    ) -> Result<T, TieringError> {
-        let mut state = self.lock();
-        // Remote retention may advance the log start offset.
-        state.commit.consumers().report_change();
-        let log = state.log_if_any().filter(|log| log.is_tiered() && !log.is_offline());
-        Ok(act(log.ok_or(TieringError::Superseded)?)?)
     }
 }
 
@@ -136,12 +94,11 @@ impl Tiering {
 }
 
 impl RemoteLog {
-    pub(super) fn new(tiering: &Arc<Tiering>, partition: &Partition) -> RemoteLog {
-        let (topic_id, topic) = (partition.topic_id(), Arc::clone(partition.topic()));
+    pub(super) fn new(tiering: &Arc<Tiering>, key: PartitionKey) -> RemoteLog {
         RemoteLog {
             tiering: Arc::clone(tiering),
-            counters: tiering.monitor.topic(topic_id),
-            key: Arc::new(PartitionKey { topic_id, partition: partition.index(), topic }),
+            counters: tiering.monitor.topic(key.topic_id),
+            key: Arc::new(key),
             prepared: PreparedReads::default(),
             state: Mutex::default(),
             refreshing: tokio::sync::Mutex::default(),
@@ -163,36 +120,6 @@ impl RemoteLog {
 
     pub(super) fn may_have_segments(&self) -> bool {
         !self.state.lock().is_purged
-    }
-
-    /// Spawns `task` unless the previous one of its kind is still running, and reports its result.
-    pub(super) fn spawn_once<F>(
-        self: &Arc<Self>,
-        partition: &Arc<Partition>,
-        activity: Activity,
-        task: fn(Arc<RemoteLog>, Arc<Partition>) -> F,
-    ) where
-        F: Future<Output = Result<(), TieringError>> + Send + 'static,
-    {
-        if !self.state.lock().running.insert(activity) {
-            return;
-        }
-        let (remote, task) = (Arc::clone(self), task(Arc::clone(self), Arc::clone(partition)));
-        self.tiering.tasks.spawn("remote log task", async move {
-            let result = task.await;
-            remote.tiering.report(activity, Some(&remote.key), result);
-            remote.state.lock().running.remove(&activity);
-        });
-    }
-
-    /// Runs `work` where it may block.
-    pub(super) async fn blocking<T: Send + 'static>(
-        &self,
-        partition: &Arc<Partition>,
-        work: impl FnOnce(&Arc<Partition>) -> Result<T, TieringError> + Send + 'static,
-    ) -> Result<T, TieringError> {
-        let partition = Arc::clone(partition);
-        self.tiering.blocking(move || work(&partition)).await
     }
 
     pub(super) fn cached_view(&self) -> Option<View> {
@@ -266,5 +193,14 @@ impl RemoteLog {
             self.tiering.backend.iter().for_each(|backend| backend.reader.forget(segment));
         }
         result
+    }
+
+    pub(in crate::replica) fn is_enabled(&self) -> bool {
+        self.config().is_enabled
+    }
+
+    /// The bytes in remote storage, which only the leader measures.
+    pub(in crate::replica) fn remote_bytes(&self) -> u64 {
+        self.state.lock().gauges.remote_bytes
     }
 }

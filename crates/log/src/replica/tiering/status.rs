@@ -3,19 +3,15 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::remote_log::{LocalState, RemoteLog};
 use super::{Tiering, TieringError};
 use crate::health::{Code, Conditions};
-use crate::replica::manager::ReplicaManager;
-use crate::replica::partition::Partition;
 use crate::telemetry::{Counter, Repeats};
-use crate::tiered::{PartitionKey, RemoteError, SegmentState, View};
+use crate::tiered::{PartitionKey, RemoteError};
 use crate::types::{Offset, TopicId, TopicName};
 
 /// How long stray segments are reported. Nothing tells the broker when an operator deletes them.
@@ -196,86 +192,27 @@ impl Tiering {
             tracing::warn!("{message}");
         }
     }
-}
 
-impl RemoteLog {
-    /// Updates the gauges. The log must be open.
-    pub(super) fn measure(&self, partition: &Partition, view: &View, local: &LocalState) {
-        let mut gauges = PartitionGauges::default();
-        if local.leader_epoch.is_some() {
-            let uploaded_to = self.uploaded_to(view, local);
-            let lag = partition.with_tiered_log(|log| Ok(log.local_tier().closed_segments_from(uploaded_to)));
-            if !self.config().is_copy_disabled {
-                (gauges.copy_lag_segments, gauges.copy_lag_bytes) = lag.unwrap_or_default();
-            }
-            gauges.remote_bytes =
-                view.segments().filter(|it| it.state == SegmentState::CopyFinished).map(|it| it.size).sum();
-        }
-        self.state.lock().gauges = gauges;
-    }
-}
-
-impl ReplicaManager {
-    /// What is wrong with tiered storage on this broker, if anything.
-    #[doc(hidden)]
-    pub fn tiering_problem(&self) -> Option<String> {
-        let tiering = self.tiering()?;
-        if let Err(why) = &tiering.backend {
-            let has_topics =
-                || self.topics().iter().any(|topic| topic.iter().next().is_some_and(|it| it.is_tiered()));
-            let is_needed =
-                tiering.is_enabled || (tiering.has_topics.load(Ordering::Relaxed) && has_topics());
-            return is_needed.then(|| format!("Tiered storage cannot run: {why}"));
-        }
-        let memory = tiering.problem_memory();
+    /// The most general current problem. Forgets the failures that have expired, or whose partition no longer `exists` here.
+    pub(super) fn first_problem(&self, exists: impl Fn(&PartitionKey) -> bool) -> Option<String> {
+        let memory = self.problem_memory();
         let is_current = |(activity, key): &ProblemKey| {
-            let exists = |key: &PartitionKey| {
-                self.topic_by_id(key.topic_id).is_some_and(|topic| topic.partition(key.partition).is_ok())
-            };
-            *activity == Activity::TopicDeletion || key.as_deref().is_none_or(exists)
+            *activity == Activity::TopicDeletion || key.as_deref().is_none_or(&exists)
         };
-        let mut problems = tiering.monitor.problems.lock();
+        let mut problems = self.monitor.problems.lock();
         problems.retain(|key, (at, ..)| at.elapsed() <= memory && is_current(key));
         let first = problems.values().next().map(|(_, message, _)| message.clone());
         drop(problems);
-        first.or_else(|| tiering.slow_requests())
+        first.or_else(|| self.slow_requests())
     }
 
-    pub(in crate::replica) fn add_tiering_conditions(&self, conditions: &mut Conditions) {
-        let Some(tiering) = self.tiering() else { return };
-        // This call also drops the failures that have expired.
-        if let Some(problem) = self.tiering_problem() {
-            conditions.add(Code::RemoteStorageFailed, &problem);
-        }
-        for (_, message, _) in tiering.monitor.problems.lock().values().filter(|(.., is_corrupt)| *is_corrupt)
-        {
+    /// Reports corrupt and stray objects.
+    pub(super) fn add_object_conditions(&self, conditions: &mut Conditions) {
+        for (_, message, _) in self.monitor.problems.lock().values().filter(|(.., is_corrupt)| *is_corrupt) {
             conditions.add(Code::RemoteObjectCorrupt, message);
         }
-        for (url, _) in tiering.monitor.strays.lock().iter().filter(|(_, at)| at.elapsed() <= STRAY_MEMORY) {
+        for (url, _) in self.monitor.strays.lock().iter().filter(|(_, at)| at.elapsed() <= STRAY_MEMORY) {
             conditions.add(Code::StrayRemoteSegments, url);
         }
-    }
-
-    /// `None` unless tiered storage is on, or a topic needs it.
-    #[doc(hidden)]
-    pub fn tiering_status(&self) -> Option<TieringStatus> {
-        let tiering = self.tiering().filter(|it| it.is_enabled || it.has_topics.load(Ordering::Relaxed))?;
-        let mut topics = Vec::new();
-        for topic in self.topics() {
-            let mut remotes = topic.iter().filter_map(|partition| partition.remote.get()).peekable();
-            let Some(counters) = remotes.peek().map(|first| Arc::clone(&first.counters)) else { continue };
-            let gauges = remotes.map(|remote| remote.state.lock().gauges).fold(
-                PartitionGauges::default(),
-                |sum, it| PartitionGauges {
-                    copy_lag_bytes: sum.copy_lag_bytes + it.copy_lag_bytes,
-                    copy_lag_segments: sum.copy_lag_segments + it.copy_lag_segments,
-                    remote_bytes: sum.remote_bytes + it.remote_bytes,
-                },
-            );
-            topics.push(TopicTieringStatus { topic: Arc::clone(&topic.name), counters, gauges });
-        }
-        topics.sort_by(|a, b| a.topic.cmp(&b.topic));
-        let cache_bytes = tiering.backend.as_ref().map_or(0, |backend| backend.reader.cached_bytes());
-        Some(TieringStatus { is_healthy: self.tiering_problem().is_none(), cache_bytes, topics })
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::TieringError;
 use super::remote_log::RemoteLog;
+use super::tiered_partition::TieredPartition;
 use crate::replica::partition::Partition;
 use crate::tiered::{Piece, RemoteSegment};
 use crate::types::Offset;
@@ -24,7 +25,7 @@ impl RemoteLog {
         // Kafka's compaction can remove the end of a segment on every replica.
         let last = self
             .blocking(partition, move |it| {
-                it.with_tiered_log(|log| log.local_tier().last_offset_in(start..end))
+                TieredPartition::new(it).with_tiered_log(|log| log.local_tier().last_offset_in(start..end))
             })
             .await?;
         let Some(last) = last else { return Ok(()) };

@@ -14,96 +14,18 @@
 //! **An old disk that is back** is treated the same. Its log has records, but it was registered under another directory id than the
 //! metadata names, so a newer log has replaced it. A log that an operator carried over has the id in the metadata, and is reported.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::sync::Arc;
 
-use parking_lot::Mutex;
-use tokio::sync::Notify;
 use uuid::Uuid;
 
-use crate::env::net::BoxFuture;
+use super::assignment_queue::AssignReplicasToDirs;
 use crate::metadata::topics::directory;
-use crate::metadata::{MetadataImage, NO_LEADER, Partition as Registration, ReplicaInDir, Topic};
+use crate::metadata::{MetadataImage, NO_LEADER, Partition as Registration, Topic};
 use crate::replica::manager::{ReplicaManager, Slot};
 use crate::replica::partition::{Partition, Role};
 use crate::storage::{Log, StorageError};
-use crate::types::{ErrorCode, PartitionIndex, Threshold, TopicId, TopicPartition, uuid_to_base64};
-
-/// Replicas in one request at most, as Kafka's brokers have it.
-const REPLICAS_MAX: usize = 2250;
-/// After a request that failed.
-const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// The longest such wait.
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
-
-type Key = (TopicId, PartitionIndex);
-
-/// The way to the active controller.
-pub trait AssignReplicasToDirs: Send + Sync {
-    /// Tells in this broker's name. It fails as a whole if it is not known what became of it, or if the controller does not take
-    /// this broker for what it is. What the controller refuses of single replicas is out of date: the metadata will say more.
-    fn assign<'a>(&'a self, replicas: &'a [ReplicaInDir]) -> BoxFuture<'a, Result<(), ErrorCode>>;
-}
-
-/// What is to be told. Bounded by the number of partitions.
-#[derive(Default)]
-pub(in crate::replica) struct Assignments {
-    waiting: Mutex<BTreeMap<Key, Uuid>>,
-    wake: Notify,
-    controller: OnceLock<Arc<dyn AssignReplicasToDirs>>,
-}
-
-impl Assignments {
-    /// The replica lies in `dir`, which the metadata does not know.
-    pub(in crate::replica) fn tell(&self, replica: Key, dir: Uuid) {
-        self.waiting.lock().insert(replica, dir);
-        self.wake.notify_one();
-    }
-
-    /// The same, for whoever has to wait until the controller has heard it.
-    pub(super) async fn tell_now(&self, replica: ReplicaInDir) {
-        let mut pause = RETRY_AFTER;
-        loop {
-            let answer = match self.controller.get() {
-                Some(controller) => controller.assign(&[replica]).await,
-                // This broker has not registered yet.
-                None => Err(ErrorCode::BrokerIdNotRegistered),
-            };
-            if answer.is_ok() {
-                return;
-            }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RETRY_AFTER_MAX);
-        }
-    }
-
-    /// The metadata is right.
-    fn forget(&self, replica: Key) {
-        self.waiting.lock().remove(&replica);
-    }
-
-    fn next(&self) -> Vec<ReplicaInDir> {
-        let waiting = self.waiting.lock();
-        let replica = |(&(topic, partition), &dir): (&Key, &Uuid)| ReplicaInDir { dir, topic, partition };
-        let mut next: Vec<ReplicaInDir> =
-            waiting.iter().take(Threshold::AssignmentsPerRequest.or(REPLICAS_MAX)).map(replica).collect();
-        // By directory, as they travel.
-        next.sort_unstable();
-        next
-    }
-
-    fn told(&self, replicas: &[ReplicaInDir]) {
-        let mut waiting = self.waiting.lock();
-        for told in replicas {
-            let key = (told.topic, told.partition);
-            if waiting.get(&key) == Some(&told.dir) {
-                waiting.remove(&key);
-            }
-        }
-    }
-}
+use crate::types::{PartitionIndex, TopicPartition, uuid_to_base64};
 
 /// What the metadata says of a replica of this broker.
 #[derive(Clone, Copy, Debug)]
@@ -130,27 +52,9 @@ impl ReplicaManager {
     pub fn start_assigning(&self, controller: Arc<dyn AssignReplicasToDirs>) {
         let assignments = Arc::clone(&self.shared.assignments);
         // A broker registers once in its life.
-        let controller = assignments.controller.get_or_init(|| controller).clone();
+        let controller = assignments.connect(controller);
         self.env.tasks.spawn("assign replicas to directories", async move {
-            let mut pause = RETRY_AFTER;
-            loop {
-                let replicas = assignments.next();
-                if replicas.is_empty() {
-                    assignments.wake.notified().await;
-                    continue;
-                }
-                match controller.assign(&replicas).await {
-                    Ok(()) => {
-                        assignments.told(&replicas);
-                        pause = RETRY_AFTER;
-                    }
-                    Err(error) => {
-                        tracing::info!("AssignReplicasToDirs request to the controller failed: {error}");
-                        tokio::time::sleep(pause).await;
-                        pause = (pause * 2).min(RETRY_AFTER_MAX);
-                    }
-                }
-            }
+            assignments.run(&*controller).await;
         });
     }
 
@@ -240,7 +144,7 @@ impl ReplicaManager {
             {
                 (Some(directory::LOST), true)
             }
-            Slot::Here(partition) => partition.whereabouts(),
+            Slot::Here(partition) => ReplicaDirectory::new(partition).whereabouts(),
         };
         let (Some(dir), Some(known)) = (dir, registration.directory_of(self.node_id)) else { return };
         let registered = Registered {
@@ -249,7 +153,8 @@ impl ReplicaManager {
             is_led_by_another,
         };
         let name = || TopicPartition::new(Arc::clone(&topic.name), index);
-        let is_outdated = || matches!(slot, Slot::Here(partition) if partition.is_outdated(known));
+        let is_outdated =
+            || matches!(slot, Slot::Here(partition) if ReplicaDirectory::new(partition).is_outdated(known));
         // An outdated log counts as empty.
         let told = to_tell(registered, dir, true)
             .or_else(|| to_tell(registered, dir, is_empty).filter(|_| !is_outdated()));
@@ -257,7 +162,7 @@ impl ReplicaManager {
             Slot::Here(partition) if told.is_some() || dir == directory::LOST => {
                 partition.lock().log_if_any().into_iter().for_each(Log::unregister_directory);
             }
-            Slot::Here(partition) if dir == known => partition.register_in(dir),
+            Slot::Here(partition) if dir == known => ReplicaDirectory::new(partition).register_in(dir),
             Slot::Offline if told.is_some() => self.logs.unregister_directory(&name()),
             Slot::Damaged if told.is_some() || dir == known => self.logs.unregister_directory(&name()),
             _ => {}
@@ -299,10 +204,19 @@ impl ReplicaManager {
     }
 }
 
-impl Partition {
+/// The directory id of a partition's log.
+pub(in crate::replica) struct ReplicaDirectory<'a> {
+    partition: &'a Partition,
+}
+
+impl<'a> ReplicaDirectory<'a> {
+    pub(in crate::replica) fn new(partition: &'a Partition) -> Self {
+        ReplicaDirectory { partition }
+    }
+
     /// True if the log was registered under another directory id than `known`, which the metadata has now. Blocks.
     fn is_outdated(&self, known: Uuid) -> bool {
-        let stored = self.lock().log_if_any().map_or(Ok(None), |log| log.stored_directory_id());
+        let stored = self.partition.lock().log_if_any().map_or(Ok(None), |log| log.stored_directory_id());
         let Ok(stored) = stored else { return true };
         let Some(stored) = stored.filter(|&stored| stored != known) else { return false };
         let why = match known {
@@ -313,8 +227,8 @@ impl Partition {
         };
         tracing::error!(
             "Not reporting the log of {} in {} to the controller: it was registered under directory id {}, and {why}",
-            self.name(),
-            self.log_dir.load().path().display(),
+            self.partition.name(),
+            self.partition.log_dir().path().display(),
             uuid_to_base64(stored)
         );
         true
@@ -322,17 +236,17 @@ impl Partition {
 
     /// Stores `dir` in the log, unless the log is still moving there.
     fn register_in(&self, dir: Uuid) {
-        if let Some(log) = self.lock().log_if_any().filter(|log| log.log_dir().id() == Some(dir)) {
+        if let Some(log) = self.partition.lock().log_if_any().filter(|log| log.log_dir().id() == Some(dir)) {
             log.register_in(dir);
         }
     }
 
     /// The directory that the log is in, or arrives in just now, if that has an id, and whether there is nothing in the log.
-    pub(super) fn whereabouts(&self) -> (Option<Uuid>, bool) {
-        let mut state = self.lock();
-        let log_dir = self.log_dir.load();
-        let is_lost = matches!(state.role, Role::Offline) && !log_dir.is_failed();
-        let dir = state.moving.as_ref().and_then(|moving| moving.told_dir()).unwrap_or(&log_dir);
+    pub(in crate::replica) fn whereabouts(&self) -> (Option<Uuid>, bool) {
+        let mut state = self.partition.lock();
+        let log_dir = self.partition.log_dir();
+        let is_lost = matches!(*state.role(), Role::Offline) && !log_dir.is_failed();
+        let dir = state.moving.current().and_then(|moving| moving.told_dir()).unwrap_or(&log_dir);
         let dir = dir.id().map(|id| if is_lost { directory::LOST } else { id });
         (dir, state.log_if_any().is_none_or(|log| log.log_end_offset() == 0))
     }

@@ -1,12 +1,17 @@
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::*;
 use crate::config::topic::TopicConfig;
 use crate::env::disk::OpenMode;
+use crate::env::net::BoxFuture;
 use crate::env::{Disk as _, Env, Seeds, Tasks};
-use crate::metadata::MetadataDelta;
+use crate::metadata::{MetadataDelta, ReplicaInDir};
 use crate::replica::PartitionSettings;
 use crate::replica::following::followed::{FollowError, FollowerReplica, Took};
+use crate::replica::upkeep::damage::Repair;
 use crate::schema::metadata::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord,
     RegisterBrokerRecord, TopicRecord,
@@ -15,7 +20,7 @@ use crate::sim::clock::SimClock;
 use crate::sim::disk::{Call, Fault, SimDisk};
 use crate::storage::test_log::make_log;
 use crate::storage::{Manager, ManagerConfig};
-use crate::types::{NodeId, Rng};
+use crate::types::{ErrorCode, NodeId, Rng, TopicId};
 use crate::wire::records::BatchBuilder;
 
 const ME: NodeId = 1;
@@ -196,7 +201,10 @@ async fn an_empty_replica_stays_where_the_metadata_has_it() {
     broker.replicas.logs().cordon(|path| path == Path::new("/d1"));
     for topic in ["a", "b", "c"] {
         broker.publish(Broker::topic(topic, D1, ME));
-        assert_eq!(broker.replicas.partition(topic, 0).unwrap().whereabouts(), (Some(D1), true));
+        assert_eq!(
+            ReplicaDirectory::new(&broker.replicas.partition(topic, 0).unwrap()).whereabouts(),
+            (Some(D1), true)
+        );
     }
     assert_eq!(broker.heard().await, []);
 }
@@ -299,7 +307,7 @@ async fn a_damaged_replica_is_eligible_no_longer() {
     broker.publish(Broker::topic("a", directory::UNASSIGNED, OTHER));
     assert_eq!(broker.heard().await, [('a', D0)]);
     let partition = broker.replicas.partition("a", 0).unwrap();
-    partition.note_damage(&mut partition.lock(), 0);
+    Repair::new(&partition).note_damage(&mut partition.lock(), 0);
     let eligible = |leader, elr: &[NodeId]| PartitionChangeRecord {
         eligible_leader_replicas: Some(elr.to_vec()),
         directories: Some(vec![D0, D0]),

@@ -15,11 +15,13 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::cleaner_stats::{PassStats, Recorder};
-use super::removal::HeldLogs;
+use super::cleaner_stats::{CleanerStats, PassStats, Recorder};
+use super::held_logs::HeldLogs;
+use super::indexes::IndexRebuilder;
+use super::verification::verify_after;
 use crate::config::Layers;
 use crate::replica::manager::ReplicaManager;
-use crate::replica::partition::{Lost, Partition, Role};
+use crate::replica::partition::{Partition, Role};
 use crate::storage::dir::LogDir;
 use crate::storage::{CleanerMemory, CleanerStep, Cleaning, Dirty, Expiry, Log, StorageError};
 use crate::types::{Ms, TopicPartition};
@@ -79,7 +81,7 @@ pub(in crate::replica) struct Cleaner {
     ended: Notify,
     /// True once no file may be touched any more. Held to read while some are.
     stopped: RwLock<bool>,
-    pub(super) held: HeldLogs,
+    pub(in crate::replica) held: HeldLogs,
     pub(super) stats: Recorder,
 }
 
@@ -304,8 +306,8 @@ impl ReplicaManager {
     fn dirtiest_in(&self, dir: &Arc<LogDir>, now: Ms) -> (Option<Candidate>, f64) {
         let (mut found, mut ratio_max) = (None::<Candidate>, 0.0_f64);
         for topic in self.topics() {
-            let compacted = topic.iter().filter(|partition| partition.settings.load().log.cleanup.compact);
-            for partition in compacted.filter(|partition| Arc::ptr_eq(&partition.log_dir.load(), dir)) {
+            let compacted = topic.iter().filter(|partition| partition.load_settings().log.cleanup.compact);
+            for partition in compacted.filter(|partition| Arc::ptr_eq(&partition.log_dir(), dir)) {
                 if !self.cleaner.is_free(&partition.name()) {
                     continue;
                 }
@@ -326,7 +328,7 @@ impl ReplicaManager {
         partition: &Arc<Partition>,
         work: impl FnOnce(&Arc<Partition>) -> T + Send + 'static,
     ) -> Option<T> {
-        let _call = self.cleaner.begin_call(partition.log_dir.load().path(), true);
+        let _call = self.cleaner.begin_call(partition.log_dir().path(), true);
         let partition = Arc::clone(partition);
         self.env.tasks.run_blocking(move || work(&partition)).await
     }
@@ -341,14 +343,14 @@ impl ReplicaManager {
         self.env.tasks.spawn("log compaction", async move {
             let outcome = manager.compact(&partition, &settings).await;
             if outcome.is_err() {
-                let dir = partition.log_dir.load().path().to_owned();
+                let dir = partition.log_dir().path().to_owned();
                 manager.cleaner.stats.note_failure(name.clone(), dir, dirty_bytes);
             }
             let is_damaged = matches!(outcome, Err(StorageError::Corrupt { .. }));
             if let Err(StorageError::Corrupt { path, position, why }) = &outcome {
                 let fault =
                     StorageError::Corrupt { path: path.clone(), position: *position, why: why.clone() };
-                manager.in_pass(&partition, move |partition| partition.verify_after(&fault)).await;
+                manager.in_pass(&partition, move |partition| verify_after(partition, &fault)).await;
             }
             let is_news = manager.cleaner.conclude(&name, outcome, settings().backoff);
             // Other logs need not wait until this one was read through, which may take hours.
@@ -400,19 +402,24 @@ impl ReplicaManager {
             }
         }
     }
+
+    #[doc(hidden)]
+    pub fn cleaner_stats(&self) -> CleanerStats {
+        self.cleaner.stats.report(self.logs.dirs(), self.cleaner.held.count())
+    }
 }
 
 /// The uncompacted part of the log, and whether a pass is due. `None` if the log cannot be compacted now.
 fn dirty(partition: &Arc<Partition>, now: Ms) -> Option<(Option<Dirty>, bool)> {
     let mut state = partition.lock();
-    if matches!(state.role, Role::Offline | Role::Gone(_)) || state.damage.is_known() {
+    if matches!(*state.role(), Role::Offline | Role::Gone(_)) || state.damage.is_known() {
         return None;
     }
-    if !state.upkeep.admission.was_checked() {
+    if !state.admission.was_checked() {
         return None;
     }
     let high_watermark = state.commit.high_watermark();
-    let (awaited, is_forced) = (state.upkeep.removal.awaited, state.upkeep.removal.is_pass_due);
+    let (awaited, is_forced) = (state.removal.awaited(), state.removal.is_pass_due());
     let log = state.log_to_clean()?;
     // Replicas roll at different offsets. In an idle partition, the records that another replica waits for could stay in the active segment.
     let is_awaited = awaited > log.compacted_to();
@@ -440,14 +447,14 @@ fn begin_cleaning(
 ) -> Result<Option<Box<Cleaning>>, StorageError> {
     let mut state = partition.lock();
     let high_watermark = state.commit.high_watermark();
-    let is_forced = std::mem::take(&mut state.upkeep.removal.is_pass_due);
+    let is_forced = state.removal.take_pass_due();
     let Some(log) = state.log_to_clean() else { return Ok(None) };
     let begun = log.compactor().begin_pass(high_watermark, memory, now, is_forced)?;
     let awaits_txn_index = begun.is_none() && log.txn_index_job().is_some();
-    state.upkeep.removal.is_pass_due |= is_forced && awaits_txn_index;
-    if awaits_txn_index && state.lost_lists == Lost::Nothing {
-        state.lost_lists = Lost::Found;
-        partition.have_aborted_found(&mut state);
+    state.removal.request_pass_if(is_forced && awaits_txn_index);
+    if awaits_txn_index {
+        state.txn_index.note_missing();
+        IndexRebuilder::new(partition).queue_rebuilds(&mut state);
     }
     Ok(begun.map(Box::new))
 }
@@ -461,9 +468,7 @@ fn clean(
 ) -> Result<Progress, StorageError> {
     let step = clean_some(partition, &mut pass, bytes, now);
     if !matches!(step, Ok(ControlFlow::Continue(_))) {
-        let mut state = partition.lock();
-        state.note_removed_below(pass.expiry().removed_below);
-        state.upkeep.removal.removing_below = 0;
+        partition.lock().removal.end_pass(pass.expiry().removed_below);
     }
     match step {
         Ok(ControlFlow::Continue(moved)) => Ok(Progress::Going(pass, moved)),

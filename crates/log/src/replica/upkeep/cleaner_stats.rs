@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::replica::manager::ReplicaManager;
+use crate::storage::dir::LogDir;
 use crate::types::{CollectBTree, Ms, TopicPartition};
 
 /// Kafka's `LogCleaner` and `LogCleanerManager` metrics.
@@ -70,15 +71,11 @@ impl Recorder {
     pub(super) fn retain(&self, is_here: impl Fn(&TopicPartition) -> bool) {
         self.0.lock().uncleanable.retain(|name, _| is_here(name));
     }
-}
 
-impl ReplicaManager {
-    #[doc(hidden)]
-    pub fn cleaner_stats(&self) -> CleanerStats {
-        let held_partitions = self.cleaner.held.count();
-        let recorded = self.cleaner.stats.0.lock();
+    pub(super) fn report(&self, dirs: &[Arc<LogDir>], held_partitions: usize) -> CleanerStats {
+        let recorded = self.0.lock();
         let each = |value: fn(&PassStats) -> u64| recorded.passes.iter().map(value);
-        let dirs = self.logs.dirs().iter().map(|dir| (dir.path().to_owned(), (0, 0)));
+        let dirs = dirs.iter().map(|dir| (dir.path().to_owned(), (0, 0)));
         let mut uncleanable: BTreeMap<PathBuf, (usize, u64)> = dirs.collect_btree();
         for (dir, dirty_bytes) in recorded.uncleanable.values() {
             let (count, bytes) = uncleanable.entry(dir.clone()).or_default();

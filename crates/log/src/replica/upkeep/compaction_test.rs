@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use crate::config::topic::Durability;
 use crate::env::Disk as _;
+use crate::replica::partition::{Acks, Append};
 use crate::replica::test_cluster::{Cluster, DEADLINE};
-use crate::replica::{Acks, Append, CleanerSettings, ProduceWaitSlot};
+use crate::replica::{CleanerSettings, ProduceWaitSlot};
 use crate::storage::{CleanerMemory, CleanupPolicy, LogConfig};
 use crate::types::NodeId;
 use crate::wire::batch::batches;

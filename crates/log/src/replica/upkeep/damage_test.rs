@@ -8,8 +8,10 @@ use crate::config::topic::Durability;
 use crate::env::Disk as _;
 use crate::env::disk::OpenMode;
 use crate::metadata::MetadataDelta;
+use crate::replica::ProduceWaitSlot;
+use crate::replica::partition::Read;
+use crate::replica::state::Reader;
 use crate::replica::test_cluster::{Cluster, TOPIC, consumer_read};
-use crate::replica::{ProduceWaitSlot, Read, Reader};
 use crate::schema::metadata::{MetadataRecord, PartitionChangeRecord};
 use crate::types::{ErrorCode, NodeId};
 

@@ -7,49 +7,31 @@
 //! - `verification` checks batches before they are served.
 //! - `tail_recovery` restores a truncated log from other replicas before it leads; `successor` hands the lead over if the log is corrupt.
 //! - `moves` takes replicas to other log directories; `assignments` tells the controller which they lie in.
+//! - `indexes` rebuilds missing indexes.
+//!
+//! A feature is a type that borrows the partition. What it keeps for a whole broker is in a file of its own, which the partition may use.
 
-mod admission;
-pub(super) mod assignments;
+pub(super) mod admission;
+pub(super) mod admission_queue;
+pub(super) mod assignment_queue;
+mod assignments;
 pub(super) mod cleaner;
 pub(super) mod cleaner_stats;
-pub(super) mod compaction_reports;
+mod compaction_reports;
 pub(super) mod damage;
+pub(super) mod deferred_elections;
+pub(super) mod held_logs;
+pub(super) mod indexes;
+mod log_mover;
+pub(super) mod move_registry;
+pub(super) mod move_state;
 pub(super) mod moves;
+pub(super) mod peers;
 mod removal;
+pub(super) mod role_change;
 mod routine;
 mod scrubber;
+pub(super) mod successions;
 pub(super) mod successor;
 pub(super) mod tail_recovery;
 pub(super) mod verification;
-
-use std::sync::{Arc, Weak};
-
-use super::manager::ReplicaManager;
-use crate::health::Conditions;
-use crate::storage::dir::LogDir;
-
-/// What the checks and the cleaner keep for one replica, under its partition's lock.
-#[derive(Default)]
-pub(super) struct ReplicaUpkeep {
-    admission: admission::Admission,
-    removal: removal::RemovalState,
-}
-
-/// What they keep for all replicas of a broker.
-pub(super) struct BrokerUpkeep {
-    admissions: admission::Admissions,
-    pub(super) peers: compaction_reports::Peers,
-}
-
-impl BrokerUpkeep {
-    pub(super) fn new(dirs: &[Arc<LogDir>], replicas: &Weak<ReplicaManager>) -> BrokerUpkeep {
-        BrokerUpkeep { admissions: admission::Admissions::new(dirs, replicas), peers: Default::default() }
-    }
-}
-
-impl ReplicaManager {
-    pub(super) fn add_upkeep_conditions(&self, conditions: &mut Conditions) {
-        self.shared.upkeep.admissions.add_to(conditions);
-        self.cleaner.held.add_to(conditions);
-    }
-}

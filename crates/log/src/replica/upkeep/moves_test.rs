@@ -1,6 +1,11 @@
 //! One broker with two log directories, whose replicas move between them while they are written to.
 
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::*;
 use crate::config::topic::{Durability, TopicConfig};
@@ -9,17 +14,17 @@ use crate::env::{Disk as _, Seeds, Tasks};
 use crate::metadata::topics::directory;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::replica::following::followed::{FollowerReplica, Took};
-use crate::replica::{
-    Acks, Append, AssignReplicasToDirs, CleanerSettings, PartitionSettings, ProduceWaitSlot, UNLIMITED_RATE,
-};
+use crate::replica::partition::{Acks, Append};
+use crate::replica::upkeep::assignment_queue::AssignReplicasToDirs;
+use crate::replica::{CleanerSettings, PartitionSettings, ProduceWaitSlot, UNLIMITED_RATE};
 use crate::schema::metadata::{
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
 use crate::sim::clock::SimClock;
 use crate::sim::disk::SimDisk;
 use crate::storage::checkpoint::{CLEANED, read_offsets};
-use crate::storage::{CleanerMemory, ManagerConfig};
-use crate::types::{NodeId, Rng, TopicId};
+use crate::storage::{CleanerMemory, ManagerConfig, StorageError};
+use crate::types::{NodeId, Offset, Rng, TopicId};
 use crate::wire::batch::batches;
 use crate::wire::records::BatchBuilder;
 
@@ -345,7 +350,7 @@ async fn a_disk_that_hangs_holds_up_no_syncs_of_another() {
     broker.publish(more.map(MetadataRecord::from).collect());
     let partitions = (0..20).map(|index| broker.replicas.partition("t", index).unwrap());
     let (hanging, others): (Vec<_>, Vec<_>) =
-        partitions.partition(|partition| partition.log_dir.load().path() == Path::new(DIRS[0]));
+        partitions.partition(|partition| partition.log_dir().path() == Path::new(DIRS[0]));
     let append = |partition: &Arc<Partition>| {
         let mut batch = BatchBuilder::new(0);
         batch.append(1_700_000_000_000, None, Some(b"value"));
@@ -430,7 +435,7 @@ async fn a_copy_forgets_the_producers_that_the_log_forgets() {
         partition.append(&batch.finish(), &append, &mut ProduceWaitSlot::default()).unwrap();
     }
     broker.copy_unheard(1 - from).await;
-    let moving = partition.lock().moving.clone().unwrap();
+    let moving = partition.lock().moving.current().cloned().unwrap();
     let known = || moving.copy.lock().as_mut().map(|copy| copy.active_producers().unwrap().len());
     assert_eq!(known(), Some(3));
     broker.replicas.expire_producers(now + 60_000, 1000);
@@ -531,8 +536,8 @@ async fn what_begins_anew_is_copied_anew() {
     let epoch = partition.lock().followed_epoch().unwrap();
     broker.copy_unheard(1 - from).await;
     FollowerReplica::new(&partition, epoch).start_over(45).unwrap();
-    let moving = partition.lock().moving.clone().unwrap();
-    while partition.copy_on(&moving, 0).unwrap() != Came::ToTheEnd {}
+    let moving = partition.lock().moving.current().cloned().unwrap();
+    while LogMover::new(&partition).copy_on(&moving, 0).unwrap() != Came::ToTheEnd {}
     let mut batch = BatchBuilder::new(40);
     for _ in 0..10 {
         batch.append(1_700_000_000_000, None, Some(b"value"));
@@ -673,7 +678,11 @@ async fn moving_empty_log() -> (Broker, usize) {
     let broker = Broker::start(SimDisk::new(), id_of(0));
     let from = broker.dir();
     broker.copy_unheard(1 - from).await;
-    broker.until("it is told", |broker| broker.partition().whereabouts().0 == Some(id_of(1 - from))).await;
+    broker
+        .until("it is told", |broker| {
+            ReplicaDirectory::new(&broker.partition()).whereabouts().0 == Some(id_of(1 - from))
+        })
+        .await;
     (broker, from)
 }
 

@@ -7,9 +7,12 @@ use uuid::Uuid;
 
 use super::*;
 use crate::config::topic::Durability;
+use crate::health::Conditions;
 use crate::metadata::NO_LEADER;
+use crate::replica::ProduceWaitSlot;
+use crate::replica::partition::{Acks, Append, TxnEnd};
 use crate::replica::test_cluster::{Cluster, DEADLINE, TOPIC};
-use crate::replica::{Acks, Append, ProduceWaitSlot, TxnEnd};
+use crate::replica::upkeep::held_logs::GRACE;
 use crate::schema::metadata::PartitionChangeRecord;
 use crate::storage::{CleanupPolicy, Compaction, LogConfig};
 use crate::wire::batch::batches;
@@ -180,7 +183,7 @@ async fn removal_waits_for_a_replica_that_is_down_across_elections_and_restarts(
         assert!(cluster.keeps(node, &HELD), "{:?}", cluster.kept(node));
         assert_eq!(cluster.findings(node), ["t-0: the replica on broker 3 is down or does not respond"]);
         assert_eq!(cluster.manager(node).cleaner_stats().held_partitions, 1);
-        assert_eq!(cluster.partition(node).lock().upkeep.removal.awaited, 0, "no extra pass is requested");
+        assert_eq!(cluster.partition(node).lock().removal.awaited(), 0, "no extra pass is requested");
     }
 
     // The partition is idle from here on, and all records of broker 3 are in its active segment.
@@ -241,8 +244,8 @@ async fn a_replica_that_was_unassigned_during_the_removal_fetches_the_whole_log_
     assert!(cluster.keeps(3, &["filler"]), "{:?}", cluster.kept(3));
     cluster.crash(3, true).await;
     cluster.start(3);
-    cluster.until("the check", |cluster| cluster.partition(3).lock().upkeep.admission.was_checked()).await;
-    assert_eq!(cluster.partition(3).lock().upkeep.removal.removed_below, 4, "its log lacks them too");
+    cluster.until("the check", |cluster| cluster.partition(3).lock().admission.was_checked()).await;
+    assert_eq!(cluster.partition(3).lock().removal.removed_below(), 4, "its log lacks them too");
     cluster.stop().await;
 }
 

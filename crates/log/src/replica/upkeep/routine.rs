@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::damage::Repair;
+use super::indexes::IndexRebuilder;
 use crate::replica::manager::{ReplicaManager, Slot};
 use crate::replica::partition::Partition;
 use crate::replica::state::PartitionChange;
+use crate::replica::tiering::TieredPartition;
 use crate::storage::dir::LogDir;
 use crate::storage::{Due, StorageError};
 use crate::types::{Ms, Offset, TopicPartition};
@@ -44,10 +47,12 @@ impl ReplicaManager {
 
     fn tick_in(&self, dirs: &[Arc<LogDir>], now: Ms, tick_dirs: impl FnOnce() -> Due) {
         for name in dirs.iter().flat_map(|dir| dir.take_corrupt()) {
-            self.with(&name, |partition| partition.start_repair_if_corrupt(&mut partition.lock()));
+            self.with(&name, |partition| {
+                Repair::new(partition).start_repair_if_corrupt(&mut partition.lock())
+            });
         }
         let due = tick_dirs();
-        for syncer in &self.shared.journal_syncers {
+        for syncer in self.shared.queues.iter().map(|it| &it.journal) {
             if dirs.iter().any(|dir| Arc::ptr_eq(dir, syncer.dir())) {
                 syncer.checkpoint_if_due();
             }
@@ -179,17 +184,17 @@ fn sync_if_due(partition: &Arc<Partition>, now: Ms) {
 
 fn enforce_retention(partition: &Arc<Partition>, now: Ms) {
     let high_watermark = partition.high_watermark();
-    if !partition.has_remote_retention() {
+    if !TieredPartition::new(partition).has_remote_retention() {
         with_log(partition, |log| log.delete_old_segments(now, high_watermark).map(drop));
     }
-    partition.look_for_lost_index();
+    IndexRebuilder::new(partition).look_for_lost_index();
 }
 
 fn reap(partition: &Partition, now: Ms) {
     with_log(partition, |log| log.reap(now).map(drop));
     let mut state = partition.lock();
     // No repair ends the corruption of an only replica.
-    if state.registration.as_ref().is_some_and(|known| known.replicas.len() == 1) && !state.is_log_damaged() {
+    if state.registration().is_some_and(|known| known.replicas.len() == 1) && !state.is_log_damaged() {
         state.forget_evicted_damage();
     }
 }
@@ -207,7 +212,7 @@ fn checkpoint_entry(partition: &Partition) -> Option<(Arc<LogDir>, Offset)> {
     partition.serving_reads(&mut state, |state| state.release_saved());
     // While the node stops a checkpoint may come after the logs were closed. It must not forget what the last one said of them.
     let is_used = state.log_if_any().is_none_or(|log| log.log_end_offset() > 0);
-    is_used.then(|| (partition.log_dir.load_full(), state.commit.high_watermark()))
+    is_used.then(|| (partition.log_dir().clone(), state.commit.high_watermark()))
 }
 
 fn with_log(partition: &Partition, act: impl FnOnce(&mut crate::storage::Log) -> Result<(), StorageError>) {

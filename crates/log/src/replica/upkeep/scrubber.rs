@@ -4,10 +4,13 @@
 //! until the next round is due.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::damage::Repair;
+use super::verification::{TAIL_STEP_BYTES, Verifier, verify_tail_step};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Partition, Role};
 use crate::storage::dir::LogDir;
@@ -22,6 +25,10 @@ const PAUSE: Duration = Duration::from_millis(250);
 const FIRST_AFTER: Duration = Duration::from_secs(3600);
 /// How often a round begins, if the last one has ended.
 const ROUND_EVERY: Duration = Duration::from_secs(14 * 24 * 3600);
+/// The pause after a whole step of [`ReplicaManager::verify_tails`], which limits the rate to about 32 MiB/s.
+const TAIL_STEP_PAUSE: Duration = Duration::from_millis(30);
+/// How long after the start that begins.
+const TAIL_DELAY: Duration = Duration::from_secs(1);
 
 impl ReplicaManager {
     /// Starts the rounds.
@@ -44,7 +51,7 @@ impl ReplicaManager {
     /// One round.
     pub(super) async fn scrub(&self, dir: &Arc<LogDir>) {
         for topic in self.topics() {
-            for partition in topic.iter().filter(|it| Arc::ptr_eq(&it.log_dir.load(), dir)) {
+            for partition in topic.iter().filter(|it| Arc::ptr_eq(&it.log_dir(), dir)) {
                 self.scrub_partition(partition).await;
             }
         }
@@ -86,12 +93,36 @@ impl ReplicaManager {
             }
         }
     }
+
+    /// Verifies the newest records of every replicated log in `dir` once, so that a corrupt follower is repaired before it has to lead.
+    pub(super) async fn verify_tails(&self, dir: &Arc<LogDir>) {
+        while !self.is_caught_up.load(Ordering::Acquire) {
+            sleep(TAIL_DELAY).await;
+        }
+        // Partitions that are created later hold nothing that this process has not verified.
+        let (topics, dir) = (self.topics(), Arc::clone(dir));
+        let list = move || -> Vec<_> {
+            let all = topics.iter().flat_map(|topic| topic.iter());
+            let here = all.filter(|it| Arc::ptr_eq(&it.log_dir(), &dir));
+            here.filter(|it| Verifier::new(it).has_tail_to_verify()).map(Arc::downgrade).collect()
+        };
+        let partitions = self.env.tasks.run_blocking(list).await;
+        sleep(TAIL_DELAY).await;
+        for partition in partitions.into_iter().flatten() {
+            loop {
+                let partition = partition.clone();
+                let step = self.env.tasks.run_blocking(move || verify_tail_step(&partition.upgrade()?));
+                let Some(bytes) = step.await.flatten() else { break };
+                sleep(TAIL_STEP_PAUSE * bytes / TAIL_STEP_BYTES).await;
+            }
+        }
+    }
 }
 
 /// The next segment to check. Only a partition with other replicas can be repaired. Blocks.
 fn next_check(partition: &Partition, from: Offset) -> Option<SegmentCheck> {
     let mut state = partition.lock();
-    let has_others = match &state.role {
+    let has_others = match state.role() {
         Role::Leader(leader) => !leader.followers().is_empty(),
         Role::NotLeader { .. } => true,
         Role::Offline | Role::Gone(_) => false,
@@ -106,7 +137,7 @@ fn next_check(partition: &Partition, from: Offset) -> Option<SegmentCheck> {
 fn verify_segment_end(partition: &Arc<Partition>, offset: Offset) {
     let mut state = partition.lock();
     if state.log_if_any().is_some_and(|log| log.verifier().verify_segment_end(offset).is_err()) {
-        partition.start_repair_if_corrupt(&mut state);
+        Repair::new(partition).start_repair_if_corrupt(&mut state);
     }
 }
 
@@ -121,5 +152,5 @@ fn report_corruption(partition: &Arc<Partition>, check: &SegmentCheck, at: Offse
         return;
     }
     state.log().verifier().distrust_segment_of(at);
-    partition.note_damage(&mut state, at);
+    Repair::new(partition).note_damage(&mut state, at);
 }

@@ -9,20 +9,19 @@
 //!
 //! The own log is not changed before that. Without a successor the replica is reported as lost, and the operator decides.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::tail_recovery::{REPLICA_WAIT, SLOT, single_fetch};
+use super::peers::SLOT;
+use super::tail_recovery::{REPLICA_WAIT, single_fetch};
 use crate::config::topic::Durability;
 use crate::metadata::topics::directory;
 use crate::metadata::{MetadataImage, NO_LEADER, Partition as Registration, Topic};
 use crate::replica::LeaderEndpoint;
-use crate::replica::leading::alter_partition::{AlterPartition, IsrChange};
+use crate::replica::leading::controller::IsrChange;
 use crate::replica::leading::leader::Proposal;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::shared::Shared;
@@ -37,14 +36,6 @@ const ASK_EVERY: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Key = (TopicId, PartitionIndex);
-
-/// The partitions of a broker that look for a successor.
-#[derive(Default)]
-pub(in crate::replica) struct Successions {
-    pub(in crate::replica) controller: OnceLock<Arc<dyn AlterPartition>>,
-    /// The partition epoch that each search is based on, and whether it has ended without a successor.
-    searches: Mutex<BTreeMap<Key, (i32, bool)>>,
-}
 
 /// Where another replica's log ends. A greater one is more advanced.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -19,13 +19,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::admission::AdmissionCheck;
+use super::peers::SLOT;
 use crate::env::{Env, block_in_place};
-use crate::metadata::{NO_LEADER, Partition as Registration};
+use crate::metadata::Partition as Registration;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Partition, Role, State};
+use crate::replica::tiering::Coverage;
 use crate::replica::{FetchedFrom, FetchedPartition, FollowerFetchRequest, LeaderEndpoint};
 use crate::storage::Log;
 use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
@@ -39,27 +41,8 @@ const PRECAUTION_WAIT: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// How often it is checked whether the fetched records are durable.
 const SYNC_POLL: Duration = Duration::from_millis(5);
-/// How often it is checked whether a queued role change has been applied.
-const ROLE_POLL: Duration = Duration::from_millis(10);
 /// The size of one fetch.
 const FETCH_BYTES: u32 = 1 << 20;
-/// Partitions that fetch records at the same time.
-const CONCURRENT_FETCHES: usize = 8;
-/// The fetcher slot whose connection is used. It is the last one, so that the requests do not queue behind a long poll.
-pub(in crate::replica) const SLOT: u32 = 31;
-
-/// The partitions of a broker that are elected and do not lead yet.
-pub(in crate::replica) struct TailRecoveries {
-    ended: Notify,
-    fetches: Semaphore,
-}
-
-impl Default for TailRecoveries {
-    fn default() -> TailRecoveries {
-        let fetches = Semaphore::new(CONCURRENT_FETCHES);
-        TailRecoveries { ended: Notify::new(), fetches }
-    }
-}
 
 /// What preceded a change of a partition's role.
 #[derive(Clone, Copy)]
@@ -82,15 +65,15 @@ impl ReplicaManager {
     ) {
         let recoveries = &self.shared.tail_recoveries;
         let fetchers = self.fetchers.get();
-        let mut pending = partition.tail_recovery.lock();
+        let mut pending = partition.deferred_election().lock();
         let epoch = registration.leader_epoch;
         let history = History {
-            is_comparing: pending.is_some(),
+            is_comparing: pending.is_pending(),
             is_restored,
             had_clean_shutdown: self.logs.had_clean_shutdown_marker(),
         };
-        let Some(fetchers) = fetchers.filter(|_| partition.defer_leadership(registration, history)) else {
-            let was_pending = pending.take().is_some();
+        let Some(fetchers) = fetchers.filter(|_| defer_if_needed(partition, registration, history)) else {
+            let was_pending = pending.cancel();
             drop(pending);
             partition.become_what(registration);
             if was_pending {
@@ -98,7 +81,7 @@ impl ReplicaManager {
             }
             return;
         };
-        if pending.replace(Arc::clone(registration)).is_some_and(|known| known.leader_epoch == epoch) {
+        if !pending.defer(registration) {
             return;
         }
         let others = registration.replicas.iter().filter(|&&node| node != self.node_id);
@@ -106,58 +89,6 @@ impl ReplicaManager {
         let recovery =
             TailRecovery { env: self.env.clone(), partition: Arc::clone(partition), epoch, replicas };
         self.env.tasks.spawn("tail recovery", recovery.run());
-    }
-}
-
-impl Partition {
-    /// Waits until the partition has taken the role that the metadata assigns.
-    #[doc(hidden)]
-    pub async fn until_role_is_taken(&self) {
-        let recoveries = &self.shared.tail_recoveries;
-        loop {
-            let ended = recoveries.ended.notified();
-            // The lock is held while the disk hangs.
-            let is_changing = self.has_outdated_role();
-            let is_comparing = self.tail_recovery.try_lock().map(|pending| pending.is_some());
-            match is_comparing.filter(|_| !is_changing) {
-                Some(false) => return,
-                Some(true) => ended.await,
-                None => sleep(ROLE_POLL).await,
-            }
-        }
-    }
-
-    /// Returns true, and leaves the partition without a role, if log ends must be compared before it leads.
-    fn defer_leadership(&self, registration: &Arc<Registration>, history: History) -> bool {
-        let (mut state, me) = (self.lock(), self.shared.node_id);
-        let is_candidate =
-            matches!(state.role, Role::NotLeader { epoch, .. } if epoch <= registration.leader_epoch);
-        let is_last_known_leader = state.registration.as_ref().is_some_and(|before| {
-            before.isr.is_empty() && !before.elr.contains(&me) && before.last_known_elr.contains(&me)
-        });
-        let Some(log) = state.log_if_any() else { return false };
-        let is_in_isr_with_others = registration.isr.len() > 1 && registration.isr.contains(&me);
-        if is_in_isr_with_others || registration.replicas.len() == 1 {
-            log.repair().forget_truncation();
-        }
-        if !is_candidate || registration.leader != me || registration.replicas.len() == 1 {
-            return false;
-        }
-        if is_last_known_leader && history.had_clean_shutdown {
-            // The controller trusts a broker whose markers are all from its last run, so a disk is from an earlier one.
-            log.repair().mark_as_outdated();
-        }
-        let must_compare = history.is_comparing
-            || is_last_known_leader
-            || (history.is_restored && !log.is_on_disk())
-            || (!is_in_isr_with_others && log.repair().was_truncated());
-        if !must_compare {
-            return false;
-        }
-        // With no epoch, fetches of followers get UNKNOWN_LEADER_EPOCH and are retried.
-        state.role = Role::NotLeader { leader: NO_LEADER, epoch: -1 };
-        state.registration = Some(Arc::clone(registration));
-        true
     }
 }
 
@@ -221,7 +152,7 @@ impl TailRecovery {
             }
             tracing::warn!("Cannot restore {name} up to offset {end} from replica {node}");
             if is_newer && self.partition.is_tiered() {
-                let local_start = self.partition.local_start_on(&**endpoint).await;
+                let local_start = Coverage::new(&self.partition).local_start_on(&**endpoint).await;
                 let is_evicted = local_start > Some(self.partition.log_offsets().1);
                 better_replica = better_replica.or(is_evicted.then_some((*node, end)));
             }
@@ -278,16 +209,18 @@ impl TailRecovery {
         let partition = &self.partition;
         let may_be_compacted = |state: &mut State| state.log.get().is_some_and(Log::may_be_compacted);
         if self.with_state(may_be_compacted) != Some(true)
-            || partition.shared.upkeep.peers.transport.get().is_none()
+            || partition.shared().peers.transport.get().is_none()
         {
             return true;
         }
         let deadline = Instant::now() + REPLICA_WAIT;
-        while let Ok(report) = timeout_at(deadline, partition.ask_for_removals(node, self.epoch)).await {
+        while let Ok(report) =
+            timeout_at(deadline, AdmissionCheck::new(partition).ask_for_removals(node, self.epoch)).await
+        {
             if let Some(removed_below) = report {
                 let (start, end) = partition.log_offsets();
                 return (start == end || removed_below <= end)
-                    && partition.inherit_removals(removed_below).await;
+                    && AdmissionCheck::new(partition).inherit_removals(removed_below).await;
             }
             if Instant::now() >= deadline {
                 break;
@@ -298,9 +231,9 @@ impl TailRecovery {
     }
 
     fn finish(&self) {
-        let recoveries = &self.partition.shared.tail_recoveries;
-        let mut pending = block_in_place(|| self.partition.tail_recovery.lock());
-        if let Some(registration) = pending.take_if(|known| known.leader_epoch == self.epoch) {
+        let recoveries = &self.partition.shared().tail_recoveries;
+        let mut pending = block_in_place(|| self.partition.deferred_election().lock());
+        if let Some(registration) = pending.complete(self.epoch) {
             self.with_state(|state| {
                 if !state.log.is_dirty() {
                     state.log().repair().forget_truncation();
@@ -315,8 +248,8 @@ impl TailRecovery {
     /// Runs `act` under the partition's lock, unless the partition has been given another role since.
     fn with_state<T>(&self, act: impl FnOnce(&mut State) -> T) -> Option<T> {
         let mut state = self.partition.lock();
-        let is_current = matches!(state.role, Role::NotLeader { epoch: -1, .. })
-            && state.registration.as_ref().is_some_and(|known| known.leader_epoch == self.epoch);
+        let is_current = matches!(*state.role(), Role::NotLeader { epoch: -1, .. })
+            && state.registration().is_some_and(|known| known.leader_epoch == self.epoch);
         is_current.then(|| self.partition.writing(|| act(&mut state)))
     }
 
@@ -327,8 +260,7 @@ impl TailRecovery {
         endpoint: &dyn LeaderEndpoint,
         is_marked: bool,
     ) -> Option<(LeaderEpoch, Offset, Offset)> {
-        let is_in_isr =
-            |state: &mut State| state.registration.as_ref().is_some_and(|it| it.isr.contains(&node));
+        let is_in_isr = |state: &mut State| state.registration().is_some_and(|it| it.isr.contains(&node));
         let is_awaited = is_marked || self.with_state(is_in_isr)?;
         // No replica has records of the new epoch, so each reports where its log diverges from it.
         let fetched = self.fetch(endpoint, self.partition.log_offsets().1, self.epoch, is_awaited).await;
@@ -342,7 +274,7 @@ impl TailRecovery {
     /// Appends a replica's records up to `end`. Returns false if its log does not continue this one, or a request or append fails.
     async fn fetch_up_to(&self, end: Offset, endpoint: &dyn LeaderEndpoint) -> bool {
         // The semaphore is never closed.
-        let _turn = self.partition.shared.tail_recoveries.fetches.acquire().await;
+        let _turn = self.partition.shared().tail_recoveries.fetches.acquire().await;
         loop {
             let Some((offset, last_epoch)) = self.with_state(fetch_position) else { return false };
             if offset >= end {
@@ -451,6 +383,37 @@ fn restart_empty_log(state: &mut State, offset: Offset) {
         }
     }
     state.log_was_cut();
+}
+
+/// Returns true, and leaves the partition without a role, if log ends must be compared before it leads.
+fn defer_if_needed(partition: &Partition, registration: &Arc<Registration>, history: History) -> bool {
+    let (mut state, me) = (partition.lock(), partition.shared().node_id);
+    let is_candidate =
+        matches!(*state.role(), Role::NotLeader { epoch, .. } if epoch <= registration.leader_epoch);
+    let is_last_known_leader = state.registration().is_some_and(|before| {
+        before.isr.is_empty() && !before.elr.contains(&me) && before.last_known_elr.contains(&me)
+    });
+    let Some(log) = state.log_if_any() else { return false };
+    let is_in_isr_with_others = registration.isr.len() > 1 && registration.isr.contains(&me);
+    if is_in_isr_with_others || registration.replicas.len() == 1 {
+        log.repair().forget_truncation();
+    }
+    if !is_candidate || registration.leader != me || registration.replicas.len() == 1 {
+        return false;
+    }
+    if is_last_known_leader && history.had_clean_shutdown {
+        // The controller trusts a broker whose markers are all from its last run, so a disk is from an earlier one.
+        log.repair().mark_as_outdated();
+    }
+    let must_compare = history.is_comparing
+        || is_last_known_leader
+        || (history.is_restored && !log.is_on_disk())
+        || (!is_in_isr_with_others && log.repair().was_truncated());
+    if !must_compare {
+        return false;
+    }
+    state.defer_leadership(registration);
+    true
 }
 
 #[cfg(test)]

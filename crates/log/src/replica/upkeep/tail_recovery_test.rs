@@ -5,6 +5,7 @@ use std::path::Path;
 use super::*;
 use crate::env::Disk as _;
 use crate::env::disk::read_file;
+use crate::metadata::NO_LEADER;
 use crate::replica::test_cluster::{Cluster, TOPIC, consumer_read, new_partition};
 use crate::schema::metadata::{PartitionChangeRecord, RemoveTopicRecord, TopicRecord};
 

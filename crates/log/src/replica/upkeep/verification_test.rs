@@ -1,12 +1,17 @@
 //! A bit flips in the log of a stopped follower, which then starts and becomes the leader.
 
 use std::path::Path;
+use std::time::Duration;
+
+use tokio::time::sleep;
 
 use super::*;
 use crate::config::topic::Durability;
 use crate::env::disk::read_file;
+use crate::replica::FetchWaiter;
+use crate::replica::partition::Read;
+use crate::replica::queries::offsets::OffsetQuery;
 use crate::replica::test_cluster::{Cluster, consumer_read};
-use crate::replica::{FetchWaiter, OffsetQuery, Read};
 use crate::types::ErrorCode;
 use crate::wire::batch::{HEADER_BYTES, batches};
 

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Partition, Role, State};
 use crate::health::Code;
 use crate::replica::manager::{ReplicaManager, Slot, TopicReplicas};
+use crate::replica::partition::{Partition, Role, State};
+use crate::replica::replica_throttle::ReplicaThrottle;
+use crate::replica::tiering::{TieredPartition, tiering_holds};
 use crate::schema::messages::describe_partition_activity::{
     FollowerActivity, Hold, HoldReason, ReplicaActivity,
 };
@@ -38,11 +40,11 @@ impl ReplicaManager {
                 activity.has_missing_files = matches!(failures.get(&name), Some((Code::LogFilesMissing, _)));
             }
             let partition = topic.partition(index)?;
-            let Some(mut state) = partition.state.try_lock_for(lock_wait) else {
+            let Some(mut state) = partition.state_lock().try_lock_for(lock_wait) else {
                 lock_wait /= 2;
                 return Err(ErrorCode::RequestTimedOut);
             };
-            partition.describe(&mut state, activity)?;
+            describe_replica(&partition, &mut state, activity)?;
             drop(state);
             if includes_holds && activity.is_leader {
                 activity.holds = self.holds(&partition, has_cleaner, &mut scan_budget)?;
@@ -64,8 +66,8 @@ impl ReplicaManager {
         scan_budget: &mut u64,
     ) -> Result<Vec<Hold>, ErrorCode> {
         let now = self.env.clock.now();
-        let mut holds = partition.tiering_holds(now).map_err(|_| ErrorCode::KafkaStorageError)?;
-        let has_remote_retention = partition.has_remote_retention();
+        let mut holds = tiering_holds(partition, now).map_err(|_| ErrorCode::KafkaStorageError)?;
+        let has_remote_retention = TieredPartition::new(partition).has_remote_retention();
         let failures = self.cleaner.failures(&partition.name());
         let mut state = partition.lock_for_request()?;
         let (high_watermark, is_corrupt) = (state.commit.high_watermark(), state.damage.is_known());
@@ -90,51 +92,52 @@ impl ReplicaManager {
     }
 }
 
-impl Partition {
-    fn describe(&self, state: &mut State, activity: &mut ReplicaActivity) -> Result<(), ErrorCode> {
-        activity.is_corrupt = state.damage.is_known();
-        activity.has_missing_files = state.log.get().and_then(|log| log.lost_first_segment()).is_some();
-        activity.is_disk_full = self.has_no_room();
-        activity.high_watermark = state.commit.high_watermark();
-        (activity.throttles_followers, activity.is_throttled) = self.throttles_in_effect();
-        let log_end = state.log_if_any().map_or(0, |log| log.log_end_offset());
-        match &state.role {
-            Role::Offline => return Err(ErrorCode::KafkaStorageError),
-            Role::Gone(error) => return Err(*error),
-            Role::NotLeader { .. } => {}
-            Role::Leader(leader) => {
-                let now = self.shared.now();
-                activity.is_leader = true;
-                activity.is_under_min_isr =
-                    leader.check_before_append(&self.rules(&self.settings())).is_err();
-                let followers = leader.followers().iter().map(|follower| {
-                    let [fetched_ms_ago, caught_up_ms_ago] =
-                        follower.ms_since_progress(now).map(|ms| ms.unwrap_or(-1));
-                    FollowerActivity {
-                        broker: follower.node,
-                        log_end_offset: follower.log_end,
-                        fetched_ms_ago,
-                        appended_since_fetch: follower.appended_since_fetch(log_end).unwrap_or(-1),
-                        caught_up_ms_ago,
-                    }
-                });
-                activity.followers = followers.collect();
-            }
-        }
-        if let Some(registration) = &state.registration {
-            (activity.adding, activity.removing) =
-                (registration.adding.to_vec(), registration.removing.to_vec());
-        }
-        let log = state.log_if_any().ok_or(ErrorCode::NotLeaderOrFollower)?;
-        activity.local_bytes = log.size().map_err(storage_error)? as i64;
-        (activity.log_start_offset, activity.log_end_offset) = (log.log_start_offset(), log.log_end_offset());
-        activity.last_stable_offset =
-            log.last_stable_offset(activity.high_watermark).map_err(storage_error)?;
-        Ok(())
-    }
-}
-
 /// The log has already reported its failure.
 fn storage_error(_: StorageError) -> ErrorCode {
     ErrorCode::KafkaStorageError
+}
+
+fn describe_replica(
+    partition: &Partition,
+    state: &mut State,
+    activity: &mut ReplicaActivity,
+) -> Result<(), ErrorCode> {
+    activity.is_corrupt = state.damage.is_known();
+    activity.has_missing_files = state.log.get().and_then(|log| log.lost_first_segment()).is_some();
+    activity.is_disk_full = partition.log_dir().is_full();
+    activity.high_watermark = state.commit.high_watermark();
+    (activity.throttles_followers, activity.is_throttled) =
+        ReplicaThrottle::new(partition).throttles_in_effect();
+    let log_end = state.log_if_any().map_or(0, |log| log.log_end_offset());
+    match state.role() {
+        Role::Offline => return Err(ErrorCode::KafkaStorageError),
+        Role::Gone(error) => return Err(*error),
+        Role::NotLeader { .. } => {}
+        Role::Leader(leader) => {
+            let now = partition.shared().now();
+            activity.is_leader = true;
+            activity.is_under_min_isr =
+                leader.check_before_append(&partition.rules(&partition.settings())).is_err();
+            let followers = leader.followers().iter().map(|follower| {
+                let [fetched_ms_ago, caught_up_ms_ago] =
+                    follower.ms_since_progress(now).map(|ms| ms.unwrap_or(-1));
+                FollowerActivity {
+                    broker: follower.node,
+                    log_end_offset: follower.log_end,
+                    fetched_ms_ago,
+                    appended_since_fetch: follower.appended_since_fetch(log_end).unwrap_or(-1),
+                    caught_up_ms_ago,
+                }
+            });
+            activity.followers = followers.collect();
+        }
+    }
+    if let Some(registration) = state.registration() {
+        (activity.adding, activity.removing) = (registration.adding.to_vec(), registration.removing.to_vec());
+    }
+    let log = state.log_if_any().ok_or(ErrorCode::NotLeaderOrFollower)?;
+    activity.local_bytes = log.size().map_err(storage_error)? as i64;
+    (activity.log_start_offset, activity.log_end_offset) = (log.log_start_offset(), log.log_end_offset());
+    activity.last_stable_offset = log.last_stable_offset(activity.high_watermark).map_err(storage_error)?;
+    Ok(())
 }

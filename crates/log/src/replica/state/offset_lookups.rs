@@ -3,7 +3,6 @@
 //! A consumer without a committed offset applies `auto.offset.reset` with ListOffsets, so this is the only trace of where it began.
 //! An offset that is too low repeats records, and one that is too high skips them. Entries are therefore only ever merged downwards.
 
-use super::Partition;
 use crate::types::{Ms, Offset};
 
 const LOOKUPS_MAX: usize = 16;
@@ -15,7 +14,7 @@ struct Lookup {
 }
 
 #[derive(Default)]
-pub(super) struct OffsetLookups {
+pub(in crate::replica) struct OffsetLookups {
     /// The oldest first.
     entries: Vec<Lookup>,
     /// Lookups up to this time may be missing, because they went to another leader or were evicted.
@@ -23,11 +22,11 @@ pub(super) struct OffsetLookups {
 }
 
 impl OffsetLookups {
-    pub(super) fn after_leader_change(now: Ms) -> OffsetLookups {
+    pub(in crate::replica) fn after_leader_change(now: Ms) -> OffsetLookups {
         OffsetLookups { entries: Vec::new(), incomplete_until: Some(now) }
     }
 
-    fn record(&mut self, client: i64, offset: Offset, at: Ms) {
+    pub(in crate::replica) fn record(&mut self, client: i64, offset: Offset, at: Ms) {
         self.entries.retain(|it| it.client != client || it.offset < offset);
         if self.entries.len() >= LOOKUPS_MAX {
             self.shrink();
@@ -48,27 +47,9 @@ impl OffsetLookups {
         }
     }
 
-    fn lowest_since(&self, client: i64, since: Ms) -> Option<Offset> {
+    pub(in crate::replica) fn lowest_since(&self, client: i64, since: Ms) -> Option<Offset> {
         let own = self.entries.iter().filter(|it| it.client == client && it.at >= since);
         own.map(|it| it.offset).min().filter(|_| self.incomplete_until.is_none_or(|until| until < since))
-    }
-}
-
-impl Partition {
-    #[doc(hidden)]
-    pub fn record_offset_lookup(&self, client: i64, offset: Offset) {
-        if let Ok(mut state) = self.lock_for_request() {
-            state.offset_lookups.record(client, offset, self.shared.now());
-        }
-    }
-
-    /// The lowest offset that `client` was given in the last `within_ms`. `None` unless this leader knows all lookups of that time.
-    #[doc(hidden)]
-    pub fn lowest_offset_lookup(&self, client: i64, within_ms: Ms) -> Option<Offset> {
-        self.lock_for_request()
-            .ok()?
-            .offset_lookups
-            .lowest_since(client, self.shared.now().saturating_sub(within_ms))
     }
 }
 

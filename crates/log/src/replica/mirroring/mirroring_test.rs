@@ -3,11 +3,13 @@
 use super::*;
 use crate::config::topic::Durability;
 use crate::metadata::mirrors::{MirrorKey, topic_records};
+use crate::replica::ProduceWaitSlot;
+use crate::replica::partition::{Acks, Append, AppendError, Isolation, Read, TxnEnd};
+use crate::replica::queries::offsets::OffsetQuery;
 use crate::replica::test_cluster::{Cluster, TOPIC, consumer_read, new_partition};
-use crate::replica::{Acks, Append, Isolation, OffsetQuery, ProduceWaitSlot, Read, TxnEnd};
 use crate::schema::metadata::{MetadataRecord, TopicRecord};
 use crate::schema::mirror::{StepDone, Switch};
-use crate::types::{NodeId, ProducerEpoch};
+use crate::types::{NodeId, ProducerEpoch, ProducerId};
 use crate::wire::control::{ControlType, EndTxnMarker, end_txn_batch};
 use crate::wire::records::BatchBuilder;
 

@@ -1,8 +1,8 @@
 //! Finds the partitions that have a leader in the metadata but cannot be served, for the health checks.
 
-use super::Role;
 use crate::metadata::MetadataImage;
 use crate::replica::manager::{ReplicaManager, Slot};
+use crate::replica::partition::Role;
 use crate::telemetry::text::counted;
 
 const EXAMPLES_MAX: usize = 20;
@@ -37,10 +37,10 @@ fn is_unreadable(slot: &Slot) -> bool {
         Slot::Elsewhere => false,
         Slot::Offline | Slot::Damaged => true,
         // A hung disk can hold the lock forever, so a busy partition is left to the next check.
-        Slot::Here(partition) => partition.state.try_lock().is_some_and(|mut state| {
-            let is_outdated = matches!(state.role, Role::NotLeader { .. })
+        Slot::Here(partition) => partition.state_lock().try_lock().is_some_and(|mut state| {
+            let is_outdated = matches!(*state.role(), Role::NotLeader { .. })
                 && state.log_if_any().is_some_and(|log| log.repair().was_truncated());
-            is_outdated || state.damage.is_known() || matches!(state.role, Role::Offline)
+            is_outdated || state.damage.is_known() || matches!(*state.role(), Role::Offline)
         }),
     }
 }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::Partition;
-use crate::replica::decompression::{DecompressionBudget, INLINE_BYTES_MAX};
+use super::decompression::INLINE_BYTES_MAX;
+use super::partition::Partition;
 use crate::storage::validate::{
     AppendOrigin, AppendPlan, Decompression, RecordVisitor, ValidateConfig, ValidateError, validate_with,
 };
@@ -14,11 +14,19 @@ use crate::wire::compress::{Codec, ENCODER_BYTES};
 /// A byte of gzip or zstd input counts as this many bytes of output. Empty blocks produce nothing, yet each rebuilds the code tables.
 const ENTROPY_CODED_WEIGHT: usize = 8;
 
-impl Partition {
+/// Validates batches with the settings of a partition's topic.
+pub(super) struct BatchValidator<'a> {
+    partition: &'a Partition,
+}
+
+impl<'a> BatchValidator<'a> {
+    pub(super) fn new(partition: &'a Partition) -> Self {
+        BatchValidator { partition }
+    }
+
     /// Validates a client's batch on this thread, and adds the bytes that this decompressed to `work`. Returns `None` if the batch
     /// needs [`Partition::validate_large`].
-    #[doc(hidden)]
-    pub fn validate_small(
+    pub(super) fn validate_small(
         &self,
         records: &[u8],
         now: Ms,
@@ -31,7 +39,7 @@ impl Partition {
         {
             return None;
         }
-        let settings = self.settings.load();
+        let settings = self.partition.load_settings();
         let mut decompression = Decompression::up_to(INLINE_BYTES_MAX);
         let result = attempt(records, &settings.log.validate, now, &mut decompression, visitor);
         *work += decompression.produced;
@@ -40,8 +48,7 @@ impl Partition {
 
     /// Validates a client's batch on the blocking pool. `decompressed_bytes_max` applies if it is below the topic's limit. Returns
     /// `None` if the node is shutting down.
-    #[doc(hidden)]
-    pub async fn validate_large(
+    pub(super) async fn validate_large(
         &self,
         records: Bytes,
         now: Ms,
@@ -49,30 +56,25 @@ impl Partition {
     ) -> Option<Result<AppendPlan, ValidateError>> {
         let validator = self.large_batch_validator(&records, now, decompressed_bytes_max);
         let extra_bytes = validator.extra_bytes;
-        self.decompression()
+        self.partition
+            .shared()
+            .decompression
             .run(records, extra_bytes, move |records, limit| validator.attempt(records, limit, ()))
             .await
     }
 
-    #[doc(hidden)]
-    pub fn large_batch_validator(
+    pub(super) fn large_batch_validator(
         &self,
         records: &[u8],
         now: Ms,
         decompressed_bytes_max: usize,
     ) -> LargeBatchValidator {
-        let mut config = self.settings.load().log.validate.clone();
+        let mut config = self.partition.load_settings().log.validate.clone();
         config.max_decompressed_bytes = config.max_decompressed_bytes.min(decompressed_bytes_max);
         let codec = BatchHeader::new(records).map(|header| header.compression());
         let recompresses = config.compression.is_some_and(|target| Some(target.codec.number()) != codec);
         let extra_bytes = if recompresses { ENCODER_BYTES + config.max_message_bytes } else { 0 };
         LargeBatchValidator { config, now, extra_bytes }
-    }
-
-    /// The node's budget for decompressing large batches.
-    #[doc(hidden)]
-    pub fn decompression(&self) -> &DecompressionBudget {
-        &self.shared.decompression
     }
 }
 

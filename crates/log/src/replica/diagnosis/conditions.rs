@@ -1,21 +1,18 @@
 //! Checks this broker's disks and replicas for the diagnosis of the cluster. It opens no log, and ends in time if a disk hangs.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, join3};
-use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Partition, Role, State};
 use crate::config::topic::Durability;
 use crate::env::shortage;
 use crate::health::{Code, Conditions, ExitNotices};
 use crate::metadata::topics::directory;
 use crate::metadata::{MetadataImage, NO_LEADER, Partition as Registration};
-use crate::replica::leading::hang_notices::HangNotices;
 use crate::replica::manager::{ReplicaManager, Slot};
+use crate::replica::partition::{Partition, Role, State};
 use crate::storage::dir::LogDir;
 use crate::types::{Ms, Offset, ProducerId, TopicPartition};
 
@@ -25,17 +22,6 @@ const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const RECHECK_LOCK_WAIT: Duration = Duration::from_millis(100);
 /// The coordinators are not asked about a transaction with a more recent record.
 const TRANSACTION_IDLE_MS: u64 = 5000;
-
-/// What the checks keep between two reports.
-#[derive(Default)]
-pub(in crate::replica) struct ConditionState {
-    /// Why a log could not be opened, unless the cause is corruption or an I/O error.
-    pub(in crate::replica) open_failures: Mutex<BTreeMap<TopicPartition, (Code, String)>>,
-    pub(in crate::replica) hangs: HangNotices,
-    exits: ExitNotices,
-    /// Held while directories are listed, so that a hung disk blocks one thread instead of one for each report.
-    listing: Arc<tokio::sync::Mutex<()>>,
-}
 
 /// An open transaction without recent records, in a partition that this broker leads.
 pub struct IdleTransaction {
@@ -47,7 +33,7 @@ pub struct IdleTransaction {
 impl IdleTransaction {
     /// Returns `None` if the partition stays locked. Blocks.
     pub fn is_still_open(&self) -> Option<bool> {
-        let mut state = self.partition.state.try_lock_for(RECHECK_LOCK_WAIT)?;
+        let mut state = self.partition.state_lock().try_lock_for(RECHECK_LOCK_WAIT)?;
         let open = open_transactions(&mut state);
         Some(open.iter().any(|&(producer, start, _)| producer == self.producer && start == self.start_offset))
     }
@@ -55,7 +41,8 @@ impl IdleTransaction {
 
 /// The producer, the start offset and the time of the last write of each open transaction of a leader whose log is open.
 fn open_transactions(state: &mut State) -> Vec<(ProducerId, Offset, Ms)> {
-    let (is_leader, high_watermark) = (matches!(state.role, Role::Leader(_)), state.commit.high_watermark());
+    let (is_leader, high_watermark) =
+        (matches!(*state.role(), Role::Leader(_)), state.commit.high_watermark());
     let Some(log) = state.log_if_any() else { return Vec::new() };
     let is_blocked = is_leader
         && log.size_if_known().is_some_and(|bytes| bytes > 0)
@@ -100,7 +87,8 @@ impl ReplicaManager {
         }
         self.exit_notices().add_to(conditions);
         self.add_tiering_conditions(conditions);
-        self.add_upkeep_conditions(conditions);
+        self.shared.admissions.add_to(conditions);
+        self.cleaner.held.add_to(conditions);
         if let Some(warning) = shortage::recent_warning() {
             conditions.add(Code::ResourceShortage, &warning);
         }
@@ -154,8 +142,8 @@ impl ReplicaManager {
     pub(in crate::replica) fn code_of_slow_sync(&self, dir: &LogDir) -> Code {
         let topics = self.topics();
         let is_awaited = topics.iter().flat_map(|topic| topic.iter()).any(|it| {
-            (it.settings().durability == Durability::Fsync || it.has_outdated_role())
-                && it.log_dir.load().path() == dir.path()
+            (it.settings().durability == Durability::Fsync || it.published_role().is_outdated())
+                && it.log_dir().path() == dir.path()
         });
         if is_awaited || !self.moves.switching_in(dir).is_empty() {
             Code::DiskHung
@@ -195,9 +183,9 @@ impl ReplicaManager {
                     Slot::Offline => (false, true),
                     Slot::Damaged => (true, true),
                     Slot::Here(partition) => {
-                        let dir = partition.log_dir.load_full();
+                        let dir = partition.log_dir().clone();
                         let creations = dir.creation_steps();
-                        let Some(mut state) = partition.state.try_lock_for(lock_wait) else {
+                        let Some(mut state) = partition.state_lock().try_lock_for(lock_wait) else {
                             if !std::mem::take(&mut lock_wait).is_zero() && !partition.is_switching_dirs() {
                                 // A disk on which logs are being created is only busy.
                                 let is_busy = dir.creation_steps() != creations;
@@ -222,7 +210,7 @@ impl ReplicaManager {
                             conditions.add(Code::LogFilesMissing, &detail);
                             continue;
                         }
-                        (state.damage.is_known(), matches!(state.role, Role::Offline))
+                        (state.damage.is_known(), matches!(*state.role(), Role::Offline))
                     }
                 };
                 if is_corrupt {
