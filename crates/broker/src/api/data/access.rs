@@ -15,7 +15,7 @@ use crate::types::{ErrorCode, TopicId};
 use crate::wire::batch::BatchHeader;
 
 /// From this version on Produce names topics by id (KIP-516).
-const PRODUCE_TOPIC_ID_FROM: i16 = 13;
+pub(super) const PRODUCE_TOPIC_ID_FROM: i16 = 13;
 
 /// The errors of the topics of a produce that must not be written, by their position in the request.
 pub(in crate::api) type RejectedTopics = BTreeMap<usize, ErrorCode>;

@@ -11,6 +11,7 @@ mod fetch_targets;
 mod list_offsets;
 mod offset_for_leader_epoch;
 mod produce;
+mod produce_leaders;
 mod produce_mirrored;
 mod produce_outcome;
 #[cfg(feature = "schema-registry")]

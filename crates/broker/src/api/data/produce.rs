@@ -1,11 +1,10 @@
-//! Produce: batches of records into partitions.
+//! Produce. Each batch is resolved, checked, validated, and appended or forwarded. The request then waits for its acknowledgements, and
+//! responds.
 //!
-//! Appends happen while the request is begun, so that the produces of a connection enter the log in the order in which
-//! they came. Only waiting, for the disk or for followers, is left for later. The first batch of a transaction is the
-//! exception: its coordinator is asked first, and what its producer sends next waits for that. So does a request
-//! with a batch that is expensive to decompress: it is validated on another thread, and the connection waits until it is appended.
+//! The appends run on the connection's task, so its produces enter the log in order. Only the wait for acknowledgements overlaps with later
+//! requests. The connection stops for the verification of a transaction's first batch, and for a [`Pause`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,39 +14,33 @@ use futures_util::future::BoxFuture;
 use kafka_protocol::protocol::{Decodable, StrBytes};
 use tokio::time::{Instant, timeout_at};
 
-use super::access::{RejectedTopics, authorize_produce};
+use super::access::{PRODUCE_TOPIC_ID_FROM, RejectedTopics, authorize_produce};
+use super::produce_leaders::{CURRENT_LEADER_FROM, NEXT_LEADER_MAX, has_other_leaders, tell_leaders};
 use super::produce_mirrored::{self, MirroredProduce};
 use super::produce_outcome::{self, MaskedErrors};
-use super::refused_batches::Turn;
+use super::refused_batches::{Place, RefusedBatches, Turn};
 use crate::api::internal_topics::is_internal;
 use crate::api::transactions::{Looked, Verified, verify_produce};
 use crate::api::{Answer, Begun, On, RequestContext, Response, Served, Wait};
-use crate::metadata::MetadataImage;
-use crate::mirror::forward::ProducedBatch;
+use crate::mirror::forward::{Forwarder, ProducedBatch};
 use crate::replica::{
-    Acks, Append, AppendError, INLINE_BYTES_MAX, MEDIUM_BYTES_MAX, Partition, ProduceWaitSlot,
+    Acks, Append, AppendError, Appended, INLINE_BYTES_MAX, MEDIUM_BYTES_MAX, Partition, ProduceWaitSlot,
+    TopicReplicas,
 };
-use crate::schema::api::produce_request::PartitionProduceData;
+use crate::schema::api::produce_request::{PartitionProduceData, TopicProduceData};
 use crate::schema::api::produce_response::{
-    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceResponse,
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, PartitionProduceResponse, TopicProduceResponse,
 };
 use crate::schema::api::{ProduceRequest, ProduceResponse};
 use crate::schema::text;
 use crate::storage::validate::{AppendOrigin, AppendPlan, codec_allowed};
-use crate::types::{CollectBTree, ErrorCode, Ms, NodeId, TopicId, TopicName};
+use crate::types::{CollectBTree, ErrorCode, Ms, PartitionIndex, TopicId, TopicName};
 
-/// From this version on topics are named by id (KIP-516).
-const TOPIC_ID_FROM: i16 = 13;
 /// Who calls itself this may write to coordinators' topics, as with Kafka: an administrator who mends them.
 pub(super) const ADMIN_CLIENT: &str = "__admin_client";
-/// From this version on the answer tells the current leader (KIP-951).
-const CURRENT_LEADER_FROM: i16 = 10;
 /// How long acks=all is waited for at least, whatever a request allows. Some clients allow no time unless they are told to: Kafka has nothing to
 /// wait for where a partition has one replica, and here the disk takes its time.
 pub(super) const ACKS_WAIT_MIN: Duration = Duration::from_millis(500);
-/// How long after its request an answer waits at most for who leads next. As a rule that is known by then. Answers of a connection leave one
-/// after another, so that each would else wait for as long once those before it have.
-const NEXT_LEADER_MAX: Duration = Duration::from_millis(500);
 
 /// Key 0.
 pub struct Produce;
@@ -81,11 +74,11 @@ impl Produce {
         }
         match verify_produce(&cx, &request, &rejected) {
             Err(refused) => refuse(&cx, &request, refused).into(),
-            Ok(Looked::Known(verified)) => Appending::begin(cx, request, rejected, verified),
+            Ok(Looked::Known(verified)) => Producing::new(cx, request, rejected, verified).begin(),
             Ok(Looked::ToAsk(to_verify)) => {
                 let answer = Box::pin(async move {
                     let verified = to_verify.verify().await;
-                    Appending::begin(cx, request, rejected, verified).into_answer().late().await
+                    Producing::new(cx, request, rejected, verified).begin().into_answer().late().await
                 });
                 // What the producer sends next comes behind this in the log, so it has to wait.
                 Answer::Later { answer, wait: Wait::Alone }.into()
@@ -94,20 +87,57 @@ impl Produce {
     }
 }
 
-/// A produce whose batches are appended in order. The response has an entry for each partition that is done.
-struct Appending {
+/// A produce whose batches are appended in order.
+struct Producing {
     cx: RequestContext,
     request: ProduceRequest,
     rejected: RejectedTopics,
-    verified: Verified,
-    /// The next topic of the request.
-    topic_index: usize,
-    /// The next partition, counted over all topics.
-    index: usize,
+    /// Has an entry for each batch that is done, so it also shows where to continue after a pause.
     response: ProduceResponse,
+    writes: Writes,
+}
+
+/// The writes of a produce, and what its response has to wait for.
+struct Writes {
+    verified: Verified,
+    /// The number of batches that are done, over all topics.
+    count: usize,
     wait: ProduceWaitSlot,
     /// Set once the request has a batch for the forwarder.
     mirrored: Option<Box<MirroredProduce>>,
+}
+
+/// The batch of one partition.
+struct Batch<'a> {
+    cx: &'a RequestContext,
+    request: &'a ProduceRequest,
+    topic: &'a TopicProduceData,
+    data: &'a PartitionProduceData,
+    /// The positions of its topic in the response, and of its partition in that topic.
+    position: (usize, usize),
+    /// `None` unless the producer is idempotent.
+    turn: Option<Turn>,
+    /// The error of an earlier batch of the producer, which has to be retried first.
+    earlier_failure: Option<ErrorCode>,
+    is_forwarded: bool,
+}
+
+/// Why a batch was not appended.
+enum Stop {
+    Failed(AppendError),
+    Paused(Pause),
+}
+
+impl From<AppendError> for Stop {
+    fn from(failure: AppendError) -> Stop {
+        Stop::Failed(failure)
+    }
+}
+
+impl From<ErrorCode> for Stop {
+    fn from(code: ErrorCode) -> Stop {
+        Stop::Failed(code.into())
+    }
 }
 
 /// Why the next batch cannot be appended on this thread now.
@@ -126,33 +156,54 @@ pub(super) type Validated = Result<AppendPlan, AppendError>;
 /// Returns `None` if the node is shutting down.
 pub(super) type PendingValidation = BoxFuture<'static, Option<Validated>>;
 
-impl Appending {
-    fn begin(
+impl Producing {
+    fn new(
         cx: RequestContext,
         request: ProduceRequest,
         rejected: RejectedTopics,
         verified: Verified,
-    ) -> Begun {
+    ) -> Producing {
         let mut response = ProduceResponse::default();
         response.responses.reserve_exact(request.topic_data.len());
-        let wait = ProduceWaitSlot::default();
-        let mut appending = Appending {
-            cx,
-            request,
-            rejected,
-            verified,
-            topic_index: 0,
-            index: 0,
-            response,
-            wait,
-            mirrored: None,
-        };
-        match appending.append_until_pause(None) {
-            None => appending.answer().into(),
-            Some(pause) => Begun::Appending(Box::pin(appending.resume(pause))),
+        let writes = Writes { verified, count: 0, wait: ProduceWaitSlot::default(), mirrored: None };
+        Producing { cx, request, rejected, response, writes }
+    }
+
+    /// Most produces never pause, and need no future for their appends.
+    fn begin(mut self) -> Begun {
+        match self.write_batches(None) {
+            Ok(()) => self.respond().into(),
+            Err(pause) => Begun::Appending(Box::pin(self.resume(pause))),
         }
     }
 
+    /// Writes the remaining batches. `validated` is the result for the batch that paused last.
+    fn write_batches(&mut self, mut validated: Option<Validated>) -> Result<(), Pause> {
+        let Producing { cx, request, rejected, response, writes } = self;
+        let mut refused = cx.connection.refused_batches.lock();
+        refused.forget_old();
+        let paused_topic = response.responses.len().saturating_sub(1);
+        for (at, topic) in request.topic_data.iter().enumerate().skip(paused_topic) {
+            if response.responses.len() == at {
+                response.responses.push(topic_response(topic));
+            }
+            let responses = &mut response.responses[at].partition_responses;
+            let replicas = rejected.get(&at).map_or_else(|| resolve_topic(cx, topic), |error| Err(*error));
+            for data in &topic.partition_data[responses.len()..] {
+                let mut batch = Batch::new(cx, request, data, (at, responses.len()), &refused);
+                let result = match batch.write(&replicas, validated.take(), writes) {
+                    Ok(appended) => Ok(appended),
+                    Err(Stop::Failed(failure)) => Err(failure),
+                    Err(Stop::Paused(pause)) => return Err(pause),
+                };
+                responses.push(partition_response(cx, data.index, batch.keep_order(result, &mut refused)));
+                writes.count += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits out each pause, and continues with the batch that caused it.
     async fn resume(mut self, mut pause: Pause) -> Answer {
         let mut stall_deadline = None;
         loop {
@@ -162,9 +213,8 @@ impl Appending {
                     None
                 }
                 Pause::Stalled(partition, acks) => {
-                    let timeout =
-                        Duration::from_millis(self.request.timeout_ms.max(0) as u64).max(ACKS_WAIT_MIN);
-                    let deadline = *stall_deadline.get_or_insert_with(|| Instant::now() + timeout);
+                    let deadline =
+                        *stall_deadline.get_or_insert_with(|| Instant::now() + acks_timeout(&self.request));
                     // Any other error shows again when the append is retried.
                     let timed_out = timeout_at(deadline, partition.until_writable(acks)).await.is_err();
                     let message = || Some("the log directory does not respond".to_owned());
@@ -172,7 +222,7 @@ impl Appending {
                         .then(|| Err(AppendError { message: message(), ..ErrorCode::RequestTimedOut.into() }))
                 }
                 Pause::Reserve { memory, bytes, plan } => {
-                    if let Some(mirrored) = &mut self.mirrored {
+                    if let Some(mirrored) = &mut self.writes.mirrored {
                         mirrored.reserve(memory, bytes).await;
                     }
                     Some(Ok(*plan))
@@ -182,195 +232,159 @@ impl Appending {
                     validated => validated,
                 },
             };
-            match self.append_until_pause(validated) {
-                None => return self.answer(),
-                Some(next) => pause = next,
+            match self.write_batches(validated) {
+                Ok(()) => return self.respond(),
+                Err(next) => pause = next,
             }
         }
-    }
-
-    /// Appends the remaining batches until one has to wait. `validated` is the result for the batch that paused last.
-    fn append_until_pause(&mut self, mut validated: Option<Validated>) -> Option<Pause> {
-        let Appending { cx, request, rejected, verified, topic_index, index, response, wait, mirrored } =
-            self;
-        let acks = Acks::from_code(request.acks);
-        let mut refused = cx.connection.refused_batches.lock();
-        refused.forget_old();
-        while let Some(topic) = request.topic_data.get(*topic_index) {
-            if response.responses.len() == *topic_index {
-                let mut answers = TopicProduceResponse::default();
-                answers.name = topic.name.clone();
-                answers.topic_id = topic.topic_id;
-                answers.partition_responses.reserve_exact(topic.partition_data.len());
-                response.responses.push(answers);
-            }
-            let answers = &mut response.responses[*topic_index].partition_responses;
-            let found = if let Some(error) = rejected.get(topic_index) {
-                Err(*error)
-            } else if cx.version >= TOPIC_ID_FROM {
-                cx.broker.replicas.topic_by_id(TopicId(topic.topic_id)).ok_or(ErrorCode::UnknownTopicId)
-            } else {
-                cx.broker.replicas.topic(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition)
-            };
-            let found = match found {
-                Ok(topic) if is_internal(&topic.name) && &*cx.client_id != ADMIN_CLIENT => {
-                    Err(ErrorCode::InvalidTopicException)
-                }
-                found => found,
-            };
-            for data in &topic.partition_data[answers.len()..] {
-                let validated = validated.take();
-                let records = data.records.as_deref().unwrap_or_default();
-                let turn = Turn::of(records);
-                let place = || (TopicId(topic.topic_id), TopicName::from(&**topic.name), data.index);
-                let refused_before = turn.and_then(|turn| refused.before(turn, place));
-                let mut is_queued = false;
-                let mut appended = match (&found, acks) {
-                    (&Err(denied @ ErrorCode::TopicAuthorizationFailed), _) => Err(AppendError::from(denied)),
-                    (_, None) => Err(AppendError::from(ErrorCode::InvalidRequiredAcks)),
-                    (&Err(unknown), _) => Err(AppendError::from(unknown)),
-                    (Ok(topic), Some(acks)) => match topic.partition(data.index) {
-                        Err(error) => Err(AppendError::from(error)),
-                        Ok(partition) if partition.check_writable(acks) != Some(Ok(())) => {
-                            match (partition.check_writable(acks), validated) {
-                                (Some(Err(error)), _) => Err(AppendError::from(error)),
-                                (_, Some(Err(failure))) => Err(failure),
-                                _ => return Some(Pause::Stalled(partition, acks)),
-                            }
-                        }
-                        Ok(partition)
-                            if refused_before.is_some()
-                                && !turn.is_some_and(|it| it.is_known(&partition)) =>
-                        {
-                            // The log itself would begin with it.
-                            Err(ErrorCode::OutOfOrderSequenceNumber.into())
-                        }
-                        Ok(_) if !codec_allowed(records, cx.version) => {
-                            Err(ErrorCode::UnsupportedCompressionType.into())
-                        }
-                        Ok(partition) => {
-                            let now = cx.broker.clock.now();
-                            let checked = match validated
-                                .map_or_else(|| validate_inline(cx, &partition, data, now), Ok)
-                            {
-                                Ok(checked) => checked,
-                                Err(pause) => return Some(pause),
-                            };
-                            let append = verified.of(*index).map(|verification| {
-                                let (origin, index) = (AppendOrigin::Client, *index);
-                                Append { acks, origin, now, index, verification, in_epoch: None }
-                            });
-                            match produce_mirrored::forwarder_of(cx, &partition) {
-                                None => append.and_then(|append| {
-                                    let appended =
-                                        partition.append_validated(records, checked, &append, wait);
-                                    appended.map_err(|failure| retriable_if_stale(&partition, failure))
-                                }),
-                                Some(forwarder) => match forwarder
-                                    .admit(&partition, records)
-                                    .and_then(|()| Ok((append?, checked?)))
-                                {
-                                    Err(failure) => Err(failure),
-                                    Ok((append, plan)) => {
-                                        let mirrored =
-                                            mirrored.get_or_insert_with(|| MirroredProduce::new(request));
-                                        let batch = ProducedBatch {
-                                            records,
-                                            plan,
-                                            append,
-                                            follows_failure: refused_before.is_some(),
-                                        };
-                                        let bytes = batch.memory_bytes();
-                                        let memory = forwarder.memory(&partition);
-                                        if mirrored.must_wait(&memory, bytes) {
-                                            let plan = Box::new(batch.plan);
-                                            return Some(Pause::Reserve { memory, bytes, plan });
-                                        }
-                                        is_queued = true;
-                                        mirrored.submit(
-                                            forwarder,
-                                            &partition,
-                                            batch,
-                                            (*topic_index, answers.len()),
-                                        )
-                                    }
-                                },
-                            }
-                        }
-                    },
-                };
-                if let (Err(failure), Some(error)) = (&mut appended, refused_before)
-                    && failure.code == ErrorCode::OutOfOrderSequenceNumber
-                {
-                    *failure = produce_outcome::repeated_failure(error);
-                } else if is_queued && refused_before.is_some() {
-                    // Only the source can tell whether this batch is in sequence, so the earlier failure still counts.
-                } else if let Some(turn) = turn {
-                    refused.note(turn, appended.as_ref().err().map(|failure| failure.code), place);
-                }
-                let mut answer = PartitionProduceResponse::default();
-                answer.index = data.index;
-                answer.base_offset = -1;
-                match appended {
-                    Ok(appended) => {
-                        answer.base_offset = appended.first_offset;
-                        answer.log_append_time_ms = appended.log_append_time;
-                        answer.log_start_offset = appended.log_start_offset;
-                    }
-                    Err(failure) => describe(cx, &mut answer, failure),
-                }
-                answers.push(answer);
-                *index += 1;
-            }
-            *topic_index += 1;
-        }
-        None
-    }
-
-    fn answer(self) -> Answer {
-        let Appending { mut cx, request, mut response, wait, verified, mirrored, .. } = self;
-        let masked = verified.masked_errors;
-        let acks = request.acks;
-        let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).max(ACKS_WAIT_MIN);
-        if acks == 0 {
-            return unacknowledged(&cx, &response, &masked);
-        }
-        let wait = wait.into_wait();
-        if wait.is_none() && mirrored.is_none() {
-            withhold_without_lease(&cx, acks, &mut response);
-            if !has_other_leaders(&cx, &response) {
-                return ready(&cx, &response, &masked);
-            }
-        }
-        let begun = Instant::now();
-        let_go_of_request(&mut cx, &mut response);
-        let answer = Box::pin(async move {
-            if let Some(mirrored) = mirrored {
-                Box::pin(mirrored.complete(&cx, &mut response)).await;
-                withhold_without_lease(&cx, acks, &mut response);
-            }
-            if let Some(wait) = wait {
-                let in_time = timeout_at(begun + timeout, wait.done()).await.is_ok();
-                let failures =
-                    if in_time { wait.failures() } else { wait.unfinished(ErrorCode::RequestTimedOut) };
-                fail(&mut response, failures);
-                withhold_without_lease(&cx, acks, &mut response);
-            }
-            if has_other_leaders(&cx, &response) {
-                tell_leaders(&cx, &mut response, begun + NEXT_LEADER_MAX).await;
-            }
-            produce_outcome::record(&cx, &response, &masked);
-            Response::encode(&cx, &response)
-        });
-        Answer::Later { answer, wait: Wait::Overlaps }
     }
 }
 
-/// A replaced leader that serves through a controller outage lacks the batches that its successor acknowledged. If it reported the gap,
-/// the producer would start a new epoch and could duplicate records.
-fn retriable_if_stale(partition: &Partition, failure: AppendError) -> AppendError {
-    let is_gap = failure.code == ErrorCode::OutOfOrderSequenceNumber;
-    if is_gap && partition.may_be_stale() { ErrorCode::NotLeaderOrFollower.into() } else { failure }
+fn resolve_topic(cx: &RequestContext, topic: &TopicProduceData) -> Result<Arc<TopicReplicas>, ErrorCode> {
+    let found = if cx.version >= PRODUCE_TOPIC_ID_FROM {
+        cx.broker.replicas.topic_by_id(TopicId(topic.topic_id)).ok_or(ErrorCode::UnknownTopicId)?
+    } else {
+        cx.broker.replicas.topic(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition)?
+    };
+    if is_internal(&found.name) && &*cx.client_id != ADMIN_CLIENT {
+        return Err(ErrorCode::InvalidTopicException);
+    }
+    Ok(found)
+}
+
+impl<'a> Batch<'a> {
+    fn new(
+        cx: &'a RequestContext,
+        request: &'a ProduceRequest,
+        data: &'a PartitionProduceData,
+        position: (usize, usize),
+        refused: &RefusedBatches,
+    ) -> Batch<'a> {
+        let topic = &request.topic_data[position.0];
+        let turn = Turn::of(data.records.as_deref().unwrap_or_default());
+        let earlier_failure = turn.and_then(|turn| refused.before(turn, || place(topic, data)));
+        Batch { cx, request, topic, data, position, turn, earlier_failure, is_forwarded: false }
+    }
+
+    fn records(&self) -> &'a [u8] {
+        self.data.records.as_deref().unwrap_or_default()
+    }
+
+    /// Takes the batch through its steps. After a pause it starts again, with `validated` in place of the validation.
+    fn write(
+        &mut self,
+        topic: &Result<Arc<TopicReplicas>, ErrorCode>,
+        mut validated: Option<Validated>,
+        writes: &mut Writes,
+    ) -> Result<Appended, Stop> {
+        let (partition, acks) = self.resolve(topic)?;
+        self.check(&partition, acks, &mut validated)?;
+        let now = self.cx.broker.clock.now();
+        // An invalid batch goes on, because leadership errors take precedence.
+        let checked = match validated {
+            Some(checked) => checked,
+            None => validate_inline(self.cx, &partition, self.data, now).map_err(Stop::Paused)?,
+        };
+        let (origin, index) = (AppendOrigin::Client, writes.count);
+        let append = writes.verified.of(index).map(|verification| Append {
+            acks,
+            origin,
+            now,
+            index,
+            verification,
+            in_epoch: None,
+        });
+        match produce_mirrored::forwarder_of(self.cx, &partition) {
+            None => partition
+                .append_validated(self.records(), checked, &append?, &mut writes.wait)
+                .map_err(|failure| retriable_if_stale(&partition, failure).into()),
+            Some(forwarder) => {
+                forwarder.admit(&partition, self.records())?;
+                self.forward(forwarder, &partition, append?, checked?, writes)
+            }
+        }
+    }
+
+    /// A denied topic is reported before invalid acks, and those before a topic or partition that is not here.
+    fn resolve(
+        &self,
+        topic: &Result<Arc<TopicReplicas>, ErrorCode>,
+    ) -> Result<(Arc<Partition>, Acks), ErrorCode> {
+        match (topic, Acks::from_code(self.request.acks)) {
+            (Err(ErrorCode::TopicAuthorizationFailed), _) => Err(ErrorCode::TopicAuthorizationFailed),
+            (_, None) => Err(ErrorCode::InvalidRequiredAcks),
+            (Err(error), _) => Err(*error),
+            (Ok(topic), Some(acks)) => Ok((topic.partition(self.data.index)?, acks)),
+        }
+    }
+
+    /// The checks that do not read the records.
+    fn check(
+        &self,
+        partition: &Arc<Partition>,
+        acks: Acks,
+        validated: &mut Option<Validated>,
+    ) -> Result<(), Stop> {
+        let Some(writable) = partition.check_writable(acks) else {
+            // A batch that is invalid, or whose wait for the disk has timed out, does not wait again.
+            return Err(match validated.take() {
+                Some(Err(failure)) => failure.into(),
+                _ => Stop::Paused(Pause::Stalled(Arc::clone(partition), acks)),
+            });
+        };
+        writable?;
+        // A log accepts any first sequence number from an unknown producer, which would lose the earlier batch.
+        if self.earlier_failure.is_some() && !self.turn.is_some_and(|turn| turn.is_known(partition)) {
+            return Err(ErrorCode::OutOfOrderSequenceNumber.into());
+        }
+        if !codec_allowed(self.records(), self.cx.version) {
+            return Err(ErrorCode::UnsupportedCompressionType.into());
+        }
+        Ok(())
+    }
+
+    /// Queues the batch of a mirrored topic for its source cluster.
+    fn forward(
+        &mut self,
+        forwarder: &Arc<Forwarder>,
+        partition: &Arc<Partition>,
+        append: Append,
+        plan: AppendPlan,
+        writes: &mut Writes,
+    ) -> Result<Appended, Stop> {
+        let mirrored = writes.mirrored.get_or_insert_with(|| MirroredProduce::new(self.request));
+        let follows_failure = self.earlier_failure.is_some();
+        let batch = ProducedBatch { records: self.records(), plan, append, follows_failure };
+        let (bytes, memory) = (batch.memory_bytes(), forwarder.memory(partition));
+        if mirrored.must_wait(&memory, bytes) {
+            return Err(Stop::Paused(Pause::Reserve { memory, bytes, plan: Box::new(batch.plan) }));
+        }
+        self.is_forwarded = true;
+        Ok(mirrored.submit(forwarder, partition, batch, self.position)?)
+    }
+
+    /// Remembers the result for the producer's later batches. A gap behind an earlier failure is reported as that failure.
+    fn keep_order(
+        &self,
+        result: Result<Appended, AppendError>,
+        refused: &mut RefusedBatches,
+    ) -> Result<Appended, AppendError> {
+        let error = result.as_ref().err().map(|failure| failure.code);
+        match (self.turn, self.earlier_failure) {
+            (_, Some(earlier)) if error == Some(ErrorCode::OutOfOrderSequenceNumber) => {
+                return Err(produce_outcome::repeated_failure(earlier));
+            }
+            // Only the source can tell whether this batch is in sequence, so the earlier failure still counts.
+            (_, Some(_)) if self.is_forwarded => {}
+            (Some(turn), _) => refused.note(turn, error, || place(self.topic, self.data)),
+            (None, _) => {}
+        }
+        result
+    }
+}
+
+fn place(topic: &TopicProduceData, data: &PartitionProduceData) -> Place {
+    (TopicId(topic.topic_id), TopicName::from(&**topic.name), data.index)
 }
 
 /// Validates a batch on this thread, unless that would hold up other connections.
@@ -405,6 +419,92 @@ fn validate_inline(
     })))
 }
 
+/// A replaced leader that serves through a controller outage lacks the batches that its successor acknowledged. If it reported the gap,
+/// the producer would start a new epoch and could duplicate records.
+fn retriable_if_stale(partition: &Partition, failure: AppendError) -> AppendError {
+    let is_gap = failure.code == ErrorCode::OutOfOrderSequenceNumber;
+    if is_gap && partition.may_be_stale() { ErrorCode::NotLeaderOrFollower.into() } else { failure }
+}
+
+impl Producing {
+    /// Responds once the forwarded batches are written and the appended ones are acknowledged.
+    fn respond(self) -> Answer {
+        let Producing { mut cx, request, mut response, writes, .. } = self;
+        let Writes { verified, wait, mirrored, .. } = writes;
+        let (masked, acks, timeout) = (verified.masked_errors, request.acks, acks_timeout(&request));
+        if acks == 0 {
+            return unacknowledged(&cx, &response, &masked);
+        }
+        let wait = wait.into_wait();
+        if wait.is_none() && mirrored.is_none() {
+            withhold_without_lease(&cx, acks, &mut response);
+            if !has_other_leaders(&cx, &response) {
+                return ready(&cx, &response, &masked);
+            }
+        }
+        let begun = Instant::now();
+        let_go_of_request(&mut cx, &mut response);
+        let answer = Box::pin(async move {
+            if let Some(mirrored) = mirrored {
+                Box::pin(mirrored.complete(&cx, &mut response)).await;
+                withhold_without_lease(&cx, acks, &mut response);
+            }
+            if let Some(wait) = wait {
+                let in_time = timeout_at(begun + timeout, wait.done()).await.is_ok();
+                let failures =
+                    if in_time { wait.failures() } else { wait.unfinished(ErrorCode::RequestTimedOut) };
+                fail(&mut response, failures);
+                withhold_without_lease(&cx, acks, &mut response);
+            }
+            if has_other_leaders(&cx, &response) {
+                tell_leaders(&cx, &mut response, begun + NEXT_LEADER_MAX).await;
+            }
+            produce_outcome::record(&cx, &response, &masked);
+            Response::encode(&cx, &response)
+        });
+        Answer::Later { answer, wait: Wait::Overlaps }
+    }
+}
+
+fn acks_timeout(request: &ProduceRequest) -> Duration {
+    Duration::from_millis(request.timeout_ms.max(0) as u64).max(ACKS_WAIT_MIN)
+}
+
+fn topic_response(topic: &TopicProduceData) -> TopicProduceResponse {
+    let mut response = TopicProduceResponse::default();
+    response.name = topic.name.clone();
+    response.topic_id = topic.topic_id;
+    response.partition_responses.reserve_exact(topic.partition_data.len());
+    response
+}
+
+fn partition_response(
+    cx: &RequestContext,
+    index: PartitionIndex,
+    result: Result<Appended, AppendError>,
+) -> PartitionProduceResponse {
+    let mut response = PartitionProduceResponse::default();
+    response.index = index;
+    response.base_offset = -1;
+    set_result(cx, &mut response, result);
+    response
+}
+
+pub(super) fn set_result(
+    cx: &RequestContext,
+    response: &mut PartitionProduceResponse,
+    result: Result<Appended, AppendError>,
+) {
+    match result {
+        Ok(appended) => {
+            response.base_offset = appended.first_offset;
+            response.log_append_time_ms = appended.log_append_time;
+            response.log_start_offset = appended.log_start_offset;
+        }
+        Err(failure) => describe(cx, response, failure),
+    }
+}
+
 /// Copies what an answer that waits has of its request. The records are in the log, and need not be in memory meanwhile.
 fn let_go_of_request(cx: &mut RequestContext, response: &mut ProduceResponse) {
     cx.client_id = StrBytes::default();
@@ -425,18 +525,10 @@ fn ready(cx: &RequestContext, response: &ProduceResponse, masked: &MaskedErrors)
 fn refuse(cx: &RequestContext, request: &ProduceRequest, error: ErrorCode) -> Answer {
     let mut response = ProduceResponse::default();
     for topic in &request.topic_data {
-        let failed = |index| {
-            let mut answer = PartitionProduceResponse::default();
-            answer.index = index;
-            answer.base_offset = -1;
-            answer.error_code = error.code();
-            answer
-        };
-        let mut answers = TopicProduceResponse::default();
-        answers.name = topic.name.clone();
-        answers.topic_id = topic.topic_id;
-        answers.partition_responses = topic.partition_data.iter().map(|data| failed(data.index)).collect();
-        response.responses.push(answers);
+        let failed = |data: &PartitionProduceData| partition_response(cx, data.index, Err(error.into()));
+        let mut topic_response = topic_response(topic);
+        topic_response.partition_responses.extend(topic.partition_data.iter().map(failed));
+        response.responses.push(topic_response);
     }
     if request.acks == 0 { unacknowledged(cx, &response, &[]) } else { ready(cx, &response, &[]) }
 }
@@ -453,7 +545,7 @@ fn withhold_without_lease(cx: &RequestContext, acks: i16, response: &mut Produce
     }
     for topic in &mut response.responses {
         for answer in topic.partition_responses.iter_mut().filter(|answer| answer.error_code == 0) {
-            let checked = match cx.version >= TOPIC_ID_FROM {
+            let checked = match cx.version >= PRODUCE_TOPIC_ID_FROM {
                 true => replicas.check_lease_by_id(TopicId(topic.topic_id), answer.index),
                 false => replicas.check_lease(&topic.name, answer.index),
             };
@@ -479,76 +571,8 @@ fn unacknowledged(cx: &RequestContext, response: &ProduceResponse, masked: &Mask
     }
 }
 
-fn is_led_elsewhere(answer: &PartitionProduceResponse) -> bool {
-    answer.error_code == ErrorCode::NotLeaderOrFollower.code()
-}
-
-/// True if the client can be told who leads instead of this broker.
-fn has_other_leaders(cx: &RequestContext, response: &ProduceResponse) -> bool {
-    let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-    cx.version >= CURRENT_LEADER_FROM && partitions.any(is_led_elsewhere)
-}
-
-/// Says who leads instead of this broker, so that the client goes on there at once (KIP-951). Some look for the next leader only after
-/// seconds.
-async fn tell_leaders(cx: &RequestContext, response: &mut ProduceResponse, deadline: Instant) {
-    let named = async {
-        let mut image = cx.broker.image();
-        while !name_leaders(cx, &image, response) {
-            image = cx.broker.quorum.publisher().wait_for(image.offset() + 1).await;
-        }
-    };
-    // Where that takes too long, the client has to ask.
-    let _in_time = timeout_at(deadline, named).await;
-    tell_endpoints(cx, response);
-}
-
-/// Names the leaders of partitions that this broker does not lead. False if it knows of one of them only that it was replaced, and the
-/// metadata have yet to say by whom.
-fn name_leaders(cx: &RequestContext, image: &MetadataImage, response: &mut ProduceResponse) -> bool {
-    let mut are_all_known = true;
-    for topic in &mut response.responses {
-        let found = match cx.version >= TOPIC_ID_FROM {
-            true => image.topics().get_by_id(TopicId(topic.topic_id)),
-            false => image.topics().get(&topic.name),
-        };
-        let Some(found) = found else { continue };
-        for answer in topic.partition_responses.iter_mut().filter(|answer| is_led_elsewhere(answer)) {
-            let Some(partition) = found.partition(answer.index) else { continue };
-            let leader = &mut answer.current_leader;
-            if partition.leader_epoch < leader.leader_epoch {
-                are_all_known &= leader.leader_id.0 >= 0;
-            } else if partition.leader != cx.broker.config.node_id {
-                leader.leader_id = partition.leader.into();
-                leader.leader_epoch = partition.leader_epoch;
-            }
-        }
-    }
-    are_all_known
-}
-
-/// Says where the leaders can be reached that the answer names.
-fn tell_endpoints(cx: &RequestContext, response: &mut ProduceResponse) {
-    let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-    let named = partitions.map(|partition| partition.current_leader.leader_id.0).filter(|id| *id >= 0);
-    let leaders: BTreeSet<NodeId> = named.collect_btree();
-    if leaders.is_empty() {
-        return;
-    }
-    let image = cx.broker.image();
-    for broker in leaders.into_iter().filter_map(|id| image.brokers().get(id)) {
-        let Some(endpoint) = broker.endpoint(&cx.connection.listener.name) else { continue };
-        let mut node = NodeEndpoint::default();
-        node.node_id = broker.id.into();
-        node.host = text(&endpoint.host);
-        node.port = i32::from(endpoint.port);
-        node.rack = broker.rack.as_deref().map(text);
-        response.node_endpoints.push(node);
-    }
-}
-
 /// Puts an error into a partition's answer, with what helps the client on.
-pub(super) fn describe(cx: &RequestContext, answer: &mut PartitionProduceResponse, failure: AppendError) {
+fn describe(cx: &RequestContext, answer: &mut PartitionProduceResponse, failure: AppendError) {
     answer.error_code = failure.code.code();
     answer.error_message = failure.message.map(StrBytes::from_string);
     answer.record_errors.extend(failure.records.into_iter().map(|(batch_index, message)| {
@@ -587,7 +611,6 @@ mod tests {
     use kafka_protocol::protocol::Encodable;
 
     use super::*;
-    use crate::schema::api::produce_request::TopicProduceData;
 
     #[test]
     fn records_are_written_from_where_their_request_was_read_to() {

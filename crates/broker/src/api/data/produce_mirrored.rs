@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::produce::{ACKS_WAIT_MIN, describe};
+use super::produce::{ACKS_WAIT_MIN, set_result};
 use crate::api::RequestContext;
 use crate::mirror::forward::{Forwarder, Outcome, ProducedBatch, timed_out};
 use crate::replica::{AppendError, Appended, Partition};
@@ -88,15 +88,7 @@ impl MirroredProduce {
                 () = cx.connection.fetch_waiter.ended() => Err(timed_out("the broker is shutting down")),
                 () = sleep_until(self.deadline) => Err(timed_out("the batch was not written and copied back in time")),
             };
-            let entry = &mut response.responses[topic].partition_responses[partition];
-            match result {
-                Ok(appended) => {
-                    entry.base_offset = appended.first_offset;
-                    entry.log_append_time_ms = appended.log_append_time;
-                    entry.log_start_offset = appended.log_start_offset;
-                }
-                Err(failure) => describe(cx, entry, failure),
-            }
+            set_result(cx, &mut response.responses[topic].partition_responses[partition], result);
         }
     }
 }
