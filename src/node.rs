@@ -33,6 +33,10 @@ mod decompression;
 mod led_partition;
 
 #[cfg(test)]
+#[path = "node/arriving_requests_test.rs"]
+mod arriving_requests;
+
+#[cfg(test)]
 #[path = "node/request_memory_test.rs"]
 mod request_memory;
 

@@ -58,6 +58,7 @@ use crate::api::topics::JustFenced;
 use crate::api::transactions::{MarkerSenders, in_process};
 use crate::api::{Broker, LargeRequests, ProducerIdStock, RateLimit};
 use crate::client::{ConnectionSettings, Pool, ToBrokers};
+use crate::config::memory::Budget;
 use crate::config::{BrokerConfig, Endpoint, Layers, Setup};
 use crate::controller::command::BrokerRegistration;
 use crate::controller::liveness::LEASE_ALONE_MS;
@@ -182,6 +183,13 @@ impl Node {
     async fn start_parts(env: &Env, setup: &Setup, features: Vec<FeatureRange>) -> Result<Node, NodeError> {
         let config = Arc::clone(&setup.config);
         let began = Instant::now();
+        let setup =
+            &Setup { layers: setup.layers.with_memory_limit(env.disk.memory_limit()), ..setup.clone() };
+        let budgets = setup.layers.memory_budgets();
+        tracing::info!("{budgets}");
+        if let Some(warning) = budgets.warning() {
+            tracing::warn!("{warning}");
+        }
         let Bound { controller: to_controller, broker: to_broker, advertised } =
             listeners::bind(env, &config).await?;
         let metadata_lock = lock_metadata(env, setup).await?;
@@ -236,7 +244,7 @@ impl Node {
             unmade_topics: UnmadeTopics::default(),
             just_fenced: JustFenced::default(),
             producer_ids: ProducerIdStock::default(),
-            large_requests: LargeRequests::new(),
+            large_requests: LargeRequests::with_budget(budgets.bytes(Budget::LargeRequests)),
             refusals: RateLimit::new(REFUSALS_PER_SECOND),
             repeats: Repeats::default(),
         });
@@ -248,6 +256,8 @@ impl Node {
         let mut reception = Reception::new(env, &broker, Arc::clone(&security), limits);
         if let Some(monitor) = &monitoring.monitor {
             monitor.attach(env, &broker);
+            let memory = Arc::clone(reception.request_memory());
+            monitor.watch_request_memory(move || memory.usage());
             reception.stats = Some(Arc::clone(&monitor.requests));
         }
         if let Some(console) = &monitoring.console {
@@ -603,8 +613,7 @@ fn enable_journals(
     logs: &LogManager,
     sync_after_ms: Ms,
 ) -> Result<(), StorageError> {
-    let tail_bytes = u64::try_from(layers.number("log.tail.bytes"))
-        .unwrap_or_else(|_| crate::env::memory_limit().map_or(u64::MAX, |limit| limit / 8).min(256 << 20));
+    let tail_bytes = layers.memory_budgets().bytes(Budget::LogTails) as u64;
     let config = JournalConfig {
         tail_bytes: tail_bytes / logs.dirs().len().max(1) as u64,
         bytes: layers.number("log.journal.bytes").unsigned_abs(),
@@ -662,7 +671,10 @@ fn come_to_life(publisher: &Publisher, broker: &Arc<Broker>, epoch: BrokerEpoch,
     let patience = Duration::from_millis(config.replica_socket_timeout_ms.unsigned_abs());
     let endpoints = remote_endpoints(broker.brokers.clone(), me, patience);
     replicas.set_replica_lag_ms_max(config.replica_lag_time_max_ms);
-    replicas.start_fetching(endpoints, FetcherSettings::from(&**config));
+    let mut fetching = FetcherSettings::from(&**config);
+    let budget = broker.layers.load().memory_budgets().bytes(Budget::FollowerFetch);
+    fetching.response_bytes_max = fetching.response_bytes_max.min(budget.try_into().unwrap_or(i32::MAX));
+    replicas.start_fetching(endpoints, fetching);
     replicas.set_fetchers(usize::try_from(broker.layers.load().number("num.replica.fetchers")).unwrap_or(1));
     replicas.start_altering(Arc::new(IsrChanges::new(config.node_id, epoch, broker.controller.clone())));
     replicas.start_assigning(Arc::new(Assignments::new(config.node_id, epoch, broker.controller.clone())));

@@ -27,6 +27,7 @@ brokers:
     # Empty for the default StorageClass.
     className: ""
   # A CPU limit is rejected, because a broker that is throttled for 1.5 s is fenced.
+  # A broker sizes its buffers and caches by its memory limit, or without one by the Kubernetes node's memory.
   resources:
     requests: {cpu: 500m, memory: 1Gi}
   nodeSelector: {}

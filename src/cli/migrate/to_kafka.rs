@@ -21,7 +21,7 @@ use crate::storage::DirSurvey;
 use crate::types::CollectBTree;
 
 /// The prefixes of the broker settings that only ottla has.
-const OTTLA_PREFIXES: [&str; 13] = [
+const OTTLA_PREFIXES: [&str; 14] = [
     "acks.all.durability",
     "audit.log.",
     "broker.lease.ms",
@@ -29,6 +29,7 @@ const OTTLA_PREFIXES: [&str; 13] = [
     "http.",
     "log.journal.",
     "log.tail.bytes",
+    "memory.limit.bytes",
     "metrics.consumer.lag.",
     "metrics.kafka.exporter.",
     "ssl.dynamic.config.enable",

@@ -56,6 +56,7 @@ const BETWEEN_BROKERS: &[i16] = &[
 pub struct LargeRequests {
     /// Bytes left; below zero after a request that costs more than there was.
     left: AtomicI64,
+    allowed: i64,
     freed: Notify,
     /// Whose turn is next. The others wait for this.
     next: Semaphore,
@@ -66,13 +67,22 @@ impl LargeRequests {
     /// partitions costs a few megabytes.
     #[doc(hidden)]
     pub const ALLOWED: usize = 128 << 20;
-    /// What there is for the others beside requests that nobody waits for any more.
-    const SPARE: usize = Self::ALLOWED / 8;
 
     /// None is under way.
     pub fn new() -> Arc<LargeRequests> {
-        let left = AtomicI64::new(Self::ALLOWED as i64);
-        Arc::new(LargeRequests { left, freed: Notify::new(), next: Semaphore::new(1) })
+        LargeRequests::with_budget(Self::ALLOWED)
+    }
+
+    /// The same with `bytes` in place of [`LargeRequests::ALLOWED`].
+    #[doc(hidden)]
+    pub fn with_budget(bytes: usize) -> Arc<LargeRequests> {
+        let allowed = bytes as i64;
+        Arc::new(LargeRequests {
+            left: allowed.into(),
+            allowed,
+            freed: Notify::new(),
+            next: Semaphore::new(1),
+        })
     }
 
     /// Counts a request once it is its turn.
@@ -86,7 +96,7 @@ impl LargeRequests {
         };
         if timeout(PATIENCE, room).await.is_err() {
             // Whoever comes next would wait for the same ones again, and the last of many for hours.
-            self.left.fetch_max(Self::SPARE as i64, Ordering::AcqRel);
+            self.left.fetch_max(self.allowed / 8, Ordering::AcqRel);
         }
         self.take(cost)
     }
@@ -102,7 +112,7 @@ impl LargeRequests {
     #[cfg(any(test, feature = "sim"))]
     #[doc(hidden)]
     pub fn taken(&self) -> i64 {
-        Self::ALLOWED as i64 - self.left.load(Ordering::Acquire)
+        self.allowed - self.left.load(Ordering::Acquire)
     }
 }
 
@@ -121,7 +131,7 @@ impl Share {
     fn give_back(&mut self, bytes: usize) {
         self.cost -= bytes;
         // Some of it may be there already, since nobody waits for it any more.
-        let more = |left: i64| Some((left + bytes as i64).min(LargeRequests::ALLOWED as i64));
+        let more = |left: i64| Some((left + bytes as i64).min(self.of.allowed));
         let _before = self.of.left.fetch_update(Ordering::AcqRel, Ordering::Acquire, more);
         self.of.freed.notify_one();
     }

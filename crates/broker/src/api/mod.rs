@@ -21,6 +21,7 @@ mod forwarding;
 pub mod groups;
 pub mod internal_topics;
 mod large_requests;
+pub(crate) mod memory_gauge;
 mod mutation_quota;
 pub mod operations;
 pub(crate) mod peer_kind;

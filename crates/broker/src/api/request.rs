@@ -16,6 +16,7 @@ use super::answer_budget::AnswerBudget;
 use super::data::RefusedBatches;
 use super::groups::UnmadeTopics;
 use super::large_requests::LargeRequests;
+use super::memory_gauge::MemoryGauge;
 use super::producer_ids::ProducerIdStock;
 use super::session::Session;
 use super::signs_of_life::SignOfLife;
@@ -46,6 +47,7 @@ use crate::wire::header::RequestHeader;
 
 /// How long an answer to who leads what waits at most for news that this broker is taking in.
 const NEWS_MAX: Duration = Duration::from_millis(500);
+const SCARCE_STALL_WAIT: Duration = Duration::from_millis(200);
 
 /// A listener, as far as the requests that come through it must know.
 pub struct ListenerInfo {
@@ -111,6 +113,10 @@ pub struct ConnectionInfo {
     /// `None` on a node without an HTTP listener.
     #[doc(hidden)]
     pub stats: Option<Arc<ConnectionStats>>,
+    /// The node's budget for responses that wait for their sockets. It is set when a socket is served.
+    pub(crate) response_memory: OnceLock<Arc<MemoryGauge>>,
+    /// See [`ConnectionInfo::stall_wait_max`].
+    pub(crate) holds_scarce_memory: AtomicBool,
     /// True if the last fetch came from another node.
     pub(super) fetches_as_follower: AtomicBool,
     /// Produces that its client has to repeat.
@@ -163,6 +169,8 @@ impl ConnectionInfo {
             is_joining_group: AtomicBool::new(false),
             forwarded_deadline: None,
             met_no_controller: AtomicBool::new(false),
+            response_memory: OnceLock::new(),
+            holds_scarce_memory: AtomicBool::new(false),
             told_old: AtomicBool::new(false),
         }
     }
@@ -225,6 +233,12 @@ impl ConnectionInfo {
     /// Returns and clears the flag that [`ConnectionInfo::meets_no_controller`] sets.
     pub(super) fn take_met_no_controller(&self) -> bool {
         self.met_no_controller.swap(false, Ordering::Relaxed)
+    }
+
+    /// How long the current produce may wait for a stalled partition. It is short if the request holds memory that the producers of other
+    /// log directories may be waiting for.
+    pub(super) fn stall_wait_max(&self) -> Duration {
+        if self.holds_scarce_memory.load(Ordering::Relaxed) { SCARCE_STALL_WAIT } else { Duration::MAX }
     }
 }
 

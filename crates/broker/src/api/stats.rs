@@ -135,6 +135,15 @@ pub struct LagTotals {
     pub read_at: Option<Instant>,
 }
 
+/// How much of `queued.max.request.bytes` is in use, and how that slows clients down.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct RequestMemoryUsage {
+    pub used_bytes: usize,
+    pub waiting_requests: usize,
+    /// The sum of all waits that have ended.
+    pub waited: std::time::Duration,
+}
+
 pub struct RequestStats {
     stripes: [PaddedStripe; STRIPES],
     next_number: AtomicUsize,

@@ -15,6 +15,7 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -23,8 +24,9 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::closing::{self, HalfClosed, is_transient};
 use super::handshake::{self, Handshake};
+use super::inbox::Inbox;
 use super::limits::Place;
-use super::memory::{RequestMemory, RequestPermit};
+use super::memory::{RequestClass, RequestMemory, RequestPermit};
 use super::response::{Outbox, Progress};
 use super::timing::{RequestTimes, Timing};
 use crate::api::data::{Fetch, Produce};
@@ -33,7 +35,7 @@ use crate::api::{
     Answer, Begun, Broker, ConnectionInfo, FutureAnswer, FutureResponse, Response, Served, Wait, registry,
 };
 use crate::env::signal::SignalWatch;
-use crate::env::{Conn, ReadBuffer, Signal, Tasks};
+use crate::env::{Conn, Signal, Tasks};
 use crate::types::Threshold;
 
 /// How many produces of one connection may wait at a time.
@@ -43,6 +45,10 @@ const WAITING_BYTES_MAX: usize = 16 << 20;
 /// After so many bytes of requests, and of what was made to answer them, it is another connection's turn. Among clients that produce as fast
 /// as they can, the 99th percentile of an answer's time was almost twice as long with turns of 256 KiB, and eight times as long without any.
 const TURN_BYTES: usize = 32 * 1024;
+/// The header of a node's request is shorter than this.
+const NODE_HEADER_BYTES_MAX: usize = 256;
+
+const STALLED: &str = "the client stalled in the middle of a request while others waited for its memory (queued.max.request.bytes)";
 
 /// What every connection of a listener shares.
 #[derive(Clone)]
@@ -64,7 +70,7 @@ struct Waiting {
     answer: FutureResponse,
     wait: Wait,
     request: RequestInfo,
-    _memory: Option<RequestPermit>,
+    memory: Option<RequestPermit>,
 }
 
 #[derive(Clone, Copy)]
@@ -91,6 +97,10 @@ enum Event {
     CheckClient,
     /// The throttle time is over.
     Unmuted,
+    /// The request that is arriving has got the memory that it waited for.
+    MemoryGranted,
+    /// The request that is arriving has stalled, and others need its memory.
+    Evicted,
     Readable,
     Writable,
     Idle,
@@ -102,7 +112,7 @@ struct Connection {
     broker: Arc<Broker>,
     info: Arc<ConnectionInfo>,
     settings: Arc<ConnectionSettings>,
-    inbox: ReadBuffer,
+    inbox: Inbox,
     /// A request that may not begin yet.
     held: Option<Bytes>,
     waiting: VecDeque<Waiting>,
@@ -158,6 +168,7 @@ pub(super) async fn serve_secured(
         };
         conn = secured;
     }
+    info.response_memory.get_or_init(|| Arc::clone(&settings.memory.responses));
     let sasl_bytes_max = info.session.as_ref().map(|session| session.server().receive_bytes_max());
     let mut connection = Connection {
         conn,
@@ -165,13 +176,15 @@ pub(super) async fn serve_secured(
         timing: Timing::new(&info),
         info,
         handshake: handshake.filter(|_| sasl_bytes_max.is_some()),
-        inbox: sasl_bytes_max
-            .map_or_else(|| ReadBuffer::of_client(settings.request_bytes_max), ReadBuffer::before_login),
+        inbox: match sasl_bytes_max {
+            Some(bytes_max) => Inbox::before_login(&settings.memory, bytes_max),
+            None => Inbox::new(&settings.memory, settings.request_bytes_max),
+        },
         identify,
         held: None,
         waiting: VecDeque::new(),
         appending: None,
-        outbox: Outbox::default(),
+        outbox: Outbox::new(&settings.memory.responses),
         turn: 0,
         idle: settings.idle.map(|idle| Box::pin(sleep_until(place.last_active() + idle))),
         place,
@@ -195,6 +208,18 @@ pub(super) async fn serve_secured(
             Ending::Unauthenticated(why) => registry::log_refusal(&connection.broker, client, why),
             Ending::Socket(e) => tracing::debug!(peer = %client.peer, "Connection failed: {e}"),
         }
+    }
+}
+
+/// The class of the request of `size` bytes that begins with `start`.
+fn classify(broker: &Arc<Broker>, info: &Arc<ConnectionInfo>, size: usize, start: &[u8]) -> RequestClass {
+    let header = Bytes::copy_from_slice(&start[..start.len().min(NODE_HEADER_BYTES_MAX)]);
+    if crate::api::peer_kind::is_node(broker, info, &header) == Some(true) {
+        RequestClass::Node
+    } else if header.starts_with(&Produce::KEY.to_be_bytes()) {
+        RequestClass::of_produce(size)
+    } else {
+        RequestClass::Client
     }
 }
 
@@ -259,39 +284,20 @@ impl Connection {
                 self.time(Timing::read_clock);
                 continue;
             }
-            let event = if self.wants_to_read() && !self.settings.memory.has_room() {
-                let memory = Arc::clone(&self.settings.memory);
-                tokio::select! {
-                    biased;
-                    // What waits for its answer here may be what has taken the memory.
-                    event = std::future::poll_fn(|cx| self.poll_event(cx, false)) => event?,
-                    () = memory.room() => continue,
-                }
-            } else {
-                std::future::poll_fn(|cx| self.poll_event(cx, true)).await?
-            };
-            match event {
+            match std::future::poll_fn(|cx| self.poll_event(cx)).await? {
                 // Written at once; or the client has taken something of a long answer.
-                Event::Answered | Event::Appended | Event::Writable => self.touch(),
+                Event::Answered | Event::Appended | Event::Writable | Event::MemoryGranted => self.touch(),
+                Event::Evicted => {
+                    self.held = None;
+                    self.inbox.discard();
+                    self.refuse(STALLED);
+                }
                 Event::CheckClient => self.check_client()?,
                 Event::Unmuted => {
                     self.mute = None;
                     self.time(Timing::read_clock);
                 }
-                Event::Readable => {
-                    let conn = &*self.conn;
-                    let watched = self.watches_client();
-                    let read = if watched { self.inbox.read_ahead(conn) } else { self.inbox.read(conn) };
-                    match read {
-                        Ok(0) => self.end_of_input()?,
-                        Ok(_) => {
-                            self.touch();
-                            self.time(Timing::received);
-                        }
-                        Err(e) if is_transient(&e) => {}
-                        Err(e) => return Err(e.into()),
-                    }
-                }
+                Event::Readable => self.read()?,
                 Event::Idle => return Err(Ending::Idle),
                 Event::Stopping => {
                     self.stopping = true;
@@ -300,6 +306,25 @@ impl Connection {
                 }
             }
         }
+    }
+
+    fn read(&mut self) -> Result<(), Ending> {
+        let read = match self.watches_client() {
+            true => self.inbox.read_ahead(&*self.conn),
+            false => {
+                self.inbox.read(&*self.conn, |size, start| classify(&self.broker, &self.info, size, start))
+            }
+        };
+        match read {
+            Ok(0) => self.end_of_input()?,
+            Ok(_) => {
+                self.touch();
+                self.time(Timing::received);
+            }
+            Err(e) if is_transient(&e) => {}
+            Err(e) => return Err(e.into()),
+        }
+        Ok(())
     }
 
     #[inline]
@@ -384,7 +409,7 @@ impl Connection {
             closing::linger(conn).await;
         };
         // No further request begins, but TLS still buffers the input that is being discarded.
-        self.inbox = ReadBuffer::of_client(0);
+        self.inbox.discard();
         let over_budget = std::future::poll_fn(|_| {
             let is_covered = self.handshake.as_mut().is_none_or(|it| it.reserve(conn.allocated_bytes()));
             if is_covered { Poll::Pending } else { Poll::Ready(()) }
@@ -433,8 +458,14 @@ impl Connection {
             });
             let mut request = RequestInfo { api_key, bytes: frame.len(), times: RequestTimes::default() };
             self.turn += request.bytes;
-            let memory = self.settings.memory.take(request.bytes);
-            let begun = registry::start(&self.broker, &self.info, frame);
+            let mut memory = self.inbox.take_permit(request.bytes);
+            if let Some(memory) = memory.as_mut().filter(|_| api_key == Produce::KEY) {
+                memory.track(&frame);
+            }
+            let scarce = memory.as_ref().filter(|it| it.is_claimed() && self.has_several_log_dirs());
+            self.info.holds_scarce_memory.store(scarce.is_some(), Ordering::Relaxed);
+            let begun =
+                RequestPermit::during_disk_call(scarce, || registry::start(&self.broker, &self.info, frame));
             if let Some(timing) = &mut self.timing {
                 request.times = timing.begun(&self.info, api_key, version);
             }
@@ -444,6 +475,11 @@ impl Connection {
             }
             self.mute_if_throttled();
         }
+    }
+
+    /// With one log directory, a disk that hangs holds up no request that could succeed, so its requests keep counting.
+    fn has_several_log_dirs(&self) -> bool {
+        self.broker.config.log_dirs.len() > 1
     }
 
     fn mute_if_throttled(&mut self) {
@@ -460,13 +496,13 @@ impl Connection {
             Answer::Ready(response) if self.waiting.is_empty() => self.send(response, request),
             Answer::Ready(response) => {
                 let answer = Box::pin(std::future::ready(Some(response)));
-                self.waiting.push_back(Waiting { answer, wait: Wait::Overlaps, request, _memory: None });
+                self.waiting.push_back(Waiting { answer, wait: Wait::Overlaps, request, memory: None });
             }
             Answer::Later { answer, wait } => {
-                // What waits for others must not keep them from being read: followers, the members of a group, or who coordinates a
-                // transaction, whose first produce is alone.
-                let memory = memory.filter(|_| wait == Wait::Alone && request.api_key != Produce::KEY);
-                self.waiting.push_back(Waiting { answer, wait, request, _memory: memory });
+                // Only a request that waits alone keeps its bytes. A node's request may wait for another of its class, and must not keep
+                // that from being read.
+                let memory = memory.filter(|it| wait == Wait::Alone && !it.is_of_node());
+                self.waiting.push_back(Waiting { answer, wait, request, memory });
             }
             Answer::Nothing => self.time(|timing| timing.responded(request.times, request.api_key, None)),
             Answer::Close(why) => self.refuse(&why),
@@ -506,7 +542,7 @@ impl Connection {
 
     /// True if at least a part of a request has arrived and not begun.
     fn has_input(&self) -> bool {
-        self.held.is_some() || self.inbox.buffered() > 0
+        self.held.is_some() || !self.inbox.is_empty()
     }
 
     fn may_begin_more(&self) -> bool {
@@ -524,7 +560,11 @@ impl Connection {
     }
 
     fn wants_to_read(&self) -> bool {
-        self.held.is_none() && self.may_begin_more() && !self.stopping && self.half_closed.is_none()
+        self.held.is_none()
+            && self.may_begin_more()
+            && !self.stopping
+            && self.half_closed.is_none()
+            && !self.inbox.waits_for_memory()
     }
 
     /// True while a request waits that is of no use once its client is gone: then the socket is watched for its end, and
@@ -541,8 +581,12 @@ impl Connection {
     /// lets several produces through. True if it took any.
     fn take_answers(&mut self, cx: &mut Context<'_>) -> bool {
         let mut has_any = false;
+        let has_several_log_dirs = self.has_several_log_dirs();
         while let Some(first) = self.waiting.front_mut() {
-            let polled = first.answer.as_mut().poll(cx);
+            let memory = first.memory.as_ref().filter(|_| has_several_log_dirs);
+            let polled = RequestPermit::during_disk_call(memory, || first.answer.as_mut().poll(cx));
+            // The first produce of a transaction has its records only until they are appended.
+            first.memory.take_if(|memory| memory.is_unused());
             if let Some(timing) = &mut self.timing {
                 timing.polled(&mut first.request.times, polled.is_ready());
             }
@@ -560,12 +604,18 @@ impl Connection {
         has_any
     }
 
-    /// `has_room` unless nothing may be read because requests have taken all the memory.
-    fn poll_event(&mut self, cx: &mut Context<'_>, has_room: bool) -> Poll<Result<Event, Ending>> {
+    fn poll_appending(&mut self, cx: &mut Context<'_>) -> Poll<Answer> {
+        let has_several_log_dirs = self.has_several_log_dirs();
+        let Some(Appending { answer, memory, .. }) = &mut self.appending else { return Poll::Pending };
+        let memory = memory.as_ref().filter(|_| has_several_log_dirs);
+        RequestPermit::during_disk_call(memory, || answer.as_mut().poll(cx))
+    }
+
+    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Result<Event, Ending>> {
         if self.take_answers(cx) {
             return Poll::Ready(Ok(Event::Answered));
         }
-        if let Some(Poll::Ready(answer)) = self.appending.as_mut().map(|it| it.answer.as_mut().poll(cx))
+        if let Poll::Ready(answer) = self.poll_appending(cx)
             && let Some(Appending { mut request, memory, .. }) = self.appending.take()
         {
             self.time(|timing| timing.appended(&mut request.times));
@@ -592,10 +642,16 @@ impl Connection {
         {
             return Poll::Ready(writable.map(|()| Event::Writable).map_err(Ending::from));
         }
-        if ((has_room && self.wants_to_read()) || self.watches_client())
+        if self.inbox.poll_memory(cx).is_ready() {
+            return Poll::Ready(Ok(Event::MemoryGranted));
+        }
+        if (self.wants_to_read() || self.watches_client())
             && let Poll::Ready(readable) = self.conn.poll_read_ready(cx)
         {
             return Poll::Ready(readable.map(|()| Event::Readable).map_err(Ending::from));
+        }
+        if self.inbox.poll_evicted(cx).is_ready() {
+            return Poll::Ready(Ok(Event::Evicted));
         }
         if !self.waits_only_for_mute()
             && self.half_closed.as_mut().is_some_and(|it| it.poll_check_due(cx).is_ready())
@@ -604,7 +660,7 @@ impl Connection {
         }
         // There is nothing to do: the turn is over.
         self.turn = 0;
-        if self.waiting.is_empty() && self.appending.is_none() {
+        if self.waiting.is_empty() && self.appending.is_none() && !self.inbox.waits_for_memory() {
             ready!(self.poll_idle(cx));
             return Poll::Ready(Ok(Event::Idle));
         }

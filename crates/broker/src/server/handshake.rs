@@ -13,12 +13,11 @@ use tokio::time::{Sleep, sleep};
 use super::limits::Place;
 use crate::api::session::{fail_authentication, record_authentication};
 use crate::api::{Broker, ConnectionInfo, registry};
+use crate::config::memory::Budget;
 use crate::env::{Conn, Signal};
 
 /// Every unauthenticated connection may hold this much memory for its requests.
 const FREE_BYTES: usize = 4 << 10;
-/// What the unauthenticated connections of one listener may hold together beyond that.
-const SHARED_BYTES: usize = 32 << 20;
 
 pub(super) const TIMED_OUT: &str =
     "the client did not authenticate within connection.authentication.timeout.ms";
@@ -34,6 +33,7 @@ pub(super) fn waiting_request_bytes(bytes: usize) -> usize {
 /// The limits on the unauthenticated connections of one listener.
 pub(super) struct HandshakeLimits {
     timeout: Duration,
+    /// What the connections may hold together beyond [`FREE_BYTES`] each.
     memory: Arc<Semaphore>,
 }
 
@@ -46,10 +46,11 @@ pub(super) struct Handshake {
 
 impl HandshakeLimits {
     pub(super) fn new(broker: &Broker) -> HandshakeLimits {
-        let timeout_ms = broker.layers.load().number("connection.authentication.timeout.ms");
+        let layers = broker.layers.load();
+        let timeout_ms = layers.number("connection.authentication.timeout.ms");
         HandshakeLimits {
             timeout: Duration::from_millis(timeout_ms.unsigned_abs()),
-            memory: Arc::new(Semaphore::new(SHARED_BYTES)),
+            memory: Arc::new(Semaphore::new(layers.memory_budgets().bytes(Budget::Logins))),
         }
     }
 

@@ -89,6 +89,8 @@ impl Server {
         } else if self.info.is_for_brokers(&broker.config) {
             self.listener.share_with_nodes();
         }
+        let derived_buffer =
+            broker.layers.load().memory_budgets().socket_buffer_bytes().filter(|_| !is_for_nodes);
         let entrance = Entrance { listener: Arc::clone(&self.info.name), is_for_nodes };
         let stop = settings.stopping.token();
         let complaints = RateLimit::new(1);
@@ -102,8 +104,11 @@ impl Server {
                 };
                 let ready = accepted.and_then(|conn| {
                     let peer = conn.peer_addr()?;
-                    if let Some(bytes) = send_buffer(self.send_buffer_bytes) {
+                    if let Some(bytes) = send_buffer(self.send_buffer_bytes, derived_buffer) {
                         conn.set_send_buffer(bytes)?;
+                    }
+                    if let Some(bytes) = derived_buffer {
+                        conn.set_receive_buffer(bytes)?;
                     }
                     Ok((conn, peer))
                 });
@@ -194,8 +199,10 @@ fn is_for_nodes(config: &BrokerConfig, listener: &ListenerInfo) -> bool {
 
 /// The send buffer, from `socket.send.buffer.bytes`; `None` leaves it to the system, as the default does too: there it
 /// follows the distance, which a fixed size cannot, and hot fetches are fastest with it.
-fn send_buffer(configured: i32) -> Option<usize> {
-    usize::try_from(configured).ok().filter(|&bytes| bytes != SEND_BYTES_DEFAULT)
+fn send_buffer(configured: i32, derived: Option<usize>) -> Option<usize> {
+    usize::try_from(configured)
+        .ok()
+        .and_then(|bytes| if bytes == SEND_BYTES_DEFAULT { derived } else { Some(bytes) })
 }
 
 #[cfg(test)]
@@ -230,7 +237,12 @@ mod tests {
 
     #[test]
     fn send_buffers_are_the_systems_unless_they_are_configured() {
-        assert_eq!([102_400, -1].map(send_buffer), [None; 2]);
-        assert_eq!([4096, 1 << 20].map(send_buffer), [Some(4096), Some(1 << 20)]);
+        assert_eq!([102_400, -1].map(|it| send_buffer(it, None)), [None; 2]);
+        assert_eq!([4096, 1 << 20].map(|it| send_buffer(it, None)), [Some(4096), Some(1 << 20)]);
+    }
+
+    #[test]
+    fn a_low_memory_limit_replaces_only_the_default_send_buffer() {
+        assert_eq!([102_400, -1, 4096].map(|it| send_buffer(it, Some(7))), [Some(7), None, Some(4096)]);
     }
 }

@@ -1,87 +1,235 @@
-//! `queued.max.request.bytes`: how many bytes of requests may be in the process at a time.
+//! `queued.max.request.bytes`: the memory of requests, from their first byte until they are processed.
+//!
+//! A quarter of the budget is taken without a lock or a queue, and serves all requests of a node that is not under pressure. When it is
+//! used up, a request claims memory in the [pool](super::pool) of its [class](RequestClass), and may have to wait there. Classes never
+//! wait for each other. See `docs/architecture/request-lifecycle.md`.
 
+use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
 
-use tokio::sync::Notify;
+use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::time::{Instant, Sleep, sleep};
 
-/// The bytes of requests that are read and not answered, over all connections, without those that wait for others.
-///
-/// Kafka's rule: while anything is left, a request is taken in whole, however large; once nothing is left, no connection
-/// is read from until requests have been answered.
+use super::pool::{BLOCKED_AFTER, ClaimId, Pool};
+use crate::api::memory_gauge::{Charge, MemoryGauge};
+use crate::api::stats::RequestMemoryUsage;
+
+/// Clients keep their requests below this size unless they are configured otherwise.
+const ORDINARY_PRODUCE_BYTES_MAX: usize = 2 << 20;
+/// The interval over which a sender's progress is measured.
+const STALL_WINDOW: Duration = Duration::from_secs(1);
+/// A sender has stalled if, at its rate, it would need more windows than this to fill the memory that it has claimed.
+const WINDOWS_PER_CLAIM_MAX: usize = 16;
+
+/// The requests that share a pool.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum RequestClass {
+    Produce,
+    /// These take long to arrive, and would hold up ordinary producers.
+    LargeProduce,
+    /// Every other request of a client.
+    Client,
+    /// Every request of another node.
+    Node,
+}
+
+impl RequestClass {
+    pub(super) fn of_produce(bytes: usize) -> RequestClass {
+        if bytes <= ORDINARY_PRODUCE_BYTES_MAX { RequestClass::Produce } else { RequestClass::LargeProduce }
+    }
+}
+
+/// The memory that the connections of a node share for their requests and responses.
 pub struct RequestMemory {
-    /// Bytes left; below zero after a large request. `None` where the setting is off.
-    left: Option<AtomicI64>,
-    freed: Notify,
+    pub(super) unqueued: Arc<MemoryGauge>,
+    /// In the order of [`RequestClass`].
+    pools: [Mutex<Pool>; 4],
+    /// The bytes in memory of responses that wait for their sockets.
+    pub(super) responses: Arc<MemoryGauge>,
+    waited_us: AtomicU64,
 }
 
 impl RequestMemory {
     /// `limit` in bytes; zero or less means no limit, as `queued.max.request.bytes` says it.
     pub fn new(limit: i64) -> Arc<RequestMemory> {
-        Arc::new(RequestMemory { left: (limit > 0).then(|| AtomicI64::new(limit)), freed: Notify::new() })
+        let request_bytes = usize::try_from(limit).ok().filter(|it| *it > 0);
+        RequestMemory::with_budgets(request_bytes.unwrap_or(usize::MAX), usize::MAX)
     }
 
-    /// True while another request may be read.
-    pub(super) fn has_room(&self) -> bool {
-        self.left.as_ref().is_none_or(|left| left.load(Ordering::Acquire) > 0)
+    #[doc(hidden)]
+    pub fn with_budgets(request_bytes: usize, response_bytes: usize) -> Arc<RequestMemory> {
+        let eighth = request_bytes / 8;
+        Arc::new(RequestMemory {
+            unqueued: MemoryGauge::new(2 * eighth),
+            pools: [2, 2, 1, 1].map(|eighths| Mutex::new(Pool::new(eighths * eighth))),
+            responses: MemoryGauge::new(response_bytes),
+            waited_us: AtomicU64::new(0),
+        })
     }
 
-    /// Waits until another request may be read.
-    pub(super) async fn room(&self) {
-        loop {
-            // Before the look, so that nothing that is freed is missed.
-            let freed = self.freed.notified();
-            if self.has_room() {
-                return;
-            }
-            freed.await;
+    #[doc(hidden)]
+    pub fn usage(&self) -> RequestMemoryUsage {
+        let waited = Duration::from_micros(self.waited_us.load(Ordering::Relaxed));
+        let mut usage = RequestMemoryUsage { used_bytes: self.unqueued.used(), waiting_requests: 0, waited };
+        for pool in &self.pools {
+            let pool = pool.lock();
+            usage.used_bytes += pool.claimed_bytes();
+            usage.waiting_requests += pool.waiting();
         }
-    }
-
-    /// Counts a request of `bytes` until the permit is dropped.
-    pub(super) fn take(self: &Arc<Self>, bytes: usize) -> Option<RequestPermit> {
-        let left = self.left.as_ref()?;
-        left.fetch_sub(bytes as i64, Ordering::AcqRel);
-        Some(RequestPermit { memory: Arc::clone(self), bytes: bytes as i64 })
+        usage
     }
 }
 
-/// The bytes of one request.
-pub(super) struct RequestPermit {
+/// The memory of one request in a pool, until this is dropped.
+pub(super) struct Claim {
     memory: Arc<RequestMemory>,
-    bytes: i64,
+    class: RequestClass,
+    id: ClaimId,
+    /// The size that was last asked for.
+    bytes: usize,
+    waiting_since: Option<Instant>,
+    /// Ends the current window of progress, or the current interval of a wait.
+    timer: Pin<Box<Sleep>>,
+    /// The bytes that have arrived in the current window.
+    received: usize,
+    is_stalled: bool,
+    /// See [`RequestPermit::track`].
+    frame: Option<Bytes>,
 }
 
-impl Drop for RequestPermit {
-    fn drop(&mut self) {
-        if let Some(left) = &self.memory.left {
-            left.fetch_add(self.bytes, Ordering::AcqRel);
-            self.memory.freed.notify_waiters();
+impl Claim {
+    pub(super) fn new(memory: &Arc<RequestMemory>, class: RequestClass) -> Box<Claim> {
+        Box::new(Claim {
+            memory: Arc::clone(memory),
+            class,
+            id: memory.pools[class as usize].lock().open(),
+            bytes: 0,
+            waiting_since: None,
+            timer: Box::pin(sleep(STALL_WINDOW)),
+            received: 0,
+            is_stalled: false,
+            frame: None,
+        })
+    }
+
+    fn pool(&self) -> MutexGuard<'_, Pool> {
+        self.memory.pools[self.class as usize].lock()
+    }
+
+    fn restart_timer(&mut self, interval: Duration) {
+        self.received = 0;
+        self.timer.as_mut().reset(Instant::now() + interval);
+    }
+
+    /// Asks for `bytes` in all. If it returns false, wait with [`Claim::poll_granted`].
+    pub(super) fn grow_to(&mut self, bytes: usize) -> bool {
+        if bytes > self.bytes {
+            (self.bytes, self.is_stalled) = (bytes, false);
+            let is_granted = self.pool().request(self.id, bytes);
+            self.waiting_since = (!is_granted).then(Instant::now);
+            self.restart_timer(if is_granted { STALL_WINDOW } else { BLOCKED_AFTER });
+        }
+        !self.is_waiting()
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        self.waiting_since.is_some()
+    }
+
+    pub(super) fn poll_granted(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        // A request that is blocked in a disk call cannot release its claim, so the requests that wait do it.
+        while self.timer.as_mut().poll(cx).is_ready() {
+            self.pool().write_off_blocked(Instant::now());
+            self.restart_timer(BLOCKED_AFTER);
+        }
+        if !self.pool().poll_granted(self.id, cx.waker()) {
+            return Poll::Pending;
+        }
+        let waited = self.waiting_since.take().map_or(Duration::ZERO, |since| since.elapsed());
+        self.memory.waited_us.fetch_add(waited.as_micros() as u64, Ordering::Relaxed);
+        self.restart_timer(STALL_WINDOW);
+        Poll::Ready(())
+    }
+
+    pub(super) fn on_received(&mut self, bytes: usize) {
+        self.received += bytes;
+        if self.received > self.bytes / WINDOWS_PER_CLAIM_MAX {
+            self.resume();
+            self.restart_timer(STALL_WINDOW);
         }
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn readers_wait_while_nothing_is_left() {
-        let memory = RequestMemory::new(100);
-        let large = memory.take(250);
-        assert!(!memory.has_room());
-        let small = memory.take(10);
-        drop(small);
-        assert!(!memory.has_room());
-        let waiting = tokio::time::timeout(std::time::Duration::from_secs(5), memory.room());
-        let ((), waited) = tokio::join!(async { drop(large) }, waiting);
-        waited.expect("freed memory wakes who waits for it");
+    fn resume(&mut self) {
+        if std::mem::take(&mut self.is_stalled) {
+            self.pool().resume(self.id);
+        }
     }
 
-    #[test]
-    fn without_a_limit_nothing_is_counted() {
-        let memory = RequestMemory::new(-1);
-        assert!(memory.take(usize::MAX / 2).is_none());
-        assert!(memory.has_room());
+    /// Ready once the sender has stalled and other requests need its memory. Poll it only when there is nothing to read, so that a
+    /// delay in this node does not count against the sender.
+    pub(super) fn poll_evicted(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while self.timer.as_mut().poll(cx).is_ready() {
+            self.is_stalled = true;
+            self.restart_timer(STALL_WINDOW);
+        }
+        if self.is_stalled && self.pool().poll_evicted(self.id, cx.waker()) {
+            return Poll::Ready(());
+        }
+        Poll::Pending
+    }
+
+    pub(super) fn into_permit(mut self: Box<Self>) -> RequestPermit {
+        assert!(!self.is_waiting(), "a request arrives only in memory that was granted");
+        self.resume();
+        RequestPermit::Claimed(self)
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        // The memory is freed before the next request gets it.
+        self.frame = None;
+        self.pool().close(self.id);
+    }
+}
+
+/// The memory of a request that has arrived, until this is dropped.
+pub(super) enum RequestPermit {
+    Unqueued { _charge: Charge },
+    Claimed(Box<Claim>),
+}
+
+impl RequestPermit {
+    /// Runs a step of the request that may block in a disk call. If it does, its claim is written off, so that a hung log directory
+    /// cannot use up a pool. The calls that can block at a time are few: one for each partition.
+    pub(super) fn during_disk_call<T>(permit: Option<&RequestPermit>, step: impl FnOnce() -> T) -> T {
+        let Some(RequestPermit::Claimed(claim)) = permit else { return step() };
+        claim.pool().enter_call(claim.id, Instant::now());
+        let result = step();
+        claim.pool().leave_call(claim.id);
+        result
+    }
+
+    /// Keeps a reference to the request, by which [`RequestPermit::is_unused`] sees when its handler has let go of it.
+    pub(super) fn track(&mut self, frame: &Bytes) {
+        if let RequestPermit::Claimed(claim) = self {
+            claim.frame = Some(frame.clone());
+        }
+    }
+
+    pub(super) fn is_unused(&self) -> bool {
+        matches!(self, RequestPermit::Claimed(claim) if claim.frame.as_ref().is_some_and(Bytes::is_unique))
+    }
+
+    pub(super) fn is_claimed(&self) -> bool {
+        matches!(self, RequestPermit::Claimed(_))
+    }
+
+    pub(super) fn is_of_node(&self) -> bool {
+        matches!(self, RequestPermit::Claimed(claim) if claim.class == RequestClass::Node)
     }
 }

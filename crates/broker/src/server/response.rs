@@ -11,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use super::read_ahead::ReadAhead;
+use crate::api::memory_gauge::{Charge, MemoryGauge};
 use crate::api::{Part, Response};
 use crate::env::{Conn, Tasks};
 use crate::security::tls::PLAINTEXT_OFFSET;
@@ -46,6 +47,10 @@ pub(super) struct Outbox {
     ahead: Option<Box<ReadAhead>>,
     /// True from any write until a flush succeeds: TLS accepts bytes that the socket has not taken yet.
     is_unflushed: bool,
+    /// The node's budget for responses that wait. While it is used up, records are copied only in small pieces, as they are sent.
+    memory: Option<Arc<MemoryGauge>>,
+    /// Counts the bytes in `parts` while they wait.
+    charge: Option<Charge>,
 }
 
 /// How far a call to [`Outbox::write`] came.
@@ -68,6 +73,14 @@ struct Piece {
 }
 
 impl Outbox {
+    pub(super) fn new(memory: &Arc<MemoryGauge>) -> Outbox {
+        Outbox { memory: Some(Arc::clone(memory)), ..Outbox::default() }
+    }
+
+    fn is_short_of_memory(&self) -> bool {
+        self.memory.as_ref().is_some_and(|memory| memory.is_full())
+    }
+
     /// Adds an answer, and says how many bytes of it were made for it: what lies in files was there.
     pub(super) fn push(&mut self, response: Response, tasks: &Tasks) -> usize {
         let mut made = 0;
@@ -152,6 +165,15 @@ impl Outbox {
         if holds_packets {
             conn.hold_packets(false);
         }
+        self.charge = match (&progress, &self.memory) {
+            (Ok(Progress::Blocked | Progress::Cold), Some(memory)) => {
+                // Copies are made only at the front, so a response with many parts is not walked to its end.
+                let front = self.parts.iter().take(SLICES_PER_WRITE_MAX);
+                let bytes = front.map(|part| if let Part::Bytes(bytes) = part { bytes.len() } else { 0 });
+                Some(memory.charge(bytes.sum()))
+            }
+            _ => None,
+        };
         progress
     }
 
@@ -208,7 +230,8 @@ impl Outbox {
 
     /// Turns small parts of files among those that are written next into bytes, up to the first that is large or not in memory.
     fn copy_small_files(&mut self) {
-        let (mut budget, mut file_bytes) = (GATHER_BYTES_MAX, 0);
+        let mut budget = if self.is_short_of_memory() { SMALL_BYTES } else { GATHER_BYTES_MAX };
+        let mut file_bytes = 0;
         for part in self.parts.iter().take(SLICES_PER_WRITE_MAX) {
             match part {
                 Part::Bytes(bytes) => budget = budget.saturating_sub(bytes.len()),
@@ -280,8 +303,9 @@ impl Outbox {
 
     /// Turns the next piece of the file at the front into bytes.
     fn copy_file(&mut self, len: u64) -> io::Result<usize> {
+        let copy_bytes = if self.is_short_of_memory() { SMALL_BYTES } else { COPY_BYTES };
         let Some(Part::File(slice)) = self.parts.front_mut() else { return Ok(0) };
-        let mut piece = vec![0; PLAINTEXT_OFFSET + (len as usize).min(COPY_BYTES)];
+        let mut piece = vec![0; PLAINTEXT_OFFSET + (len as usize).min(copy_bytes)];
         let read = slice.file.read_at(slice.position, &mut piece[PLAINTEXT_OFFSET..])?;
         if read == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -336,6 +360,7 @@ mod tests {
         calls: Mutex<Vec<&'static str>>,
         /// How many flushes block before one succeeds.
         blocked_flushes: Mutex<u32>,
+        is_full: bool,
     }
 
     impl Conn for SlowPeer {
@@ -349,6 +374,9 @@ mod tests {
             Poll::Ready(Ok(()))
         }
         fn try_write(&self, parts: &[IoSlice<'_>], _more_follows: bool) -> io::Result<usize> {
+            if self.is_full {
+                return Err(io::ErrorKind::WouldBlock.into());
+            }
             let written: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
             let len = written.len();
             self.writes.lock().push(written);
@@ -630,6 +658,29 @@ mod tests {
             tasks.ended().await;
             assert_eq!(watched.prefetched.lock().len(), reads);
         }
+    }
+
+    #[test]
+    fn a_response_that_waits_is_counted_and_at_the_limit_others_copy_little() {
+        let memory = MemoryGauge::new(100_000);
+        let (mut waiting, full) = (Outbox::new(&memory), SlowPeer { is_full: true, ..SlowPeer::default() });
+        waiting.push(Response::from_bytes(vec![0; 100_000].into()), &Tasks::os());
+        assert!(matches!(waiting.write(&full).unwrap(), Progress::Blocked));
+        assert_eq!(memory.used(), 100_000);
+
+        let (mut outbox, file) = (Outbox::new(&memory), watched(u64::MAX));
+        file.write_at(0, &[IoSlice::new(&[7; 1000])]).unwrap();
+        for _ in 0..100 {
+            let slice = FileSlice { file: file.clone(), position: 0, len: 1000, is_new: true };
+            outbox.parts.extend([Part::Bytes(Bytes::from_static(b"p")), Part::File(slice)]);
+        }
+        assert!(matches!(outbox.write(&full).unwrap(), Progress::Blocked));
+        assert!(memory.used() <= 100_000 + SMALL_BYTES + 100, "{}", memory.used());
+
+        for outbox in [&mut waiting, &mut outbox] {
+            assert!(matches!(outbox.write(&SlowPeer::default()).unwrap(), Progress::Done));
+        }
+        assert_eq!(memory.used(), 0);
     }
 
     #[test]

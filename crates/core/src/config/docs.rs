@@ -37,7 +37,7 @@ Kafka does not have `acks.all.durability`, `log.journal.*` and `log.tail.bytes` 
 ([monitoring](../guides/monitoring.md)), the broker settings `remote.storage.*` ([tiered storage](../guides/tiered-storage.md)),
 `deletion.*` and `topic.deletion.*` ([topic deletion](../guides/topic-deletion.md)), `ssl.dynamic.config.enable` ([TLS](tls.md#after-a-restart)),
 `confluent.*` and `schema.validation.*` ([record validation](../guides/record-validation.md)),
-`mirror.*` ([mirroring](mirroring.md)), `connection.authentication.timeout.ms` or `conformance.listener.principals`.
+`mirror.*` ([mirroring](mirroring.md)), `memory.limit.bytes` ([memory](memory.md)), `connection.authentication.timeout.ms` or `conformance.listener.principals`.
 
 *Update* is Kafka's dynamic update mode: `read-only` needs a restart, and `per-broker` and `cluster-wide` settings can be changed with
 `kafka-configs.sh`.

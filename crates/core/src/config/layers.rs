@@ -116,6 +116,8 @@ pub struct Layers {
     system: Arc<Props>,
     /// The environment variables, for references in dynamic settings.
     environment: Arc<Props>,
+    /// The memory that the machine and the cgroups allow the process.
+    memory_limit: Option<u64>,
 }
 
 /// Lists only the keys, because values may be secrets.
@@ -198,6 +200,18 @@ impl Layers {
     #[doc(hidden)]
     pub fn with_environment(&self, environment: &Props) -> Layers {
         Layers { environment: Arc::new(environment.clone()), ..self.clone() }
+    }
+
+    /// The same with the memory limit of the process, if it is known.
+    #[doc(hidden)]
+    pub fn with_memory_limit(&self, memory_limit: Option<u64>) -> Layers {
+        Layers { memory_limit, ..self.clone() }
+    }
+
+    /// The memory budgets that follow from the memory limit and the current settings.
+    #[doc(hidden)]
+    pub fn memory_budgets(&self) -> super::memory::MemoryBudgets {
+        super::memory::MemoryBudgets::new(self, self.memory_limit)
     }
 
     /// The dynamic keys whose values [`Layers::with_resolved_references`] replaces.

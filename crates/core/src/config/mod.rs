@@ -19,6 +19,8 @@ pub mod group;
 pub mod http;
 pub mod internal_topics;
 pub mod layers;
+#[doc(hidden)]
+pub mod memory;
 pub mod mistakes;
 pub mod property;
 mod providers;

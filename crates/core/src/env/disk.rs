@@ -105,6 +105,12 @@ pub trait Disk: Send + Sync {
         None
     }
 
+    /// The memory that this process may use, which the system publishes in files. `None` if it is not known.
+    #[doc(hidden)]
+    fn memory_limit(&self) -> Option<u64> {
+        None
+    }
+
     /// Bytes free for this process on the file system that holds `path`.
     fn free_space(&self, path: &Path) -> io::Result<u64>;
     /// Bytes in all on the file system that holds `path`.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 /// The smallest of the machine's memory and the limits of the process's cgroups. `None` without `/proc`.
 #[allow(clippy::disallowed_methods)] // This is the place the ban points to.
-pub fn memory_limit() -> Option<u64> {
+pub(super) fn memory_limit() -> Option<u64> {
     smallest_limit(|path| std::fs::read_to_string(path).ok())
 }
 
@@ -15,7 +15,9 @@ fn smallest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
         let (mount, group, name) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
             [_, "", group] => ("/sys/fs/cgroup", group, "memory.max"),
-            [_, "memory", group] => ("/sys/fs/cgroup/memory", group, "memory.limit_in_bytes"),
+            [_, controllers, group] if controllers.split(',').any(|it| it == "memory") => {
+                ("/sys/fs/cgroup/memory", group, "memory.limit_in_bytes")
+            }
             _ => continue,
         };
         // A parent's limit applies too. In a container, the mount's root is the process's own cgroup.

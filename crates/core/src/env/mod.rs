@@ -45,7 +45,6 @@ pub use blocking_pool::{BLOCKING_THREAD_IDLE_MAX, block_in_place};
 pub use clock::Clock;
 pub use disk::{Disk, File};
 pub use memory_file::MemoryFile;
-pub use memory_limit::memory_limit;
 pub use net::{Conn, Listener, Net};
 pub use read_buffer::ReadBuffer;
 pub use reserved_port::ReservedPort;

@@ -114,6 +114,12 @@ pub trait Conn: Send + Sync {
         let _: usize = bytes;
         Ok(())
     }
+    /// The same for what has arrived and was not read. Call it before the peer sends much: the system drops what no longer fits.
+    #[doc(hidden)]
+    fn set_receive_buffer(&self, bytes: usize) -> io::Result<()> {
+        let _: usize = bytes;
+        Ok(())
+    }
     /// Sends the end of the stream after what was written; input can still be read. `Unsupported` where closing is all there is.
     fn shut_down_output(&self) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())

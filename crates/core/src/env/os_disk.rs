@@ -133,6 +133,10 @@ fn open_options(mode: OpenMode) -> std::fs::OpenOptions {
 }
 
 impl<P: Platform> Disk for OsDisk<P> {
+    fn memory_limit(&self) -> Option<u64> {
+        super::memory_limit::memory_limit()
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         locked_dirs::check(path)?;
         let file = FILES.acquire(|| open_options(mode).open(path))?;

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use rustix::net::RecvFlags;
 use rustix::net::sockopt::{
-    set_ipv6_v6only, set_socket_keepalive, set_socket_send_buffer_size, set_tcp_keepcnt, set_tcp_keepidle,
-    set_tcp_keepintvl,
+    set_ipv6_v6only, set_socket_keepalive, set_socket_recv_buffer_size, set_socket_send_buffer_size,
+    set_tcp_keepcnt, set_tcp_keepidle, set_tcp_keepintvl,
 };
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -365,6 +365,10 @@ impl Conn for OsConn {
 
     fn set_send_buffer(&self, bytes: usize) -> io::Result<()> {
         Ok(set_socket_send_buffer_size(&**self.0, bytes)?)
+    }
+
+    fn set_receive_buffer(&self, bytes: usize) -> io::Result<()> {
+        Ok(set_socket_recv_buffer_size(&**self.0, bytes)?)
     }
 
     fn shut_down_output(&self) -> io::Result<()> {

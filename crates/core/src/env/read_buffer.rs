@@ -114,41 +114,78 @@ impl ReadBuffer {
     pub fn read(&mut self, conn: &dyn Conn) -> io::Result<usize> {
         let wanted = self.room_wanted();
         if wanted == 0 {
-            return SCRATCH.with_borrow_mut(|scratch| {
-                let read = conn.try_read(scratch)?;
-                self.bytes.reserve(read);
-                self.bytes.extend_from_slice(&scratch[..read]);
-                Ok(read)
-            });
+            return self.read_at_most(conn, SCRATCH_BYTES);
         }
         let held = self.bytes.len();
         if !self.is_before_login {
             self.bytes.reserve(wanted);
         } else if held == self.bytes.capacity() {
             // `reserve` could double the allocation beyond the end of the frame.
-            let mut grown = BytesMut::with_capacity(held + wanted);
-            grown.extend_from_slice(&self.bytes);
-            self.bytes = grown;
+            self.reallocate(held + wanted);
         }
-        let spare = self.bytes.spare_capacity_mut();
         // A read that does not fill its room says that there is no more, and spares the one that would find nothing.
-        let room = if self.reads_on { spare.len() } else { spare.len().min(wanted) };
+        let read = self.read_into_spare(conn, if self.reads_on { usize::MAX } else { wanted });
+        if self.bytes.is_empty() {
+            // Nothing has come: room for what may come later is not kept.
+            self.bytes = BytesMut::new();
+        }
+        read
+    }
+
+    fn read_into_spare(&mut self, conn: &dyn Conn, bytes_max: usize) -> io::Result<usize> {
+        let held = self.bytes.len();
+        let spare = self.bytes.spare_capacity_mut();
+        let room = spare.len().min(bytes_max);
         // SAFETY: the slice is valid for writes of `room` bytes; `Conn::try_read` hands it to the kernel, or copies into
         // it, and never reads from it. `set_len` takes in only what was written.
         let read = unsafe {
             let room = std::slice::from_raw_parts_mut(spare.as_mut_ptr().cast::<u8>(), room);
-            conn.try_read(room)
+            conn.try_read(room)?
         };
-        if held == 0 && !matches!(read, Ok(1..)) {
-            // Nothing has come: room for what may come later is not kept.
-            self.bytes = BytesMut::new();
-        }
-        let read = read?;
-        if read > 0 {
-            // SAFETY: `try_read` wrote the first `read` bytes of the spare capacity, which has at least as many.
-            unsafe { self.bytes.set_len(held + read) };
-        }
+        // SAFETY: `try_read` wrote the first `read` bytes of the spare capacity, which has at least as many.
+        unsafe { self.bytes.set_len(held + read) };
         Ok(read)
+    }
+
+    /// The size and the received bytes of the next frame, both without the length prefix, if only a part of it has arrived.
+    #[doc(hidden)]
+    pub fn partial_frame(&self) -> Option<(usize, &[u8])> {
+        let frame = frame::size(&self.bytes, self.frame_bytes_max).ok()??;
+        self.bytes.get(PREFIX_BYTES..).filter(|arrived| arrived.len() < frame).map(|arrived| (frame, arrived))
+    }
+
+    /// The capacity that the next read of a [partial frame](ReadBuffer::partial_frame) needs, if the buffer is full.
+    #[doc(hidden)]
+    pub fn next_capacity(&self) -> Option<usize> {
+        (self.bytes.len() == self.bytes.capacity()).then(|| self.bytes.len() + self.room_wanted())
+    }
+
+    /// Moves the buffered bytes into an allocation of exactly `capacity` bytes, which no earlier frame shares.
+    #[doc(hidden)]
+    pub fn reallocate(&mut self, capacity: usize) {
+        let mut grown = BytesMut::with_capacity(capacity);
+        grown.extend_from_slice(&self.bytes);
+        self.bytes = grown;
+    }
+
+    /// Reads more of a [partial frame](ReadBuffer::partial_frame) without allocating. The buffer must not be full. Returns as
+    /// [`ReadBuffer::read`].
+    #[doc(hidden)]
+    pub fn read_in_place(&mut self, conn: &dyn Conn) -> io::Result<usize> {
+        let missing = self.partial_frame().map_or(0, |(frame, arrived)| frame - arrived.len());
+        assert!(missing > 0 && self.bytes.len() < self.bytes.capacity(), "an empty read looks like the end");
+        self.read_into_spare(conn, missing)
+    }
+
+    /// Reads at most `bytes_max`, and allocates only for what arrives. Returns as [`ReadBuffer::read`].
+    #[doc(hidden)]
+    pub fn read_at_most(&mut self, conn: &dyn Conn, bytes_max: usize) -> io::Result<usize> {
+        SCRATCH.with_borrow_mut(|scratch| {
+            let read = conn.try_read(&mut scratch[..bytes_max.min(SCRATCH_BYTES)])?;
+            self.bytes.reserve(read);
+            self.bytes.extend_from_slice(&scratch[..read]);
+            Ok(read)
+        })
     }
 
     /// Reads a little while a request of the connection waits: its client may be gone. Returns as [`ReadBuffer::read`].

@@ -246,6 +246,12 @@ metrics! {
         REQUEST_QUEUE_SIZE: Gauge "kafka_network_requestchannel_requestqueuesize" [];
         /// Responses that wait for their sockets.
         RESPONSE_QUEUE_SIZE: Gauge "kafka_network_requestchannel_responsequeuesize" [];
+        /// Bytes of requests in memory, out of queued.max.request.bytes.
+        REQUEST_MEMORY_USED: Gauge "kafka_network_socketserver_memorypoolused" [];
+        /// Connections that are not read because their requests wait for memory.
+        REQUEST_MEMORY_WAITING: Gauge "ottla_request_memory_waiting_connections" [];
+        /// The time that requests have waited for memory. While it rises, the broker is slowing its clients down.
+        REQUEST_MEMORY_WAIT: Counter "ottla_request_memory_wait_seconds_total" [];
         /// The fraction of time that the request threads are idle, from 0 to 1.
         HANDLER_IDLE: Gauge "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent" [];
         /// The same fraction, because the same threads serve the network.

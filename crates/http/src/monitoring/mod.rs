@@ -28,7 +28,7 @@ use self::transactions::TransactionsReport;
 use self::window::Window;
 use crate::api::Broker;
 use crate::api::cluster::node_report;
-use crate::api::stats::RequestStats;
+use crate::api::stats::{RequestMemoryUsage, RequestStats};
 use crate::env::Env;
 use crate::security::NodeSecurity;
 
@@ -49,6 +49,7 @@ pub struct Monitor {
     state: Mutex<NodeState>,
     /// Set once the log directories are open.
     broker: OnceLock<Arc<Broker>>,
+    request_memory: OnceLock<Box<dyn Fn() -> RequestMemoryUsage + Send + Sync>>,
     diagnosis: diagnosis::LastDiagnosis,
     disks: Disks,
     in_sync: InSyncCheck,
@@ -66,6 +67,7 @@ impl Monitor {
             requests: Arc::new(RequestStats::new(env.seeds.rng())),
             state: Mutex::new(NodeState::Starting),
             broker: OnceLock::new(),
+            request_memory: OnceLock::new(),
             diagnosis: diagnosis::LastDiagnosis::default(),
             disks: Disks::default(),
             in_sync: InSyncCheck::default(),
@@ -88,6 +90,10 @@ impl Monitor {
             let (monitor, broker) = (Arc::clone(self), Arc::clone(broker));
             env.tasks.spawn("consumer lag", async move { monitor.lag.run(&broker, &monitor.requests).await });
         }
+    }
+
+    pub fn watch_request_memory(&self, usage: impl Fn() -> RequestMemoryUsage + Send + Sync + 'static) {
+        self.request_memory.get_or_init(|| Box::new(usage));
     }
 
     pub(crate) fn broker(&self) -> Option<&Arc<Broker>> {

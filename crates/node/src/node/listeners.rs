@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::NodeError;
 use crate::api::{Broker, ListenerInfo};
+use crate::config::memory::{Budget, MemoryBudgets};
 use crate::config::{BrokerConfig, Endpoint};
 use crate::env::{Env, Signal};
 use crate::metadata::MetadataImage;
@@ -91,6 +92,10 @@ pub(super) fn shared_place(image: &MetadataImage, me: NodeId) -> Option<String> 
     })
 }
 
+fn request_memory(budgets: &MemoryBudgets) -> Arc<RequestMemory> {
+    RequestMemory::with_budgets(budgets.bytes(Budget::Requests), budgets.bytes(Budget::FetchResponses))
+}
+
 /// How connections are taken in, for all listeners of the node alike.
 pub struct Reception {
     env: Env,
@@ -112,12 +117,12 @@ impl Reception {
         security: Arc<NodeSecurity>,
         [limits, vital_limits]: [Arc<ConnectionLimits>; 2],
     ) -> Reception {
-        let config = &broker.config;
+        let (config, budgets) = (&broker.config, broker.layers.load().memory_budgets());
         let settings = ConnectionSettings {
-            request_bytes_max: config.socket_request_max_bytes,
+            request_bytes_max: budgets.request_bytes_max(),
             idle: (config.connections_max_idle_ms >= 0)
                 .then(|| Duration::from_millis(config.connections_max_idle_ms as u64)),
-            memory: RequestMemory::new(config.queued_max_request_bytes),
+            memory: request_memory(&budgets),
             tasks: env.tasks.clone(),
             stopping: Signal::default(),
         };
@@ -132,6 +137,11 @@ impl Reception {
         }
     }
 
+    /// The memory of the requests on the broker's listeners.
+    pub(super) fn request_memory(&self) -> &Arc<RequestMemory> {
+        &self.settings.memory
+    }
+
     /// Takes in what comes to `servers` from now on, and what has been waiting.
     pub(super) fn open(&self, servers: Vec<Server>) {
         self.open_in(&self.env, &self.settings, &self.limits, servers);
@@ -143,7 +153,7 @@ impl Reception {
         let settings = ConnectionSettings {
             // Controllers send each other the metadata in requests, where Kafka's fetch it. Twice, for what is around each record.
             request_bytes_max: self.settings.request_bytes_max.max(2 * PROPOSAL_BYTES_MAX),
-            memory: RequestMemory::new(self.broker.config.queued_max_request_bytes),
+            memory: request_memory(&self.broker.layers.load().memory_budgets()),
             ..self.settings.clone()
         };
         self.open_in(&self.env.vital(), &settings, &self.vital_limits, servers);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::api::Broker;
+use crate::config::memory::Budget;
 use crate::config::schema_registry::has_listener;
 use crate::env::Env;
 use crate::schema_registry::{RegistryCluster, SchemaRegistry};
@@ -11,6 +12,7 @@ pub(super) fn attach(env: &Env, broker: &Broker) {
     let cluster = RegistryCluster {
         config: Arc::clone(&broker.config),
         accepts_writes: has_listener(&broker.layers.load()),
+        cache_bytes: broker.layers.load().memory_budgets().bytes(Budget::SchemaCache),
         metadata: broker.quorum.publisher().clone(),
         controller: broker.controller.clone(),
         brokers: broker.brokers.clone(),

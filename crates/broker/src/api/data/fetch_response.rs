@@ -53,8 +53,10 @@ pub(super) fn encode(
 ) -> Response {
     let partitions: usize = topics.iter().map(|t| t.partitions.len()).sum();
     let lengths = topics.iter().flat_map(|t| &t.partitions).map(|(_, read)| read.records_len() as usize);
+    let is_short_of_memory = cx.connection.response_memory.get().is_some_and(|memory| memory.is_full());
+    let inline_bytes_max = if is_short_of_memory { INLINE_SLICE_BYTES_MAX } else { INLINE_BYTES_MAX };
     let inline_budget =
-        lengths.filter(|&len| len <= INLINE_SLICE_BYTES_MAX).sum::<usize>().min(INLINE_BYTES_MAX);
+        lengths.filter(|&len| len <= INLINE_SLICE_BYTES_MAX).sum::<usize>().min(inline_bytes_max);
     let header_version = i16::from(cx.version >= FLEXIBLE_FROM);
     let mut writer = Writer {
         version: cx.version,

@@ -4,9 +4,6 @@ use std::time::Duration;
 
 use crate::types::{Ms, Offset};
 
-/// The fetch responses that a broker holds for all mirrors together. Each source broker has an equal part, so one that hangs cannot
-/// block the others.
-const MEMORY_BYTES: usize = 256 << 20;
 pub(super) const FETCH_BYTES_MIN: usize = 64 << 10;
 /// With its headers, such a response fits into a read buffer of 4 MiB.
 pub(super) const FETCH_BYTES: usize = (4 << 20) - FETCH_BYTES_MIN;
@@ -25,9 +22,10 @@ pub(super) enum Traffic {
     Backfill,
 }
 
-/// The part of the memory budget for one kind of traffic from one source broker.
-pub(super) fn memory_share(traffic: Traffic, source_brokers: usize) -> usize {
-    let share = MEMORY_BYTES / source_brokers.max(1);
+/// The part of the memory budget for one kind of traffic from one source broker. Each source broker has an equal part, so one that
+/// hangs cannot block the others.
+pub(super) fn memory_share(budget: usize, traffic: Traffic, source_brokers: usize) -> usize {
+    let share = budget / source_brokers.max(1);
     let tail = (share / 4).min(FETCH_BYTES);
     if traffic == Traffic::Tail { tail } else { share - tail }
 }
@@ -173,12 +171,13 @@ mod tests {
 
     #[test]
     fn fetches_grow_with_the_round_trip_within_the_budget() {
-        let (far, memory) = (Duration::from_millis(100), memory_share(Traffic::Backfill, 3));
+        const MEMORY_BYTES: usize = 256 << 20;
+        let (far, memory) = (Duration::from_millis(100), memory_share(MEMORY_BYTES, Traffic::Backfill, 3));
         assert_eq!(backfill_bytes(Duration::ZERO, 1, memory), FETCH_BYTES);
         for connections in 1..=8 {
             assert!((40 << 20..=memory).contains(&(connections * backfill_bytes(far, connections, memory))));
         }
-        assert!(3 * (memory + memory_share(Traffic::Tail, 3)) <= MEMORY_BYTES);
+        assert!(3 * (memory + memory_share(MEMORY_BYTES, Traffic::Tail, 3)) <= MEMORY_BYTES);
     }
 
     #[test]

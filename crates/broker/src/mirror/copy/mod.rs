@@ -33,6 +33,7 @@ use self::led_partition::LedPartition;
 use self::mirror_copy::MirrorCopy;
 use super::context::MirrorContext;
 use super::forward::Forwarder;
+use crate::config::memory::Budget;
 use crate::env::clock::at_or_never;
 use crate::metadata::{MetadataImage, Topic};
 use crate::schema::mirror::{MirroredTopic, PartitionStatus, TopicState};
@@ -50,6 +51,8 @@ pub(crate) struct Copier {
     forwarder: Arc<Forwarder>,
     started: (Instant, Ms),
     topics: Mutex<BTreeMap<TopicId, Arc<LedTopic>>>,
+    /// The budget for the fetch responses of all mirrors.
+    memory_bytes: usize,
     /// The number of source brokers of all mirrors, which share the memory budget.
     source_brokers: AtomicUsize,
 }
@@ -65,6 +68,7 @@ impl Copier {
     pub(crate) fn new(context: Arc<MirrorContext>, forwarder: Arc<Forwarder>) -> Arc<Copier> {
         let started = (Instant::now(), context.env.clock.now());
         Arc::new(Copier {
+            memory_bytes: context.cluster.layers.load().memory_budgets().bytes(Budget::MirrorFetches),
             context,
             forwarder,
             started,

@@ -134,7 +134,8 @@ impl SourceBroker {
     }
 
     pub(super) fn memory(&self, traffic: Traffic) -> usize {
-        memory_share(traffic, self.mirror.copier.source_brokers.load(Ordering::Relaxed))
+        let copier = &self.mirror.copier;
+        memory_share(copier.memory_bytes, traffic, copier.source_brokers.load(Ordering::Relaxed))
     }
 
     /// Passes an assignment to the loop that it needs next.

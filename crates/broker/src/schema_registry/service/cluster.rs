@@ -27,6 +27,8 @@ pub struct RegistryCluster {
     pub config: Arc<BrokerConfig>,
     /// True if `schema.registry.listener` is set.
     pub accepts_writes: bool,
+    /// The memory for parsed schemas.
+    pub cache_bytes: usize,
     pub metadata: Publisher,
     pub controller: ActiveController,
     pub brokers: ToBrokers,

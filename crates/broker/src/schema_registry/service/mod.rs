@@ -35,8 +35,6 @@ use crate::env::Env;
 use crate::schema::messages::schema_registry::{SchemaLogRequest, SchemaLogResponse};
 use crate::types::{ErrorCode, Offset};
 
-const CACHE_BYTES_MAX: usize = 64 << 20;
-
 pub struct SchemaRegistry {
     pub(crate) env: Env,
     pub(crate) validation: ValidationState,
@@ -74,12 +72,12 @@ impl SchemaRegistry {
             env: env.clone(),
             validation: ValidationState::default(),
             this: Weak::clone(this),
+            cache: Arc::new(SchemaCache::new(cluster.cache_bytes)),
             cluster,
             state: ArcSwapOption::empty(),
             reader: ReaderHandle::default(),
             submissions: Submissions::new(),
             writer: Writer::new(&env.tasks),
-            cache: Arc::new(SchemaCache::new(CACHE_BYTES_MAX)),
             request_queue: ComputeQueue::new(&env.tasks, (workers / 4).max(2)),
             lookup_queue: ComputeQueue::new(&env.tasks, (workers / 4).max(2)),
             produce_queue: ComputeQueue::new(&env.tasks, workers.max(2)),

@@ -21,7 +21,7 @@ properties! {
     "compression.zstd.level", Int, Is("3"), Between(-131_072, 22), ClusterWide;
     /// How long the log cleaner sleeps when there is nothing to compact.
     "log.cleaner.backoff.ms", Long, Is("15000"), AtLeast(0), ClusterWide;
-    /// Memory for the log cleaner's offset map.
+    /// Memory for the log cleaner's offset map. Unless it is set, a low [memory limit](memory.md) reduces it.
     "log.cleaner.dedupe.buffer.size", Long, Is("134217728"), Any, ClusterWide;
     /// How long compaction keeps tombstones.
     "log.cleaner.delete.retention.ms", Long, Is("86400000"), AtLeast(0), ClusterWide;
@@ -100,7 +100,7 @@ properties! {
     /// How long a deleted segment's files stay on disk under another name.
     "log.segment.delete.delay.ms", Long, Is("60000"), AtLeast(0), ClusterWide;
     /// Memory for large appends, which are written with direct I/O and served to followers and current consumers from
-    /// there. With -1, an eighth of the memory limit, and at most 256 MiB. With 0, segments are written
+    /// there. With -1, a [share of the memory limit](memory.md), and at most 256 MiB. With 0, segments are written
     /// through the page cache. Any other value also bounds the journal's buffers.
     "log.tail.bytes", Long, Is("-1"), AtLeast(-1), ReadOnly;
     /// Maximum size of a record batch after decompression.

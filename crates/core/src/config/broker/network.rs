@@ -43,7 +43,11 @@ properties! {
     "max.incremental.fetch.session.cache.slots", Int, Is("1000"), AtLeast(0), ReadOnly;
     /// Maximum partitions in one DescribeTopicPartitions response.
     "max.request.partition.size.limit", Int, Is("2000"), AtLeast(1), ReadOnly;
-    /// Bytes of pending requests at which the broker stops reading from connections; -1 for no limit.
+    /// The memory that the node [divides among its buffers and caches](memory.md). With -1, the lowest limit of the process's
+    /// cgroups, or else the machine's memory.
+    "memory.limit.bytes", Long, Is("-1"), AtLeast(-1), ReadOnly;
+    /// Memory for requests, including those that are still arriving. Unless it is set, it is [derived](memory.md) from the
+    /// memory limit. Setting it to -1 turns the limit off.
     "queued.max.request.bytes", Long, Is("-1"), Any, ReadOnly;
     /// Requests that may wait before connections are read no more.
     "queued.max.requests", Int, Is("500"), AtLeast(1), ReadOnly,
@@ -60,9 +64,10 @@ properties! {
         ignored: "the backlog is 4096, capped by net.core.somaxconn";
     /// Size of a connection's receive buffer in the system; -1 leaves it to the system.
     "socket.receive.buffer.bytes", Int, Is("102400"), Any, ReadOnly,
-        ignored: "the kernel autotunes receive buffers";
-    /// Maximum size of a request.
+        ignored: "receive buffers are sized by the kernel, or from a low memory limit";
+    /// Maximum size of a request. Unless it is set, it is at most half of the [memory limit](memory.md).
     "socket.request.max.bytes", Int, Is("104857600"), AtLeast(1), ReadOnly;
-    /// Socket send buffer size. The default value and -1 both leave it to the kernel's autotuning.
+    /// Socket send buffer size. With -1 the kernel autotunes it. So it does with the default value, unless the
+    /// [memory limit](memory.md) is low.
     "socket.send.buffer.bytes", Int, Is("102400"), Any, ReadOnly;
 }

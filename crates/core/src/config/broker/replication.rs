@@ -34,7 +34,8 @@ properties! {
     "replica.fetch.max.bytes", Int, Is("1048576"), AtLeast(0), ReadOnly;
     /// Minimum bytes that a follower's fetch waits for.
     "replica.fetch.min.bytes", Int, Is("1"), Any, ReadOnly;
-    /// Maximum size of the response to a follower's fetch, capped at 64 MiB.
+    /// Maximum size of the response to a follower's fetch, capped at 64 MiB. Unless it is set, a low [memory limit](memory.md)
+    /// reduces it.
     "replica.fetch.response.max.bytes", Int, Is("10485760"), AtLeast(0), ReadOnly;
     /// Maximum time that a follower's fetch waits for data.
     "replica.fetch.wait.max.ms", Int, Is("500"), Any, ReadOnly;
@@ -47,7 +48,7 @@ properties! {
     "replica.selector.class", String, Null, Any, ReadOnly;
     /// Size of a follower's receive buffer in the system.
     "replica.socket.receive.buffer.bytes", Int, Is("65536"), Any, ReadOnly,
-        ignored: "the kernel autotunes receive buffers";
+        ignored: "receive buffers are sized by the kernel, or from a low memory limit";
     /// How long a follower waits for a response.
     "replica.socket.timeout.ms", Int, Is("30000"), Any, ReadOnly;
     /// Whether a replica outside the ISR may be elected as a last resort, which can lose records.

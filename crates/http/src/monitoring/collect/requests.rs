@@ -70,6 +70,10 @@ fn write_connections(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Resu
     let stats = &snapshot.monitor.requests;
     out.single(metric::REQUEST_QUEUE_SIZE, snapshot.load.queued_tasks)?;
     out.single(metric::RESPONSE_QUEUE_SIZE, stats.queued_responses.load(Ordering::Relaxed))?;
+    let memory = snapshot.monitor.request_memory.get().map(|usage| usage()).unwrap_or_default();
+    out.single(metric::REQUEST_MEMORY_USED, memory.used_bytes)?;
+    out.single(metric::REQUEST_MEMORY_WAITING, memory.waiting_requests)?;
+    out.single(metric::REQUEST_MEMORY_WAIT, memory.waited.as_secs_f64())?;
     let (connections, listeners) = (stats.connections(), &snapshot.broker.config.listeners);
     let mut by_listener: BTreeMap<&str, u64> =
         listeners.iter().map(|it| (it.listener.as_str(), 0)).collect_btree();
