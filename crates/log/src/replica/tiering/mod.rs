@@ -35,6 +35,7 @@ use tokio::time::sleep;
 
 use super::throttle::Quota;
 use crate::config::Layers;
+use crate::config::memory::Budget;
 use crate::env::net::BoxFuture;
 use crate::env::{Clock, Env, Seeds, Tasks};
 use crate::schema::messages::remote_log::{RemoteLogRequest, RemoteLogResponse};
@@ -189,7 +190,7 @@ impl Tiering {
             pools: Vec::new(),
             copy_quota: Quota::default(),
             fetch_quota: Quota::default(),
-            read_budget: prepared_reads::ReadBudget::default(),
+            read_budget: prepared_reads::ReadBudget::new(current.memory_budgets().bytes(Budget::RemoteReads)),
             monitor: status::Monitor::default(),
             has_topics: AtomicBool::new(false),
         };
@@ -213,7 +214,7 @@ impl Tiering {
         if let Ok(backend) = &self.backend {
             backend.uncached_reader.downloads.resize(cleaners);
             backend.reader.downloads.resize(count("remote.log.reader.threads"));
-            backend.reader.set_cache_bytes(layers.number("remote.storage.cache.bytes").unsigned_abs());
+            backend.reader.set_cache_bytes(layers.memory_budgets().bytes(Budget::RemoteCache) as u64);
         }
     }
 

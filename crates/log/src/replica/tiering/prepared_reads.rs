@@ -17,8 +17,8 @@ use crate::tiered::RemoteBatches;
 use crate::types::{ErrorCode, LeaderEpoch, Offset, ProducerId};
 use crate::wire::batch::batches;
 
-/// The memory of all remote reads, from the download until the response is written.
-const BUDGET_BYTES: usize = 32 << 20;
+/// The most that one read returns for a partition, apart from a larger first batch.
+pub(super) const READ_BYTES_MAX: u32 = 4 << 20;
 
 /// A fetch that has other records waits so long for a new remote read, which is enough for one from the cache.
 const CACHE_HIT_WAIT: Duration = Duration::from_millis(10);
@@ -30,13 +30,13 @@ pub(super) struct ReadBudget {
     count: AtomicUsize,
 }
 
-impl Default for ReadBudget {
-    fn default() -> ReadBudget {
-        ReadBudget { bytes: Arc::new(Semaphore::new(BUDGET_BYTES)), count: AtomicUsize::new(0) }
-    }
-}
-
 impl ReadBudget {
+    /// `bytes` is the memory of all remote reads, from the download until the response is written.
+    pub(super) fn new(bytes: usize) -> ReadBudget {
+        let bytes = Arc::new(Semaphore::new(bytes.max(2 * READ_BYTES_MAX as usize)));
+        ReadBudget { bytes, count: AtomicUsize::new(0) }
+    }
+
     pub(super) fn is_full(&self, reads_max: usize) -> bool {
         self.count.load(Ordering::Relaxed) >= reads_max
     }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::prepared_reads::{ReadKey, Records, RemoteRead};
+use super::prepared_reads::{READ_BYTES_MAX, ReadKey, Records, RemoteRead};
 use super::remote_log::{LocalState, RemoteLog};
 use super::tiered_partition::{TieredPartition, wait_for_quota};
 use super::{Activity, TieringError};
@@ -22,8 +22,6 @@ use crate::tiered::{Piece, RemoteBatches, RemoteError, RemoteReader, View};
 use crate::types::{ErrorCode, LeaderEpoch, Offset};
 use crate::wire::batch::batches;
 
-/// The most that one read returns for a partition, apart from a larger first batch.
-const READ_BYTES_MAX: u32 = 4 << 20;
 /// After so long a read goes ahead with a single batch, so that clients which do not read their sockets cannot stall the others.
 const BUDGET_WAIT: Duration = Duration::from_secs(1);
 /// A result is kept for at most so many seconds, and for one while other reads need its memory.

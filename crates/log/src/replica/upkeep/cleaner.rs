@@ -20,6 +20,7 @@ use super::held_logs::HeldLogs;
 use super::indexes::IndexRebuilder;
 use super::verification::verify_after;
 use crate::config::Layers;
+use crate::config::memory::Budget;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Partition, Role};
 use crate::storage::dir::LogDir;
@@ -60,7 +61,7 @@ impl From<&Layers> for CleanerSettings {
         let number = |key: &str| u64::try_from(layers.number(key)).unwrap_or(0);
         let passes = number("log.cleaner.threads");
         let memory = CleanerMemory {
-            keys_bytes: number("log.cleaner.dedupe.buffer.size") / passes.max(1),
+            keys_bytes: layers.memory_budgets().bytes(Budget::Cleaner) as u64 / passes.max(1),
             load_factor: layers.real("log.cleaner.io.buffer.load.factor"),
             ..CleanerMemory::default()
         };
