@@ -7,6 +7,8 @@
 mod coordinators;
 #[path = "hanging_disk_test.rs"]
 mod hanging_disk;
+#[path = "hung_memory_test.rs"]
+mod hung_memory;
 #[path = "hung_work_test.rs"]
 mod hung_work;
 

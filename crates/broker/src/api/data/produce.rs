@@ -213,8 +213,8 @@ impl Producing {
                     None
                 }
                 Pause::Stalled(partition, acks) => {
-                    let deadline =
-                        *stall_deadline.get_or_insert_with(|| Instant::now() + acks_timeout(&self.request));
+                    let timeout = acks_timeout(&self.request).min(self.cx.connection.stall_wait_max());
+                    let deadline = *stall_deadline.get_or_insert_with(|| Instant::now() + timeout);
                     // Any other error shows again when the append is retried.
                     let timed_out = timeout_at(deadline, partition.until_writable(acks)).await.is_err();
                     let message = || Some("the log directory does not respond".to_owned());
