@@ -355,7 +355,7 @@ impl<'a> Batch<'a> {
         let mirrored = writes.mirrored.get_or_insert_with(|| MirroredProduce::new(self.request));
         let follows_failure = self.earlier_failure.is_some();
         let batch = ProducedBatch { records: self.records(), plan, append, follows_failure };
-        let (bytes, memory) = (batch.memory_bytes(), forwarder.memory(partition));
+        let (bytes, memory) = (forwarder.memory_bytes(&batch), forwarder.memory(partition));
         if mirrored.must_wait(&memory, bytes) {
             return Err(Stop::Paused(Pause::Reserve { memory, bytes, plan: Box::new(batch.plan) }));
         }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
+use super::BATCH_OVERHEAD_BYTES;
 use super::producers::Sequence;
-use super::{BATCH_OVERHEAD_BYTES, MEMORY_BYTES};
 use crate::replica::{Append, AppendError, Appended, Partition, ProduceWaitSlot};
 use crate::storage::validate::{AppendPlan, Payload};
 use crate::types::{ErrorCode, Offset};
@@ -31,10 +31,9 @@ pub(crate) struct ProducedBatch<'a> {
 }
 
 impl ProducedBatch<'_> {
-    /// The memory to reserve. A batch above the limit takes all of it.
-    pub(crate) fn memory_bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         let recompressed = if matches!(self.plan.payload, Payload::Input(_)) { 0 } else { self.plan.bytes };
-        MEMORY_BYTES.min(self.records.len() + recompressed + BATCH_OVERHEAD_BYTES)
+        self.records.len() + recompressed + BATCH_OVERHEAD_BYTES
     }
 }
 

@@ -24,12 +24,13 @@ use self::queue::PartitionQueue;
 use self::recent::RecentBatches;
 use self::route::Route;
 use super::MirrorContext;
+use crate::config::memory::Budget;
 use crate::replica::{AppendError, Partition};
 use crate::schema::mirror::{MirroredTopic, TopicState};
 use crate::types::{ErrorCode, FastMap, PartitionIndex, TopicId};
 use crate::wire::batch::BatchHeader;
 
-/// The memory for the queued batches of one mirror on a broker.
+/// The most memory for the queued batches of one mirror on a broker.
 const MEMORY_BYTES: usize = 64 << 20;
 /// What a queued batch is charged besides its records.
 const BATCH_OVERHEAD_BYTES: usize = 1024;
@@ -44,6 +45,8 @@ fn key_of(partition: &Partition) -> PartitionKey {
 
 pub struct Forwarder {
     context: Arc<MirrorContext>,
+    /// The size of each mirror's budget in `memory`.
+    budget_bytes: usize,
     memory: Mutex<BTreeMap<String, Arc<Semaphore>>>,
     queues: RwLock<FastMap<PartitionKey, QueueHandle>>,
     /// Spares ordinary produces the lock of `queues`.
@@ -61,6 +64,13 @@ struct QueueHandle {
 impl Forwarder {
     pub(crate) fn new(context: Arc<MirrorContext>) -> Arc<Forwarder> {
         Arc::new(Forwarder {
+            budget_bytes: context
+                .cluster
+                .layers
+                .load()
+                .memory_budgets()
+                .bytes(Budget::MirrorForwarding)
+                .min(MEMORY_BYTES),
             context,
             memory: Mutex::default(),
             queues: RwLock::default(),
@@ -162,7 +172,12 @@ impl Forwarder {
         Err(AppendError { message: Some(message), ..ErrorCode::PolicyViolation.into() })
     }
 
-    /// The budget for [`ProducedBatch::memory_bytes`]. Each mirror has its own, so that a dead source cannot block the others.
+    /// The memory to reserve for `batch`. A batch above the budget takes all of it.
+    pub(crate) fn memory_bytes(&self, batch: &ProducedBatch<'_>) -> usize {
+        batch.memory_bytes().min(self.budget_bytes)
+    }
+
+    /// The budget for [`Forwarder::memory_bytes`]. Each mirror has its own, so that a dead source cannot block the others.
     /// Stopped topics share one.
     pub fn memory(&self, partition: &Partition) -> Arc<Semaphore> {
         let topic = partition.mirrored();
@@ -173,7 +188,7 @@ impl Forwarder {
         }
         // Every permit holds a reference, so this removes only unused budgets.
         budgets.retain(|_, it| Arc::strong_count(it) > 1);
-        let budget = Arc::new(Semaphore::new(MEMORY_BYTES));
+        let budget = Arc::new(Semaphore::new(self.budget_bytes));
         budgets.insert(mirror.to_owned(), Arc::clone(&budget));
         budget
     }
