@@ -3,6 +3,7 @@
 mod groups;
 mod lagging;
 mod librdkafka;
+mod memory;
 mod production;
 mod replication;
 mod transactions;
@@ -270,6 +271,7 @@ pub(crate) const ALL: &[Scenario] = &[
     replication::MAX,
     replication::SMALL,
     production::PRODUCTION,
+    memory::LIMITED,
     librdkafka::ONE_NODE,
     librdkafka::THREE_NODES,
     groups::OFFSET_COMMITS,
