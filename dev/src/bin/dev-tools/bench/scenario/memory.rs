@@ -29,6 +29,8 @@ const BATCH_BYTES: usize = 1_000_000;
 const VALUE_BYTES: usize = 200;
 /// The sets of keys that producers write in turn. Compaction leaves one batch of each in a partition.
 const KEY_SETS: u64 = 8;
+/// The time that a consumer takes to process a response. Without it, the consumers' threads would take the CPUs from the nodes.
+const PROCESSING_TIME: Duration = Duration::from_secs(1);
 
 pub(super) const LIMITED: Scenario = Scenario {
     name: "memory-limit",
@@ -134,6 +136,7 @@ fn consume(node: &Node, mut progress: Progress) -> io::Result<Progress> {
                 progress.record(batch.bytes().len(), Instant::now());
             }
         }
+        std::thread::sleep(PROCESSING_TIME);
     }
     Ok(progress)
 }
