@@ -97,12 +97,7 @@ impl Partition {
         // A coordinator has one task for each partition, and would unload its state after an error.
         let is_coordinator = append.origin == AppendOrigin::Coordinator;
         let state = if is_coordinator { self.lock() } else { self.lock.lock_for_produce()? };
-        let appended = self.writing(|| self.append_locked(state, records, checked, append, wait))?;
-        // The write may have hung while another broker became the leader, and no replica confirms this acknowledgement.
-        if append.acks != Acks::All {
-            self.published_role().check_is_current()?;
-        }
-        Ok(appended)
+        self.writing(|| self.append_locked(state, records, checked, append, wait))
     }
 
     fn append_locked(
@@ -138,7 +133,12 @@ impl Partition {
             Ok(info) => info,
             Err(e) => return Err(self.refused(&mut state, e)),
         };
-        Ok(self.after_append(state, &settings, &info, append.acks, append.now, append.index, wait))
+        // The write may have hung while another broker became the leader, and no replica confirms an acknowledgement without acks=all.
+        // The change of the role waits for the lock, so only a check under it is sure to see that.
+        let role = if append.acks == Acks::All { Ok(()) } else { self.published_role().check_is_current() };
+        let appended =
+            self.after_append(state, &settings, &info, append.acks, append.now, append.index, wait);
+        Ok(role.map(|()| appended)?)
     }
 
     /// Appends the marker that ends a transaction, under the rules of acks=all, as the leader. The wait that this calls for
