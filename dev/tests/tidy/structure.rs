@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Findings, Source, clean, sources, words};
 
 /// The folders of `ottla-log` that are checked, each with its central type.
-const FOLDERS: &[(&str, &str)] = &[("replica", "Partition")];
+const FOLDERS: &[(&str, &str)] = &[("storage", "Log"), ("replica", "Partition")];
 const IMPL_FILES_MAX: usize = 5;
 const CIRCLE_FILES_MAX: usize = 4;
 const ROOT: &str = "crates/log/src/";
