@@ -10,9 +10,10 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::test_node::{on_a_node, open_listener, produce, soon};
+use super::test_node::{name, on_a_node, open_listener, produce, soon};
 use crate::env::{Conn, Net as _};
-use crate::schema::api::{ApiVersionsRequest, ProduceRequest};
+use crate::schema::api::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use crate::schema::api::{ApiVersionsRequest, ProduceRequest, WriteTxnMarkersRequest};
 use crate::server::RequestMemory;
 use crate::sim::client::Client;
 use crate::sim::node::Machine;
@@ -32,6 +33,11 @@ fn produce_of(bytes: usize) -> ProduceRequest {
     let mut batch = BatchBuilder::new(0);
     batch.append(1_700_000_000_000, None, Some(&vec![7; bytes]));
     produce("t", 1, batch.finish())
+}
+
+fn large_api_versions() -> ApiVersionsRequest {
+    let client_software_name = StrBytes::from_string("x".repeat(30_000));
+    ApiVersionsRequest { client_software_name, ..ApiVersionsRequest::default() }
 }
 
 async fn is_acknowledged(client: &mut Client, bytes: usize) -> bool {
@@ -55,6 +61,16 @@ async fn write(conn: &dyn Conn, mut bytes: &[u8]) -> io::Result<()> {
 async fn start_senders(machine: &Machine, count: usize, at_once: usize, step: usize) -> JoinSet<bool> {
     let encoder = Client::connect(&machine.net, PORT).await.expect("a connection");
     let request: Bytes = encoder.encode(9, &produce_of(REQUEST_BYTES)).expect("a request").freeze();
+    start_senders_of(machine, request, count, at_once, step).await
+}
+
+async fn start_senders_of(
+    machine: &Machine,
+    request: Bytes,
+    count: usize,
+    at_once: usize,
+    step: usize,
+) -> JoinSet<bool> {
     let mut senders = JoinSet::new();
     for _ in 0..count {
         let conn = machine.net.connect("localhost", PORT).await.expect("a connection");
@@ -137,13 +153,29 @@ fn other_requests_do_not_wait_behind_producers() {
         let _senders = start_senders(&machine, 100, 20_000, 2000).await;
         soon("producers wait", || memory.usage().waiting_requests > 50).await;
         let mut client = Client::connect(&machine.net, PORT).await.expect("a connection");
-        let client_software_name = StrBytes::from_string("x".repeat(30_000));
-        let large = ApiVersionsRequest { client_software_name, ..ApiVersionsRequest::default() };
         let began = Instant::now();
-        client.call(3, &large).await.expect("a response");
+        client.call(3, &large_api_versions()).await.expect("a response");
         assert!(is_acknowledged(&mut client, 1000).await, "a small produce waits for nothing");
         assert!(began.elapsed() < Duration::from_millis(100), "{:?}", began.elapsed());
         assert!(memory.usage().waiting_requests > 50);
+    });
+}
+
+#[test]
+fn requests_of_nodes_do_not_wait_behind_clients_on_a_shared_listener() {
+    on_a_node(|machine, _admin| async move {
+        let memory = open(&machine).await;
+        let mut node = Client::connect(&machine.net, PORT).await.expect("a connection");
+        let request = node.encode(3, &large_api_versions()).expect("a request").freeze();
+        let _clients = start_senders_of(&machine, request, 100, 10_000, 1000).await;
+        let _producers = start_senders(&machine, 100, 20_000, 2000).await;
+        soon("clients wait", || memory.usage().waiting_requests > 150).await;
+        let topic = WritableTxnMarkerTopic { name: name(&"x".repeat(30_000)), ..Default::default() };
+        let marker = WritableTxnMarker { topics: vec![topic], ..Default::default() };
+        let markers = WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() };
+        let began = Instant::now();
+        node.call(1, &markers).await.expect("a response");
+        assert!(began.elapsed() < Duration::from_millis(100), "{:?}", began.elapsed());
     });
 }
 
