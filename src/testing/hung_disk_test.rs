@@ -509,6 +509,30 @@ fn a_write_that_outlasts_its_topic_is_not_acknowledged_and_stays_out_of_the_next
 }
 
 #[test]
+fn a_produce_whose_copy_to_the_journal_outlasts_its_role_is_not_acknowledged() {
+    let rig = Rig::start(1, 1, &[]);
+    rig.create(1, "t", &[vec![1]], EVENTUALLY_TICKS);
+    rig.configure(1, "t", ("internal.segment.bytes", "1000000"), EVENTUALLY_TICKS);
+    rig.write(&[("t", 0)], EVENTUALLY_TICKS);
+    let hang = &rig.hangs[&1];
+    hang.begin(Call::Read, &rig.log_dir(1, 0).join(format!("t-0/{:020}.log", 0)));
+    // The first append after a change to `fsync` is read back for the journal. The change may reach the partition after the produce.
+    let blocked = (0..20).find_map(|_| {
+        for durability in ["replicated", "fsync"] {
+            rig.configure(1, "t", ("acks.all.durability", durability), EVENTUALLY_TICKS);
+        }
+        let mut produce = rig.produce(1, ("t", 0), 1);
+        let is_blocked = || (hang.blocked() > 0).then_some(true).or_else(|| produce.poll().map(|_| false));
+        within(EVENTUALLY_TICKS, "a read or a response", is_blocked).then_some(produce)
+    });
+    assert_eq!(rig.delete(1, "t").wait(UNAFFECTED_TICKS).responses[0].error_code, 0);
+    rig.create(1, "t", &[vec![1]], UNAFFECTED_TICKS);
+    hang.end();
+    let response = blocked.expect("no append was read back").wait(EVENTUALLY_TICKS);
+    assert_eq!(produced(&response), Err(ErrorCode::NotLeaderOrFollower.code()));
+}
+
+#[test]
 fn a_hung_upload_does_not_stop_the_tiering_of_another_log_directory() {
     let bucket = tempfile::tempdir().unwrap();
     let url = format!("file://{}", bucket.path().display());

@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use super::CallError;
-use crate::env::{Conn, ReadBuffer, Signal, Tasks};
+use crate::env::{Conn, InlineTask, ReadBuffer, Signal, Tasks};
 use crate::telemetry::Counter;
 use crate::wire::frame;
 use crate::wire::guard;
@@ -74,6 +74,7 @@ pub struct CallTotals {
 pub struct Connection {
     shared: Arc<Shared>,
     requests: mpsc::Sender<Outgoing>,
+    carrier: InlineTask,
 }
 
 struct Shared {
@@ -133,8 +134,7 @@ impl Connection {
             inbox: ReadBuffer::of_node(ANSWER_BYTES_MAX),
             unanswered: VecDeque::new(),
         };
-        tasks.spawn("connection-to-node", carrier.run());
-        Connection { shared, requests }
+        Connection { shared, requests, carrier: tasks.spawn_inline("connection-to-node", carrier.run()) }
     }
 
     /// True once it is of no use any more.
@@ -227,9 +227,8 @@ impl Connection {
         let mut guard = Unanswered(Some(shared));
         let (answer, answered) = oneshot::channel();
         let exchange = async {
-            if self.requests.send(Outgoing { id, frame, answer }).await.is_err() {
-                return Err(shared.lost());
-            }
+            let permit = self.requests.reserve().await.map_err(|_| shared.lost())?;
+            self.carrier.poll_after(|| permit.send(Outgoing { id, frame, answer }));
             answered.await.map_err(|_| shared.lost())
         };
         let frame = match timeout_at(deadline, exchange).await {

@@ -14,6 +14,7 @@ mod file_cache;
 pub mod gss;
 pub mod http_client;
 pub mod http_io;
+mod inline_task;
 mod memory_file;
 mod memory_limit;
 mod names;
@@ -44,6 +45,8 @@ pub use backend::IoBackend;
 pub use blocking_pool::{BLOCKING_THREAD_IDLE_MAX, block_in_place};
 pub use clock::Clock;
 pub use disk::{Disk, File};
+#[doc(hidden)]
+pub use inline_task::InlineTask;
 pub use memory_file::MemoryFile;
 pub use net::{Conn, Listener, Net};
 pub use read_buffer::ReadBuffer;

@@ -16,6 +16,7 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 use tokio_util::task::TaskTracker;
 
 use super::blocking_pool;
+use super::inline_task::InlineTask;
 use super::net::BoxFuture;
 use super::signal::{Signal, SignalWatch};
 use super::stealable::spawn_stealable;
@@ -169,6 +170,23 @@ impl Tasks {
         F: Future<Output = ()> + Send + 'static,
     {
         self.spawn_boxed(name, Box::pin(work))
+    }
+
+    /// [`Tasks::spawn`] for work that never blocks, so that any thread may [poll it](InlineTask::poll_after). Vital and simulated tasks are
+    /// polled only by their runtime.
+    #[doc(hidden)]
+    pub fn spawn_inline(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> InlineTask {
+        if !self.has_threads() || self.is_vital {
+            self.spawn(name, work);
+            return InlineTask::default();
+        }
+        let (task, host) = InlineTask::new(Box::pin(work));
+        self.spawn(name, host);
+        task
     }
 
     /// Takes a boxed future, because tokio compiles its whole task machinery again for each type that is spawned.

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::partition::Partition;
@@ -125,15 +126,10 @@ impl JournalSyncer {
                 partition.shared().stats.record_fsync(self.dir.path(), duration);
             }
             let count = waiting.len();
-            let complete = move || {
-                for (round, partition) in waiting {
-                    partition.upgrade().inspect(|partition| partition.journal_committed(round));
-                }
-            };
             if count > COMPLETED_INLINE_MAX {
-                self.tasks.spawn("sync lane", async move { complete() });
+                self.tasks.spawn("sync lane", async move { complete(waiting) });
             } else {
-                complete();
+                complete(waiting);
             }
             self.checkpoint_if_due();
             if count > 1 {
@@ -204,6 +200,17 @@ impl JournalSyncer {
         partition.end_sync(Some(done));
         self.queue.lock().checkpointed += 1;
     }
+}
+
+/// Reports a commit to its partitions, and then with one notice to each of their leaders.
+fn complete(waiting: Vec<(Round, Weak<Partition>)>) {
+    let mut leaders = SmallVec::<[_; 4]>::new();
+    for (round, partition) in waiting {
+        let notices = partition.upgrade().and_then(|partition| partition.journal_committed(round));
+        let unlisted = notices.filter(|notices| !leaders.iter().any(|it| Arc::ptr_eq(it, notices)));
+        leaders.extend(unlisted);
+    }
+    leaders.iter().for_each(|notices| notices.flush());
 }
 
 #[cfg(test)]

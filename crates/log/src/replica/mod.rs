@@ -6,7 +6,7 @@
 //!
 //! # Layers
 //!
-//! Each uses only those before it.
+//! Each uses only those before it. A feature's folder also has the state that a partition holds for it, which belongs to the first layer.
 //!
 //! 1. `state`: the owners of a partition's log, high watermark and replication state. What a leader concludes from its followers is
 //!    [`leader`], and what a follower does next is [`follower`]. Both are pure.

@@ -12,7 +12,7 @@ use crate::types::Offset;
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// No room on the file system, or the quota is used up. Nothing was changed; the same call may work
-    /// later.
+    /// later. A sync that fails in this way takes the log directory offline all the same.
     #[error("No space left on device: {path}")]
     Full {
         /// The file that was written.

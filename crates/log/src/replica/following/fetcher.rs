@@ -139,7 +139,8 @@ impl Fetcher {
             repeats: Repeats::default(),
         };
         fetchers.env.tasks.spawn("replica fetcher", fetcher.run());
-        fetchers.env.tasks.spawn("replica sync notices", send_notices(endpoint, notices));
+        let sender = send_notices(endpoint, Arc::clone(&notices));
+        notices.set_sender(fetchers.env.tasks.spawn_inline("replica sync notices", sender));
         inbox
     }
 

@@ -4,6 +4,7 @@
 //! [`REPEAT_AFTER`].
 
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,6 +13,7 @@ use tokio::time::Instant;
 
 use super::Key;
 use super::leader_endpoint::{FetchedFrom, SyncedPartition};
+use crate::env::InlineTask;
 use crate::types::{FastMap, LeaderEpoch, Offset, ShrinkIfSparse as _, WriteBug};
 
 /// The age at which a fetch repeats a notice. A response does not prove that the notice counts: a leader ignores or forgets notices when the
@@ -25,6 +27,7 @@ const SCAN_INTERVAL: Duration = Duration::from_millis(50);
 pub(in crate::replica) struct SyncNotices {
     news: Mutex<News>,
     wake: Notify,
+    sender: OnceLock<InlineTask>,
 }
 
 #[derive(Default)]
@@ -35,6 +38,8 @@ struct News {
     sent: FastMap<Key, (SyncedPartition, Instant)>,
     scanned_at: Option<Instant>,
     end_wait: bool,
+    /// True if the sender has found nothing to send, and waits to be woken.
+    is_awaited: bool,
     /// Partitions whose synced offset or log start offset the next fetch has to report.
     fetched: BTreeSet<Key>,
     /// Partitions that are in sync, and damaged.
@@ -50,20 +55,31 @@ fn reports_same_offset(notice: &SyncedPartition, from: &FetchedFrom) -> bool {
 }
 
 impl SyncNotices {
+    /// Names the task that sends the notices.
+    pub(super) fn set_sender(&self, sender: InlineTask) {
+        assert!(self.sender.set(sender).is_ok(), "one task sends the notices of a fetcher");
+    }
+
     /// Records that a sync has ended. The caller holds the partition's lock, so that no truncation can come between `State::synced_end`
-    /// and this call. Without `synced_end`, only a fetch may report the sync.
+    /// and this call. Without `synced_end`, only a fetch may report the sync. [`SyncNotices::flush`] has to follow.
     pub(in crate::replica) fn add(&self, key: Key, synced_end: Option<(LeaderEpoch, Offset)>) {
         let mut news = self.news.lock();
         let Some((leader_epoch, synced)) = synced_end else {
             news.fetched.insert(key);
             return;
         };
-        let is_first = news.queued.is_empty();
         news.queued.insert(key, SyncedPartition { topic_id: key.0, partition: key.1, leader_epoch, synced });
-        drop(news);
-        if is_first {
-            self.wake.notify_one();
+    }
+
+    /// Sends the queued offsets, from this thread if the connection is ready. The caller holds no partition's lock.
+    pub(in crate::replica) fn flush(&self) {
+        let mut news = self.news.lock();
+        if news.queued.is_empty() || !std::mem::take(&mut news.is_awaited) {
+            return;
         }
+        drop(news);
+        let wake = || self.wake.notify_one();
+        self.sender.get().map_or_else(wake, |sender| sender.poll_after(wake));
     }
 
     /// Drops the notices of a partition whose log may be truncated. A queued offset would count for the records that replace the tail.
@@ -136,8 +152,9 @@ impl SyncNotices {
     /// Waits until there is something to send.
     pub(super) async fn ready(&self) {
         let is_empty = || {
-            let news = self.news.lock();
-            news.queued.is_empty() && !news.end_wait
+            let mut news = self.news.lock();
+            news.is_awaited = news.queued.is_empty() && !news.end_wait;
+            news.is_awaited
         };
         while is_empty() {
             self.wake.notified().await;

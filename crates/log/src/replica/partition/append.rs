@@ -4,7 +4,7 @@
 //! 2. [`Partition::after_append`] registers the producer's wait, and queues a journal commit or a sync of the log's files.
 //! 3. That runs outside the lock, and ends in [`Partition::after_sync`].
 //! 4. [`Partition::advance`] raises the high watermark, which completes the wait. With `acks.all.durability=fsync` a replica counts with
-//!    what it has synced. With `replicated` it counts with what it has appended, as in Kafka.
+//!    what it has synced. With `replicated` it counts with what it has appended, as in Kafka. So does a follower that reports no syncs.
 
 use std::sync::Arc;
 
@@ -16,6 +16,7 @@ use super::{
     Acks, Append, AppendError, Appended, Partition, Role, State, TxnBegin, TxnEnd, Verification, fault_code,
 };
 use crate::config::topic::Durability;
+use crate::replica::following::sync_notices::SyncNotices;
 use crate::replica::leading::leader::{Local, Rules};
 use crate::replica::purgatory::ProduceWaitSlot;
 use crate::replica::settings::PartitionSettings;
@@ -133,12 +134,7 @@ impl Partition {
             Ok(info) => info,
             Err(e) => return Err(self.refused(&mut state, e)),
         };
-        // The write may have hung while another broker became the leader, and no replica confirms an acknowledgement without acks=all.
-        // The change of the role waits for the lock, so only a check under it is sure to see that.
-        let role = if append.acks == Acks::All { Ok(()) } else { self.published_role().check_is_current() };
-        let appended =
-            self.after_append(state, &settings, &info, append.acks, append.now, append.index, wait);
-        Ok(role.map(|()| appended)?)
+        self.after_append(state, &settings, &info, append.acks, append.now, append.index, wait)
     }
 
     /// Appends the marker that ends a transaction, under the rules of acks=all, as the leader. The wait that this calls for
@@ -212,7 +208,7 @@ impl Partition {
             Ok(info) => info,
             Err(e) => return Err(self.refused(&mut state, e)),
         };
-        Ok(self.after_append(state, &settings, &info, Acks::All, now, index, wait))
+        self.after_append(state, &settings, &info, Acks::All, now, index, wait)
     }
 
     /// Rejects a write to a mirrored copy. After the switch, it keeps the source's producer with the same id from affecting the write.
@@ -243,7 +239,7 @@ impl Partition {
         now: Ms,
         index: usize,
         wait: &mut ProduceWaitSlot,
-    ) -> Appended {
+    ) -> Result<Appended, AppendError> {
         let end = info.last_offset + 1;
         assert!(
             matches!(state.role, Role::Leader(_)),
@@ -271,13 +267,18 @@ impl Partition {
         }
         let sync =
             state.log.needs_sync_after_append(settings.durability) || (flush_is_due && state.log.is_dirty());
-        self.unlock(state, sync);
-        Appended {
+        let request = sync.then(|| state.log.request_durability(settings.durability));
+        // A disk call may have hung while another broker became the leader, and no replica confirms an acknowledgement without acks=all.
+        // The change of the role waits for the lock, so this check is the last step under it.
+        let role = if acks == Acks::All { Ok(()) } else { self.published_role().check_is_current() };
+        self.unlock_and_queue(state, request.unwrap_or(SyncRequest::Pending));
+        role?;
+        Ok(Appended {
             first_offset: info.first_offset,
             last_offset: info.last_offset,
             log_append_time: info.append_time.unwrap_or(-1),
             log_start_offset: info.log_start_offset,
-        }
+        })
     }
 
     /// What an error of the log means to the client; takes the partition offline where it must.
@@ -361,20 +362,29 @@ impl Partition {
         let mut state = self.lock();
         let outcome = self.serving_reads(&mut state, |state| state.log.end_sync(done));
         self.sync_ended.notify_all();
-        self.after_sync(state, outcome);
+        self.after_sync(state, outcome).inspect(|notices| notices.flush());
     }
 
     /// Lets through what has waited for a commit of the journal. Records that it did not cover are committed or synced next.
-    pub(in crate::replica) fn journal_committed(self: &Arc<Self>, round: Round) {
+    /// Returns a follower's notices, which the caller flushes once for all partitions of the commit.
+    #[must_use]
+    pub(in crate::replica) fn journal_committed(self: &Arc<Self>, round: Round) -> Option<Arc<SyncNotices>> {
         let Some(mut state) = self.lock_unless_stalled_by_move() else {
-            return self.when_responsive(move |partition| partition.journal_committed(round));
+            self.when_responsive(move |partition| {
+                partition.journal_committed(round).inspect(|notices| notices.flush());
+            });
+            return None;
         };
         let outcome = state.log.end_commit(round);
-        self.after_sync(state, outcome);
+        self.after_sync(state, outcome)
     }
 
-    fn after_sync(self: &Arc<Self>, mut state: MutexGuard<'_, State>, outcome: Option<SyncOutcome>) {
-        let Some(SyncOutcome { result, again }) = outcome else { return };
+    fn after_sync(
+        self: &Arc<Self>,
+        mut state: MutexGuard<'_, State>,
+        outcome: Option<SyncOutcome>,
+    ) -> Option<Arc<SyncNotices>> {
+        let SyncOutcome { result, again } = outcome?;
         match result {
             Ok(()) => self.report_synced(&mut state),
             // The tail keeps the records, and a later sync writes them. A producer's retry is recognised as a duplicate.
@@ -383,7 +393,9 @@ impl Partition {
             }
             Err(error) => self.went_offline(&mut state, &error),
         }
+        let notices = state.follower.notices().cloned();
         self.unlock(state, again);
+        notices
     }
 
     fn report_synced(&self, state: &mut State) {

@@ -1,4 +1,5 @@
-//! The log directory's use of its journal: commits, and the checkpoints that free its space. A failure of either fails the directory.
+//! The log directory's use of its journal: commits, and the checkpoints that free its space. An I/O error in either fails the directory, unless it
+//! is a write to a full disk or a shortage of descriptors or memory.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

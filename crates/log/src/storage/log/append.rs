@@ -1,4 +1,4 @@
-//! Appends to the active segment, and rolls to the next one. Neither syncs: see `sync.rs`.
+//! Appends to the active segment, and rolls to the next one. Both leave their syncs to `sync.rs`, with one exception in [`Log::roll`].
 
 use std::io::IoSlice;
 
@@ -276,7 +276,7 @@ impl Log {
     /// Closes the active segment and begins the next one at `base`.
     ///
     /// The roll writes the old segment's tail and indexes and a producer snapshot, and leaves them, the old segment and the new name to the
-    /// next sync. It syncs by itself only before a gap that no segment can span.
+    /// next sync. It syncs by itself only if `base` is [`UNSPANNED_GAP_MIN`] or more above the synced offset.
     fn roll(&mut self, base: Offset, now: Ms) -> Result<(), StorageError> {
         let Some(active) = self.segments.active() else {
             self.take_snapshot(base)?;

@@ -67,7 +67,7 @@ pub(super) struct Segment {
     pub(super) created: Ms,
     /// When it was written last.
     pub(super) modified: Ms,
-    /// True while bytes of it may not be durable.
+    /// True if it has bytes that no sync has begun to cover.
     pub(super) unsynced: bool,
     /// True while its files do not have their names: they must stay open.
     pub(super) is_unnamed: bool,
@@ -309,7 +309,7 @@ impl Segment {
         Ok(())
     }
 
-    /// True while something of it may not be durable.
+    /// True if the next sync has to cover it.
     pub(super) fn is_dirty(&self) -> bool {
         self.unsynced || self.aborted.is_unsynced()
     }
