@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use crate::storage::fault::StorageError;
-use crate::storage::files::{Files, INDEX, TXN_INDEX};
+use crate::storage::files::{Files, TXN_INDEX};
 use crate::storage::gaps;
 use crate::storage::recovery::producers::{producers_at, read_snapshot};
 use crate::storage::segment::{AbortedTxn, Segment};
@@ -16,7 +16,7 @@ use crate::types::{Offset, ProducerEpoch, ProducerId};
 pub(super) enum Outcome {
     Committed,
     Aborted,
-    /// The transaction index is lost too. The repair aborts the transaction.
+    /// No transaction index is known to cover the marker's offset. The repair aborts the transaction.
     Unknown,
 }
 
@@ -35,58 +35,86 @@ pub(super) fn find(
     (segment, bytes): (Offset, &Range<u64>),
     lost: &Range<Offset>,
 ) -> Result<Vec<LostMarker>, StorageError> {
-    let (mut markers, mut indexed) = (Vec::new(), Vec::new());
+    let mut markers = Vec::new();
+    // No file says where a lost segment ended, and the next one may be gone with its index. So an index proves only up to its last entry
+    // that a transaction was not aborted.
+    let mut listed_to = lost.start;
     for base in files.list(TXN_INDEX)?.into_iter().filter(|base| *base == segment || lost.contains(base)) {
         let mut list = Segment::found(base, 0, 0).aborted;
-        if list.load(files)? {
-            indexed.push(base);
-            let listed = list.all().iter().filter(|txn| lost.contains(&txn.last_offset));
-            markers.extend(listed.map(|&txn| LostMarker { txn, epoch: -1, outcome: Outcome::Aborted }));
+        if !list.load(files)? {
+            continue;
+        }
+        let listed = list.all().iter().filter(|txn| lost.contains(&txn.last_offset));
+        markers.extend(listed.map(|&txn| LostMarker { txn, epoch: -1, outcome: Outcome::Aborted }));
+        if base <= listed_to {
+            listed_to = list.all().last().map_or(listed_to, |txn| listed_to.max(txn.last_offset + 1));
         }
     }
     markers.sort_by_key(|marker| marker.txn.last_offset);
     markers.dedup_by_key(|marker| marker.txn.last_offset);
-    let ended = ended_in(files, (segment, bytes.start), lost)?;
-    let last_stable_offset = ended.iter().map(|txn| txn.2).min().unwrap_or(lost.start);
-    // A file that ends early looks like one whose successor is gone, so only its corrupt bytes show that its index covers the loss.
-    let covers_start = indexed.contains(&lost.start) || (!bytes.is_empty() && indexed.contains(&segment));
-    let is_listed =
-        covers_start && files.list(INDEX)?.iter().all(|base| !lost.contains(base) || indexed.contains(base));
+    let open = open_before(files, (segment, bytes), lost)?;
+    let last_stable_offset = open.iter().map(|txn| txn.first_offset).min().unwrap_or(lost.start);
+    // A marker precedes the next transaction of its producer.
+    let next_begins = |txn: &OpenTxn| {
+        let next = markers.iter().find(|it| it.txn.producer_id == txn.producer_id);
+        next.map_or(lost.end, |it| it.txn.first_offset)
+    };
+    let ended = open.into_iter().filter(|txn| txn.has_ended).map(|txn| (next_begins(&txn), txn));
+    // The others are listed as aborted.
+    let mut unlisted: Vec<_> = ended.filter(|(below, _)| *below > lost.start).collect();
+    unlisted.sort_by_key(|(below, txn)| (*below, txn.producer_id));
     let taken: Vec<Offset> = markers.iter().map(|marker| marker.txn.last_offset).collect();
-    let mut free = lost.clone().filter(|offset| taken.binary_search(offset).is_err());
-    for (producer_id, epoch, first_offset) in ended {
-        let is_same =
-            |it: &LostMarker| (it.txn.producer_id, it.txn.first_offset) == (producer_id, first_offset);
-        if !markers.iter().any(is_same)
-            && let Some(last_offset) = free.next()
-        {
-            let txn = AbortedTxn { producer_id, first_offset, last_offset, last_stable_offset };
-            let outcome = if is_listed { Outcome::Committed } else { Outcome::Unknown };
-            markers.push(LostMarker { txn, epoch, outcome });
-        }
+    let free = lost.clone().filter(|offset| taken.binary_search(offset).is_err());
+    for ((below, OpenTxn { producer_id, epoch, first_offset, .. }), last_offset) in
+        unlisted.into_iter().zip(free)
+    {
+        let txn = AbortedTxn { producer_id, first_offset, last_offset, last_stable_offset };
+        let outcome = if below <= listed_to { Outcome::Committed } else { Outcome::Unknown };
+        markers.push(LostMarker { txn, epoch, outcome });
     }
     markers.sort_by_key(|marker| marker.txn.last_offset);
     Ok(markers)
 }
 
-/// The producer, its epoch and the first offset of each transaction that is open before `lost` and not after. Empty if the state on either
-/// side is unknown.
-fn ended_in(
+struct OpenTxn {
+    producer_id: ProducerId,
+    epoch: ProducerEpoch,
+    first_offset: Offset,
+    /// True if its marker is taken to be among the lost offsets.
+    has_ended: bool,
+}
+
+/// The transactions that are open before `lost`. Empty if that is unknown.
+///
+/// Without a producer snapshot after `lost`, all count as ended if the end of a file is lost. None does if the loss is within a file, where
+/// it is mostly one batch.
+fn open_before(
     files: Files<'_>,
-    (segment, position): (Offset, u64),
+    (segment, bytes): (Offset, &Range<u64>),
     lost: &Range<Offset>,
-) -> Result<Vec<(ProducerId, ProducerEpoch, Offset)>, StorageError> {
-    let Some(after) = read_snapshot(files, lost.end)? else { return Ok(Vec::new()) };
-    let earlier = gaps::stored_segments(files)?.into_iter().filter(|it| it.base < segment);
-    let intact: Vec<_> = earlier.map(|it| (it.base, it.size)).chain([(segment, position as u32)]).collect();
+) -> Result<Vec<OpenTxn>, StorageError> {
+    let stored = gaps::stored_segments(files)?;
+    let is_within_file = stored.iter().any(|it| it.base == segment && bytes.end < u64::from(it.size));
+    let after = read_snapshot(files, lost.end)?;
+    if after.is_none() && is_within_file {
+        return Ok(Vec::new());
+    }
+    let earlier = stored.iter().filter(|it| it.base < segment);
+    let intact: Vec<_> =
+        earlier.map(|it| (it.base, it.size)).chain([(segment, bytes.start as u32)]).collect();
     let before = match producers_at(files, &intact, lost.start) {
         Err(StorageError::Corrupt { .. }) => return Ok(Vec::new()),
         found => found?,
     };
-    let ended = before.producers().into_iter().filter_map(|(id, entry)| {
-        let first = entry.current_txn_first_offset?;
-        let is_open = after.producer(id).is_some_and(|it| it.current_txn_first_offset == Some(first));
-        (!is_open).then_some((id, entry.epoch, first))
+    let open = before.producers().into_iter().filter_map(|(producer_id, entry)| {
+        let first_offset = entry.current_txn_first_offset?;
+        let later = after.as_ref().and_then(|it| it.producer(producer_id)?.current_txn_first_offset);
+        Some(OpenTxn {
+            producer_id,
+            epoch: entry.epoch,
+            first_offset,
+            has_ended: later != Some(first_offset),
+        })
     });
-    Ok(ended.collect())
+    Ok(open.collect())
 }

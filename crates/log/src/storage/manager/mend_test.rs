@@ -412,7 +412,7 @@ fn a_repair_restores_the_markers_of_a_missing_segment_and_aborts_what_it_cannot_
     let all = &crate::storage::files::OF_SEGMENT[..];
     for (commit, lost, served) in [
         (false, &[LOG][..], &[0, 1, 4][..]),
-        (true, &[LOG], &[0, 1, 2]),
+        (true, &[LOG], &[0, 1]),
         (false, all, &[0, 1, 4]),
         (true, all, &[0, 1]),
     ] {
@@ -421,13 +421,82 @@ fn a_repair_restores_the_markers_of_a_missing_segment_and_aborts_what_it_cannot_
         open(&disk).1.unwrap().size().unwrap();
         let dir = stopped(&disk);
         let undecided = dir.undecided_transactions(&tp(), &dir.examine(&tp()).unwrap().damage[0]).unwrap();
-        assert_eq!(undecided, if lost == all { vec![(7, 2)] } else { Vec::new() });
+        assert_eq!(undecided, if lost == all || commit { vec![(7, 2)] } else { Vec::new() });
         drop(dir);
         mend(&disk, 1);
         assert_eq!(committed(&mut open(&disk).1.unwrap()), served, "commit {commit}, lost {lost:?}");
         disk.remove_file(Path::new(&FIRST_SEGMENT.replace(LOG, TXN_INDEX))).unwrap();
         assert_eq!(committed(&mut open(&disk).1.unwrap()), served, "with a rebuilt index");
     }
+}
+
+/// Runs `steps`, loses files, and repairs the log. `b1` begins a transaction of producer 1, `c1` commits and `a1` aborts it, `p` is a
+/// plain batch, and `|` a roll. Returns the transactions that the repair reports.
+fn repair_after(steps: &str, lost: &[(Offset, &[&str])]) -> (SimDisk, Vec<(ProducerId, Offset)>) {
+    let disk = SimDisk::new();
+    let (manager, log) = open(&disk);
+    let (mut log, mut sequences) = (log.unwrap(), [0; 4]);
+    for step in steps.split(' ') {
+        let producer: ProducerId = step[1..].parse().unwrap_or(0);
+        match &step[..1] {
+            "|" => log.roll_now(NOW).unwrap(),
+            "p" => _ = append(&mut log),
+            "b" => {
+                let sequence = &mut sequences[producer as usize];
+                let mut builder = BatchBuilder::new(0).producer(producer, 0, *sequence).transactional();
+                builder.append(NOW, None, Some(b"value"));
+                let input = builder.finish();
+                let mut plan =
+                    validate(&input, &log.config().validate.clone(), AppendOrigin::Client, NOW).unwrap();
+                log.append_as_leader(&input, &mut plan, AppendBy::client(3), NOW).unwrap();
+                *sequence += 1;
+            }
+            end => {
+                let marker = EndTxnMarker { commit: end == "c", coordinator_epoch: 0 };
+                log.append_marker((producer, 0), marker, 0, 3, NOW).unwrap();
+            }
+        }
+    }
+    log.sync_now().unwrap();
+    manager.tick(NOW + 60_000);
+    drop((manager, log));
+    for (base, suffixes) in lost {
+        let paths = suffixes.iter().map(|it| PathBuf::from(format!("/data/t-0/{base:020}.{it}")));
+        paths.filter(|path| disk.exists(path)).for_each(|path| disk.remove_file(&path).unwrap());
+    }
+    disk.settle();
+    let dir = stopped(&disk);
+    let undecided = dir.undecided_transactions(&tp(), &dir.examine(&tp()).unwrap().damage[0]).unwrap();
+    drop(dir);
+    mend(&disk, 1);
+    (disk, undecided)
+}
+
+#[test]
+fn a_repair_aborts_and_reports_transactions_whose_markers_no_index_covers() {
+    let all = &crate::storage::files::OF_SEGMENT[..];
+    for (steps, lost, served) in
+        [("b1 | p | a1 | p", &[(1, &[LOG][..]), (3, all)][..], &[4, 5][..]), ("b1 | a1", &[(1, all)], &[])]
+    {
+        let (disk, undecided) = repair_after(steps, lost);
+        assert_eq!(undecided, [(1, 0)], "{steps}");
+        assert_eq!(committed(&mut open(&disk).1.unwrap()), served, "{steps}");
+    }
+}
+
+#[test]
+fn a_restored_abort_does_not_hide_a_transaction_that_spans_the_loss() {
+    let (disk, _) = repair_after("b1 b2 | a2 | a1 p", &[(2, &crate::storage::files::OF_SEGMENT)]);
+    let listed = aborted_transactions(&mut open(&disk).1.unwrap(), 0, 1).unwrap();
+    assert!(listed.iter().any(|txn| txn.producer_id == 1), "{listed:?}");
+}
+
+#[test]
+fn a_restored_commit_precedes_the_next_transaction_of_its_producer() {
+    let (disk, undecided) = repair_after("b1 b2 b3 | c3 b3 a3 c1 c2 | p", &[(3, &[LOG])]);
+    assert_eq!(undecided, [(1, 0), (2, 1)]);
+    disk.remove_file(Path::new(&FIRST_SEGMENT.replace(LOG, TXN_INDEX))).unwrap();
+    assert_eq!(committed(&mut open(&disk).1.unwrap()), [2, 8, 9]);
 }
 
 #[test]
