@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::partition::Partition;
 use crate::env::Tasks;
-use crate::storage::dir::{LogDir, SYNCED_ONE_BY_ONE_MAX};
+use crate::storage::dir::LogDir;
 use crate::storage::{FRAMES_IN_FLIGHT_MAX, Round, SyncDone};
 use crate::types::TopicPartition;
 
@@ -175,11 +175,11 @@ impl JournalSyncer {
         self.is_checkpointing.store(false, Ordering::Release);
     }
 
-    /// Syncs the logs, all with one sync of the file system if they are many. Their small appends go on through the journal meanwhile.
+    /// Syncs the logs one by one, or the rest of them with one sync of the file system. Their small appends go on through the journal meanwhile.
     fn sync_logs(&self, partitions: Vec<Arc<Partition>>) {
-        let at_once = self.dir.are_many(partitions.len(), SYNCED_ONE_BY_ONE_MAX);
-        let mut shared = Vec::new();
-        for partition in partitions {
+        let (mut shared, mut at_once) = (Vec::new(), false);
+        for (remaining, partition) in (1..=partitions.len()).rev().zip(partitions) {
+            at_once = at_once || self.dir.checkpoints_at_once(remaining);
             match partition.begin_checkpoint_sync(&self.dir) {
                 Some(job) if at_once && job.has_only_records() => {
                     self.queue.lock().checkpointed += 1;

@@ -33,6 +33,7 @@ async fn many_partitions_share_one_sync_and_one_checkpoint() {
     cluster.publish(&(1..PARTITIONS).map(|index| new_partition(index, &[1])).collect::<Vec<_>>());
     let disk = &cluster.disks[&1];
     disk.set_syncs_all(true);
+    disk.set_synced_one_by_one_max(PARTITIONS as usize - 1);
     produce_to_all(&cluster).await;
     // From here on any sync of a single segment fails the log directory.
     disk.inject(Fault { path_contains: ".log".to_owned(), call: Call::Sync, after: 0, times: u64::MAX });
@@ -53,6 +54,24 @@ async fn many_partitions_share_one_sync_and_one_checkpoint() {
     for index in 1..PARTITIONS {
         assert_eq!(cluster.manager(1).partition("t", index).unwrap().lock().log().log_end_offset(), 5);
     }
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_checkpoint_with_room_in_the_journal_does_not_sync_the_file_system() {
+    let cluster = Cluster::with_partition(Durability::Fsync, 1);
+    cluster.publish(&(1..PARTITIONS).map(|index| new_partition(index, &[1])).collect::<Vec<_>>());
+    let (disk, dir) = (&cluster.disks[&1], cluster.manager(1).logs().dirs()[0].clone());
+    disk.set_syncs_all(true);
+    for _ in 0..2 {
+        produce_to_all(&cluster).await;
+    }
+    assert!(dir.unsynced().len() > crate::storage::dir::SYNCED_ONE_BY_ONE_MAX);
+    cluster.manager(1).tick(NOW);
+    cluster.manager(1).tick(NOW + 30_000);
+    cluster.until("the checkpoint has ended", |_| !dir.is_journal_checkpoint_due()).await;
+    assert_eq!((dir.unsynced().len(), disk.syncfs_calls()), (0, 0));
+    drop(dir);
     cluster.stop().await;
 }
 

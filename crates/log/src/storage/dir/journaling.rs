@@ -12,6 +12,9 @@ use crate::storage::files::{Files, LOG};
 use crate::storage::journal::{Journal, JournalConfig, Journaled, Round};
 use crate::types::{CollectBTree, Ms, Offset, TopicPartition};
 
+/// Each log costs a flush of the disk. More logs would take a large part of a network disk's requests.
+const CHECKPOINTED_ONE_BY_ONE_MAX: usize = 1024;
+
 /// Segments by partition and base offset, each with the handle that wrote it if that still exists.
 pub(in crate::storage) type UnsyncedSegments = BTreeMap<(TopicPartition, Offset), Option<Arc<dyn File>>>;
 
@@ -128,6 +131,12 @@ impl LogDir {
     /// True if the journal is filling up, has old entries or has found the disk full.
     pub(crate) fn is_journal_checkpoint_due(&self) -> bool {
         !self.is_failed() && self.journal().is_some_and(Journal::is_checkpoint_due)
+    }
+
+    /// True if a checkpoint should sync its remaining `logs` with the whole file system. That is quicker, but commits wait behind its writes.
+    pub(crate) fn checkpoints_at_once(&self, logs: usize) -> bool {
+        let is_urgent = self.journal().is_some_and(Journal::is_short_of_room);
+        self.are_many(logs, if is_urgent { SYNCED_ONE_BY_ONE_MAX } else { CHECKPOINTED_ONE_BY_ONE_MAX })
     }
 
     /// Begins a checkpoint, and returns the logs whose segments it needs synced. Their owner should sync them, so that their recovery

@@ -372,6 +372,12 @@ impl Journal {
             || state.stalled_in.is_some()
     }
 
+    /// True if appends may soon be rejected unless the sealed generation is retired.
+    pub(super) fn is_short_of_room(&self) -> bool {
+        let state = self.state.lock();
+        state.active.bytes >= self.generation_bytes_max() / 2 || state.stalled_in.is_some()
+    }
+
     /// Ends the active generation, unless an earlier one still awaits [`Journal::retire_sealed`]. Blocks.
     pub(super) fn seal(&self) -> Result<(), StorageError> {
         let mut writer = self.writer.lock();
