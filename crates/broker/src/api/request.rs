@@ -115,7 +115,7 @@ pub struct ConnectionInfo {
     pub stats: Option<Arc<ConnectionStats>>,
     /// The node's budget for responses that wait for their sockets. It is set when a socket is served.
     pub(crate) response_memory: OnceLock<Arc<MemoryGauge>>,
-    /// See [`ConnectionInfo::stall_wait_max`].
+    /// See [`ConnectionInfo::scarce_wait_max`].
     pub(crate) holds_scarce_memory: AtomicBool,
     /// True if the last fetch came from another node.
     pub(super) fetches_as_follower: AtomicBool,
@@ -235,9 +235,9 @@ impl ConnectionInfo {
         self.met_no_controller.swap(false, Ordering::Relaxed)
     }
 
-    /// How long the current produce may wait for a stalled partition. It is short if the request holds memory that the producers of other
-    /// log directories may be waiting for.
-    pub(super) fn stall_wait_max(&self) -> Duration {
+    /// How long the current produce may wait for a stalled partition or a mirror's source. It is short if the request holds memory that other
+    /// producers may be waiting for.
+    pub(super) fn scarce_wait_max(&self) -> Duration {
         if self.holds_scarce_memory.load(Ordering::Relaxed) { SCARCE_STALL_WAIT } else { Duration::MAX }
     }
 }

@@ -26,7 +26,7 @@ use super::closing::{self, HalfClosed, is_transient};
 use super::handshake::{self, Handshake};
 use super::inbox::Inbox;
 use super::limits::Place;
-use super::memory::{RequestClass, RequestMemory, RequestPermit};
+use super::memory::{LARGE_CLIENT_BYTES_MIN, RequestClass, RequestMemory, RequestPermit};
 use super::response::{Outbox, Progress};
 use super::timing::{RequestTimes, Timing};
 use crate::api::data::{Fetch, Produce};
@@ -213,13 +213,15 @@ pub(super) async fn serve_secured(
 
 /// The class of the request of `size` bytes that begins with `start`.
 fn classify(broker: &Arc<Broker>, info: &Arc<ConnectionInfo>, size: usize, start: &[u8]) -> RequestClass {
+    if start.starts_with(&Produce::KEY.to_be_bytes()) {
+        return RequestClass::of_produce(size);
+    }
     let header = Bytes::copy_from_slice(&start[..start.len().min(NODE_HEADER_BYTES_MAX)]);
-    if crate::api::peer_kind::is_node(broker, info, &header) == Some(true) {
+    let serves_nodes = info.listener.is_controller || info.listener.is_for_brokers(&broker.config);
+    if serves_nodes && crate::api::peer_kind::is_node(broker, info, &header) == Some(true) {
         RequestClass::Node
-    } else if header.starts_with(&Produce::KEY.to_be_bytes()) {
-        RequestClass::of_produce(size)
     } else {
-        RequestClass::Client
+        RequestClass::of_client(size)
     }
 }
 
@@ -462,8 +464,9 @@ impl Connection {
             if let Some(memory) = memory.as_mut().filter(|_| api_key == Produce::KEY) {
                 memory.track(&frame);
             }
-            let scarce = memory.as_ref().filter(|it| it.is_claimed() && self.has_several_log_dirs());
-            self.info.holds_scarce_memory.store(scarce.is_some(), Ordering::Relaxed);
+            let claimed = memory.as_ref().filter(|it| it.is_claimed());
+            self.info.holds_scarce_memory.store(claimed.is_some(), Ordering::Relaxed);
+            let scarce = claimed.filter(|_| self.has_several_log_dirs());
             let begun =
                 RequestPermit::during_disk_call(scarce, || registry::start(&self.broker, &self.info, frame));
             if let Some(timing) = &mut self.timing {
@@ -500,8 +503,9 @@ impl Connection {
             }
             Answer::Later { answer, wait } => {
                 // Only a request that waits alone keeps its bytes. A node's request may wait for another of its class, and must not keep
-                // that from being read.
-                let memory = memory.filter(|it| wait == Wait::Alone && !it.is_of_node());
+                // that from being read. An admin request may wait for a controller that is down, and counts only if it is large.
+                let counts = request.api_key == Produce::KEY || request.bytes >= LARGE_CLIENT_BYTES_MIN;
+                let memory = memory.filter(|it| wait == Wait::Alone && counts && !it.is_of_node());
                 self.waiting.push_back(Waiting { answer, wait, request, memory });
             }
             Answer::Nothing => self.time(|timing| timing.responded(request.times, request.api_key, None)),

@@ -1,5 +1,5 @@
-//! The input of a connection, and its account with [`RequestMemory`]. Memory is counted before a buffer grows, and a buffer grows only
-//! when it is full, so an announced size costs nothing.
+//! The input of a connection, and its account with [`RequestMemory`]. A request is counted in full before its buffer first grows. The buffer
+//! grows only when it is full, so an announced size allocates nothing.
 
 use std::io;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::memory::{Claim, RequestClass, RequestMemory, RequestPermit};
 use crate::api::memory_gauge::Charge;
 use crate::env::{Conn, ReadBuffer};
-use crate::wire::frame::FrameError;
+use crate::wire::frame::{FrameError, PREFIX_BYTES};
 
 /// A buffer of this size is not counted, so a request of this size never waits for memory.
 const UNCOUNTED_BYTES: usize = 8 << 10;
@@ -102,21 +102,22 @@ impl Inbox {
         else {
             return true;
         };
-        let mut charge = None;
-        if self.claim.is_none() && capacity > UNCOUNTED_BYTES {
-            charge = self.memory.unqueued.try_charge(capacity);
-            if charge.is_none() && self.buffer.buffered() < UNCOUNTED_BYTES {
+        let whole = PREFIX_BYTES + size;
+        if self.claim.is_none() && self.charge.as_ref().is_none_or(|charge| charge.bytes() < whole) {
+            if self.buffer.buffered() < UNCOUNTED_BYTES {
                 // The header, which decides the class, may be incomplete.
-                capacity = UNCOUNTED_BYTES;
-            } else if charge.is_none() {
-                self.claim = Some(Claim::new(&self.memory, classify(size, arrived)));
+                (capacity, self.charge) = (UNCOUNTED_BYTES, None);
+            } else if let Some(charge) = self.memory.unqueued.try_charge(whole) {
+                self.charge = Some(charge);
+            } else {
+                self.claim = Some(Claim::new(&self.memory, classify(size, arrived), whole));
             }
         }
-        if self.claim.as_mut().is_some_and(|claim| !claim.grow_to(capacity)) {
+        if self.waits_for_memory() {
             return false;
         }
         self.buffer.reallocate(capacity);
-        self.charge = charge;
+        self.charge.take_if(|_| self.claim.is_some());
         true
     }
 

@@ -18,28 +18,44 @@ use super::pool::{BLOCKED_AFTER, ClaimId, Pool};
 use crate::api::memory_gauge::{Charge, MemoryGauge};
 use crate::api::stats::RequestMemoryUsage;
 
+/// A request of this size arrives soon even over a slow link.
+const SMALL_PRODUCE_BYTES_MAX: usize = 128 << 10;
 /// Clients keep their requests below this size unless they are configured otherwise.
 const ORDINARY_PRODUCE_BYTES_MAX: usize = 2 << 20;
+/// From this size on, a request other than Produce keeps its memory while it waits alone.
+pub(super) const LARGE_CLIENT_BYTES_MIN: usize = 1 << 20;
 /// The interval over which a sender's progress is measured.
 const STALL_WINDOW: Duration = Duration::from_secs(1);
-/// A sender has stalled if, at its rate, it would need more windows than this to fill the memory that it has claimed.
-const WINDOWS_PER_CLAIM_MAX: usize = 16;
+/// A sender has stalled if its request would take more windows than this, which is longer than clients wait.
+const WINDOWS_PER_CLAIM_MAX: usize = 64;
+/// Whatever the size of its request, a sender has stalled below the first number of bytes in a window, and has not above the second.
+const STALL_BYTES: (usize, usize) = (8 << 10, 64 << 10);
 
 /// The requests that share a pool.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum RequestClass {
+    SmallProduce,
     Produce,
-    /// These take long to arrive, and would hold up ordinary producers.
     LargeProduce,
     /// Every other request of a client.
     Client,
-    /// Every request of another node.
+    LargeClient,
+    /// Every request of another node, except Produce.
     Node,
 }
 
+/// Larger requests take longer to arrive or are kept for longer, so each size has its own class.
 impl RequestClass {
     pub(super) fn of_produce(bytes: usize) -> RequestClass {
-        if bytes <= ORDINARY_PRODUCE_BYTES_MAX { RequestClass::Produce } else { RequestClass::LargeProduce }
+        match bytes {
+            ..=SMALL_PRODUCE_BYTES_MAX => RequestClass::SmallProduce,
+            _ if bytes <= ORDINARY_PRODUCE_BYTES_MAX => RequestClass::Produce,
+            _ => RequestClass::LargeProduce,
+        }
+    }
+
+    pub(super) fn of_client(bytes: usize) -> RequestClass {
+        if bytes < LARGE_CLIENT_BYTES_MIN { RequestClass::Client } else { RequestClass::LargeClient }
     }
 }
 
@@ -47,7 +63,7 @@ impl RequestClass {
 pub struct RequestMemory {
     pub(super) unqueued: Arc<MemoryGauge>,
     /// In the order of [`RequestClass`].
-    pools: [Mutex<Pool>; 4],
+    pools: [Mutex<Pool>; 6],
     /// The bytes in memory of responses that wait for their sockets.
     pub(super) responses: Arc<MemoryGauge>,
     waited_us: AtomicU64,
@@ -62,10 +78,10 @@ impl RequestMemory {
 
     #[doc(hidden)]
     pub fn with_budgets(request_bytes: usize, response_bytes: usize) -> Arc<RequestMemory> {
-        let eighth = request_bytes / 8;
+        let sixteenth = request_bytes / 16;
         Arc::new(RequestMemory {
-            unqueued: MemoryGauge::new(2 * eighth),
-            pools: [2, 2, 1, 1].map(|eighths| Mutex::new(Pool::new(eighths * eighth))),
+            unqueued: MemoryGauge::new(4 * sixteenth),
+            pools: [1, 5, 3, 1, 1, 1].map(|share| Mutex::new(Pool::new(share * sixteenth))),
             responses: MemoryGauge::new(response_bytes),
             waited_us: AtomicU64::new(0),
         })
@@ -89,8 +105,8 @@ pub(super) struct Claim {
     memory: Arc<RequestMemory>,
     class: RequestClass,
     id: ClaimId,
-    /// The size that was last asked for.
-    bytes: usize,
+    /// A sender that delivers no more than this in a window has stalled.
+    stall_bytes: usize,
     waiting_since: Option<Instant>,
     /// Ends the current window of progress, or the current interval of a wait.
     timer: Pin<Box<Sleep>>,
@@ -102,14 +118,16 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    pub(super) fn new(memory: &Arc<RequestMemory>, class: RequestClass) -> Box<Claim> {
+    /// Asks for the memory of a whole request. If the claim [is waiting](Claim::is_waiting), poll [`Claim::poll_granted`].
+    pub(super) fn new(memory: &Arc<RequestMemory>, class: RequestClass, bytes: usize) -> Box<Claim> {
+        let (id, is_granted) = memory.pools[class as usize].lock().open(bytes);
         Box::new(Claim {
             memory: Arc::clone(memory),
             class,
-            id: memory.pools[class as usize].lock().open(),
-            bytes: 0,
-            waiting_since: None,
-            timer: Box::pin(sleep(STALL_WINDOW)),
+            id,
+            stall_bytes: (bytes / WINDOWS_PER_CLAIM_MAX).clamp(STALL_BYTES.0, STALL_BYTES.1),
+            waiting_since: (!is_granted).then(Instant::now),
+            timer: Box::pin(sleep(if is_granted { STALL_WINDOW } else { BLOCKED_AFTER })),
             received: 0,
             is_stalled: false,
             frame: None,
@@ -123,17 +141,6 @@ impl Claim {
     fn restart_timer(&mut self, interval: Duration) {
         self.received = 0;
         self.timer.as_mut().reset(Instant::now() + interval);
-    }
-
-    /// Asks for `bytes` in all. If it returns false, wait with [`Claim::poll_granted`].
-    pub(super) fn grow_to(&mut self, bytes: usize) -> bool {
-        if bytes > self.bytes {
-            (self.bytes, self.is_stalled) = (bytes, false);
-            let is_granted = self.pool().request(self.id, bytes);
-            self.waiting_since = (!is_granted).then(Instant::now);
-            self.restart_timer(if is_granted { STALL_WINDOW } else { BLOCKED_AFTER });
-        }
-        !self.is_waiting()
     }
 
     pub(super) fn is_waiting(&self) -> bool {
@@ -157,7 +164,7 @@ impl Claim {
 
     pub(super) fn on_received(&mut self, bytes: usize) {
         self.received += bytes;
-        if self.received > self.bytes / WINDOWS_PER_CLAIM_MAX {
+        if self.received > self.stall_bytes {
             self.resume();
             self.restart_timer(STALL_WINDOW);
         }
@@ -231,5 +238,43 @@ impl RequestPermit {
 
     pub(super) fn is_of_node(&self) -> bool {
         matches!(self, RequestPermit::Claimed(claim) if claim.class == RequestClass::Node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn produce(memory: &Arc<RequestMemory>, bytes: usize) -> Box<Claim> {
+        Claim::new(memory, RequestClass::of_produce(bytes), bytes)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_request_on_a_slow_link_is_evicted_only_when_it_stops() {
+        let memory = RequestMemory::with_budgets(32 * MIB, usize::MAX);
+        let (mut sender, waiting) = (produce(&memory, 30 * MIB), produce(&memory, 30 * MIB));
+        assert!(!sender.is_waiting() && waiting.is_waiting());
+        let mut cx = Context::from_waker(Waker::noop());
+        for _ in 0..10 {
+            sleep(STALL_WINDOW / 2).await;
+            assert!(sender.poll_evicted(&mut cx).is_pending());
+            sender.on_received(100_000);
+        }
+        sleep(STALL_WINDOW * 2).await;
+        assert!(sender.poll_evicted(&mut cx).is_ready());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn small_requests_do_not_wait_behind_larger_ones() {
+        let memory = RequestMemory::with_budgets(32 * MIB, usize::MAX);
+        let claim =
+            |bytes| [produce(&memory, bytes), Claim::new(&memory, RequestClass::of_client(bytes), bytes)];
+        let large: Vec<_> = (0..20).map(|_| claim(MIB)).collect();
+        assert!(large[19].iter().all(|it| it.is_waiting()));
+        assert!(claim(20_000).iter().all(|it| !it.is_waiting()));
     }
 }

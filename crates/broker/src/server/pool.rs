@@ -1,8 +1,7 @@
-//! Grants memory to requests step by step as they arrive, oldest request first. Pure.
+//! Grants memory to whole requests, oldest first, so a request that has begun to arrive never waits again. Pure.
 //!
-//! Requests that have partly arrived can fill a pool and all need more. One request at a time therefore gets the *overdraft*: it leaves
-//! the pool's count and never waits again. So some request can always finish, whatever its size, and the claims exceed the limit by at
-//! most one request.
+//! If the oldest request does not fit, it gets the *overdraft* as soon as that is free, and stays outside the pool's count. So some request
+//! can always finish, whatever its size, and the claims exceed the limit by at most one request.
 //!
 //! Senders that have stalled are evicted while other requests wait, if they hold the overdraft or half of the pool. Less than that slows
 //! the others down but does not stop them, and a client that only pauses keeps its connection.
@@ -21,9 +20,8 @@ pub(super) type ClaimId = u64;
 
 #[derive(Default)]
 struct Entry {
-    granted: usize,
-    wanted: usize,
-    /// The part of `granted` that is in [`Pool::used`]: all of it, or none with the overdraft and after a write-off.
+    bytes: usize,
+    /// The part of `bytes` that is in [`Pool::used`]: all of it, or none in the queue, with the overdraft and after a write-off.
     counted: usize,
     is_evicted: bool,
     waker: Option<Waker>,
@@ -43,7 +41,7 @@ pub(super) struct Pool {
     used: usize,
     next_id: ClaimId,
     claims: BTreeMap<ClaimId, Entry>,
-    /// The claims that want more than they were granted.
+    /// The claims that are not granted yet.
     queue: BTreeSet<ClaimId>,
     overdraft: Option<ClaimId>,
     /// The claims whose senders have stalled, and their counted bytes.
@@ -59,40 +57,28 @@ impl Pool {
     }
 
     pub(super) fn claimed_bytes(&self) -> usize {
-        self.claims.values().map(|entry| entry.granted).sum()
+        self.claims.iter().filter(|(id, _)| !self.queue.contains(id)).map(|(_, entry)| entry.bytes).sum()
     }
 
     pub(super) fn waiting(&self) -> usize {
         self.queue.len()
     }
 
-    pub(super) fn open(&mut self) -> ClaimId {
+    /// Asks for `bytes`. Returns the claim, and whether it is granted at once.
+    pub(super) fn open(&mut self, bytes: usize) -> (ClaimId, bool) {
         self.next_id += 1;
-        self.claims.insert(self.next_id, Entry::default());
-        self.next_id
+        let id = self.next_id;
+        self.claims.insert(id, Entry { bytes, ..Entry::default() });
+        self.queue.insert(id);
+        self.grant(BTreeSet::first);
+        (id, !self.queue.contains(&id))
     }
 
     fn entry(&mut self, id: ClaimId) -> &mut Entry {
         self.claims.get_mut(&id).expect("a claim is open until its owner closes it")
     }
 
-    /// Asks for `bytes` in all. Returns whether they are granted at once.
-    pub(super) fn request(&mut self, id: ClaimId, bytes: usize) -> bool {
-        self.resume(id);
-        let has_overdraft = self.overdraft == Some(id);
-        let entry = self.entry(id);
-        assert!(bytes > entry.granted, "a claim only grows");
-        entry.wanted = bytes;
-        if has_overdraft {
-            entry.granted = bytes;
-            return true;
-        }
-        self.queue.insert(id);
-        self.grant(BTreeSet::first);
-        !self.queue.contains(&id)
-    }
-
-    /// Returns whether the last request is granted. If not, `waker` is woken when it is.
+    /// Returns whether the claim is granted. If not, `waker` is woken when it is.
     pub(super) fn poll_granted(&mut self, id: ClaimId, waker: &Waker) -> bool {
         self.entry(id).waker = Some(waker.clone());
         !self.queue.contains(&id)
@@ -159,11 +145,10 @@ impl Pool {
 
     fn grant(&mut self, next: fn(&BTreeSet<ClaimId>) -> Option<&ClaimId>) {
         while let Some(&id) = next(&self.queue) {
-            let entry = self.entry(id);
-            let more = entry.wanted - entry.counted;
-            if more <= self.limit - self.used {
-                self.used += more;
-                self.entry(id).counted += more;
+            let bytes = self.entry(id).bytes;
+            if bytes <= self.limit - self.used {
+                self.used += bytes;
+                self.entry(id).counted = bytes;
                 self.dequeue(id);
             } else if self.overdraft.is_none() {
                 self.grant_overdraft(id);
@@ -177,16 +162,13 @@ impl Pool {
     }
 
     fn grant_overdraft(&mut self, id: ClaimId) {
-        self.uncount(id);
         self.overdraft = Some(id);
         self.dequeue(id);
     }
 
     fn dequeue(&mut self, id: ClaimId) {
         self.queue.remove(&id);
-        let entry = self.entry(id);
-        entry.granted = entry.wanted;
-        entry.wake();
+        self.entry(id).wake();
     }
 
     fn evict_if_needed(&mut self) {
@@ -208,11 +190,6 @@ mod tests {
     use super::*;
     use crate::types::Rng;
 
-    fn claim(pool: &mut Pool, bytes: usize) -> (ClaimId, bool) {
-        let id = pool.open();
-        (id, pool.request(id, bytes))
-    }
-
     fn is_granted(pool: &mut Pool, id: ClaimId) -> bool {
         pool.poll_granted(id, Waker::noop())
     }
@@ -228,24 +205,19 @@ mod tests {
             let mut rng = Rng::new(seed);
             let limit = rng.below(1000) as usize;
             let mut pool = Pool::new(limit);
-            // The id, the bytes asked for so far, and the size.
-            let mut requests: Vec<_> =
-                (0..40).map(|_| (pool.open(), 0, 1 + rng.below(SIZE_MAX as u64) as usize)).collect();
-            while !requests.is_empty() {
+            let (mut requests, mut unsent) = (Vec::new(), 40);
+            while unsent > 0 || !requests.is_empty() {
                 let runnable: Vec<_> =
-                    (0..requests.len()).filter(|at| is_granted(&mut pool, requests[*at].0)).collect();
-                assert!(!runnable.is_empty(), "deadlock with seed {seed}");
-                let at = runnable[rng.below(runnable.len() as u64) as usize];
-                let (id, asked, size) = &mut requests[at];
-                if asked == size {
-                    pool.close(*id);
-                    requests.swap_remove(at);
-                } else if rng.below(8) > 0 {
-                    *asked = (*asked * 2 + 10).min(*size);
-                    pool.request(*id, *asked);
-                } else if stall(&mut pool, *id) {
-                    pool.close(*id);
-                    requests.swap_remove(at);
+                    (0..requests.len()).filter(|at| is_granted(&mut pool, requests[*at])).collect();
+                assert!(requests.is_empty() || !runnable.is_empty(), "deadlock with seed {seed}");
+                if unsent > 0 && (requests.is_empty() || rng.below(3) > 0) {
+                    requests.push(pool.open(1 + rng.below(SIZE_MAX as u64) as usize).0);
+                    unsent -= 1;
+                } else {
+                    let at = runnable[rng.below(runnable.len() as u64) as usize];
+                    if rng.below(2) > 0 || stall(&mut pool, requests[at]) {
+                        pool.close(requests.swap_remove(at));
+                    }
                 }
                 assert!(pool.claimed_bytes() <= limit + SIZE_MAX, "seed {seed}");
             }
@@ -256,16 +228,14 @@ mod tests {
     #[test]
     fn a_request_above_the_limit_leaves_the_pool_to_the_others() {
         let mut pool = Pool::new(100);
-        let (large, _) = claim(&mut pool, 80);
-        assert!(pool.request(large, 1000) && pool.request(large, 5000));
-        assert!(claim(&mut pool, 100).1);
+        assert!(pool.open(5000).1);
+        assert!(pool.open(100).1);
     }
 
     #[test]
     fn a_small_claim_does_not_overtake_an_older_one() {
         let mut pool = Pool::new(100);
-        let [(first, _), _overdraft, (older, _), (newer, _)] =
-            [90, 90, 95, 10].map(|it| claim(&mut pool, it));
+        let [(first, _), _overdraft, (older, _), (newer, _)] = [90, 90, 95, 10].map(|it| pool.open(it));
         assert!(!is_granted(&mut pool, older) && !is_granted(&mut pool, newer));
         pool.close(first);
         assert!(is_granted(&mut pool, older) && !is_granted(&mut pool, newer));
@@ -274,10 +244,10 @@ mod tests {
     #[test]
     fn stalled_senders_are_evicted_only_when_they_hold_up_others() {
         let mut pool = Pool::new(100);
-        let [a, b, _active, _overdraft] = [40, 20, 40, 40].map(|it| claim(&mut pool, it).0);
+        let [a, b, _active, _overdraft] = [40, 20, 40, 40].map(|it| pool.open(it).0);
         assert!(!stall(&mut pool, a) && !stall(&mut pool, b), "no request waits");
         pool.resume(b);
-        claim(&mut pool, 50);
+        pool.open(50);
         assert!(!stall(&mut pool, a), "most of the pool is in use");
         assert!(stall(&mut pool, b) && stall(&mut pool, a));
     }
@@ -285,7 +255,7 @@ mod tests {
     #[test]
     fn the_newest_request_gets_the_overdraft_of_an_evicted_one() {
         let mut pool = Pool::new(10);
-        let [holder, older, newest] = [50; 3].map(|it| claim(&mut pool, it).0);
+        let [holder, older, newest] = [50; 3].map(|it| pool.open(it).0);
         assert!(stall(&mut pool, holder));
         pool.close(holder);
         assert!(is_granted(&mut pool, newest) && !is_granted(&mut pool, older));
@@ -294,7 +264,7 @@ mod tests {
     #[test]
     fn requests_that_are_blocked_on_a_disk_stop_counting() {
         let (mut pool, start) = (Pool::new(100), Instant::now());
-        let [blocked, blocked_overdraft, next, last] = [100; 4].map(|it| claim(&mut pool, it).0);
+        let [blocked, blocked_overdraft, next, last] = [100; 4].map(|it| pool.open(it).0);
         pool.enter_call(blocked, start);
         pool.enter_call(blocked_overdraft, start);
         pool.write_off_blocked(start + BLOCKED_AFTER / 2);

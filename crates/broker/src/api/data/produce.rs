@@ -213,7 +213,11 @@ impl Producing {
                     None
                 }
                 Pause::Stalled(partition, acks) => {
-                    let timeout = acks_timeout(&self.request).min(self.cx.connection.stall_wait_max());
+                    let mut timeout = acks_timeout(&self.request);
+                    // With one log directory, the producers that wait for the memory would stall too.
+                    if self.cx.broker.config.log_dirs.len() > 1 {
+                        timeout = timeout.min(self.cx.connection.scarce_wait_max());
+                    }
                     let deadline = *stall_deadline.get_or_insert_with(|| Instant::now() + timeout);
                     // Any other error shows again when the append is retried.
                     let timed_out = timeout_at(deadline, partition.until_writable(acks)).await.is_err();
@@ -352,7 +356,7 @@ impl<'a> Batch<'a> {
         plan: AppendPlan,
         writes: &mut Writes,
     ) -> Result<Appended, Stop> {
-        let mirrored = writes.mirrored.get_or_insert_with(|| MirroredProduce::new(self.request));
+        let mirrored = writes.mirrored.get_or_insert_with(|| MirroredProduce::new(self.cx, self.request));
         let follows_failure = self.earlier_failure.is_some();
         let batch = ProducedBatch { records: self.records(), plan, append, follows_failure };
         let (bytes, memory) = (forwarder.memory_bytes(&batch), forwarder.memory(partition));

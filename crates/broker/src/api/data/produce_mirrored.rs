@@ -36,13 +36,14 @@ pub(super) struct MirroredProduce {
 }
 
 impl MirroredProduce {
-    pub(super) fn new(request: &ProduceRequest) -> Box<MirroredProduce> {
+    pub(super) fn new(cx: &RequestContext, request: &ProduceRequest) -> Box<MirroredProduce> {
         let timeout = match u64::try_from(request.timeout_ms) {
             Ok(ms @ 1..) if request.acks != 0 => Duration::from_millis(ms).clamp(ACKS_WAIT_MIN, TIMEOUT_MAX),
             _ => TIMEOUT_DEFAULT,
         };
         let now = Instant::now();
-        let (deadline, memory_deadline) = (now + timeout, now + timeout.min(MEMORY_WAIT_MAX));
+        let memory_wait = timeout.min(MEMORY_WAIT_MAX).min(cx.connection.scarce_wait_max());
+        let (deadline, memory_deadline) = (now + timeout, now + memory_wait);
         Box::new(MirroredProduce { deadline, memory_deadline, reserved: None, outcomes: Vec::new() })
     }
 
