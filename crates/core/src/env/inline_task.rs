@@ -145,6 +145,9 @@ mod tests {
 
     use super::*;
 
+    /// The numbers that each of two threads sends.
+    const EACH: usize = 20_000;
+
     #[derive(Default)]
     struct Wakes(AtomicUsize);
 
@@ -159,17 +162,16 @@ mod tests {
         task: InlineTask,
         host: Host,
         wakes: Arc<Wakes>,
-        input: mpsc::UnboundedSender<u32>,
-        output: mpsc::UnboundedReceiver<u32>,
+        input: mpsc::Sender<u32>,
+        output: mpsc::Receiver<u32>,
     }
 
     impl Forwarder {
         fn new() -> Forwarder {
-            let ((input, mut received), (sent, output)) =
-                (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+            let ((input, mut received), (sent, output)) = (mpsc::channel(2 * EACH), mpsc::channel(2 * EACH));
             let (task, host) = InlineTask::new(Box::pin(async move {
                 while let Some(number) = received.recv().await.filter(|number| *number != 0) {
-                    sent.send(number).unwrap();
+                    sent.try_send(number).unwrap();
                 }
             }));
             let mut forwarder = Forwarder { task, host, wakes: Arc::default(), input, output };
@@ -189,10 +191,10 @@ mod tests {
     #[test]
     fn the_caller_polls_the_task_without_waking_the_runtime() {
         let mut it = Forwarder::new();
-        it.task.poll_after(|| it.input.send(1).unwrap());
+        it.task.poll_after(|| it.input.try_send(1).unwrap());
         assert_eq!((it.output.try_recv(), it.wakes()), (Ok(1), 0));
 
-        it.input.send(2).unwrap();
+        it.input.try_send(2).unwrap();
         assert_eq!(it.wakes(), 1);
         assert!(it.poll_host().is_pending());
         assert_eq!(it.output.try_recv(), Ok(2));
@@ -201,7 +203,7 @@ mod tests {
     #[test]
     fn the_host_ends_when_a_caller_has_finished_the_work() {
         let mut it = Forwarder::new();
-        it.task.poll_after(|| it.input.send(0).unwrap());
+        it.task.poll_after(|| it.input.try_send(0).unwrap());
         assert_eq!((it.wakes(), it.input.is_closed()), (1, true));
         assert!(it.poll_host().is_ready());
     }
@@ -219,14 +221,13 @@ mod tests {
 
     #[test]
     fn no_wake_is_lost_between_threads() {
-        const EACH: u32 = 20_000;
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_time().build().unwrap();
         let Forwarder { task, host, input, mut output, .. } = Forwarder::new();
         runtime.spawn(host);
         std::thread::scope(|threads| {
             for _ in 0..2 {
-                threads.spawn(|| (0..EACH).for_each(|_| task.poll_after(|| input.send(1).unwrap())));
+                threads.spawn(|| (0..EACH).for_each(|_| task.poll_after(|| input.try_send(1).unwrap())));
             }
         });
         runtime.block_on(async {

@@ -168,6 +168,10 @@ impl Disk for CountedDisk {
         self.calls.count(CallKind::Lookup, || self.disk.supports_direct(dir))
     }
 
+    fn memory_limit(&self) -> Option<u64> {
+        self.disk.memory_limit()
+    }
+
     fn synced_one_by_one_max(&self) -> Option<usize> {
         self.disk.synced_one_by_one_max()
     }
