@@ -137,9 +137,11 @@ fn senders_that_stall_or_trickle_hold_up_no_other_for_long() {
 fn a_sender_that_pauses_keeps_its_connection_while_no_other_waits() {
     on_a_node(|machine, _admin| async move {
         let memory = open(&machine).await;
-        let mut senders = start_senders(&machine, 3, REQUEST_BYTES, 0).await;
+        // One fits the unqueued memory, and the other has the overdraft of its pool.
+        let mut senders = start_senders(&machine, 2, REQUEST_BYTES, 0).await;
         sleep(Duration::from_secs(60)).await;
-        assert!(memory.usage().used_bytes >= 3 * REQUEST_BYTES);
+        assert!(memory.usage().used_bytes >= 2 * REQUEST_BYTES);
+        assert_eq!(memory.usage().waiting_requests, 0);
         assert!(senders.try_join_next().is_none());
         senders.shutdown().await;
         soon("the memory of closed connections is released", || memory.usage().used_bytes == 0).await;
