@@ -1,5 +1,6 @@
 //! The scenarios: what is started, what load meets it, which numbers come out. One entry in [`ALL`] each.
 
+mod counts;
 mod groups;
 mod lagging;
 mod librdkafka;
@@ -270,6 +271,8 @@ pub(crate) const ALL: &[Scenario] = &[
     transactions::ONE_PRODUCER,
     replication::MAX,
     replication::SMALL,
+    counts::RECORD,
+    counts::BATCH,
     production::PRODUCTION,
     memory::LIMITED,
     librdkafka::ONE_NODE,
