@@ -1,4 +1,4 @@
-//! `queued.max.request.bytes`: the memory of requests, from their first byte until they are processed.
+//! `queued.max.request.bytes`: the memory of requests, while they arrive and until they are processed.
 //!
 //! A quarter of the budget is taken without a lock or a queue, and serves all requests of a node that is not under pressure. When it is
 //! used up, a request claims memory in the [pool](super::pool) of its [class](RequestClass), and may have to wait there. Classes never

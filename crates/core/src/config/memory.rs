@@ -19,7 +19,7 @@ const AUTOTUNED_FROM_BYTES: u64 = 2048 * MIB;
 /// A use of memory that has a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Budget {
-    /// Requests, from their first byte until they are processed.
+    /// Requests, while they arrive and until they are processed.
     Requests,
     /// Requests of the unauthenticated connections of one listener.
     Logins,
