@@ -169,8 +169,8 @@ impl MetadataImage {
     /// True if `mirror` would copy a new source topic with this name.
     #[doc(hidden)]
     pub fn mirror_selects(&self, mirror: &str, topic: &str) -> bool {
-        let found = self.mirrors.by_name.get(mirror).filter(|_| !topic.starts_with("__"));
-        found.is_some_and(|(mirror, topics)| mirror.new_topics.is_some() && topics.matches(topic))
+        let found = self.mirrors.by_name.get(mirror);
+        found.is_some_and(|(mirror, topics)| mirror.new_topics.is_some() && topics.selects_topic(topic))
     }
 
     /// Parses the client properties on each call.

@@ -126,6 +126,14 @@ pub enum WriteBug {
     TakesOvertakenNotice,
     /// A coordinator handles a request before it appends the lingering `CompleteCommit`.
     OvertakesLingeringRecord,
+    /// A mirror takes repeated empty responses as proof that the rest of a compacted log is gone.
+    MirrorSkipsAfterEmptyResponses,
+    /// A mirror leaves out the abort markers.
+    MirrorDropsAbortMarkers,
+    /// A mirror copies each group offset one too high.
+    MirrorAdvancesGroupOffsets,
+    /// A mirror does not copy `cleanup.policy`.
+    MirrorOmitsCleanupPolicy,
     /// A forwarded batch is acknowledged before it is copied back from the source.
     MirrorAcksBeforeCopy,
     /// A failover does not abort the open transactions.

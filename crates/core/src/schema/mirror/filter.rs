@@ -3,21 +3,48 @@
 use regex::{RegexSet, RegexSetBuilder};
 
 use super::NameFilter;
+use crate::config::internal_topics::INTERNAL_TOPICS;
 
 const PATTERNS_MAX: usize = 10_000;
 const TEXT_BYTES_MAX: usize = 256 << 10;
 const COMPILED_BYTES_MAX: usize = 16 << 20;
+
+/// A pattern selects a topic with this prefix only if it starts with it.
+const RESERVED_PREFIX: &str = "__";
 
 /// A compiled [`NameFilter`].
 #[derive(Clone, Debug)]
 pub struct NameMatcher {
     include: RegexSet,
     exclude: RegexSet,
+    /// The included alternatives that start with [`RESERVED_PREFIX`].
+    reserved: RegexSet,
+    /// The included alternatives that end with `.*`.
+    open_ended: RegexSet,
+    /// Each excluded name starts with one of these.
+    excluded_prefixes: Vec<String>,
+}
+
+/// True for the topics that hold a cluster's own state. No mirror copies them.
+pub fn is_internal_topic(name: &str) -> bool {
+    INTERNAL_TOPICS.contains(&name) || name == "__cluster_metadata"
 }
 
 impl NameFilter {
     pub fn compile(&self) -> Result<NameMatcher, String> {
-        Ok(NameMatcher { include: whole_names(&self.include)?, exclude: whole_names(&self.exclude)? })
+        let (include, exclude) = (whole_names(&self.include)?, whole_names(&self.exclude)?);
+        // Stored filters must keep compiling. An empty set selects less, which is safe.
+        let subset = |is_wanted: fn(&str) -> bool| {
+            let wanted = self.include.iter().flat_map(|it| alternatives(it)).filter(|it| is_wanted(it));
+            whole_names(&Vec::from_iter(wanted.map(str::to_owned))).unwrap_or_default()
+        };
+        Ok(NameMatcher {
+            include,
+            exclude,
+            reserved: subset(|it| it.trim_start_matches('^').starts_with(RESERVED_PREFIX)),
+            open_ended: subset(is_open_ended),
+            excluded_prefixes: self.exclude.iter().flat_map(|it| literal_prefixes(it)).collect(),
+        })
     }
 }
 
@@ -25,6 +52,76 @@ impl NameMatcher {
     pub fn matches(&self, name: &str) -> bool {
         (self.include.is_empty() || self.include.is_match(name)) && !self.exclude.is_match(name)
     }
+
+    /// True if a mirror with this topic filter copies the topic.
+    pub fn selects_topic(&self, name: &str) -> bool {
+        self.matches(name)
+            && (!name.starts_with(RESERVED_PREFIX)
+                || self.reserved.is_match(name) && !is_internal_topic(name))
+    }
+
+    /// True only if every name that starts with `prefix` matches. It is false where the syntax of the patterns does not show that.
+    pub fn matches_all_with_prefix(&self, prefix: &str) -> bool {
+        (self.include.is_empty() || self.open_ended.is_match(prefix))
+            && !self.excluded_prefixes.iter().any(|it| it.starts_with(prefix) || prefix.starts_with(it))
+    }
+}
+
+/// Splits a pattern at each `|` outside of groups and classes.
+fn alternatives(pattern: &str) -> Vec<&str> {
+    let (mut found, mut start, mut groups, mut classes) = (Vec::new(), 0, 0_usize, 0_usize);
+    let mut bytes = pattern.bytes().enumerate();
+    while let Some((at, byte)) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'[' => classes += 1,
+            b']' => classes = classes.saturating_sub(1),
+            b'(' if classes == 0 => groups += 1,
+            b')' if classes == 0 => groups = groups.saturating_sub(1),
+            b'|' if groups + classes == 0 => found.push(&pattern[std::mem::replace(&mut start, at + 1)..at]),
+            _ => {}
+        }
+    }
+    found.push(&pattern[start..]);
+    found
+}
+
+/// Flags, and a `]` that begins a class, change what the characters after them mean.
+fn is_plain(pattern: &str) -> bool {
+    !pattern.replace("(?:", "").contains("(?") && !pattern.contains("[]") && !pattern.contains("[^]")
+}
+
+/// True if the alternative matches every continuation of a name that it matches.
+fn is_open_ended(alternative: &str) -> bool {
+    let head = alternative.trim_end_matches('$').strip_suffix(".*");
+    head.is_some_and(|it| {
+        is_plain(it)
+            && !it.ends_with('\\')
+            && !["$", r"\b", r"\B", r"\z", r"\<", r"\>"].iter().any(|end| it.contains(end))
+    })
+}
+
+/// Every name that the pattern matches starts with one of the results.
+fn literal_prefixes(pattern: &str) -> Vec<String> {
+    if !is_plain(pattern) {
+        return vec![String::new()];
+    }
+    let prefix_of = |alternative: &str| {
+        let (mut prefix, mut chars) = (String::new(), alternative.trim_start_matches('^').chars());
+        loop {
+            match chars.next() {
+                Some(it) if it.is_alphanumeric() || "_-".contains(it) => prefix.push(it),
+                Some('\\') if chars.as_str().starts_with(['.', '-']) => prefix.extend(chars.next()),
+                // These make the last character optional, and `+` can precede them.
+                Some('*' | '?' | '{' | '+') => {
+                    prefix.pop();
+                    return prefix;
+                }
+                _ => return prefix,
+            }
+        }
+    };
+    alternatives(pattern).into_iter().map(prefix_of).collect()
 }
 
 impl PartialEq for NameMatcher {
@@ -64,5 +161,47 @@ mod tests {
         assert_eq!(["a", "b1", "b2", "ab1"].map(|name| matcher.matches(name)), [true, true, false, false]);
         assert!(NameFilter::default().compile().unwrap().matches("a"));
         assert!(filter("a)|(b").compile().is_err() && filter("*").compile().is_err());
+    }
+
+    fn matcher(include: &str, exclude: &str) -> NameMatcher {
+        let patterns = |words: &str| words.split_whitespace().map(str::to_owned).collect();
+        NameFilter { include: patterns(include), exclude: patterns(exclude) }.compile().unwrap()
+    }
+
+    #[test]
+    fn a_reserved_topic_must_be_named_and_an_internal_one_is_never_selected() {
+        for include in ["__connect-offsets", "__.*", "a|__connect.*"] {
+            assert!(matcher(include, "").selects_topic("__connect-offsets"), "{include}");
+            assert!(!matcher(include, "").selects_topic("__consumer_offsets"), "{include}");
+        }
+        for (include, exclude) in
+            [("", ""), (".*", ""), ("_.*", ""), (".*|__other", ""), ("__.*", ".*offsets")]
+        {
+            assert!(!matcher(include, exclude).selects_topic("__connect-offsets"), "{include}");
+        }
+    }
+
+    #[test]
+    fn a_prefix_is_covered_only_if_no_continuation_is_left_out() {
+        let covers = |(include, exclude, prefix)| matcher(include, exclude).matches_all_with_prefix(prefix);
+        for case in
+            [("", "", ""), ("app.*|one", "", "app1"), ("", r"hr\..*|tmp", "hr2"), ("(a|b)-.*", "c.*", "b-")]
+        {
+            assert!(covers(case), "{case:?}");
+        }
+        for case in [
+            ("", "hr.*", ""),
+            ("", "hr.*", "hr.pay"),
+            ("", "app-secret", "app"),
+            ("", ".*-tmp", "app"),
+            ("", "x|apps?1", "app1"),
+            ("", "(?i)APP", "app"),
+            ("app.", "", "app"),
+            ("[^x]*", "", "app"),
+            (r"app\.*", "", "app"),
+            ("one|app.*", "", "one"),
+        ] {
+            assert!(!covers(case), "{case:?}");
+        }
     }
 }

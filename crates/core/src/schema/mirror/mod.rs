@@ -8,7 +8,7 @@ mod state;
 mod status;
 
 pub use commands::*;
-pub use filter::NameMatcher;
+pub use filter::{NameMatcher, is_internal_topic};
 pub use state::*;
 pub use status::*;
 

@@ -95,6 +95,19 @@ pub struct SyncStatus {
     /// The report omits copies that the user may not describe.
     #[serde(default)]
     pub has_hidden_topics: bool,
+    /// The selected groups, by name, with offsets that are not copied.
+    #[serde(default)]
+    pub skipped_groups: BTreeMap<String, SkippedGroup>,
+    /// The number of offsets, by topic, that the source has above a high watermark that stands still. No consumer can read them yet.
+    #[serde(default)]
+    pub above_high_watermark: BTreeMap<String, i64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SkippedGroup {
+    pub reason: String,
+    /// The topics whose offsets are missing or stale. It is empty if the source does not report them.
+    pub topics: Vec<String>,
 }
 
 impl SyncStatus {
