@@ -9,8 +9,9 @@ use super::led_partition::{LedPartition, LedState, Route};
 use super::limits::CommitWindow;
 use super::mirror_copy::MirrorCopy;
 use super::tombstones::GapCheck;
-use crate::replica::MirrorLogError;
+use crate::replica::{MirrorLogError, Partition};
 use crate::schema::mirror::{Failure, FailureCause, TopicChange};
+use crate::schema_registry::SCHEMAS_TOPIC;
 use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset};
 use crate::wire::batch::batches;
 
@@ -65,6 +66,8 @@ pub(super) struct Assignment {
     leader_epoch: LeaderEpoch,
     pub(super) cursor: Cursor,
     pub(super) lookup: Option<Lookup>,
+    /// The last backfill fetch returned nothing. Another partition's slow remote read may have used up its size limit.
+    pub(super) fetches_alone: bool,
     /// Connections up to this number were open when the last batch was compared, so they lead to the same process.
     trusted_connections: u64,
     followed_start: Offset,
@@ -92,7 +95,9 @@ impl Assignment {
             .inspect_err(|error| led.lock().back_off(&error.to_string(), mirror.copier.now()))
             .ok()?;
         led.lock().progress.on_copied(cursor.next_offset(), 0, cursor.last_timestamp());
-        let starts_at_time = cursor.next_offset() == 0 && mirror.settings.options.start_at.is_some();
+        let starts_at_time = cursor.next_offset() == 0
+            && mirror.settings.options.start_at.is_some()
+            && !holds_state(&led.partition);
         Some(Assignment {
             mirror: Arc::clone(mirror),
             source: SourcePartition::new(&led.partition, route),
@@ -101,6 +106,7 @@ impl Assignment {
             leader_epoch,
             cursor,
             lookup: starts_at_time.then_some(Lookup::StartTime),
+            fetches_alone: false,
             trusted_connections: 0,
             followed_start: 0,
             window: CommitWindow::default(),
@@ -136,6 +142,24 @@ impl Assignment {
             self.trusted_connections = opened;
         }
         (self.source.clone(), self.cursor.position())
+    }
+
+    pub(super) fn is_compacted(&self) -> bool {
+        self.led.partition.settings().log.cleanup.compact
+    }
+
+    /// Returns true, and shows an error in the status, if the source keeps returning nothing below its high watermark.
+    pub(super) fn check_stall(&mut self) -> bool {
+        let now = self.mirror.copier.now();
+        let is_stalled = self.cursor.take_stall(now);
+        if is_stalled && let Some(mut state) = self.state() {
+            let offset = self.cursor.position().offset;
+            state.back_off(
+                &format!("the source returns no records at offset {offset}, below its high watermark"),
+                now,
+            );
+        }
+        is_stalled
     }
 
     pub(super) fn interrupt(self, why: Interruption) {
@@ -180,7 +204,7 @@ impl Assignment {
         let revoked = || Interruption::from(MirrorLogError::NotLeader);
         let (now, settings) = (self.mirror.copier.now(), self.led.partition.settings());
         let (log_end, was_empty) = (self.cursor.next_offset(), self.cursor.is_empty());
-        let stored = match self.cursor.on_fetched(fetched, settings.log.cleanup.compact, now) {
+        let stored = match self.cursor.on_fetched(fetched, now) {
             Step::Store { skip_to, records } => Some((skip_to, records)),
             Step::Unverified => None,
             Step::OutOfRange => {
@@ -276,11 +300,20 @@ impl Drop for Assignment {
     }
 }
 
+/// True if the records are a state, which is wrong without the old ones.
+fn holds_state(partition: &Partition) -> bool {
+    partition.settings().log.cleanup.compact || &**partition.topic() == SCHEMAS_TOPIC
+}
+
 /// Blocks.
 fn read_cursor(led: &LedPartition) -> Result<Cursor, MirrorLogError> {
     let position = led.partition.mirror_position()?;
     let end = FetchPosition { offset: position.log_end, last_epoch: position.last_epoch.unwrap_or(-1) };
-    let mut cursor = Cursor::new(position.log_start, end, led.partition.last_batch_header()?);
+    let last_batch = led.partition.last_batch_header()?;
+    let mut cursor = Cursor::new(position.log_start, end, last_batch);
+    if cursor.is_empty() && last_batch.is_none() && !position.has_epoch {
+        cursor.mark_unused();
+    }
     if position.next_offset > position.log_end {
         cursor.skip_to(position.next_offset);
     }

@@ -6,20 +6,17 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::Task;
 use super::assignment::{Assignment, Interruption};
 use super::connection::{FetchPlan, FetchResult, SourceConnection, Wanted};
 use super::limits::{Traffic, backfill_bytes};
 use super::source_broker::{Queue, SourceBroker, Turn};
+use super::{Task, end_gap};
 
 /// The receive window of one TCP connection allows only some tens of MB/s over a long distance.
 const CONNECTIONS: usize = 8;
 const PARTITIONS_PER_FETCH: usize = 128;
-/// Gives the source time to read from a cold disk or from remote storage.
-const WAIT_MS: i32 = 500;
 /// The pause of a partition that had its turn and did not advance.
 const STALL_DELAY: Duration = Duration::from_millis(100);
-const NO_SESSION: (i32, i32) = (0, -1);
 
 #[derive(Default)]
 pub(super) struct Backfill {
@@ -66,7 +63,7 @@ async fn run(broker: Arc<SourceBroker>, pool: Arc<Mutex<Vec<SourceConnection>>>)
         queue.until_filled().await;
         let idle = CONNECTIONS - busy_connections.fetch_add(1, Ordering::Relaxed);
         let count = queue.waiting.lock().len().div_ceil(idle);
-        let mut assignments = queue.take(count.min(PARTITIONS_PER_FETCH));
+        let mut assignments = queue.take_turn(count.min(PARTITIONS_PER_FETCH));
         if !queue.is_empty() {
             queue.wake.notify_one();
         }
@@ -93,6 +90,19 @@ async fn take_turn(
     let wanted =
         assignments.iter_mut().map(|it| it.wanted(connection.number, broker.connections_opened())).collect();
     let mut response = fetch(broker, connection, wanted).await?;
+    if let [only] = &mut assignments[..]
+        && let Some(first) =
+            response.0.partitions.get_mut(&only.source.key).filter(|it| it.records.is_empty())
+        && only.check_stall()
+        && only.is_compacted()
+    {
+        let wanted = (only.source.clone(), only.cursor.position());
+        if let Some(last) =
+            Box::pin(end_gap::probe(connection, &wanted, first, only.cursor.last_timestamp())).await?
+        {
+            *first = last;
+        }
+    }
     loop {
         let (result, reservation) = response;
         let ahead = match &assignments[..] {
@@ -127,7 +137,7 @@ async fn fetch<'a>(
 ) -> Result<(FetchResult, Reservation<'a>), String> {
     let reservation = Reservation::new(broker);
     let bytes = connection.admit(Traffic::Backfill, reservation.bytes).await;
-    let plan = FetchPlan { session: NO_SESSION, wait_ms: WAIT_MS, wanted, forgotten: Vec::new() };
+    let plan = FetchPlan::without_session(wanted);
     Ok((connection.fetch(Traffic::Backfill, plan, bytes).await?, reservation))
 }
 
@@ -136,13 +146,17 @@ fn store(broker: &Arc<SourceBroker>, assignments: Vec<Assignment>, result: &Fetc
     let (mut served, mut unserved) = (Vec::new(), Vec::new());
     for mut assignment in assignments {
         let (before, fetched) = (assignment.cursor.position(), result.partitions.get(&assignment.source.key));
+        assignment.fetches_alone = false;
         match fetched.map(|it| assignment.on_fetched(it)) {
             Some(Err(why)) => assignment.interrupt(why),
             _ if assignment.cursor.position() != before || assignment.lookup.is_some() => {
                 served.push(assignment)
             }
-            _ if result.bytes > 0 && fetched.is_some_and(|it| !it.is_first) => unserved.push(assignment),
-            _ => broker.park(assignment, STALL_DELAY),
+            _ if fetched.is_some_and(|it| result.bytes > it.records.len()) => unserved.push(assignment),
+            _ => {
+                assignment.fetches_alone = assignment.cursor.is_starved();
+                broker.park(assignment, STALL_DELAY);
+            }
         }
     }
     unserved.into_iter().rev().for_each(|it| broker.dispatch(it, Turn::Next));

@@ -1,6 +1,7 @@
 //! One connection to a source broker, with its Fetch and ListOffsets requests. Every result is from the pinned source topic.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -30,6 +31,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Fetches shrink when they take longer than this, so that they do not time out on a slow link.
 const SLOW_FETCH: Duration = Duration::from_secs(4);
 const THROTTLE_TIME_MAX_MS: i32 = 60_000;
+const NO_SESSION: (i32, i32) = (0, -1);
+/// Gives the source time to read from a cold disk or from remote storage.
+const COLD_READ_WAIT_MS: i32 = 500;
+/// From version 5 on, a new leader returns OFFSET_NOT_AVAILABLE while its high watermark is stale.
+const LIST_OFFSETS_VERSIONS: RangeInclusive<i16> = 5..=7;
+const EARLIEST_OR_LATEST: RangeInclusive<Ms> = -2..=-1;
 
 pub(super) type Key = (TopicName, PartitionIndex);
 pub(super) type Wanted = (SourcePartition, FetchPosition);
@@ -52,6 +59,12 @@ pub(super) struct FetchPlan {
     pub(super) wait_ms: i32,
     pub(super) wanted: Vec<Wanted>,
     pub(super) forgotten: Vec<SourcePartition>,
+}
+
+impl FetchPlan {
+    pub(super) fn without_session(wanted: Vec<Wanted>) -> FetchPlan {
+        FetchPlan { session: NO_SESSION, wait_ms: COLD_READ_WAIT_MS, wanted, forgotten: Vec::new() }
+    }
 }
 
 #[derive(Default)]
@@ -158,7 +171,9 @@ impl SourceConnection {
             self.throttled_until = Some(Instant::now() + Duration::from_millis(ms as u64));
         }
         let mut result = match ErrorCode::from_answer(response.error_code) {
-            ErrorCode::None => self.fetch_result(response, version),
+            ErrorCode::None => {
+                self.fetch_result(response, version, !is_incremental && plan.wanted.len() == 1)
+            }
             _ if is_incremental => FetchResult::default(),
             error => return Err(format!("the source rejected a fetch with {}", error.name())),
         };
@@ -216,7 +231,7 @@ impl SourceConnection {
             .with_forgotten_topics_data(forgotten.collect())
     }
 
-    fn fetch_result(&self, response: FetchResponse, version: i16) -> FetchResult {
+    fn fetch_result(&self, response: FetchResponse, version: i16, is_alone: bool) -> FetchResult {
         let is_complete = response.throttle_time_ms <= 0;
         let mut result =
             FetchResult { session_id: response.session_id, is_complete, ..FetchResult::default() };
@@ -234,7 +249,8 @@ impl SourceConnection {
                     log_start: partition.log_start_offset,
                     diverges_at: Some(partition.diverging_epoch.end_offset).filter(|&offset| offset >= 0),
                     records: partition.records.unwrap_or_default(),
-                    is_first: is_complete && result.bytes == 0,
+                    is_alone: is_alone && is_complete,
+                    is_end_gap: false,
                 };
                 result.bytes += fetched.records.len();
                 result.partitions.insert((name.clone(), partition.partition_index), fetched);
@@ -249,6 +265,20 @@ impl SourceConnection {
         partitions: &[SourcePartition],
         timestamp: Ms,
     ) -> Result<Vec<Result<Offset, ErrorCode>>, String> {
+        let found = self.list_records(partitions, timestamp).await?;
+        Ok(found.into_iter().map(|it| it.map(|(offset, _)| offset)).collect())
+    }
+
+    pub(super) async fn list_offsets_version(&self) -> Result<i16, String> {
+        response_to(self.client.version::<ListOffsetsRequest>(self.target(), LIST_OFFSETS_VERSIONS)).await
+    }
+
+    /// Like [`SourceConnection::list_offsets`], with the timestamp of each record.
+    pub(super) async fn list_records(
+        &mut self,
+        partitions: &[SourcePartition],
+        timestamp: Ms,
+    ) -> Result<Vec<Result<(Offset, Ms), ErrorCode>>, String> {
         self.ids = partitions.iter().map(|it| (it.key.0.clone(), it.route.topic_id.0)).collect();
         let mut topics: FastMap<TopicName, Vec<_>> = FastMap::default();
         for SourcePartition { key, route } in partitions {
@@ -267,8 +297,7 @@ impl SourceConnection {
                 .collect(),
             ..ListOffsetsRequest::default()
         };
-        // From version 5 on, a new leader returns OFFSET_NOT_AVAILABLE while its high watermark is stale.
-        let response = response_to(self.client.call(self.target(), 5..=7, &request)).await?;
+        let response = response_to(self.client.call(self.target(), LIST_OFFSETS_VERSIONS, &request)).await?;
         let unconfirmed = self.unconfirmed(self.ids.keys().cloned().collect_btree()).await?;
         let mut offsets = FastMap::default();
         for topic in response.topics {
@@ -277,10 +306,10 @@ impl SourceConnection {
                     ErrorCode::None if unconfirmed.contains(&topic.name) => {
                         Err(ErrorCode::InconsistentTopicId)
                     }
-                    ErrorCode::None if timestamp < 0 && partition.offset < 0 => {
+                    ErrorCode::None if EARLIEST_OR_LATEST.contains(&timestamp) && partition.offset < 0 => {
                         Err(ErrorCode::OffsetNotAvailable)
                     }
-                    ErrorCode::None => Ok(partition.offset),
+                    ErrorCode::None => Ok((partition.offset, partition.timestamp)),
                     error => Err(error),
                 };
                 offsets.insert((topic.name.clone(), partition.partition_index), offset);

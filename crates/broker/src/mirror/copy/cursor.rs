@@ -3,13 +3,12 @@
 use bytes::Bytes;
 
 use crate::schema::mirror::{Failure, FailureCause};
-use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset};
+use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset, WriteBug};
 use crate::wire::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES, batches};
 
-/// How long and how often the source must return nothing below its high watermark before those offsets count as compacted away. A
-/// single empty response may be due to a slow disk.
-const END_GAP_MS: Ms = 5_000;
-const END_GAP_RESPONSES: u32 = 10;
+/// A partition is stalled once the source has returned nothing below its high watermark for this long, and this often.
+const STALL_MS: Ms = 2_000;
+const STALL_RESPONSES: u32 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FetchPosition {
@@ -24,8 +23,11 @@ pub(super) struct Fetched {
     pub(super) log_start: Offset,
     pub(super) diverges_at: Option<Offset>,
     pub(super) records: Bytes,
-    /// No earlier partition of the response has records, so the size limits cannot have kept the first batch out.
-    pub(super) is_first: bool,
+    /// The fetch had no other partition and was not throttled, so the size limits cannot have kept the first batch out. Kafka also
+    /// charges a remote read that returns nothing, so the empty results of other partitions do not show that.
+    pub(super) is_alone: bool,
+    /// [`super::end_gap`] has shown that the source has no batch from the fetch position up to the high watermark.
+    pub(super) is_end_gap: bool,
 }
 
 impl Fetched {
@@ -68,10 +70,12 @@ pub(super) struct Cursor {
     /// Below `next` while a skip is pending.
     log_end: Offset,
     is_empty: bool,
+    /// The end of a log that has never had a batch. Such a copy starts wherever the source's log does.
+    unused_end: Offset,
     last_batch: Option<[u8; HEADER_BYTES]>,
     verification: Verification,
     source_end: Offset,
-    /// The time of the first of the consecutive responses that lacked records without a reason, and their number.
+    /// The time of the first of the consecutive responses without a batch below the high watermark, and their number.
     empty_responses: Option<(Ms, u32)>,
 }
 
@@ -87,6 +91,7 @@ impl Cursor {
             next: if is_empty { FetchPosition { last_epoch: -1, ..end } } else { end },
             log_end: end.offset,
             is_empty,
+            unused_end: 0,
             last_batch: None,
             verification: Verification::Done,
             source_end: -1,
@@ -99,6 +104,12 @@ impl Cursor {
         }
         cursor.verify_again();
         cursor
+    }
+
+    /// Lets a log that a failback has emptied start like a new copy.
+    pub(super) fn mark_unused(&mut self) {
+        assert!(self.is_empty, "only an empty log starts again");
+        self.unused_end = self.log_end;
     }
 
     pub(super) fn position(&self) -> FetchPosition {
@@ -129,6 +140,22 @@ impl Cursor {
         self.source_end.saturating_sub(self.position().offset).max(0)
     }
 
+    /// True if the last response had no batch for this partition, although the source has a backlog.
+    pub(super) fn is_starved(&self) -> bool {
+        self.empty_responses.is_some()
+    }
+
+    /// True if the responses have long been empty. The count then starts again.
+    pub(super) fn take_stall(&mut self, now: Ms) -> bool {
+        let is_stalled = self
+            .empty_responses
+            .is_some_and(|(since, count)| now - since >= STALL_MS && count >= STALL_RESPONSES);
+        if is_stalled {
+            self.empty_responses = Some((now, 0));
+        }
+        is_stalled
+    }
+
     /// The source may have restarted, lost its tail and rewritten it in the same leader epoch.
     pub(super) fn verify_again(&mut self) {
         if self.last_batch.is_some() {
@@ -151,7 +178,7 @@ impl Cursor {
                 self.next.last_epoch
             )));
         }
-        if start > next && !self.is_empty && !accepts_gap {
+        if start > next && self.log_end != self.unused_end && !accepts_gap {
             let message =
                 format!("the source deleted offsets {next} to {} before they were copied", start - 1);
             return Err(Failure { cause: FailureCause::RecordsMissed, message });
@@ -161,14 +188,12 @@ impl Cursor {
     }
 
     /// Handles the response to a fetch at [`Cursor::position`].
-    pub(super) fn on_fetched(&mut self, fetched: &Fetched, is_compacted: bool, now: Ms) -> Step {
+    pub(super) fn on_fetched(&mut self, fetched: &Fetched, now: Ms) -> Step {
         match (fetched.error, fetched.diverges_at) {
             (ErrorCode::None, None) if fetched.high_watermark < 0 => {
                 Step::Retry(ErrorCode::OffsetNotAvailable)
             }
-            (ErrorCode::None, None) => {
-                self.on_records(fetched, is_compacted, now).unwrap_or_else(Step::Suspect)
-            }
+            (ErrorCode::None, None) => self.on_records(fetched, now).unwrap_or_else(Step::Suspect),
             (ErrorCode::None, Some(offset)) => Step::Suspect(truncated(format!(
                 "the source's log diverges at or before offset {offset}, and the copy ends at {}",
                 self.next.offset
@@ -178,18 +203,21 @@ impl Cursor {
         }
     }
 
-    fn on_records(&mut self, fetched: &Fetched, is_compacted: bool, now: Ms) -> Result<Step, Failure> {
+    fn on_records(&mut self, fetched: &Fetched, now: Ms) -> Result<Step, Failure> {
         self.source_end = fetched.high_watermark;
-        let may_be_gap = is_compacted && fetched.is_first && fetched.records.is_empty();
-        if !self.verify(fetched, may_be_gap)? {
-            return Ok(Step::Unverified);
+        let has_batch = batches(&fetched.records).next().is_some_and(|it| it.is_ok());
+        let (since, count) = self.empty_responses.unwrap_or((now, 0));
+        let is_gap = fetched.is_end_gap
+            || WriteBug::MirrorSkipsAfterEmptyResponses.is_planted()
+                && !has_batch
+                && count + 1 >= STALL_RESPONSES;
+        if is_gap && self.source_end >= self.next.offset {
+            assert!(!has_batch, "a gap has no batch");
+            self.skip_to(self.source_end);
         }
-        if may_be_gap && self.backlog() > 0 {
-            let (since, count) = self.empty_responses.get_or_insert((now, 0));
-            *count += 1;
-            if now - *since >= END_GAP_MS && *count >= END_GAP_RESPONSES {
-                self.skip_to(self.source_end);
-            }
+        self.empty_responses = (!has_batch && self.backlog() > 0).then(|| (since, count.saturating_add(1)));
+        if !self.verify(fetched)? {
+            return Ok(Step::Unverified);
         }
         let (from, log_end) = (self.next.offset, self.log_end);
         let records = self.take_new_batches(fetched)?;
@@ -198,12 +226,12 @@ impl Cursor {
             None if from == self.source_end => from,
             None => return Ok(Step::Store { skip_to: None, records }),
         };
-        (self.log_end, self.empty_responses) = (self.next.offset, None);
+        self.log_end = self.next.offset;
         Ok(Step::Store { skip_to: (start > log_end).then_some(start), records })
     }
 
     /// Returns true once the source is known to have the copy's last batch, or to have compacted it away.
-    fn verify(&mut self, fetched: &Fetched, may_be_gap: bool) -> Result<bool, Failure> {
+    fn verify(&mut self, fetched: &Fetched) -> Result<bool, Failure> {
         let Some(ours) = self.last_batch.as_ref().map(BatchHeader::of) else { return Ok(true) };
         self.verification = match (self.verification, BatchHeader::new(&fetched.records)) {
             _ if fetched.high_watermark < self.next.offset => Verification::Probing,
@@ -218,7 +246,6 @@ impl Cursor {
                 }
                 Verification::Done
             }
-            (Verification::Pending, None) if may_be_gap => Verification::Done,
             _ => Verification::Pending,
         };
         Ok(self.verification == Verification::Done)
@@ -228,7 +255,7 @@ impl Cursor {
     fn take_new_batches(&mut self, fetched: &Fetched) -> Result<Bytes, Failure> {
         let (mut start, mut end) = (0, 0);
         while end < fetched.records.len() {
-            match self.check_batch(&fetched.records[end..], fetched.is_first && end == 0) {
+            match self.check_batch(&fetched.records[end..], fetched.is_alone && end == 0) {
                 Ok(Some(batch)) if batch.header().next_offset() > self.next.offset => {
                     end += batch.bytes().len();
                     self.advance_past(batch.header(), batch.bytes());

@@ -22,12 +22,13 @@ fn fetched(high_watermark: Offset, records: &[u8]) -> Fetched {
         log_start: 0,
         diverges_at: None,
         records,
-        is_first: true,
+        is_alone: true,
+        is_end_gap: false,
     }
 }
 
 fn feed(cursor: &mut Cursor, high_watermark: Offset, records: &[u8]) -> Step {
-    cursor.on_fetched(&fetched(high_watermark, records), false, 0)
+    cursor.on_fetched(&fetched(high_watermark, records), 0)
 }
 
 fn store(skip_to: Option<Offset>, records: &[u8]) -> Step {
@@ -61,7 +62,7 @@ fn gaps_and_empty_batches_are_stored_and_a_partial_batch_is_not() {
     let partial = batch(far + 5..far + 6, "d");
     for length in 0..partial.len() {
         let (mut cursor, response) = (verified(), fetched(far + 6, &[&whole, &partial[..length]].concat()));
-        assert_eq!(cursor.on_fetched(&response, true, 0), store(None, &whole));
+        assert_eq!(cursor.on_fetched(&response, 0), store(None, &whole));
         assert_eq!(cursor.position(), FetchPosition { offset: far + 5, last_epoch: 3 });
         assert_eq!(response.continues_at(), Some(cursor.position()));
     }
@@ -98,14 +99,14 @@ fn a_stale_high_watermark_is_no_truncation_but_a_shorter_log_is() {
     assert_eq!(feed(&mut cursor, 12, &batch(5..10, "a")), store(None, &[]));
 
     let rejected = Fetched { error: ErrorCode::OffsetOutOfRange, ..fetched(-1, &[]) };
-    assert_eq!(cursor.on_fetched(&rejected, false, 0), Step::OutOfRange);
+    assert_eq!(cursor.on_fetched(&rejected, 0), Step::OutOfRange);
     assert_eq!(cursor.on_source_start(0, true).unwrap_err().cause, FailureCause::SourceTruncated);
     let diverged = Fetched { diverges_at: Some(5), ..fetched(20, &[]) };
-    assert_eq!(cause(verified().on_fetched(&diverged, false, 0)), FailureCause::SourceTruncated);
+    assert_eq!(cause(verified().on_fetched(&diverged, 0)), FailureCause::SourceTruncated);
 }
 
 #[test]
-fn retention_may_overtake_only_an_empty_copy_or_with_consent() {
+fn retention_may_overtake_only_a_new_copy_or_with_consent() {
     assert_eq!(verified().on_source_start(100, false).unwrap_err().cause, FailureCause::RecordsMissed);
     for (mut cursor, accepts_gap) in [(verified(), true), (fresh(), false)] {
         cursor.on_source_start(100, accepts_gap).unwrap();
@@ -124,17 +125,37 @@ fn a_copy_can_start_at_the_end() {
 }
 
 #[test]
-fn a_gap_at_the_end_is_skipped_only_on_lasting_evidence() {
-    let skipped_at = |is_compacted, is_first| {
-        let (mut cursor, empty) = (verified(), Fetched { is_first, ..fetched(20, &[]) });
-        (0..100)
-            .map(|round| round * 100)
-            .find(|&now| cursor.on_fetched(&empty, is_compacted, now) == store(Some(20), &[]))
-    };
-    assert_eq!(
-        [skipped_at(true, true), skipped_at(true, false), skipped_at(false, true)],
-        [Some(END_GAP_MS), None, None]
-    );
+fn empty_responses_neither_skip_offsets_nor_verify_the_last_batch() {
+    for (mut cursor, step) in [(verified(), store(None, &[])), (reconnected(), Step::Unverified)] {
+        let position = cursor.position();
+        for now in (0..100).map(|round| round * 1_000) {
+            assert_eq!(cursor.on_fetched(&fetched(20, &[]), now), step);
+        }
+        assert_eq!((cursor.position(), cursor.take_stall(100_000)), (position, true));
+        assert!(cursor.is_starved() && !cursor.take_stall(100_000));
+        assert_eq!(
+            cursor.on_fetched(&Fetched { is_end_gap: true, ..fetched(20, &[]) }, 0),
+            store(Some(20), &[])
+        );
+        assert!(!cursor.is_starved());
+    }
+}
+
+#[test]
+fn a_partial_first_batch_is_invalid_only_in_a_fetch_of_its_own() {
+    let partial = Fetched { is_alone: false, ..fetched(20, &batch(10..12, "b")[..70]) };
+    let mut cursor = verified();
+    assert_eq!(cursor.on_fetched(&partial, 0), store(None, &[]));
+    assert!(cursor.is_starved());
+}
+
+#[test]
+fn a_copy_that_its_own_retention_has_emptied_still_misses_records() {
+    let emptied = || Cursor::new(10, FetchPosition { offset: 10, last_epoch: -1 }, None);
+    assert_eq!(emptied().on_source_start(100, false).unwrap_err().cause, FailureCause::RecordsMissed);
+    let mut failed_back = emptied();
+    failed_back.mark_unused();
+    assert_eq!(failed_back.on_source_start(100, false), Ok(()));
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod assignment;
 mod backfill;
 mod connection;
 mod cursor;
+mod end_gap;
 mod led_partition;
 mod limits;
 mod lookups;

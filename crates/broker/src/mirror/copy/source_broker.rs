@@ -43,6 +43,14 @@ impl Queue {
         waiting.drain(..count).filter(Assignment::is_valid).collect()
     }
 
+    /// Like [`Queue::take`], but an assignment that must be fetched alone gets a turn of its own.
+    pub(super) fn take_turn(&self, count: usize) -> Vec<Assignment> {
+        let mut waiting = self.waiting.lock();
+        let shared = waiting.iter().take(count).take_while(|it| !it.fetches_alone).count();
+        let count = shared.max(1).min(waiting.len());
+        waiting.drain(..count).filter(Assignment::is_valid).collect()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.lock().is_empty()
     }

@@ -22,6 +22,8 @@ pub struct MirrorPosition {
     pub high_watermark: Offset,
     /// The leader epoch of the batch that ends at `next_offset`.
     pub last_epoch: Option<LeaderEpoch>,
+    /// The log knows a leader epoch. Retention keeps the last one, and the truncation of a whole log does not.
+    pub has_epoch: bool,
     pub has_open_transaction: bool,
 }
 
@@ -51,6 +53,7 @@ impl<'a> MirrorLog<'a> {
             next_offset,
             high_watermark,
             last_epoch,
+            has_epoch: log.latest_epoch()?.is_some(),
             has_open_transaction,
         })
     }
