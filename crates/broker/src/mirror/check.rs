@@ -8,20 +8,23 @@ use kafka_protocol::protocol::Request as _;
 use super::MirrorContext;
 use super::source::{self, SourceError, printable};
 use super::sync::acls;
-use super::sync::source_reads::{Listing, ask, is_ordinary_name, list_named};
+use super::sync::settings::{MIN_ISR_KEY, with_higher_min_isr};
+use super::sync::source_reads::{Listing, ask, list_named, named_topics};
 use crate::admin::{AdminClient, Target};
+use crate::config::Props;
 use crate::metadata::MetadataImage;
 use crate::schema::api::{
     DescribeConfigsRequest, DescribeGroupsRequest, FetchRequest, ListGroupsRequest, ListOffsetsRequest,
-    MetadataRequest, OffsetFetchRequest,
+    MetadataRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest,
 };
-use crate::schema::mirror::{NameMatcher, SourceCheck, SourceCheckResult};
+use crate::schema::mirror::{NameMatcher, SourceCheck, SourceCheckResult, is_internal_topic};
 use crate::security::acl::Operation;
 use crate::types::{ErrorCode, NodeId};
 
-const REQUIRED_APIS: [(&str, i16, RangeInclusive<i16>); 4] = [
+const REQUIRED_APIS: [(&str, i16, RangeInclusive<i16>); 5] = [
     ("Fetch", FetchRequest::KEY, 12..=i16::MAX),
     ("ListOffsets", ListOffsetsRequest::KEY, 5..=7),
+    ("OffsetForLeaderEpoch", OffsetForLeaderEpochRequest::KEY, 2..=4),
     ("OffsetFetch", OffsetFetchRequest::KEY, 7..=i16::MAX),
     ("DescribeConfigs", DescribeConfigsRequest::KEY, 1..=4),
 ];
@@ -49,7 +52,7 @@ pub(super) async fn run(context: &MirrorContext, check: &SourceCheck) -> Result<
     }
     let lists_all_groups = !lacks(response.cluster_authorized_operations, Operation::Describe);
     let mut listing = Listing::new(response).map_err(|it| it.to_string())?;
-    listing.topics.retain(|name, _| topics.matches(name));
+    listing.topics.retain(|name, _| topics.selects_topic(name));
     let mut checker = Checker {
         client: &client,
         check,
@@ -57,6 +60,7 @@ pub(super) async fn run(context: &MirrorContext, check: &SourceCheck) -> Result<
     };
     checker.topics(&context.image(), &listing);
     checker.named_topics(&topics, &listing).await.map_err(|it| it.to_string())?;
+    checker.min_isr(context, &listing).await;
     checker.brokers_and_groups(&listing.brokers, &groups, lists_all_groups).await;
     if check.options.copy_acls {
         checker.acls(context, &topics).await;
@@ -119,9 +123,10 @@ impl Checker<'_> {
 
     /// The source hides the topics that the user may not describe, unless the request names them.
     async fn named_topics(&mut self, selected: &NameMatcher, listing: &Listing) -> Result<(), SourceError> {
-        let mut names: Vec<String> =
-            self.check.options.topics.include.iter().map(|it| it.replace('\\', "")).collect();
-        names.retain(|it| is_ordinary_name(it) && selected.matches(it) && !listing.topics.contains_key(it));
+        let mut names = named_topics(&self.check.options.topics);
+        let internal = names.iter().map(String::as_str).filter(|it| is_internal_topic(it)).collect();
+        self.result.warnings.extend(finding("These topics are internal, and are never copied", internal));
+        names.retain(|it| selected.selects_topic(it) && !listing.topics.contains_key(it));
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let named = list_named(self.client, Target::Any, &names).await?;
         let with = |code| {
@@ -139,6 +144,23 @@ impl Checker<'_> {
             with(ErrorCode::UnknownTopicOrPartition),
         ));
         Ok(())
+    }
+
+    /// The setting is not copied, because it depends on the replicas in this cluster.
+    async fn min_isr(&mut self, context: &MirrorContext, listing: &Listing) {
+        let defaults = context.cluster.layers.load().topic_entries(&Props::new());
+        let local =
+            defaults.into_iter().find(|it| it.name == MIN_ISR_KEY).and_then(|it| it.value?.parse().ok());
+        let (image, local) = (context.image(), local.unwrap_or(1));
+        let new: Vec<&str> =
+            listing.topics.keys().map(String::as_str).filter(|it| image.topics().get(it).is_none()).collect();
+        self.result.warnings.extend(match with_higher_min_isr(self.client, &new, local).await {
+            Ok(names) => finding(
+                &format!("{MIN_ISR_KEY} is not copied, and is higher at the source than this cluster's {local}. Set it here on these topics"),
+                names.iter().map(String::as_str).collect(),
+            ),
+            Err(why) => Some(format!("Cannot read {MIN_ISR_KEY} at the source: {why}")),
+        });
     }
 
     async fn brokers_and_groups(
@@ -192,7 +214,7 @@ impl Checker<'_> {
         let image = context.image();
         let local =
             image.topics().iter().filter(|it| image.mirrored_topic(it.id).is_none()).map(|it| &*it.name);
-        let covered = local.filter(|it| is_ordinary_name(it) && selected.matches(it)).collect();
+        let covered = local.filter(|it| selected.selects_topic(it)).collect();
         result.warnings.extend(finding(
             "The source's ACLs also apply to these local topics, unless the mirror excludes them",
             covered,

@@ -8,7 +8,7 @@ use crate::api::errors::invalid_request;
 use crate::api::{Api, On, RequestContext};
 use crate::controller::ApiError;
 use crate::schema::messages::mirror::{DescribeMirrorsRequest, MirrorResponse};
-use crate::schema::mirror::{BrokerMirrorReport, MirrorQuery, SyncStatus};
+use crate::schema::mirror::{BrokerMirrorReport, MirrorQuery, SkippedGroup, SyncStatus};
 use crate::security::acl::{Operation, Resource};
 use crate::types::{CollectBTree, ErrorCode};
 
@@ -54,6 +54,8 @@ fn omit_denied(cx: &RequestContext, report: &mut BrokerMirrorReport) {
         sync.skipped_topics.retain(|topic, _| is_visible(topic));
         sync.written_after_promotion.retain(|topic, _| is_visible(topic));
         sync.promotion_blockers.retain(|topic, _| is_visible(topic));
+        sync.above_high_watermark.retain(|topic, _| is_visible(topic));
+        omit_denied_skipped_groups(cx, sync);
         sync.has_hidden_topics =
             hidden.iter().any(|it| it.topic.mirror == entry.mirror.name && it.topic.state.is_copy());
         let denied =
@@ -64,6 +66,20 @@ fn omit_denied(cx: &RequestContext, report: &mut BrokerMirrorReport) {
         for group in &mut sync.groups {
             group.topics.retain(|topic| is_visible(topic));
         }
+    }
+}
+
+/// The groups that the user may not describe share one entry, so that a switch still reports their topics.
+fn omit_denied_skipped_groups(cx: &RequestContext, sync: &mut SyncStatus) {
+    let is_denied = |name: &String, _: &mut _| !cx.is_allowed(Operation::Describe, Resource::Group(name));
+    let denied: Vec<_> = sync.skipped_groups.extract_if(.., is_denied).map(|it| it.1.topics).collect();
+    if !denied.is_empty() {
+        let topics: BTreeSet<String> = denied.into_iter().flatten().collect_btree();
+        let reason = "the details need Describe on all groups".to_owned();
+        sync.skipped_groups.insert("*".to_owned(), SkippedGroup { reason, topics: Vec::from_iter(topics) });
+    }
+    for group in sync.skipped_groups.values_mut() {
+        group.topics.retain(|topic| cx.is_allowed(Operation::Describe, Resource::Topic(topic)));
     }
 }
 

@@ -8,7 +8,7 @@ pub(super) mod acls;
 mod leaders;
 mod promotion;
 mod refresh;
-mod settings;
+pub(super) mod settings;
 mod source_loss;
 pub(super) mod source_reads;
 mod steps;
@@ -61,6 +61,7 @@ struct Findings {
     skipped_topics: Reasons,
     promotion_blockers: Reasons,
     written_after_promotion: BTreeMap<String, i64>,
+    above_high_watermark: BTreeMap<String, i64>,
     missing_users: BTreeSet<String>,
 }
 
@@ -107,14 +108,17 @@ impl MirrorCoordinator {
     pub(super) fn status(&self) -> SyncStatus {
         let (image, mut findings) = (self.context.image(), self.findings.lock());
         findings.missing_users.retain(|user| !has_user(&image, user));
-        findings.promotion_blockers.retain(|name, _| {
+        let is_copy = |name: &str| {
             image.mirrored_topic(image.topics().id_of(name)).is_some_and(|it| it.state.is_copy())
-        });
+        };
+        findings.promotion_blockers.retain(|name, _| is_copy(name));
+        findings.above_high_watermark.retain(|name, _| is_copy(name));
         let mut status = SyncStatus {
             topics_age_ms: findings.synced_at.map(|at| at.elapsed().as_millis() as Ms),
             errors: findings.errors.iter().map(|(duty, why)| format!("Cannot {duty}: {why}")).collect(),
             skipped_topics: findings.skipped_topics.clone(),
             written_after_promotion: findings.written_after_promotion.clone(),
+            above_high_watermark: findings.above_high_watermark.clone(),
             promotion_blockers: findings.promotion_blockers.clone(),
             missing_users: findings.missing_users.iter().cloned().collect(),
             ..SyncStatus::default()

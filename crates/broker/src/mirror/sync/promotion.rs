@@ -6,10 +6,10 @@ use std::sync::Arc;
 use futures_util::future::join;
 use tokio::time::sleep;
 
-use super::source_reads::{Listing, end_offsets, list_named};
+use super::source_reads::{Ends, Listing, high_watermarks, list_named, log_ends};
 use super::steps::RETRY_BACKOFF;
 use super::topics::originals;
-use super::{LocalTopic, MirrorCoordinator};
+use super::{LISTED_MAX, LocalTopic, MirrorCoordinator};
 use crate::admin::{AdminClient, Target};
 use crate::mirror::source::SourceError;
 use crate::mirror::stale_broker;
@@ -61,7 +61,7 @@ impl MirrorCoordinator {
         self.findings.lock().promotion_blockers.insert(topic.name().to_owned(), why.to_owned());
     }
 
-    /// Syncs groups and settings. Returns the source's end offsets for the topics that nothing else blocks.
+    /// Syncs groups and settings. Returns the source's log end offsets for the topics that nothing else blocks.
     async fn final_sync(&self, drained: &[LocalTopic]) -> BTreeMap<String, Vec<Option<Offset>>> {
         let ids: Vec<_> = drained.iter().map(|it| it.entry.id).collect();
         let (ends, group_blockers) = join(self.final_ends(drained), self.groups.finish(&ids)).await;
@@ -89,7 +89,27 @@ impl MirrorCoordinator {
         if let Err(why) = self.update_copies(&client, &listing, drained).await {
             self.record("sync topics", Err(why));
         }
-        Ok(end_offsets(&client, &originals(drained, &listing)).await)
+        Ok(log_ends(&client, &originals(drained, &listing)).await)
+    }
+
+    /// Finds the records that the source has acknowledged and does not serve. `earlier` has the high watermarks of the last round.
+    pub(super) async fn watch_high_watermarks(
+        &self,
+        client: &AdminClient,
+        listing: &Listing,
+        copies: &[LocalTopic],
+        earlier: &mut Ends,
+    ) {
+        let mut topics = originals(copies, listing);
+        topics.retain(|(_, it)| it.is_under_replicated);
+        let ends = log_ends(client, &topics).await;
+        let current = high_watermarks(client, &topics).await;
+        let counts = ends.iter().filter_map(|(name, ends)| {
+            let count = above_high_watermark(ends, earlier.get(name)?, current.get(name)?);
+            (count > 0).then(|| (name.clone(), count))
+        });
+        self.findings.lock().above_high_watermark = counts.take(LISTED_MAX).collect_btree();
+        *earlier = current;
     }
 
     /// The topics to watch. It forgets the writes to all others.
@@ -108,7 +128,7 @@ impl MirrorCoordinator {
         listing: &Listing,
         promoted: &[LocalTopic],
     ) {
-        let ends = end_offsets(client, &originals(promoted, listing)).await;
+        let ends = log_ends(client, &originals(promoted, listing)).await;
         let written = &mut self.findings.lock().written_after_promotion;
         for topic in promoted {
             let name = topic.name();
@@ -139,6 +159,16 @@ impl MirrorCoordinator {
     }
 }
 
+/// Counts the offsets in the partitions whose high watermark has not moved.
+fn above_high_watermark(
+    ends: &[Option<Offset>],
+    earlier: &[Option<Offset>],
+    current: &[Option<Offset>],
+) -> i64 {
+    let stuck = ends.iter().zip(earlier).zip(current).filter(|((_, earlier), current)| earlier == current);
+    stuck.filter_map(|((end, _), current)| Some(((*end)? - (*current)?).max(0))).fold(0, i64::saturating_add)
+}
+
 fn compare_ends(copied: &[StepDone], source: &[Option<Offset>]) -> Result<(), String> {
     if copied.len() != source.len() {
         return Err(format!("the source has {} partitions, and the copy has {}", source.len(), copied.len()));
@@ -147,7 +177,7 @@ fn compare_ends(copied: &[StepDone], source: &[Option<Offset>]) -> Result<(), St
         let end = end.ok_or_else(|| format!("the source returns no end offset for partition {index}"))?;
         if end != copied.offset && !WriteBug::MirrorDrainsEarly.is_planted() {
             return Err(format!(
-                "partition {index} ends at offset {end} at the source, and at {} here",
+                "partition {index} ends at offset {end} at the source, and at {} here. If that lasts, check the ISR at the source",
                 copied.offset
             ));
         }

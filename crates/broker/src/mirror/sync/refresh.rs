@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::source_loss::{self, Suspicions};
-use super::source_reads::{Listing, ask, list_all};
+use super::source_reads::{Ends, Listing, ask, list_all};
 use super::{LISTED_MAX, MirrorCoordinator, has_user};
 use crate::admin::{AdminClient, users};
 use crate::mirror::source::{SourceError, printable};
@@ -28,6 +28,7 @@ struct History {
     suspicions: Suspicions,
     obsolete_acls: BTreeSet<SourceAcl>,
     users_failed_at: Option<Instant>,
+    high_watermarks: Ends,
 }
 
 /// A change of these starts a round at once.
@@ -87,6 +88,7 @@ impl MirrorCoordinator {
                         self.find_missing_users(client).await.err().map(|_| Instant::now());
                 }
                 self.watch_promoted_topics(client, listing, &promoted).await;
+                self.watch_high_watermarks(client, listing, &copies, &mut history.high_watermarks).await;
                 verdicts = source_loss::investigate(client, listing, &copies).await;
             }
             Some(Err(error)) if is_following => {

@@ -48,6 +48,7 @@ const OVERRIDE_KEYS: [&str; 9] = [
 ];
 /// Before Kafka 4.0, this stands in for a timestamp limit that is missing or unlimited.
 const OLD_TIMESTAMP_KEY: &str = "message.timestamp.difference.max.ms";
+pub(in crate::mirror) const MIN_ISR_KEY: &str = "min.insync.replicas";
 const TOPICS_PER_REQUEST: usize = 1000;
 const VALUE_BYTES_MAX: usize = 100;
 
@@ -99,7 +100,7 @@ async fn read_at(
     let mut all = SettingsByTopic::new();
     for topics in topics.chunks(TOPICS_PER_REQUEST) {
         let names: Vec<&str> = topics.iter().map(|it| it.0).collect();
-        let request = describe_request(&names);
+        let request = describe_request(&names, &Vec::from_iter(copied_keys().chain([OLD_TIMESTAMP_KEY])));
         let response = ask(Box::pin(client.call(broker, 1..=4, &request))).await?;
         // DescribeConfigs has no topic ids. The retention of a topic that was recreated meanwhile could delete the copy.
         let after = list_named(client, broker, &names).await?;
@@ -114,10 +115,29 @@ async fn read_at(
     Ok(all)
 }
 
-fn describe_request(names: &[&str]) -> DescribeConfigsRequest {
+/// The topics whose `min.insync.replicas` is above `local`, which their copies get instead.
+pub(in crate::mirror) async fn with_higher_min_isr(
+    client: &AdminClient,
+    names: &[&str],
+    local: i64,
+) -> Result<Vec<String>, SourceError> {
+    let mut found = Vec::new();
+    for names in names.chunks(TOPICS_PER_REQUEST) {
+        let request = describe_request(names, &[MIN_ISR_KEY]);
+        for result in ask(Box::pin(client.call(Target::Any, 1..=4, &request))).await?.results {
+            let entry = result.configs.iter().find(|it| it.name.as_str() == MIN_ISR_KEY);
+            let value = entry.and_then(|it| it.value.as_deref()?.parse::<i64>().ok());
+            let name = names.iter().find(|it| value > Some(local) && **it == result.resource_name.as_str());
+            found.extend(name.map(|it| (*it).to_owned()));
+        }
+    }
+    Ok(found)
+}
+
+fn describe_request(names: &[&str], keys: &[&str]) -> DescribeConfigsRequest {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(ConfigKind::Topic as i8)
-        .with_configuration_keys(Some(copied_keys().chain([OLD_TIMESTAMP_KEY]).map(text).collect()));
+        .with_configuration_keys(Some(keys.iter().map(|it| text(it)).collect()));
     let resources = names.iter().map(|name| resource.clone().with_resource_name(text(name)));
     DescribeConfigsRequest::default().with_resources(resources.collect())
 }

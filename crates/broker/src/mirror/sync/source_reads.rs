@@ -11,7 +11,11 @@ use crate::mirror::source::{SourceError, in_time};
 use crate::schema::api::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::schema::api::metadata_request::MetadataRequestTopic;
 use crate::schema::api::metadata_response::MetadataResponseTopic;
-use crate::schema::api::{ListOffsetsRequest, MetadataRequest, MetadataResponse};
+use crate::schema::api::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use crate::schema::api::{
+    ListOffsetsRequest, MetadataRequest, MetadataResponse, OffsetForLeaderEpochRequest,
+};
+use crate::schema::mirror::{NameFilter, is_internal_topic};
 use crate::schema::text;
 use crate::types::{CollectBTree, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
@@ -29,10 +33,13 @@ pub(in crate::mirror) struct Listing {
 }
 
 pub(in crate::mirror) struct ListedTopic {
-    pub(super) id: Option<TopicId>,
+    pub(in crate::mirror) id: Option<TopicId>,
     /// By partition. Each is one of the listed brokers.
     pub(in crate::mirror) leaders: Vec<Option<NodeId>>,
+    /// The leader epoch of each partition.
+    epochs: Vec<LeaderEpoch>,
     pub(super) highest_epoch: LeaderEpoch,
+    pub(super) is_under_replicated: bool,
     pub(super) replication_factor: i16,
     pub(in crate::mirror) authorized_operations: i32,
 }
@@ -52,7 +59,7 @@ impl Listing {
         Ok(Listing { topics: topics.collect_btree(), brokers })
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<&ListedTopic> {
+    pub(in crate::mirror) fn get(&self, name: &str) -> Option<&ListedTopic> {
         self.topics.get(name)?.as_ref().ok()
     }
 }
@@ -74,6 +81,8 @@ impl ListedTopic {
         Ok(ListedTopic {
             id: Some(TopicId(topic.topic_id)).filter(|id| !id.is_nil()),
             highest_epoch: partitions.clone().map(|it| it.leader_epoch).max().unwrap_or(-1),
+            epochs: partitions.clone().map(|it| it.leader_epoch).collect(),
+            is_under_replicated: partitions.clone().any(|it| it.isr_nodes.len() < it.replica_nodes.len()),
             leaders: partitions
                 .map(|it| Some(it.leader_id.0).filter(|id| brokers.binary_search(id).is_ok()))
                 .collect(),
@@ -83,11 +92,18 @@ impl ListedTopic {
     }
 }
 
-/// True for a legal topic name that is not reserved. Such a name needs no escaping.
+/// True for a legal topic name that is not an internal one. Such a name needs no escaping.
 pub(in crate::mirror) fn is_ordinary_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len())
-        && !name.starts_with("__")
+        && !is_internal_topic(name)
         && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
+}
+
+/// The included patterns that read as the name of one topic.
+pub(in crate::mirror) fn named_topics(filter: &NameFilter) -> Vec<String> {
+    let mut names: Vec<String> = filter.include.iter().map(|it| it.replace('\\', "")).collect();
+    names.retain(|it| is_ordinary_name(it) || is_internal_topic(it));
+    names
 }
 
 /// Awaits a call to the source. The error's text is safe to show.
@@ -112,48 +128,90 @@ pub(in crate::mirror) async fn list_named(
     Listing::new(ask(Box::pin(client.call(target, 9..=12, &request))).await?)
 }
 
-/// The high watermark of each partition, or `None` where its leader did not return one.
-pub(super) async fn end_offsets(
-    client: &AdminClient,
-    topics: &[(&str, &ListedTopic)],
-) -> BTreeMap<String, Vec<Option<Offset>>> {
-    let mut ends = BTreeMap::new();
-    let mut by_leader: BTreeMap<NodeId, BTreeMap<&str, Vec<PartitionIndex>>> = BTreeMap::new();
-    for &(name, topic) in topics {
-        ends.insert(name.to_owned(), vec![None; topic.leaders.len()]);
-        for (leader, index) in topic.leaders.iter().zip(0..) {
-            if let Some(leader) = leader {
-                by_leader.entry(*leader).or_default().entry(name).or_default().push(index);
-            }
-        }
-    }
+/// An offset for each partition of each topic, or `None` where its leader did not return one.
+pub(in crate::mirror) type Ends = BTreeMap<String, Vec<Option<Offset>>>;
+/// Partitions by topic, each with its leader epoch.
+type Led<'a> = BTreeMap<&'a str, Vec<(PartitionIndex, LeaderEpoch)>>;
+
+/// The log end offsets. Below `min.insync.replicas` the high watermark stands still, while the leader acknowledges `acks=1` writes.
+pub(in crate::mirror) async fn log_ends(client: &AdminClient, topics: &[(&str, &ListedTopic)]) -> Ends {
     let mut calls = Vec::new();
-    for (leader, partitions) in by_leader {
-        let request = latest_offsets(partitions);
-        calls.push(ask(Box::pin(async move { client.call(Target::Broker(leader), 5..=7, &request).await })));
+    for (leader, partitions) in by_leader(topics) {
+        let request = current_epoch_ends(partitions);
+        calls.push(ask(Box::pin(async move { client.call(Target::Broker(leader), 2..=4, &request).await })));
     }
+    let mut ends = unknown_ends(topics);
     for topic in join_all(calls).await.into_iter().flatten().flat_map(|it| it.topics) {
-        let Some(ends) = ends.get_mut(topic.name.as_str()) else { continue };
-        for result in topic.partitions.iter().filter(|it| it.error_code == 0 && it.offset >= 0) {
-            if let Some(end) =
-                usize::try_from(result.partition_index).ok().and_then(|index| ends.get_mut(index))
-            {
-                *end = Some(result.offset);
-            }
+        for result in topic.partitions.iter().filter(|it| it.error_code == 0) {
+            set_end(&mut ends, &topic.topic, result.partition, result.end_offset);
         }
     }
     ends
 }
 
-fn latest_offsets(partitions: BTreeMap<&str, Vec<PartitionIndex>>) -> ListOffsetsRequest {
-    let latest = |partition_index| ListOffsetsPartition {
-        partition_index,
-        timestamp: LATEST_TIMESTAMP,
-        ..Default::default()
+pub(super) async fn high_watermarks(client: &AdminClient, topics: &[(&str, &ListedTopic)]) -> Ends {
+    let mut calls = Vec::new();
+    for (leader, partitions) in by_leader(topics) {
+        let request = latest_offsets(partitions);
+        calls.push(ask(Box::pin(async move { client.call(Target::Broker(leader), 5..=7, &request).await })));
+    }
+    let mut ends = unknown_ends(topics);
+    for topic in join_all(calls).await.into_iter().flatten().flat_map(|it| it.topics) {
+        for result in topic.partitions.iter().filter(|it| it.error_code == 0) {
+            set_end(&mut ends, &topic.name, result.partition_index, result.offset);
+        }
+    }
+    ends
+}
+
+fn by_leader<'a>(topics: &[(&'a str, &ListedTopic)]) -> BTreeMap<NodeId, Led<'a>> {
+    let mut by_leader: BTreeMap<NodeId, Led<'a>> = BTreeMap::new();
+    for &(name, topic) in topics {
+        for ((leader, epoch), index) in topic.leaders.iter().zip(&topic.epochs).zip(0..) {
+            if let Some(leader) = leader {
+                by_leader.entry(*leader).or_default().entry(name).or_default().push((index, *epoch));
+            }
+        }
+    }
+    by_leader
+}
+
+fn unknown_ends(topics: &[(&str, &ListedTopic)]) -> Ends {
+    topics.iter().map(|(name, topic)| ((*name).to_owned(), vec![None; topic.leaders.len()])).collect_btree()
+}
+
+fn set_end(ends: &mut Ends, topic: &str, index: PartitionIndex, offset: Offset) {
+    let index = usize::try_from(index).ok();
+    if let Some(end) = ends.get_mut(topic).zip(index).and_then(|(ends, index)| ends.get_mut(index)) {
+        *end = Some(offset).filter(|it| *it >= 0);
+    }
+}
+
+/// The current leader epoch ends at the log end offset, and a consumer may ask for that (KIP-320).
+fn current_epoch_ends(partitions: Led<'_>) -> OffsetForLeaderEpochRequest {
+    let current = |(index, epoch)| {
+        OffsetForLeaderPartition::default()
+            .with_partition(index)
+            .with_current_leader_epoch(epoch)
+            .with_leader_epoch(epoch)
     };
-    let topics = partitions.into_iter().map(|(name, indexes)| ListOffsetsTopic {
+    let topics = partitions.into_iter().map(|(name, partitions)| {
+        OffsetForLeaderTopic::default()
+            .with_topic(text(name).into())
+            .with_partitions(partitions.into_iter().map(current).collect())
+    });
+    OffsetForLeaderEpochRequest::default().with_replica_id((-1).into()).with_topics(topics.collect())
+}
+
+fn latest_offsets(partitions: Led<'_>) -> ListOffsetsRequest {
+    let latest = |(partition_index, current_leader_epoch)| ListOffsetsPartition {
+        partition_index,
+        current_leader_epoch,
+        timestamp: LATEST_TIMESTAMP,
+    };
+    let topics = partitions.into_iter().map(|(name, partitions)| ListOffsetsTopic {
         name: text(name).into(),
-        partitions: indexes.into_iter().map(latest).collect(),
+        partitions: partitions.into_iter().map(latest).collect(),
     });
     ListOffsetsRequest { replica_id: (-1).into(), topics: topics.collect(), ..Default::default() }
 }

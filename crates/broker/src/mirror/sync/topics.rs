@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::settings::{self, Settings};
-use super::source_reads::{ListedTopic, Listing};
+use super::source_reads::{ListedTopic, Listing, list_named, named_topics};
 use super::{LISTED_MAX, LocalTopic, MirrorCoordinator, Reasons, expect_none};
-use crate::admin::AdminClient;
+use crate::admin::{AdminClient, Target};
 use crate::config::Props;
 use crate::metadata::configs::ConfigMap;
 use crate::metadata::{ConfigResource, MetadataImage};
-use crate::schema::mirror::{BrokerChange, SourceTopic, TopicChange, TopicState};
-use crate::types::CollectBTree;
+use crate::schema::mirror::{BrokerChange, SourceTopic, TopicChange, TopicState, is_internal_topic};
+use crate::types::{CollectBTree, ErrorCode};
 
 const TOPICS_PER_COMMAND: usize = 1000;
 /// Bounds the partitions that one source can create in this cluster.
@@ -108,8 +108,32 @@ impl MirrorCoordinator {
                     .rejected,
             );
         }
+        skipped.append(&mut self.hidden_topics(client, listing).await?);
         self.findings.lock().skipped_topics = skipped.into_iter().take(LISTED_MAX).collect_btree();
         Ok(())
+    }
+
+    /// The topics that the filter names and that no listing has, because they are internal or the user may not describe them.
+    async fn hidden_topics(&self, client: &AdminClient, listing: &Listing) -> Result<Reasons, String> {
+        let image = self.context.image();
+        let mirror = image.mirror(&self.mirror).filter(|it| it.new_topics.is_some());
+        let named = mirror.map(|it| named_topics(&it.options.topics)).unwrap_or_default();
+        let internal = named.iter().filter(|it| is_internal_topic(it));
+        let mut hidden: Reasons =
+            internal.map(|it| (it.clone(), "internal topics are never copied".to_owned())).collect_btree();
+        let mut unlisted: Vec<&str> = named.iter().map(String::as_str).collect();
+        unlisted.retain(|it| {
+            image.mirror_selects(&self.mirror, it)
+                && !listing.topics.contains_key(*it)
+                && image.topics().get(it).is_none()
+        });
+        if !unlisted.is_empty() {
+            let denied = ErrorCode::TopicAuthorizationFailed;
+            let found = list_named(client, Target::Any, &unlisted).await.map_err(|it| it.to_string())?.topics;
+            let names = found.into_iter().filter(|it| it.1.as_ref().err() == Some(&denied));
+            hidden.extend(names.map(|it| (it.0, format!("the source returns {}", denied.name()))));
+        }
+        Ok(hidden)
     }
 
     /// The selected topics that have no copy: those that can get one, and the others.
