@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::coordinator::group::mirror::rpc::{GroupWrite, GroupsCall, GroupsResult, ShardCall};
+use crate::coordinator::group::mirror::rpc::{GroupsCall, GroupsResult, ShardCall};
 use crate::coordinator::routing::{CONSUMER_OFFSETS, partition_of};
 use crate::metadata::MetadataImage;
 use crate::mirror::context::MirrorContext;
@@ -75,7 +76,12 @@ impl LocalBrokers<'_> {
             .await
     }
 
-    pub(super) async fn write(&self, mut writes: Vec<(String, GroupWrite)>) -> GroupsResult {
+    /// Sends `writes` in the calls that `call` creates.
+    pub(super) async fn write<W: Serialize>(
+        &self,
+        mut writes: Vec<(String, W)>,
+        call: fn(Vec<(String, W)>) -> ShardCall,
+    ) -> GroupsResult {
         let mut result = GroupsResult::default();
         while !writes.is_empty() {
             let (mut by_shard, mut bytes) = (BTreeMap::<PartitionIndex, Vec<_>>::new(), 0);
@@ -85,7 +91,7 @@ impl LocalBrokers<'_> {
                 bytes += to_json(&write).len();
                 by_shard.entry(self.shard_of(&write.0)).or_default().push(write);
             }
-            let calls = by_shard.into_iter().map(|(shard, it)| (shard, ShardCall::Write(it))).collect();
+            let calls = by_shard.into_iter().map(|(shard, it)| (shard, call(it))).collect();
             result = result.merge(self.call_shards(calls).await);
         }
         result

@@ -3,6 +3,7 @@
 //! The group coordinators store all state and check each write, so a round can be cancelled or repeated at any point.
 
 mod brokers;
+mod history;
 mod plan;
 mod round;
 mod source_groups;
@@ -15,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use self::brokers::LocalBrokers;
+use self::history::GroupHistory;
 use self::plan::AgreedOffsets;
 use self::round::{GroupOutcome, Outcomes, Round};
 use self::source_groups::{Listing, SOURCE_TIMEOUT, SourceReader};
@@ -26,7 +28,8 @@ use crate::coordinator::group::mirror::rpc::{GroupsCall, ShardCall};
 use crate::coordinator::routing::CONSUMER_OFFSETS;
 use crate::metadata::MetadataImage;
 use crate::schema::mirror::{
-    BrokerChange, GroupChange, GroupLocation, GroupStatus, NameMatcher, SourceAccess, SyncStatus, TopicState,
+    BrokerChange, GroupChange, GroupLocation, GroupStatus, NameMatcher, SkippedGroup, SourceAccess,
+    SyncStatus, TopicState,
 };
 use crate::types::{CollectBTree, Ms, TopicId};
 
@@ -36,6 +39,8 @@ const INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// The pause between rounds over the groups whose members wait here.
 const WAITING_INTERVAL: Duration = Duration::from_millis(200);
 const LOCATIONS_PER_REQUEST: usize = 5_000;
+const SHARE_GROUP: &str =
+    "share groups are not copied. Set the start offsets here with `ottla groups reset-offsets`";
 
 /// The group sync of one mirror, on the broker that coordinates it.
 pub(crate) struct GroupSync {
@@ -43,6 +48,8 @@ pub(crate) struct GroupSync {
     mirror: String,
     client: Mutex<Option<(SourceAccess, Arc<AdminClient>)>>,
     agreed: Mutex<BTreeMap<String, AgreedOffsets>>,
+    histories: Mutex<BTreeMap<String, GroupHistory>>,
+    started: Instant,
     progress: Mutex<Progress>,
     /// The final sync holds this, so that no new round invalidates its writes.
     final_sync: tokio::sync::Mutex<()>,
@@ -51,6 +58,7 @@ pub(crate) struct GroupSync {
 #[derive(Default)]
 struct Progress {
     groups: BTreeMap<String, GroupOutcome>,
+    skipped: BTreeMap<String, SkippedGroup>,
     share_groups: BTreeSet<String>,
     /// When the last complete round began.
     synced_at: Option<Instant>,
@@ -82,8 +90,17 @@ fn blockers(outcomes: &Outcomes) -> BTreeMap<Option<TopicId>, String> {
 
 impl GroupSync {
     pub(crate) fn new(context: Arc<MirrorContext>, mirror: String) -> Arc<GroupSync> {
-        let (client, agreed, progress, final_sync) = Default::default();
-        Arc::new(GroupSync { context, mirror, client, agreed, progress, final_sync })
+        let (client, agreed, histories, progress, final_sync) = Default::default();
+        Arc::new(GroupSync {
+            context,
+            mirror,
+            client,
+            agreed,
+            histories,
+            started: Instant::now(),
+            progress,
+            final_sync,
+        })
     }
 
     /// Runs until it is dropped. A switch interrupts the current round, which may be waiting for a source that is gone.
@@ -119,8 +136,37 @@ impl GroupSync {
             source_members: 0,
             local_members: 0,
             clamped_partitions: 0,
-            error: Some("share groups are not copied. Set the start offsets here with `ottla groups reset-offsets`".to_owned()),
+            error: Some(SHARE_GROUP.to_owned()),
         }));
+        let image = self.context.image();
+        if self.topics_in(&image, TopicState::is_copy).is_empty() {
+            return;
+        }
+        let is_copy = |name: &&String| {
+            image.mirrored_topic(image.topics().id_of(name)).is_some_and(|it| it.state.is_copy())
+        };
+        let skipped = progress.skipped.iter().filter_map(|(name, group)| {
+            let topics: Vec<_> = group.topics.iter().filter(is_copy).cloned().collect();
+            (topics.is_empty() == group.topics.is_empty())
+                .then(|| (name.clone(), SkippedGroup { topics, ..group.clone() }))
+        });
+        let share = SkippedGroup { reason: SHARE_GROUP.to_owned(), topics: Vec::new() };
+        status.skipped_groups =
+            skipped.chain(progress.share_groups.iter().map(|it| (it.clone(), share.clone()))).collect_btree();
+    }
+
+    /// The groups that read one of `topics`, and no longer follow the source.
+    pub(crate) fn local_readers_of(&self, topics: &BTreeSet<String>) -> BTreeSet<String> {
+        let progress = self.progress.lock();
+        let local = progress
+            .groups
+            .values()
+            .filter_map(|it| it.status.as_ref())
+            .filter(|it| it.location == GroupLocation::Local);
+        local
+            .filter(|it| it.topics.iter().any(|name| topics.contains(name)))
+            .map(|it| it.group.clone())
+            .collect_btree()
     }
 
     /// Copies the last offsets of drained topics, and returns the reason for each topic where that failed. An offset beyond the end
@@ -202,6 +248,7 @@ impl GroupSync {
         }
         progress.error = error;
         self.agreed.lock().retain(|name, _| progress.groups.contains_key(name));
+        self.histories.lock().retain(|name, _| progress.groups.contains_key(name));
     }
 
     async fn discover(&self, asks_source: bool) -> Result<Discovery, String> {
@@ -224,7 +271,9 @@ impl GroupSync {
         }
         if let Some((_, listing)) = &source {
             names.extend(listing.coordinators.keys().cloned());
-            self.progress.lock().share_groups.clone_from(&listing.share_groups);
+            let mut progress = self.progress.lock();
+            progress.share_groups.clone_from(&listing.share_groups);
+            progress.skipped.retain(|name, _| listing.error.is_some() || names.contains(name));
         }
         if !names.is_empty() && image.topics().get(CONSUMER_OFFSETS).is_none() {
             brokers.call(self.context.node_id, GroupsCall::CreateOffsetsTopic).await;
@@ -265,7 +314,10 @@ impl GroupSync {
         let source =
             found.source.as_ref().map(|(client, listing)| (SourceReader { client, mirror, image }, listing));
         let agreed = writes_back.then_some(&self.agreed);
-        Round { brokers: self.brokers(image), source, selected: &found.selected, agreed }.run(names).await
+        let (histories, now) = (&self.histories, self.started.elapsed().as_millis() as Ms);
+        Round { brokers: self.brokers(image), source, selected: &found.selected, agreed, histories, now }
+            .run(names)
+            .await
     }
 
     /// Runs a round and reports its outcome in the status and the metadata. Returns an error if it was incomplete.
@@ -285,7 +337,12 @@ impl GroupSync {
     fn record_outcomes(&self, outcomes: Outcomes) -> Vec<GroupChange> {
         let (image, mut progress, mut changes) = (self.context.image(), self.progress.lock(), Vec::new());
         for (group, outcome) in outcomes {
-            let Ok(outcome) = outcome else { continue };
+            let Ok(mut outcome) = outcome else { continue };
+            match outcome.skipped.take() {
+                Some(Some(skipped)) => _ = progress.skipped.insert(group.clone(), skipped),
+                Some(None) => _ = progress.skipped.remove(&group),
+                None => {}
+            }
             let (from, to) =
                 (image.group_location(&self.mirror, &group), outcome.status.as_ref().map(|it| it.location));
             if from != to {

@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::source_groups::SourceGroup;
-use crate::coordinator::group::mirror::rpc::{ByPartition, GroupWrite, LocalGroup, Position};
+use super::history::GroupHistory;
+use super::source_groups::{SourceEnds, SourceGroup};
+use crate::coordinator::group::mirror::rpc::{
+    ByPartition, GroupWrite, LocalGroup, OffsetsWrite, Position, UnheldGroup,
+};
 use crate::coordinator::group::mirror::{Accuracy, GroupMirror, MirrorPhase};
-use crate::metadata::MetadataImage;
-use crate::schema::mirror::{GroupLocation, TopicState};
+use crate::metadata::{MetadataImage, Partition};
+use crate::schema::mirror::{GroupLocation, TopicState, TopicVersion};
 use crate::types::{CollectBTree, Offset, PartitionIndex, TopicId};
 
 /// By partition, the last offset that was known to be the same in both clusters after a group had moved.
@@ -17,18 +20,26 @@ pub(super) struct Planner<'a> {
     /// It must be from before the source was read, so that a switch in between voids the writes.
     pub(super) image: &'a MetadataImage,
     pub(super) bounds: &'a ByPartition<(Offset, Offset)>,
+    /// For [`topics_with_high_offsets`]. They must be from after the source's offsets were read.
+    pub(super) source_ends: &'a SourceEnds,
 }
 
 #[derive(Default)]
 pub(super) struct GroupPlan {
     pub(super) write: Option<GroupWrite>,
+    /// For a group that the mirror does not hold.
+    pub(super) offsets_write: Option<OffsetsWrite>,
     /// The number of partitions whose source offset is ahead of the copy.
     pub(super) clamped: u32,
+    /// True if the copy has yet to reach one of those offsets. It never reaches one beyond the end of the source's log.
+    is_behind: bool,
+    /// The topics where the source is ahead, and whose offsets are not copied because clients have used the group here.
+    pub(super) stale: BTreeSet<TopicId>,
     /// The topics with an offset that cannot be decided now, and the reason.
     pub(super) undecided: BTreeMap<TopicId, &'static str>,
 }
 
-fn get<T>(values: &ByPartition<T>, topic: TopicId, index: PartitionIndex) -> Option<&T> {
+pub(super) fn get<T>(values: &ByPartition<T>, topic: TopicId, index: PartitionIndex) -> Option<&T> {
     values.get(&topic)?.get(&index)
 }
 
@@ -37,6 +48,25 @@ fn each<T>(values: &ByPartition<T>) -> impl Iterator<Item = (TopicId, PartitionI
 }
 
 const NO_LEADER: &str = "a partition has no leader in this cluster";
+const UNSTABLE: &str = "an offset at the source is in an open transaction";
+
+/// The topics where an offset of the group may be beyond the end of the source's log, and that would matter.
+pub(super) fn topics_with_high_offsets<'a>(
+    source: &'a SourceGroup,
+    bounds: &'a ByPartition<(Offset, Offset)>,
+) -> impl Iterator<Item = TopicId> {
+    each(&source.offsets).filter_map(|(topic, index, wanted)| {
+        let end = get(bounds, topic, index).map_or(0, |it| it.1);
+        (wanted.offset > end && (source.members == 0 || end == 0)).then_some(topic)
+    })
+}
+
+/// The source's position, moved to `offset`.
+fn position_at(offset: Offset, wanted: &Position, partition: &Partition) -> Position {
+    // A Java consumer ignores metadata whose leader epoch is below that of its committed offset.
+    let has_epoch = offset == wanted.offset && (0..partition.leader_epoch).contains(&wanted.epoch);
+    Position { offset, epoch: if has_epoch { wanted.epoch } else { -1 }, ..wanted.clone() }
+}
 
 impl Planner<'_> {
     fn state(&self, topic: TopicId) -> Option<TopicState> {
@@ -45,6 +75,44 @@ impl Planner<'_> {
 
     fn is_forwarding(&self, topic: TopicId) -> bool {
         self.state(topic) == Some(TopicState::Forwarding)
+    }
+
+    /// True if the offsets of moved groups are written back now, or were a moment ago.
+    pub(super) fn writes_back(&self, topic: TopicId) -> bool {
+        self.image.mirrored_topic(topic).is_some_and(|it| it.running_state() == TopicState::Forwarding)
+    }
+
+    fn versions<'t>(&self, topics: impl Iterator<Item = &'t TopicId>) -> Vec<TopicVersion> {
+        topics.filter_map(|it| Some(self.image.mirrored_topic(*it)?.version())).collect()
+    }
+
+    fn partition(&self, topic: TopicId, index: PartitionIndex) -> Option<&Partition> {
+        self.image.topics().get_by_id(topic)?.partition(index).map(|it| &**it)
+    }
+
+    fn log_bounds(&self, topic: TopicId, index: PartitionIndex) -> Result<(Offset, Offset), &'static str> {
+        match self.state(topic) {
+            Some(state) if state.is_copying() => get(self.bounds, topic, index).copied().ok_or(NO_LEADER),
+            // The source may have another log by now, which only copying would notice.
+            _ => Err("a topic is not being copied"),
+        }
+    }
+
+    /// The end of the source's log, if `offset` is beyond it. Brokers accept such a commit, even for a partition that is gone.
+    fn source_end_below(&self, topic: TopicId, index: PartitionIndex, offset: Offset) -> Option<Offset> {
+        match self.source_ends.get(&topic)?.get(usize::try_from(index).ok()?) {
+            Some(end) => end.filter(|end| *end < offset),
+            None => Some(0),
+        }
+    }
+
+    /// True if a group that has moved here works at the source again. A hold would also stop it on its other topics.
+    fn returns(&self, local: &LocalGroup, source: &SourceGroup, topics: &BTreeSet<TopicId>) -> bool {
+        let reads_only_copies = local.unheld.as_ref().is_some_and(|it| !it.has_other_topics)
+            && topics.iter().all(|it| self.state(*it).is_some_and(TopicState::is_copying));
+        local.may_return
+            && source.members > 0
+            && (reads_only_copies || topics.iter().all(|it| self.is_forwarding(*it)))
     }
 
     /// The mirrored topics that the group reads in either cluster.
@@ -65,14 +133,21 @@ impl Planner<'_> {
     }
 
     /// `source` is `None` if the source was not asked or did not respond.
-    pub(super) fn plan(&self, local: &LocalGroup, source: Option<&SourceGroup>) -> GroupPlan {
+    pub(super) fn plan(
+        &self,
+        local: &LocalGroup,
+        source: Option<&SourceGroup>,
+        history: &mut GroupHistory,
+    ) -> GroupPlan {
         let (mut plan, topics) = (GroupPlan::default(), self.topics(local, source));
         let held = local.state.as_ref().filter(|it| it.is_following());
-        let begins = source.filter(|it| !it.topics.is_empty()).is_some_and(|it| {
-            local.may_follow
-                || (local.may_return && it.members > 0 && topics.iter().all(|it| self.is_forwarding(*it)))
-        });
+        let begins = source
+            .filter(|it| !it.topics.is_empty())
+            .is_some_and(|it| local.may_follow || self.returns(local, it, &topics));
         if held.is_none() && !begins {
+            if let Some((group, source)) = local.unheld.as_ref().zip(source) {
+                self.copy_unheld(group, source, history, &mut plan);
+            }
             return plan;
         }
         let previous = held.map_or(Accuracy::Exact, |it| it.accuracy);
@@ -83,18 +158,29 @@ impl Planner<'_> {
         if is_truncating || !plan.undecided.is_empty() {
             accuracy = accuracy.max(previous);
         }
-        let versions =
-            topics.iter().filter_map(|it| Some(self.image.mirrored_topic(*it)?.version())).collect();
-        let mut state =
-            GroupMirror { mirror: self.mirror.to_owned(), phase: MirrorPhase::Following, accuracy, topics };
+        let versions = self.versions(topics.iter());
+        let mut state = GroupMirror {
+            mirror: self.mirror.to_owned(),
+            phase: MirrorPhase::Following,
+            accuracy,
+            topics,
+            is_ready: false,
+        };
         if is_in_range && !is_truncating {
-            let is_exact = plan.clamped == 0 && plan.undecided.is_empty();
+            let is_exact = !plan.is_behind && plan.undecided.is_empty();
             if !state.has_copies(self.image)
                 || source.is_some_and(|it| it.topics.is_empty() && it.knows_topics)
             {
                 state.phase = MirrorPhase::Released;
-            } else if is_exact && local.members > 0 && source.is_some_and(|it| it.members == 0) {
-                state.phase = MirrorPhase::Moved;
+            } else if is_exact
+                && local.members > 0
+                && source.is_some_and(|it| it.members == 0 && !it.has_committer)
+            {
+                if held.is_none() || local.awaits_other_mirror {
+                    state.is_ready = true;
+                } else {
+                    state.phase = MirrorPhase::Moved;
+                }
             }
         }
         if !offsets.is_empty() || Some(&state) != held {
@@ -135,23 +221,17 @@ impl Planner<'_> {
         plan: &mut GroupPlan,
     ) -> Accuracy {
         let mut accuracy = Accuracy::Exact;
-        plan.undecided.extend(
-            source.unstable.iter().map(|it| (*it, "an offset at the source is in an open transaction")),
-        );
+        plan.undecided.extend(source.unstable.iter().map(|it| (*it, UNSTABLE)));
         for (topic, index, wanted) in each(&source.offsets) {
-            let Some(partition) = self.image.topics().get_by_id(topic).and_then(|it| it.partition(index))
-            else {
+            let source_end = self.source_end_below(topic, index, wanted.offset);
+            let Some(partition) = self.partition(topic, index) else {
                 plan.clamped += 1;
+                plan.is_behind |= source_end.is_none();
                 continue;
             };
             let stored = get(&local.offsets, topic, index);
-            let bounds = match self.state(topic) {
-                Some(state) if state.is_copying() => get(self.bounds, topic, index).ok_or(NO_LEADER),
-                // The source may have another log by now, which only copying would notice.
-                _ => Err("a topic is not being copied"),
-            };
-            let (start, end) = match (bounds, stored) {
-                (Ok(bounds), _) => *bounds,
+            let (start, end) = match (self.log_bounds(topic, index), stored) {
+                (Ok(bounds), _) => bounds,
                 (Err(_), Some(stored)) if stored.offset == wanted.offset => continue,
                 (Err(why), _) => {
                     plan.undecided.insert(topic, why);
@@ -163,19 +243,59 @@ impl Planner<'_> {
                 }
             };
             let offset = wanted.offset.min(end).max(start);
-            if offset < wanted.offset {
-                plan.clamped += 1;
+            plan.clamped += u32::from(offset < wanted.offset);
+            if offset < source_end.unwrap_or(wanted.offset) {
+                plan.is_behind |= source_end.is_none() || offset == 0;
                 accuracy = accuracy.max(if offset == 0 { Accuracy::Provisional } else { Accuracy::Clamped });
             }
-            // A Java consumer ignores metadata whose leader epoch is below that of its committed offset.
-            let has_epoch = offset == wanted.offset && (0..partition.leader_epoch).contains(&wanted.epoch);
-            let position =
-                Position { offset, epoch: if has_epoch { wanted.epoch } else { -1 }, ..wanted.clone() };
+            let position = position_at(offset, wanted, partition);
             if stored != Some(&position) {
                 changed.entry(topic).or_default().insert(index, position);
             }
         }
         accuracy
+    }
+
+    /// Copies the offsets that `history` selects, for a group that is or was in use here.
+    fn copy_unheld(
+        &self,
+        local: &UnheldGroup,
+        source: &SourceGroup,
+        history: &mut GroupHistory,
+        plan: &mut GroupPlan,
+    ) {
+        plan.undecided.extend(source.unstable.iter().map(|it| (*it, UNSTABLE)));
+        let mut offsets = ByPartition::new();
+        for (topic, index, wanted) in each(&source.offsets) {
+            let (stored, source_end) =
+                (get(&local.offsets, topic, index), self.source_end_below(topic, index, wanted.offset));
+            if !history.follows(topic, index) || (stored.is_some() && local.subscribed.contains(&topic)) {
+                if source_end.is_none() && stored.is_none_or(|it| it.offset < wanted.offset) {
+                    plan.stale.insert(topic);
+                }
+                continue;
+            }
+            let Some(partition) = self.partition(topic, index) else { continue };
+            let offset = match self.log_bounds(topic, index) {
+                _ if stored.is_some_and(|it| it.offset == wanted.offset) => Ok(wanted.offset),
+                // Without a hold, consumers would take a placeholder for the group's offset.
+                Ok((_, 0)) if source_end.unwrap_or(wanted.offset) > 0 => {
+                    Err("the copy of a partition has not started")
+                }
+                bounds => bounds.map(|(start, end)| wanted.offset.min(end).max(start)),
+            };
+            let Ok(offset) = offset.inspect_err(|why| _ = plan.undecided.insert(topic, why)) else {
+                continue;
+            };
+            plan.clamped += u32::from(offset < wanted.offset);
+            history.record_copied(topic, index, offset);
+            if stored.is_none_or(|it| it.offset != offset) {
+                let replaced = (stored.map(|it| it.version), position_at(offset, wanted, partition));
+                offsets.entry(topic).or_default().insert(index, replaced);
+            }
+        }
+        plan.offsets_write =
+            (!offsets.is_empty()).then(|| OffsetsWrite { topics: self.versions(offsets.keys()), offsets });
     }
 
     /// The offsets of a moved group to commit at the source. Clients that assign partitions themselves may have returned there
@@ -184,10 +304,12 @@ impl Planner<'_> {
         &self,
         local: &LocalGroup,
         source: &SourceGroup,
+        history: &GroupHistory,
         agreed: &mut AgreedOffsets,
     ) -> ByPartition<Position> {
         let mut offsets = ByPartition::new();
-        let has_moved = local.state.as_ref().is_some_and(|it| it.phase == MirrorPhase::Moved);
+        let has_moved = local.state.as_ref().is_some_and(|it| it.phase == MirrorPhase::Moved)
+            || local.unheld.as_ref().is_some_and(|it| it.has_moved);
         if !has_moved || source.members > 0 || source.coordinator.is_none() || !source.unstable.is_empty() {
             return offsets;
         }
@@ -196,7 +318,10 @@ impl Planner<'_> {
             let last = agreed.get(&(topic, index)).copied();
             if there == Some(here.offset) {
                 agreed.insert((topic, index), here.offset);
-            } else if last != Some(here.offset) && (there < Some(here.offset) || there == last) {
+            } else if !history.follows(topic, index)
+                && last != Some(here.offset)
+                && (there < Some(here.offset) || there == last)
+            {
                 // The local leader epochs are above the source's.
                 offsets.entry(topic).or_default().insert(index, Position { epoch: -1, ..here.clone() });
             }

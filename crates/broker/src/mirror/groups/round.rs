@@ -6,16 +6,21 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 
 use super::brokers::LocalBrokers;
-use super::plan::{AgreedOffsets, GroupPlan, Planner, record_written};
-use super::source_groups::{Listing, SourceGroup, SourceGroups, SourceReader};
+use super::history::GroupHistory;
+use super::plan::{AgreedOffsets, GroupPlan, Planner, record_written, topics_with_high_offsets};
+use super::source_groups::{Listing, SourceEnds, SourceGroup, SourceGroups, SourceReader};
 use crate::admin::AdminError;
-use crate::coordinator::group::mirror::rpc::LocalGroup;
+use crate::coordinator::group::mirror::rpc::{ByPartition, LocalGroup, Position, ShardCall};
 use crate::coordinator::group::mirror::{GroupMirror, MirrorPhase};
-use crate::schema::mirror::{GroupLocation, GroupStatus, NameMatcher};
-use crate::types::{CollectBTree, ErrorCode, TopicId};
+use crate::schema::mirror::{GroupLocation, GroupStatus, NameMatcher, SkippedGroup};
+use crate::types::{CollectBTree, ErrorCode, Ms, NodeId, TopicId};
 
 const BATCH_GROUPS: usize = 500;
 const CONCURRENT_BATCHES: usize = 8;
+const OWN_GROUP: &str =
+    "this cluster has its own group of that name. To copy the source's offsets, delete the group here";
+const STALE: &str = "its offsets at the source are ahead, and are not copied because it was also used here. To copy them, \
+                     stop it here and run `ottla groups delete-offsets`";
 
 pub(super) struct Round<'a> {
     pub(super) brokers: LocalBrokers<'a>,
@@ -24,6 +29,9 @@ pub(super) struct Round<'a> {
     pub(super) selected: &'a NameMatcher,
     /// `None` in a round that writes nothing back.
     pub(super) agreed: Option<&'a Mutex<BTreeMap<String, AgreedOffsets>>>,
+    pub(super) histories: &'a Mutex<BTreeMap<String, GroupHistory>>,
+    /// A monotonic time.
+    pub(super) now: Ms,
 }
 
 #[derive(Default)]
@@ -34,6 +42,8 @@ pub(super) struct GroupOutcome {
     pub(super) is_waiting: bool,
     /// The reason for each topic whose offsets may differ from the source's. `None` stands for any topic.
     pub(super) blockers: BTreeMap<Option<TopicId>, String>,
+    /// `None` if the source has not returned the group, which leaves an earlier result valid.
+    pub(super) skipped: Option<Option<SkippedGroup>>,
 }
 
 /// An error means that the group's local coordinator did not respond.
@@ -52,38 +62,51 @@ impl Round<'_> {
     async fn sync_batch(&self, names: &[String]) -> Outcomes {
         let LocalBrokers { mirror, image, .. } = self.brokers;
         let here = self.brokers.describe(names).await;
-        let there = self.read_source(&here.groups).await;
+        let mut there = self.read_source(&here.groups).await;
         let mut topics = BTreeSet::new();
-        for (name, local) in here.groups.iter().filter(|(_, it)| it.may_follow || it.may_return) {
-            topics.extend(local.offsets.keys().chain(there.get(name).into_iter().flat_map(|it| &it.topics)));
+        for (name, local) in &here.groups {
+            topics.extend(local.offsets.keys().filter(|_| local.may_follow || local.may_return));
+            topics.extend(there.get(name).into_iter().flat_map(|it| &it.topics));
         }
         let bounds = self.brokers.bounds(topics).await.bounds;
-        let planner = Planner { mirror, image, bounds: &bounds };
-        let (mut plans, mut writes, mut write_backs) = (Vec::new(), Vec::new(), Vec::new());
+        let high = there.values().flat_map(|it| topics_with_high_offsets(it, &bounds)).collect_btree();
+        let source_ends = match &self.source {
+            Some((reader, _)) => reader.log_ends(&high).await,
+            None => SourceEnds::new(),
+        };
+        let planner = Planner { mirror, image, bounds: &bounds, source_ends: &source_ends };
+        let (mut plans, mut writes, mut offset_writes, mut write_backs) =
+            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for (name, local) in &here.groups {
-            let source = there.get(name).filter(|it| it.error.is_none());
-            let mut plan = planner.plan(local, source);
+            let mut histories = self.histories.lock();
+            let history = histories.entry(name.clone()).or_default();
+            let mut source = there.get_mut(name).filter(|it| it.error.is_none());
+            if let Some(source) = &mut source {
+                history.observe(local, source, &|topic| planner.writes_back(topic), self.now);
+            }
+            let mut plan = planner.plan(local, source.as_deref(), history);
             let new_state = plan.write.as_ref().map(|it| it.state.clone());
+            let is_written = new_state.is_some() || plan.offsets_write.is_some();
             writes.extend(plan.write.take().map(|it| (name.clone(), it)));
-            plans.push((plan, new_state));
-            write_backs.push(self.write_back(&planner, name, local, source));
+            offset_writes.extend(plan.offsets_write.take().map(|it| (name.clone(), it)));
+            plans.push((plan, new_state, is_written));
+            let offsets = source.and_then(|it| self.plan_write_back(&planner, name, (local, it), history));
+            write_backs.push(self.write_back(name, offsets));
         }
-        let mut written = self.brokers.write(writes).await;
+        let written = self.brokers.write(writes, ShardCall::Write).await;
+        let mut written = written.merge(self.brokers.write(offset_writes, ShardCall::CopyOffsets).await);
         let applied = BTreeSet::from_iter(written.names);
         let write_back_errors = join_all(write_backs).await;
         let unavailable =
             format!("its coordinator is not available: {}", here.error.or(written.error).unwrap_or_default());
         let mut outcomes = Outcomes::new();
-        for (((name, local), (plan, new_state)), error) in
+        for (((name, local), (plan, new_state, is_written)), error) in
             here.groups.iter().zip(plans).zip(write_back_errors)
         {
-            let (state, rejection) = match &new_state {
-                Some(state) if applied.contains(name) => (Some(state), None),
-                Some(_) => (
-                    local.state.as_ref(),
-                    written.rejected.remove(name).or_else(|| Some(unavailable.clone())),
-                ),
-                None => (local.state.as_ref(), None),
+            let (state, rejection) = if is_written && !applied.contains(name) {
+                (local.state.as_ref(), written.rejected.remove(name).or_else(|| Some(unavailable.clone())))
+            } else {
+                (new_state.as_ref().or(local.state.as_ref()), None)
             };
             let synced = SyncedGroup { name, local, source: there.get(name), state, plan, rejection };
             outcomes.insert(name.clone(), Ok(synced.outcome(&planner, error)));
@@ -104,24 +127,34 @@ impl Round<'_> {
         groups
     }
 
-    /// Returns the error, if there is one.
-    async fn write_back(
+    /// The group's coordinator at the source, and the offsets to commit there.
+    fn plan_write_back(
         &self,
         planner: &Planner<'_>,
         name: &str,
-        local: &LocalGroup,
-        source: Option<&SourceGroup>,
+        (local, source): (&LocalGroup, &SourceGroup),
+        history: &GroupHistory,
+    ) -> Option<(NodeId, ByPartition<Position>)> {
+        let mut all = self.agreed?.lock();
+        let Some(coordinator) = source.coordinator.filter(|_| !local.may_follow) else {
+            all.remove(name);
+            return None;
+        };
+        let offsets = planner.write_back(local, source, history, all.entry(name.to_owned()).or_default());
+        (!offsets.is_empty()).then_some((coordinator, offsets))
+    }
+
+    /// Returns the error, if there is one.
+    async fn write_back(
+        &self,
+        name: &str,
+        planned: Option<(NodeId, ByPartition<Position>)>,
     ) -> Option<String> {
-        let ((reader, _), source, all) = (self.source.as_ref()?, source?, self.agreed?);
-        let mut agreed = all.lock().remove(name).unwrap_or_default();
-        let coordinator = source.coordinator.filter(|_| !local.may_follow)?;
-        let offsets = planner.write_back(local, source, &mut agreed);
-        let result =
-            if offsets.is_empty() { Ok(()) } else { reader.commit(coordinator, name, &offsets).await };
+        let ((reader, _), (coordinator, offsets), all) = (self.source.as_ref()?, planned?, self.agreed?);
+        let result = reader.commit(coordinator, name, &offsets).await;
         if result.is_ok() {
-            record_written(&mut agreed, &offsets);
+            record_written(all.lock().entry(name.to_owned()).or_default(), &offsets);
         }
-        all.lock().insert(name.to_owned(), agreed);
         result.err().map(|error| format!("its offsets cannot be written back to the source: {error}"))
     }
 }
@@ -147,7 +180,7 @@ impl SyncedGroup<'_> {
             plan.undecided.iter().map(|(id, why)| (Some(*id), (*why).to_owned())).collect_btree();
         // A user who may describe the cluster lists all groups, including those that it has no right to.
         let is_denied = matches!(source_error, Some(AdminError::Kafka(it)) if it.code == ErrorCode::GroupAuthorizationFailed);
-        if let Some(why) = failure.as_ref().filter(|_| local.may_follow || local.may_return) {
+        if let Some(why) = failure.as_ref().filter(|_| local.may_follow || local.may_return || !is_denied) {
             blockers.extend(topics.iter().map(|id| (Some(*id), why.clone())));
             blockers.extend((source_error.is_some() && !is_denied).then(|| (None, why.clone())));
         }
@@ -155,26 +188,34 @@ impl SyncedGroup<'_> {
         let is_in_both = !local.may_follow && source.map_or_else(was_tracked, |it| !it.topics.is_empty());
         let source_members =
             source.filter(|it| !it.topics.is_empty() || !it.knows_topics).map_or(0, |it| it.members);
+        let is_own = local.unheld.as_ref().is_none_or(|it| !it.has_followed);
+        let stale = (!plan.stale.is_empty()).then_some(if is_own { OWN_GROUP } else { STALE });
         let conflict = match state.map(|it| it.phase) {
             _ if !is_in_both || source.is_none() => None,
             Some(MirrorPhase::Following) => None,
-            Some(MirrorPhase::Moved) => {
-                (source_members > 0).then_some("it has moved here, but has members at the source")
+            Some(MirrorPhase::Moved) if source_members > 0 => {
+                Some("it has moved here, but has members at the source")
             }
-            Some(MirrorPhase::Released) | None => Some(
-                "this cluster has its own group of that name. To copy the source's offsets, delete the group here",
-            ),
+            None if is_own => Some(OWN_GROUP),
+            _ => stale,
         };
+        let skipped = match (source, &failure) {
+            (Some(_), _) => Some(
+                stale.map(|it| SkippedGroup { reason: it.to_owned(), topics: names(planner, &plan.stale) }),
+            ),
+            (None, Some(why)) if is_denied => {
+                Some(Some(SkippedGroup { reason: super::printable(why), topics: names(planner, &topics) }))
+            }
+            (None, _) => None,
+        };
+        let source_members = source_members.max(source.is_some_and(|it| it.has_committer).into());
         // Open transactions are routine, and only matter to members that wait for them.
         let delay =
             plan.undecided.values().next().copied().filter(|_| local.members > 0 && source_members == 0);
         let status = planner.location(state, is_in_both).map(|location| GroupStatus {
             group: name.to_owned(),
             location,
-            topics: topics
-                .iter()
-                .filter_map(|id| Some(planner.image.topics().get_by_id(*id)?.name.to_string()))
-                .collect(),
+            topics: names(planner, &topics),
             source_members,
             local_members: local.members,
             clamped_partitions: plan.clamped,
@@ -186,6 +227,10 @@ impl SyncedGroup<'_> {
         let is_held = status.as_ref().is_some_and(|it| it.location == GroupLocation::Source);
         let is_waiting =
             is_held && (local.members > 0 || state.is_some_and(|it| !it.has_copies(planner.image)));
-        GroupOutcome { status, is_waiting, blockers }
+        GroupOutcome { status, is_waiting, blockers, skipped }
     }
+}
+
+fn names(planner: &Planner<'_>, topics: &BTreeSet<TopicId>) -> Vec<String> {
+    topics.iter().filter_map(|id| Some(planner.image.topics().get_by_id(*id)?.name.to_string())).collect()
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kafka_protocol::messages::GroupId;
+use tokio::time::timeout;
 
 use crate::admin::groups::classic_subscription;
 use crate::admin::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
@@ -12,6 +13,7 @@ use crate::coordinator::group::mirror::rpc::{ByPartition, Position};
 use crate::coordinator::shard::TEXT_BYTES_MAX;
 use crate::metadata::MetadataImage;
 use crate::mirror::source::in_time;
+use crate::mirror::sync::source_reads::{list_named, log_ends};
 use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use crate::schema::api::offset_fetch_request::OffsetFetchRequestGroup;
 use crate::schema::api::{
@@ -20,7 +22,7 @@ use crate::schema::api::{
 };
 use crate::schema::mirror::{NameMatcher, TopicState};
 use crate::schema::text;
-use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use crate::types::{CollectBTree, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, WriteBug};
 
 /// A source broker that does not respond delays the groups of the others by this much.
 pub(super) const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,6 +37,8 @@ pub(super) struct SourceGroup {
     /// `None` if the source does not have the group, or the mirror does not select it.
     pub(super) coordinator: Option<NodeId>,
     pub(super) members: u32,
+    /// A client that is no member has just committed, as a consumer with `assign()` does. [`super::history`] sets it.
+    pub(super) has_committer: bool,
     /// The topics that it subscribes to or has offsets for.
     pub(super) topics: BTreeSet<TopicId>,
     /// False if a subscription is missing from `topics`, as during a rebalance.
@@ -73,6 +77,7 @@ impl SourceGroup {
             self.topics.insert(topic);
             self.unstable.insert(topic);
         } else if error_code == 0 && offset >= 0 && index >= 0 {
+            let offset = offset.saturating_add(WriteBug::MirrorAdvancesGroupOffsets.is_planted().into());
             let metadata = metadata.filter(|it| it.len() <= TEXT_BYTES_MAX).unwrap_or_default().to_owned();
             self.topics.insert(topic);
             self.offsets.entry(topic).or_default().insert(index, Position { offset, epoch, metadata });
@@ -83,6 +88,8 @@ impl SourceGroup {
 }
 
 pub(super) type SourceGroups = BTreeMap<String, SourceGroup>;
+/// The log end offset of each partition, where it is known.
+pub(super) type SourceEnds = BTreeMap<TopicId, Vec<Option<Offset>>>;
 
 #[derive(Default)]
 pub(super) struct Listing {
@@ -329,6 +336,30 @@ impl SourceReader<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The log end offsets of the source's partitions. A topic is left out if the source does not return it in time.
+    pub(super) async fn log_ends(&self, topics: &BTreeSet<TopicId>) -> SourceEnds {
+        let ids: BTreeMap<&str, TopicId> = topics
+            .iter()
+            .filter_map(|id| Some((&*self.image.topics().get_by_id(*id)?.name, *id)))
+            .collect_btree();
+        if ids.is_empty() {
+            return SourceEnds::new();
+        }
+        let read = async {
+            let listing =
+                list_named(self.client, Target::Any, &Vec::from_iter(ids.keys().copied())).await.ok()?;
+            let is_original =
+                |id, source_id| self.image.mirrored_topic(id).is_some_and(|it| it.source_id == source_id);
+            let originals = ids.iter().filter_map(|(name, id)| {
+                Some((*name, listing.get(name).filter(|it| is_original(*id, it.id))?))
+            });
+            let originals: Vec<_> = originals.collect();
+            Some(log_ends(self.client, &originals).await)
+        };
+        let ends = timeout(SOURCE_TIMEOUT, Box::pin(read)).await.ok().flatten().unwrap_or_default();
+        ends.into_iter().filter_map(|(name, ends)| Some((*ids.get(name.as_str())?, ends))).collect_btree()
     }
 
     /// Commits as an admin client, which the source rejects as soon as the group has a member there.

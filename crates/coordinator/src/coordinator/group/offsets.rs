@@ -232,7 +232,7 @@ pub(super) fn delete(
 }
 
 /// True if the group may be reading `topic`. `live` is the live group if it is a classic one.
-fn is_subscribed(hard: &Hard, id: &str, live: Option<&ClassicGroup>, topic: &str) -> bool {
+pub(super) fn is_subscribed(hard: &Hard, id: &str, live: Option<&ClassicGroup>, topic: &str) -> bool {
     match (live, hard.groups.get(id)) {
         (Some(group), _) => group.is_subscribed_to(topic),
         (None, Some(Group::Consumer(group))) => group.is_subscribed_to(topic),

@@ -398,7 +398,7 @@ impl Shard for GroupShard {
     fn shares_append(hard: &Hard, command: &Command) -> bool {
         // A commit is judged by its group and never by offsets; one that makes its group changes how the next is.
         let Command::Commit(commit) = command else { return false };
-        hard.groups.contains_key(&commit.group) && mirror::hold::unmoved(hard, &commit.group).is_none()
+        hard.groups.contains_key(&commit.group) && !mirror::hold::is_unmoved(hard, &commit.group)
     }
 
     fn is_mirrored(record: &GroupRecord) -> bool {

@@ -2,20 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::rpc::{ByPartition, GroupWrite, GroupsResult, LocalGroup, Position, ShardCall};
+use super::rpc::{
+    ByPartition, GroupWrite, GroupsResult, LocalGroup, OffsetsWrite, Position, ShardCall, StoredOffset,
+    UnheldGroup,
+};
 use super::{Accuracy, GroupMirror, MirrorPhase, hold, state};
 use crate::coordinator::group::activity::NON_MEMBER_ACTIVE_MS;
 use crate::coordinator::group::config::GroupConfigs;
-use crate::coordinator::group::control;
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::shard::{GroupShard, Soft};
 use crate::coordinator::group::state::{ClassicMetadata, CommittedOffset, GroupId, Hard};
+use crate::coordinator::group::{control, offsets};
 use crate::coordinator::shard::{Cx, Output};
 use crate::metadata::Topic;
 use crate::schema::mirror::{TopicState, TopicVersion};
 use crate::types::{CollectBTree, NodeId, Offset, PartitionIndex, TopicId};
 
 const TOPIC_CHANGED: &str = "the state of a topic has just changed";
+const GROUP_CHANGED: &str = "the group has just changed in this cluster";
+const TOO_LARGE: &str = "a record exceeds max.message.bytes of __consumer_offsets";
 
 struct MirrorCall<'a, 'c> {
     mirror: &'a str,
@@ -39,7 +44,7 @@ pub fn handle(
     let (mut shard, mut result) = (MirrorCall { mirror, hard, soft, cx, out }, GroupsResult::default());
     match call {
         ShardCall::List => {
-            let groups = hard.mirrors().filter(|(_, it)| it.state.mirror == mirror);
+            let groups = hard.mirrors().filter(|(_, it)| it.state_in(mirror).is_some());
             result.names = groups.map(|(id, _)| id.to_string()).collect();
         }
         ShardCall::Describe(names) => {
@@ -50,10 +55,14 @@ pub fn handle(
         }
         ShardCall::Write(writes) => {
             for (name, write) in writes {
-                match shard.write(&name.as_str().into(), write) {
-                    Ok(()) => result.names.push(name),
-                    Err(why) => _ = result.rejected.insert(name, why.to_owned()),
-                }
+                let outcome = shard.write(&name.as_str().into(), write);
+                add_outcome(&mut result, name, outcome);
+            }
+        }
+        ShardCall::CopyOffsets(writes) => {
+            for (name, write) in writes {
+                let outcome = shard.copy_offsets(&name.as_str().into(), write);
+                add_outcome(&mut result, name, outcome);
             }
         }
         ShardCall::Rewind(topics) => result.error = shard.rewind(&topics).err().map(str::to_owned),
@@ -61,17 +70,54 @@ pub fn handle(
     result
 }
 
+fn add_outcome(result: &mut GroupsResult, name: String, outcome: Result<(), &str>) {
+    match outcome {
+        Ok(()) => result.names.push(name),
+        Err(why) => _ = result.rejected.insert(name, why.to_owned()),
+    }
+}
+
 impl MirrorCall<'_, '_> {
     fn state(&self, id: &str) -> Option<&GroupMirror> {
-        self.hard.mirror(id).map(|it| &it.state).filter(|it| it.mirror == self.mirror)
+        self.hard.mirror(id)?.state_in(self.mirror)
     }
 
     fn offsets(&self, id: &str) -> impl Iterator<Item = &CommittedOffset> {
         self.hard.offsets.of(id).into_iter().flatten().flat_map(|(_, partitions)| partitions.values())
     }
 
+    /// The group's offsets on each topic of the mirror.
+    fn own_topics(
+        &self,
+        id: &str,
+    ) -> impl Iterator<Item = (&Topic, &BTreeMap<PartitionIndex, CommittedOffset>)> {
+        let image = self.cx.cluster;
+        self.hard.offsets.of(id).into_iter().flatten().filter_map(move |(name, partitions)| {
+            let topic = image.topics().get(name)?;
+            (image.mirrored_topic(topic.id)?.mirror == self.mirror).then_some((&**topic, partitions))
+        })
+    }
+
+    /// It leaves out the topics of other mirrors, whose writes would otherwise void this mirror's.
     fn version(&self, id: &str) -> Option<Offset> {
-        self.offsets(id).map(|it| it.at).chain(self.hard.mirror(id).map(|it| it.at)).max()
+        let offsets = self.own_topics(id).flat_map(|(_, partitions)| partitions.values());
+        offsets.map(|it| it.at).chain(self.hard.mirror(id).map(|it| it.at)).max()
+    }
+
+    fn is_following(&self, id: &str) -> bool {
+        self.state(id).is_some_and(GroupMirror::is_following)
+    }
+
+    /// The states in the other mirrors that hold the group.
+    fn other_holds(&self, id: &str) -> impl Iterator<Item = &GroupMirror> {
+        hold::states(self.hard, id).filter(|it| it.is_following() && it.mirror != self.mirror)
+    }
+
+    /// True if a member may own a partition of the topic.
+    fn is_read(&self, id: &GroupId, topic: &Topic) -> bool {
+        self.hard.holding_mirror(id).is_none()
+            && hold::member_count(self.hard, self.soft, id, self.cx.monotonic) > 0
+            && self.soft.peek(self.hard, id, |live| offsets::is_subscribed(self.hard, id, live, &topic.name))
     }
 
     fn is_unused(&self, id: &GroupId) -> bool {
@@ -81,12 +127,15 @@ impl MirrorCall<'_, '_> {
     }
 
     fn may_follow(&self, id: &GroupId) -> bool {
-        if let Some(holder) = self.hard.holding_mirror(id) {
-            return holder == self.mirror;
+        if self.hard.holding_mirror(id).is_some() {
+            return self.state(id).is_some_and(|it| it.phase != MirrorPhase::Moved)
+                || self.own_topics(id).next().is_none();
         }
         // An operator's seek writes offsets without a commit.
-        let is_untouched = hold::unmoved(self.hard, id).is_some()
-            && self.version(id) == self.hard.mirror(id).map(|it| it.at);
+        let is_untouched = self
+            .hard
+            .mirror(id)
+            .is_some_and(|stored| !stored.has_moved() && self.offsets(id).all(|it| it.at < stored.at));
         self.is_unused(id) && (is_untouched || self.hard.offsets.of(id).is_none())
     }
 
@@ -112,33 +161,58 @@ impl MirrorCall<'_, '_> {
             may_follow: self.may_follow(id),
             may_return: self.may_return(id),
             offsets: self.positions(id),
+            awaits_other_mirror: self.other_holds(id).any(|it| !it.is_ready),
+            unheld: (!self.is_following(id)).then(|| self.describe_unheld(id)),
         }
+    }
+
+    fn describe_unheld(&self, id: &GroupId) -> UnheldGroup {
+        let record = self.hard.mirror(id);
+        let mut group = UnheldGroup {
+            has_followed: record.is_some(),
+            has_moved: record.is_some_and(|it| it.has_moved()),
+            has_other_topics: self.hard.offsets.of(id).map_or(0, |it| it.len()) > self.own_topics(id).count(),
+            ..UnheldGroup::default()
+        };
+        let stored = |it: &CommittedOffset| StoredOffset {
+            offset: it.offset,
+            version: it.at,
+            is_copied: self.state(id).and(record).is_some_and(|record| it.at < record.at),
+        };
+        for (topic, partitions) in self.own_topics(id) {
+            let valid = partitions.iter().filter(|(_, it)| is_for(it, topic.id));
+            group.offsets.insert(topic.id, valid.map(|(index, it)| (*index, stored(it))).collect_btree());
+            group.subscribed.extend(self.is_read(id, topic).then_some(topic.id));
+        }
+        group
     }
 
     fn positions(&self, id: &GroupId) -> ByPartition<Position> {
         let mut positions = ByPartition::new();
         let Some(stored) = self.hard.mirror(id) else { return positions };
-        let after = if stored.state.phase == MirrorPhase::Moved { stored.at } else { -1 };
-        for (name, partitions) in self.hard.offsets.of(id).into_iter().flatten() {
-            let topic = self.cx.cluster.topics().id_of(name);
-            if self.cx.cluster.mirrored_topic(topic).is_some_and(|it| it.mirror == self.mirror) {
-                let valid = partitions.iter().filter(|(_, it)| it.at > after && is_for(it, topic));
-                positions.insert(topic, valid.map(|(index, it)| (*index, position(it))).collect_btree());
-            }
+        let has_moved = self.state(id).is_some_and(|it| it.phase == MirrorPhase::Moved);
+        let after = if has_moved { stored.at } else { -1 };
+        for (topic, partitions) in self.own_topics(id) {
+            let valid = partitions.iter().filter(|(_, it)| it.at > after && is_for(it, topic.id));
+            positions.insert(topic.id, valid.map(|(index, it)| (*index, position(it))).collect_btree());
         }
         positions
     }
 
-    fn check(&self, id: &GroupId, write: &GroupWrite) -> Result<(), &'static str> {
-        if write.version != self.version(id) || !(self.may_follow(id) || self.may_return(id)) {
-            return Err("the group has just changed in this cluster");
-        }
+    fn check_topics(&self, topics: &[TopicVersion]) -> Result<(), &'static str> {
         let is_current = |it: &TopicVersion| {
             self.cx.cluster.mirrored_topic(it.id).is_some_and(|own| own.generation <= it.generation)
         };
-        if !write.topics.iter().all(is_current) {
-            return Err(TOPIC_CHANGED);
+        if topics.iter().all(is_current) { Ok(()) } else { Err(TOPIC_CHANGED) }
+    }
+
+    fn check(&self, id: &GroupId, write: &GroupWrite) -> Result<(), &'static str> {
+        let moves_early =
+            write.state.phase == MirrorPhase::Moved && self.other_holds(id).any(|it| !it.is_ready);
+        if write.version != self.version(id) || !(self.may_follow(id) || self.may_return(id)) || moves_early {
+            return Err(GROUP_CHANGED);
         }
+        self.check_topics(&write.topics)?;
         // A member that kept its partitions throughout a hold would not fetch the new offsets.
         let has_tasks = self.hard.streams(id).is_some_and(|it| !it.members().is_empty());
         if !write.state.is_following() && (has_tasks || !control::owners(self.hard, self.soft, id).is_empty())
@@ -155,9 +229,14 @@ impl MirrorCall<'_, '_> {
             let topic = self.cx.cluster.topics().get_by_id(topic).ok_or(TOPIC_CHANGED)?;
             records.extend(positions.into_iter().map(|(index, it)| self.offset_record(id, topic, index, it)));
         }
-        let state_record = state::record(id, write.state.clone(), self.cx.now);
+        let mut states = vec![write.state.clone()];
+        if write.state.phase == MirrorPhase::Moved {
+            states.extend(self.other_holds(id).map(hold::moved));
+        }
+        let others = hold::states(self.hard, id).filter(|it| it.mirror != self.mirror).cloned();
+        let state_record = state::record(id, others.chain([write.state.clone()]).collect(), self.cx.now);
         if !records.iter().chain([&state_record]).all(|it| it.fits(self.cx.max_batch_bytes)) {
-            return Err("a record exceeds max.message.bytes of __consumer_offsets");
+            return Err(TOO_LARGE);
         }
         if !self.hard.groups.contains_key(id) {
             let metadata = Some(ClassicMetadata::default());
@@ -168,7 +247,38 @@ impl MirrorCall<'_, '_> {
         if held.is_some_and(|it| !write.state.is_following() || write.state.accuracy < it.accuracy) {
             self.out.records.append(&mut records);
         }
-        hold::store(self.hard, self.soft, self.cx, id, write.state, self.out);
+        hold::store(self.hard, self.soft, self.cx, id, states, self.out);
+        self.out.records.append(&mut records);
+        Ok(())
+    }
+
+    /// The group may be in use, so each offset is checked by itself, and commits of other partitions do not void the write.
+    fn copy_offsets(&mut self, id: &GroupId, write: OffsetsWrite) -> Result<(), &'static str> {
+        if self.is_following(id) || !self.hard.groups.contains_key(id) {
+            return Err(GROUP_CHANGED);
+        }
+        if self.hard.share(id).is_some() {
+            return Err("this cluster has a share group of that name");
+        }
+        self.check_topics(&write.topics)?;
+        let mut records = Vec::new();
+        for (topic, positions) in write.offsets {
+            let topic = self.cx.cluster.topics().get_by_id(topic).ok_or(TOPIC_CHANGED)?;
+            let is_read = self.is_read(id, topic);
+            for (index, (version, position)) in positions {
+                let stored = self.hard.offsets.get(id, &topic.name, index).filter(|it| is_for(it, topic.id));
+                if stored.map(|it| it.at) != version
+                    || (is_read && stored.is_some())
+                    || self.hard.has_pending(id, &topic.name, index)
+                {
+                    return Err(GROUP_CHANGED);
+                }
+                records.push(self.offset_record(id, topic, index, position));
+            }
+        }
+        if !records.iter().all(|it| it.fits(self.cx.max_batch_bytes)) {
+            return Err(TOO_LARGE);
+        }
         self.out.records.append(&mut records);
         Ok(())
     }
@@ -221,12 +331,11 @@ impl MirrorCall<'_, '_> {
             }
         }
         for (id, mut topics) in readers {
-            if hard.holding_mirror(id).is_none_or(|holder| holder == self.mirror) {
-                topics.extend(self.state(id).into_iter().flat_map(|it| &it.topics));
-                let (phase, accuracy) = (MirrorPhase::Following, Accuracy::Provisional);
-                let state = GroupMirror { mirror: self.mirror.to_owned(), phase, accuracy, topics };
-                hold::store(hard, self.soft, self.cx, id, state, self.out);
-            }
+            topics.extend(self.state(id).into_iter().flat_map(|it| &it.topics));
+            let (phase, accuracy) = (MirrorPhase::Following, Accuracy::Provisional);
+            let state =
+                GroupMirror { mirror: self.mirror.to_owned(), phase, accuracy, topics, is_ready: false };
+            hold::store(hard, self.soft, self.cx, id, vec![state], self.out);
         }
         self.out.records.append(&mut records);
         Ok(())

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::state::{json_record, record};
+use super::state::{StoredMirror, json_record, record};
 use super::{Accuracy, GroupMirror, MirrorPhase};
 use crate::coordinator::group::command::OffsetCommit;
 use crate::coordinator::group::config::GroupConfigs;
@@ -46,7 +46,7 @@ pub(super) fn member_count(hard: &Hard, soft: &Soft, id: &GroupId, monotonic: Ms
 /// Members of a consumer group learn of the end of a hold with their next heartbeat.
 pub(in super::super) fn heartbeat_interval_max_ms(hard: &Hard, id: &str, now: Ms) -> Ms {
     let is_waiting = hard.mirror(id).is_some_and(|it| {
-        it.state.is_following() || (0..RESUMING_MS).contains(&now.saturating_sub(it.timestamp))
+        it.holder().is_some() || (0..RESUMING_MS).contains(&now.saturating_sub(it.timestamp))
     });
     if is_waiting { HELD_HEARTBEAT_INTERVAL_MS } else { Ms::MAX }
 }
@@ -57,12 +57,21 @@ pub(in super::super) fn retains_offsets(hard: &Hard, cx: &Cx<'_, GroupConfigs>, 
 }
 
 pub(in super::super) fn is_provisional(hard: &Hard, id: &str) -> bool {
-    hard.mirror(id).is_some_and(|it| it.state.is_following() && it.state.accuracy == Accuracy::Provisional)
+    states(hard, id).any(|it| it.is_following() && it.accuracy == Accuracy::Provisional)
 }
 
-/// The state of a group that moves with its next commit.
-pub(in super::super) fn unmoved<'a>(hard: &'a Hard, id: &str) -> Option<&'a GroupMirror> {
-    hard.mirror(id).map(|it| &it.state).filter(|it| it.phase != MirrorPhase::Moved)
+/// The group's state in each mirror.
+pub(super) fn states<'a>(hard: &'a Hard, id: &str) -> impl Iterator<Item = &'a GroupMirror> + use<'a> {
+    hard.mirror(id).into_iter().flat_map(StoredMirror::states)
+}
+
+/// True if the group moves with its next commit.
+pub(in super::super) fn is_unmoved(hard: &Hard, id: &str) -> bool {
+    states(hard, id).any(|it| it.phase != MirrorPhase::Moved)
+}
+
+pub(super) fn moved(state: &GroupMirror) -> GroupMirror {
+    GroupMirror { phase: MirrorPhase::Moved, is_ready: false, ..state.clone() }
 }
 
 /// Rejects the commits of held members, which carry positions from before a failback. Clients do not retry these errors.
@@ -95,35 +104,39 @@ pub(in super::super) fn move_for_commit(
     records: &mut Vec<GroupRecord>,
 ) -> Result<(), ErrorCode> {
     let id = &commit.group;
-    let Some(state) = unmoved(hard, id) else { return Ok(()) };
+    if !is_unmoved(hard, id) {
+        return Ok(());
+    }
     if is_provisional(hard, id) {
         return Err(ErrorCode::CoordinatorLoadInProgress);
     }
-    if state.is_following() {
-        tracing::info!(
-            "Mirror {} no longer copies the offsets of group {id}: a client committed in this cluster",
-            state.mirror
-        );
+    if let Some(mirror) = hard.holding_mirror(id) {
+        tracing::info!("Mirror {mirror} no longer holds group {id}: a client committed in this cluster");
     }
-    records.push(record(id, GroupMirror { phase: MirrorPhase::Moved, ..state.clone() }, now));
+    records.push(record(id, states(hard, id).map(moved).collect(), now));
     // The record must stay outside the transaction, or compaction would remove it after an abort.
     if commit.is_transactional() { Err(ErrorCode::CoordinatorLoadInProgress) } else { Ok(()) }
 }
 
-/// Stores `state` if it is new, and starts a rebalance if that begins or ends the hold.
+/// Stores the `changed` states if they are new, and starts a rebalance if that begins or ends the hold.
 pub(super) fn store(
     hard: &Hard,
     soft: &mut Soft,
     cx: &mut Cx<'_, GroupConfigs>,
     id: &GroupId,
-    state: GroupMirror,
+    mut changed: Vec<GroupMirror>,
     out: &mut Output<GroupShard>,
 ) {
-    if hard.mirror(id).is_some_and(|it| it.state == state) {
-        return;
-    }
-    let (is_held, mirror) = (state.is_following(), state.mirror.clone());
-    out.records.push(record(id, state, cx.now));
+    let is_new = |state: &&GroupMirror| !states(hard, id).any(|it| it == *state);
+    let Some(mirror) = changed.iter().find(is_new).map(|it| it.mirror.clone()) else { return };
+    // Dropping the states of deleted mirrors bounds the record.
+    let is_kept = |old: &&GroupMirror| {
+        changed.iter().all(|it| it.mirror != old.mirror) && cx.cluster.mirror(&old.mirror).is_some()
+    };
+    let kept: Vec<_> = states(hard, id).filter(is_kept).cloned().collect();
+    changed.extend(kept);
+    let is_held = changed.iter().any(GroupMirror::is_following);
+    out.records.push(record(id, changed, cx.now));
     if is_held != hard.holding_mirror(id).is_some() && summary::member_count(hard, soft, id) > 0 {
         if is_held {
             tracing::info!("Revoking the partitions of group {id}: it follows the source of mirror {mirror}");
@@ -143,17 +156,20 @@ pub(in super::super) fn release_switched(
     out: &mut Output<GroupShard>,
 ) {
     for (id, stored) in hard.mirrors() {
-        let state = &stored.state;
-        let is_final = state.accuracy == Accuracy::Exact || cx.cluster.mirror(&state.mirror).is_none();
-        if state.is_following() && is_final && !state.has_copies(cx.cluster) {
-            store(hard, soft, cx, id, GroupMirror { phase: MirrorPhase::Released, ..state.clone() }, out);
-        }
+        let is_over = |state: &&GroupMirror| {
+            let is_final = state.accuracy == Accuracy::Exact || cx.cluster.mirror(&state.mirror).is_none();
+            state.is_following() && is_final && !state.has_copies(cx.cluster)
+        };
+        let release =
+            |it: &GroupMirror| GroupMirror { phase: MirrorPhase::Released, is_ready: false, ..it.clone() };
+        let released = stored.states().filter(is_over).map(release).collect();
+        store(hard, soft, cx, id, released, out);
     }
 }
 
 /// Topics may have been switched while the shard had no leader.
 pub(in super::super) fn loaded(hard: &Hard, soft: &mut Soft, monotonic: Ms) {
-    if hard.mirrors().any(|(_, it)| it.state.is_following()) {
+    if hard.mirrors().any(|(_, it)| it.holder().is_some()) {
         soft.timers.set(
             &mut soft.mirror_holds.load_check,
             monotonic + LOAD_CHECK_DELAY_MS,

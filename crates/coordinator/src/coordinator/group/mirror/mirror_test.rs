@@ -1,8 +1,8 @@
 use super::Accuracy::{self, Clamped, Exact, Provisional};
 use super::GroupMirror;
 use super::MirrorPhase::{self, Following, Moved};
-use super::fixture::{TOPIC, image, state};
-use super::rpc::{GroupWrite, GroupsResult, LocalGroup, Position, ShardCall};
+use super::fixture::{OTHER_TOPIC, TOPIC, image, image_with, state};
+use super::rpc::{GroupWrite, GroupsResult, LocalGroup, OffsetsWrite, Position, ShardCall};
 use crate::coordinator::group::command::{FetchTopic, OffsetFetch};
 use crate::coordinator::group::control::test_shard::{TOKEN, TestShard, heartbeat, join};
 use crate::coordinator::group::{Command, GroupShard, Reply, offsets};
@@ -196,4 +196,76 @@ fn a_failback_rewinds_a_running_group_and_rejects_its_old_position() {
     assert!(!shard.copy(Moved, Exact, 40), "the member still owns its partitions");
     assert_eq!(shard.beat(heartbeat("m", 2, &[])), (3, vec![]));
     assert!(shard.copy(Moved, Exact, 40));
+}
+
+impl TestShard {
+    /// Writes the state of the mirror `second`, which has [`OTHER_TOPIC`].
+    fn write_second(&mut self, phase: MirrorPhase, is_ready: bool) -> bool {
+        let mut call =
+            |call| self.run(|hard, soft, cx, out| super::handle(hard, soft, cx, ("second", 1), call, out));
+        let version = call(ShardCall::Describe(vec!["g".to_owned()])).groups["g"].version;
+        let state = GroupMirror {
+            mirror: "second".to_owned(),
+            topics: [OTHER_TOPIC].into(),
+            is_ready,
+            ..state(phase, Exact)
+        };
+        let offsets =
+            [(OTHER_TOPIC, [(0, Position { offset: 4, epoch: -1, metadata: String::new() })].into())].into();
+        let write = GroupWrite { version, topics: Vec::new(), state, offsets };
+        !call(ShardCall::Write(vec![("g".to_owned(), write)])).names.is_empty()
+    }
+
+    /// A write of one offset of a group that is not held.
+    fn prepare_offset(&mut self, index: i32, offset: Offset) -> ShardCall {
+        let stored = self.local().unheld.unwrap().offsets;
+        let version = stored.get(&TOPIC).and_then(|it| it.get(&index)).map(|it| it.version);
+        let position = Position { offset, epoch: -1, metadata: String::new() };
+        let write = OffsetsWrite {
+            topics: Vec::new(),
+            offsets: [(TOPIC, [(index, (version, position))].into())].into(),
+        };
+        ShardCall::CopyOffsets(vec![("g".to_owned(), write)])
+    }
+}
+
+#[test]
+fn a_group_of_two_mirrors_moves_when_both_are_ready() {
+    let mut shard = TestShard::following();
+    shard.image = image_with(Mirroring, "second");
+    assert_eq!(shard.beat(heartbeat("m", 0, &[])), (2, vec![]));
+    assert!(shard.write_second(Following, false));
+    shard.fail_over();
+    let first = shard.prepare(state(Following, Exact), 15);
+    assert!(shard.write_second(Following, false) && !shard.call(1, first).names.is_empty());
+    assert!(shard.local().awaits_other_mirror && !shard.copy(Moved, Exact, 20));
+    assert!(shard.write_second(Following, true) && shard.copy(Moved, Exact, 20));
+    assert_eq!(shard.beat(heartbeat("m", 2, &[])), (3, vec![0, 1]));
+    assert!(!shard.write_second(Following, false));
+}
+
+#[test]
+fn the_switch_of_one_mirror_leaves_the_hold_of_the_other() {
+    let mut shard = TestShard::following();
+    shard.image = image_with(Mirroring, "second");
+    assert!(shard.write_second(Following, false));
+    let before = std::mem::replace(&mut shard.image, image_with(Sealing, "second"));
+    let delta = MetadataDelta::between(&before, &shard.image);
+    shard.run(|hard, soft, cx, out| GroupShard::metadata_changed(hard, soft, cx, &delta, out));
+    assert_eq!(shard.local().state.unwrap().phase, MirrorPhase::Released);
+    assert_eq!(shard.hard.holding_mirror("g"), Some("second"));
+}
+
+#[test]
+fn a_single_offset_replaces_neither_a_newer_commit_nor_one_that_a_member_uses() {
+    let mut shard = TestShard::following();
+    shard.commit("", -1, 7).unwrap();
+    let [overtaken, other] = [0, 1].map(|index| shard.prepare_offset(index, 20));
+    shard.commit("", -1, 8).unwrap();
+    assert_eq!([overtaken, other].map(|it| shard.call(1, it).names.len()), [0, 1]);
+    let current = shard.prepare_offset(0, 20);
+    assert_eq!((shard.call(1, current).names.len(), shard.offset()), (1, Some(20)));
+    let late = shard.prepare_offset(0, 30);
+    shard.beat(heartbeat("m", 0, &[]));
+    assert_eq!((shard.call(1, late).rejected.len(), shard.offset()), (1, Some(20)));
 }

@@ -1,7 +1,7 @@
 //! The coordinator's part in mirroring a group. See `docs/architecture/mirror-groups.md`.
 //!
 //! Invariants:
-//! * Offsets are copied only while no member owns a partition that it could commit, and never after a client has committed here.
+//! * An offset is replaced only while no member owns its partition, and only if no client has committed it since the sender read it.
 //! * A write applies only to the version of the group and the generations of the topics on which its sender based it.
 //! * The hold is a record in the group's own partition, ordered with its offsets. The cluster metadata only reports it.
 

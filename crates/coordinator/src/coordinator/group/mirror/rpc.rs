@@ -1,6 +1,6 @@
 //! The JSON bodies of MirrorGroups, which a mirror's coordinator sends to group coordinators and partition leaders.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +30,8 @@ pub enum ShardCall {
     Describe(Vec<String>),
     /// Returns the names of the groups that were written.
     Write(Vec<(String, GroupWrite)>),
+    /// Copies single offsets of groups that the mirror does not hold. Returns the names of the groups that were written.
+    CopyOffsets(Vec<(String, OffsetsWrite)>),
     /// Holds the groups of `Truncating` topics, and lowers their offsets to the truncation points.
     Rewind(Vec<TopicVersion>),
 }
@@ -73,7 +75,7 @@ pub struct Position {
 
 #[derive(Default, Serialize, Deserialize)]
 pub struct LocalGroup {
-    /// The log offset of the group's newest offset or mirror record.
+    /// The log offset of the group's mirror record, or of its newest offset on the mirror's topics.
     pub version: Option<Offset>,
     pub state: Option<GroupMirror>,
     /// Clients that wait to join count as one member.
@@ -84,6 +86,42 @@ pub struct LocalGroup {
     pub may_return: bool,
     /// The offsets on the mirror's topics. For a group that has moved, only those that were committed since.
     pub offsets: ByPartition<Position>,
+    /// True if another mirror holds the group, and is not ready to move it.
+    #[serde(default)]
+    pub awaits_other_mirror: bool,
+    /// `None` if this mirror holds the group, or the coordinator runs an older release.
+    #[serde(default)]
+    pub unheld: Option<UnheldGroup>,
+}
+
+/// What decides which offsets of a group are copied without a hold.
+#[derive(Default, Serialize, Deserialize)]
+pub struct UnheldGroup {
+    /// True if a mirror has held the group. Otherwise it may only share its name with the source's group.
+    pub has_followed: bool,
+    pub has_moved: bool,
+    /// True if the group has offsets on topics outside the mirror.
+    pub has_other_topics: bool,
+    /// All offsets on the mirror's topics.
+    pub offsets: ByPartition<StoredOffset>,
+    /// The topics of those offsets that members read.
+    pub subscribed: BTreeSet<TopicId>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct StoredOffset {
+    pub offset: Offset,
+    /// The log offset of its record.
+    pub version: Offset,
+    /// True if it is from before the end of the hold.
+    pub is_copied: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct OffsetsWrite {
+    pub topics: Vec<TopicVersion>,
+    /// Each has the [`StoredOffset::version`] that it replaces, as read before the source's offsets.
+    pub offsets: ByPartition<(Option<Offset>, Position)>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -44,11 +44,18 @@ pub struct GroupMirror {
     pub accuracy: Accuracy,
     /// The mirrored topics that the group reads.
     pub topics: BTreeSet<TopicId>,
+    /// The group could move, but still follows another mirror.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_ready: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(in super::super) struct StoredMirror {
-    pub(super) state: GroupMirror,
+    /// It is following if any state is, because older releases read only this one.
+    state: GroupMirror,
+    /// The states in further mirrors whose topics the group reads.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    others: Vec<GroupMirror>,
     pub(super) timestamp: Ms,
     /// The offset of the record.
     #[serde(skip)]
@@ -73,13 +80,29 @@ impl StoredMirror {
         serde_json::from_str(&offset.metadata).ok().map(|stored| StoredMirror { at, ..stored })
     }
 
+    /// One state for each mirror.
+    pub(super) fn states(&self) -> impl Iterator<Item = &GroupMirror> {
+        std::iter::once(&self.state).chain(&self.others)
+    }
+
+    pub(super) fn state_in(&self, mirror: &str) -> Option<&GroupMirror> {
+        self.states().find(|it| it.mirror == mirror)
+    }
+
+    pub(super) fn has_moved(&self) -> bool {
+        self.states().any(|it| it.phase == MirrorPhase::Moved)
+    }
+
     pub(in super::super) fn holder(&self) -> Option<&str> {
         self.state.is_following().then_some(&self.state.mirror)
     }
 }
 
-pub(super) fn record(group: &GroupId, state: GroupMirror, timestamp: Ms) -> GroupRecord {
-    let json = serde_json::to_string(&StoredMirror { state, timestamp, at: -1 }).unwrap_or_default();
+pub(super) fn record(group: &GroupId, mut states: Vec<GroupMirror>, timestamp: Ms) -> GroupRecord {
+    assert!(!states.is_empty(), "a mirror record has a state");
+    let state = states.remove(states.iter().position(GroupMirror::is_following).unwrap_or(0));
+    let json =
+        serde_json::to_string(&StoredMirror { state, others: states, timestamp, at: -1 }).unwrap_or_default();
     json_record(group.clone(), Some(json.into()))
 }
 

@@ -1,0 +1,111 @@
+//! Compares each read of a group with the previous one, to find where its clients work (pure).
+//!
+//! OffsetFetch returns no commit times, so only a change shows that a client works at the source. A new mirror coordinator starts
+//! without this history. It then replaces no offset that may have been committed here, and reports it if the source's is ahead.
+
+use std::collections::BTreeMap;
+
+use super::plan::get;
+use super::source_groups::SourceGroup;
+use crate::coordinator::group::mirror::rpc::{LocalGroup, StoredOffset, UnheldGroup};
+use crate::types::{Ms, Offset, PartitionIndex, TopicId};
+
+/// How long a commit without members shows a running consumer. This is twice the default `auto.commit.interval.ms`.
+const COMMITTER_ACTIVE_MS: Ms = 10_000;
+
+#[derive(Default)]
+pub(super) struct GroupHistory {
+    partitions: BTreeMap<(TopicId, PartitionIndex), PartitionHistory>,
+    had_source_members: bool,
+    /// When a client last committed at the source while the group had no members there.
+    non_member_commit_at: Option<Ms>,
+}
+
+#[derive(Clone, Copy)]
+struct PartitionHistory {
+    source_offset: Offset,
+    local_version: Option<Offset>,
+    /// The last offset that the mirror has sent, or found equal to the source's.
+    copied: Option<Offset>,
+    follows: bool,
+}
+
+impl PartitionHistory {
+    /// True if the source's `offset` is newer than the `local` one. A local commit is never lowered.
+    fn still_follows(
+        self,
+        group: &UnheldGroup,
+        local: StoredOffset,
+        offset: Offset,
+        is_committed: bool,
+    ) -> bool {
+        if self.local_version == Some(local.version) {
+            self.follows || (group.has_followed && is_committed && offset > local.offset)
+        } else {
+            self.follows && self.copied == Some(local.offset)
+        }
+    }
+}
+
+impl GroupHistory {
+    /// Records a read of both clusters, and sets [`SourceGroup::has_committer`]. `writes_back` selects the topics whose local
+    /// commits the mirror repeats at the source.
+    pub(super) fn observe(
+        &mut self,
+        local: &LocalGroup,
+        source: &mut SourceGroup,
+        writes_back: &dyn Fn(TopicId) -> bool,
+        now: Ms,
+    ) {
+        let (mut before, mut has_commit) = (std::mem::take(&mut self.partitions), false);
+        // A held group with members at the source is the common case, and needs no history.
+        let needs_history = local.unheld.is_some() || source.members == 0;
+        for (&topic, positions) in source.offsets.iter().filter(|_| needs_history) {
+            let adopts = local.unheld.as_ref().is_some_and(|group| {
+                let follows =
+                    |index: &PartitionIndex| before.get(&(topic, *index)).is_some_and(|it| it.follows);
+                group.has_followed
+                    || local.members == 0 && group.offsets.get(&topic).is_none_or(|it| it.keys().all(follows))
+            });
+            for (&index, position) in positions {
+                let (offset, earlier) = (position.offset, before.remove(&(topic, index)));
+                let stored = local.unheld.as_ref().and_then(|it| get(&it.offsets, topic, index)).copied();
+                let is_written_back = writes_back(topic) && stored.is_some_and(|it| offset <= it.offset);
+                let is_committed = earlier.is_some_and(|it| it.source_offset != offset) && !is_written_back;
+                has_commit |= is_committed;
+                let follows = match local.unheld.as_ref().zip(stored) {
+                    None => adopts,
+                    Some((group, stored)) => {
+                        (stored.is_copied && offset >= stored.offset)
+                            || earlier.is_some_and(|it| it.still_follows(group, stored, offset, is_committed))
+                    }
+                };
+                let copied = earlier.and_then(|it| it.copied);
+                let local_version = stored.map(|it| it.version);
+                self.partitions.insert(
+                    (topic, index),
+                    PartitionHistory { source_offset: offset, local_version, copied, follows },
+                );
+            }
+        }
+        // The source hides an offset while a transaction commits it.
+        self.partitions.extend(before.into_iter().filter(|(key, _)| source.unstable.contains(&key.0)));
+        if has_commit && source.members == 0 && !self.had_source_members {
+            self.non_member_commit_at = Some(now);
+        }
+        self.had_source_members = source.members > 0;
+        source.has_committer = self.non_member_commit_at.is_some_and(|at| now - at < COMMITTER_ACTIVE_MS);
+    }
+
+    /// True if the offset of a group that is not held is copied.
+    pub(super) fn follows(&self, topic: TopicId, index: PartitionIndex) -> bool {
+        self.partitions.get(&(topic, index)).is_some_and(|it| it.follows)
+    }
+
+    pub(super) fn record_copied(&mut self, topic: TopicId, index: PartitionIndex, offset: Offset) {
+        if let Some(partition) = self.partitions.get_mut(&(topic, index)) {
+            assert!(partition.follows, "only an offset that follows the source is copied");
+            partition.copied = Some(offset);
+        }
+    }
+}
