@@ -17,7 +17,7 @@ const EVERYONE: &str = "User:*";
 pub(super) struct Scope {
     pub(super) filter: NameMatcher,
     pub(super) mirrored: BTreeSet<String>,
-    /// The mirrored topics whose own ACLs no longer follow the source.
+    /// The mirrored names whose access no longer follows the source.
     pub(super) switched: BTreeSet<String>,
     /// The names in this cluster that the source must not control.
     pub(super) foreign: BTreeSet<String>,
@@ -31,13 +31,18 @@ impl Scope {
     /// True if the ACL can be copied unchanged.
     fn contains(&self, acl: &SourceAcl) -> bool {
         let name = &acl.resource_name;
-        if is_on(acl, ResourceType::Topic) && (name.starts_with("__") || prefix(acl) == Some("_")) {
+        let is_reserved = match prefix(acl) {
+            Some(prefix) => prefix == "_" || prefix.starts_with("__"),
+            None => {
+                name.starts_with("__") && !self.filter.selects_topic(name) && !self.mirrored.contains(name)
+            }
+        };
+        if is_on(acl, ResourceType::Topic) && is_reserved {
             return false;
         }
         match prefix(acl) {
-            // No topic name has a tilde, so it matches only where the filter takes any continuation.
             Some(prefix) => {
-                self.filter.matches(&format!("{prefix}~"))
+                self.filter.matches_all_with_prefix(prefix)
                     && starting_with(&self.foreign, prefix).next().is_none()
             }
             None => {
@@ -56,8 +61,8 @@ impl Scope {
         kind: ResourceType,
         source: &[SourceAcl],
         owned: &BTreeSet<SourceAcl>,
-        wanted: &mut Vec<SourceAcl>,
-    ) -> Result<(), String> {
+    ) -> Result<Vec<SourceAcl>, String> {
+        let mut wanted = Vec::new();
         let (inside, outside): (Vec<_>, Vec<_>) =
             source.iter().filter(|it| is_on(it, kind)).partition(|it| self.contains(it));
         let allows = inside.iter().filter(|it| is_allow(it));
@@ -68,11 +73,7 @@ impl Scope {
         wanted.extend(inside.into_iter().filter(|it| !self.is_switched(it)).cloned());
         wanted.extend(owned.iter().filter(|it| is_on(it, kind) && self.is_switched(it)).cloned());
         for acl in outside {
-            let on = |pattern: PatternType, name: &String| SourceAcl {
-                pattern_type: pattern as i8,
-                resource_name: name.clone(),
-                ..acl.clone()
-            };
+            let on = |pattern: PatternType, name: &String| with_pattern(acl, pattern, name);
             // A denial must hold wherever a copied ACL allows something.
             let name = prefix(acl).unwrap_or(&acl.resource_name);
             if !is_allow(acl)
@@ -80,10 +81,7 @@ impl Scope {
             {
                 wanted.push(acl.clone());
             } else if let Some(prefix) = prefix(acl) {
-                // A group can be named `*`, which would be a wildcard again.
-                let names = starting_with(&self.mirrored, prefix).filter(|it| *it != "*");
-                let narrowed = names.map(|it| on(PatternType::Literal, it));
-                wanted.extend(narrowed.filter(|it| !self.is_switched(it) || owned.contains(acl)));
+                wanted.extend(narrowed(acl, &self.mirrored).filter(|it| !self.is_switched(it)));
                 if !is_allow(acl) {
                     let names =
                         starting_with(&allowed_names, prefix).filter(|it| !self.mirrored.contains(*it));
@@ -93,13 +91,41 @@ impl Scope {
                     );
                 }
             }
-            if wanted.len() > ACLS_MAX {
-                return Err(format!(
-                    "the source's patterns amount to more than {ACLS_MAX} ACLs on the mirrored names"
-                ));
+            check_count(&wanted)?;
+        }
+        let mut wanted = self.without_new_access(wanted, owned, &allowed_names)?;
+        // A pattern that is about to go leaves its effect on the switched names.
+        let kept: BTreeSet<&SourceAcl> = wanted.iter().collect_btree();
+        let obsolete: Vec<_> = owned.iter().filter(|it| is_on(it, kind) && !kept.contains(it)).collect();
+        for acl in obsolete {
+            wanted.extend(narrowed(acl, &self.switched));
+            check_count(&wanted)?;
+        }
+        Ok(wanted)
+    }
+
+    /// Narrows the patterns that would newly reach a switched name, and the grants that such a denial must limit.
+    fn without_new_access(
+        &self,
+        wanted: Vec<SourceAcl>,
+        owned: &BTreeSet<SourceAcl>,
+        allowed_names: &BTreeSet<String>,
+    ) -> Result<Vec<SourceAcl>, String> {
+        let is_new = |acl: &SourceAcl| !owned.contains(acl) && narrowed(acl, &self.switched).next().is_some();
+        let denials: Vec<_> = wanted.iter().filter(|it| !is_allow(it) && is_new(it)).cloned().collect();
+        let mut result = Vec::new();
+        for acl in wanted {
+            if is_new(&acl) || is_allow(&acl) && denials.iter().any(|it| overlap(it, &acl)) {
+                let upcoming = narrowed(&acl, allowed_names).filter(|_| !is_allow(&acl));
+                result.extend(
+                    narrowed(&acl, &self.mirrored).chain(upcoming).filter(|it| !self.is_switched(it)),
+                );
+                check_count(&result)?;
+            } else {
+                result.push(acl);
             }
         }
-        Ok(())
+        Ok(result)
     }
 }
 
@@ -110,20 +136,79 @@ pub(super) fn wanted(
     topics: &Scope,
     groups: &Scope,
 ) -> Result<BTreeSet<SourceAcl>, String> {
-    let mut wanted = Vec::new();
-    topics.select(ResourceType::Topic, source, owned, &mut wanted)?;
+    let mut wanted = topics.select(ResourceType::Topic, source, owned)?;
     // A mirror has no filter for transactional ids, so it takes those of the principals that use its topics.
-    let users: BTreeSet<String> =
-        wanted.iter().filter(|it| is_allow(it)).map(|it| it.principal.clone()).collect_btree();
-    let is_user = |acl: &SourceAcl| {
-        acl.principal == EVERYONE || users.contains(EVERYONE) || users.contains(&acl.principal)
-    };
+    let grants = wanted.iter().filter(|it| is_allow(it));
+    let users: BTreeSet<String> = grants.clone().map(|it| it.principal.clone()).collect_btree();
+    let writes = grants.filter(|it| [Operation::Write as i8, Operation::All as i8].contains(&it.operation));
+    let switched_writers: BTreeSet<String> = writes
+        .filter(|it| topics.is_switched(it) || narrowed(it, &topics.switched).next().is_some())
+        .map(|it| it.principal.clone())
+        .collect_btree();
     let transactional = source.iter().filter(|it| is_on(it, ResourceType::TransactionalId));
     let allows_everyone = transactional.clone().any(|it| is_allow(it) && it.principal == EVERYONE);
-    wanted.extend(transactional.filter(|it| is_user(it) || (allows_everyone && !is_allow(it))).cloned());
-    groups.select(ResourceType::Group, source, owned, &mut wanted)?;
+    wanted.extend(
+        transactional
+            .filter(|it| it.principal == EVERYONE || is_for(it, &users) || (allows_everyone && !is_allow(it)))
+            .cloned(),
+    );
+    // The producers of a switched topic keep their transactional ids, and with them the denials that limit those.
+    let copied = owned.iter().filter(|it| is_on(it, ResourceType::TransactionalId));
+    let kept = copied.clone().filter(|it| is_allow(it) && is_for(it, &switched_writers));
+    let keepers: BTreeSet<String> = kept.clone().map(|it| it.principal.clone()).collect_btree();
+    wanted.extend(kept.chain(copied.filter(|it| !is_allow(it) && is_for(it, &keepers))).cloned());
+    wanted.extend(groups.select(ResourceType::Group, source, owned)?);
     // An operation of a later Kafka has no effect here.
     Ok(wanted.into_iter().filter(|it| Operation::from_code(it.operation).is_some()).collect_btree())
+}
+
+/// The copied grants on patterns that now reach beyond the mirror, and the narrower ACLs that replace them. This needs no source.
+pub(super) fn too_wide(
+    owned: &BTreeSet<SourceAcl>,
+    topics: &Scope,
+    groups: &Scope,
+) -> Result<(Vec<SourceAcl>, Vec<SourceAcl>), String> {
+    let (mut wide, mut replacements) = (Vec::new(), Vec::new());
+    for (kind, scope) in [(ResourceType::Topic, topics), (ResourceType::Group, groups)] {
+        for acl in owned.iter().filter(|it| is_on(it, kind) && is_allow(it) && !scope.contains(it)) {
+            wide.push(acl.clone());
+            replacements.extend(narrowed(acl, &scope.mirrored));
+            check_count(&replacements)?;
+        }
+    }
+    Ok((wide, replacements))
+}
+
+fn check_count(acls: &[SourceAcl]) -> Result<(), String> {
+    if acls.len() > ACLS_MAX {
+        return Err(format!(
+            "the source's patterns amount to more than {ACLS_MAX} ACLs on the mirrored names"
+        ));
+    }
+    Ok(())
+}
+
+fn with_pattern(acl: &SourceAcl, pattern: PatternType, name: &str) -> SourceAcl {
+    SourceAcl { pattern_type: pattern as i8, resource_name: name.to_owned(), ..acl.clone() }
+}
+
+/// One ACL for each of the `names` that a pattern covers. There is none for an ACL on one name.
+fn narrowed<'a>(acl: &'a SourceAcl, names: &'a BTreeSet<String>) -> impl Iterator<Item = SourceAcl> {
+    // A group can be named `*`, which would be a wildcard again.
+    let covered = prefix(acl).into_iter().flat_map(|it| starting_with(names, it)).filter(|it| *it != "*");
+    covered.map(|it| with_pattern(acl, PatternType::Literal, it))
+}
+
+/// True if both ACLs are on patterns, and can apply to the same name and principal.
+fn overlap(one: &SourceAcl, other: &SourceAcl) -> bool {
+    (one.principal == other.principal || one.principal == EVERYONE || other.principal == EVERYONE)
+        && prefix(one).zip(prefix(other)).is_some_and(|(a, b)| a.starts_with(b) || b.starts_with(a))
+}
+
+fn is_for(acl: &SourceAcl, principals: &BTreeSet<String>) -> bool {
+    principals.contains(&acl.principal)
+        || principals.contains(EVERYONE)
+        || acl.principal == EVERYONE && !principals.is_empty()
 }
 
 pub(super) fn is_allow(acl: &SourceAcl) -> bool {
@@ -203,5 +288,40 @@ mod tests {
     fn fencing_the_source_does_not_reach_a_switched_topic() {
         let topics = scope(".*", ["moved", "moved", ""]);
         assert_eq!(plan(&topics, "-T*:moved", "+Ta:moved +Ta:other"), acls("+Ta:moved"));
+    }
+
+    #[test]
+    fn a_switched_topic_keeps_the_access_that_patterns_gave_it() {
+        let topics = scope(".*", ["app1 app2", "app1", ""]);
+        let owned = "+Ta:app> -Tb:app> +Xa:tx +Tc:app2 +Xc:tx";
+        assert_eq!(plan(&topics, owned, owned), acls(owned));
+        assert_eq!(plan(&topics, "", owned), acls("+Ta:app1 -Tb:app1 +Xa:tx"));
+    }
+
+    #[test]
+    fn a_new_pattern_does_not_reach_a_switched_topic() {
+        let topics = scope(".*", ["app1 app2", "app1", ""]);
+        assert_eq!(plan(&topics, "+Tb:* +Tb:web>", ""), acls("+Tb:app2 +Tb:web>"));
+        // The grant is narrowed too, or it would open the next topic that the denial covers.
+        let fenced = plan(&topics, "+Ta:app> +Tc:app> +Ta:app3 -Ta:*", "+Ta:app> +Tc:app>");
+        assert_eq!(fenced, acls("+Ta:app1 +Ta:app2 +Ta:app3 -Ta:app2 -Ta:app3 +Tc:app>"));
+        assert_eq!(plan(&topics, "+Ta:app> +Tc:app> +Ta:app3 -Ta:*", "+Ta:app1 +Tc:app>"), fenced);
+    }
+
+    #[test]
+    fn a_pattern_is_narrowed_before_an_excluded_topic_exists() {
+        let mut topics = scope(".*", ["one", "", ""]);
+        topics.filter =
+            NameFilter { include: Vec::new(), exclude: vec!["hr.*".to_owned()] }.compile().unwrap();
+        assert_eq!(plan(&topics, "+Ta:* +Tb:h> +Tb:app>", ""), acls("+Ta:one +Tb:app>"));
+    }
+
+    #[test]
+    fn a_reserved_topic_gets_its_acls_if_it_is_named() {
+        let topics = scope("__connect.*", ["__connect-a", "", ""]);
+        assert_eq!(
+            plan(&topics, "+Ta:__> +Tb:__connect-b +Tb:__c", ""),
+            acls("+Ta:__connect-a +Tb:__connect-b")
+        );
     }
 }

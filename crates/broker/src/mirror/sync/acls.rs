@@ -1,9 +1,13 @@
 //! Copies the source's ACLs, as far as [`super::acl_plan`] allows.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
 
 use super::acl_plan::{self, ACLS_MAX, Scope, is_allow};
-use super::source_reads::ask;
+use super::source_reads::{Listing, ask};
 use super::{MirrorCoordinator, Reasons, expect_none};
 use crate::admin::{AdminClient, Target};
 use crate::config::internal_topics::INTERNAL_TOPICS;
@@ -18,12 +22,15 @@ const ACLS_PER_COMMAND: usize = 1000;
 /// For the resource name, the principal and the host together.
 const ACL_BYTES_MAX: usize = 2000;
 const ANY: i8 = 1;
+/// Bounds the rate of scans while the metadata keeps changing.
+const NARROWING_PAUSE: Duration = Duration::from_millis(500);
 
 impl MirrorCoordinator {
     /// `obsolete` has the copied ACLs that the last round did not find. One stale response must not revoke a right.
     pub(super) async fn sync_acls(
         &self,
         client: &AdminClient,
+        listing: &Listing,
         obsolete: &mut BTreeSet<SourceAcl>,
     ) -> Result<(), String> {
         let earlier = std::mem::take(obsolete);
@@ -34,7 +41,11 @@ impl MirrorCoordinator {
         let source = read(client).await?;
         let image = self.context.image();
         let owned = BTreeSet::from_iter(image.mirrored_acls(&self.mirror));
-        let (topics, groups) = self.scopes(&image, &mirror)?;
+        let (mut topics, groups) = self.scopes(&image, &mirror)?;
+        let is_upcoming =
+            |name: &&String| topics.filter.selects_topic(name) && image.topics().get(name).is_none();
+        let upcoming: Vec<String> = listing.topics.keys().filter(is_upcoming).cloned().collect();
+        topics.mirrored.extend(upcoming);
         let wanted = acl_plan::wanted(&source, &owned, &topics, &groups)?;
         *obsolete = &owned - &wanted;
         let (new_allows, new_denies): (Vec<_>, Vec<_>) =
@@ -46,6 +57,40 @@ impl MirrorCoordinator {
         denied.and(self.change_acls(&old_allows, false).await)?;
         let allowed = self.change_acls(&new_allows, true).await;
         allowed.and(self.change_acls(&old_denies, false).await)
+    }
+
+    /// A new topic or a new filter can put a name outside the mirror under a copied grant, also while the source is down.
+    pub(super) async fn narrow_acls_on_changes(self: Arc<Self>) {
+        let mut images = self.context.images();
+        let mut scanned = None;
+        loop {
+            let image = Arc::clone(&images.borrow_and_update());
+            let mirror =
+                image.mirror(&self.mirror).filter(|it| it.options.copy_acls && it.new_topics.is_some());
+            let inputs = mirror.map(|it| {
+                let topics: Vec<_> = image.topics().iter().map(|it| it.id).collect();
+                (it, topics, image.mirrored_acl_ids(&self.mirror))
+            });
+            let outcome = match &inputs {
+                Some((mirror, ..)) if inputs != scanned => self.narrow_acls(&image, mirror).await,
+                _ => Ok(()),
+            };
+            let has_failed = outcome.is_err();
+            scanned = inputs.filter(|_| !has_failed);
+            self.record("narrow ACLs", outcome);
+            sleep(NARROWING_PAUSE).await;
+            if !has_failed && images.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn narrow_acls(&self, image: &MetadataImage, mirror: &Mirror) -> Result<(), String> {
+        let (topics, groups) = self.scopes(image, mirror)?;
+        let owned = BTreeSet::from_iter(image.mirrored_acls(&self.mirror));
+        let (wide, replacements) = acl_plan::too_wide(&owned, &topics, &groups)?;
+        self.change_acls(&replacements, true).await?;
+        self.change_acls(&wide, false).await
     }
 
     fn scopes(&self, image: &MetadataImage, mirror: &Mirror) -> Result<(Scope, Scope), String> {
@@ -62,14 +107,13 @@ impl MirrorCoordinator {
                     topics.switched.extend((!entry.state.is_copy()).then(|| name.clone()));
                     topics.mirrored.insert(name);
                 }
-                None if topics.filter.matches(&name) && !name.starts_with("__") => {}
+                None if topics.filter.selects_topic(&name) => {}
                 _ => _ = topics.foreign.insert(name),
             }
         }
         let tracked = image.mirrored_groups(&self.mirror).into_iter().map(|it| it.0);
         (groups.mirrored, groups.foreign) = tracked.partition(|name| groups.filter.matches(name));
-        // The metadata does not list local groups, so each excluded pattern stands for the names that start like it.
-        groups.foreign.extend(mirror.options.groups.exclude.iter().cloned());
+        groups.switched = &self.groups.local_readers_of(&topics.switched) & &groups.mirrored;
         Ok((topics, groups))
     }
 

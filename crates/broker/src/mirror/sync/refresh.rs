@@ -80,9 +80,10 @@ impl MirrorCoordinator {
         match &listed {
             Some(Ok((client, listing))) => {
                 let stored = self.store_brokers(mirror, client).await;
+                // A new topic must not be readable before its ACLs are in place.
+                acls = self.sync_acls(client, listing, &mut history.obsolete_acls).await;
                 let added = stored.and(self.add_new_topics(client, listing).await);
                 topics = added.and(self.update_copies(client, listing, &copies).await);
-                acls = self.sync_acls(client, &mut history.obsolete_acls).await;
                 if is_following && history.users_failed_at.is_none_or(|at| at.elapsed() >= USERS_RETRY) {
                     history.users_failed_at =
                         self.find_missing_users(client).await.err().map(|_| Instant::now());
