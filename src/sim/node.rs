@@ -20,7 +20,7 @@ use crate::cli::format::{FormatOptions, Voters, format};
 use crate::cli::start::{StartArgs, prepare};
 use crate::cli::{CliError, Environment};
 use crate::config::directories::{DirectoryError, META_PROPERTIES, MetaProperties};
-use crate::env::{Clock as _, Disk, Env, Seeds, Tasks};
+use crate::env::{Clock as _, Disk, Env, Net, Seeds, Tasks};
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::{FeatureRange, supported};
 use crate::node::Node;
@@ -40,6 +40,8 @@ pub const BLOCK_BYTES: usize = 4096;
 /// How long a start may take, in virtual time.
 const START: Duration = Duration::from_secs(90);
 
+type WrapNet = dyn Fn(Arc<dyn Net>) -> Arc<dyn Net> + Send + Sync;
+
 /// The machine, and the node while it runs.
 pub struct Machine {
     /// Its disk.
@@ -48,6 +50,8 @@ pub struct Machine {
     pub net: SimNet,
     /// Its wall clock.
     pub clock: Arc<SimClock>,
+    /// Changes the network as the node sees it, from its next start on.
+    pub(super) wrap_net: Option<Box<WrapNet>>,
     arguments: StartArgs,
     features: Vec<FeatureRange>,
     /// The `metadata.version` that the disk has yet to be formatted for, where it is not the newest.
@@ -115,6 +119,7 @@ impl Machine {
             disk: SimDisk::new(),
             net,
             clock: Arc::new(SimClock::new()),
+            wrap_net: None,
             arguments,
             features: older.map_or_else(supported::features, |upgrade| features_of(upgrade.from)),
             begins_with: upgrade.map(|upgrade| upgrade.from),
@@ -164,11 +169,12 @@ impl Machine {
             }
             None => Arc::new(self.disk.clone()),
         };
+        // A node must log in by itself.
+        let net: Arc<dyn Net> = Arc::new(self.net.with_login(None));
         let env = Env {
             clock: self.clock.clone(),
             disk,
-            // A node must log in by itself.
-            net: Arc::new(self.net.with_login(None)),
+            net: self.wrap_net.iter().fold(net, |net, wrap| wrap(net)),
             seeds: Seeds::from_seed(self.rng.next_u64()),
             tasks: Tasks::simulated_late(self.rng.split(), self.disk_delay_ms_max),
         };
