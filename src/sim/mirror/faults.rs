@@ -24,6 +24,10 @@ type Link<'a> = (&'a Host, &'a Host);
 pub(super) struct Faults {
     /// How many more faults may begin.
     pub(super) budget: Cell<u64>,
+    /// The same for those of [`super::source_faults`].
+    pub(super) source_budget: Cell<u64>,
+    /// The site that is the source now.
+    pub(super) source_side: Cell<usize>,
     /// The number of overlapping faults that block each link.
     blocked: RefCell<BTreeMap<(String, String), i32>>,
 }

@@ -36,6 +36,10 @@ pub(in crate::sim) struct History {
     /// The last acknowledged commit of each group.
     pub(in crate::sim) commits: BTreeMap<(u32, Slot), Offset>,
     pub(in crate::sim) counts: Counts,
+    /// The groups read [`TRIMMED`] too, which may be in another mirror.
+    pub(in crate::sim) groups_read_trimmed: bool,
+    /// The topics that the producers of a site have left for an early promotion.
+    pub(in crate::sim) left: BTreeSet<(&'static str, u32)>,
     /// The highest log start offset that was requested for [`TRIMMED`].
     pub(super) trimmed_to: Offset,
     /// The acknowledged records that a failover left behind.
@@ -59,7 +63,12 @@ impl History {
         self.acks.keys().copied().collect()
     }
 
-    pub(super) fn log_start(&self, slot: Slot) -> Offset {
+    /// The groups read the topics below this number.
+    pub(in crate::sim) fn consumed_topics(&self) -> u32 {
+        1 + if self.groups_read_trimmed { TRIMMED.0 } else { CONSUMED }
+    }
+
+    pub(in crate::sim) fn log_start(&self, slot: Slot) -> Offset {
         if slot == TRIMMED { self.trimmed_to } else { 0 }
     }
 
@@ -105,8 +114,9 @@ impl History {
     }
 
     pub(super) fn check_all_read(&self, group: u32) -> Result<(), String> {
-        for (slot, acks) in self.acks.iter().filter(|(slot, _)| slot.0 == CONSUMED) {
-            if let Some(unread) = acks.iter().find(|it| !self.read.contains(&(group, *slot, *it.0))) {
+        for (slot, acks) in self.acks.iter().filter(|(slot, _)| slot.0 < self.consumed_topics()) {
+            let mut kept = acks.iter().filter(|it| it.1.offset >= Some(self.log_start(*slot)));
+            if let Some(unread) = kept.find(|it| !self.read.contains(&(group, *slot, *it.0))) {
                 return Err(format!("{slot:?}: group {group} has not read {unread:?}"));
             }
         }

@@ -1,13 +1,16 @@
 //! Two clusters and a mirror between them, which is switched, reversed and switched back under faults. See `docs/simulator.md`.
 
+pub(crate) mod empty_responses;
 mod faults;
 pub(super) mod history;
 #[cfg(test)]
 mod mirror_test;
 mod operator;
+mod plan;
 mod replicas;
 mod script;
 mod site;
+mod source_faults;
 
 use std::cell::{OnceCell, RefCell};
 use std::sync::Arc;
@@ -18,8 +21,10 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;
 
+use self::empty_responses::EmptyResponses;
 use self::faults::Faults;
 use self::history::SharedHistory;
+use self::plan::Plan;
 use self::site::Site;
 use super::clock::SimClock;
 use super::cluster_options::ClusterOptions;
@@ -58,6 +63,8 @@ struct World {
     model: Model,
     history: SharedHistory,
     faults: Faults,
+    plan: Plan,
+    empty_responses: Arc<EmptyResponses>,
     /// The operator's machine.
     env: Env,
     rng: RefCell<Rng>,
@@ -69,12 +76,13 @@ pub fn run(seed: u64) -> Outcome {
     let run = async {
         let model = model.get_or_init(|| Model::new(&options.base, Arc::new(SimClock::new()), true));
         let world = World::new(&options, model, &history);
-        let parts: [LocalBoxFuture<'_, Result<(), String>>; 6] = [
+        let parts: [LocalBoxFuture<'_, Result<(), String>>; 7] = [
             Box::pin(world.run_script(SwitchKind::first_of(seed))),
             Box::pin(world.inject_faults()),
             Box::pin(world.inject_faults()),
             Box::pin(world.disturb_switches(0)),
             Box::pin(world.disturb_switches(1)),
+            Box::pin(world.disturb_source()),
             Box::pin(world.watch()),
         ];
         let first = FuturesUnordered::from_iter(parts).next().await;
@@ -115,7 +123,19 @@ impl World {
     fn new(options: &ClusterOptions, model: &Model, history: &SharedHistory) -> World {
         let mut rng = Rng::new(options.base.seed ^ 0x6d69_7272_6f72_7321);
         let net = SimNet::new(rng.split(), options.base.net_delay_ms_max).host("client");
-        let sites = ["a", "b"].map(|name| Site::new(name, options, &net, &mut rng));
+        let mut sites = ["a", "b"].map(|name| Site::new(name, options, &net, &mut rng));
+        let (plan, empty_responses) = (Plan::from_seed(options.base.seed), Arc::<EmptyResponses>::default());
+        if plan.is_varied {
+            model.note(format!("{plan:?}"));
+            history.lock().groups_read_trimmed = true;
+            for (side, other) in ["b-", "a-"].into_iter().enumerate() {
+                for machine in sites[side].hosts.iter_mut().map(|it| it.machine.get_mut()) {
+                    let control = Arc::clone(&empty_responses);
+                    machine.set(&plan.properties(side));
+                    machine.wrap_net = Some(Box::new(move |net| control.wrap(net, other)));
+                }
+            }
+        }
         let round_trip_ms = [0, 2, 20, 80][rng.below(4) as usize];
         model.note(format!("the round trip between the sites takes {round_trip_ms} ms"));
         for (one, other) in faults::links(&sites[0].hosts, &sites[1].hosts) {
@@ -129,7 +149,16 @@ impl World {
             tasks: Tasks::simulated(),
         };
         let (model, history) = (model.clone(), Arc::clone(history));
-        World { sites, model, history, faults: Faults::default(), env, rng: RefCell::new(rng) }
+        World {
+            sites,
+            model,
+            history,
+            faults: Faults::default(),
+            plan,
+            empty_responses,
+            env,
+            rng: RefCell::new(rng),
+        }
     }
 
     fn below(&self, bound: u64) -> u64 {

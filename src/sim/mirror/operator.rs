@@ -9,19 +9,21 @@ use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::history::{CONSUMED, TRIMMED};
+use super::plan::{MIRROR, Plan, SIDE_MIRROR};
 use super::site::{Host, Site};
 use super::{SwitchKind, World};
+use crate::admin::acls::{self, Acl, Pattern};
 use crate::admin::items::has_code;
 use crate::admin::mirrors::{self, SwitchRequest};
 use crate::admin::topics::{self, NewTopic};
+use crate::env::Clock as _;
 use crate::metadata::MetadataImage;
-use crate::schema::mirror::{MirrorChange, MirrorOptions, TopicAction, TopicState};
+use crate::schema::mirror::{MirrorChange, MirrorOptions, NameFilter, TopicAction, TopicState};
 use crate::sim::model::{KEPT, Slot, topic_name};
 use crate::sim::node::Machine;
 use crate::sim::workload::mirrored::{self, reader};
 use crate::types::{ErrorCode, Offset};
 
-const MIRROR: &str = "link";
 /// Covers a step's faults, a request that they leave without a response, and the recovery.
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
@@ -30,11 +32,11 @@ const BACKOFF: Duration = Duration::from_millis(200);
 /// The end of the copied records of each partition.
 pub(super) type Cuts = BTreeMap<Slot, Offset>;
 
-fn whole_mirror() -> SwitchRequest {
+fn request(mirror: &str, topic: Option<u32>) -> SwitchRequest {
     let on_progress = |line: &str| tracing::info!("{line}");
     SwitchRequest {
-        mirror: MIRROR.to_owned(),
-        topics: None,
+        mirror: mirror.to_owned(),
+        topics: topic.map(|it| vec![topic_name(it)]),
         dry_run: false,
         timeout: COMMAND_TIMEOUT,
         on_progress,
@@ -100,46 +102,127 @@ impl World {
         Ok(())
     }
 
-    /// Deletes records at `source` that `copy` has, and waits until the copy has deleted them too.
+    /// Deletes records at `source` that `copy` has, and waits until the copy has deleted them too, unless it keeps them.
     pub(super) async fn delete_records(&self, source: &Site, copy: &Site) -> Result<(), String> {
         let name = topic_name(TRIMMED.0);
         let read = async || reader::read_log(&copy.cx, &name, TRIMMED.1).await;
         let end = self.retry("find records to delete", async || Ok(read().await?.end)).await?;
         let offset = (end - self.below(4) as Offset).max(self.history.lock().trimmed_to);
         self.history.lock().trimmed_to = offset;
+        let Plan { keep_deleted, has_start_time, .. } = self.plan;
+        // A failback keeps the records that the first mirror has skipped.
+        let keeps_them =
+            copy.name != source.name && (keep_deleted || has_start_time && copy.name == self.sites[0].name);
         self.retry(&format!("delete the records before {offset}"), async || {
             mirrored::delete_records(&source.cx, TRIMMED, offset).await?;
-            require(read().await?.start >= offset, "the copy keeps them")
+            let log = read().await?;
+            require(if keeps_them { log.end } else { log.start } >= offset, "the copy has not followed")
         })
         .await
     }
 
-    pub(super) async fn create_mirror(&self, source: &Site, copy: &Site) -> Result<(), String> {
-        self.retry("create the mirror", async || {
+    /// The mirrors that copy to `site`.
+    pub(super) fn mirrors_at(&self, site: &Site) -> &'static [&'static str] {
+        if self.plan.has_side_mirror && site.name == self.sites[1].name {
+            &[MIRROR, SIDE_MIRROR]
+        } else {
+            &[MIRROR]
+        }
+    }
+
+    pub(super) async fn create_mirrors(&self, source: &Site, copy: &Site) -> Result<(), String> {
+        if self.plan.copy_acls {
+            self.grant_access(source).await?;
+        }
+        for (name, options) in self.plan.mirrors(self.model.clock().now()) {
+            self.retry("create the mirror", async || {
+                mirrors::create(&copy.admin(&self.env).await?, name, &source.access(), &options, false)
+                    .await?;
+                Ok(())
+            })
+            .await?;
+        }
+        if self.plan.has_start_time {
+            let read = async || reader::read_log(&copy.cx, &topic_name(TRIMMED.0), TRIMMED.1).await;
+            let find = async || {
+                let log = read().await?;
+                require(!log.records.is_empty(), "the copy has not started")?;
+                Ok(log.records[0].0)
+            };
+            let start = self.retry("find the start of the copy", find).await?;
+            let history = &mut *self.history.lock();
+            history.trimmed_to = history.trimmed_to.max(start);
+        }
+        Ok(())
+    }
+
+    async fn grant_access(&self, site: &Site) -> Result<(), String> {
+        let acl = |permission, name: &str, pattern_type| Acl {
+            pattern: Pattern { resource_type: "TOPIC", name: name.to_owned(), pattern_type },
+            principal: "User:app".to_owned(),
+            host: "*".to_owned(),
+            operation: "READ",
+            permission,
+        };
+        let wanted = [acl("ALLOW", "*", "LITERAL"), acl("DENY", &topic_name(KEPT), "PREFIXED")];
+        self.retry("create ACLs", async || {
+            let created = acls::create(&site.admin(&self.env).await?, &wanted).await?;
+            require(created.iter().all(Result::is_ok), "one is rejected")
+        })
+        .await
+    }
+
+    /// A failback of several mirrors selects only their present topics.
+    pub(super) async fn select_all_topics(&self, copy: &Site) -> Result<(), String> {
+        self.retry("select all topics", async || {
             let admin = copy.admin(&self.env).await?;
-            mirrors::create(&admin, MIRROR, &source.access(), &MirrorOptions::default(), false).await?;
+            let mirror = mirrors::describe_one(&admin, MIRROR, None).await?.mirror;
+            let options = MirrorOptions { topics: NameFilter::default(), ..mirror.options.clone() };
+            mirrors::alter(&admin, &mirror, None, options, false).await?;
             Ok(())
         })
         .await
     }
 
-    /// Sends `action` for the whole mirror, without the CLI's checks.
+    /// Sends `action` for each whole mirror, without the CLI's checks.
     pub(super) async fn send(&self, copy: &Site, action: TopicAction) -> Result<(), String> {
         self.retry(&format!("{action:?}"), async || {
-            let change = MirrorChange::Topics { names: None, action };
-            mirrors::change(&copy.admin(&self.env).await?, MIRROR, change, false).await?;
+            let admin = copy.admin(&self.env).await?;
+            for mirror in self.mirrors_at(copy) {
+                mirrors::change(&admin, mirror, MirrorChange::Topics { names: None, action }, false).await?;
+            }
             Ok(())
+        })
+        .await
+    }
+
+    /// Promotes the trimmed or the compacted topic alone.
+    pub(super) async fn promote_topic(&self, copy: &Site, topic: u32) -> Result<(), String> {
+        let mirror = self.mirrors_at(copy).last().unwrap_or(&MIRROR);
+        self.retry(&format!("promote {} at {}", topic_name(topic), copy.name), async || {
+            let topics =
+                mirrors::promote(&copy.admin(&self.env).await?, &request(mirror, Some(topic))).await?;
+            topics
+                .iter()
+                .find_map(|it| it.error.as_ref())
+                .map_or(Ok(()), |error| Err(format!("{error:?}").into()))
         })
         .await
     }
 
     pub(super) async fn switch(&self, copy: &Site, kind: SwitchKind) -> Result<Cuts, String> {
+        let mut names = self.mirrors_at(copy).to_vec();
+        if names.len() > 1 && self.below(2) == 0 {
+            names.reverse();
+        }
         self.retry(&format!("{kind:?} at {}", copy.name), async || {
-            let admin = copy.admin(&self.env).await?;
-            let topics = match kind {
-                SwitchKind::Failover => mirrors::failover(&admin, &whole_mirror()).await?,
-                _ => mirrors::promote(&admin, &whole_mirror()).await?,
-            };
+            let (admin, mut topics) = (copy.admin(&self.env).await?, Vec::new());
+            for name in &names {
+                topics.extend(match kind {
+                    SwitchKind::Failover => mirrors::failover(&admin, &request(name, None)).await?,
+                    _ => mirrors::promote(&admin, &request(name, None)).await?,
+                });
+            }
             if let Some(error) = topics.iter().find_map(|it| it.error.as_ref()) {
                 return Err(format!("{error:?}").into());
             }
@@ -157,7 +240,8 @@ impl World {
         self.retry("fail back", async || {
             let (admin, other) = (former.admin(&self.env).await?, current.admin(&self.env).await?);
             for topic in
-                mirrors::failback(&self.env, &admin, &other, &current.access(), &whole_mirror()).await?
+                mirrors::failback(&self.env, &admin, &other, &current.access(), &request(MIRROR, None))
+                    .await?
             {
                 topic.result.map_err(|error| format!("{}: {error:?}", topic.name))?;
             }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::try_join;
 use tokio::time::{sleep, timeout};
 
 use super::faults::{links, slow_down};
@@ -43,7 +44,7 @@ impl World {
         if self.below(2) == 0 {
             self.delete_records(a, a).await?;
         }
-        self.create_mirror(a, b).await?;
+        self.create_mirrors(a, b).await?;
         self.copy(a, b, TRIMMED.0 + 1).await?;
         Box::pin(self.move_clients(a, b, first, &mut workers)).await?;
 
@@ -56,12 +57,17 @@ impl World {
         let lifetime = Duration::from_millis(self.below(2000));
         timeout(lifetime, self.fail_back(a, b)).await.unwrap_or(Ok(()))?;
         self.fail_back(a, b).await?;
+        self.faults.source_side.set(1);
         self.check_saved(a).await?;
+        if self.plan.has_side_mirror {
+            self.select_all_topics(a).await?;
+        }
         self.copy(b, a, TRIMMED.0 + 2).await?;
         let second = if self.below(3) == 0 { SwitchKind::Promotion } else { SwitchKind::LaggingPromotion };
         let cuts = Box::pin(self.move_clients(b, a, second, &mut workers)).await?;
 
         self.faults.budget.set(0);
+        self.faults.source_budget.set(0);
         self.finish(&mut workers, |role| !matches!(role, Role::Consumer(_))).await?;
         self.retry("read all records, and end all transactions", async || {
             [EARLY_GROUP, LATE_GROUP]
@@ -81,6 +87,9 @@ impl World {
 
     fn allow_faults(&self) {
         self.faults.budget.set(self.below(FAULTS_PER_STEP_MAX + 1));
+        if self.plan.is_varied {
+            self.faults.source_budget.set(self.below(2));
+        }
     }
 
     /// Changes the source's topics, and waits until the copy has followed.
@@ -115,9 +124,12 @@ impl World {
         self.finish(workers, |role| role == Role::Consumer(EARLY_GROUP)).await?;
         self.until_progress(&moved).await?;
 
+        if self.plan.has_waves {
+            Box::pin(self.move_first_wave(source, copy, workers)).await?;
+        }
         self.allow_faults();
         self.leave_source(source, copy, kind, workers).await?;
-        let cuts = self.switch(copy, kind).await?;
+        let cuts = Box::pin(self.switch_rest(source, copy, kind)).await?;
         self.until_applied(copy, TopicState::Stopped).await?;
         self.check_records(copy, (kind == SwitchKind::Failover).then_some((source, &cuts))).await?;
         if kind != SwitchKind::Failover {
@@ -129,6 +141,37 @@ impl World {
         }
         *workers = moved;
         self.until_progress(workers).await?;
+        Ok(cuts)
+    }
+
+    /// Promotes the compacted topic while the source's clients keep using the others.
+    async fn move_first_wave(
+        &self,
+        source: &Site,
+        copy: &Site,
+        workers: &mut Vec<Worker>,
+    ) -> Result<(), String> {
+        self.allow_faults();
+        self.finish(workers, |role| role == Role::Producer).await?;
+        self.history.lock().left = [(source.name, KEPT)].into();
+        workers.extend(self.spawn(source, &PRODUCERS));
+        self.promote_topic(copy, KEPT).await
+    }
+
+    async fn switch_rest(&self, source: &Site, copy: &Site, kind: SwitchKind) -> Result<Cuts, String> {
+        if self.plan.has_waves && kind == SwitchKind::Promotion {
+            self.promote_topic(copy, TRIMMED.0).await?;
+        }
+        let cuts = if self.plan.stalls_high_watermark && kind == SwitchKind::Promotion {
+            let stall = self.stall_high_watermark(source).await?;
+            let value = stall.value;
+            let (cuts, ()) = try_join(self.switch(copy, kind), self.end_stall(source, stall)).await?;
+            self.expect_if_kept(source, value).await?;
+            cuts
+        } else {
+            self.switch(copy, kind).await?
+        };
+        self.history.lock().left.clear();
         Ok(cuts)
     }
 

@@ -13,11 +13,11 @@ use crate::metadata::MetadataImage;
 use crate::schema::mirror::{SourceAccess, SourceConfig, TopicState};
 use crate::sim::clock::SimClock;
 use crate::sim::cluster_options::ClusterOptions;
-use crate::sim::model::Model;
+use crate::sim::model::{Model, Slot, topic_name};
 use crate::sim::net::SimNet;
 use crate::sim::node::{Machine, PORT};
 use crate::sim::workload::{Context, Phase};
-use crate::types::{Ms, NodeId, Rng, uuid_to_base64};
+use crate::types::{Ms, NodeId, Offset, Rng, uuid_to_base64};
 
 const SKEW_MS_MAX: u64 = 1000;
 
@@ -80,6 +80,22 @@ impl Site {
     pub(super) async fn admin(&self, env: &Env) -> Result<AdminClient, AdminError> {
         let props = [("bootstrap.servers".to_owned(), self.access().bootstrap_servers)].into();
         Box::pin(AdminClient::connect(env, &ClientSettings { props, ..ClientSettings::default() })).await
+    }
+
+    /// The log end offset of a partition's leader. `None` during a fault of that node.
+    pub(super) fn log_end(&self, slot: Slot) -> Option<Offset> {
+        self.hosts.iter().find_map(|host| {
+            let partition = host
+                .machine
+                .try_lock()
+                .ok()?
+                .node()?
+                .broker
+                .replicas
+                .partition(&topic_name(slot.0), slot.1)
+                .ok()?;
+            Some(partition.mirror_position().ok().filter(|_| partition.has_lease())?.log_end)
+        })
     }
 
     /// Waits for the current node faults to end, and keeps new ones away.

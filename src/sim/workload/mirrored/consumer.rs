@@ -5,7 +5,6 @@ use std::io;
 use kafka_protocol::protocol::StrBytes;
 
 use super::{SiteClient, connect, reader};
-use crate::sim::mirror::history::CONSUMED;
 use crate::sim::model::{Commit, Slot};
 use crate::sim::route::Routed;
 use crate::sim::workload::beat::{self, Beat, JOINS, LEAVES};
@@ -45,17 +44,12 @@ impl SiteClient {
     }
 
     async fn consume_until_error(&mut self, member: &mut Member) -> Result<(), Failed> {
-        let mut client = connect(&self.cx, &[CONSUMED]).await?;
+        let topics = self.history.lock().consumed_topics();
+        let mut client = connect(&self.cx, &Vec::from_iter(0..topics)).await?;
         loop {
             let epoch = if self.cx.is_finishing() { LEAVES } else { member.epoch };
-            let beat = Beat {
-                who: &member.who,
-                epoch,
-                has: &member.assigned,
-                copies: &[],
-                topics: CONSUMED + 1,
-                number: 0,
-            };
+            let beat =
+                Beat { who: &member.who, epoch, has: &member.assigned, copies: &[], topics, number: 0 };
             let response = beat::of_consumer(&mut client, member.group, &beat).await?;
             if epoch == LEAVES {
                 return Ok(());
@@ -77,11 +71,14 @@ impl SiteClient {
         let (cx, group) = (&self.cx, member.group);
         let from = commit::fetch(cx, group, group, coordinator(client, group).await?, slot).await?.max(0);
         let position = self.history.lock().positions.get(&(group, slot)).copied().unwrap_or(0);
-        if from > position {
+        let log_start = self.history.lock().log_start(slot);
+        if from > position.max(log_start) {
             self.model
                 .violated(format!("{slot:?}: group {group} has offset {from}, but has read to {position}"));
         }
-        let fetched = reader::fetch(client.leader(slot).await?, &kafka_topic(slot.0), slot.1, from).await?;
+        let fetched =
+            reader::fetch(client.leader(slot).await?, &kafka_topic(slot.0), slot.1, from.max(log_start))
+                .await?;
         let offset = fetched.next;
         {
             let mut history = self.history.lock();

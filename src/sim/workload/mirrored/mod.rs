@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+pub(in crate::sim) use self::producers::write_to_leader;
 use super::{Context, Phase, trim};
 use crate::env::Tasks;
 use crate::sim::mirror::history::SharedHistory;

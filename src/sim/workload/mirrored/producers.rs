@@ -8,11 +8,11 @@ use super::{SiteClient, connect};
 use crate::env::Clock as _;
 use crate::schema::api::{InitProducerIdRequest, ProduceRequest};
 use crate::sim::mirror::history::Ack;
-use crate::sim::model::{KEPT, OUTPUTS, Producer, Slot, key_of};
+use crate::sim::model::{KEPT, OUTPUTS, Producer, Slot, Value, key_of};
 use crate::sim::route::Routed;
-use crate::sim::workload::encode_value;
 use crate::sim::workload::transactional::{Protocol, Transactional, Unwell};
-use crate::types::ErrorCode;
+use crate::sim::workload::{Context, encode_value};
+use crate::types::{ErrorCode, Ms};
 use crate::wire::records::BatchBuilder;
 
 const PRODUCE_VERSION: i16 = 11;
@@ -61,7 +61,7 @@ impl SiteClient {
 
     fn draw_batches(&mut self, producer: &mut Idempotent) {
         let mut slots = self.history.lock().slots();
-        slots.retain(|slot| slot.0 != OUTPUTS);
+        slots.retain(|slot| slot.0 != OUTPUTS && !self.history.lock().left.contains(&(self.site, slot.0)));
         producer.slot = slots[self.rng.below(slots.len() as u64) as usize];
         let next = producer.next.entry(producer.slot).or_default();
         // A broker accepts any first sequence, and compaction keeps only the last batch of a producer.
@@ -158,6 +158,21 @@ impl SiteClient {
         }
         Ok(())
     }
+}
+
+/// Writes one record with `acks=1`.
+pub(in crate::sim) async fn write_to_leader(
+    cx: &Context,
+    slot: Slot,
+    value: Value,
+    now: Ms,
+) -> io::Result<()> {
+    let mut batch = BatchBuilder::new(0);
+    batch.append(now, None, Some(encode_value(value, 0).as_bytes()));
+    let request = cx.produce_request(slot, batch.finish()).with_acks(1);
+    let response = connect(cx, &[slot.0]).await?.leader(slot).await?.call(PRODUCE_VERSION, &request).await?;
+    let result = response.responses.first().and_then(|it| it.partition_responses.first());
+    super::reader::check(result.ok_or(io::ErrorKind::InvalidData)?.error_code)
 }
 
 async fn init_producer_id(client: &mut Routed) -> io::Result<(i64, i16)> {
