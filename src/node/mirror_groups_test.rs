@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Cluster, until, with_clusters};
+use super::{Cluster, SOURCE, access, until, with_clusters};
 use crate::admin::groups::Group;
-use crate::admin::{CoordinatorKind, Target, group_offsets};
+use crate::admin::{CoordinatorKind, Target, group_offsets, mirrors};
 use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use crate::schema::api::{ConsumerGroupHeartbeatRequest, OffsetCommitRequest};
 use crate::schema::mirror::{GroupLocation, MirrorOptions, TopicAction, TopicState};
@@ -23,7 +23,11 @@ fn group(id: &str) -> Group {
 }
 
 async fn reset(cluster: &Cluster, id: &str, offset: i64) {
-    let offsets = [(("a".to_owned(), 0), offset)].into();
+    reset_on(cluster, id, "a", offset).await;
+}
+
+async fn reset_on(cluster: &Cluster, id: &str, topic: &str, offset: i64) {
+    let offsets = [((topic.to_owned(), 0), offset)].into();
     assert!(
         group_offsets::commit(&cluster.admin, &group(id), &offsets)
             .await
@@ -139,6 +143,88 @@ fn a_failover_releases_a_clamped_group_without_the_source() {
         source.hosts[0].vanish();
         assert!(!here.resumes_within(2_000).await);
         target.act(TopicAction::Failover).await;
+        assert!(here.resumes_within(500).await);
+        assert_eq!(committed(target, "g").await, Some(10));
+    });
+}
+
+/// Waits until the group `g` has these offsets, in the order of its topics.
+async fn until_offsets(cluster: &Cluster, expected: &[i64]) {
+    let began = Instant::now();
+    loop {
+        let found = group_offsets::committed(&cluster.admin, &group("g")).await.unwrap();
+        let offsets = Vec::from_iter(found.values().filter_map(|it| it.offset));
+        if offsets == expected {
+            return;
+        }
+        assert!(began.elapsed() < Duration::from_secs(10), "{offsets:?} instead of {expected:?}");
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Copies the topic `a` with the mirror `dr`. The group `g` also reads `b`.
+async fn mirror_first_topic(source: &Cluster, target: &Cluster) {
+    source.create("b", &[]).await;
+    for topic in ["a", "b"] {
+        source.write(topic, 0, 10);
+        reset_on(source, "g", topic, 2).await;
+    }
+    target.mirror(source, only("a")).await;
+    located(target, GroupLocation::Source).await;
+}
+
+fn only(topic: &str) -> MirrorOptions {
+    let mut options = MirrorOptions::default();
+    options.topics.include.push(topic.to_owned());
+    options
+}
+
+#[test]
+fn a_group_follows_two_mirrors_and_moves_with_the_last_offsets_of_both() {
+    with_clusters(1, async |_, source, target| {
+        mirror_first_topic(source, target).await;
+        mirrors::create(&target.admin, "another", &access(SOURCE), &only("b"), false).await.unwrap();
+        until_offsets(target, &[2, 2]).await;
+        let [mut there, mut here] = [source, target].map(|cluster| Consumer { cluster, epoch: 0 });
+        assert!(there.heartbeat(0).await && !here.resumes_within(2_000).await);
+        there.commit(5).await;
+        there.heartbeat(-1).await;
+        reset_on(source, "g", "b", 7).await;
+        assert!(here.resumes_within(1_000).await);
+        let offsets = group_offsets::committed(&target.admin, &group("g")).await.unwrap();
+        assert_eq!(Vec::from_iter(offsets.values().filter_map(|it| it.offset)), [5, 7]);
+    });
+}
+
+#[test]
+fn the_offsets_of_a_moved_group_follow_on_the_topics_that_it_reads_at_the_source() {
+    with_clusters(1, async |_, source, target| {
+        mirror_first_topic(source, target).await;
+        until_offsets(target, &[2]).await;
+        reset(target, "g", 1).await;
+        mirrors::create(&target.admin, "another", &access(SOURCE), &only("b"), false).await.unwrap();
+        until_offsets(target, &[1, 2]).await;
+        until("the rewind is reported", &|| {
+            target.status().skipped_groups.get("g").is_some_and(|it| it.topics == ["a"])
+        })
+        .await;
+        reset_on(source, "g", "b", 6).await;
+        until_offsets(target, &[1, 6]).await;
+        reset(source, "g", 8).await;
+        until_offsets(target, &[8, 6]).await;
+        until("the consumer at the source counts", &|| {
+            let status = target.status();
+            status.skipped_groups.is_empty() && status.groups[0].source_members == 1
+        })
+        .await;
+    });
+}
+
+#[test]
+fn an_offset_beyond_the_source_does_not_hold_the_group() {
+    with_clusters(1, async |_, source, target| {
+        let [mut there, mut here] = consumers(source, target, 15).await;
+        there.heartbeat(-1).await;
         assert!(here.resumes_within(500).await);
         assert_eq!(committed(target, "g").await, Some(10));
     });

@@ -21,6 +21,7 @@ use crate::schema::mirror::{
 };
 use crate::sim::clock::SimClock;
 use crate::sim::disk::SimDisk;
+use crate::sim::mirror::empty_responses::EmptyResponses;
 use crate::sim::net::SimNet;
 use crate::sim::node::start_with_cluster_id;
 use crate::sim::runner::runtime;
@@ -34,6 +35,8 @@ struct Cluster {
     nodes: Vec<Node>,
     hosts: Vec<SimNet>,
     admin: AdminClient,
+    /// Affects what the nodes fetch from the cluster `source`.
+    empty_responses: Arc<EmptyResponses>,
 }
 
 fn env(net: &SimNet, host: &str) -> Env {
@@ -68,6 +71,7 @@ impl Cluster {
     async fn start(net: &SimNet, name: &str, size: i32, extra: &str) -> Cluster {
         let voters = Vec::from_iter((1..=size).map(|id| format!("{id}@{name}-{id}:9093"))).join(",");
         let hosts = Vec::from_iter((1..=size).map(|id| net.host(&format!("{name}-{id}"))));
+        let empty_responses = Arc::<EmptyResponses>::default();
         let nodes = join_all(hosts.iter().zip(1..=size).map(async |(net, id)| {
             let host = format!("{name}-{id}");
             let properties = format!(
@@ -78,7 +82,11 @@ impl Cluster {
                  authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer allow.everyone.if.no.acl.found=true"
             );
             let overrides = properties.split_whitespace().map(str::to_owned).collect();
-            Box::pin(start_with_cluster_id(&env(net, &host), None, overrides)).await
+            let mut env = env(net, &host);
+            if name != "source" {
+                env.net = empty_responses.wrap(env.net, "source");
+            }
+            Box::pin(start_with_cluster_id(&env, None, overrides)).await
         }))
         .await;
         let props = props(&[("bootstrap.servers", &format!("{name}-1:9092"))]);
@@ -86,6 +94,7 @@ impl Cluster {
         Cluster {
             nodes,
             hosts,
+            empty_responses,
             admin: Box::pin(AdminClient::connect(&env(&net.host("client"), "client"), &settings))
                 .await
                 .unwrap(),
@@ -364,6 +373,9 @@ fn a_failback_resumes_the_copy_and_is_no_write_after_the_promotion() {
         until("the report is withdrawn", &|| target.status().written_after_promotion.is_empty()).await;
     });
 }
+
+#[path = "mirror_complete_test.rs"]
+mod complete;
 
 #[path = "mirror_groups_test.rs"]
 mod groups;
