@@ -167,6 +167,7 @@ def test_a_secured_kafka_cluster_moves_under_load(ends: Callable[[Cluster], Clus
     assert mirror_login.password not in guide.run("describe")
     new_login = ottla.add_user("app")
     until("the ACLs are copied", lambda: "User:app" in ottla.run("acls list"))
+    assert "matches its source" in guide.run("verify", "--acls")
     guide.run("forward")
     new_producers = apps.start_producers("new", new_login)
     apps.until_progress(kafka, "on both sides")

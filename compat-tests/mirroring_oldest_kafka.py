@@ -68,6 +68,7 @@ def test_a_copy_from_kafka_2_8(kafka: Site, new_broker: Callable[..., Broker], t
     ottla.until_committed("billing", 120)
     assert "123456789" in ottla.run("topics describe orders --json") and not ottla.partitions("other")
     assert "MIRRORING" in guide.run("list") and "billing" in guide.run("describe")
+    assert "matches its source" in guide.run("verify")
     guide.run("alter")
 
     kafka.run("topics create orders-new orders-recreated")

@@ -35,6 +35,20 @@ def test_mirror_stalled(book: Runbook, new_broker: Callable[[str], Broker]) -> N
     book.finish()
 
 
+def test_mirror_incomplete(book: Runbook, new_broker: Callable[[str], Broker]) -> None:
+    source = new_broker("source")
+    start(book, source)
+    book.ottla("topics create refunds")
+    book.ottla(f"topics create refunds -b {source.bootstrap}")
+    book.ottla("mirror alter standby --topics payments,refunds")
+    until("the topic is listed", lambda: "refunds" in book.ottla("mirror list"))
+    book.until_diagnosed("MIRROR_INCOMPLETE")
+    assert "refunds" in book.run("verify", append="--wait 1s", status=1)
+    book.ottla("mirror alter standby --exclude-topics refunds")
+    assert "matches its source" in book.run("verify")
+    book.finish()
+
+
 def test_mirror_switch_stuck(book: Runbook, new_broker: Callable[[str], Broker]) -> None:
     node, other = start(book, new_broker("source"))
     other.stop()

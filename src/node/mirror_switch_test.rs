@@ -14,6 +14,7 @@ fn request(mirror: &str, topic: Option<&str>) -> mirrors::SwitchRequest {
         mirror: mirror.to_owned(),
         topics,
         dry_run: false,
+        accepts_differences: false,
         timeout: ROUNDS,
         on_progress: |_| {},
     }
@@ -31,7 +32,7 @@ async fn fail_back(
     topic: Option<&str>,
 ) -> Vec<mirrors::FailbackTopic> {
     let (cli, other, request) = (env(net, "cli"), access("target-1:9092"), request("back", topic));
-    Box::pin(mirrors::failback(&cli, &source.admin, &target.admin, &other, &request)).await.unwrap()
+    Box::pin(mirrors::failback(&cli, &source.admin, &target.admin, &other, &request)).await.unwrap().topics
 }
 
 #[test]
@@ -130,7 +131,10 @@ fn a_promotion_does_not_skip_what_its_user_may_not_describe() {
         let whole = Box::pin(mirrors::promote(&user, &request("dr", None))).await;
         assert!(whole.is_err_and(|it| it.to_string().contains("Describe on all of its topics")));
         let part = Box::pin(mirrors::promote(&user, &request("dr", Some("a")))).await.unwrap();
-        assert_eq!(part[0].waiting_for, ["a group that this user may not describe reads a at the source"]);
+        assert_eq!(
+            part.topics[0].waiting_for,
+            ["a group that this user may not describe reads a at the source"]
+        );
     });
 }
 
@@ -224,6 +228,6 @@ fn a_failback_repeats_its_first_check_until_the_partition_has_a_leader() {
             assert!(polled.is_err(), "the failback gave up");
         }
         net.mend_all();
-        assert!(failback.await.unwrap()[0].result.is_ok());
+        assert!(failback.await.unwrap().topics[0].result.is_ok());
     });
 }

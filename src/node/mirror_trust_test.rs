@@ -159,12 +159,13 @@ fn a_failback_keeps_the_records_before_the_start_time_and_follows_a_longer_reten
             mirror: "back".to_owned(),
             topics: None,
             dry_run: false,
+            accepts_differences: false,
             timeout: ROUNDS,
             on_progress: |_| {},
         };
         let (cli, other) = (env(&net.host("cli"), "cli"), access("target-1:9092"));
         let failback = Box::pin(mirrors::failback(&cli, &source.admin, &target.admin, &other, &request));
-        assert!(failback.await.unwrap()[0].result.is_ok());
+        assert!(failback.await.unwrap().topics[0].result.is_ok());
         until("the new records are copied", &|| offsets(source).is_some_and(|it| it.1 == 5)).await;
         target.configure("a", "retention.bytes", Some("-1")).await;
         until("the retention is raised", &|| source.setting("a", "retention.bytes") == "-1").await;

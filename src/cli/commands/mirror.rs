@@ -4,6 +4,7 @@ mod describe;
 mod json;
 mod settings;
 mod switch;
+mod verify;
 
 use serde_json::Value;
 
@@ -40,6 +41,9 @@ enum MirrorCommand {
     List,
     /// Show the topics, lag, groups and errors of a mirror, or of all
     Describe(describe::DescribeArgs),
+    /// Read both clusters and compare their records, group offsets and settings
+    #[command(mut_arg("source", |arg| arg.help("Read the source at these brokers, and not through this cluster")))]
+    Verify(verify::VerifyArgs),
     /// Change the settings of a mirror
     Alter(SettingsArgs),
     /// Stop copying
@@ -64,7 +68,7 @@ enum MirrorCommand {
         off: bool,
     },
     /// Copy the last records and make the topics writable; nothing is lost
-    Promote(switch::SwitchArgs),
+    Promote(switch::VerifiedArgs),
     /// Make the topics writable without the source; records that are not copied yet stay behind
     Failover(switch::SwitchArgs),
     /// Turn the topics of a former source into copies of the cluster that took over
@@ -100,6 +104,7 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &MirrorArgs) -> Result<(
         }
         MirrorCommand::List => describe::list(cx, client).await,
         MirrorCommand::Describe(args) => describe::describe(cx, client, args).await,
+        MirrorCommand::Verify(args) => verify::verify(cx, client, args).await,
         MirrorCommand::Alter(settings) => alter(cx, client, settings).await,
         MirrorCommand::Pause(args) => act(cx, client, args, TopicAction::Pause, ["pause", "Paused"]).await,
         MirrorCommand::Resume { args, accept_gap, yes } => {

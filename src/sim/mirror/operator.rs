@@ -36,6 +36,7 @@ fn whole_mirror() -> SwitchRequest {
         mirror: MIRROR.to_owned(),
         topics: None,
         dry_run: false,
+        accepts_differences: false,
         timeout: COMMAND_TIMEOUT,
         on_progress,
     }
@@ -137,8 +138,8 @@ impl World {
         self.retry(&format!("{kind:?} at {}", copy.name), async || {
             let admin = copy.admin(&self.env).await?;
             let topics = match kind {
-                SwitchKind::Failover => mirrors::failover(&admin, &whole_mirror()).await?,
-                _ => mirrors::promote(&admin, &whole_mirror()).await?,
+                SwitchKind::Failover => mirrors::failover(&admin, &whole_mirror()).await?.topics,
+                _ => mirrors::promote(&admin, &whole_mirror()).await?.topics,
             };
             if let Some(error) = topics.iter().find_map(|it| it.error.as_ref()) {
                 return Err(format!("{error:?}").into());
@@ -157,7 +158,7 @@ impl World {
         self.retry("fail back", async || {
             let (admin, other) = (former.admin(&self.env).await?, current.admin(&self.env).await?);
             for topic in
-                mirrors::failback(&self.env, &admin, &other, &current.access(), &whole_mirror()).await?
+                mirrors::failback(&self.env, &admin, &other, &current.access(), &whole_mirror()).await?.topics
             {
                 topic.result.map_err(|error| format!("{}: {error:?}", topic.name))?;
             }

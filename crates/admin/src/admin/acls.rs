@@ -6,7 +6,7 @@ use super::items::{ItemResult, only};
 use super::{AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::create_acls_request::AclCreation;
 use crate::schema::api::delete_acls_request::DeleteAclsFilter;
-use crate::schema::api::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use crate::schema::api::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, DescribeAclsResponse};
 use crate::schema::text;
 
 /// Kafka's names for one field of an ACL, indexed by protocol code.
@@ -111,14 +111,7 @@ pub struct Acl {
 
 /// The ACLs that match one of `patterns`, or all ACLs if there are no patterns.
 pub async fn list(client: &AdminClient, patterns: &[Pattern]) -> Result<BTreeSet<Acl>, AdminError> {
-    let any = DescribeAclsRequest::default()
-        .with_resource_type_filter(RESOURCE_TYPES.code("ANY"))
-        .with_resource_name_filter(None)
-        .with_pattern_type_filter(PATTERN_TYPES.code("ANY"))
-        .with_principal_filter(None)
-        .with_host_filter(None)
-        .with_operation(OPERATIONS.code("ANY"))
-        .with_permission_type(PERMISSIONS.code("ANY"));
+    let any = request_for_all();
     let narrowed = |it: &Pattern| {
         any.clone()
             .with_resource_type_filter(RESOURCE_TYPES.code(it.resource_type))
@@ -127,22 +120,38 @@ pub async fn list(client: &AdminClient, patterns: &[Pattern]) -> Result<BTreeSet
     };
     let mut acls = BTreeSet::new();
     for request in patterns.iter().map(narrowed).chain(patterns.is_empty().then(|| any.clone())) {
-        let response = client.call(Target::Any, 1..=3, &request).await?;
-        KafkaError::check(response.error_code, response.error_message.as_deref())?;
-        for resource in response.resources {
-            let pattern = Pattern {
-                resource_type: RESOURCE_TYPES.name(resource.resource_type),
-                name: resource.resource_name.to_string(),
-                pattern_type: PATTERN_TYPES.name(resource.pattern_type),
-            };
-            acls.extend(resource.acls.iter().map(|it| Acl {
-                pattern: pattern.clone(),
-                principal: it.principal.to_string(),
-                host: it.host.to_string(),
-                operation: OPERATIONS.name(it.operation),
-                permission: PERMISSIONS.name(it.permission_type),
-            }));
-        }
+        acls.extend(listed(client.call(Target::Any, 1..=3, &request).await?)?);
+    }
+    Ok(acls)
+}
+
+pub(super) fn request_for_all() -> DescribeAclsRequest {
+    DescribeAclsRequest::default()
+        .with_resource_type_filter(RESOURCE_TYPES.code("ANY"))
+        .with_resource_name_filter(None)
+        .with_pattern_type_filter(PATTERN_TYPES.code("ANY"))
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(OPERATIONS.code("ANY"))
+        .with_permission_type(PERMISSIONS.code("ANY"))
+}
+
+pub(super) fn listed(response: DescribeAclsResponse) -> Result<Vec<Acl>, AdminError> {
+    KafkaError::check(response.error_code, response.error_message.as_deref())?;
+    let mut acls = Vec::new();
+    for resource in response.resources {
+        let pattern = Pattern {
+            resource_type: RESOURCE_TYPES.name(resource.resource_type),
+            name: resource.resource_name.to_string(),
+            pattern_type: PATTERN_TYPES.name(resource.pattern_type),
+        };
+        acls.extend(resource.acls.iter().map(|it| Acl {
+            pattern: pattern.clone(),
+            principal: it.principal.to_string(),
+            host: it.host.to_string(),
+            operation: OPERATIONS.name(it.operation),
+            permission: PERMISSIONS.name(it.permission_type),
+        }));
     }
     Ok(acls)
 }

@@ -202,6 +202,8 @@ pub static PRIVATE: &[Entry] = &[
     entry::<operations::describe_mirrors::DescribeMirrors>(),
     entry::<operations::check_mirror_source::CheckMirrorSource>(),
     entry::<super::groups::mirror_groups::MirrorGroups>(),
+    entry::<operations::read_mirror_source::ReadMirrorSource>(),
+    entry::<operations::describe_log_gaps::DescribeLogGaps>(),
     entry::<operations::schema_registry::SchemaRegistryCall>(),
     entry::<operations::schema_registry::SchemaLog>(),
 ];

@@ -8,6 +8,7 @@ mod context;
 pub(crate) mod copy;
 pub mod forward;
 pub(crate) mod groups;
+pub(crate) mod relay;
 mod service;
 pub(crate) mod source;
 mod stale_broker;

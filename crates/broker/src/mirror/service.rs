@@ -9,6 +9,7 @@ use tokio::task::JoinHandle;
 
 use super::copy::Copier;
 use super::forward::Forwarder;
+use super::relay::SourceRelay;
 use super::sync::MirrorCoordinator;
 use super::{LocalCluster, MirrorContext, check};
 use crate::env::Env;
@@ -25,6 +26,7 @@ pub struct Mirroring {
     context: Arc<MirrorContext>,
     copier: Arc<Copier>,
     forwarder: Arc<Forwarder>,
+    pub(crate) relay: Arc<SourceRelay>,
     /// `None` after the stop.
     running: Mutex<Option<Running>>,
     /// Held by the thread that reports, so that a hung disk blocks one thread instead of one for each scrape.
@@ -58,6 +60,7 @@ impl Mirroring {
             let forwarder = Forwarder::new(Arc::clone(&context));
             let copier = Copier::new(Arc::clone(&context), Arc::clone(&forwarder));
             Mirroring {
+                relay: SourceRelay::new(Arc::clone(&context)),
                 context,
                 copier,
                 forwarder,
@@ -156,7 +159,12 @@ impl Mirroring {
                 topic: Arc::unwrap_or_clone(entry),
             })
         });
-        BrokerMirrorReport { metadata_offset: image.offset(), mirrors: Vec::new(), topics: topics.collect() }
+        BrokerMirrorReport {
+            metadata_offset: image.offset(),
+            mirrors: Vec::new(),
+            topics: topics.collect(),
+            supports_verification: true,
+        }
     }
 
     fn coordinator(&self, mirror: &str) -> Option<Arc<MirrorCoordinator>> {

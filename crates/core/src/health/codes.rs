@@ -154,6 +154,9 @@ codes! {
     MirrorSyncFailing = "MIRROR_SYNC_FAILING", Warning, Some("mirror-stalled"),
         "Mirrors cannot sync topics, settings, ACLs or group offsets",
         "Resolve the error. The mirror keeps trying.";
+    MirrorIncomplete = "MIRROR_INCOMPLETE", Warning, Some("mirror-incomplete"),
+        "Mirrors select topics or groups that they do not copy",
+        "Resolve the cause, or exclude them with `ottla mirror alter`.";
     ResourceShortage = "RESOURCE_SHORTAGE", Warning, Some("too-many-open-files"),
         "Nodes ran out of file descriptors, threads or memory in the last minute",
         "Raise the limit.";

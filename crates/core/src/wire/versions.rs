@@ -94,6 +94,8 @@ pub const PRIVATE_APIS: &[ApiVersion] = &[
     private(10_041, "DescribeMirrors"),
     private(10_042, "CheckMirrorSource"),
     private(10_043, "MirrorGroups"),
+    private(10_044, "ReadMirrorSource"),
+    private(10_045, "DescribeLogGaps"),
     private(10_050, "SchemaRegistryCall"),
     private(10_051, "SchemaLog"),
 ];

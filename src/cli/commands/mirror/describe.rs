@@ -11,6 +11,7 @@ use crate::cli::commands::report::cell;
 use crate::schema::mirror::{MirrorOptions, MirrorQuery, NameFilter, SyncStatus};
 use crate::telemetry::text::json_value;
 
+const LISTED_WARNINGS_MAX: usize = 5;
 const LAG_COLUMNS: [&str; 6] = ["LAG", "BEHIND", "PROGRESS", "RATE", "TIME-LEFT", "LAST-CONTACT"];
 
 #[derive(clap::Args)]
@@ -41,6 +42,16 @@ pub(super) async fn list(cx: &Context<'_>, client: &AdminClient) -> Result<(), A
             )
         });
         lag_table(out, &["NAME", "SOURCE", "STATE", "TOPICS", "ERRORS"], rows.collect());
+        for view in &overview.mirrors {
+            let lines = view.not_copied();
+            let (shown, rest) = lines.split_at(lines.len().min(LISTED_WARNINGS_MAX));
+            let more =
+                (!rest.is_empty()).then(|| format!("`ottla mirror describe` lists {} more", rest.len()));
+            shown
+                .iter()
+                .chain(&more)
+                .for_each(|it| out.line(&format!("Warning: mirror {}: {it}", view.mirror.name)));
+        }
     });
     Ok(())
 }
@@ -148,7 +159,12 @@ fn print_mirror(out: &Output, view: &MirrorView, has_partitions: bool) {
         );
     }
     let mut notes: Vec<_> = view.errors().iter().map(|it| format!("Error: {it}")).collect();
-    notes.extend(view.sync.iter().flat_map(warnings).map(|it| format!("Warning: {it}")));
+    notes.extend(
+        view.not_copied()
+            .into_iter()
+            .chain(view.sync.iter().flat_map(warnings))
+            .map(|it| format!("Warning: {it}")),
+    );
     if !notes.is_empty() {
         out.line("");
         notes.iter().for_each(|it| out.line(it));
@@ -157,11 +173,8 @@ fn print_mirror(out: &Output, view: &MirrorView, has_partitions: bool) {
 
 fn warnings(sync: &SyncStatus) -> Vec<String> {
     let mut lines = Vec::new();
-    lines
-        .extend(sync.skipped_topics.iter().map(|(name, why)| format!("Topic {name} is not mirrored: {why}")));
-    lines.extend(
-        sync.groups.iter().filter_map(|it| Some(format!("Group {}: {}", it.group, it.error.as_ref()?))),
-    );
+    let groups = sync.groups.iter().filter(|it| !sync.skipped_groups.contains_key(&it.group));
+    lines.extend(groups.filter_map(|it| Some(format!("Group {}: {}", it.group, it.error.as_ref()?))));
     lines.extend(
         sync.promotion_blockers
             .iter()

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::admin::mirrors::{self, FailbackTopic, MirrorView, SwitchedTopic, TopicView};
+use crate::admin::mirrors::{self, FailbackTopic, Finding, MirrorView, SwitchedTopic, TopicView};
 use crate::schema::mirror::{AbortedTransaction, Failure, GroupStatus, MirrorOptions, SyncStatus};
 use crate::types::{Ms, NodeId, Offset};
 
@@ -66,6 +66,7 @@ pub(super) struct Mirror<'a> {
     topic_count: usize,
     coordinator: Option<NodeId>,
     errors: Vec<String>,
+    not_copied: Vec<String>,
     #[serde(flatten)]
     lag: Lag,
     #[serde(flatten)]
@@ -93,6 +94,7 @@ impl<'a> Mirror<'a> {
             topic_count: view.topics.len(),
             coordinator: view.coordinator,
             errors: view.errors(),
+            not_copied: view.not_copied(),
             lag: Lag::new(view.lag()),
             details: has_details.then(|| Details {
                 options: &view.mirror.options,
@@ -156,6 +158,13 @@ impl<'a> Topic<'a> {
 }
 
 #[derive(Serialize)]
+pub(super) struct Switches<'a> {
+    pub(super) topics: &'a [Value],
+    pub(super) dry_run: bool,
+    pub(super) warnings: &'a [String],
+}
+
+#[derive(Serialize)]
 pub(super) struct Switched<'a> {
     name: &'a str,
     state: &'a str,
@@ -164,6 +173,7 @@ pub(super) struct Switched<'a> {
     contact_age_ms: Option<Ms>,
     aborted_transactions: &'a [AbortedTransaction],
     waiting_for: &'a [String],
+    differences: &'a [Finding],
 }
 
 impl<'a> Switched<'a> {
@@ -176,6 +186,7 @@ impl<'a> Switched<'a> {
             contact_age_ms: topic.contact_age_ms,
             aborted_transactions: &topic.aborted,
             waiting_for: &topic.waiting_for,
+            differences: &topic.differences,
         }
     }
 }
@@ -188,12 +199,15 @@ pub(super) struct FailedBack<'a> {
     diverged_topic: Option<&'a String>,
     uncommitted_records: Option<u64>,
     uncommitted_topic: Option<&'a String>,
+    unmatched_records: Option<u64>,
+    unmatched_topic: Option<&'a String>,
+    differences: &'a [Finding],
 }
 
 impl<'a> FailedBack<'a> {
     pub(super) fn new(topic: &'a FailbackTopic) -> Self {
         let truncation = topic.result.as_ref().ok().and_then(Option::as_ref);
-        let (diverged, uncommitted) = truncation.map(|it| (&it.saved[0], &it.saved[1])).unzip();
+        let [diverged, uncommitted, unmatched] = [0, 1, 2].map(|at| truncation.map(|it| &it.saved[at]));
         FailedBack {
             name: &topic.name,
             truncated_to: truncation.map(|it| &it.offsets),
@@ -201,6 +215,9 @@ impl<'a> FailedBack<'a> {
             diverged_topic: diverged.filter(|it| it.records > 0).map(|it| &it.topic),
             uncommitted_records: uncommitted.map(|it| it.records),
             uncommitted_topic: uncommitted.filter(|it| it.records > 0).map(|it| &it.topic),
+            unmatched_records: unmatched.map(|it| it.records),
+            unmatched_topic: unmatched.filter(|it| it.records > 0).map(|it| &it.topic),
+            differences: &topic.differences,
         }
     }
 }

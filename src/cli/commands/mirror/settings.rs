@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use crate::admin::mirrors::TopicView;
-use crate::admin::{AdminError, ClientSettings, source_config, units};
+use crate::admin::{AdminClient, AdminError, ClientSettings, source_config, units};
 use crate::cli::commands::connection::ConnectionArgs;
 use crate::cli::commands::{Context, client_properties};
 use crate::schema::mirror::{MirrorOptions, NameFilter, SourceAccess};
@@ -50,6 +50,25 @@ impl SourceArgs {
         let config = source_config::load(cx.env, &settings).map_err(invalid)?;
         Ok((SourceAccess { bootstrap_servers, config }, settings))
     }
+
+    /// [`SourceArgs::load`], with a connection of this command to the source.
+    pub(super) async fn connect(
+        &self,
+        cx: &Context<'_>,
+        stored_servers: &str,
+    ) -> Result<(SourceAccess, AdminClient), AdminError> {
+        let (source, settings) = self.load(cx, stored_servers)?;
+        let client = AdminClient::connect(cx.env, &settings).await.map_err(|error| {
+            // The client's advice names the flags for the local cluster.
+            AdminError::Other(
+                error
+                    .to_string()
+                    .replace("--bootstrap-server", "--source")
+                    .replace("--command-config", "--source-config"),
+            )
+        })?;
+        Ok((source, client))
+    }
 }
 
 #[derive(clap::Args)]
@@ -85,7 +104,7 @@ pub(super) struct SettingsArgs {
 }
 
 /// As in `ottla reassign`, 0 means no throttle.
-fn rate(text: &str) -> Result<u64, &'static str> {
+pub(super) fn rate(text: &str) -> Result<u64, &'static str> {
     let bytes = if text == "none" { Some(0) } else { units::parse_bytes(text) };
     bytes.and_then(|it| it.try_into().ok()).ok_or("use bytes per second, such as 50MB, or none")
 }
@@ -143,7 +162,14 @@ impl TopicsArg {
         &self,
         topics: &mut dyn Iterator<Item = &TopicView>,
     ) -> Result<Option<Vec<String>>, AdminError> {
-        let names: BTreeSet<_> = topics.map(|it| &it.name).collect_btree();
+        self.select_names(&mut topics.map(|it| &it.name))
+    }
+
+    pub(super) fn select_names(
+        &self,
+        names: &mut dyn Iterator<Item = &String>,
+    ) -> Result<Option<Vec<String>>, AdminError> {
+        let names: BTreeSet<_> = names.collect_btree();
         let mut selected = BTreeSet::new();
         for pattern in patterns(&self.topics) {
             // The name `a.b` must not switch the topic `a-b` too.

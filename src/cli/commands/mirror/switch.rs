@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::settings::{SourceArgs, TopicsArg};
 use super::{json, print_topics, topic_name};
-use crate::admin::mirrors::{self, SwitchRequest, SwitchedTopic, TopicView};
+use crate::admin::mirrors::{self, SwitchRequest, Switched, SwitchedTopic, TopicView};
 use crate::admin::text::duration;
 use crate::admin::{AdminClient, AdminError};
 use crate::cli::commands::output::{Confirmation, Output};
@@ -28,9 +28,18 @@ pub(super) struct SwitchArgs {
 }
 
 #[derive(clap::Args)]
-pub(super) struct FailbackArgs {
+pub(super) struct VerifiedArgs {
     #[command(flatten)]
     switch: SwitchArgs,
+    /// Continue although the verification finds differences or fails
+    #[arg(long)]
+    accept_differences: bool,
+}
+
+#[derive(clap::Args)]
+pub(super) struct FailbackArgs {
+    #[command(flatten)]
+    verified: VerifiedArgs,
     #[command(flatten)]
     source: SourceArgs,
     /// Make the topics of an unfinished failback writable again
@@ -55,6 +64,7 @@ impl SwitchArgs {
             mirror: self.name.clone(),
             topics,
             dry_run: self.confirmation.dry_run,
+            accepts_differences: false,
             timeout: Duration::from_millis(self.timeout.unsigned_abs()),
             on_progress: |line| Output::new(false).note(line),
         })
@@ -79,15 +89,31 @@ fn items(cx: &Context<'_>, topics: &[SwitchedTopic]) -> Vec<Value> {
         .collect()
 }
 
+/// [`Output::changes`] with the warnings of a switch.
+fn print_switch(
+    cx: &Context<'_>,
+    items: &[Value],
+    warnings: &[String],
+    dry_run: bool,
+    verbs: [&str; 2],
+    object: &dyn Fn(&Value) -> String,
+) {
+    warnings.iter().for_each(|it| cx.out.warn_once(it));
+    cx.out.result(&json::Switches { topics: items, dry_run, warnings }, |out| {
+        out.changes("topics", items, dry_run, verbs, object)
+    });
+}
+
 pub(super) async fn promote(
     cx: &Context<'_>,
     client: &AdminClient,
-    args: &SwitchArgs,
+    args: &VerifiedArgs,
 ) -> Result<(), AdminError> {
-    let request =
-        args.request(cx, client, "Promote", "Clients cannot return to the source afterwards.").await?;
-    let topics = mirrors::promote(client, &request).await?;
-    cx.out.changes("topics", &items(cx, &topics), request.dry_run, ["promote", "Promoted"], &topic_name);
+    let mut request =
+        args.switch.request(cx, client, "Promote", "Clients cannot return to the source afterwards.").await?;
+    request.accepts_differences = args.accept_differences;
+    let Switched { topics, warnings } = Box::pin(mirrors::promote(client, &request)).await?;
+    print_switch(cx, &items(cx, &topics), &warnings, request.dry_run, ["promote", "Promoted"], &topic_name);
     Ok(())
 }
 
@@ -98,20 +124,27 @@ pub(super) async fn failover(
 ) -> Result<(), AdminError> {
     let effect = "Records that are not copied yet stay behind, and open transactions are aborted.";
     let request = args.request(cx, client, "Fail over", effect).await?;
-    let topics = mirrors::failover(client, &request).await?;
-    cx.out.changes("topics", &items(cx, &topics), request.dry_run, ["fail over", "Failed over"], &|item| {
-        let missing = match (item["missing_records"].as_u64(), item["contact_age_ms"].as_i64()) {
-            _ if !item["error"].is_null() => return topic_name(item),
-            (Some(count), Some(age)) => format!(
-                "It lacks {}, and any that the source accepted after the last contact {} ago",
-                counted(count as usize, "known record"),
-                duration(age)
-            ),
-            (Some(0), None) => "It was promoted before".to_owned(),
-            _ => "The number of missing records is unknown".to_owned(),
-        };
-        format!("{}. {missing}", topic_name(item))
-    });
+    let Switched { topics, warnings } = mirrors::failover(client, &request).await?;
+    print_switch(
+        cx,
+        &items(cx, &topics),
+        &warnings,
+        request.dry_run,
+        ["fail over", "Failed over"],
+        &|item| {
+            let missing = match (item["missing_records"].as_u64(), item["contact_age_ms"].as_i64()) {
+                _ if !item["error"].is_null() => return topic_name(item),
+                (Some(count), Some(age)) => format!(
+                    "It lacks {}, and any that the source accepted after the last contact {} ago",
+                    counted(count as usize, "known record"),
+                    duration(age)
+                ),
+                (Some(0), None) => "It was promoted before".to_owned(),
+                _ => "The number of missing records is unknown".to_owned(),
+            };
+            format!("{}. {missing}", topic_name(item))
+        },
+    );
     let verb = if request.dry_run { "Would abort" } else { "Aborted" };
     for topic in topics.iter().filter(|it| it.error.is_none() && !cx.out.is_json()) {
         for it in &topic.aborted {
@@ -131,6 +164,7 @@ pub(super) async fn failback(
 ) -> Result<(), AdminError> {
     if args.cancel {
         let request = args
+            .verified
             .switch
             .request(cx, client, "Cancel the failback of", "Both clusters then accept writes.")
             .await?;
@@ -138,23 +172,16 @@ pub(super) async fn failback(
         print_topics(cx, &result, request.dry_run, ["cancel the failback of", "Cancelled the failback of"]);
         return Ok(());
     }
-    let (source, settings) = args.source.load(cx, "")?;
-    let other = AdminClient::connect(cx.env, &settings).await.map_err(|error| {
-        // The client's advice names the flags for the local cluster.
-        AdminError::Other(
-            error
-                .to_string()
-                .replace("--bootstrap-server", "--source")
-                .replace("--command-config", "--source-config"),
-        )
-    })?;
+    let (source, other) = args.source.connect(cx, "").await?;
     let candidates = mirrors::failback_candidates(client, &other).await?;
     let effect = "They become read-only here, and their diverged records move to new topics.";
-    let request = args.switch.confirmed(cx, &mut candidates.topics(), "Fail back", effect)?;
-    let topics = mirrors::failback(cx.env, client, &other, &source, &request).await?;
+    let mut request = args.verified.switch.confirmed(cx, &mut candidates.topics(), "Fail back", effect)?;
+    request.accepts_differences = args.verified.accept_differences;
+    let Switched { topics, warnings } =
+        Box::pin(mirrors::failback(cx.env, client, &other, &source, &request)).await?;
     let items: Vec<_> = topics.iter().map(|it| cx.out.item(json::FailedBack::new(it), &it.result)).collect();
-    cx.out.changes("topics", &items, request.dry_run, ["fail back", "Failed back"], &|item| {
-        let saved = ["diverged", "uncommitted"].into_iter().filter_map(|kind| {
+    print_switch(cx, &items, &warnings, request.dry_run, ["fail back", "Failed back"], &|item| {
+        let saved = ["diverged", "uncommitted", "unmatched"].into_iter().filter_map(|kind| {
             let (count, topic) =
                 (item[format!("{kind}_records")].as_u64()?, item[format!("{kind}_topic")].as_str()?);
             Some(format!("{} in {topic}", counted(count as usize, &format!("{kind} record"))))

@@ -55,10 +55,21 @@ pub(super) fn saved_topic_name(topic: &str, kind: &str, epoch: LeaderEpoch) -> S
     topic.chars().take(TOPIC_NAME_MAX - suffix.len()).chain(suffix.chars()).collect()
 }
 
+/// The topic in which a record is saved, in the order of [`Diverged::saved`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SavedKind {
+    Diverged,
+    Uncommitted,
+    /// The other cluster copied the record or should have, and may have deleted its key since. So it must not be replayed unseen.
+    Unmatched,
+}
+
 /// Selects the diverged records of one partition.
 #[derive(Default)]
 pub(super) struct Selection {
     pub(super) shared_end: Offset,
+    /// The offsets below `shared_end` that the failback removes although the other cluster lacks them.
+    pub(super) unmatched: Vec<Range<Offset>>,
     /// The first offset of each transaction that the other cluster aborted. Its records stay in the log, but become invisible.
     pub(super) aborted_there: BTreeMap<ProducerId, Offset>,
     /// Whether each marker commits. Of a producer's consecutive markers of one kind, only the last is kept.
@@ -76,8 +87,8 @@ impl Selection {
         }
     }
 
-    /// Whether a diverged record is uncommitted, and what to save of it. All markers must have been noted.
-    pub(super) fn select(&self, record: LogRecord) -> Option<(bool, Content)> {
+    /// Where to save a record, and what of it. All markers must have been noted.
+    pub(super) fn select(&self, record: LogRecord) -> Option<(SavedKind, Content)> {
         let LogRecord { offset, transaction, is_control, mut content } = record;
         let is_committed = transaction.map_or(Some(true), |producer| {
             let markers = self.markers.get(&producer)?;
@@ -86,13 +97,19 @@ impl Selection {
         let is_aborted_there =
             transaction.and_then(|it| self.aborted_there.get(&it)).is_some_and(|first| offset >= *first);
         let differs = offset >= self.shared_end || (is_aborted_there && is_committed != Some(false));
-        if is_control || !differs {
-            return None;
-        }
+        let kind = match (differs, is_committed) {
+            _ if is_control => return None,
+            (true, Some(true)) => SavedKind::Diverged,
+            (true, _) => SavedKind::Uncommitted,
+            (false, Some(true) | None) if self.unmatched.iter().any(|it| it.contains(&offset)) => {
+                SavedKind::Unmatched
+            }
+            (false, _) => return None,
+        };
         content.headers.push((OFFSET_HEADER.into(), Some(offset.to_string().into())));
         let status = is_committed.map_or(Some("open"), |it| (!it).then_some("aborted"));
         content.headers.extend(status.map(|it| (TRANSACTION_HEADER.into(), Some(it.into()))));
-        Some((status.is_some(), content))
+        Some((kind, content))
     }
 }
 
@@ -113,8 +130,8 @@ pub(super) struct Diverged<'a> {
     client: &'a AdminClient,
     topic: &'a Topic,
     partitions: Vec<(TopicPartition, Range<Offset>, Selection)>,
-    /// The committed and the uncommitted records.
-    pub(super) saved: [Saved; 2],
+    /// By [`SavedKind`].
+    pub(super) saved: [Saved; 3],
 }
 
 impl<'a> Diverged<'a> {
@@ -125,12 +142,16 @@ impl<'a> Diverged<'a> {
         switch: &Switch,
         shared: &[Offset],
         ends: &[Offset],
+        unmatched: &BTreeMap<usize, Vec<Range<Offset>>>,
     ) -> Result<Diverged<'a>, AdminError> {
         let name = topic.name.as_str();
-        let mut saved = ["diverged", "uncommitted"]
+        let mut saved = ["diverged", "uncommitted", "unmatched"]
             .map(|kind| Saved { topic: saved_topic_name(name, kind, switch.first_local_epoch), records: 0 });
         let mut selections: Vec<_> =
             shared.iter().map(|end| Selection { shared_end: *end, ..Selection::default() }).collect();
+        for (at, ranges) in unmatched {
+            selections[*at].unmatched.clone_from(ranges);
+        }
         for it in &switch.aborted {
             if let Some(selection) = usize::try_from(it.partition).ok().and_then(|at| selections.get_mut(at))
             {
@@ -142,7 +163,12 @@ impl<'a> Diverged<'a> {
         let mut partitions = Vec::new();
         for ((index, mut selection), (start, end)) in (0..).zip(selections).zip(starts.into_iter().zip(ends))
         {
-            let first = selection.aborted_there.values().copied().fold(selection.shared_end, Offset::min);
+            let firsts = selection
+                .aborted_there
+                .values()
+                .copied()
+                .chain(selection.unmatched.iter().map(|it| it.start));
+            let first = firsts.fold(selection.shared_end, Offset::min);
             let (partition, range) = (TopicPartition::new(name, index), first.max(start)..*end);
             let mut log = LogReader::new(client, &leaders, partition.clone(), range.clone());
             while let Some(record) = log.next().await? {
@@ -150,8 +176,8 @@ impl<'a> Diverged<'a> {
             }
             let mut log = LogReader::new(client, &leaders, partition.clone(), range.clone());
             while let Some(record) = log.next().await? {
-                if let Some((is_uncommitted, _)) = selection.select(record) {
-                    saved[usize::from(is_uncommitted)].records += 1;
+                if let Some((kind, _)) = selection.select(record) {
+                    saved[kind as usize].records += 1;
                 }
             }
             partitions.push((partition, range, selection));
@@ -161,10 +187,11 @@ impl<'a> Diverged<'a> {
 
     /// Succeeds once every record has been read back from its new topic.
     pub(super) async fn save(&self, env: &Env) -> Result<(), AdminError> {
-        for (saved, is_uncommitted) in self.saved.iter().zip([false, true]).filter(|it| it.0.records > 0) {
+        let kinds = [SavedKind::Diverged, SavedKind::Uncommitted, SavedKind::Unmatched];
+        for (saved, kind) in self.saved.iter().zip(kinds).filter(|it| it.0.records > 0) {
             self.create_topic(&saved.topic).await?;
             let mut passes = 1;
-            while self.append_missing(env, &saved.topic, is_uncommitted).await? > 0 {
+            while self.append_missing(env, &saved.topic, kind).await? > 0 {
                 passes += 1;
                 if passes > PASSES_MAX {
                     return Err(AdminError::Other(format!(
@@ -211,7 +238,7 @@ impl<'a> Diverged<'a> {
     }
 
     /// Makes one pass, and returns the number of records that it appended to `target`.
-    async fn append_missing(&self, env: &Env, target: &str, is_uncommitted: bool) -> Result<u64, AdminError> {
+    async fn append_missing(&self, env: &Env, target: &str, kind: SavedKind) -> Result<u64, AdminError> {
         let (client, count, topic) = (self.client, self.partitions.len(), Arc::<str>::from(target));
         let starts = offsets_of(client, target, count, EARLIEST).await?;
         let appended = Box::pin(log_ends(client, target)).await?;
@@ -235,7 +262,7 @@ impl<'a> Diverged<'a> {
                 start..end,
             );
             'records: while let Some(record) = log.next().await? {
-                let Some((_, content)) = selection.select(record).filter(|it| it.0 == is_uncommitted) else {
+                let Some((_, content)) = selection.select(record).filter(|it| it.0 == kind) else {
                     continue;
                 };
                 while let Some(found) = saved.next().await? {

@@ -4,14 +4,21 @@
 
 use std::collections::BTreeMap;
 
+use parking_lot::Mutex;
+
 use super::common_prefix::common_prefix;
 use super::diverged::{Diverged, Saved, offsets_of};
+use super::failback_check::{CheckedPrefix, FailbackCheck, Prefix};
 use super::manage::{check_settings, expect_cluster, filter_of};
+use super::promotion_check::Verdict;
 use super::readiness::state_of;
 use super::record_check::confirm_prefix;
 use super::requests::reports;
-use super::waiting::Waiter;
-use super::{MirrorView, Overview, SwitchRequest, TopicView, change, describe, describe_one};
+use super::waiting::{Waiter, summary};
+use super::{
+    Finding, FindingKind, MirrorView, Overview, SwitchRequest, Switched, TopicView, change, describe,
+    describe_one,
+};
 use crate::admin::cluster::{self, EndpointType};
 use crate::admin::items::{ItemResult, item_error};
 use crate::admin::topics::{self, LATEST, Topic};
@@ -27,13 +34,15 @@ pub struct FailbackTopic {
     pub name: String,
     /// `None` if the topic already was a copy.
     pub result: ItemResult<Option<Truncation>>,
+    /// The findings of the verification that have stopped the failback.
+    pub differences: Vec<Finding>,
 }
 
 pub struct Truncation {
-    /// The end of the shared records, by partition.
+    /// The end of the shared records by partition, or 0 for one that is outdated.
     pub offsets: Vec<Offset>,
-    /// The committed and the uncommitted diverged records.
-    pub saved: [Saved; 2],
+    /// The committed and the uncommitted diverged records, and the older ones that the other cluster lacks.
+    pub saved: [Saved; 3],
 }
 
 /// A local topic and its stopped copy in the other cluster.
@@ -109,12 +118,18 @@ pub async fn failback(
     other: &AdminClient,
     source: &SourceAccess,
     request: &SwitchRequest,
-) -> Result<Vec<FailbackTopic>, AdminError> {
-    let run = Failback { env, client, other, request };
+) -> Result<Switched<FailbackTopic>, AdminError> {
     let ours = describe(client, &MirrorQuery::default()).await?;
     let theirs = failback_candidates(client, other).await?;
     let locals = topics::describe(client, None).await?;
+    let check = FailbackCheck::new(client, other, theirs.scanning_brokers());
+    let run = Failback { env, client, other, request, theirs: &theirs, check, checked: Mutex::default() };
     let (mut results, pairs) = Box::pin(run.verify(&locals, &ours, &theirs)).await;
+    let access = Box::pin(run.check_access(&pairs)).await;
+    let verdict = run.verdict(&access);
+    if !verdict.obstacles.is_empty() {
+        return Ok(stopped(results, verdict));
+    }
     if !pairs.is_empty() {
         // After a partial failback the original selection would conflict with the remaining topics.
         let is_whole = request.topics.is_none() && results.values().all(Result::is_ok);
@@ -133,7 +148,33 @@ pub async fn failback(
     if !request.dry_run && results.values().any(Result::is_ok) {
         Box::pin(run.reverse(pairs, &mut results)).await?;
     }
-    Ok(results.into_iter().map(|(name, result)| FailbackTopic { name, result }).collect())
+    let topics =
+        results.into_iter().map(|(name, result)| FailbackTopic { name, result, differences: Vec::new() });
+    Ok(Switched { topics: topics.collect(), warnings: run.verdict(&access).warnings })
+}
+
+/// Gives each topic that would have changed its own obstacles, or else those of the others.
+fn stopped(results: Results, verdict: Verdict) -> Switched<FailbackTopic> {
+    let mut own = BTreeMap::<&str, Vec<Finding>>::new();
+    for it in &verdict.obstacles {
+        own.entry(it.topic.as_deref().unwrap_or_default()).or_default().push(it.clone());
+    }
+    let shared = obstacle(&verdict.obstacles);
+    let topics = results.into_iter().map(|(name, result)| {
+        let differences = own.remove(name.as_str()).unwrap_or_default();
+        let error = if differences.is_empty() { shared.clone() } else { obstacle(&differences) };
+        FailbackTopic { name, result: result.and_then(|it| it.map_or(Ok(None), |_| Err(error))), differences }
+    });
+    Switched { topics: topics.collect(), warnings: verdict.warnings }
+}
+
+fn obstacle(findings: &[Finding]) -> KafkaError {
+    let mut why = summary(&Vec::from_iter(findings.iter().map(|it| it.message.clone())));
+    if findings.iter().any(|it| it.kind == FindingKind::Access) {
+        why.push_str(". Remove the ACLs that were revoked in the other cluster with `ottla acls remove`");
+    }
+    why.push_str(". With --accept-differences the failback continues, and saves the records that it removes");
+    KafkaError::new(ErrorCode::OperationNotAttempted, why)
 }
 
 /// Makes the selected `Fenced` topics ordinary topics again.
@@ -156,7 +197,7 @@ pub async fn cancel_failback(
     while !request.dry_run && !result.changed.is_empty() {
         let why = "The cancellation is stored, but a broker has yet to apply it".to_owned();
         match Box::pin(reports(client, &query)).await {
-            Ok((reports, _)) if reports.iter().all(|it| it.topics.is_empty()) => break,
+            Ok((reports, _)) if reports.values().all(|it| it.topics.is_empty()) => break,
             Ok(_) => {
                 if !waiter.pause(std::slice::from_ref(&why)).await {
                     return Err(KafkaError::new(ErrorCode::RequestTimedOut, why).into());
@@ -170,9 +211,13 @@ pub async fn cancel_failback(
 
 /// The options of a deleted mirror are unknown. `keep_deleted` may stand for the `start_at` of a mirror before an earlier failback.
 fn may_lack_old_records(theirs: &Overview, copy: &MirroredTopic) -> bool {
+    original_options(theirs, copy).is_none_or(|it| it.start_at.is_some() || it.keep_deleted)
+}
+
+/// The options of the mirror that copied the topic, unless it is deleted.
+fn original_options<'a>(theirs: &'a Overview, copy: &MirroredTopic) -> Option<&'a MirrorOptions> {
     let mut mirrors = theirs.mirrors.iter().map(|it| &it.mirror);
-    let original = mirrors.find(|it| it.name == copy.mirror && it.created_at <= copy.created_at);
-    original.is_none_or(|it| it.options.start_at.is_some() || it.options.keep_deleted)
+    mirrors.find(|it| it.name == copy.mirror && it.created_at <= copy.created_at).map(|it| &it.options)
 }
 
 /// Adds to the selection of an earlier, partial failback, which alone would never find a new topic.
@@ -210,9 +255,65 @@ struct Failback<'a> {
     client: &'a AdminClient,
     other: &'a AdminClient,
     request: &'a SwitchRequest,
+    theirs: &'a Overview,
+    check: FailbackCheck,
+    /// By topic: the end of the shared records of each partition and whether records follow, and what their check found.
+    checked: Mutex<BTreeMap<String, (Vec<(Offset, bool)>, CheckedPrefix)>>,
 }
 
 impl Failback<'_> {
+    /// Adds the findings about records to `access`.
+    fn verdict(&self, access: &Verdict) -> Verdict {
+        let findings: Vec<_> = self.checked.lock().values().flat_map(|it| it.1.findings.clone()).collect();
+        let mut verdict = Verdict::new(findings, self.request.accepts_differences);
+        verdict.obstacles.extend_from_slice(&access.obstacles);
+        verdict.warnings.extend_from_slice(&access.warnings);
+        verdict
+    }
+
+    /// A mirror removes only the ACLs that it has added, so a grant that the other cluster has revoked would stay here. That stops the
+    /// failback if the other cluster's ACLs are copies of these.
+    async fn check_access(&self, pairs: &[Pair<'_>]) -> Verdict {
+        let Some(first) = pairs.first() else { return Verdict::default() };
+        let mut originals = pairs.iter().filter_map(|it| original_options(self.theirs, it.copy));
+        let copying = originals.find(|it| it.copy_acls);
+        let groups = copying
+            .or(original_options(self.theirs, first.copy))
+            .map(|it| it.groups.clone())
+            .unwrap_or_default();
+        let topics = pairs.iter().map(|it| it.local.name.as_str()).collect();
+        let findings = self.check.wider_access(topics, &groups).await.unwrap_or_else(|error| {
+            vec![Finding::new(FindingKind::Unreadable, None, format!("Cannot compare the ACLs: {error}"))]
+        });
+        Verdict::new(findings, self.request.accepts_differences || copying.is_none())
+    }
+
+    /// Reads the shared records back from the other cluster, unless that has been done for the same truncation.
+    async fn check_prefix(
+        &self,
+        pair: &Pair<'_>,
+        shared: &[Offset],
+        ends: &[Offset],
+    ) -> Result<CheckedPrefix, AdminError> {
+        let topic = pair.local.name.as_str();
+        let truncation: Vec<_> =
+            shared.iter().zip(ends).map(|(shared, end)| (*shared, shared < end)).collect();
+        if let Some((_, checked)) = self.checked.lock().get(topic).filter(|it| it.0 == truncation) {
+            return Ok(checked.clone());
+        }
+        let prefix = Prefix {
+            topic,
+            switch: pair.switch,
+            age_ms: self.client.now().saturating_sub(pair.copy.changed_at),
+            may_lack_old_records: may_lack_old_records(self.theirs, pair.copy),
+            shared,
+            ends,
+        };
+        let checked = self.check.run(&prefix).await?;
+        self.checked.lock().insert(topic.to_owned(), (truncation, checked.clone()));
+        Ok(checked)
+    }
+
     fn waiter(&self) -> Waiter<'_> {
         Waiter::new(self.client, self.request, self.request.timeout)
     }
@@ -268,9 +369,17 @@ impl Failback<'_> {
         let offsets =
             common_prefix(client, self.other, name, &ends, &pair.copy.offsets, pair.switch.first_local_epoch)
                 .await?;
-        let offsets = Box::pin(confirm_prefix(client, self.other, name, &offsets)).await?;
-        let diverged = Box::pin(Diverged::find(client, pair.local, pair.switch, &offsets, &ends)).await?;
+        let mut offsets = Box::pin(confirm_prefix(client, self.other, name, &offsets)).await?;
+        let CheckedPrefix { findings, outdated, unmatched } =
+            Box::pin(self.check_prefix(pair, &offsets, &ends)).await?;
+        let diverged =
+            Box::pin(Diverged::find(client, pair.local, pair.switch, &offsets, &ends, &unmatched)).await?;
+        outdated.into_iter().for_each(|at| offsets[at] = 0);
         if fenced_ends.is_some() {
+            let Verdict { obstacles, .. } = Verdict::new(findings, self.request.accepts_differences);
+            if !obstacles.is_empty() {
+                return Err(obstacle(&obstacles).into());
+            }
             for it in diverged.saved.iter().filter(|it| it.records > 0) {
                 (self.request.on_progress)(&format!("Saving records of {name} in {}", it.topic));
             }

@@ -108,6 +108,7 @@ async fn wait(
         mirror: mirror.to_owned(),
         topics: None,
         dry_run: false,
+        accepts_differences: false,
         timeout,
         on_progress: |_| {},
     };

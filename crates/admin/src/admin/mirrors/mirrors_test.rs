@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-use super::diverged::{Selection, saved_topic_name};
+use super::diverged::{SavedKind, Selection, saved_topic_name};
 use super::failback::pair;
 use super::log_reader::{Content, LogRecord};
 use super::readiness::{blockers, is_writable};
@@ -69,6 +69,7 @@ fn report(topic: MirroredTopic, partitions: Vec<PartitionStatus>) -> BrokerMirro
     let sync = Some(SyncStatus { groups_age_ms: Some(0), ..SyncStatus::default() });
     BrokerMirrorReport {
         metadata_offset: topic.generation,
+        supports_verification: true,
         mirrors: vec![MirrorReport { mirror, coordinator: Some(1), sync }],
         topics: vec![TopicReport { name: "orders".to_owned(), topic, partition_count: 2, partitions }],
     }
@@ -197,7 +198,8 @@ fn diverged_records_keep_the_outcome_of_their_transaction() {
     };
     records.clone().for_each(|(record, _)| selection.note_marker(&record));
     for (record, expected) in records {
-        let (is_uncommitted, content) = selection.select(record).unwrap_or_default();
+        let (kind, content) = selection.select(record).unzip();
+        let (is_uncommitted, content) = (kind == Some(SavedKind::Uncommitted), content.unwrap_or_default());
         let values: Vec<_> =
             content.headers.into_iter().map(|it| String::from_utf8(it.1.unwrap()).unwrap()).collect();
         assert_eq!((is_uncommitted, values.join(" ").as_str()), (expected.contains(' '), expected));

@@ -3,15 +3,19 @@
 mod common_prefix;
 mod diverged;
 mod failback;
+mod failback_check;
 mod log_reader;
 mod manage;
 #[cfg(test)]
 mod mirrors_test;
+mod omissions;
 mod overview;
+mod promotion_check;
 mod readiness;
 mod record_check;
 mod requests;
 mod switch;
+mod verify;
 mod waiting;
 
 use std::time::Duration;
@@ -21,6 +25,8 @@ pub use manage::{alter, change_state, create};
 pub use overview::{Lag, MirrorView, Overview, TopicView, merge};
 pub use requests::{change, describe, describe_one};
 pub use switch::{SwitchedTopic, failover, promote};
+pub use verify::report::{Finding, FindingKind, Progress, Verification};
+pub use verify::{VerifyRequest, verify};
 
 /// The arguments of a promotion, a failover or a failback.
 pub struct SwitchRequest {
@@ -28,7 +34,16 @@ pub struct SwitchRequest {
     /// Topic names. `None` selects the whole mirror.
     pub topics: Option<Vec<String>>,
     pub dry_run: bool,
+    /// A promotion or a failback continues although its verification finds differences, or fails.
+    pub accepts_differences: bool,
     pub timeout: Duration,
     /// Receives a line of progress every few seconds.
     pub on_progress: fn(&str),
+}
+
+/// The result of a promotion, a failover or a failback.
+pub struct Switched<T> {
+    pub topics: Vec<T>,
+    /// What stays missing, stale or unchecked.
+    pub warnings: Vec<String>,
 }

@@ -1,11 +1,11 @@
 //! Merges the reports of all brokers into one view of each mirror. What no broker reports stays unknown.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::schema::mirror::{
     BrokerMirrorReport, Mirror, MirroredTopic, PartitionStatus, SyncStatus, TopicState,
 };
-use crate::types::{Ms, NodeId, Offset};
+use crate::types::{CollectBTree, Ms, NodeId, Offset};
 
 /// Bounds the memory that the partition counts of a response can claim.
 const PARTITIONS_MAX: usize = 2_000_000;
@@ -18,6 +18,8 @@ pub struct Overview {
     pub(crate) detached_topics: Vec<TopicView>,
     /// The error of each broker that returned no report.
     pub unreachable: BTreeMap<NodeId, String>,
+    /// The brokers that serve the RPCs of a verification.
+    pub(super) verifying_brokers: BTreeSet<NodeId>,
 }
 
 pub struct MirrorView {
@@ -83,6 +85,11 @@ impl Lag {
 }
 
 impl Overview {
+    /// A broker that did not report may lead a partition later. It is asked then, and a failure is reported.
+    pub(super) fn scanning_brokers(&self) -> BTreeSet<NodeId> {
+        self.verifying_brokers.iter().chain(self.unreachable.keys()).copied().collect_btree()
+    }
+
     pub fn topics(&self) -> impl Iterator<Item = &TopicView> {
         self.mirrors.iter().flat_map(|it| &it.topics).chain(&self.detached_topics)
     }
@@ -207,5 +214,5 @@ pub fn merge(mut reports: Vec<BrokerMirrorReport>) -> Overview {
     for (view, _) in topics.into_values() {
         mirrors.get_mut(&view.topic.mirror).map_or(&mut detached_topics, |it| &mut it.topics).push(view);
     }
-    Overview { mirrors: mirrors.into_values().collect(), detached_topics, unreachable: BTreeMap::new() }
+    Overview { mirrors: mirrors.into_values().collect(), detached_topics, ..Overview::default() }
 }

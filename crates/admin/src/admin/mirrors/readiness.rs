@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::omissions::above_high_watermark;
 use super::{MirrorView, TopicView};
 use crate::admin::text::duration;
 use crate::schema::mirror::TopicState;
@@ -37,6 +38,7 @@ pub(super) fn blockers(view: &MirrorView) -> BTreeMap<String, Vec<String>> {
         let mut reasons = Vec::new();
         if matches!(topic.topic.state, TopicState::Mirroring | TopicState::Forwarding) {
             reasons = copy_blockers(topic);
+            reasons.extend(view.sync.as_ref().and_then(|it| above_high_watermark(it, &topic.name)));
             reasons.extend(readers.remove(topic.name.as_str()).unwrap_or_default());
             if fresh.is_none() {
                 let error = view.sync.as_ref().and_then(|it| it.errors.first()).map(|it| format!(" ({it})"));

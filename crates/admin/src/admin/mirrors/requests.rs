@@ -27,16 +27,16 @@ fn rejected((code, message): (ErrorCode, String)) -> AdminError {
 pub(super) async fn reports(
     client: &AdminClient,
     query: &MirrorQuery,
-) -> Result<(Vec<BrokerMirrorReport>, BTreeMap<NodeId, AdminError>), AdminError> {
+) -> Result<(BTreeMap<NodeId, BrokerMirrorReport>, BTreeMap<NodeId, AdminError>), AdminError> {
     let brokers = at_any_broker(client, || client.broker_ids()).await?;
     let request = DescribeMirrorsRequest::new(query, client.timeout_ms());
     let mut calls = Vec::new();
     for broker in &brokers {
         calls.push(report(client, *broker, &request));
     }
-    let (mut reports, mut errors) = (Vec::new(), BTreeMap::new());
+    let (mut reports, mut errors) = (BTreeMap::new(), BTreeMap::new());
     for (result, broker) in join_all(calls).await.into_iter().zip(brokers) {
-        reports.extend(result.map_err(|error| errors.insert(broker, error)));
+        reports.extend(result.map(|it| (broker, it)).map_err(|error| errors.insert(broker, error)));
     }
     if reports.is_empty() {
         let error = errors.into_values().min_by_key(AdminError::is_retriable);
@@ -49,7 +49,9 @@ pub(super) async fn reports(
 pub async fn describe(client: &AdminClient, query: &MirrorQuery) -> Result<Overview, AdminError> {
     let (reports, errors) = reports(client, query).await?;
     let unreachable = errors.into_iter().map(|(broker, error)| (broker, error.to_string())).collect_btree();
-    let overview = Overview { unreachable, ..merge(reports) };
+    let verifying_brokers =
+        reports.iter().filter(|it| it.1.supports_verification).map(|it| *it.0).collect_btree();
+    let overview = Overview { unreachable, verifying_brokers, ..merge(reports.into_values().collect()) };
     match &query.mirror {
         Some(name) if overview.mirrors.is_empty() => Err(rejected((
             ErrorCode::ResourceNotFound,

@@ -6,9 +6,10 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::manage::{check_settings, reject_conflicts, undiscovered};
+use super::promotion_check::{self, Verdict};
 use super::readiness::{blockers, is_writable, state_of};
 use super::waiting::{Waiter, summary};
-use super::{MirrorView, SwitchRequest, TopicView, change, describe_one};
+use super::{Finding, MirrorView, SwitchRequest, Switched, TopicView, change, describe_one};
 use crate::admin::{AdminClient, AdminError, KafkaError};
 use crate::schema::mirror::{AbortedTransaction, MirrorChange, MirrorCommandResult, TopicAction, TopicState};
 use crate::types::{CollectBTree, ErrorCode, Ms, Offset};
@@ -33,6 +34,8 @@ pub struct SwitchedTopic {
     pub contact_age_ms: Option<Ms>,
     pub aborted: Vec<AbortedTransaction>,
     pub waiting_for: Vec<String>,
+    /// The findings of the verification that have stopped the promotion.
+    pub differences: Vec<Finding>,
     /// Set if the topic is not writable, or in a dry run if it could not become so now.
     pub error: Option<KafkaError>,
 }
@@ -62,6 +65,7 @@ impl SwitchedTopic {
             contact_age_ms: before.lag().contact_age_ms,
             aborted,
             waiting_for: Vec::new(),
+            differences: Vec::new(),
             error: None,
         }
     }
@@ -94,27 +98,39 @@ async fn send(
     .await
 }
 
-/// Waits until all selected topics are ready, and makes them writable without losing a record.
+/// Waits until all selected topics are ready and verified, and makes them writable without losing a record.
 pub async fn promote(
     client: &AdminClient,
     request: &SwitchRequest,
-) -> Result<Vec<SwitchedTopic>, AdminError> {
+) -> Result<Switched<SwitchedTopic>, AdminError> {
     let mut waiter = Waiter::new(client, request, request.timeout);
     let mut view = selection(client, request).await?;
     let is_whole = request.topics.is_none();
     // With all topics promoted one by one, the request is still needed to end the discovery.
     let mut must_send = is_whole && view.mirror.new_topics.is_some();
+    let mut warnings = Vec::new();
     while must_send || !view.topics.iter().all(is_writable) {
         if is_whole && view.sync.as_ref().is_some_and(|it| it.has_hidden_topics) {
             let why =
                 "Promoting the whole mirror needs Describe on all of its topics. Select some with --topics";
             return Err(KafkaError::new(ErrorCode::TopicAuthorizationFailed, why).into());
         }
-        let distinct: BTreeSet<_> = blockers(&view).into_values().flatten().collect_btree();
-        let mut reasons = Vec::from_iter(distinct);
+        let (mut reasons, mut verdict) = (distinct_blockers(&view), Verdict::default());
         if reasons.is_empty() && is_whole {
             reasons = discovery_blockers(client, &view).await?;
         }
+        if reasons.is_empty() {
+            verdict = Box::pin(promotion_check::run(client, request, &view, waiter.remaining())).await;
+            // A client may have returned to the source during a long verification.
+            view = waiter.view().await?;
+            reasons = verdict
+                .obstacles
+                .iter()
+                .map(|it| it.message.clone())
+                .chain(distinct_blockers(&view))
+                .collect();
+        }
+        warnings = [view.not_copied(), verdict.warnings].concat();
         if reasons.is_empty() {
             match drain(client, request, &view).await {
                 Ok(None) => break,
@@ -143,12 +159,20 @@ pub async fn promote(
         let needs_operator = |it: &TopicView| {
             matches!(it.topic.state, TopicState::Paused | TopicState::Failed | TopicState::Fenced)
         };
-        if request.dry_run || view.topics.iter().any(needs_operator) || !waiter.pause(&reasons).await {
-            return not_promoted(&view, &reasons);
+        let is_final = request.dry_run
+            || view.topics.iter().any(needs_operator)
+            || verdict.obstacles.iter().any(|it| !it.kind.may_pass());
+        if is_final || !waiter.pause(&reasons).await {
+            return Ok(Switched { topics: not_promoted(&view, &reasons, verdict.obstacles)?, warnings });
         }
         view = waiter.view().await?;
     }
-    Ok(view.topics.iter().map(|it| SwitchedTopic::new(it, it)).collect())
+    Ok(Switched { topics: view.topics.iter().map(|it| SwitchedTopic::new(it, it)).collect(), warnings })
+}
+
+fn distinct_blockers(view: &MirrorView) -> Vec<String> {
+    let distinct: BTreeSet<_> = blockers(view).into_values().flatten().collect_btree();
+    Vec::from_iter(distinct)
 }
 
 async fn discovery_blockers(client: &AdminClient, view: &MirrorView) -> Result<Vec<String>, AdminError> {
@@ -209,8 +233,19 @@ fn drain_blocker(view: &MirrorView, topic: &TopicView) -> String {
 }
 
 /// Gives each topic that is not writable its own blockers, or else the `reasons` that hold up the promotion as a whole.
-fn not_promoted(view: &MirrorView, reasons: &[String]) -> Result<Vec<SwitchedTopic>, AdminError> {
+fn not_promoted(
+    view: &MirrorView,
+    reasons: &[String],
+    obstacles: Vec<Finding>,
+) -> Result<Vec<SwitchedTopic>, AdminError> {
     let (mut own, shared) = (blockers(view), summary(reasons));
+    let mut differences = BTreeMap::<String, Vec<Finding>>::new();
+    let is_unverified = !obstacles.is_empty();
+    for it in obstacles {
+        let Some(name) = it.topic.clone() else { continue };
+        own.entry(name.clone()).or_default().push(it.message.clone());
+        differences.entry(name).or_default().push(it);
+    }
     if view.topics.iter().all(is_writable) {
         return Err(AdminError::Other(format!("Cannot promote mirror {}: {shared}", view.mirror.name)));
     }
@@ -222,6 +257,12 @@ fn not_promoted(view: &MirrorView, reasons: &[String]) -> Result<Vec<SwitchedTop
                 ErrorCode::OperationNotAttempted,
                 own.remove(&it.name).unwrap_or_else(|| vec![shared.clone()]),
             );
+            topic.differences = differences.remove(&it.name).unwrap_or_default();
+            if let Some(message) =
+                topic.error.as_mut().and_then(|it| it.message.as_mut()).filter(|_| is_unverified)
+            {
+                message.push_str(". To promote regardless, pass --accept-differences");
+            }
         }
         topic
     });
@@ -232,7 +273,7 @@ fn not_promoted(view: &MirrorView, reasons: &[String]) -> Result<Vec<SwitchedTop
 pub async fn failover(
     client: &AdminClient,
     request: &SwitchRequest,
-) -> Result<Vec<SwitchedTopic>, AdminError> {
+) -> Result<Switched<SwitchedTopic>, AdminError> {
     let mut waiter = Waiter::new(client, request, request.timeout);
     let before = selection(client, request).await?;
     let rejected: BTreeMap<String, String> = loop {
@@ -256,5 +297,5 @@ pub async fn failover(
         }
         topic
     });
-    Ok(topics.collect())
+    Ok(Switched { topics: topics.collect(), warnings: before.left_behind() })
 }

@@ -417,6 +417,11 @@ pub(super) const RULES: &[AccessRule] = &[
     rule(messages::mirror::CheckMirrorSourceRequest::KEY, &[check(Alter, Cluster, Whole)]),
     nodes_only!(messages::mirror::MirrorGroupsRequest),
     rule(
+        messages::mirror::ReadMirrorSourceRequest::KEY,
+        &[check(Alter, Cluster, Whole), check(Read, Topic, Whole).when("for each topic of a Fetch")],
+    ),
+    rule(messages::mirror::DescribeLogGapsRequest::KEY, &[check(Read, Topic, Whole)]),
+    rule(
         messages::schema_registry::SchemaRegistryCallRequest::KEY,
         &[
             check(Read, Topic, Next).when("reading a subject"),

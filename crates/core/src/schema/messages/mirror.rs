@@ -59,6 +59,25 @@ json_request! {
 }
 
 message! {
+    /// Has a broker send a read-only request to the source of a mirror, with the stored credentials. `broker` is -1 for any source broker.
+    /// `body` is the request without its header, and the response returns likewise in [`MirrorResponse::json`].
+    ReadMirrorSourceRequest [0] flexible [0+] {
+        mirror: String, [0+];
+        broker: i32, [0+];
+        api_key: i16, [0+];
+        api_version: i16, [0+];
+        body: Bytes, [0+];
+    }
+}
+
+wire_message! { request ReadMirrorSourceRequest, key 10044, response MirrorResponse }
+
+json_request! {
+    /// Takes a list of `GapQuery`, and returns a `GapScan` for each.
+    DescribeLogGapsRequest, key 10045
+}
+
+message! {
     /// `json` is empty after an error.
     MirrorResponse [0] flexible [0+] {
         error_code: i16, [0+];

@@ -4,11 +4,13 @@
 
 mod commands;
 mod filter;
+mod gaps;
 mod state;
 mod status;
 
 pub use commands::*;
 pub use filter::{NameMatcher, is_internal_topic};
+pub use gaps::*;
 pub use state::*;
 pub use status::*;
 

@@ -21,6 +21,9 @@ pub struct BrokerMirrorReport {
     pub metadata_offset: Offset,
     pub mirrors: Vec<MirrorReport>,
     pub topics: Vec<TopicReport>,
+    /// The broker serves ReadMirrorSource and DescribeLogGaps. An older release would close the connection.
+    #[serde(default)]
+    pub supports_verification: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

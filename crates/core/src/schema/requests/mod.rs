@@ -134,6 +134,8 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10041 => &messages::mirror::DescribeMirrorsRequest::LAYOUT,
         10042 => &messages::mirror::CheckMirrorSourceRequest::LAYOUT,
         10043 => &messages::mirror::MirrorGroupsRequest::LAYOUT,
+        10044 => &messages::mirror::ReadMirrorSourceRequest::LAYOUT,
+        10045 => &messages::mirror::DescribeLogGapsRequest::LAYOUT,
         10050 => &messages::schema_registry::SchemaRegistryCallRequest::LAYOUT,
         10051 => &messages::schema_registry::SchemaLogRequest::LAYOUT,
         _ => return None,

@@ -8,13 +8,13 @@ use crate::metadata::Topic;
 use crate::metadata::mirrors::{MirrorKey, topic_records};
 use crate::schema::metadata::MetadataRecord;
 use crate::schema::mirror::TopicState::{Fenced, Mirroring, Stopped, Truncating};
-use crate::schema::mirror::{Mirror, MirroredTopic, TopicVersion};
+use crate::schema::mirror::{Mirror, MirroredTopic, TopicVersion, is_internal_topic};
 use crate::types::{Ms, Offset, TopicId};
 
 pub(super) fn fence(batch: &mut Batch<'_>, mirror: &Mirror, topics: &[(TopicId, TopicId)], now: Ms) {
     for &(id, source_id) in topics {
         batch.topic(id, &mut |facts, topic| {
-            if topic.name.starts_with("__") {
+            if is_internal_topic(&topic.name) {
                 return Err("Internal topics are not mirrored.".to_owned());
             }
             let fenced = new_entry(facts, mirror, (id, Some(source_id)), Fenced, now);

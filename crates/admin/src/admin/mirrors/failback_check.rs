@@ -1,0 +1,175 @@
+//! Reads the other cluster's copy back before a failback relies on it.
+//!
+//! A truncation empties a compacted partition, and a tiered one whose end would be in remote storage. The records that the other cluster
+//! lacks would then be lost. A compacted partition that is kept may in turn have keys whose tombstones have expired there.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use futures_util::future::join;
+
+use super::verify::access::{self, AclIndex, Resources};
+use super::verify::records::{self, Compared, LogPair};
+use super::verify::report::{Finding, FindingKind, Progress, is_denial};
+use super::verify::settings::{self, Settings};
+use super::verify::site::{OffsetQuery, Site};
+use super::verify::{gaps, groups, record_findings};
+use crate::admin::items::has_code;
+use crate::admin::{AdminClient, AdminError};
+use crate::schema::mirror::{NameFilter, Switch};
+use crate::types::{CollectBTree, ErrorCode, Ms, NodeId, Offset, TopicPartition};
+
+/// The records that a topic shares with its stopped copy, according to the leader epochs and the last records.
+pub(super) struct Prefix<'a> {
+    pub(super) topic: &'a str,
+    pub(super) switch: &'a Switch,
+    /// The time since the other cluster took over.
+    pub(super) age_ms: Ms,
+    /// The other cluster may never have copied the oldest records.
+    pub(super) may_lack_old_records: bool,
+    /// By partition: the end of the shared records, and that of the local log.
+    pub(super) shared: &'a [Offset],
+    pub(super) ends: &'a [Offset],
+}
+
+#[derive(Clone, Default)]
+pub(super) struct CheckedPrefix {
+    pub(super) findings: Vec<Finding>,
+    /// The partitions that must be copied again from their start.
+    pub(super) outdated: BTreeSet<usize>,
+    /// By partition, the shared offsets that the failback removes although the other cluster lacks them.
+    pub(super) unmatched: BTreeMap<usize, Vec<Range<Offset>>>,
+}
+
+pub(super) struct FailbackCheck {
+    local: Site,
+    other: Site,
+    /// The brokers of the other cluster that can scan their logs for gaps.
+    scanning_brokers: BTreeSet<NodeId>,
+}
+
+impl FailbackCheck {
+    pub(super) fn new(client: &AdminClient, other: &AdminClient, scanning_brokers: BTreeSet<NodeId>) -> Self {
+        FailbackCheck { local: Site::direct(client), other: Site::direct(other), scanning_brokers }
+    }
+
+    /// The access that this cluster grants to `topics` and `groups`, and the other one does not.
+    pub(super) async fn wider_access(
+        &self,
+        topics: Vec<&str>,
+        groups: &NameFilter,
+    ) -> Result<Vec<Finding>, AdminError> {
+        let (ours, theirs) = join(AclIndex::read(&self.local), AclIndex::read(&self.other)).await;
+        if has_code(&ours, ErrorCode::SecurityDisabled) || has_code(&theirs, ErrorCode::SecurityDisabled) {
+            return Ok(Vec::new());
+        }
+        let (ours, theirs, selected_groups) = (ours?, theirs?, &groups.compile().map_err(AdminError::Other)?);
+        // The other cluster's mirror narrowed the patterns to the groups that it knew.
+        let listed = groups::list(&self.other).await?;
+        let groups = listed.keys().map(String::as_str).filter(|it| selected_groups.matches(it)).collect();
+        Ok(access::differences(&theirs, &ours, &Resources { topics, groups, selected_groups }, true))
+    }
+
+    pub(super) async fn run(&self, prefix: &Prefix<'_>) -> Result<CheckedPrefix, AdminError> {
+        let [ours, theirs] = Box::pin(self.settings(prefix.topic)).await?;
+        let is_compacted = ours.has_policy("compact") || theirs.has_policy("compact");
+        // The copier allows the tombstones `delete.retention.ms` from the failback on, but they began to age at the switch.
+        let tombstone_ms = [&ours, &theirs].iter().filter_map(|it| it.limit("delete.retention.ms")).min();
+        let may_miss_tombstones = is_compacted && tombstone_ms.is_none_or(|ms| prefix.age_ms > ms / 2);
+        let (mut pairs, emptied) = Box::pin(self.log_pairs(prefix, &ours, is_compacted)).await?;
+        for (pair, is_emptied) in pairs.iter_mut().zip(&emptied) {
+            // Otherwise the older records stay here untouched, or retention has deleted them in the other cluster.
+            let needs_old_records = (*is_emptied || may_miss_tombstones)
+                && (prefix.may_lack_old_records || !theirs.has_policy("delete"));
+            if !needs_old_records {
+                pair.offsets.start = pair.offsets.start.max(pair.copy.start);
+            }
+        }
+        let mut checked = CheckedPrefix::default();
+        pairs.retain(|it| !it.offsets.is_empty());
+        let is_emptied = |pair: &LogPair| emptied[pair.partition.partition as usize];
+        if !is_compacted {
+            let tiered = BTreeSet::from_iter(theirs.is_tiered().then_some(prefix.topic));
+            checked.findings =
+                gaps::select_parts(&self.other, &self.scanning_brokers, &tiered, &mut pairs).await;
+            pairs.iter_mut().filter(|it| is_emptied(it)).for_each(|it| it.parts = None);
+        }
+        let (compared, _) =
+            records::compare([&self.local, &self.other], &pairs, None, &Progress::default()).await;
+        for (pair, compared) in pairs.iter().zip(&compared) {
+            checked.findings.extend(record_findings(pair, compared, ["here", "in the other cluster"]));
+            let (index, unmatched) = (pair.partition.partition as usize, unmatched(compared));
+            let is_outdated = is_compacted
+                && (!unmatched.is_empty() || (may_miss_tombstones && compared.has_cleaned_deletion));
+            checked.outdated.extend(is_outdated.then_some(index));
+            if is_outdated || is_emptied(pair) {
+                checked.unmatched.insert(index, unmatched);
+            }
+        }
+        Ok(checked)
+    }
+
+    /// The local settings and the other cluster's. A user who may not read the local ones gets the other's, which were copied from them.
+    async fn settings(&self, topic: &str) -> Result<[Settings; 2], AdminError> {
+        let (ours, theirs) = join(settings_of(&self.local, topic), settings_of(&self.other, topic)).await;
+        let theirs = theirs?;
+        Ok([ours.or_else(|error| if is_denial(&error) { Ok(theirs.clone()) } else { Err(error) })?, theirs])
+    }
+
+    /// Returns the shared part of each partition, and whether its truncation empties it.
+    async fn log_pairs(
+        &self,
+        prefix: &Prefix<'_>,
+        ours: &Settings,
+        is_compacted: bool,
+    ) -> Result<(Vec<LogPair>, Vec<bool>), AdminError> {
+        let partitions: Vec<_> =
+            (0..).take(prefix.shared.len()).map(|it| TopicPartition::new(prefix.topic, it)).collect();
+        let starts = offsets(&self.local, &partitions, OffsetQuery::LogStart).await?;
+        let their_starts = offsets(&self.other, &partitions, OffsetQuery::LogStart).await?;
+        let their_ends = offsets(&self.other, &partitions, OffsetQuery::HighWatermark).await?;
+        let local_starts = match ours.is_tiered() {
+            true => offsets(&self.local, &partitions, OffsetQuery::LocalLogStart).await?,
+            false => vec![0; partitions.len()],
+        };
+        let (mut pairs, mut emptied) = (Vec::new(), Vec::new());
+        for (at, partition) in partitions.into_iter().enumerate() {
+            let (shared, end) = (prefix.shared[at], prefix.ends[at]);
+            emptied.push(shared < end && (is_compacted || shared < local_starts[at]));
+            let aborted = prefix.switch.aborted.iter().filter(|it| it.partition == partition.partition);
+            pairs.push(LogPair {
+                aborted_by_failover: Some(
+                    aborted.map(|it| (it.producer_id, it.first_offset)).collect_btree(),
+                ),
+                partition,
+                is_compacted,
+                source: starts[at]..end,
+                copy: their_starts[at]..their_ends[at],
+                offsets: starts[at]..shared,
+                parts: None,
+            });
+        }
+        Ok((pairs, emptied))
+    }
+}
+
+async fn settings_of(site: &Site, topic: &str) -> Result<Settings, AdminError> {
+    Box::pin(site.list(Some(&[topic.to_owned()]))).await?;
+    settings::read(site, &[topic]).await.remove(topic).expect("each topic has a result")
+}
+
+async fn offsets(
+    site: &Site,
+    partitions: &[TopicPartition],
+    query: OffsetQuery,
+) -> Result<Vec<Offset>, AdminError> {
+    let queries: Vec<_> = partitions.iter().map(|it| (it, query)).collect();
+    Box::pin(site.offsets(&queries)).await.into_iter().collect()
+}
+
+/// The local offsets that were not read back from the other cluster.
+fn unmatched(compared: &Compared) -> Vec<Range<Offset>> {
+    let kinds = [FindingKind::RecordsMissing, FindingKind::RecordsChanged];
+    let differing = kinds.iter().filter_map(|it| compared.differences.get(it)).flatten();
+    differing.chain(compared.failure.iter().map(|it| &it.0)).cloned().collect()
+}

@@ -1,0 +1,219 @@
+//! Compares what the ACLs of two clusters allow each principal.
+//!
+//! A mirror rewrites patterns, so the ACLs themselves may differ. `super.users` and `allow.everyone.if.no.acl.found` are not considered.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::report::{Finding, FindingKind};
+use super::site::{Patience, Site};
+use crate::admin::acls::{self, Acl, supported_operations};
+use crate::admin::{AdminError, Target};
+use crate::schema::mirror::NameMatcher;
+use crate::types::CollectBTree;
+
+const EVERYONE: &str = "User:*";
+/// Each further resource that differs is likely to have the same cause.
+const DIFFERENCES_MAX: usize = 10_000;
+
+/// The ACLs of one cluster, by resource type and name. The wildcard is the empty prefix.
+#[derive(Default)]
+pub(in crate::admin::mirrors) struct AclIndex {
+    literal: BTreeMap<&'static str, BTreeMap<String, Vec<Acl>>>,
+    prefixed: BTreeMap<&'static str, BTreeMap<String, Vec<Acl>>>,
+}
+
+/// The host, the operation and whether it is allowed, by principal.
+type Rules<'a> = BTreeMap<&'a str, BTreeSet<(&'a str, &'static str, bool)>>;
+
+impl AclIndex {
+    pub(in crate::admin::mirrors) async fn read(site: &Site) -> Result<AclIndex, AdminError> {
+        let mut patience = Patience::for_retries();
+        loop {
+            match Box::pin(site.call(Target::Any, 1..=3, &acls::request_for_all())).await {
+                Ok(response) => return Ok(AclIndex::new(acls::listed(response)?)),
+                Err(error) => patience.retry(error).await?,
+            }
+        }
+    }
+
+    fn new(acls: Vec<Acl>) -> AclIndex {
+        let mut index = AclIndex::default();
+        for acl in acls {
+            let (patterns, name) = match (acl.pattern.pattern_type, acl.pattern.name.as_str()) {
+                ("PREFIXED", prefix) => (&mut index.prefixed, prefix),
+                (_, "*") => (&mut index.prefixed, ""),
+                (_, name) => (&mut index.literal, name),
+            };
+            patterns
+                .entry(acl.pattern.resource_type)
+                .or_default()
+                .entry(name.to_owned())
+                .or_default()
+                .push(acl);
+        }
+        index
+    }
+
+    fn literal_names(&self, kind: &str) -> impl Iterator<Item = &String> {
+        self.literal.get(kind).into_iter().flat_map(BTreeMap::keys)
+    }
+
+    fn rules(&self, kind: &str, name: &str) -> Rules<'_> {
+        let prefixes = (0..=name.len()).filter_map(|end| self.prefixed.get(kind)?.get(name.get(..end)?));
+        let mut rules = Rules::new();
+        for it in prefixes.chain(self.literal.get(kind).and_then(|it| it.get(name))).flatten() {
+            rules.entry(&it.principal).or_default().insert((
+                &it.host,
+                it.operation,
+                it.permission == "ALLOW",
+            ));
+        }
+        rules
+    }
+}
+
+fn rules_of<'a>(
+    rules: &'a Rules<'a>,
+    principal: &str,
+) -> impl Iterator<Item = &'a (&'a str, &'static str, bool)> + use<'a> {
+    rules.get(principal).into_iter().chain(rules.get(EVERYONE)).flatten()
+}
+
+fn allows(rules: &Rules<'_>, principal: &str, host: &str, operation: &str) -> bool {
+    let mut is_allowed = false;
+    for &(_, named, is_allow) in rules_of(rules, principal).filter(|it| it.0 == host || it.0 == "*") {
+        let is_named = named == operation || named == "ALL";
+        if is_named && !is_allow {
+            return false;
+        }
+        let is_implied = matches!(
+            (named, operation),
+            ("READ" | "WRITE" | "DELETE" | "ALTER", "DESCRIBE") | ("ALTER_CONFIGS", "DESCRIBE_CONFIGS")
+        );
+        is_allowed |= is_allow && (is_named || is_implied);
+    }
+    is_allowed
+}
+
+/// What a comparison covers, besides the transactional ids of the principals that may use the topics.
+pub(in crate::admin::mirrors) struct Resources<'a> {
+    pub(in crate::admin::mirrors) topics: Vec<&'a str>,
+    pub(in crate::admin::mirrors) groups: Vec<&'a str>,
+    /// The groups that an ACL names are covered if this selects them.
+    pub(in crate::admin::mirrors) selected_groups: &'a NameMatcher,
+}
+
+/// Compares the access at the `source` with the `local` one. With `only_wider`, it leaves out the access that only the source grants.
+pub(in crate::admin::mirrors) fn differences(
+    source: &AclIndex,
+    local: &AclIndex,
+    resources: &Resources<'_>,
+    only_wider: bool,
+) -> Vec<Finding> {
+    let both = [source, local];
+    let named = both.iter().flat_map(|it| it.literal_names("GROUP")).map(String::as_str);
+    let groups: BTreeSet<&str> = named
+        .filter(|it| resources.selected_groups.matches(it))
+        .chain(resources.groups.iter().copied())
+        .collect_btree();
+    let prefixes = both.iter().filter_map(|it| it.prefixed.get("TRANSACTIONAL_ID")).flat_map(BTreeMap::keys);
+    let ids = both.iter().flat_map(|it| it.literal_names("TRANSACTIONAL_ID")).cloned();
+    let ids: BTreeSet<String> = ids.chain(prefixes.map(|it| format!("{it}*"))).collect_btree();
+    let all = (resources.topics.iter().map(|it| ("TOPIC", *it)))
+        .chain(groups.into_iter().map(|it| ("GROUP", it)))
+        .chain(ids.iter().map(|it| ("TRANSACTIONAL_ID", it.as_str())));
+    let (mut found, mut users) = (Vec::new(), BTreeSet::new());
+    for (kind, name) in all {
+        let rules = both.map(|it| it.rules(kind, name));
+        if kind == "TOPIC" {
+            users.extend(rules[0].iter().filter(|it| it.1.iter().any(|rule| rule.2)).map(|it| *it.0));
+        }
+        if rules[0] == rules[1] || found.len() >= DIFFERENCES_MAX {
+            continue;
+        }
+        let principals: BTreeSet<&str> = rules.iter().flat_map(BTreeMap::keys).copied().collect_btree();
+        let is_user = |it: &&str| {
+            kind != "TRANSACTIONAL_ID" || *it == EVERYONE || users.contains(it) || users.contains(EVERYONE)
+        };
+        for principal in principals.into_iter().filter(is_user) {
+            for message in compare(&rules, principal, kind, name, only_wider) {
+                let finding = Finding::new(FindingKind::Access, (kind == "TOPIC").then_some(name), message);
+                found.push(Finding { group: (kind == "GROUP").then(|| name.to_owned()), ..finding });
+            }
+        }
+    }
+    found
+}
+
+fn compare(
+    [source, local]: &[Rules<'_>; 2],
+    principal: &str,
+    kind: &'static str,
+    name: &str,
+    only_wider: bool,
+) -> Vec<String> {
+    let hosts: BTreeSet<&str> =
+        rules_of(source, principal).chain(rules_of(local, principal)).map(|it| it.0).collect_btree();
+    let mut lines = Vec::new();
+    let directions =
+        [(local, source, "here, but not at the source"), (source, local, "at the source, but not here")];
+    for (granting, other, place) in directions.into_iter().take(if only_wider { 1 } else { 2 }) {
+        for host in &hosts {
+            let operations = supported_operations(kind).iter().copied().filter(|it| *it != "ALL");
+            let only: Vec<_> = operations
+                .filter(|it| allows(granting, principal, host, it) && !allows(other, principal, host, it))
+                .collect();
+            if !only.is_empty() {
+                let from = if *host == "*" { String::new() } else { format!(" from host {host}") };
+                let kind = kind.to_ascii_lowercase().replace('_', " ");
+                lines.push(format!("{principal} has {} on {kind} {name}{from} {place}", only.join(", ")));
+            }
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema::mirror::NameFilter;
+
+    /// Each word is `+` or `-`, a user's initial, a colon, and a topic or `prefix>`. It concerns READ.
+    fn index(words: &str) -> AclIndex {
+        let acl = |word: &str| Acl {
+            pattern: acls::Pattern {
+                resource_type: "TOPIC",
+                name: word[3..].trim_end_matches('>').to_owned(),
+                pattern_type: if word.ends_with('>') { "PREFIXED" } else { "LITERAL" },
+            },
+            principal: format!("User:{}", &word[1..2]),
+            host: "*".to_owned(),
+            operation: "READ",
+            permission: if word.starts_with('+') { "ALLOW" } else { "DENY" },
+        };
+        AclIndex::new(words.split_whitespace().map(acl).collect())
+    }
+
+    fn messages(source: &str, local: &str, only_wider: bool) -> Vec<String> {
+        let selected_groups = &NameFilter::default().compile().unwrap();
+        let resources = Resources { topics: vec!["pay"], groups: Vec::new(), selected_groups };
+        differences(&index(source), &index(local), &resources, only_wider)
+            .into_iter()
+            .map(|it| it.message)
+            .collect()
+    }
+
+    #[test]
+    fn access_is_compared_and_not_the_patterns_that_grant_it() {
+        assert_eq!(messages("+a:* +b:p> +c:other", "+a:pay +b:pay", false), [""; 0]);
+        assert_eq!(
+            messages("+*:pay -b:p>", "+*:pay", true),
+            ["User:b has READ on topic pay here, but not at the source"]
+        );
+        assert_eq!(messages("+a:pay", "", true), [""; 0]);
+        assert_eq!(
+            messages("+a:pay", "", false),
+            ["User:a has DESCRIBE, READ on topic pay at the source, but not here"]
+        );
+    }
+}

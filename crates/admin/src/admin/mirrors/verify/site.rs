@@ -1,0 +1,390 @@
+//! One of the two clusters of a verification, reached directly or through the brokers that have its credentials.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::join_all;
+use kafka_protocol::protocol::{Decodable, Request};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::admin::failover::at_any_broker;
+use crate::admin::leaders::{by_topic, check_partition};
+use crate::admin::{AdminClient, AdminError, KafkaError, Target};
+use crate::schema::api::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use crate::schema::api::metadata_request::MetadataRequestTopic;
+use crate::schema::api::{ApiVersionsRequest, ApiVersionsResponse, ListOffsetsRequest, MetadataRequest};
+use crate::schema::messages::mirror::{MirrorResponse, ReadMirrorSourceRequest};
+use crate::schema::text;
+use crate::security::acl::Operation;
+use crate::types::{CollectBTree, ErrorCode, LeaderEpoch, Ms, NodeId, Offset, TopicId, TopicPartition};
+use crate::wire::guard;
+
+/// A broker serves the requests of a connection in turn, so each source broker gets one of these connections to a relaying broker.
+const RELAY_CONNECTIONS: usize = 8;
+/// Longer than a relaying broker waits for the source.
+const CALL_TIMEOUT: Duration = Duration::from_secs(17);
+/// Covers the replacement of a leader or a coordinator.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
+const PARTITIONS_PER_REQUEST: usize = 10_000;
+const NO_LEADER: NodeId = -1;
+
+/// Paces the attempts of something that may need several.
+pub(super) struct Patience {
+    deadline: Instant,
+    backoff: Duration,
+    attempts: u32,
+}
+
+impl Patience {
+    pub(super) fn new(limit: Duration) -> Patience {
+        Patience { deadline: Instant::now() + limit, backoff: BACKOFF_MIN, attempts: 0 }
+    }
+
+    pub(super) fn for_retries() -> Patience {
+        Patience::new(RETRY_TIMEOUT)
+    }
+
+    /// Sleeps until the next attempt. False if the time is up.
+    pub(super) async fn pause(&mut self) -> bool {
+        if Instant::now() >= self.deadline {
+            return false;
+        }
+        sleep(self.backoff).await;
+        self.backoff = BACKOFF_MAX.min(2 * self.backoff);
+        true
+    }
+
+    /// Returns `error` unless another attempt may succeed. A timeout uses up all the time, and still gets a second attempt.
+    pub(super) async fn retry(&mut self, error: AdminError) -> Result<(), AdminError> {
+        self.attempts += 1;
+        if error.is_retriable() && (self.pause().await || self.attempts == 1) { Ok(()) } else { Err(error) }
+    }
+}
+
+pub(in crate::admin::mirrors) struct Site {
+    clients: Vec<AdminClient>,
+    relay: Option<Relay>,
+    /// By topic and partition.
+    leaders: Mutex<BTreeMap<String, Vec<NodeId>>>,
+    /// The topics whose leaders are in doubt.
+    stale: Mutex<BTreeSet<String>>,
+    refreshed_at: tokio::sync::Mutex<Option<Instant>>,
+}
+
+struct Relay {
+    mirror: String,
+    brokers: Vec<NodeId>,
+    /// Moves the connections on to the next brokers after one has failed.
+    failures: AtomicUsize,
+    versions: Mutex<BTreeMap<Target, ApiVersionsResponse>>,
+}
+
+pub(in crate::admin::mirrors) struct Listing {
+    pub(super) brokers: Vec<NodeId>,
+    pub(super) topics: BTreeMap<String, Result<ListedTopic, KafkaError>>,
+}
+
+pub(super) struct ListedTopic {
+    pub(super) id: TopicId,
+    pub(super) is_internal: bool,
+    pub(super) partition_count: usize,
+    pub(super) highest_epoch: LeaderEpoch,
+    pub(super) may_read: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(in crate::admin::mirrors) enum OffsetQuery {
+    LogStart,
+    /// The first offset that is not only in remote storage.
+    LocalLogStart,
+    HighWatermark,
+    LogEnd,
+    /// The first offset with this timestamp or a later one, or -1.
+    Time(Ms),
+    /// The offset with the largest timestamp, or -1.
+    MaxTimestamp,
+}
+
+impl OffsetQuery {
+    fn timestamp(self) -> Ms {
+        match self {
+            OffsetQuery::LogStart => -2,
+            OffsetQuery::MaxTimestamp => -3,
+            OffsetQuery::LocalLogStart => -4,
+            OffsetQuery::HighWatermark | OffsetQuery::LogEnd => -1,
+            OffsetQuery::Time(at) => at.max(0),
+        }
+    }
+}
+
+impl Site {
+    /// Opens connections of its own, so that long fetches delay no other request of `client`.
+    pub(in crate::admin::mirrors) fn direct(client: &AdminClient) -> Site {
+        Site::new(vec![client.sibling()], None)
+    }
+
+    /// The source of `mirror`, through `brokers` of the cluster of `client`.
+    pub(in crate::admin::mirrors) fn relayed(
+        client: &AdminClient,
+        mirror: &str,
+        brokers: Vec<NodeId>,
+    ) -> Site {
+        assert!(!brokers.is_empty());
+        let relay = Relay {
+            mirror: mirror.to_owned(),
+            brokers,
+            failures: AtomicUsize::new(0),
+            versions: Mutex::default(),
+        };
+        Site::new((0..RELAY_CONNECTIONS).map(|_| client.sibling()).collect(), Some(relay))
+    }
+
+    fn new(clients: Vec<AdminClient>, relay: Option<Relay>) -> Site {
+        Site {
+            clients,
+            relay,
+            leaders: Mutex::default(),
+            stale: Mutex::default(),
+            refreshed_at: Default::default(),
+        }
+    }
+
+    /// The newest of `versions` that the broker supports.
+    pub(super) async fn version<R: Request>(
+        &self,
+        target: Target,
+        versions: RangeInclusive<i16>,
+    ) -> Result<i16, AdminError> {
+        let Some(relay) = &self.relay else {
+            return Box::pin(self.clients[0].version::<R>(target, versions)).await;
+        };
+        if !relay.versions.lock().contains_key(&target) {
+            let listed = self.relay_call::<ApiVersionsRequest>(relay, target, 3, Bytes::new()).await?;
+            relay.versions.lock().insert(target, listed);
+        }
+        let known = relay.versions.lock();
+        let api = known[&target].api_keys.iter().find(|it| it.api_key == R::KEY);
+        let newest =
+            api.map(|it| (it.max_version.min(*versions.end()), it.min_version.max(*versions.start())));
+        newest.filter(|(newest, oldest)| newest >= oldest).map(|it| it.0).ok_or_else(|| {
+            let why = format!("The source does not support API {} in versions {versions:?}", R::KEY);
+            KafkaError::new(ErrorCode::UnsupportedVersion, why).into()
+        })
+    }
+
+    /// Sends `request` once.
+    pub(super) async fn call<R: Request>(
+        &self,
+        target: Target,
+        versions: RangeInclusive<i16>,
+        request: &R,
+    ) -> Result<R::Response, AdminError> {
+        let client = &self.clients[0];
+        let Some(relay) = &self.relay else {
+            let call = || client.call(target, versions.clone(), request);
+            return match target {
+                Target::Any => in_time(Box::pin(at_any_broker(client, call))).await,
+                Target::Broker(NO_LEADER) => Err(ErrorCode::LeaderNotAvailable.into()),
+                Target::Broker(_) => in_time(Box::pin(call())).await,
+            };
+        };
+        if target == Target::Broker(NO_LEADER) {
+            return Err(ErrorCode::LeaderNotAvailable.into());
+        }
+        let (version, mut body) = (self.version::<R>(target, versions).await?, BytesMut::new());
+        request.encode(&mut body, version).map_err(|error| AdminError::Other(error.to_string()))?;
+        self.relay_call::<R>(relay, target, version, body.freeze()).await
+    }
+
+    /// Sends a private RPC to a broker of a cluster that is reached directly.
+    pub(super) async fn call_private<R: Request<Response = MirrorResponse>>(
+        &self,
+        broker: NodeId,
+        request: &R,
+    ) -> Result<MirrorResponse, AdminError> {
+        assert!(self.relay.is_none());
+        if broker == NO_LEADER {
+            return Err(ErrorCode::LeaderNotAvailable.into());
+        }
+        in_time(Box::pin(self.clients[0].call_private(Target::Broker(broker), request))).await
+    }
+
+    async fn relay_call<R: Request>(
+        &self,
+        relay: &Relay,
+        target: Target,
+        api_version: i16,
+        body: Bytes,
+    ) -> Result<R::Response, AdminError> {
+        let broker = if let Target::Broker(id) = target { id } else { -1 };
+        let (lane, failures) =
+            (broker.unsigned_abs() as usize % RELAY_CONNECTIONS, relay.failures.load(Ordering::Relaxed));
+        let through = Target::Broker(relay.brokers[(lane + failures) % relay.brokers.len()]);
+        let request = ReadMirrorSourceRequest {
+            mirror: relay.mirror.clone(),
+            broker,
+            api_key: R::KEY,
+            api_version,
+            body,
+        };
+        let response = in_time(Box::pin(self.clients[lane].call_private(through, &request))).await;
+        let response = response
+            .and_then(|it| Ok(KafkaError::check(it.error_code, Some(&it.error_message)).map(|()| it.json)?));
+        let mut body = response.inspect_err(|_| relay.failures.store(failures + 1, Ordering::Relaxed))?;
+        let malformed = |why: String| AdminError::Other(format!("The source's response is malformed: {why}"));
+        guard::check_response(R::KEY, api_version, &body, &guard::Limits::default())
+            .map_err(|error| malformed(error.to_string()))?;
+        Decodable::decode(&mut body, api_version).map_err(|error| malformed(error.to_string()))
+    }
+
+    /// Lists the named topics or all of them, and remembers their leaders.
+    pub(in crate::admin::mirrors) async fn list(
+        &self,
+        names: Option<&[String]>,
+    ) -> Result<Listing, AdminError> {
+        let mut patience = Patience::for_retries();
+        loop {
+            match self.list_once(names).await {
+                Ok(listing) => return Ok(listing),
+                Err(error) => patience.retry(error).await?,
+            }
+        }
+    }
+
+    async fn list_once(&self, names: Option<&[String]>) -> Result<Listing, AdminError> {
+        let named = |name: &String| MetadataRequestTopic::default().with_name(Some(text(name).into()));
+        let request = MetadataRequest::default()
+            .with_topics(names.map(|it| it.iter().map(named).collect()))
+            .with_allow_auto_topic_creation(false)
+            .with_include_topic_authorized_operations(true);
+        let response = self.call(Target::Any, 9..=12, &request).await?;
+        // A broker that has just started lists neither brokers nor topics.
+        if response.brokers.is_empty() {
+            return Err(AdminError::Unreachable("The cluster lists no brokers".to_owned()));
+        }
+        let (mut topics, mut leaders) = (BTreeMap::new(), self.leaders.lock());
+        for mut topic in response.topics {
+            let name = topic.name.as_ref().map_or_else(String::new, |it| it.to_string());
+            topic.partitions.sort_by_key(|it| it.partition_index);
+            leaders.insert(name.clone(), topic.partitions.iter().map(|it| it.leader_id.0).collect());
+            let operations = topic.topic_authorized_operations;
+            let listed = KafkaError::check(topic.error_code, None).map(|()| ListedTopic {
+                id: TopicId(topic.topic_id),
+                is_internal: topic.is_internal,
+                partition_count: topic.partitions.len(),
+                highest_epoch: topic.partitions.iter().map(|it| it.leader_epoch).max().unwrap_or(-1),
+                may_read: operations == i32::MIN || operations & (1 << Operation::Read as i32) != 0,
+            });
+            topics.insert(name, listed);
+        }
+        Ok(Listing { brokers: response.brokers.iter().map(|it| it.node_id.0).collect(), topics })
+    }
+
+    /// A request to the result fails with `LEADER_NOT_AVAILABLE` if the partition has no leader.
+    pub(super) fn leader(&self, partition: &TopicPartition) -> NodeId {
+        let leaders = self.leaders.lock();
+        let leader = leaders.get(&*partition.topic).and_then(|it| it.get(partition.partition as usize));
+        leader.map_or(NO_LEADER, |it| NO_LEADER.max(*it))
+    }
+
+    /// Looks the leaders of these partitions up again. Concurrent callers share one request. A failure shows in their next attempt.
+    pub(super) async fn refresh(&self, partitions: &[&TopicPartition]) {
+        self.stale.lock().extend(partitions.iter().map(|it| it.topic.to_string()));
+        let mut refreshed_at = self.refreshed_at.lock().await;
+        if refreshed_at.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL) {
+            let names = Vec::from_iter(std::mem::take(&mut *self.stale.lock()));
+            drop(Box::pin(self.list_once(Some(&names))).await);
+            *refreshed_at = Some(Instant::now());
+        }
+    }
+
+    /// Returns a result for each query. All of them are [`OffsetQuery::LogEnd`], or none is.
+    pub(in crate::admin::mirrors) async fn offsets(
+        &self,
+        queries: &[(&TopicPartition, OffsetQuery)],
+    ) -> Vec<Result<Offset, AdminError>> {
+        let omitted =
+            || KafkaError::new(ErrorCode::LeaderNotAvailable, "The leader returned no offset").into();
+        let mut results: Vec<_> = queries.iter().map(|_| Err(omitted())).collect();
+        let (mut pending, mut patience) = (Vec::from_iter(0..queries.len()), Patience::for_retries());
+        loop {
+            let mut by_leader = BTreeMap::<NodeId, Vec<usize>>::new();
+            pending.iter().for_each(|at| by_leader.entry(self.leader(queries[*at].0)).or_default().push(*at));
+            let mut calls = Vec::new();
+            for (leader, led) in &by_leader {
+                calls.extend(
+                    led.chunks(PARTITIONS_PER_REQUEST).map(|it| self.offsets_at(*leader, queries, it)),
+                );
+            }
+            for (at, result) in join_all(calls).await.into_iter().flatten() {
+                results[at] = result;
+            }
+            pending.retain(|at| results[*at].as_ref().is_err_and(AdminError::is_retriable));
+            if pending.is_empty() || patience.retry(omitted()).await.is_err() {
+                return results;
+            }
+            let failed: Vec<_> = pending.iter().map(|at| queries[*at].0).collect();
+            self.refresh(&failed).await;
+        }
+    }
+
+    pub(in crate::admin::mirrors) async fn offset(
+        &self,
+        partition: &TopicPartition,
+        query: OffsetQuery,
+    ) -> Result<Offset, AdminError> {
+        Box::pin(self.offsets(&[(partition, query)])).await.remove(0)
+    }
+
+    async fn offsets_at(
+        &self,
+        leader: NodeId,
+        queries: &[(&TopicPartition, OffsetQuery)],
+        led: &[usize],
+    ) -> Vec<(usize, Result<Offset, AdminError>)> {
+        let items = led.iter().map(|at| queries[*at]).map(|(partition, query)| {
+            let (partition_index, timestamp) = (partition.partition, query.timestamp());
+            (partition, ListOffsetsPartition { partition_index, timestamp, ..Default::default() })
+        });
+        let request = ListOffsetsRequest {
+            // Kafka's debugging consumer gets the log end offset in place of the high watermark.
+            replica_id: if matches!(queries[led[0]].1, OffsetQuery::LogEnd) { -2 } else { -1 }.into(),
+            topics: by_topic(items).map(|(name, partitions)| ListOffsetsTopic { name, partitions }).collect(),
+            ..Default::default()
+        };
+        let response = match Box::pin(self.call(Target::Broker(leader), 5..=8, &request)).await {
+            Ok(response) => response,
+            Err(error) => return led.iter().map(|at| (*at, Err(error.clone()))).collect(),
+        };
+        let places: BTreeMap<_, _> = led.iter().map(|at| (queries[*at].0, *at)).collect_btree();
+        let mut results = Vec::new();
+        for topic in &response.topics {
+            for it in &topic.partitions {
+                let partition = TopicPartition::new(topic.name.as_str(), it.partition_index);
+                let Some(&at) = places.get(&partition) else { continue };
+                let is_missing = it.offset < 0
+                    && !matches!(queries[at].1, OffsetQuery::Time(_) | OffsetQuery::MaxTimestamp);
+                let code = if it.error_code == 0 && is_missing {
+                    ErrorCode::OffsetNotAvailable.code()
+                } else {
+                    it.error_code
+                };
+                results.push((at, check_partition(&partition, code, None).map(|()| it.offset)));
+            }
+        }
+        results
+    }
+}
+
+async fn in_time<T>(call: impl Future<Output = Result<T, AdminError>>) -> Result<T, AdminError> {
+    let overdue =
+        |_| AdminError::Disconnected(format!("A broker did not respond within {} s", CALL_TIMEOUT.as_secs()));
+    timeout(CALL_TIMEOUT, call).await.map_err(overdue)?
+}
