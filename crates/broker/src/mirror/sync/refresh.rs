@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::source_loss::{self, Suspicions};
-use super::source_reads::{Listing, ask, list_all};
+use super::source_reads::{Ends, Listing, ask, list_all};
 use super::{LISTED_MAX, MirrorCoordinator, has_user};
 use crate::admin::{AdminClient, users};
 use crate::mirror::source::{SourceError, printable};
@@ -28,6 +28,7 @@ struct History {
     suspicions: Suspicions,
     obsolete_acls: BTreeSet<SourceAcl>,
     users_failed_at: Option<Instant>,
+    high_watermarks: Ends,
 }
 
 /// A change of these starts a round at once.
@@ -79,14 +80,16 @@ impl MirrorCoordinator {
         match &listed {
             Some(Ok((client, listing))) => {
                 let stored = self.store_brokers(mirror, client).await;
+                // A new topic must not be readable before its ACLs are in place.
+                acls = self.sync_acls(client, listing, &mut history.obsolete_acls).await;
                 let added = stored.and(self.add_new_topics(client, listing).await);
                 topics = added.and(self.update_copies(client, listing, &copies).await);
-                acls = self.sync_acls(client, &mut history.obsolete_acls).await;
                 if is_following && history.users_failed_at.is_none_or(|at| at.elapsed() >= USERS_RETRY) {
                     history.users_failed_at =
                         self.find_missing_users(client).await.err().map(|_| Instant::now());
                 }
                 self.watch_promoted_topics(client, listing, &promoted).await;
+                self.watch_high_watermarks(client, listing, &copies, &mut history.high_watermarks).await;
                 verdicts = source_loss::investigate(client, listing, &copies).await;
             }
             Some(Err(error)) if is_following => {
