@@ -38,6 +38,7 @@ fn request(mirror: &str, topic: Option<u32>) -> SwitchRequest {
         mirror: mirror.to_owned(),
         topics: topic.map(|it| vec![topic_name(it)]),
         dry_run: false,
+        accepts_differences: false,
         timeout: COMMAND_TIMEOUT,
         on_progress,
     }
@@ -201,7 +202,7 @@ impl World {
         let mirror = self.mirrors_at(copy).last().unwrap_or(&MIRROR);
         self.retry(&format!("promote {} at {}", topic_name(topic), copy.name), async || {
             let topics =
-                mirrors::promote(&copy.admin(&self.env).await?, &request(mirror, Some(topic))).await?;
+                mirrors::promote(&copy.admin(&self.env).await?, &request(mirror, Some(topic))).await?.topics;
             topics
                 .iter()
                 .find_map(|it| it.error.as_ref())
@@ -219,8 +220,8 @@ impl World {
             let (admin, mut topics) = (copy.admin(&self.env).await?, Vec::new());
             for name in &names {
                 topics.extend(match kind {
-                    SwitchKind::Failover => mirrors::failover(&admin, &request(name, None)).await?,
-                    _ => mirrors::promote(&admin, &request(name, None)).await?,
+                    SwitchKind::Failover => mirrors::failover(&admin, &request(name, None)).await?.topics,
+                    _ => mirrors::promote(&admin, &request(name, None)).await?.topics,
                 });
             }
             if let Some(error) = topics.iter().find_map(|it| it.error.as_ref()) {
@@ -242,6 +243,7 @@ impl World {
             for topic in
                 mirrors::failback(&self.env, &admin, &other, &current.access(), &request(MIRROR, None))
                     .await?
+                    .topics
             {
                 topic.result.map_err(|error| format!("{}: {error:?}", topic.name))?;
             }
