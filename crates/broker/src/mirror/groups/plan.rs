@@ -108,11 +108,10 @@ impl Planner<'_> {
 
     /// True if a group that has moved here works at the source again. A hold would also stop it on its other topics.
     fn returns(&self, local: &LocalGroup, source: &SourceGroup, topics: &BTreeSet<TopicId>) -> bool {
-        let reads_only_copies = local.unheld.as_ref().is_some_and(|it| !it.has_other_topics)
-            && topics.iter().all(|it| self.state(*it).is_some_and(TopicState::is_copying));
         local.may_return
             && source.members > 0
-            && (reads_only_copies || topics.iter().all(|it| self.is_forwarding(*it)))
+            && local.unheld.as_ref().is_none_or(|it| !it.has_other_topics)
+            && topics.iter().all(|it| self.state(*it).is_some_and(TopicState::is_copying))
     }
 
     /// The mirrored topics that the group reads in either cluster.

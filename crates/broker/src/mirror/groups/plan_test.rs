@@ -98,7 +98,7 @@ fn a_placeholder_is_raised_into_the_log_before_a_failover_releases_the_group() {
 #[test]
 fn a_moved_group_returns_when_it_is_active_at_the_source_only() {
     let phase = |topic, here, there| {
-        let unheld = Some(UnheldGroup { has_other_topics: topic != Mirroring, ..UnheldGroup::default() });
+        let unheld = Some(UnheldGroup { has_other_topics: topic == Draining, ..UnheldGroup::default() });
         let local = LocalGroup { unheld, ..local(Moved, Exact, 50, here) };
         written(topic, Some((0, 100)), &local, Some(&source(60, there))).map(|it| it.0)
     };
