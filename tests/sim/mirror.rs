@@ -13,6 +13,16 @@ fn each_kind_of_switch_passes() {
     assert!(has_saved, "no failover has left records behind");
 }
 
+/// Both seeds have two mirrors. The first stalls the high watermark, and the second fails over.
+#[test]
+fn a_varied_source_and_operator_pass() {
+    for (seed, event) in [(120, "serves the stalled record"), (101, "responses were empty")] {
+        let outcome = run(seed);
+        assert_eq!(outcome.violation, None, "cargo dev sim --mirror --seed {seed}");
+        assert!(outcome.trace.iter().any(|line| line.contains(event)), "seed {seed}: {event}");
+    }
+}
+
 #[test]
 fn a_seed_always_gives_the_same_trace() {
     assert_eq!(run(5).first_difference(&run(5)), None);

@@ -1,5 +1,6 @@
 //! Two clusters and a mirror between them, which is switched, reversed and switched back under faults. See `docs/simulator.md`.
 
+mod agreement;
 pub(crate) mod empty_responses;
 mod faults;
 pub(super) mod history;

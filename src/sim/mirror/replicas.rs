@@ -11,7 +11,7 @@ use crate::types::Offset;
 use crate::wire::batch::BatchHeader;
 
 impl World {
-    async fn read(&self, site: &Site, topic: &str, partition: i32) -> Result<Log, String> {
+    pub(super) async fn read(&self, site: &Site, topic: &str, partition: i32) -> Result<Log, String> {
         let what = format!("read {topic}-{partition} at {}", site.name);
         self.retry(&what, async || Ok(reader::read_log(&site.cx, topic, partition).await?)).await
     }

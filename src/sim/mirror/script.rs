@@ -46,11 +46,14 @@ impl World {
         }
         self.create_mirrors(a, b).await?;
         self.copy(a, b, TRIMMED.0 + 1).await?;
-        Box::pin(self.move_clients(a, b, first, &mut workers)).await?;
+        let cuts = Box::pin(self.move_clients(a, b, first, &mut workers)).await?;
 
         if first == SwitchKind::Failover {
             self.faults.set_blocked(&links(&a.hosts, &b.hosts), false);
             self.start_site(a).await?;
+        }
+        if self.plan.is_varied {
+            Box::pin(self.check_verification(a, b, &cuts)).await?;
         }
         self.allow_faults();
         // The command is killed at any point, and must continue when it runs again.
@@ -82,6 +85,7 @@ impl World {
         .await?;
         drop(workers);
         self.check_records(a, None).await?;
+        Box::pin(self.check_verification(b, a, &cuts)).await?;
         self.check_replicas(&cuts).await
     }
 
@@ -101,7 +105,11 @@ impl World {
         }
         self.sleep_up_to(1500).await;
         self.delete_records(source, copy).await?;
-        self.until_applied(copy, TopicState::Mirroring).await
+        self.until_applied(copy, TopicState::Mirroring).await?;
+        if self.plan.is_varied {
+            Box::pin(self.check_live_verification(copy)).await?;
+        }
+        Ok(())
     }
 
     /// Makes `copy` writable, and replaces the `workers` at the source with new ones there.
