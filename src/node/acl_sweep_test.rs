@@ -274,8 +274,9 @@ fn all_rights_on_topics_groups_and_transactions_give_none_on_the_cluster() {
         ];
         let between_nodes =
             PRIVATE.iter().filter(|entry| matches!(entry.on, On::InterBroker | On::Controller));
-        let private =
-            between_nodes.map(|entry| entry.key).chain([10_023, 10_027, 10_040, 10_041, 10_042, 10_044]);
+        let private = between_nodes
+            .map(|entry| entry.key)
+            .chain([10_023, 10_027, 10_040, 10_041, 10_042, 10_044, 10_045]);
         let of_cluster = of_cluster.into_iter().chain(80..=87).chain([94]).chain(private);
         assert_eq!(of_cluster.filter(|key| !denied.contains(key)).collect::<Vec<_>>(), [0_i16; 0]);
         assert!(

@@ -77,11 +77,10 @@ impl FailbackCheck {
         let tombstone_ms = [&ours, &theirs].iter().filter_map(|it| it.limit("delete.retention.ms")).min();
         let may_miss_tombstones = is_compacted && tombstone_ms.is_none_or(|ms| prefix.age_ms > ms / 2);
         let (mut pairs, emptied) = Box::pin(self.log_pairs(prefix, &ours, is_compacted)).await?;
+        // Otherwise the records below the other cluster's log start are those that its retention has deleted.
+        let has_own_old_records = prefix.may_lack_old_records || !theirs.has_policy("delete");
         for (pair, is_emptied) in pairs.iter_mut().zip(&emptied) {
-            // Otherwise the older records stay here untouched, or retention has deleted them in the other cluster.
-            let needs_old_records = (*is_emptied || may_miss_tombstones)
-                && (prefix.may_lack_old_records || !theirs.has_policy("delete"));
-            if !needs_old_records {
+            if !(has_own_old_records && (*is_emptied || may_miss_tombstones)) {
                 pair.offsets.start = pair.offsets.start.max(pair.copy.start);
             }
         }
@@ -98,11 +97,15 @@ impl FailbackCheck {
             records::compare([&self.local, &self.other], &pairs, None, &Progress::default()).await;
         for (pair, compared) in pairs.iter().zip(&compared) {
             checked.findings.extend(record_findings(pair, compared, ["here", "in the other cluster"]));
-            let (index, unmatched) = (pair.partition.partition as usize, unmatched(compared));
+            let (index, mut unmatched) = (pair.partition.partition as usize, unmatched(compared));
             let is_outdated = is_compacted
                 && (!unmatched.is_empty() || (may_miss_tombstones && compared.has_cleaned_deletion));
             checked.outdated.extend(is_outdated.then_some(index));
             if is_outdated || is_emptied(pair) {
+                unmatched.extend(
+                    Some(pair.source.start..pair.offsets.start)
+                        .filter(|it| has_own_old_records && !it.is_empty()),
+                );
                 checked.unmatched.insert(index, unmatched);
             }
         }

@@ -420,7 +420,10 @@ pub(super) const RULES: &[AccessRule] = &[
         messages::mirror::ReadMirrorSourceRequest::KEY,
         &[check(Alter, Cluster, Whole), check(Read, Topic, Whole).when("for each topic of a Fetch")],
     ),
-    rule(messages::mirror::DescribeLogGapsRequest::KEY, &[check(Read, Topic, Whole)]),
+    rule(
+        messages::mirror::DescribeLogGapsRequest::KEY,
+        &[check(Describe, Cluster, Whole), check(Read, Topic, Whole)],
+    ),
     rule(
         messages::schema_registry::SchemaRegistryCallRequest::KEY,
         &[

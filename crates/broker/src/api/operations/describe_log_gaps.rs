@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::alter_mirror::failed;
-use crate::api::controller_gate::wait_of;
+use crate::api::controller_gate::{require_cluster, wait_of};
 use crate::api::errors::invalid_request;
 use crate::api::{Api, On, RequestContext};
 use crate::controller::ApiError;
@@ -27,6 +27,8 @@ const WINDOW_BYTES: usize = 8 << 10;
 /// Reading the batches between two gaps that are closer than this costs less than another fetch.
 const MERGE_BYTES: u64 = 256 << 10;
 const GAPS_MAX: usize = 100;
+/// The JSON of a query with the longest topic name.
+const QUERY_BYTES_MAX: usize = 500;
 
 /// Key 10045.
 pub(crate) struct DescribeLogGaps;
@@ -43,7 +45,8 @@ impl Api for DescribeLogGaps {
 }
 
 async fn run(cx: &RequestContext, request: &DescribeLogGapsRequest) -> Result<Vec<GapScan>, ApiError> {
-    if request.json.len() > 500 * GAP_QUERIES_MAX {
+    require_cluster(cx, Operation::Describe)?;
+    if request.json.len() > QUERY_BYTES_MAX * GAP_QUERIES_MAX {
         return Err(invalid_request("The request is too large.".to_owned()));
     }
     let queries: Vec<GapQuery> = request.body().map_err(invalid_request)?;

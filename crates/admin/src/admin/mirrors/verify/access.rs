@@ -213,7 +213,7 @@ mod tests {
         assert_eq!(messages("+a:pay", "", true), [""; 0]);
         assert_eq!(
             messages("+a:pay", "", false),
-            ["User:a has DESCRIBE, READ on topic pay at the source, but not here"]
+            ["User:a has READ, DESCRIBE on topic pay at the source, but not here"]
         );
     }
 }

@@ -24,6 +24,8 @@ const REQUEST_BYTES_MAX: usize = 16 << 20;
 const REQUEST_BYTES_MIN: usize = 64 << 10;
 /// A request that takes longer halves the size of the next ones, which would otherwise time out on a slow link.
 const SLOW_REQUEST: Duration = Duration::from_secs(4);
+/// Only a partition that returns nothing makes the leader wait.
+const WAIT_MS: i32 = 100;
 const THROTTLE_MS_MAX: i32 = 60_000;
 /// After this long without any response, a partition does not wait for the cluster again.
 const SILENCE_MAX: Duration = Duration::from_secs(40);
@@ -192,7 +194,7 @@ fn request(fetches: &[(PartitionFetch, Reply)]) -> FetchRequest {
         by_topic(items).map(|(name, items)| FetchTopic::default().with_topic(name).with_partitions(items));
     let first = &fetches[0].0;
     FetchRequest::default()
-        .with_max_wait_ms(if first.is_alone { 500 } else { 50 })
+        .with_max_wait_ms(WAIT_MS)
         .with_min_bytes(1)
         .with_max_bytes(REQUEST_BYTES_MAX as i32)
         .with_isolation_level(first.read_committed.into())

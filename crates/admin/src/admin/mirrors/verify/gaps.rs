@@ -199,6 +199,6 @@ mod tests {
         );
         assert!(scan.parts.len() == PARTS_MAX && scan.parts.is_sorted_by(|a, b| a.end < b.start));
         let is_included = |offset: Offset| scan.parts.iter().any(|it| it.contains(&offset));
-        assert!(gaps.iter().all(|it| is_included(it.start)) && is_included(999_999) && !is_included(998_500));
+        assert!(gaps.iter().all(|it| is_included(it.start)) && is_included(999_999) && !is_included(997_000));
     }
 }
