@@ -5,6 +5,8 @@ use bytes::Bytes;
 use crate::schema::mirror::{Failure, FailureCause};
 use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset, WriteBug};
 use crate::wire::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES, batches};
+use crate::wire::control::ControlType;
+use crate::wire::records::Records;
 
 /// A partition is stalled once the source has returned nothing below its high watermark for this long, and this often.
 const STALL_MS: Ms = 2_000;
@@ -227,6 +229,8 @@ impl Cursor {
             None => return Ok(Step::Store { skip_to: None, records }),
         };
         self.log_end = self.next.offset;
+        let records =
+            if WriteBug::MirrorDropsAbortMarkers.is_planted() { without_aborts(&records) } else { records };
         Ok(Step::Store { skip_to: (start > log_end).then_some(start), records })
     }
 
@@ -310,6 +314,15 @@ impl Cursor {
         self.last_batch = bytes.first_chunk().copied().filter(|_| !is_filler(header));
         self.is_empty = false;
     }
+}
+
+/// For [`WriteBug::MirrorDropsAbortMarkers`].
+fn without_aborts(records: &[u8]) -> Bytes {
+    let is_abort = |batch: &Batch<'_>| {
+        let first = Records::of(batch).and_then(|mut it| it.next()?.ok());
+        batch.header().is_control() && first.is_some_and(|it| it.key == Some(&ControlType::Abort.key()))
+    };
+    batches(records).flatten().filter(|it| !is_abort(it)).flat_map(|it| it.bytes()).copied().collect()
 }
 
 /// True for a batch that only occupies offsets. The local log may have written it, so it says nothing about the source.

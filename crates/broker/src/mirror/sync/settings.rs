@@ -15,7 +15,7 @@ use crate::schema::api::DescribeConfigsRequest;
 use crate::schema::api::describe_configs_request::DescribeConfigsResource;
 use crate::schema::api::describe_configs_response::DescribeConfigsResult;
 use crate::schema::text;
-use crate::types::{CollectBTree, ErrorCode, NodeId};
+use crate::types::{CollectBTree, ErrorCode, NodeId, WriteBug};
 
 /// These decide what is deleted. The copy always gets the effective value, so that no local default can apply.
 const CLEANUP_KEYS: [&str; 6] = [
@@ -178,6 +178,9 @@ fn select(result: &DescribeConfigsResult, defaults: &Props) -> Result<Settings, 
             }
             None => {}
         }
+    }
+    if WriteBug::MirrorOmitsCleanupPolicy.is_planted() {
+        settings.remove("cleanup.policy");
     }
     Ok(settings)
 }
