@@ -231,3 +231,6 @@ fn a_failback_repeats_its_first_check_until_the_partition_has_a_leader() {
         assert!(failback.await.unwrap().topics[0].result.is_ok());
     });
 }
+
+#[path = "mirror_verify_test.rs"]
+mod verify;
