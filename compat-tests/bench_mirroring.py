@@ -1,10 +1,12 @@
-"""Measures mirroring from Apache Kafka: against MirrorMaker 2, with a long round trip, across a promotion, and with many partitions.
+"""Measures mirroring from Apache Kafka: against MirrorMaker 2, against its verification, with a long round trip, across a promotion,
+and with many partitions.
 
-    python bench_mirroring.py [--parts copy delay pause scale] [--runs 3] [--backlog-mb 2000] [--partition-counts 1000 10000]
+    python bench_mirroring.py [--parts copy verify delay pause scale] [--runs 3] [--backlog-mb 2000] [--partition-counts 1000 10000]
 
 docs/benchmarks.md describes the method.
 """
 import argparse
+import json
 import multiprocessing
 import os
 import queue
@@ -270,6 +272,31 @@ def measure_copy(stack: ExitStack, source: Source, args: argparse.Namespace) -> 
     yield from compare(source, workload, copiers, args.backlog_mb, args.backlog_mb)
 
 
+def time_verify(target: Broker, *flags: str) -> tuple[float, int]:
+    """The seconds of a verification that passes, and the bytes that it read from the source."""
+    started = time.perf_counter()
+    done = try_mirror(target, "verify", "--throttle", "none", "--json", *flags)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return time.perf_counter() - started, json.loads(done.stdout)["source_bytes"]
+
+
+def measure_verify(stack: ExitStack, source: Source, args: argparse.Namespace) -> Figures:
+    workload = Workload(source, "verify", args.partitions)
+    copier = built_in(stack, "verify", source.bootstrap, workload)
+    copier.pause()
+    workload.fill(source, args.backlog_mb * MB // RECORD_BYTES)
+    copy_rate = copy_backlog(copier, workload)["MB/s"]
+    yield "copy, MB/s", copy_rate
+    for name, flags in {"verify": (), "verify --source": ("--source", source.bootstrap)}.items():
+        seconds, read = time_verify(copier.target, *flags)
+        assert read >= args.backlog_mb * MB, f"{name} read only {read} bytes"
+        yield f"{name}, MB/s", args.backlog_mb / seconds
+        yield f"{name} / copy, ratio of MB/s", args.backlog_mb / seconds / copy_rate
+    seconds, read = time_verify(copier.target, "--quick")
+    yield "verify --quick, s", seconds
+    yield "verify --quick, MB from the source", read / MB
+
+
 def measure_delay(stack: ExitStack, source: Source, args: argparse.Namespace) -> Figures:
     workload = Workload(source, "delay", args.partitions)
     copiers = {f"{1000 * ROUND_TRIPS[name]:.0f} ms": built_in(stack, name, address, workload) for name, address in source.proxies.items()}
@@ -322,9 +349,11 @@ def copy_and_promote(target: Broker, source: Broker, workload: Workload) -> dict
     until("all partitions are copied", partial(workload.is_stored, target), TIMEOUT_SECONDS)
     copy_seconds = time.perf_counter() - started
     await_promotable(target)
+    quick_seconds, _ = time_verify(target, "--quick")
     started = time.perf_counter()
     mirror(target, "promote", "--yes")
-    result = {"s to copy": copy_seconds, "s to promote": time.perf_counter() - started, "peak MiB": target.rss("VmHWM") / MIB}
+    result = {"s to copy": copy_seconds, "s to verify --quick": quick_seconds, "s to promote": time.perf_counter() - started,
+              "peak MiB": target.rss("VmHWM") / MIB}
     workload.verify(target)
     return result
 
@@ -341,15 +370,15 @@ def measure_scale(stack: ExitStack, source: Source, args: argparse.Namespace) ->
     yield from ratios(results)
 
 
-PARTS = {"copy": measure_copy, "delay": measure_delay, "pause": measure_pause, "scale": measure_scale}
+PARTS = {"copy": measure_copy, "verify": measure_verify, "delay": measure_delay, "pause": measure_pause, "scale": measure_scale}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
     parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--backlog-mb", type=int, default=2000, help="for copy and delay")
-    parser.add_argument("--partitions", type=int, default=16, help="for copy, delay and pause")
+    parser.add_argument("--backlog-mb", type=int, default=2000, help="for copy, verify and delay")
+    parser.add_argument("--partitions", type=int, default=16, help="for all parts but scale")
     parser.add_argument("--partition-counts", type=int, nargs="+", default=[1000, 10_000], help="for scale")
     args = parser.parse_args()
     if why := places.missing("java"):
