@@ -186,6 +186,25 @@ def test_a_gap_above_two_billion_offsets_is_copied(new_broker, target, mirror, n
     assert target.values(name) == ["first", "far"]
 
 
+def test_a_gap_at_the_end_of_a_compacted_log_is_passed(new_broker, target, mirror, name):
+    """The cleaner of an older Kafka can remove the last batch."""
+    broker = new_broker("end-gap")
+    source = Site(broker)
+    source.run(f"topics create {name}")
+    source.write(name, "first")
+    source.run(f"configs set --topic {name} cleanup.policy=compact")
+    broker.stop()
+    segment(broker, 10, f"{name}-0").write_bytes(b"")
+    (broker.data / "cleaner-offset-checkpoint").write_text(f"0\n1\n{name} 0 10\n")
+    (broker.data / ".kafka_cleanshutdown").unlink()
+    broker.start()
+    source.until_bounds(name, 0, 10)
+    mirror(of=source)
+    target.until_bounds(name, 0, 10)
+    assert "first" in target.values(name)
+    target.run(f"mirror verify {name}")
+
+
 def test_nothing_is_synced_when_the_source_returns_after_failover(source, target, mirror, name):
     """redpanda-data/docs#1780"""
     source.write(name, 0, 1, 2)
