@@ -317,6 +317,14 @@ mod tests {
     }
 
     #[test]
+    fn no_filter_selects_an_internal_topic() {
+        let topics = scope("__.*", ["", "", ""]);
+        for name in crate::config::internal_topics::INTERNAL_TOPICS {
+            assert!(!topics.filter.selects_topic(name), "{name}");
+        }
+    }
+
+    #[test]
     fn a_reserved_topic_gets_its_acls_if_it_is_named() {
         let topics = scope("__connect.*", ["__connect-a", "", ""]);
         assert_eq!(

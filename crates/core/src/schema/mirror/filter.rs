@@ -3,7 +3,6 @@
 use regex::{RegexSet, RegexSetBuilder};
 
 use super::NameFilter;
-use crate::config::internal_topics::INTERNAL_TOPICS;
 
 const PATTERNS_MAX: usize = 10_000;
 const TEXT_BYTES_MAX: usize = 256 << 10;
@@ -27,7 +26,14 @@ pub struct NameMatcher {
 
 /// True for the topics that hold a cluster's own state. No mirror copies them.
 pub fn is_internal_topic(name: &str) -> bool {
-    INTERNAL_TOPICS.contains(&name) || name == "__cluster_metadata"
+    matches!(
+        name,
+        "__cluster_metadata"
+            | "__consumer_offsets"
+            | "__remote_log_metadata"
+            | "__share_group_state"
+            | "__transaction_state"
+    )
 }
 
 impl NameFilter {
