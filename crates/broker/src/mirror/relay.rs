@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::source::{self, SourceError, in_time};
 use super::{MirrorContext, stale_broker};
 use crate::admin::{AdminClient, AdminError, KafkaError, Target};
+use crate::config::memory::Budget;
 use crate::schema::api::{ApiVersionsResponse, MetadataRequest};
 use crate::schema::mirror::{Mirror, SourceAccess};
 use crate::types::ErrorCode;
@@ -41,6 +42,12 @@ struct Pool {
 impl SourceRelay {
     pub(super) fn new(context: Arc<MirrorContext>) -> Arc<SourceRelay> {
         Arc::new(SourceRelay { context, pools: Mutex::default(), scans: Arc::new(Semaphore::new(2)) })
+    }
+
+    /// A response is in memory up to three times on its way, so all calls of a mirror stay below the copier's budget.
+    pub(crate) fn fetch_bytes_max(&self) -> i32 {
+        let budget = self.context.cluster.layers.load().memory_budgets().bytes(Budget::MirrorFetches);
+        i32::try_from(budget / (4 * CALLS_MAX)).unwrap_or(i32::MAX)
     }
 
     pub(crate) async fn call<R: Request + Sync>(

@@ -27,7 +27,6 @@ use crate::wire::guard;
 
 /// The last version that names its topics, which the authorization needs.
 const FETCH_VERSION: i16 = 12;
-const FETCH_BYTES_MAX: i32 = 16 << 20;
 const FETCH_WAIT_MS_MAX: i32 = 5000;
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
@@ -114,10 +113,11 @@ impl Call<'_> {
                 ));
             }
         }
+        let mirroring = self.cx.broker.mirroring().ok_or(ErrorCode::BrokerNotAvailable)?;
         Ok(FetchRequest::default()
             .with_max_wait_ms(fetch.max_wait_ms.min(FETCH_WAIT_MS_MAX))
             .with_min_bytes(fetch.min_bytes)
-            .with_max_bytes(fetch.max_bytes.min(FETCH_BYTES_MAX))
+            .with_max_bytes(fetch.max_bytes.min(mirroring.relay.fetch_bytes_max()))
             .with_isolation_level(fetch.isolation_level)
             .with_topics(fetch.topics))
     }

@@ -20,7 +20,8 @@ use crate::schema::api::fetch_request::{FetchPartition, FetchTopic};
 use crate::schema::api::fetch_response::PartitionData;
 use crate::types::{ErrorCode, NodeId, Offset, TopicPartition};
 
-const REQUEST_BYTES_MAX: usize = 16 << 20;
+/// A relaying broker allows no more.
+const REQUEST_BYTES_MAX: usize = 8 << 20;
 const REQUEST_BYTES_MIN: usize = 64 << 10;
 /// A request that takes longer halves the size of the next ones, which would otherwise time out on a slow link.
 const SLOW_REQUEST: Duration = Duration::from_secs(4);

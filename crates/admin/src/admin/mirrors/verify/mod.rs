@@ -270,11 +270,14 @@ impl Verifier<'_> {
 /// `places` says where the source and the copy are.
 pub(super) fn record_findings(pair: &LogPair, compared: &Compared, places: [&str; 2]) -> Vec<Finding> {
     let (mut findings, [source, copy]) = (Vec::new(), places);
-    let subject = if pair.is_compacted { "have the latest values of keys" } else { "have records" };
+    let (subject, lack) = match pair.is_compacted {
+        true => ("have the latest values of keys", "missing or deleted"),
+        false => ("have records", "missing"),
+    };
     for (&kind, ranges) in &compared.differences {
         let text = match kind {
-            FindingKind::RecordsMissing => format!("{subject} {source} that are missing {copy}"),
-            FindingKind::RecordsExtra => format!("{subject} {copy} that are missing or deleted {source}"),
+            FindingKind::RecordsMissing => format!("{subject} {source} that are {lack} {copy}"),
+            FindingKind::RecordsExtra => format!("{subject} {copy} that are {lack} {source}"),
             FindingKind::TransactionOutcome => {
                 "are committed in one cluster, and aborted in the other".to_owned()
             }
