@@ -173,7 +173,7 @@ mod tests {
             let mut batch = BatchBuilder::new(offset);
             match has_record {
                 true => _ = batch.append(0, None, None),
-                false => batch.keep_last_offset_delta(0),
+                false => _ = batch.keep_last_offset_delta(0),
             }
             scanner.note(BatchHeader::new(&batch.finish()).unwrap(), size);
         }
