@@ -39,6 +39,7 @@ pub(super) fn find(
     // No file says where a lost segment ended, and the next one may be gone with its index. So an index proves only up to its last entry
     // that a transaction was not aborted.
     let mut listed_to = lost.start;
+    let mut aborted_later = Vec::new();
     for base in files.list(TXN_INDEX)?.into_iter().filter(|base| *base == segment || lost.contains(base)) {
         let mut list = Segment::found(base, 0, 0).aborted;
         if !list.load(files)? {
@@ -46,13 +47,14 @@ pub(super) fn find(
         }
         let listed = list.all().iter().filter(|txn| lost.contains(&txn.last_offset));
         markers.extend(listed.map(|&txn| LostMarker { txn, epoch: -1, outcome: Outcome::Aborted }));
+        aborted_later.extend(list.all().iter().filter(|txn| txn.last_offset >= lost.end));
         if base <= listed_to {
             listed_to = list.all().last().map_or(listed_to, |txn| listed_to.max(txn.last_offset + 1));
         }
     }
     markers.sort_by_key(|marker| marker.txn.last_offset);
     markers.dedup_by_key(|marker| marker.txn.last_offset);
-    let open = open_before(files, (segment, bytes), lost)?;
+    let open = open_before(files, (segment, bytes), lost, &aborted_later)?;
     let last_stable_offset = open.iter().map(|txn| txn.first_offset).min().unwrap_or(lost.start);
     // A marker precedes the next transaction of its producer.
     let next_begins = |txn: &OpenTxn| {
@@ -86,17 +88,19 @@ struct OpenTxn {
 
 /// The transactions that are open before `lost`. Empty if that is unknown.
 ///
-/// Without a producer snapshot after `lost`, all count as ended if the end of a file is lost. None does if the loss is within a file, where
-/// it is mostly one batch.
+/// Without a producer snapshot after `lost`, all count as ended if the end of a file is lost. A loss within a file is mostly one batch.
+/// There a transaction counts as ended only if its producer's first entry in `aborted_later` is another transaction, whose marker would
+/// otherwise abort both. If the real marker is intact after all, it is a commit too.
 fn open_before(
     files: Files<'_>,
     (segment, bytes): (Offset, &Range<u64>),
     lost: &Range<Offset>,
+    aborted_later: &[AbortedTxn],
 ) -> Result<Vec<OpenTxn>, StorageError> {
     let stored = gaps::stored_segments(files)?;
     let is_within_file = stored.iter().any(|it| it.base == segment && bytes.end < u64::from(it.size));
     let after = read_snapshot(files, lost.end)?;
-    if after.is_none() && is_within_file {
+    if after.is_none() && is_within_file && aborted_later.is_empty() {
         return Ok(Vec::new());
     }
     let earlier = stored.iter().filter(|it| it.base < segment);
@@ -108,13 +112,17 @@ fn open_before(
     };
     let open = before.producers().into_iter().filter_map(|(producer_id, entry)| {
         let first_offset = entry.current_txn_first_offset?;
-        let later = after.as_ref().and_then(|it| it.producer(producer_id)?.current_txn_first_offset);
-        Some(OpenTxn {
-            producer_id,
-            epoch: entry.epoch,
-            first_offset,
-            has_ended: later != Some(first_offset),
-        })
+        let has_ended = match &after {
+            Some(after) => {
+                after.producer(producer_id).and_then(|it| it.current_txn_first_offset) != Some(first_offset)
+            }
+            None if is_within_file => {
+                let next = aborted_later.iter().find(|txn| txn.producer_id == producer_id);
+                next.is_some_and(|txn| txn.first_offset != first_offset)
+            }
+            None => true,
+        };
+        Some(OpenTxn { producer_id, epoch: entry.epoch, first_offset, has_ended })
     });
     Ok(open.collect())
 }

@@ -431,16 +431,18 @@ fn a_repair_restores_the_markers_of_a_missing_segment_and_aborts_what_it_cannot_
 }
 
 /// Runs `steps`, loses files, and repairs the log. `b1` begins a transaction of producer 1, `c1` commits and `a1` aborts it, `p` is a
-/// plain batch, and `|` a roll. Returns the transactions that the repair reports.
+/// plain batch, `|` a roll, and `x` corrupts the batch before it. Returns the transactions that the repair reports.
 fn repair_after(steps: &str, lost: &[(Offset, &[&str])]) -> (SimDisk, Vec<(ProducerId, Offset)>) {
     let disk = SimDisk::new();
     let (manager, log) = open(&disk);
     let (mut log, mut sequences) = (log.unwrap(), [0; 4]);
+    let mut corrupt = None;
     for step in steps.split(' ') {
         let producer: ProducerId = step[1..].parse().unwrap_or(0);
         match &step[..1] {
             "|" => log.roll_now(NOW).unwrap(),
             "p" => _ = append(&mut log),
+            "x" => corrupt = Some(log.size().unwrap() - 1),
             "b" => {
                 let sequence = &mut sequences[producer as usize];
                 let mut builder = BatchBuilder::new(0).producer(producer, 0, *sequence).transactional();
@@ -460,6 +462,9 @@ fn repair_after(steps: &str, lost: &[(Offset, &[&str])]) -> (SimDisk, Vec<(Produ
     log.sync_now().unwrap();
     manager.tick(NOW + 60_000);
     drop((manager, log));
+    if let Some(at) = corrupt {
+        assert!(disk.rot(Path::new(FIRST_SEGMENT), at, 3));
+    }
     for (base, suffixes) in lost {
         let paths = suffixes.iter().map(|it| PathBuf::from(format!("/data/t-0/{base:020}.{it}")));
         paths.filter(|path| disk.exists(path)).for_each(|path| disk.remove_file(&path).unwrap());
@@ -489,6 +494,20 @@ fn a_restored_abort_does_not_hide_a_transaction_that_spans_the_loss() {
     let (disk, _) = repair_after("b1 b2 | a2 | a1 p", &[(2, &crate::storage::files::OF_SEGMENT)]);
     let listed = aborted_transactions(&mut open(&disk).1.unwrap(), 0, 1).unwrap();
     assert!(listed.iter().any(|txn| txn.producer_id == 1), "{listed:?}");
+}
+
+#[test]
+fn a_later_abort_does_not_hide_a_transaction_whose_commit_marker_is_corrupt() {
+    for (steps, served) in [
+        ("b1 c1 x b1 a1 p", &[0, 4, 5][..]),
+        ("b1 p x b1 c1 b1 a1 p", &[0, 3, 7, 8]),
+        ("b1 p x b1 a1 p", &[5, 6]),
+        ("b1 a1 x b1 a1 p", &[4, 5]),
+    ] {
+        let (disk, undecided) = repair_after(steps, &[]);
+        assert_eq!(undecided, [], "{steps}");
+        assert_eq!(committed(&mut open(&disk).1.unwrap()), served, "{steps}");
+    }
 }
 
 #[test]
