@@ -103,6 +103,44 @@ fn log_directories_are_described_while_the_size_of_one_hangs() {
 }
 
 #[test]
+fn a_restore_that_hangs_delays_no_restore_or_recreation_in_its_other_directory() {
+    let rig = Rig::start(1, 2, &[("topic.deletion.grace.ms", "600000")]);
+    rig.create(1, "wide", &[vec![1], vec![1]], EVENTUALLY_TICKS);
+    rig.write(&[("wide", 0), ("wide", 1)], EVENTUALLY_TICKS);
+    let topics = ["a", "b", "c", "d"];
+    for topic in topics {
+        rig.create(1, topic, &[vec![1]], EVENTUALLY_TICKS);
+        rig.write(&[(topic, 0)], EVENTUALLY_TICKS);
+    }
+    let (healthy, hung): (Vec<_>, Vec<_>) =
+        topics.into_iter().partition(|topic| !rig.stored_in(1, 0, topic).is_empty());
+    let (restored, recreated) = (healthy[0], healthy[1]);
+    let restore = |topic: &str| {
+        let request = RestoreTopicRequest { name: topic.into(), timeout_ms: 60_000, ..Default::default() };
+        assert_eq!(rig.send(1, 0, &request).wait(UNAFFECTED_TICKS).error_code, 0);
+    };
+    let delete = |topic| assert_eq!(rig.delete(1, topic).wait(UNAFFECTED_TICKS).responses[0].error_code, 0);
+    let closed = rig.log_dir(1, 1).join(format!("wide-{}", rig.stored_in(1, 1, "wide")[0].1));
+    assert!(closed.exists());
+    delete("wide");
+    within(EVENTUALLY_TICKS, "the renaming of the deleted log", || (!closed.exists()).then_some(()));
+    rig.hangs[&1].begin(Call::Rename, &rig.log_dir(1, 1).join(format!("{}-0", hung[0])));
+    delete(hung[0]);
+    until_blocked(&rig, 1);
+    restore("wide");
+    for round in 1..=3 {
+        delete(restored);
+        restore(restored);
+        assert_eq!(rig.write(&[(restored, 0)], UNAFFECTED_TICKS), round);
+        delete(recreated);
+        rig.create(1, recreated, &[vec![1]], UNAFFECTED_TICKS);
+    }
+    rig.hangs[&1].end();
+    assert_eq!(rig.write(&[("wide", 0)], EVENTUALLY_TICKS), 1);
+    assert_eq!(rig.write(&[("wide", 1)], EVENTUALLY_TICKS), 1);
+}
+
+#[test]
 fn a_deletion_that_hangs_delays_no_restore_or_recreation_in_another_directory() {
     let rig = Rig::start(1, 2, &[("topic.deletion.grace.ms", "600000")]);
     let topics = ["a", "b", "c", "d"];

@@ -108,6 +108,20 @@ impl KeptLogs {
         pending.dirs.iter().enumerate().filter(has_log).map(|(index, _)| index).collect()
     }
 
+    /// Gives the logs of `topics` their names back. It locks one log directory at a time, so that a hung disk holds up no other topic's
+    /// work in the other directories. Blocks.
+    fn restore(&self, logs: &LogManager, me: NodeId, topics: &[NamedTopic]) {
+        // The names must be free in every directory before a log takes one.
+        for index in self.dirs_of(logs, topics) {
+            self.finish(logs, me, &[index], &Restored::These(&[]));
+        }
+        let dirs = self.dirs_of(logs, topics);
+        let has_rivals = topics.iter().any(|(name, id)| logs.has_rival_logs(name, *id));
+        for together in dirs.chunks(if has_rivals { usize::MAX } else { 1 }) {
+            self.finish(logs, me, together, &Restored::These(topics));
+        }
+    }
+
     /// Does the pending work of `dirs`, and waits for their work in progress. Blocks.
     fn finish(&self, logs: &LogManager, me: NodeId, dirs: &[usize], restored: &Restored<'_>) {
         assert!(dirs.is_sorted(), "log directories are locked in order");
@@ -277,7 +291,7 @@ impl ReplicaManager {
                 // The checkpoint may still have the high watermark of another topic that had the name.
                 dirs.iter().for_each(|index| replicas.checkpoint_high_watermarks_in(*index));
             }
-            replicas.kept_logs.finish(&replicas.logs, replicas.node_id, &dirs, &Restored::These(&topics));
+            replicas.kept_logs.restore(&replicas.logs, replicas.node_id, &topics);
         });
     }
 

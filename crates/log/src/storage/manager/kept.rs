@@ -111,12 +111,14 @@ impl Manager {
         mut unique: impl FnMut() -> Uuid,
     ) {
         let is_gone = |id, index| matches!(fate(id, index), LogFate::Gone);
-        self.state.lock().unrestored.retain(|&(id, index)| !restores(id) && !is_gone(id, index));
+        let is_here = |its: &Arc<LogDir>| dirs.iter().any(|dir| Arc::ptr_eq(dir, its));
+        let is_retried = |id, dir: &Arc<LogDir>| restores(id) && is_here(dir);
+        self.state.lock().unrestored.retain(|&(id, index), dir| !is_retried(id, dir) && !is_gone(id, index));
         dirs.iter().for_each(|dir| self.keep_found(dir, &fate, &high_watermark, &mut unique));
         let (mut restored, mut purged) = (Vec::new(), Vec::new());
         let mut state = self.state.lock();
         for log in std::mem::take(&mut state.kept) {
-            let is_here = dirs.iter().any(|dir| Arc::ptr_eq(dir, &log.dir));
+            let is_here = is_here(&log.dir);
             match fate(log.name.topic_id, log.name.tp.partition) {
                 LogFate::Live(topic, dir) if is_here && restores(log.name.topic_id) => {
                     let tp = TopicPartition::new(topic, log.name.tp.partition);
@@ -154,6 +156,21 @@ impl Manager {
             .any(|(tp, id, its)| Arc::ptr_eq(its, dir) && matches(&tp.topic, id))
     }
 
+    /// True if two log directories have a claim to one partition of `topic`: a kept or unopened log with its `id`, or an unopened log with
+    /// its name. [`Manager::sort_logs_in`] must then get both directories at once, to choose between them. Does not use the disk.
+    pub(crate) fn has_rival_logs(&self, topic: &str, id: TopicId) -> bool {
+        let state = self.state.lock();
+        let found = state.found.iter().map(|(tp, entry)| (tp, entry.topic_id, &entry.dir));
+        let namesakes = state.namesakes.iter().map(|(tp, id, entry)| (tp, Some(*id), &entry.dir));
+        let unopened = found.chain(namesakes).filter(|(tp, its, _)| *tp.topic == *topic || *its == Some(id));
+        let kept = state.kept.iter().filter(|log| log.name.topic_id == id);
+        let mut first = std::collections::BTreeMap::new();
+        unopened
+            .map(|(tp, _, dir)| (tp.partition, dir))
+            .chain(kept.map(|log| (log.name.tp.partition, &log.dir)))
+            .any(|(index, dir)| !Arc::ptr_eq(first.entry(index).or_insert(dir), dir))
+    }
+
     /// Stops managing the kept logs whose topic is not `is_known`, so that [`Manager::sort_logs_in`] does not remove them. They keep their
     /// names, and a start with metadata that knows them uses them again.
     pub(crate) fn ignore_unknown_kept(&self, is_known: impl Fn(TopicId) -> bool) {
@@ -167,7 +184,7 @@ impl Manager {
 
     /// True if this broker has a log of the restored partition that it could not rename. An empty log must not take its place.
     pub(crate) fn is_unrestored(&self, topic_id: TopicId, partition: PartitionIndex) -> bool {
-        self.state.lock().unrestored.contains(&(topic_id, partition))
+        self.state.lock().unrestored.contains_key(&(topic_id, partition))
     }
 
     /// Prepares [`Manager::log`] for a log that was kept, and returns its high watermark at the deletion, or -1 if that is not known.
@@ -227,7 +244,7 @@ impl Manager {
                         from.display()
                     );
                     if is_live {
-                        self.state.lock().unrestored.insert((topic_id, tp.partition));
+                        self.state.lock().unrestored.insert((topic_id, tp.partition), Arc::clone(dir));
                     }
                 }
             }
@@ -378,7 +395,7 @@ impl Manager {
             "Failed to restore the log of {tp}: {error}. Restart this broker once the cause is fixed"
         );
         let mut state = self.state.lock();
-        state.unrestored.insert(log.key());
+        state.unrestored.insert(log.key(), Arc::clone(&log.dir));
         state.kept.push(log);
     }
 }

@@ -48,7 +48,7 @@ mod repair;
 mod survey;
 mod upkeep;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -135,8 +135,8 @@ struct State {
     missing: BTreeMap<TopicPartition, Arc<LogDir>>,
     /// The logs of deleted topics that can be restored.
     kept: Vec<kept::KeptLog>,
-    /// The restored partitions whose logs could not be renamed.
-    unrestored: BTreeSet<(TopicId, PartitionIndex)>,
+    /// The restored partitions whose logs could not be renamed, each with the log directory of that log.
+    unrestored: BTreeMap<(TopicId, PartitionIndex), Arc<LogDir>>,
     /// The retired logs that wait for their deletion, for each log directory that has a task for it.
     deleting: BTreeMap<PathBuf, Vec<Retired>>,
     /// The free space of each log directory, by its path.
