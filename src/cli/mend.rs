@@ -248,6 +248,11 @@ fn look_through(
                 "the outcome of the transaction of producer {producer} from offset {offset} is lost; a repair aborts it"
             ));
         }
+        for (producer, offset) in dir.transactions_left_open(tp, damage)? {
+            say(format!(
+                "the transaction of producer {producer} from offset {offset} may have lost its marker; the producer's next marker decides it"
+            ));
+        }
     }
     let Some(known) = known else { return Ok(false) };
     let topic = match known.topic_to_mend(tp, &found) {

@@ -1,7 +1,16 @@
 //! The transaction markers that a repair puts back in the place of lost records.
 //!
-//! Without its marker a transaction is ended by its producer's next one, which may commit what was aborted. The producer state before
-//! and after the lost offsets shows which transactions ended there, and the transaction indexes show which of those were aborted.
+//! Without its marker a transaction is ended by its producer's next one, which may commit what was aborted. Two kinds of evidence decide
+//! about a transaction that is open before the lost offsets. A producer snapshot after them, or the producer's next aborted transaction,
+//! shows whether it ended there. A transaction index that covers the offsets shows whether it was aborted.
+//!
+//! | Has ended | The index | The repair |
+//! |---|---|---|
+//! | | Lists it | Aborts it. |
+//! | Yes | Covers the offsets | Commits it. |
+//! | Yes | Does not | Aborts and reports it. |
+//! | Unknown | Does not, and the segment is gone too | Aborts and reports it. |
+//! | Unknown | Any other | Leaves it open and reports it, because its producer may still continue it. |
 
 use std::ops::Range;
 
@@ -29,100 +38,115 @@ pub(super) struct LostMarker {
     pub(super) outcome: Outcome,
 }
 
-/// The markers for the `lost` offsets, in order. `bytes` are what is left of them in `segment`. Changes no file. Blocks.
+#[derive(Default)]
+pub(super) struct LostMarkers {
+    /// In the order of their offsets.
+    pub(super) restored: Vec<LostMarker>,
+    /// The producer id and the first offset of each transaction that may have lost its marker, and gets none.
+    pub(super) left_open: Vec<(ProducerId, Offset)>,
+}
+
+/// The markers for the `lost` offsets. `bytes` are what is left of them in `segment`. Changes no file. Blocks.
 pub(super) fn find(
     files: Files<'_>,
     (segment, bytes): (Offset, &Range<u64>),
     lost: &Range<Offset>,
-) -> Result<Vec<LostMarker>, StorageError> {
-    let mut markers = Vec::new();
+) -> Result<LostMarkers, StorageError> {
+    let (aborted, listed_to) = aborted_from(files, segment, lost)?;
+    let listed = aborted.iter().filter(|txn| lost.contains(&txn.last_offset));
+    let mut restored: Vec<_> =
+        listed.map(|&txn| LostMarker { txn, epoch: -1, outcome: Outcome::Aborted }).collect();
+    let stored = gaps::stored_segments(files)?;
+    let is_segment_gone = !stored.iter().any(|it| it.base == segment) || bytes.is_empty();
+    let earlier = stored.iter().filter(|it| it.base < segment).map(|it| (it.base, it.size));
+    let intact: Vec<_> = earlier.chain([(segment, bytes.start as u32)]).collect();
+    let open = open_before(files, &intact, lost, &aborted)?;
+    let last_stable_offset = open.iter().map(|txn| txn.first_offset).min().unwrap_or(lost.start);
+    let taken: Vec<Offset> = restored.iter().map(|marker| marker.txn.last_offset).collect();
+    let mut free = lost.clone().filter(|offset| taken.binary_search(offset).is_err());
+    let mut left_open = Vec::new();
+    for OpenTxn { producer_id, epoch, first_offset, has_ended, below } in open {
+        let outcome = match (has_ended, below <= listed_to) {
+            (Some(false), _) => continue,
+            (Some(true), true) => Some(Outcome::Committed),
+            (Some(true), false) => Some(Outcome::Unknown),
+            (None, is_covered) => (is_segment_gone && !is_covered).then_some(Outcome::Unknown),
+        };
+        match outcome.and_then(|outcome| Some((outcome, free.next()?))) {
+            Some((outcome, last_offset)) => {
+                let txn = AbortedTxn { producer_id, first_offset, last_offset, last_stable_offset };
+                restored.push(LostMarker { txn, epoch, outcome });
+            }
+            None => left_open.push((producer_id, first_offset)),
+        }
+    }
+    restored.sort_by_key(|marker| marker.txn.last_offset);
+    Ok(LostMarkers { restored, left_open })
+}
+
+/// The entries of the lost segments' transaction indexes from `lost` on, in order, and the offset below which they are complete.
+fn aborted_from(
+    files: Files<'_>,
+    segment: Offset,
+    lost: &Range<Offset>,
+) -> Result<(Vec<AbortedTxn>, Offset), StorageError> {
     // No file says where a lost segment ended, and the next one may be gone with its index. So an index proves only up to its last entry
     // that a transaction was not aborted.
-    let mut listed_to = lost.start;
-    let mut aborted_later = Vec::new();
+    let (mut aborted, mut listed_to) = (Vec::<AbortedTxn>::new(), lost.start);
     for base in files.list(TXN_INDEX)?.into_iter().filter(|base| *base == segment || lost.contains(base)) {
         let mut list = Segment::found(base, 0, 0).aborted;
         if !list.load(files)? {
             continue;
         }
-        let listed = list.all().iter().filter(|txn| lost.contains(&txn.last_offset));
-        markers.extend(listed.map(|&txn| LostMarker { txn, epoch: -1, outcome: Outcome::Aborted }));
-        aborted_later.extend(list.all().iter().filter(|txn| txn.last_offset >= lost.end));
+        aborted.extend(list.all().iter().filter(|txn| txn.last_offset >= lost.start));
         if base <= listed_to {
             listed_to = list.all().last().map_or(listed_to, |txn| listed_to.max(txn.last_offset + 1));
         }
     }
-    markers.sort_by_key(|marker| marker.txn.last_offset);
-    markers.dedup_by_key(|marker| marker.txn.last_offset);
-    let open = open_before(files, (segment, bytes), lost, &aborted_later)?;
-    let last_stable_offset = open.iter().map(|txn| txn.first_offset).min().unwrap_or(lost.start);
-    // A marker precedes the next transaction of its producer.
-    let next_begins = |txn: &OpenTxn| {
-        let next = markers.iter().find(|it| it.txn.producer_id == txn.producer_id);
-        next.map_or(lost.end, |it| it.txn.first_offset)
-    };
-    let ended = open.into_iter().filter(|txn| txn.has_ended).map(|txn| (next_begins(&txn), txn));
-    // The others are listed as aborted.
-    let mut unlisted: Vec<_> = ended.filter(|(below, _)| *below > lost.start).collect();
-    unlisted.sort_by_key(|(below, txn)| (*below, txn.producer_id));
-    let taken: Vec<Offset> = markers.iter().map(|marker| marker.txn.last_offset).collect();
-    let free = lost.clone().filter(|offset| taken.binary_search(offset).is_err());
-    for ((below, OpenTxn { producer_id, epoch, first_offset, .. }), last_offset) in
-        unlisted.into_iter().zip(free)
-    {
-        let txn = AbortedTxn { producer_id, first_offset, last_offset, last_stable_offset };
-        let outcome = if below <= listed_to { Outcome::Committed } else { Outcome::Unknown };
-        markers.push(LostMarker { txn, epoch, outcome });
-    }
-    markers.sort_by_key(|marker| marker.txn.last_offset);
-    Ok(markers)
+    aborted.sort_by_key(|txn| txn.last_offset);
+    aborted.dedup_by_key(|txn| txn.last_offset);
+    Ok((aborted, listed_to))
 }
 
 struct OpenTxn {
     producer_id: ProducerId,
     epoch: ProducerEpoch,
     first_offset: Offset,
-    /// True if its marker is taken to be among the lost offsets.
-    has_ended: bool,
+    /// Whether it needs a marker among the lost offsets. `None` if nothing shows that.
+    has_ended: Option<bool>,
+    /// The marker has to precede this offset, where the next transaction of its producer may begin.
+    below: Offset,
 }
 
-/// The transactions that are open before `lost`. Empty if that is unknown.
-///
-/// Without a producer snapshot after `lost`, all count as ended if the end of a file is lost. A loss within a file is mostly one batch.
-/// There a transaction counts as ended only if its producer's first entry in `aborted_later` is another transaction, whose marker would
-/// otherwise abort both. If the real marker is intact after all, it is a commit too.
+/// The transactions that are open after the `intact` bytes, ordered by [`OpenTxn::below`]. Empty if that is unknown.
 fn open_before(
     files: Files<'_>,
-    (segment, bytes): (Offset, &Range<u64>),
+    intact: &[(Offset, u32)],
     lost: &Range<Offset>,
-    aborted_later: &[AbortedTxn],
+    aborted: &[AbortedTxn],
 ) -> Result<Vec<OpenTxn>, StorageError> {
-    let stored = gaps::stored_segments(files)?;
-    let is_within_file = stored.iter().any(|it| it.base == segment && bytes.end < u64::from(it.size));
-    let after = read_snapshot(files, lost.end)?;
-    if after.is_none() && is_within_file && aborted_later.is_empty() {
-        return Ok(Vec::new());
-    }
-    let earlier = stored.iter().filter(|it| it.base < segment);
-    let intact: Vec<_> =
-        earlier.map(|it| (it.base, it.size)).chain([(segment, bytes.start as u32)]).collect();
-    let before = match producers_at(files, &intact, lost.start) {
+    let before = match producers_at(files, intact, lost.start) {
         Err(StorageError::Corrupt { .. }) => return Ok(Vec::new()),
         found => found?,
     };
+    let after = read_snapshot(files, lost.end)?;
     let open = before.producers().into_iter().filter_map(|(producer_id, entry)| {
         let first_offset = entry.current_txn_first_offset?;
-        let has_ended = match &after {
-            Some(after) => {
-                after.producer(producer_id).and_then(|it| it.current_txn_first_offset) != Some(first_offset)
-            }
-            None if is_within_file => {
-                let next = aborted_later.iter().find(|txn| txn.producer_id == producer_id);
-                next.is_some_and(|txn| txn.first_offset != first_offset)
-            }
-            None => true,
+        let next_aborted = aborted.iter().find(|txn| txn.producer_id == producer_id);
+        let has_ended = match (next_aborted, &after) {
+            // It has its abort marker, among the restored ones or later.
+            (Some(txn), _) if txn.first_offset <= first_offset => Some(false),
+            (_, Some(after)) => Some(
+                after.producer(producer_id).and_then(|it| it.current_txn_first_offset) != Some(first_offset),
+            ),
+            // If its real marker is intact after all, that is a commit too.
+            (Some(_), None) => Some(true),
+            (None, None) => None,
         };
-        Some(OpenTxn { producer_id, epoch: entry.epoch, first_offset, has_ended })
+        let below = next_aborted.map_or(lost.end, |txn| txn.first_offset.min(lost.end));
+        Some(OpenTxn { producer_id, epoch: entry.epoch, first_offset, has_ended, below })
     });
-    Ok(open.collect())
+    let mut open: Vec<_> = open.collect();
+    open.sort_by_key(|txn| (txn.below, txn.producer_id));
+    Ok(open)
 }

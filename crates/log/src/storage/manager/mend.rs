@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use super::dir_name::{DirKind, classify};
 use super::last_stop::LastStop;
-use super::lost_markers::{self, LostMarker, Outcome};
+use super::lost_markers::{self, LostMarker, LostMarkers, Outcome};
 use super::missing::{self, Listing};
 use super::removal::{other_path, sync_names};
 use super::{old_format, topic_id_in};
@@ -94,9 +94,9 @@ pub struct Damage {
 const UNKNOWN_END: Damage = Damage { segment: Offset::MAX, bytes: 0..0, offsets: 0..0 };
 
 impl Damage {
-    fn lost_markers(&self, files: Files<'_>) -> Result<Vec<LostMarker>, StorageError> {
+    fn lost_markers(&self, files: Files<'_>) -> Result<LostMarkers, StorageError> {
         match self.offsets.is_empty() {
-            true => Ok(Vec::new()),
+            true => Ok(LostMarkers::default()),
             false => lost_markers::find(files, (self.segment, &self.bytes), &self.offsets),
         }
     }
@@ -255,8 +255,18 @@ impl StoppedDir {
         damage: &Damage,
     ) -> Result<Vec<(ProducerId, Offset)>, StorageError> {
         let markers = damage.lost_markers(Files::new(&**self.dir.disk(), &self.path_of(tp)))?;
-        let unknown = markers.iter().filter(|marker| marker.outcome == Outcome::Unknown);
+        let unknown = markers.restored.iter().filter(|marker| marker.outcome == Outcome::Unknown);
         Ok(unknown.map(|marker| (marker.txn.producer_id, marker.txn.first_offset)).collect())
+    }
+
+    /// The same for the transactions that may have lost their marker, and that a repair leaves open. Blocks.
+    #[doc(hidden)]
+    pub fn transactions_left_open(
+        &self,
+        tp: &TopicPartition,
+        damage: &Damage,
+    ) -> Result<Vec<(ProducerId, Offset)>, StorageError> {
+        Ok(damage.lost_markers(Files::new(&**self.dir.disk(), &self.path_of(tp)))?.left_open)
     }
 
     /// Writes down anew which topic the log of `tp` is of. Blocks.
@@ -441,7 +451,8 @@ fn write_anew(files: Files<'_>, damage: &[Damage]) -> Result<(), StorageError> {
     let Some(base) = damage.first().map(|damage| damage.segment) else { return Ok(()) };
     let path = files.path(base, LOG);
     let epochs = read_epochs(files)?;
-    let markers = damage.iter().map(|damage| damage.lost_markers(files)).collect::<Result<Vec<_>, _>>()?;
+    let markers = damage.iter().map(|damage| damage.lost_markers(files).map(|it| it.restored));
+    let markers = markers.collect::<Result<Vec<_>, _>>()?;
     // Where a segment is missing there is none yet.
     let old = files.open(base, LOG, OpenMode::Create)?;
     let new = files.with_tail(UNFINISHED).open(base, LOG, OpenMode::Create)?;

@@ -430,9 +430,9 @@ fn a_repair_restores_the_markers_of_a_missing_segment_and_aborts_what_it_cannot_
     }
 }
 
-/// Runs `steps`, loses files, and repairs the log. `b1` begins a transaction of producer 1, `c1` commits and `a1` aborts it, `p` is a
-/// plain batch, `|` a roll, and `x` corrupts the batch before it. Returns the transactions that the repair reports.
-fn repair_after(steps: &str, lost: &[(Offset, &[&str])]) -> (SimDisk, Vec<(ProducerId, Offset)>) {
+/// Runs `steps` and loses files. `b1` begins a transaction of producer 1, `c1` commits and `a1` aborts it, `p` is a
+/// plain batch, `|` a roll, and `x` corrupts the batch before it.
+fn disk_after(steps: &str, lost: &[(Offset, &[&str])]) -> SimDisk {
     let disk = SimDisk::new();
     let (manager, log) = open(&disk);
     let (mut log, mut sequences) = (log.unwrap(), [0; 4]);
@@ -470,6 +470,12 @@ fn repair_after(steps: &str, lost: &[(Offset, &[&str])]) -> (SimDisk, Vec<(Produ
         paths.filter(|path| disk.exists(path)).for_each(|path| disk.remove_file(&path).unwrap());
     }
     disk.settle();
+    disk
+}
+
+/// Repairs the log of [`disk_after`]. Returns the transactions that the repair aborts and reports.
+fn repair_after(steps: &str, lost: &[(Offset, &[&str])]) -> (SimDisk, Vec<(ProducerId, Offset)>) {
+    let disk = disk_after(steps, lost);
     let dir = stopped(&disk);
     let undecided = dir.undecided_transactions(&tp(), &dir.examine(&tp()).unwrap().damage[0]).unwrap();
     drop(dir);
@@ -507,6 +513,29 @@ fn a_later_abort_does_not_hide_a_transaction_whose_commit_marker_is_corrupt() {
         let (disk, undecided) = repair_after(steps, &[]);
         assert_eq!(undecided, [], "{steps}");
         assert_eq!(committed(&mut open(&disk).1.unwrap()), served, "{steps}");
+    }
+}
+
+#[test]
+fn a_repair_leaves_a_transaction_open_that_may_not_have_ended() {
+    // The last batch is another producer's abort marker, a plain batch, and another producer's commit marker.
+    for (steps, open_txns) in
+        [("b1 b2 a2 x", &[(1, 0)][..]), ("b1 p x", &[(1, 0)]), ("b1 b2 c2 x", &[(1, 0), (2, 1)])]
+    {
+        let disk = disk_after(steps, &[]);
+        let dir = stopped(&disk);
+        let damage = dir.examine(&tp()).unwrap().damage.remove(0);
+        assert_eq!(dir.undecided_transactions(&tp(), &damage).unwrap(), [], "{steps}");
+        assert_eq!(dir.transactions_left_open(&tp(), &damage).unwrap(), open_txns, "{steps}");
+        drop(dir);
+        mend(&disk, 1);
+        let (_manager, log) = open(&disk);
+        let mut log = log.unwrap();
+        for &(producer, _) in open_txns {
+            let marker = EndTxnMarker { commit: producer == 1, coordinator_epoch: 0 };
+            log.append_marker((producer, 0), marker, 0, 3, NOW).unwrap();
+        }
+        assert_eq!(committed(&mut log), [0], "{steps}");
     }
 }
 
