@@ -30,6 +30,7 @@ pub(super) struct JournalSyncer {
     replicas: Weak<dyn PartitionTable>,
     queue: Mutex<Queue>,
     is_checkpointing: AtomicBool,
+    is_closing: AtomicBool,
 }
 
 #[derive(Default)]
@@ -62,6 +63,7 @@ impl JournalSyncer {
             replicas,
             queue: Mutex::default(),
             is_checkpointing: false.into(),
+            is_closing: false.into(),
         })
     }
 
@@ -166,10 +168,23 @@ impl JournalSyncer {
         }
     }
 
+    /// Ends a checkpoint early. A shutdown syncs the logs at once, and would otherwise wait while they are synced one by one.
+    pub(super) fn begin_shutdown(&self) {
+        self.is_closing.store(true, Ordering::Release);
+    }
+
+    fn is_closing(&self) -> bool {
+        self.is_closing.load(Ordering::Acquire)
+    }
+
     /// A failure takes the log directory offline and is logged there. On a full disk the next tick tries again.
     fn checkpoint(self: &Arc<Self>) {
         if let (Some(replicas), Ok(logs)) = (self.replicas.upgrade(), self.dir.begin_journal_checkpoint()) {
             self.sync_logs(logs.iter().filter_map(|name| replicas.find(name)).collect());
+            if self.is_closing() {
+                // No further checkpoint begins.
+                return;
+            }
             let _ = self.dir.end_journal_checkpoint();
         }
         self.is_checkpointing.store(false, Ordering::Release);
@@ -178,7 +193,9 @@ impl JournalSyncer {
     /// Syncs the logs one by one, or the rest of them with one sync of the file system. Their small appends go on through the journal meanwhile.
     fn sync_logs(&self, partitions: Vec<Arc<Partition>>) {
         let (mut shared, mut at_once) = (Vec::new(), false);
-        for (remaining, partition) in (1..=partitions.len()).rev().zip(partitions) {
+        for (remaining, partition) in
+            (1..=partitions.len()).rev().zip(partitions).take_while(|_| !self.is_closing())
+        {
             at_once = at_once || self.dir.checkpoints_at_once(remaining);
             match partition.begin_checkpoint_sync(&self.dir) {
                 Some(job) if at_once && job.has_only_records() => {

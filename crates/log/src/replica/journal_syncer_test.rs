@@ -76,6 +76,33 @@ async fn a_checkpoint_with_room_in_the_journal_does_not_sync_the_file_system() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_checkpoint_syncs_no_further_log_once_a_shutdown_has_begun() {
+    let cluster = Cluster::with_partition(Durability::Fsync, 1);
+    cluster.produce_each(1, 0..3).await;
+    let (partition, dir) = (cluster.partition(1), cluster.manager(1).logs().dirs()[0].clone());
+    partition.shared().end_checkpoints();
+    partition.queues().journal.checkpoint();
+    assert_eq!(dir.unsynced().len(), 1);
+    drop((partition, dir));
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sync_that_is_queued_when_its_directory_fails_fails_its_produces() {
+    let cluster = Cluster::with_partition(Durability::Fsync, 1);
+    cluster.produce_each(1, 0..3).await;
+    let mut slot = ProduceWaitSlot::default();
+    cluster.append(1, &"large".repeat(1000), &mut slot).unwrap();
+    let dir = cluster.manager(1).logs().dirs()[0].clone();
+    dir.fail(&dir.offline());
+    let wait = slot.into_wait().unwrap();
+    tokio::time::timeout(std::time::Duration::from_millis(100), wait.done()).await.unwrap();
+    assert_eq!(wait.failures(), [(0, ErrorCode::KafkaStorageError)]);
+    drop(dir);
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failed_commit_fails_the_produces_that_wait_for_it() {
     let cluster = Cluster::with_partition(Durability::Fsync, 2);
     cluster.produce_each(1, 0..3).await;

@@ -164,6 +164,11 @@ impl Shared {
         [queues.syncs.oldest(), commit, checkpoint]
     }
 
+    /// See [`JournalSyncer::begin_shutdown`].
+    pub(super) fn end_checkpoints(&self) {
+        self.queues.iter().for_each(|queues| queues.journal.begin_shutdown());
+    }
+
     /// A clock that does not jump.
     pub(super) fn now(&self) -> Ms {
         self.dirs.now()

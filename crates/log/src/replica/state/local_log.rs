@@ -129,7 +129,13 @@ impl LocalLog {
     pub(in crate::replica) fn end_sync(&mut self, done: Option<SyncDone>) -> Option<SyncOutcome> {
         let again = self.schedule.end_sync();
         let log = self.get_mut()?;
-        Some(SyncOutcome { result: done.map_or(Ok(()), |done| log.synced(done)), again })
+        let result = match done {
+            Some(done) => log.synced(done),
+            // The log directory has failed while the sync was queued.
+            None if log.log_dir().is_failed() => Err(log.log_dir().offline()),
+            None => Ok(()),
+        };
+        Some(SyncOutcome { result, again })
     }
 
     /// Returns `None` if the log is gone.

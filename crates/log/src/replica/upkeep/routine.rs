@@ -148,6 +148,7 @@ impl ReplicaManager {
     #[doc(hidden)]
     pub fn try_close(&self) -> Result<(), StorageError> {
         self.cleaner.stop();
+        self.shared.end_checkpoints();
         self.changes.drain();
         self.checkpoint_high_watermarks();
         self.leave_moves();

@@ -113,7 +113,7 @@ impl LogDir {
         result
     }
 
-    pub(in crate::storage) fn offline(&self) -> StorageError {
+    pub(crate) fn offline(&self) -> StorageError {
         StorageError::Offline { path: self.path.clone() }
     }
 }
