@@ -172,7 +172,9 @@ impl SyncJob {
                 other => other?,
             }
         }
-        for path in &self.work.dirs {
+        // Replacing a file has synced its directory.
+        let synced = self.work.replace.as_ref().filter(|_| whole).and_then(|(path, _)| path.parent());
+        for path in self.work.dirs.iter().filter(|path| Some(path.as_path()) != synced) {
             self.dir.count_sync_step();
             bulk.finish_dir(&self.dir, path).at(path)?;
         }
