@@ -251,3 +251,21 @@ fn members_may_be_silent_for_as_long_as_the_node_allows() {
         }
     });
 }
+
+#[test]
+fn a_one_way_sync_notice_gets_no_response() {
+    use crate::schema::messages::replica_synced::ReplicaSyncedRequest;
+
+    on_a_node(|machine, client| async move {
+        for (id, is_one_way) in [(7, false), (crate::client::ONE_WAY_ID, true)] {
+            let mut frame =
+                client.encode(0, &ReplicaSyncedRequest::default()).expect("a request").split_off(4);
+            frame[4..8].copy_from_slice(&id.to_be_bytes());
+            let broker = &machine.node().expect("the node runs").broker;
+            let begun =
+                crate::api::registry::begin(broker, &super::test_node::connection_info(), frame.freeze());
+            let crate::api::Answer::Later { answer, .. } = begun else { panic!("the notice is handled") };
+            assert_eq!(answer.await.expect("no failure").into_parts().count() == 0, is_one_way);
+        }
+    });
+}

@@ -49,6 +49,7 @@ use std::pin::Pin;
 use bytes::Bytes;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
 
+use crate::client::ONE_WAY_ID;
 pub use crate::telemetry::rate_limit::RateLimit;
 pub use auto_create::remote_log_metadata_topic;
 pub use large_requests::LargeRequests;
@@ -90,6 +91,9 @@ pub trait Api: 'static {
     /// True if a short request may ask for a long answer. Its handler only reads, and has counted what it says, with
     /// `RequestContext::said`: when that becomes much, it is called again once the request has its turn among the large ones.
     const DESCRIBES: bool = false;
+    /// True if a request with the correlation id [`ONE_WAY_ID`] gets no response.
+    #[doc(hidden)]
+    const MAY_BE_ONE_WAY: bool = false;
 
     /// True if the client had better ask another broker next time: its connection is closed after the answer.
     fn sends_away(_cx: &RequestContext) -> bool {
@@ -149,6 +153,9 @@ impl<A: Api> Served for A {
 
 async fn answer<A: Api>(cx: &RequestContext, request: A::Request) -> Option<Response> {
     let response = A::handle(cx, request).await;
+    if A::MAY_BE_ONE_WAY && cx.correlation_id == ONE_WAY_ID {
+        return Some(Response::nothing());
+    }
     let response = Response::encode(cx, &response)?;
     Some(if A::sends_away(cx) { response.and_close() } else { response })
 }

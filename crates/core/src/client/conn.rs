@@ -37,6 +37,10 @@ const RECONNECT_MAX: Duration = Duration::from_secs(1);
 /// The same for a controller.
 const CONTROLLER_RECONNECT_MAX: Duration = Duration::from_millis(200);
 
+/// The correlation id of a request whose sender needs no response. A receiver that responds all the same does no harm.
+#[doc(hidden)]
+pub const ONE_WAY_ID: i32 = -1;
+
 /// What connections share.
 #[derive(Clone, Debug)]
 pub struct ConnectionSettings {
@@ -100,7 +104,8 @@ impl Shared {
 struct Outgoing {
     id: i32,
     frame: Bytes,
-    answer: oneshot::Sender<Bytes>,
+    /// `None` for [`ONE_WAY_ID`].
+    answer: Option<oneshot::Sender<Bytes>>,
 }
 
 /// Closes the connection when a call ends without its answer.
@@ -191,8 +196,29 @@ impl Connection {
         let id = self.shared.next_id.fetch_add(1, Ordering::Relaxed) & i32::MAX;
         let frame = self.encode(version, id, request)?;
         let (answer, response) = oneshot::channel();
-        self.requests.send(Outgoing { id, frame, answer }).await.map_err(|_| self.shared.lost())?;
+        self.requests
+            .send(Outgoing { id, frame, answer: Some(answer) })
+            .await
+            .map_err(|_| self.shared.lost())?;
         Ok(response)
+    }
+
+    /// Sends a request with [`ONE_WAY_ID`]. Returns false if the connection is closed or busy. True does not mean that it arrives.
+    pub(super) fn try_send_one_way<R: Request>(
+        &self,
+        version: i16,
+        request: &R,
+        totals: &CallTotals,
+    ) -> bool {
+        let permit = self.requests.try_reserve().ok().filter(|_| !self.is_closed());
+        let Some((permit, Ok(frame))) = permit.map(|it| (it, self.encode(version, ONE_WAY_ID, request)))
+        else {
+            return false;
+        };
+        totals.requests.add(1);
+        totals.request_bytes.add(frame.len() as u64);
+        self.carrier.poll_after(|| permit.send(Outgoing { id: ONE_WAY_ID, frame, answer: None }));
+        true
     }
 
     /// Waits for the response to [`Connection::send`]. It is cancel safe. An error closes the connection.
@@ -228,7 +254,7 @@ impl Connection {
         let (answer, answered) = oneshot::channel();
         let exchange = async {
             let permit = self.requests.reserve().await.map_err(|_| shared.lost())?;
-            self.carrier.poll_after(|| permit.send(Outgoing { id, frame, answer }));
+            self.carrier.poll_after(|| permit.send(Outgoing { id, frame, answer: Some(answer) }));
             answered.await.map_err(|_| shared.lost())
         };
         let frame = match timeout_at(deadline, exchange).await {
@@ -302,7 +328,7 @@ impl Carrier {
                 Ok(Event::Request(None)) => Err("the connection is no longer in use".to_owned()),
                 Ok(Event::Request(Some(request))) => {
                     self.outbox.push_back(request.frame);
-                    self.unanswered.push_back((request.id, request.answer));
+                    self.unanswered.extend(request.answer.map(|answer| (request.id, answer)));
                     self.write().map_err(|e| e.to_string())
                 }
                 Ok(Event::Writable) => self.write().map_err(|e| e.to_string()),
@@ -370,6 +396,9 @@ impl Carrier {
         }
         while let Some(answer) = self.inbox.take_frame().map_err(|e| e.to_string())? {
             let id = answer.first_chunk().map(|id| i32::from_be_bytes(*id));
+            if id == Some(ONE_WAY_ID) {
+                continue;
+            }
             match (self.unanswered.pop_front(), id) {
                 (Some((expected, waiting)), Some(id)) if expected == id => {
                     drop(waiting.send(answer)); // Whoever gave up has closed the connection.

@@ -190,3 +190,26 @@ async fn a_slow_handshake_completes_between_the_turns_of_its_caller() {
     expiry().await;
     assert!(turn().await.is_ok());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_one_way_request_disturbs_no_call_whether_or_not_it_gets_a_response() {
+    let responds_to_all: Script =
+        |requests| requests.drain(..).map(|(id, request)| echo(id, &request)).collect();
+    let responds_to_calls: Script = |requests| {
+        requests
+            .drain(..)
+            .filter(|(id, _)| *id != ONE_WAY_ID)
+            .map(|(id, request)| echo(id, &request))
+            .collect()
+    };
+    for script in [responds_to_all, responds_to_calls] {
+        let (_env, pool) = served(script).await;
+        let connection = pool.connection_by(None, &peer(1), soon()).await.unwrap();
+        for term in 1..100 {
+            assert!(pool.try_send_one_way(&connection, 0, &request(0)));
+            assert_eq!(connection.call(0, &request(term), soon()).await.unwrap().vote.term, term);
+        }
+        connection.close("the test is over");
+        assert!(!pool.try_send_one_way(&connection, 0, &request(0)));
+    }
+}

@@ -22,6 +22,8 @@ use thiserror::Error;
 
 pub use backoff::Backoff;
 pub use conn::CallTotals;
+#[doc(hidden)]
+pub use conn::ONE_WAY_ID;
 pub use conn::{ANSWER_BYTES_MAX, Connection, ConnectionSettings};
 pub use identity::{ExpectedNode, Mismatch};
 pub use pool::{Peer, Pool};

@@ -277,6 +277,15 @@ impl Pool {
         }
     }
 
+    pub(super) fn try_send_one_way<R: Request>(
+        &self,
+        connection: &Connection,
+        version: i16,
+        request: &R,
+    ) -> bool {
+        connection.try_send_one_way(version, request, &self.shared.totals)
+    }
+
     /// True if the system there says that nobody listens any more: see [`is_refused`]. Knocks each time.
     pub(super) async fn is_refused(&self, peer: &Peer) -> bool {
         is_refused(&*self.shared.net, &peer.host, peer.port).await

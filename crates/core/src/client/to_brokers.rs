@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-use super::{CallError, Peer, Pool};
+use super::{CallError, Connection, Peer, Pool};
 use crate::metadata::MetadataImage;
 use crate::types::NodeId;
 
@@ -54,13 +54,33 @@ impl ToBrokers {
         request: &R,
         deadline: Instant,
     ) -> Result<R::Response, CallError> {
+        Ok(self.call_and_keep(broker, lane, version, request, deadline).await?.0)
+    }
+
+    /// [`ToBrokers::call`] that also returns the connection, for [`ToBrokers::try_send_one_way`].
+    #[doc(hidden)]
+    pub async fn call_and_keep<R: Request>(
+        &self,
+        broker: NodeId,
+        lane: &'static str,
+        version: i16,
+        request: &R,
+        deadline: Instant,
+    ) -> Result<(R::Response, Connection), CallError> {
         let peer = self.peer(broker, lane)?;
-        let answer = self.pool.call_node(broker, &peer, version, request, deadline).await;
+        let connection = self.pool.connection_by(Some(broker), &peer, deadline).await?;
+        let answer = self.pool.call_on(&connection, &peer, version, request, deadline).await;
         if matches!(answer, Err(CallError::Lost(_))) {
             let cut_off = CutOff { at: Instant::now(), is_gone: Arc::default() };
             self.cut_off.lock().insert(broker, cut_off);
         }
-        answer
+        Ok((answer?, connection))
+    }
+
+    /// Sends a request that needs no response. Returns false if the connection is closed or busy. True does not mean that it arrives.
+    #[doc(hidden)]
+    pub fn try_send_one_way<R: Request>(&self, connection: &Connection, version: i16, request: &R) -> bool {
+        self.pool.try_send_one_way(connection, version, request)
     }
 
     /// Brokers to which a call was cut off in the last `within`, and when that was. Their processes may have ended.

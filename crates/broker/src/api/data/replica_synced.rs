@@ -16,6 +16,7 @@ impl Api for ReplicaSynced {
     type Response = ReplicaSyncedResponse;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const ON: On = On::InterBroker;
+    const MAY_BE_ONE_WAY: bool = true;
 
     /// `BROKER_ID_NOT_REGISTERED` for who is no broker, `STALE_BROKER_EPOCH` for an earlier life of one. Whether it is a
     /// follower, each partition looks at by itself.

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use kafka_protocol::protocol::{Request, StrBytes};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::assignment::Endpoints;
@@ -17,7 +18,7 @@ use super::leader_endpoint::{
     ReplicaSynced, SyncedPartition,
 };
 use super::leader_messages as messages;
-use crate::client::ToBrokers;
+use crate::client::{Connection, ToBrokers};
 use crate::env::net::BoxFuture;
 use crate::replica::leading::predecessors::AskToGiveWay;
 use crate::schema::messages::remote_log::{LocalStartRequest, LocalStartResponse};
@@ -30,6 +31,9 @@ const FETCH_VERSION: i16 = 18;
 const BOUNDS_VERSION: i16 = 9;
 /// ReplicaSynced.
 const SYNCED_VERSION: i16 = 0;
+/// After a response to a sync notice, further notices on that connection ask for none for this long. The next one then shows whether the
+/// connection still works.
+const ONE_WAY_FOR: Duration = Duration::from_millis(100);
 /// How long a broker may take to give way before it is asked by another connection.
 const GIVE_WAY_MAX: Duration = Duration::from_secs(5);
 
@@ -104,6 +108,8 @@ struct RemoteLeader {
     /// Also carries the loop's other requests. The loop fetches nothing while it waits for them, so the TLS and SASL handshakes of another
     /// connection would stall all of its partitions.
     lane: &'static str,
+    /// The connection on which the leader has last accepted a sync notice, and when.
+    confirmed: Mutex<Option<(Connection, Instant)>>,
 }
 
 /// Gives the ways to leaders, by `brokers`. `timeout` is `replica.socket.timeout.ms`: how long an answer may take, the wait
@@ -112,7 +118,8 @@ pub fn remote_endpoints(brokers: ToBrokers, me: FollowerIdentity, timeout: Durat
     let ways = Arc::new(Ways { brokers, me, timeout });
     Box::new(move |leader, slot| {
         let lane = FETCH_LANES[slot as usize % FETCH_LANES.len()];
-        Arc::new(RemoteLeader { ways: Arc::clone(&ways), leader, lane }) as Arc<dyn LeaderEndpoint>
+        Arc::new(RemoteLeader { ways: Arc::clone(&ways), leader, lane, confirmed: Mutex::default() })
+            as Arc<dyn LeaderEndpoint>
     })
 }
 
@@ -162,7 +169,22 @@ impl RemoteLeader {
             partitions: partitions.to_vec(),
             end_wait,
         };
-        let response = self.call(SYNCED_LANE, SYNCED_VERSION, &messages::synced_request(&told)).await?;
+        let (request, brokers, now) = (messages::synced_request(&told), &self.ways.brokers, Instant::now());
+        let confirmed = self.confirmed.lock().clone().filter(|(_, at)| now < *at + ONE_WAY_FOR);
+        if confirmed
+            .is_some_and(|(connection, _)| brokers.try_send_one_way(&connection, SYNCED_VERSION, &request))
+        {
+            return Ok(());
+        }
+        let called = brokers.call_and_keep(
+            self.leader,
+            SYNCED_LANE,
+            SYNCED_VERSION,
+            &request,
+            now + self.ways.timeout,
+        );
+        let (response, connection) = called.await.map_err(|why| EndpointError(why.to_string()))?;
+        *self.confirmed.lock() = (response.error_code == 0).then(|| (connection, Instant::now()));
         match response.error_code {
             0 => Ok(()),
             code => Err(EndpointError(ErrorCode::from_answer(code).to_string())),
