@@ -19,9 +19,12 @@ use super::tiered_rig::{
 use crate::env::Disk as _;
 use crate::env::disk::read_file;
 use crate::schema::api::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
-use crate::schema::api::{AlterReplicaLogDirsRequest, DeleteTopicsRequest};
+use crate::schema::api::fetch_request::{FetchPartition, FetchTopic};
+use crate::schema::api::produce_request::{PartitionProduceData, TopicProduceData};
+use crate::schema::api::{AlterReplicaLogDirsRequest, DeleteTopicsRequest, FetchRequest, ProduceRequest};
 use crate::tiered::METADATA_TOPIC;
 use crate::types::{ErrorCode, Offset};
+use crate::wire::records::BatchBuilder;
 
 /// The remote segments after ten records.
 const THREE_SEGMENTS: [(Offset, Offset); 3] = [(0, 2), (3, 5), (6, 8)];
@@ -739,5 +742,37 @@ fn a_lost_leader_epoch_checkpoint_is_restored() {
         })
         .await;
         assert_eq!(rig.remote_segments(), THREE_SEGMENTS);
+    });
+}
+
+#[test]
+fn consumers_that_stop_reading_lose_the_memory_that_other_remote_reads_wait_for() {
+    with_tiering(&["memory.limit.bytes=134217728", "remote.storage.chunk.bytes=1048576"], async |rig| {
+        rig.create(&[1], &[EVICT, "internal.segment.bytes=1000000"]).await;
+        let mut batch = BatchBuilder::new(0);
+        batch.append(EPOCH, None, Some(&vec![7; 900_000]));
+        let data = PartitionProduceData::default().with_records(Some(batch.finish().into()));
+        let topic = TopicProduceData::default().with_name(name("t")).with_partition_data(vec![data]);
+        let request =
+            ProduceRequest::default().with_acks(-1).with_timeout_ms(9000).with_topic_data(vec![topic]);
+        for _ in 0..2 {
+            assert_eq!(rig.call(9, &request).await.responses[0].partition_responses[0].error_code, 0);
+        }
+        rig.until_local_start(&[1], 1).await;
+        let partition = FetchPartition::default().with_partition_max_bytes(1 << 20);
+        let topic = FetchTopic::default().with_topic(name("t")).with_partitions(vec![partition]);
+        let fetch = FetchRequest::default().with_max_wait_ms(500).with_min_bytes(1).with_topics(vec![topic]);
+        let is_evicted = || !rig.lines.with("the client stopped reading records").is_empty();
+        let mut stopped = Vec::new();
+        for count in 0..16 {
+            assert!(count > 8 || !is_evicted(), "a client may pause while no other read waits");
+            let mut client = rig.client(1).await;
+            client.send(12, &fetch).await.unwrap();
+            stopped.push(client);
+            sleep(ms(3000)).await;
+        }
+        assert!(is_evicted());
+        let response = rig.call(12, &fetch).await;
+        assert!(response.responses[0].partitions[0].records.as_ref().unwrap().len() > 900_000);
     });
 }

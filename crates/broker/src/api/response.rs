@@ -26,17 +26,18 @@ pub enum Part {
 pub struct Response {
     parts: SmallVec<[Part; 1]>,
     is_last: bool,
+    has_remote_records: bool,
 }
 
 impl Response {
     /// An answer in one piece of memory. `frame` begins with its length.
     pub fn from_bytes(frame: Bytes) -> Response {
-        Response { parts: SmallVec::from_buf([Part::Bytes(frame)]), is_last: false }
+        Response { parts: SmallVec::from_buf([Part::Bytes(frame)]), ..Response::nothing() }
     }
 
     /// No answer at all: for who wants none, where that is known only after a wait.
     pub fn nothing() -> Response {
-        Response { parts: SmallVec::new(), is_last: false }
+        Response { parts: SmallVec::new(), is_last: false, has_remote_records: false }
     }
 
     /// The same answer, after which the connection is closed.
@@ -57,6 +58,11 @@ impl Response {
     /// True if the connection is to be closed after it.
     pub fn is_last(&self) -> bool {
         self.is_last
+    }
+
+    /// True if it holds memory of the budget for remote reads until it is written.
+    pub(crate) fn has_remote_records(&self) -> bool {
+        self.has_remote_records
     }
 
     /// The pieces in order.
@@ -153,6 +159,7 @@ impl Response {
 pub(super) struct Written {
     parts: SmallVec<[Part; 1]>,
     bytes: u64,
+    has_remote_records: bool,
 }
 
 impl Written {
@@ -160,7 +167,9 @@ impl Written {
     pub(super) fn push_file(&mut self, buffer: &mut BytesMut, slice: FileSlice) {
         self.push_memory(buffer);
         self.bytes += u64::from(slice.len);
-        self.parts.push(match slice.file.in_memory() {
+        let remote = slice.file.in_memory();
+        self.has_remote_records |= remote.is_some();
+        self.parts.push(match remote {
             Some(bytes) => Part::Bytes(bytes.slice(slice.position as usize..).slice(..slice.len as usize)),
             None => Part::File(slice),
         });
@@ -184,7 +193,7 @@ impl Written {
             piece[..4].copy_from_slice(&length.to_be_bytes());
             *first = piece.freeze();
         }
-        Response { parts: self.parts, is_last: false }
+        Response { parts: self.parts, is_last: false, has_remote_records: self.has_remote_records }
     }
 }
 

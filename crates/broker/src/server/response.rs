@@ -5,10 +5,14 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
+use tokio::time::{Instant, Sleep, sleep};
 
 use super::read_ahead::ReadAhead;
 use crate::api::memory_gauge::{Charge, MemoryGauge};
@@ -32,6 +36,8 @@ const COPY_BYTES: usize = 64 * 1024;
 /// A part of a file that is no longer is copied and goes out with what is around it. To send it from the file takes several calls
 /// more.
 const SMALL_BYTES: usize = 8 * 1024;
+/// A client that takes no byte for this long has stopped reading.
+const STALLED_AFTER: Duration = Duration::from_secs(2);
 
 /// What is left to write on a connection, in order.
 #[derive(Default)]
@@ -51,6 +57,8 @@ pub(super) struct Outbox {
     memory: Option<Arc<MemoryGauge>>,
     /// Counts the bytes in `parts` while they wait.
     charge: Option<Charge>,
+    /// Set while `parts` has remote records. Each write restarts it.
+    stall: Option<Pin<Box<Sleep>>>,
 }
 
 /// How far a call to [`Outbox::write`] came.
@@ -84,6 +92,9 @@ impl Outbox {
     /// Adds an answer, and says how many bytes of it were made for it: what lies in files was there.
     pub(super) fn push(&mut self, response: Response, tasks: &Tasks) -> usize {
         let mut made = 0;
+        if response.has_remote_records() {
+            self.stall = Some(Box::pin(sleep(STALLED_AFTER)));
+        }
         for part in response.into_parts() {
             match &part {
                 Part::Bytes(bytes) => made += bytes.len(),
@@ -95,6 +106,20 @@ impl Outbox {
             self.parts.push_back(part);
         }
         made
+    }
+
+    /// Ready each time the client has taken nothing of a response with remote records for [`STALLED_AFTER`].
+    pub(super) fn poll_stalled_with_remote_records(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(stall) = &mut self.stall else { return Poll::Pending };
+        ready!(stall.as_mut().poll(cx));
+        self.restart_stall_timer();
+        Poll::Ready(())
+    }
+
+    fn restart_stall_timer(&mut self) {
+        if let Some(stall) = &mut self.stall {
+            stall.as_mut().reset(Instant::now() + STALLED_AFTER);
+        }
     }
 
     /// Drops the first byte, which was sent early as a zero. Returns false if it is something else.
@@ -217,6 +242,7 @@ impl Outbox {
                 Ok(more) => {
                     // A peer that reads as fast as we send takes little at a time, and is never the one to wait.
                     sent += more as u64;
+                    self.restart_stall_timer();
                     if sent >= SEND_BYTES_MAX {
                         return Ok(Progress::Yield);
                     }
@@ -333,6 +359,7 @@ impl Outbox {
         if self.parts.is_empty() {
             // An idle connection holds no room for answers.
             self.parts = VecDeque::new();
+            self.stall = None;
         }
     }
 }

@@ -18,6 +18,7 @@ mod holds;
 mod local_start;
 mod lookup;
 mod prepared_reads;
+mod read_budget;
 mod reads;
 mod remote_log;
 mod status;
@@ -157,7 +158,7 @@ pub struct Tiering {
     pools: Vec<DirPools>,
     copy_quota: Quota,
     fetch_quota: Quota,
-    read_budget: prepared_reads::ReadBudget,
+    read_budget: read_budget::ReadBudget,
     monitor: status::Monitor,
     /// Whether any topic has been tiered on this broker since it started.
     has_topics: AtomicBool,
@@ -190,7 +191,7 @@ impl Tiering {
             pools: Vec::new(),
             copy_quota: Quota::default(),
             fetch_quota: Quota::default(),
-            read_budget: prepared_reads::ReadBudget::new(current.memory_budgets().bytes(Budget::RemoteReads)),
+            read_budget: read_budget::ReadBudget::new(current.memory_budgets().bytes(Budget::RemoteReads)),
             monitor: status::Monitor::default(),
             has_topics: AtomicBool::new(false),
         };
@@ -216,6 +217,12 @@ impl Tiering {
             backend.reader.downloads.resize(count("remote.log.reader.threads"));
             backend.reader.set_cache_bytes(layers.memory_budgets().bytes(Budget::RemoteCache) as u64);
         }
+    }
+
+    /// True if a remote read waits for the memory that other reads and their responses hold.
+    #[doc(hidden)]
+    pub fn has_waiting_reads(&self) -> bool {
+        self.read_budget.has_waiting_reads()
     }
 
     pub fn settings(&self) -> TieringSettings {

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::read_budget::ReadBudget;
 use crate::env::MemoryFile;
 use crate::replica::partition::Read;
 use crate::storage::{AbortedTxn, FileSlice};
@@ -17,30 +16,8 @@ use crate::tiered::RemoteBatches;
 use crate::types::{ErrorCode, LeaderEpoch, Offset, ProducerId};
 use crate::wire::batch::batches;
 
-/// The most that one read returns for a partition, apart from a larger first batch.
-pub(super) const READ_BYTES_MAX: u32 = 4 << 20;
-
 /// A fetch that has other records waits so long for a new remote read, which is enough for one from the cache.
 const CACHE_HIT_WAIT: Duration = Duration::from_millis(10);
-
-/// What the remote reads of a broker share.
-pub(super) struct ReadBudget {
-    pub(super) bytes: Arc<Semaphore>,
-    /// Reads that are running or whose results are kept.
-    count: AtomicUsize,
-}
-
-impl ReadBudget {
-    /// `bytes` is the memory of all remote reads, from the download until the response is written.
-    pub(super) fn new(bytes: usize) -> ReadBudget {
-        let bytes = Arc::new(Semaphore::new(bytes.max(2 * READ_BYTES_MAX as usize)));
-        ReadBudget { bytes, count: AtomicUsize::new(0) }
-    }
-
-    pub(super) fn is_full(&self, reads_max: usize) -> bool {
-        self.count.load(Ordering::Relaxed) >= reads_max
-    }
-}
 
 /// A remote read that has no result yet.
 #[derive(Clone)]
@@ -120,7 +97,7 @@ impl PreparedReads {
             if budget.is_full(reads_max) {
                 return Ok(RemoteRead::Pending(pending));
             }
-            budget.count.fetch_add(1, Ordering::Relaxed);
+            budget.begin_read();
             let pending = PendingRead { worth_waiting_until: Instant::now() + CACHE_HIT_WAIT, ..pending };
             prepared.insert(
                 key,
@@ -157,6 +134,6 @@ impl PreparedReads {
         if !taken.is_cancelled() {
             prepared.remove(&key);
         }
-        budget.count.fetch_sub(1, Ordering::Relaxed);
+        budget.end_read();
     }
 }

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 
-use super::prepared_reads::{READ_BYTES_MAX, ReadKey, Records, RemoteRead};
+use super::prepared_reads::{ReadKey, Records, RemoteRead};
+use super::read_budget::READ_BYTES_MAX;
 use super::remote_log::{LocalState, RemoteLog};
 use super::tiered_partition::{TieredPartition, wait_for_quota};
 use super::{Activity, TieringError};
@@ -22,24 +22,10 @@ use crate::tiered::{Piece, RemoteBatches, RemoteError, RemoteReader, View};
 use crate::types::{ErrorCode, LeaderEpoch, Offset};
 use crate::wire::batch::batches;
 
-/// After so long a read goes ahead with a single batch, so that clients which do not read their sockets cannot stall the others.
-const BUDGET_WAIT: Duration = Duration::from_secs(1);
 /// A result is kept for at most so many seconds, and for one while other reads need its memory.
 const KEPT_SECONDS: u32 = 10;
 /// Read-ahead continues into so many small segments.
 const FOLLOWING_SEGMENTS: usize = 6;
-
-/// Bytes that count against the budget until the last slice of them is dropped.
-struct Budgeted {
-    bytes: Bytes,
-    _permit: Option<OwnedSemaphorePermit>,
-}
-
-impl AsRef<[u8]> for Budgeted {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
 
 /// Reads a partition's records from remote storage.
 pub(in crate::replica) struct RemoteFetch<'a> {
@@ -134,7 +120,7 @@ async fn prepare(
             () = sleep(Duration::from_secs(1)) => {}
         }
         let is_full = budget.is_full(tiering.settings().pending_reads_max);
-        if is_full || budget.bytes.available_permits() < READ_BYTES_MAX as usize {
+        if is_full || budget.is_short() {
             break;
         }
     }
@@ -164,19 +150,16 @@ impl RemoteLog {
         bytes_max: u32,
     ) -> Result<Records, TieringError> {
         let (offset, is_committed, _) = key;
-        let permits = Arc::clone(&self.tiering.read_budget.bytes).acquire_many_owned(bytes_max);
         wait_for_quota(&self.tiering.fetch_quota, partition).await;
-        let permit = timeout(BUDGET_WAIT, permits).await.ok().and_then(Result::ok);
-        let mut read = self
-            .read_batches(partition, offset, end, if permit.is_some() { bytes_max as usize } else { 1 })
-            .await?;
+        let reserved = self.tiering.read_budget.reserve(bytes_max).await;
+        let mut read = self.read_batches(partition, offset, end, reserved.bytes_max).await?;
         let has_transactions =
             batches(&read.bytes).map_while(Result::ok).any(|batch| batch.header().is_transactional());
         let aborted = match is_committed && has_transactions {
             true => self.aborted_transactions(partition, offset, read.next_offset).await?,
             false => Vec::new(),
         };
-        read.bytes = Bytes::from_owner(Budgeted { bytes: read.bytes, _permit: permit });
+        read.bytes = reserved.attach_to(read.bytes);
         Ok(Records { batches: read, aborted })
     }
 
