@@ -332,3 +332,15 @@ fn a_produce_waits_for_memory() {
         assert!(rig.forwarder.memory(&rig.partition).try_acquire_many_owned(64 << 20).is_ok());
     });
 }
+
+#[test]
+fn a_produce_with_scarce_request_memory_waits_only_briefly_for_the_forwarder() {
+    super::test_node::on_a_node_with(&["queued.max.request.bytes=1"], |machine, admin| async move {
+        let mut rig = Rig::start(&machine, admin).await;
+        let _all = rig.forwarder.memory(&rig.partition).try_acquire_many_owned(64 << 20).unwrap();
+        let mut large = BatchBuilder::new(0);
+        large.append(NOW, None, Some(&[0; 20_000]));
+        let outcome = timeout(Duration::from_millis(500), rig.call(large.finish())).await;
+        assert_eq!(outcome, Ok(Err(ErrorCode::RequestTimedOut)));
+    });
+}

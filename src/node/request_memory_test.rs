@@ -1,23 +1,28 @@
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use kafka_protocol::messages::GroupId;
+use kafka_protocol::messages::{GroupId, TransactionalId};
 use kafka_protocol::protocol::{Request, StrBytes};
 use tokio::time::{sleep, timeout};
 
 use super::Node;
 use super::test_node::{
-    AN_HOUR_MS, connection_info, long_poll, make_synced_topic, on_a_node, on_a_node_with, open_listener,
-    produce, records, soon,
+    AN_HOUR_MS, connection_info, long_poll, make_synced_topic, make_topic, on_a_node, on_a_node_with,
+    open_listener, produce, records, soon,
 };
-use crate::api::{Answer, LargeRequests, registry};
+use crate::api::{Answer, LargeRequests, Wait, registry};
+use crate::coordinator::routing::TRANSACTION_STATE;
 use crate::schema::api::join_group_request::JoinGroupRequestProtocol;
 use crate::schema::api::{
-    ApiVersionsRequest, DescribeGroupsRequest, FindCoordinatorRequest, JoinGroupRequest,
+    ApiVersionsRequest, DescribeGroupsRequest, FindCoordinatorRequest, JoinGroupRequest, ProduceRequest,
+    ShareFetchRequest,
 };
 use crate::server::RequestMemory;
 use crate::sim::client::Client;
 use crate::sim::node::{CONTROLLER_PORT, Machine, PORT};
+use crate::types::ErrorCode;
+use crate::wire::compress::{Codec, Compression};
+use crate::wire::records::BatchBuilder;
 
 /// Where there is room for one request.
 const NARROW: u16 = 9999;
@@ -158,5 +163,128 @@ fn what_controllers_send_each_other_may_be_larger_than_what_clients_send() {
         assert!(client.call(3, &large).await.is_err(), "it is too large for a client");
         let mut node = Client::connect(&machine.net, CONTROLLER_PORT).await.expect("a connection");
         node.call(3, &large).await.expect("an answer");
+    });
+}
+
+/// The records of a batch that needs memory from a pool.
+const COUNTED_RECORDS: usize = 2000;
+
+/// A request other than Produce that needs memory from a pool.
+fn counted_request() -> ApiVersionsRequest {
+    let client_software_name = StrBytes::from_string("x".repeat(20_000));
+    ApiVersionsRequest { client_software_name, ..ApiVersionsRequest::default() }
+}
+
+/// Sends `request` on a new connection to the narrow listener.
+async fn send_narrow<R: Request>(machine: &Machine, version: i16, request: &R) -> (Client, i32) {
+    let mut client = Client::connect(&machine.net, NARROW).await.expect("a connection");
+    let id = client.send(version, request).await.expect("sent");
+    sleep(Duration::from_millis(50)).await;
+    (client, id)
+}
+
+async fn produce_error((mut client, id): (Client, i32), version: i16) -> i16 {
+    let response = timeout(Duration::from_secs(5), client.receive::<ProduceRequest>(version, id)).await;
+    response.expect("a response in time").expect("a response").responses[0].partition_responses[0].error_code
+}
+
+#[test]
+fn a_batch_that_waits_for_a_silent_coordinator_gives_its_memory_to_others() {
+    on_a_node(|machine, mut admin| async move {
+        let node = machine.node().expect("the node runs");
+        open_narrow(&machine, node).await;
+        make_topic(&mut admin, TRANSACTION_STATE).await;
+        node.broker
+            .txn_verifier
+            .coordinate_here(std::sync::Arc::new(|_, _, _| Box::pin(std::future::pending())));
+        let mut batch = BatchBuilder::new(0).producer(7, 0, 0).transactional();
+        batch.append(1_700_000_000_000, None, Some(&[0; 20_000]));
+        let first = produce("t", -1, batch.finish()).with_transactional_id(Some(TransactionalId("x".into())));
+        let waiting = send_narrow(&machine, 12, &first).await;
+        let other = send_narrow(&machine, 9, &produce("t", -1, records(COUNTED_RECORDS))).await;
+        assert_eq!(produce_error(other, 9).await, 0);
+        assert_eq!(produce_error(waiting, 12).await, ErrorCode::NotEnoughReplicas.code());
+    });
+}
+
+#[test]
+fn one_batch_at_a_time_keeps_scarce_memory_while_it_waits_for_decompression() {
+    on_a_node(|machine, _admin| async move {
+        let node = machine.node().expect("the node runs");
+        let mut batch = BatchBuilder::new(0).compression(Compression::new(Codec::Gzip));
+        batch.append(1_700_000_000_000, None, Some(&vec![0; 20 << 20]));
+        let batch = batch.finish();
+        // The pool holds one such request, and the overdraft another.
+        let memory = RequestMemory::new(16 * (batch.len() as i64 + 5000));
+        open_listener(&machine, node, NARROW, memory, None).await;
+        let busy = node
+            .broker
+            .replicas
+            .partition("t", 0)
+            .expect("the partition")
+            .decompression()
+            .occupy_large_queue();
+        let (request, mut waiting) = (produce("t", -1, batch), Vec::new());
+        for _ in 0..10 {
+            waiting.push(send_narrow(&machine, 9, &request).await);
+        }
+        let other = send_narrow(&machine, 9, &produce("t", -1, records(COUNTED_RECORDS))).await;
+        assert_eq!(produce_error(other, 9).await, 0);
+        assert_eq!(produce_error(waiting.remove(9), 9).await, ErrorCode::RequestTimedOut.code());
+        drop(busy);
+        assert_eq!(produce_error(waiting.remove(0), 9).await, 0);
+    });
+}
+
+#[test]
+fn a_request_that_waits_behind_a_produce_is_not_evicted_and_keeps_no_memory() {
+    on_a_node(|machine, mut admin| async move {
+        open_narrow(&machine, machine.node().expect("the node runs")).await;
+        make_synced_topic(&mut admin, "synced").await;
+        sleep(Duration::from_secs(1)).await;
+        machine.node().expect("the node runs").broker.tasks.pause_task("sync lane");
+        let large = counted_request();
+        let (mut client, first) = send_narrow(&machine, 9, &produce("synced", -1, records(1))).await;
+        let second = client.send(3, &large).await.expect("sent");
+        sleep(Duration::from_millis(50)).await;
+        let (mut other, id) = send_narrow(&machine, 3, &large).await;
+        other.receive::<ApiVersionsRequest>(3, id).await.expect("a response");
+        sleep(Duration::from_secs(2)).await;
+        machine.node().expect("the node runs").broker.tasks.resume();
+        client.receive::<ProduceRequest>(9, first).await.expect("a response");
+        client.receive::<ApiVersionsRequest>(3, second).await.expect("a response");
+    });
+}
+
+#[test]
+fn an_admin_request_that_waits_keeps_no_memory() {
+    on_a_node(|machine, _admin| async move {
+        let node = machine.node().expect("the node runs");
+        open_narrow(&machine, node).await;
+        let _under_way = node.broker.large_requests.take(LargeRequests::ALLOWED);
+        let request = DescribeGroupsRequest::default().with_groups(vec![GroupId("g".into()); 25_000]);
+        let (mut waiting, id) = send_narrow(&machine, 4, &request).await;
+        let large = counted_request();
+        let (mut other, other_id) = send_narrow(&machine, 3, &large).await;
+        let within = Duration::from_millis(500);
+        timeout(within, other.receive::<ApiVersionsRequest>(3, other_id))
+            .await
+            .expect("it is read")
+            .expect("a response");
+        assert!(timeout(within, waiting.receive::<DescribeGroupsRequest>(4, id)).await.is_err());
+    });
+}
+
+#[test]
+fn a_large_share_fetch_is_not_parked() {
+    on_a_node(|machine, client| async move {
+        let node = machine.node().expect("the node runs");
+        for (bytes, expected) in [(10, Wait::Parked), (2 << 20, Wait::Alone)] {
+            let mut frame = client.encode(2, &ShareFetchRequest::default()).expect("a request");
+            frame.advance(4);
+            frame.resize(frame.len() + bytes, 0);
+            let begun = registry::begin(&node.broker, &connection_info(), frame.freeze());
+            assert!(matches!(begun, Answer::Later { wait, .. } if wait == expected), "{bytes}");
+        }
     });
 }

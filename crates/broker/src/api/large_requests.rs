@@ -60,6 +60,8 @@ pub struct LargeRequests {
     freed: Notify,
     /// Whose turn is next. The others wait for this.
     next: Semaphore,
+    /// Held by the one produce that may keep scarce request memory through a long validation.
+    pub(super) slow_validation: Semaphore,
 }
 
 impl LargeRequests {
@@ -82,6 +84,7 @@ impl LargeRequests {
             allowed,
             freed: Notify::new(),
             next: Semaphore::new(1),
+            slow_validation: Semaphore::new(1),
         })
     }
 

@@ -48,6 +48,7 @@ use crate::wire::header::RequestHeader;
 /// How long an answer to who leads what waits at most for news that this broker is taking in.
 const NEWS_MAX: Duration = Duration::from_millis(500);
 const SCARCE_STALL_WAIT: Duration = Duration::from_millis(200);
+const SCARCE_WORK_WAIT: Duration = Duration::from_secs(1);
 
 /// A listener, as far as the requests that come through it must know.
 pub struct ListenerInfo {
@@ -239,6 +240,14 @@ impl ConnectionInfo {
     /// producers may be waiting for.
     pub(super) fn scarce_wait_max(&self) -> Duration {
         if self.holds_scarce_memory.load(Ordering::Relaxed) { SCARCE_STALL_WAIT } else { Duration::MAX }
+    }
+
+    /// Awaits `work` that other requests do not depend on. Returns `None` if it takes long while this request holds scarce memory.
+    pub(super) async fn unless_it_holds_up_others<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        if !self.holds_scarce_memory.load(Ordering::Relaxed) {
+            return Some(work.await);
+        }
+        tokio::time::timeout(SCARCE_WORK_WAIT, work).await.ok()
     }
 }
 

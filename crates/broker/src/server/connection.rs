@@ -49,6 +49,8 @@ const TURN_BYTES: usize = 32 * 1024;
 const NODE_HEADER_BYTES_MAX: usize = 256;
 
 const STALLED: &str = "the client stalled in the middle of a request while others waited for its memory (queued.max.request.bytes)";
+const STALLED_READER: &str =
+    "the client stopped reading records from remote storage while other reads waited for their memory";
 
 /// What every connection of a listener shares.
 #[derive(Clone)]
@@ -206,6 +208,7 @@ pub(super) async fn serve_secured(
                 tracing::debug!(peer = %client.peer, "Closing connection: max.connections is exceeded")
             }
             Ending::Unauthenticated(why) => registry::log_refusal(&connection.broker, client, why),
+            Ending::StalledReader => registry::log_refusal(&connection.broker, client, STALLED_READER),
             Ending::Socket(e) => tracing::debug!(peer = %client.peer, "Connection failed: {e}"),
         }
     }
@@ -233,6 +236,8 @@ enum Ending {
     Excess,
     /// The client has exceeded a limit before it authenticated.
     Unauthenticated(&'static str),
+    /// The client does not read its remote records, and other reads wait for their memory.
+    StalledReader,
     Socket(io::Error),
 }
 
@@ -290,7 +295,6 @@ impl Connection {
                 // Written at once; or the client has taken something of a long answer.
                 Event::Answered | Event::Appended | Event::Writable | Event::MemoryGranted => self.touch(),
                 Event::Evicted => {
-                    self.held = None;
                     self.inbox.discard();
                     self.refuse(STALLED);
                 }
@@ -441,6 +445,10 @@ impl Connection {
                 },
             };
             if !self.waiting.is_empty() && !registry::may_overlap(&frame) {
+                // Like an admin request that waits, it counts only if it is large.
+                if frame.len() < LARGE_CLIENT_BYTES_MIN {
+                    drop(self.inbox.take_permit(frame.len()));
+                }
                 self.held = Some(frame);
                 return;
             }
@@ -654,8 +662,13 @@ impl Connection {
         {
             return Poll::Ready(readable.map(|()| Event::Readable).map_err(Ending::from));
         }
-        if self.inbox.poll_evicted(cx).is_ready() {
+        if self.held.is_none() && self.inbox.poll_evicted(cx).is_ready() {
             return Poll::Ready(Ok(Event::Evicted));
+        }
+        while self.outbox.poll_stalled_with_remote_records(cx).is_ready() {
+            if self.broker.replicas.tiering().is_some_and(|tiering| tiering.has_waiting_reads()) {
+                return Poll::Ready(Err(Ending::StalledReader));
+            }
         }
         if !self.waits_only_for_mute()
             && self.half_closed.as_mut().is_some_and(|it| it.poll_check_due(cx).is_ready())

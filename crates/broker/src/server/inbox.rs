@@ -14,6 +14,8 @@ use crate::wire::frame::{FrameError, PREFIX_BYTES};
 
 /// A buffer of this size is not counted, so a request of this size never waits for memory.
 const UNCOUNTED_BYTES: usize = 8 << 10;
+/// A buffer that would outgrow this gets the size of its request, because the next copy would hold much of the request twice.
+const COPIED_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct Inbox {
     buffer: ReadBuffer,
@@ -116,7 +118,7 @@ impl Inbox {
         if self.waits_for_memory() {
             return false;
         }
-        self.buffer.reallocate(capacity);
+        self.buffer.reallocate(if capacity > COPIED_BYTES_MAX { whole } else { capacity });
         self.charge.take_if(|_| self.claim.is_some());
         true
     }

@@ -231,7 +231,7 @@ impl Producing {
                     }
                     Some(Ok(*plan))
                 }
-                Pause::Validate(pending) => match pending.await {
+                Pause::Validate(pending) => match validate_in_turn(&self.cx, pending).await {
                     None => return Answer::Close("the broker is shutting down".to_owned()),
                     validated => validated,
                 },
@@ -242,6 +242,18 @@ impl Producing {
             }
         }
     }
+}
+
+/// Awaits a validation. Only one request at a time may keep scarce memory for a long one, and the others have to be retried.
+async fn validate_in_turn(cx: &RequestContext, mut pending: PendingValidation) -> Option<Validated> {
+    if let Some(validated) = cx.connection.unless_it_holds_up_others(&mut pending).await {
+        return validated;
+    }
+    let Ok(_turn) = cx.broker.large_requests.slow_validation.try_acquire() else {
+        let message = Some("the batch waited for its validation while request memory was short".to_owned());
+        return Some(Err(AppendError { message, ..ErrorCode::RequestTimedOut.into() }));
+    };
+    pending.await
 }
 
 fn resolve_topic(cx: &RequestContext, topic: &TopicProduceData) -> Result<Arc<TopicReplicas>, ErrorCode> {

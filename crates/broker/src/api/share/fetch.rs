@@ -17,6 +17,7 @@ use super::acks::{self, Acks};
 use super::fetch_response::{self, PartitionAnswer, TopAnswer};
 use super::{denied_topics, fetch_error, is_member_id, kept, share_groups_enabled};
 use crate::api::groups::access::check_group;
+use crate::api::large_requests::LARGE;
 use crate::api::{Answer, On, RequestContext, Response, Served, Wait};
 use crate::replica::FetchWaiter;
 use crate::schema::api::ShareFetchRequest;
@@ -38,12 +39,17 @@ impl Served for ShareFetch {
     const ON: On = On::Broker;
 
     fn begin(cx: RequestContext, mut body: Bytes) -> Answer {
-        let request = match ShareFetchRequest::decode(&mut body, cx.version) {
+        let is_large = body.len() >= LARGE;
+        let mut request = match ShareFetchRequest::decode(&mut body, cx.version) {
             Ok(request) => request,
             Err(e) => return Answer::Close(format!("cannot decode the ShareFetch request: {e:#}")),
         };
+        if is_large {
+            // A parked request does not count towards the request memory, and this one keeps its bytes.
+            request.max_wait_ms = 0;
+        }
         let answer = Box::pin(async move { Some(run(&cx, request).await) });
-        Answer::Later { answer, wait: Wait::Parked }
+        Answer::Later { answer, wait: if is_large { Wait::Alone } else { Wait::Parked } }
     }
 }
 

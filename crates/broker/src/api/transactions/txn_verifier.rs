@@ -99,7 +99,7 @@ pub(super) struct Question {
 }
 
 impl Question {
-    fn all(&self, error: ErrorCode) -> Refusals {
+    pub(super) fn all(&self, error: ErrorCode) -> Refusals {
         self.partitions.iter().map(|place| (place.clone(), error)).collect_btree()
     }
 }

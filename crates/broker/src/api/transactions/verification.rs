@@ -212,7 +212,9 @@ impl ToVerify {
             partitions: unverified.map(|batch| batch.place.clone()).collect(),
             support: self.support,
         };
-        self.cx.broker.txn_verifier.ask(question).await
+        let unanswered = question.all(ErrorCode::NetworkException);
+        let asked = self.cx.broker.txn_verifier.ask(question);
+        self.cx.connection.unless_it_holds_up_others(asked).await.unwrap_or(unanswered)
     }
 
     fn conclude(&self, refusals: &Refusals) -> Verified {

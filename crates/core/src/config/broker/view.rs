@@ -572,11 +572,6 @@ fn check_ranges(v: &Values, topic: &TopicConfig) -> Result<(), ConfigError> {
         let why = "is a Java class; only Kafka's RackAwareReplicaSelector is built in";
         return bad("replica.selector.class", selector, why);
     }
-    let queued = long("queued.max.request.bytes");
-    if queued > 0 && queued < long("socket.request.max.bytes") {
-        let why = "must be larger or equal to socket.request.max.bytes";
-        return bad("queued.max.request.bytes", queued.to_string(), why);
-    }
     if int("max.connections.per.ip") == 0 && v.text("max.connections.per.ip.overrides").is_empty() {
         let why = "can be set to zero only if max.connections.per.ip.overrides property is set";
         return bad("max.connections.per.ip", "0".to_owned(), why);

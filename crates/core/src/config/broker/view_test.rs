@@ -7,6 +7,14 @@ fn config(pairs: &[(&str, &str)]) -> Result<BrokerConfig, String> {
     BrokerConfig::new(&Layers::new(file)).map_err(|e| e.to_string())
 }
 
+#[test]
+fn the_request_budget_may_be_smaller_than_the_largest_request() {
+    assert_eq!(
+        config(&[("queued.max.request.bytes", "1000000")]).unwrap().queued_max_request_bytes,
+        1_000_000
+    );
+}
+
 /// The messages name what real Kafka names; see the texts of `KafkaConfig.validateValues`.
 #[test]
 fn what_does_not_go_together_is_refused() {
@@ -82,7 +90,6 @@ fn what_does_not_go_together_is_refused() {
         (&[("log.retention.ms", "0")], "must be unlimited (-1) or, greater than or equal to 1"),
         (&[("log.roll.ms", "0")], "must be greater than or equal to 1"),
         (&[("replica.fetch.wait.max.ms", "40000")], "replica.socket.timeout.ms"),
-        (&[("queued.max.request.bytes", "5")], "larger or equal to socket.request.max.bytes"),
         (&[("max.connections.per.ip", "0")], "can be set to zero only if"),
         (&[("max.connections.per.ip.overrides", "127.0.0.1:5,x")], "each entry is host:number"),
         (&[("max.connections.per.ip.overrides", "127.0.0.0#:100")], "each entry is host:number"),
