@@ -243,12 +243,12 @@ fn look_through(
     }
     for damage in &found.damage {
         say(damage.to_string());
-        for (producer, offset) in dir.undecided_transactions(tp, damage)? {
+        for (producer, offset) in dir.undecided_transactions(tp, damage, &found.damage)? {
             say(format!(
                 "the outcome of the transaction of producer {producer} from offset {offset} is lost; a repair aborts it"
             ));
         }
-        for (producer, offset) in dir.transactions_left_open(tp, damage)? {
+        for (producer, offset) in dir.transactions_left_open(tp, damage, &found.damage)? {
             say(format!(
                 "the transaction of producer {producer} from offset {offset} may have lost its marker; the producer's next marker decides it"
             ));

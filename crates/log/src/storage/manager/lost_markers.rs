@@ -17,7 +17,8 @@ use std::ops::Range;
 use crate::storage::fault::StorageError;
 use crate::storage::files::{Files, TXN_INDEX};
 use crate::storage::gaps;
-use crate::storage::recovery::producers::{producers_at, read_snapshot};
+use crate::storage::producer_state::{ProducerEntry, ProducerState};
+use crate::storage::recovery::producers::{newest_snapshot, read_snapshot, replay_segment};
 use crate::storage::segment::{AbortedTxn, Segment};
 use crate::types::{Offset, ProducerEpoch, ProducerId};
 
@@ -46,21 +47,29 @@ pub(super) struct LostMarkers {
     pub(super) left_open: Vec<(ProducerId, Offset)>,
 }
 
-/// The markers for the `lost` offsets. `bytes` are what is left of them in `segment`. Changes no file. Blocks.
+/// The markers for the `lost` offsets. `bytes` are what is left of them in `segment`, and `corrupt` are all such places of the log, in
+/// order. Changes no file. Blocks.
 pub(super) fn find(
     files: Files<'_>,
     (segment, bytes): (Offset, &Range<u64>),
     lost: &Range<Offset>,
+    corrupt: &[(Offset, Range<u64>)],
 ) -> Result<LostMarkers, StorageError> {
-    let (aborted, listed_to) = aborted_from(files, segment, lost)?;
+    let (aborted, mut listed_to) = aborted_from(files, segment, lost)?;
     let listed = aborted.iter().filter(|txn| lost.contains(&txn.last_offset));
     let mut restored: Vec<_> =
         listed.map(|&txn| LostMarker { txn, epoch: -1, outcome: Outcome::Aborted }).collect();
     let stored = gaps::stored_segments(files)?;
     let is_segment_gone = !stored.iter().any(|it| it.base == segment) || bytes.is_empty();
-    let earlier = stored.iter().filter(|it| it.base < segment).map(|it| (it.base, it.size));
-    let intact: Vec<_> = earlier.chain([(segment, bytes.start as u32)]).collect();
-    let open = open_before(files, &intact, lost, &aborted)?;
+    if stored.iter().any(|it| it.base == segment && bytes.end < u64::from(it.size)) {
+        // The segment is there, so it has no index only if it has no abort marker.
+        listed_to = lost.end;
+    }
+    let earlier = stored.iter().filter(|it| it.base < segment).map(|it| (it.base, u64::from(it.size)));
+    let open = match producers_before(files, earlier.chain([(segment, bytes.start)]), corrupt, lost.start) {
+        Err(StorageError::Corrupt { .. }) => Vec::new(),
+        before => open_transactions(files, &before?, lost, &aborted)?,
+    };
     let last_stable_offset = open.iter().map(|txn| txn.first_offset).min().unwrap_or(lost.start);
     let taken: Vec<Offset> = restored.iter().map(|marker| marker.txn.last_offset).collect();
     let mut free = lost.clone().filter(|offset| taken.binary_search(offset).is_err());
@@ -84,7 +93,7 @@ pub(super) fn find(
     Ok(LostMarkers { restored, left_open })
 }
 
-/// The entries of the lost segments' transaction indexes from `lost` on, in order, and the offset below which they are complete.
+/// The entries of the transaction indexes from `lost` on, in order, and the offset below which they are complete.
 fn aborted_from(
     files: Files<'_>,
     segment: Offset,
@@ -93,13 +102,13 @@ fn aborted_from(
     // No file says where a lost segment ended, and the next one may be gone with its index. So an index proves only up to its last entry
     // that a transaction was not aborted.
     let (mut aborted, mut listed_to) = (Vec::<AbortedTxn>::new(), lost.start);
-    for base in files.list(TXN_INDEX)?.into_iter().filter(|base| *base == segment || lost.contains(base)) {
+    for base in files.list(TXN_INDEX)?.into_iter().filter(|base| *base >= segment) {
         let mut list = Segment::found(base, 0, 0).aborted;
         if !list.load(files)? {
             continue;
         }
         aborted.extend(list.all().iter().filter(|txn| txn.last_offset >= lost.start));
-        if base <= listed_to {
+        if base <= listed_to && base < lost.end {
             listed_to = list.all().last().map_or(listed_to, |txn| listed_to.max(txn.last_offset + 1));
         }
     }
@@ -118,18 +127,52 @@ struct OpenTxn {
     below: Offset,
 }
 
-/// The transactions that are open after the `intact` bytes, ordered by [`OpenTxn::below`]. Empty if that is unknown.
-fn open_before(
+/// The producer state at `end`, from the bytes that are not `corrupt`. `segments` are the base offsets and sizes of the log up to there.
+fn producers_before(
     files: Files<'_>,
-    intact: &[(Offset, u32)],
+    segments: impl Iterator<Item = (Offset, u64)>,
+    corrupt: &[(Offset, Range<u64>)],
+    end: Offset,
+) -> Result<ProducerState, StorageError> {
+    let mut producers = newest_snapshot(files, end)?.unwrap_or_default();
+    let (from, segments) = (producers.end_offset(), Vec::from_iter(segments));
+    let ends = segments.iter().skip(1).map(|&(next, _)| next).chain([end]);
+    for (&(base, size), _) in segments.iter().zip(ends).filter(|(_, end)| *end > from) {
+        let gaps = corrupt.iter().filter(|(its, bytes)| *its == base && bytes.start < size);
+        let mut begin = 0;
+        for gap in gaps.map(|(_, bytes)| bytes.clone()).chain(std::iter::once(size..size)) {
+            if begin < gap.start {
+                let mut intact = Segment::found(base, gap.start as u32, 0);
+                replay_segment(
+                    files,
+                    &mut intact,
+                    begin as u32,
+                    from..Offset::MAX,
+                    &mut producers,
+                    &mut Vec::new(),
+                )?;
+            }
+            begin = gap.end;
+        }
+    }
+    Ok(producers)
+}
+
+/// The transactions that are open `before` the lost offsets, ordered by [`OpenTxn::below`].
+fn open_transactions(
+    files: Files<'_>,
+    before: &ProducerState,
     lost: &Range<Offset>,
     aborted: &[AbortedTxn],
 ) -> Result<Vec<OpenTxn>, StorageError> {
-    let before = match producers_at(files, intact, lost.start) {
-        Err(StorageError::Corrupt { .. }) => return Ok(Vec::new()),
-        found => found?,
+    // A start rebuilds a missing snapshot from the remaining records. So one that knows no lost batch proves nothing.
+    let knows_lost_batch = |after: &ProducerState| {
+        let changed = |(id, entry): &(ProducerId, &ProducerEntry)| {
+            before.producer(*id).map(progress) != Some(progress(entry))
+        };
+        after.producers().iter().any(changed)
     };
-    let after = read_snapshot(files, lost.end)?;
+    let after = read_snapshot(files, lost.end)?.filter(knows_lost_batch);
     let open = before.producers().into_iter().filter_map(|(producer_id, entry)| {
         let first_offset = entry.current_txn_first_offset?;
         let next_aborted = aborted.iter().find(|txn| txn.producer_id == producer_id);
@@ -149,4 +192,9 @@ fn open_before(
     let mut open: Vec<_> = open.collect();
     open.sort_by_key(|txn| (txn.below, txn.producer_id));
     Ok(open)
+}
+
+/// What each batch or marker of a producer changes.
+fn progress(entry: &ProducerEntry) -> impl PartialEq + use<> {
+    (entry.epoch, entry.current_txn_first_offset, entry.last_batch().map(|batch| batch.last_offset))
 }

@@ -94,10 +94,12 @@ pub struct Damage {
 const UNKNOWN_END: Damage = Damage { segment: Offset::MAX, bytes: 0..0, offsets: 0..0 };
 
 impl Damage {
-    fn lost_markers(&self, files: Files<'_>) -> Result<LostMarkers, StorageError> {
+    /// `all` has every corrupt place that precedes this one.
+    fn lost_markers(&self, files: Files<'_>, all: &[Damage]) -> Result<LostMarkers, StorageError> {
+        let corrupt: Vec<_> = all.iter().map(|it| (it.segment, it.bytes.clone())).collect();
         match self.offsets.is_empty() {
             true => Ok(LostMarkers::default()),
-            false => lost_markers::find(files, (self.segment, &self.bytes), &self.offsets),
+            false => lost_markers::find(files, (self.segment, &self.bytes), &self.offsets, &corrupt),
         }
     }
 }
@@ -247,14 +249,15 @@ impl StoppedDir {
         Ok(damage.iter().any(|damage| bases.first().is_none_or(|first| damage.segment < *first)))
     }
 
-    /// The producer id and the first offset of each transaction whose outcome is lost with `damage`. A repair aborts them. Blocks.
+    /// The producer id and the first offset of each transaction whose outcome is lost with `damage`, one of `all`. A repair aborts them. Blocks.
     #[doc(hidden)]
     pub fn undecided_transactions(
         &self,
         tp: &TopicPartition,
         damage: &Damage,
+        all: &[Damage],
     ) -> Result<Vec<(ProducerId, Offset)>, StorageError> {
-        let markers = damage.lost_markers(Files::new(&**self.dir.disk(), &self.path_of(tp)))?;
+        let markers = damage.lost_markers(Files::new(&**self.dir.disk(), &self.path_of(tp)), all)?;
         let unknown = markers.restored.iter().filter(|marker| marker.outcome == Outcome::Unknown);
         Ok(unknown.map(|marker| (marker.txn.producer_id, marker.txn.first_offset)).collect())
     }
@@ -265,8 +268,9 @@ impl StoppedDir {
         &self,
         tp: &TopicPartition,
         damage: &Damage,
+        all: &[Damage],
     ) -> Result<Vec<(ProducerId, Offset)>, StorageError> {
-        Ok(damage.lost_markers(Files::new(&**self.dir.disk(), &self.path_of(tp)))?.left_open)
+        Ok(damage.lost_markers(Files::new(&**self.dir.disk(), &self.path_of(tp)), all)?.left_open)
     }
 
     /// Writes down anew which topic the log of `tp` is of. Blocks.
@@ -451,7 +455,7 @@ fn write_anew(files: Files<'_>, damage: &[Damage]) -> Result<(), StorageError> {
     let Some(base) = damage.first().map(|damage| damage.segment) else { return Ok(()) };
     let path = files.path(base, LOG);
     let epochs = read_epochs(files)?;
-    let markers = damage.iter().map(|damage| damage.lost_markers(files).map(|it| it.restored));
+    let markers = damage.iter().map(|it| it.lost_markers(files, damage).map(|it| it.restored));
     let markers = markers.collect::<Result<Vec<_>, _>>()?;
     // Where a segment is missing there is none yet.
     let old = files.open(base, LOG, OpenMode::Create)?;

@@ -420,7 +420,8 @@ fn a_repair_restores_the_markers_of_a_missing_segment_and_aborts_what_it_cannot_
         // A broker has opened the log before the operator learns of the loss.
         open(&disk).1.unwrap().size().unwrap();
         let dir = stopped(&disk);
-        let undecided = dir.undecided_transactions(&tp(), &dir.examine(&tp()).unwrap().damage[0]).unwrap();
+        let undecided =
+            dir.undecided_transactions(&tp(), &dir.examine(&tp()).unwrap().damage[0], &[]).unwrap();
         assert_eq!(undecided, if lost == all || commit { vec![(7, 2)] } else { Vec::new() });
         drop(dir);
         mend(&disk, 1);
@@ -477,7 +478,8 @@ fn disk_after(steps: &str, lost: &[(Offset, &[&str])]) -> SimDisk {
 fn repair_after(steps: &str, lost: &[(Offset, &[&str])]) -> (SimDisk, Vec<(ProducerId, Offset)>) {
     let disk = disk_after(steps, lost);
     let dir = stopped(&disk);
-    let undecided = dir.undecided_transactions(&tp(), &dir.examine(&tp()).unwrap().damage[0]).unwrap();
+    let all = dir.examine(&tp()).unwrap().damage;
+    let undecided = dir.undecided_transactions(&tp(), all.last().unwrap(), &all).unwrap();
     drop(dir);
     mend(&disk, 1);
     (disk, undecided)
@@ -508,6 +510,7 @@ fn a_later_abort_does_not_hide_a_transaction_whose_commit_marker_is_corrupt() {
         ("b1 c1 x b1 a1 p", &[0, 4, 5][..]),
         ("b1 p x b1 c1 b1 a1 p", &[0, 3, 7, 8]),
         ("b1 p x b1 a1 p", &[5, 6]),
+        ("b1 c1 x p | b1 a1", &[0, 2, 3]),
         ("b1 a1 x b1 a1 p", &[4, 5]),
     ] {
         let (disk, undecided) = repair_after(steps, &[]);
@@ -525,8 +528,8 @@ fn a_repair_leaves_a_transaction_open_that_may_not_have_ended() {
         let disk = disk_after(steps, &[]);
         let dir = stopped(&disk);
         let damage = dir.examine(&tp()).unwrap().damage.remove(0);
-        assert_eq!(dir.undecided_transactions(&tp(), &damage).unwrap(), [], "{steps}");
-        assert_eq!(dir.transactions_left_open(&tp(), &damage).unwrap(), open_txns, "{steps}");
+        assert_eq!(dir.undecided_transactions(&tp(), &damage, &[]).unwrap(), [], "{steps}");
+        assert_eq!(dir.transactions_left_open(&tp(), &damage, &[]).unwrap(), open_txns, "{steps}");
         drop(dir);
         mend(&disk, 1);
         let (_manager, log) = open(&disk);
@@ -537,6 +540,27 @@ fn a_repair_leaves_a_transaction_open_that_may_not_have_ended() {
         }
         assert_eq!(committed(&mut log), [0], "{steps}");
     }
+}
+
+#[test]
+fn an_earlier_corrupt_batch_does_not_hide_a_transaction_from_the_repair() {
+    let (disk, undecided) =
+        repair_after("p p x p b1 | a1 | b1 c1", &[(7, &crate::storage::files::OF_SEGMENT)]);
+    assert_eq!(undecided, [(1, 6)]);
+    assert_eq!(committed(&mut open(&disk).1.unwrap()), [0, 1, 4, 5, 8]);
+}
+
+#[test]
+fn a_snapshot_that_a_start_has_rebuilt_across_the_loss_proves_nothing() {
+    let disk = disk_after(
+        "b1 | a1 | p",
+        &[(1, &crate::storage::files::OF_SEGMENT), (2, &[crate::storage::files::SNAPSHOT])],
+    );
+    open(&disk).1.unwrap().size().unwrap();
+    assert!(disk.exists(Path::new(&format!("/data/t-0/{:020}.snapshot", 2))));
+    let dir = stopped(&disk);
+    let all = dir.examine(&tp()).unwrap().damage;
+    assert_eq!(dir.undecided_transactions(&tp(), &all[0], &all).unwrap(), [(1, 0)]);
 }
 
 #[test]
