@@ -16,7 +16,7 @@ use super::checkers::live_isr_progress::{Conditions, Demand, LiveIsrProgress, de
 use super::checkers::metadata_kept::MetadataKept;
 use super::checkers::one_controller_per_epoch::OneControllerPerEpoch;
 use super::client::Client;
-use super::model::{Event, Model};
+use super::model::Model;
 use super::net::SimNet;
 use super::node::CONTROLLER_PORT;
 use crate::metadata::MetadataImage;
@@ -104,7 +104,6 @@ impl Monitor {
 
     /// Records whether a node has started and is expected to work.
     pub(super) fn set_serving(&self, node: NodeId, is_serving: bool) {
-        self.model.see(Event::Runs(node, is_serving));
         let serving = &mut self.state.lock().serving;
         if is_serving {
             serving.insert(node);
