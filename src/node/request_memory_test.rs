@@ -175,6 +175,13 @@ fn counted_request() -> ApiVersionsRequest {
     ApiVersionsRequest { client_software_name, ..ApiVersionsRequest::default() }
 }
 
+/// A batch that needs memory from a pool, and the large queue for its decompression.
+fn expensive_batch() -> Vec<u8> {
+    let mut batch = BatchBuilder::new(0).compression(Compression::new(Codec::Gzip));
+    batch.append(1_700_000_000_000, None, Some(&vec![0; 20 << 20]));
+    batch.finish()
+}
+
 /// Sends `request` on a new connection to the narrow listener.
 async fn send_narrow<R: Request>(machine: &Machine, version: i16, request: &R) -> (Client, i32) {
     let mut client = Client::connect(&machine.net, NARROW).await.expect("a connection");
@@ -211,9 +218,7 @@ fn a_batch_that_waits_for_a_silent_coordinator_gives_its_memory_to_others() {
 fn one_batch_at_a_time_keeps_scarce_memory_while_it_waits_for_decompression() {
     on_a_node(|machine, _admin| async move {
         let node = machine.node().expect("the node runs");
-        let mut batch = BatchBuilder::new(0).compression(Compression::new(Codec::Gzip));
-        batch.append(1_700_000_000_000, None, Some(&vec![0; 20 << 20]));
-        let batch = batch.finish();
+        let batch = expensive_batch();
         // The pool holds one such request, and the overdraft another.
         let memory = RequestMemory::new(16 * (batch.len() as i64 + 5000));
         open_listener(&machine, node, NARROW, memory, None).await;
@@ -286,5 +291,36 @@ fn a_large_share_fetch_is_not_parked() {
             let begun = registry::begin(&node.broker, &connection_info(), frame.freeze());
             assert!(matches!(begun, Answer::Later { wait, .. } if wait == expected), "{bytes}");
         }
+    });
+}
+
+#[test]
+fn a_batch_that_waits_long_for_memory_does_not_overtake_a_rejected_one() {
+    on_a_node(|machine, mut admin| async move {
+        let node = machine.node().expect("the node runs");
+        open_narrow(&machine, node).await;
+        let sent = |sequence, bytes| {
+            let mut batch = BatchBuilder::new(0).producer(7, 0, sequence);
+            batch.append(1_700_000_000_000, None, Some(&vec![0; bytes]));
+            produce("new", -1, batch.finish())
+        };
+        let unknown = ErrorCode::UnknownTopicOrPartition.code();
+        let (mut producer, first) = send_narrow(&machine, 9, &sent(0, 10)).await;
+        let response = producer.receive::<ProduceRequest>(9, first).await.expect("a response");
+        assert_eq!(response.responses[0].partition_responses[0].error_code, unknown);
+        make_topic(&mut admin, "new").await;
+        // This request has the memory until the queue is free.
+        let busy = node
+            .broker
+            .replicas
+            .partition("t", 0)
+            .expect("the partition")
+            .decompression()
+            .occupy_large_queue();
+        let _holder = send_narrow(&machine, 9, &produce("t", -1, expensive_batch())).await;
+        let second = producer.send(9, &sent(1, 20_000)).await.expect("sent");
+        sleep(Duration::from_secs(15)).await;
+        drop(busy);
+        assert_eq!(produce_error((producer, second), 9).await, unknown);
     });
 }

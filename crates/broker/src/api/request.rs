@@ -242,6 +242,11 @@ impl ConnectionInfo {
         if self.holds_scarce_memory.load(Ordering::Relaxed) { SCARCE_STALL_WAIT } else { Duration::MAX }
     }
 
+    /// To be called after a wait during which the connection has read no request.
+    pub(crate) fn note_delay(&self) {
+        self.refused_batches.lock().restart_expiry();
+    }
+
     /// Awaits `work` that other requests do not depend on. Returns `None` if it takes long while this request holds scarce memory.
     pub(super) async fn unless_it_holds_up_others<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         if !self.holds_scarce_memory.load(Ordering::Relaxed) {

@@ -293,7 +293,11 @@ impl Connection {
             }
             match std::future::poll_fn(|cx| self.poll_event(cx)).await? {
                 // Written at once; or the client has taken something of a long answer.
-                Event::Answered | Event::Appended | Event::Writable | Event::MemoryGranted => self.touch(),
+                Event::Answered | Event::Appended | Event::Writable => self.touch(),
+                Event::MemoryGranted => {
+                    self.info.note_delay();
+                    self.touch();
+                }
                 Event::Evicted => {
                     self.inbox.discard();
                     self.refuse(STALLED);
@@ -301,6 +305,7 @@ impl Connection {
                 Event::CheckClient => self.check_client()?,
                 Event::Unmuted => {
                     self.mute = None;
+                    self.info.note_delay();
                     self.time(Timing::read_clock);
                 }
                 Event::Readable => self.read()?,

@@ -78,6 +78,7 @@ impl Produce {
             Ok(Looked::ToAsk(to_verify)) => {
                 let answer = Box::pin(async move {
                     let verified = to_verify.verify().await;
+                    cx.connection.note_delay();
                     Producing::new(cx, request, rejected, verified).begin().into_answer().late().await
                 });
                 // What the producer sends next comes behind this in the log, so it has to wait.
@@ -236,6 +237,7 @@ impl Producing {
                     validated => validated,
                 },
             };
+            self.cx.connection.note_delay();
             match self.write_batches(validated) {
                 Ok(()) => return self.respond(),
                 Err(next) => pause = next,

@@ -76,6 +76,11 @@ impl RefusedBatches {
         self.first.retain(|_, refused| now.duration_since(refused.at) < UNDER_WAY_MAX);
     }
 
+    /// Begins [`UNDER_WAY_MAX`] again, because this broker has delayed the requests that are in flight.
+    pub(in crate::api) fn restart_expiry(&mut self) {
+        self.first.values_mut().for_each(|refused| refused.at = Instant::now());
+    }
+
     /// Why a batch was refused that comes before this one. Nearly always there is none at all, and `place` is not asked for.
     pub(super) fn before(&self, turn: Turn, place: impl FnOnce() -> Place) -> Option<ErrorCode> {
         let first = if self.first.is_empty() { None } else { self.first.get(&place()) };
