@@ -9,7 +9,7 @@
 //! | | Lists it | Aborts it. |
 //! | Yes | Covers the offsets | Commits it. |
 //! | Yes | Does not | Aborts and reports it. |
-//! | Unknown | Does not, and the segment is gone too | Aborts and reports it. |
+//! | Unknown | Does not, and the segment and the next snapshot are gone too | Aborts and reports it. |
 //! | Unknown | Any other | Leaves it open and reports it, because its producer may still continue it. |
 
 use std::ops::Range;
@@ -74,12 +74,13 @@ pub(super) fn find(
     let taken: Vec<Offset> = restored.iter().map(|marker| marker.txn.last_offset).collect();
     let mut free = lost.clone().filter(|offset| taken.binary_search(offset).is_err());
     let mut left_open = Vec::new();
+    let lacks_all = is_segment_gone && read_snapshot(files, lost.end)?.is_none();
     for OpenTxn { producer_id, epoch, first_offset, has_ended, below } in open {
         let outcome = match (has_ended, below <= listed_to) {
             (Some(false), _) => continue,
             (Some(true), true) => Some(Outcome::Committed),
             (Some(true), false) => Some(Outcome::Unknown),
-            (None, is_covered) => (is_segment_gone && !is_covered).then_some(Outcome::Unknown),
+            (None, is_covered) => (lacks_all && !is_covered).then_some(Outcome::Unknown),
         };
         match outcome.and_then(|outcome| Some((outcome, free.next()?))) {
             Some((outcome, last_offset)) => {
@@ -172,13 +173,15 @@ fn open_transactions(
         };
         after.producers().iter().any(changed)
     };
-    let after = read_snapshot(files, lost.end)?.filter(knows_lost_batch);
+    let after = read_snapshot(files, lost.end)?;
+    let may_be_rebuilt = after.as_ref().is_some_and(|after| !knows_lost_batch(after));
     let open = before.producers().into_iter().filter_map(|(producer_id, entry)| {
         let first_offset = entry.current_txn_first_offset?;
         let next_aborted = aborted.iter().find(|txn| txn.producer_id == producer_id);
         let has_ended = match (next_aborted, &after) {
             // It has its abort marker, among the restored ones or later.
             (Some(txn), _) if txn.first_offset <= first_offset => Some(false),
+            _ if may_be_rebuilt => None,
             (_, Some(after)) => Some(
                 after.producer(producer_id).and_then(|it| it.current_txn_first_offset) != Some(first_offset),
             ),

@@ -560,7 +560,26 @@ fn a_snapshot_that_a_start_has_rebuilt_across_the_loss_proves_nothing() {
     assert!(disk.exists(Path::new(&format!("/data/t-0/{:020}.snapshot", 2))));
     let dir = stopped(&disk);
     let all = dir.examine(&tp()).unwrap().damage;
-    assert_eq!(dir.undecided_transactions(&tp(), &all[0], &all).unwrap(), [(1, 0)]);
+    assert_eq!(dir.transactions_left_open(&tp(), &all[0], &all).unwrap(), [(1, 0)]);
+}
+
+#[test]
+fn a_transaction_that_spans_a_lost_segment_stays_committed() {
+    let (disk, aborted) = repair_after("b1 | p | b1 c1 b1 a1", &[(1, &crate::storage::files::OF_SEGMENT)]);
+    assert_eq!((aborted, committed(&mut open(&disk).1.unwrap())), (Vec::new(), vec![0, 3]));
+}
+
+#[test]
+fn a_replay_rejects_a_marker_with_a_flipped_bit() {
+    // The control flag, the producer id and the marker's type.
+    for (byte, bit) in [(22, 5), (50, 1), (69, 0)] {
+        let disk = disk_after("b1 a1 b1 a1", &[]);
+        let places = places(&disk);
+        assert!(disk.rot(Path::new(FIRST_SEGMENT), places[1] + byte, bit));
+        let files = Files::new(&disk, Path::new("/data/t-0"));
+        let replayed = crate::storage::recovery::producers::producers_at(files, &[(0, places[4] as u32)], 4);
+        assert!(matches!(replayed, Err(StorageError::Corrupt { .. })), "byte {byte}");
+    }
 }
 
 #[test]

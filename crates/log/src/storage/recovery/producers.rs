@@ -18,6 +18,8 @@ use crate::storage::segment::{AbortedTxn, Segment, plausible};
 use crate::types::{Ms, Offset};
 use crate::wire::batch::{Batch, BatchHeader};
 
+/// The size of a batch with a transaction marker.
+const MARKER_BYTES: u32 = 78;
 /// The largest producer snapshot that is read.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 /// How many bytes before a producer snapshot are read for the batches that it leaves out, in one attempt after another
@@ -281,10 +283,12 @@ pub(in crate::storage) fn replay_segment(
             break;
         }
         if (header.has_producer_id() || header.is_control()) && at.last_offset >= offsets.start {
-            let aborted = if header.is_control() {
+            // A flipped bit in a marker would change a transaction's outcome in the index. That includes its control flag.
+            let aborted = if header.is_control() || at.bytes == MARKER_BYTES {
                 whole.resize(at.bytes as usize, 0);
                 read_exact_at(&*file, u64::from(position), &mut whole).at(&path)?;
                 let batch = Batch::first_of(&whole).map_err(|e| corrupt(e.to_string()))?;
+                batch.verify_checksum().map_err(|e| corrupt(e.to_string()))?;
                 state.replay(&batch).map_err(|e: ReplayError| corrupt(e.to_string()))?
             } else {
                 state.apply(header, None, Ms::MIN)
