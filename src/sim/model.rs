@@ -233,8 +233,6 @@ pub enum Event {
     End {
         /// Which.
         slot: Slot,
-        /// The broker that responded, with the leader epoch that the client's metadata has for it.
-        leader: Option<(NodeId, LeaderEpoch)>,
         /// When that was asked, in milliseconds of the run.
         asked: Ms,
         /// The high watermark.
@@ -483,8 +481,6 @@ pub enum Event {
         /// The highest that the node's release knows.
         known: i16,
     },
-    /// A node of a cluster has started (true), or its process is ending (false).
-    Runs(NodeId, bool),
     /// The node was killed; what it had written is there.
     Killed,
     /// The machine has lost its power.

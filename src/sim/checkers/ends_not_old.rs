@@ -1,41 +1,25 @@
 //! Nobody is told that a partition ends before what was acknowledged by all when that was asked. In clusters of earlier seeds it is what
 //! was acknowledged a lease earlier: a leader that lived on while others led, and did not hear of that, led for so long.
-//!
-//! The exception is the one in leases.md: a replaced leader serves again once the processes of all its successors have ended.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Checker, Event, Promises};
 use crate::sim::clock::SimClock;
 use crate::sim::cluster_options::LEASE_MS_MAX;
 use crate::sim::model::Slot;
-use crate::types::{LeaderEpoch, Ms, NodeId, Offset};
+use crate::types::{Ms, Offset};
 
 pub(super) struct EndsNotOld {
     promises: Promises,
     clock: Arc<SimClock>,
     /// Up to where records were acknowledged, and since when. Both grow.
     acked: BTreeMap<Slot, Vec<(Ms, Offset)>>,
-    leaders: BTreeMap<(Slot, LeaderEpoch), NodeId>,
-    stopped: BTreeSet<NodeId>,
 }
 
 impl EndsNotOld {
     pub(super) fn new(promises: Promises, clock: Arc<SimClock>) -> Self {
-        EndsNotOld {
-            promises,
-            clock,
-            acked: BTreeMap::new(),
-            leaders: BTreeMap::new(),
-            stopped: BTreeSet::new(),
-        }
-    }
-
-    /// True if `slot` has had leaders after `epoch`, and all of them are stopped.
-    fn has_only_stopped_successors(&self, slot: Slot, epoch: LeaderEpoch) -> bool {
-        let mut successors = self.leaders.range((slot, epoch + 1)..=(slot, LeaderEpoch::MAX)).peekable();
-        successors.peek().is_some() && successors.all(|(_, node)| self.stopped.contains(node))
+        EndsNotOld { promises, clock, acked: BTreeMap::new() }
     }
 }
 
@@ -49,12 +33,7 @@ impl Checker for EndsNotOld {
                     acked.push((self.clock.elapsed(), end));
                 }
             }
-            Event::Led { slot, leader, epoch } => _ = self.leaders.insert((*slot, *epoch), *leader),
-            Event::Runs(node, true) => _ = self.stopped.remove(node),
-            Event::Runs(node, false) => _ = self.stopped.insert(*node),
-            Event::End { slot, leader: Some((node, epoch)), .. }
-                if !self.stopped.contains(node) && self.has_only_stopped_successors(*slot, *epoch) => {}
-            Event::End { slot, asked, end, .. } => {
+            Event::End { slot, asked, end } => {
                 let leads_on = self.promises.cluster && !self.promises.gives_way;
                 let lease = if leads_on { LEASE_MS_MAX as Ms } else { 0 };
                 let acked = self.acked.get(slot).into_iter().flatten();
@@ -90,27 +69,8 @@ mod tests {
         runtime(1).block_on(async {
             let mut checker = EndsNotOld::new(promises, Arc::new(SimClock::new()));
             checker.see(&Event::Acked { slot: SLOT, first: (0, 0), count: 3, base: Some(4), acks: -1 })?;
-            checker.see(&Event::End { slot: SLOT, leader: None, asked: later, end })
+            checker.see(&Event::End { slot: SLOT, asked: later, end })
         })
-    }
-
-    #[test]
-    fn a_replaced_leader_may_return_an_old_end_only_while_its_successors_are_stopped() {
-        runtime(1).block_on(async {
-            let promises = Promises { cluster: true, gives_way: true, ..promises() };
-            let mut checker = EndsNotOld::new(promises, Arc::new(SimClock::new()));
-            let mut passes_after = |event, leader| {
-                checker.see(&event).unwrap();
-                checker.see(&Event::End { slot: SLOT, leader: Some(leader), asked: 1, end: 6 }).is_ok()
-            };
-            let acked = Event::Acked { slot: SLOT, first: (0, 0), count: 3, base: Some(4), acks: -1 };
-            assert!(!passes_after(acked, (1, 0)));
-            assert!(!passes_after(Event::Led { slot: SLOT, leader: 2, epoch: 1 }, (1, 0)));
-            assert!(!passes_after(Event::Runs(3, false), (1, 0)));
-            assert!(passes_after(Event::Runs(2, false), (1, 0)));
-            assert!(!passes_after(Event::Runs(3, true), (3, 2)), "a later leader has every record");
-            assert!(!passes_after(Event::Runs(2, true), (1, 0)));
-        });
     }
 
     #[test]

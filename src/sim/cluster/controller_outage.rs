@@ -6,27 +6,16 @@ use crate::sim::node::CONTROLLER_PORT;
 
 /// How long the strict check goes on after the controllers are back: they must not fence the brokers that served without them.
 const AFTERMATH_MS: u64 = 4000;
-/// A sole controller beside a broker fences the other brokers after `broker.session.timeout.ms` of silence, because its own broker can take
-/// over. This is that timeout, less the time for the last heartbeat before an outage and the first one after it.
-const EXCUSED_MS: u64 = 8000;
 
 impl Stage<'_> {
     pub(super) async fn controller_outage(&mut self, how: Option<Disruption>, ms: u64) -> Result<(), String> {
         let monitor = self.cluster.monitor.clone();
-        let mut spares_brokers = how.is_none() || self.cluster.options.isolated;
+        let spares_brokers = how.is_none() || self.cluster.options.isolated;
         monitor.set_strict(spares_brokers);
         match how {
             None => {
                 self.cluster.clients.set_port_blocked(CONTROLLER_PORT, true);
-                let options = &self.cluster.options;
-                let excused =
-                    if options.controllers == 1 && !options.isolated { ms.min(EXCUSED_MS) } else { ms };
-                self.wait(excused).await?;
-                if excused < ms {
-                    spares_brokers = false;
-                    monitor.set_strict(false);
-                    self.wait(ms - excused).await?;
-                }
+                self.wait(ms).await?;
                 self.cluster.clients.set_port_blocked(CONTROLLER_PORT, false);
                 self.note("the controller listeners are reachable again");
             }

@@ -54,7 +54,6 @@ impl Member {
         self.may_fail = false;
         self.note("serves");
         self.model.started();
-        self.model.see(Event::Runs(self.id, true));
         let (Some(node), model) = (self.machine.node(), self.model.clone()) else { return };
         self.monitor.set_serving(self.id, true);
         if self.is_monitored {
@@ -200,27 +199,22 @@ impl Member {
         }
     }
 
-    fn begin_exit(&self) {
-        self.monitor.set_serving(self.id, false);
-        self.model.see(Event::Runs(self.id, false));
-    }
-
     pub(super) async fn kill(&mut self) {
-        self.begin_exit();
+        self.monitor.set_serving(self.id, false);
         self.machine.kill().await;
         self.note("is killed");
         self.model.see(Event::Killed);
     }
 
     pub(super) async fn lose_power(&mut self) {
-        self.begin_exit();
+        self.monitor.set_serving(self.id, false);
         self.machine.lose_power().await;
         self.note("is without power");
         self.model.see(Event::PowerLost);
     }
 
     pub(super) async fn stop(&mut self) -> Result<(), String> {
-        self.begin_exit();
+        self.monitor.set_serving(self.id, false);
         self.machine.stop().await.map_err(|why| format!("node {} does not stop in order: {why}", self.id))?;
         self.note("has stopped in order");
         Ok(())
@@ -228,7 +222,7 @@ impl Member {
 
     /// Stops in order, if the disk lets it.
     pub(super) async fn try_to_stop(&mut self) -> Result<(), String> {
-        self.begin_exit();
+        self.monitor.set_serving(self.id, false);
         match self.machine.stop().await {
             Ok(()) => self.note("has stopped in order"),
             // Nothing ends in order on a disk that was full or has failed.

@@ -479,8 +479,7 @@ impl Reader {
 async fn end_of(cx: &Context, client: &mut Routed, slot: Slot) -> io::Result<Offset> {
     let asked = cx.model.clock().elapsed();
     let end = list_offset(client, slot, LATEST).await?;
-    let leader = client.leader_of(slot).map(|it| (it.node, it.epoch));
-    cx.model.see(Event::End { slot, leader, asked, end });
+    cx.model.see(Event::End { slot, asked, end });
     Ok(end)
 }
 
