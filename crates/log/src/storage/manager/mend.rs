@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use super::dir_name::{DirKind, classify};
 use super::last_stop::LastStop;
-use super::lost_markers::{self, LostMarker, Outcome};
+use super::lost_markers::{self, LostMarker, LostMarkers, Outcome};
 use super::missing::{self, Listing};
 use super::removal::{other_path, sync_names};
 use super::{old_format, topic_id_in};
@@ -94,10 +94,12 @@ pub struct Damage {
 const UNKNOWN_END: Damage = Damage { segment: Offset::MAX, bytes: 0..0, offsets: 0..0 };
 
 impl Damage {
-    fn lost_markers(&self, files: Files<'_>) -> Result<Vec<LostMarker>, StorageError> {
+    /// `all` has every corrupt place that precedes this one.
+    fn lost_markers(&self, files: Files<'_>, all: &[Damage]) -> Result<LostMarkers, StorageError> {
+        let corrupt: Vec<_> = all.iter().map(|it| (it.segment, it.bytes.clone())).collect();
         match self.offsets.is_empty() {
-            true => Ok(Vec::new()),
-            false => lost_markers::find(files, (self.segment, &self.bytes), &self.offsets),
+            true => Ok(LostMarkers::default()),
+            false => lost_markers::find(files, (self.segment, &self.bytes), &self.offsets, &corrupt),
         }
     }
 }
@@ -247,16 +249,28 @@ impl StoppedDir {
         Ok(damage.iter().any(|damage| bases.first().is_none_or(|first| damage.segment < *first)))
     }
 
-    /// The producer id and the first offset of each transaction whose outcome is lost with `damage`. A repair aborts them. Blocks.
+    /// The producer id and the first offset of each transaction whose outcome is lost with `damage`, one of `all`. A repair aborts them. Blocks.
     #[doc(hidden)]
     pub fn undecided_transactions(
         &self,
         tp: &TopicPartition,
         damage: &Damage,
+        all: &[Damage],
     ) -> Result<Vec<(ProducerId, Offset)>, StorageError> {
-        let markers = damage.lost_markers(Files::new(&**self.dir.disk(), &self.path_of(tp)))?;
-        let unknown = markers.iter().filter(|marker| marker.outcome == Outcome::Unknown);
+        let markers = damage.lost_markers(Files::new(&**self.dir.disk(), &self.path_of(tp)), all)?;
+        let unknown = markers.restored.iter().filter(|marker| marker.outcome == Outcome::Unknown);
         Ok(unknown.map(|marker| (marker.txn.producer_id, marker.txn.first_offset)).collect())
+    }
+
+    /// The same for the transactions that may have lost their marker, and that a repair leaves open. Blocks.
+    #[doc(hidden)]
+    pub fn transactions_left_open(
+        &self,
+        tp: &TopicPartition,
+        damage: &Damage,
+        all: &[Damage],
+    ) -> Result<Vec<(ProducerId, Offset)>, StorageError> {
+        Ok(damage.lost_markers(Files::new(&**self.dir.disk(), &self.path_of(tp)), all)?.left_open)
     }
 
     /// Writes down anew which topic the log of `tp` is of. Blocks.
@@ -441,7 +455,8 @@ fn write_anew(files: Files<'_>, damage: &[Damage]) -> Result<(), StorageError> {
     let Some(base) = damage.first().map(|damage| damage.segment) else { return Ok(()) };
     let path = files.path(base, LOG);
     let epochs = read_epochs(files)?;
-    let markers = damage.iter().map(|damage| damage.lost_markers(files)).collect::<Result<Vec<_>, _>>()?;
+    let markers = damage.iter().map(|it| it.lost_markers(files, damage).map(|it| it.restored));
+    let markers = markers.collect::<Result<Vec<_>, _>>()?;
     // Where a segment is missing there is none yet.
     let old = files.open(base, LOG, OpenMode::Create)?;
     let new = files.with_tail(UNFINISHED).open(base, LOG, OpenMode::Create)?;

@@ -420,7 +420,8 @@ fn a_repair_restores_the_markers_of_a_missing_segment_and_aborts_what_it_cannot_
         // A broker has opened the log before the operator learns of the loss.
         open(&disk).1.unwrap().size().unwrap();
         let dir = stopped(&disk);
-        let undecided = dir.undecided_transactions(&tp(), &dir.examine(&tp()).unwrap().damage[0]).unwrap();
+        let undecided =
+            dir.undecided_transactions(&tp(), &dir.examine(&tp()).unwrap().damage[0], &[]).unwrap();
         assert_eq!(undecided, if lost == all || commit { vec![(7, 2)] } else { Vec::new() });
         drop(dir);
         mend(&disk, 1);
@@ -430,17 +431,19 @@ fn a_repair_restores_the_markers_of_a_missing_segment_and_aborts_what_it_cannot_
     }
 }
 
-/// Runs `steps`, loses files, and repairs the log. `b1` begins a transaction of producer 1, `c1` commits and `a1` aborts it, `p` is a
-/// plain batch, and `|` a roll. Returns the transactions that the repair reports.
-fn repair_after(steps: &str, lost: &[(Offset, &[&str])]) -> (SimDisk, Vec<(ProducerId, Offset)>) {
+/// Runs `steps` and loses files. `b1` begins a transaction of producer 1, `c1` commits and `a1` aborts it, `p` is a
+/// plain batch, `|` a roll, and `x` corrupts the batch before it.
+fn disk_after(steps: &str, lost: &[(Offset, &[&str])]) -> SimDisk {
     let disk = SimDisk::new();
     let (manager, log) = open(&disk);
     let (mut log, mut sequences) = (log.unwrap(), [0; 4]);
+    let mut corrupt = None;
     for step in steps.split(' ') {
         let producer: ProducerId = step[1..].parse().unwrap_or(0);
         match &step[..1] {
             "|" => log.roll_now(NOW).unwrap(),
             "p" => _ = append(&mut log),
+            "x" => corrupt = Some(log.size().unwrap() - 1),
             "b" => {
                 let sequence = &mut sequences[producer as usize];
                 let mut builder = BatchBuilder::new(0).producer(producer, 0, *sequence).transactional();
@@ -460,13 +463,23 @@ fn repair_after(steps: &str, lost: &[(Offset, &[&str])]) -> (SimDisk, Vec<(Produ
     log.sync_now().unwrap();
     manager.tick(NOW + 60_000);
     drop((manager, log));
+    if let Some(at) = corrupt {
+        assert!(disk.rot(Path::new(FIRST_SEGMENT), at, 3));
+    }
     for (base, suffixes) in lost {
         let paths = suffixes.iter().map(|it| PathBuf::from(format!("/data/t-0/{base:020}.{it}")));
         paths.filter(|path| disk.exists(path)).for_each(|path| disk.remove_file(&path).unwrap());
     }
     disk.settle();
+    disk
+}
+
+/// Repairs the log of [`disk_after`]. Returns the transactions that the repair aborts and reports.
+fn repair_after(steps: &str, lost: &[(Offset, &[&str])]) -> (SimDisk, Vec<(ProducerId, Offset)>) {
+    let disk = disk_after(steps, lost);
     let dir = stopped(&disk);
-    let undecided = dir.undecided_transactions(&tp(), &dir.examine(&tp()).unwrap().damage[0]).unwrap();
+    let all = dir.examine(&tp()).unwrap().damage;
+    let undecided = dir.undecided_transactions(&tp(), all.last().unwrap(), &all).unwrap();
     drop(dir);
     mend(&disk, 1);
     (disk, undecided)
@@ -489,6 +502,84 @@ fn a_restored_abort_does_not_hide_a_transaction_that_spans_the_loss() {
     let (disk, _) = repair_after("b1 b2 | a2 | a1 p", &[(2, &crate::storage::files::OF_SEGMENT)]);
     let listed = aborted_transactions(&mut open(&disk).1.unwrap(), 0, 1).unwrap();
     assert!(listed.iter().any(|txn| txn.producer_id == 1), "{listed:?}");
+}
+
+#[test]
+fn a_later_abort_does_not_hide_a_transaction_whose_commit_marker_is_corrupt() {
+    for (steps, served) in [
+        ("b1 c1 x b1 a1 p", &[0, 4, 5][..]),
+        ("b1 p x b1 c1 b1 a1 p", &[0, 3, 7, 8]),
+        ("b1 p x b1 a1 p", &[5, 6]),
+        ("b1 c1 x p | b1 a1", &[0, 2, 3]),
+        ("b1 a1 x b1 a1 p", &[4, 5]),
+    ] {
+        let (disk, undecided) = repair_after(steps, &[]);
+        assert_eq!(undecided, [], "{steps}");
+        assert_eq!(committed(&mut open(&disk).1.unwrap()), served, "{steps}");
+    }
+}
+
+#[test]
+fn a_repair_leaves_a_transaction_open_that_may_not_have_ended() {
+    // The last batch is another producer's abort marker, a plain batch, and another producer's commit marker.
+    for (steps, open_txns) in
+        [("b1 b2 a2 x", &[(1, 0)][..]), ("b1 p x", &[(1, 0)]), ("b1 b2 c2 x", &[(1, 0), (2, 1)])]
+    {
+        let disk = disk_after(steps, &[]);
+        let dir = stopped(&disk);
+        let damage = dir.examine(&tp()).unwrap().damage.remove(0);
+        assert_eq!(dir.undecided_transactions(&tp(), &damage, &[]).unwrap(), [], "{steps}");
+        assert_eq!(dir.transactions_left_open(&tp(), &damage, &[]).unwrap(), open_txns, "{steps}");
+        drop(dir);
+        mend(&disk, 1);
+        let (_manager, log) = open(&disk);
+        let mut log = log.unwrap();
+        for &(producer, _) in open_txns {
+            let marker = EndTxnMarker { commit: producer == 1, coordinator_epoch: 0 };
+            log.append_marker((producer, 0), marker, 0, 3, NOW).unwrap();
+        }
+        assert_eq!(committed(&mut log), [0], "{steps}");
+    }
+}
+
+#[test]
+fn an_earlier_corrupt_batch_does_not_hide_a_transaction_from_the_repair() {
+    let (disk, undecided) =
+        repair_after("p p x p b1 | a1 | b1 c1", &[(7, &crate::storage::files::OF_SEGMENT)]);
+    assert_eq!(undecided, [(1, 6)]);
+    assert_eq!(committed(&mut open(&disk).1.unwrap()), [0, 1, 4, 5, 8]);
+}
+
+#[test]
+fn a_snapshot_that_a_start_has_rebuilt_across_the_loss_proves_nothing() {
+    let disk = disk_after(
+        "b1 | a1 | p",
+        &[(1, &crate::storage::files::OF_SEGMENT), (2, &[crate::storage::files::SNAPSHOT])],
+    );
+    open(&disk).1.unwrap().size().unwrap();
+    assert!(disk.exists(Path::new(&format!("/data/t-0/{:020}.snapshot", 2))));
+    let dir = stopped(&disk);
+    let all = dir.examine(&tp()).unwrap().damage;
+    assert_eq!(dir.transactions_left_open(&tp(), &all[0], &all).unwrap(), [(1, 0)]);
+}
+
+#[test]
+fn a_transaction_that_spans_a_lost_segment_stays_committed() {
+    let (disk, aborted) = repair_after("b1 | p | b1 c1 b1 a1", &[(1, &crate::storage::files::OF_SEGMENT)]);
+    assert_eq!((aborted, committed(&mut open(&disk).1.unwrap())), (Vec::new(), vec![0, 3]));
+}
+
+#[test]
+fn a_replay_rejects_a_marker_with_a_flipped_bit() {
+    // The control flag, the producer id and the marker's type.
+    for (byte, bit) in [(22, 5), (50, 1), (69, 0)] {
+        let disk = disk_after("b1 a1 b1 a1", &[]);
+        let places = places(&disk);
+        assert!(disk.rot(Path::new(FIRST_SEGMENT), places[1] + byte, bit));
+        let files = Files::new(&disk, Path::new("/data/t-0"));
+        let replayed = crate::storage::recovery::producers::producers_at(files, &[(0, places[4] as u32)], 4);
+        assert!(matches!(replayed, Err(StorageError::Corrupt { .. })), "byte {byte}");
+    }
 }
 
 #[test]
