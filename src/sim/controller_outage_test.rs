@@ -1,5 +1,6 @@
 //! Brokers keep serving without a controller, and a leader that may have been replaced stops.
 
+use futures_util::future::join_all;
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::{Instant, sleep};
 
@@ -158,12 +159,12 @@ fn a_controller_that_was_cut_off_from_all_brokers_fences_none() {
 }
 
 #[test]
-fn a_combined_controller_whose_port_is_blocked_fences_no_broker_before_the_session_timeout() {
+fn a_combined_controller_whose_port_is_blocked_fences_no_broker() {
     with_controllers(&[3], async |cluster| {
         let net = &cluster.hosts[&3].net;
         let fault = async {
             net.set_port_blocked(CONTROLLER_PORT, true);
-            sleep(ms(6000)).await;
+            sleep(ms(30_000)).await;
             net.set_port_blocked(CONTROLLER_PORT, false);
         };
         serves_throughout(cluster, fault).await;
@@ -261,6 +262,29 @@ fn a_replaced_leader_stops_before_its_successor_serves() {
                     .expect("a partition with one replica has no successor");
                 sleep(ms(200)).await;
             }
+        });
+    }
+}
+
+#[test]
+fn a_replaced_leader_does_not_serve_its_outdated_log_after_its_successors_have_stopped() {
+    for controllers in [&[4][..], &BROKERS] {
+        with_controllers(controllers, async |cluster| {
+            let others: Vec<_> = cluster.hosts.keys().copied().filter(|id| *id != 1).collect();
+            let mut client = cluster.client(1).await;
+            cluster.cut(1, &others);
+            cluster.until_writable(&[2, 3]).await;
+            for id in &others {
+                cluster.kill(*id).await;
+            }
+            cluster.hosts[&1].net.mend_all();
+            for _ in 0..100 {
+                assert_eq!(end_offset(&mut client, "t").await, Err(ErrorCode::NotLeaderOrFollower));
+                assert_eq!(produce(&mut client, "t", 1).await, Err(ErrorCode::NotLeaderOrFollower));
+                sleep(ms(200)).await;
+            }
+            join_all(others.iter().map(|id| cluster.start(*id))).await;
+            cluster.until_writable(&BROKERS).await;
         });
     }
 }

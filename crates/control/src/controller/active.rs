@@ -80,6 +80,14 @@ impl ActiveController {
         }
     }
 
+    /// Tells the controller of this process, if it has one, that an unfenced broker has probed the broker beside it.
+    #[doc(hidden)]
+    pub fn note_probe_here(&self) {
+        if let Some(local) = &self.local {
+            local.note_probe();
+        }
+    }
+
     /// Has the controller of this process leave the brokers alone: see [`ControllerHandle::rest`].
     pub async fn rest_here(&self) {
         if let Some(local) = &self.local {

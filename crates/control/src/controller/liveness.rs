@@ -40,6 +40,8 @@ pub struct Liveness {
     rests: bool,
     /// See [`Liveness::resume_after`].
     is_resumed: bool,
+    /// When another broker last probed the local one.
+    probed_at: Option<Ms>,
     /// The voters of the quorum. The image has only the controllers that have registered.
     pub(super) voters: Vec<NodeId>,
 }
@@ -117,6 +119,7 @@ impl Liveness {
             patience,
             rests: false,
             is_resumed: false,
+            probed_at: None,
             voters: Vec::new(),
         }
     }
@@ -213,13 +216,20 @@ impl Liveness {
         }
     }
 
+    /// Records that another broker has probed the local one.
+    pub(super) fn note_probe(&mut self, now: Ms) {
+        self.probed_at = Some(now);
+    }
+
     /// The same beside a local broker, whose requests say nothing about the network. That broker can take over, so the others get
-    /// no longer than `patience`, which is Kafka's session timeout.
+    /// `patience`, which is Kafka's session timeout, from their last heartbeat or probe. Probes without heartbeats show that they are
+    /// alive and that only the controller listener is unreachable.
     fn excuse_remote_silence(&mut self, now: Ms) {
         let heard = self.remote().filter_map(|(id, _)| self.paces.get(id)).map(|pace| pace.heard_at);
         let (brokers, last) = heard.fold((0, Ms::MIN), |(count, last), at| (count + 1, last.max(at)));
         if brokers > 1 && now - last >= self.timeout / 2 {
-            self.allow_reconnecting((now - last).min(last + self.patience - now), now);
+            let alive_at = self.probed_at.map_or(last, |at| at.max(last));
+            self.allow_reconnecting((now - last).min(alive_at + self.patience - now), now);
         }
     }
 

@@ -109,6 +109,7 @@ pub fn start(env: &Env, quorum: Quorum, config: ControllerConfig) -> ControllerH
 fn create(env: &Env, quorum: Quorum, config: ControllerConfig) -> (Controller, ControllerHandle) {
     let (queue, commands) = mpsc::channel(QUEUE_MAX);
     let rests = Arc::new(AtomicBool::new(false));
+    let was_probed = Arc::new(AtomicBool::new(false));
     let (tells_end, old_leases_end) = watch::channel(None);
     let stats = Arc::<ControllerStats>::default();
     events::follow(quorum.publisher(), Arc::clone(&stats), Arc::clone(&env.clock));
@@ -126,10 +127,11 @@ fn create(env: &Env, quorum: Quorum, config: ControllerConfig) -> (Controller, C
         config,
         commands,
         rests: Arc::clone(&rests),
+        was_probed: Arc::clone(&was_probed),
         old_leases_end: tells_end,
     };
     let all_heard = controller.session_timeout() / FIRST_SESSION;
-    (controller, ControllerHandle { queue, rests, all_heard, old_leases_end, stats })
+    (controller, ControllerHandle { queue, rests, was_probed, all_heard, old_leases_end, stats })
 }
 
 struct Controller {
@@ -148,6 +150,8 @@ struct Controller {
     commands: mpsc::Receiver<Waiting>,
     /// See [`ControllerHandle::rest`].
     rests: Arc<AtomicBool>,
+    /// See [`ControllerHandle::note_probe`].
+    was_probed: Arc<AtomicBool>,
     /// See [`ControllerHandle::old_leases_ended`].
     old_leases_end: watch::Sender<Option<Instant>>,
     stats: Arc<ControllerStats>,
@@ -460,6 +464,9 @@ impl Controller {
         let (stall, now) = (active.stalls.check(), self.monotonic_ms());
         if !stall.length.is_zero() {
             active.live.excuse_stall(stall.length.as_millis() as Ms, now);
+        }
+        if self.was_probed.swap(false, Ordering::AcqRel) {
+            active.live.note_probe(now);
         }
         active.live.excuse_silence(now - active.asked_at, now);
         if has_commands {

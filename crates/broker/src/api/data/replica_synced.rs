@@ -30,8 +30,11 @@ impl Api for ReplicaSynced {
             None => ErrorCode::BrokerIdNotRegistered,
             // A later life may be known there before it is here.
             Some(broker) if broker.epoch > request.broker_epoch => ErrorCode::StaleBrokerEpoch,
-            Some(_) if request.promise_ms > 0 => {
+            Some(broker) if request.promise_ms > 0 => {
                 if *request.cluster_id == *cx.broker.cluster_id {
+                    if !broker.fenced {
+                        cx.broker.controller.note_probe_here();
+                    }
                     return cx.broker.replicas.on_probe(&request, ProbeTiming::from(&*cx.broker.config));
                 }
                 ErrorCode::InconsistentClusterId

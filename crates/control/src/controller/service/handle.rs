@@ -49,6 +49,7 @@ impl ControllerError {
 pub struct ControllerHandle {
     pub(super) queue: mpsc::Sender<Waiting>,
     pub(super) rests: Arc<AtomicBool>,
+    pub(super) was_probed: Arc<AtomicBool>,
     /// Every broker that is heard as usual is heard within it.
     pub(super) all_heard: Duration,
     /// See [`ControllerHandle::old_leases_ended`]; `None` until this controller has been active.
@@ -72,6 +73,11 @@ impl ControllerHandle {
     pub async fn rest(&self) {
         self.rests.store(true, Ordering::Release);
         tokio::time::sleep(self.all_heard).await;
+    }
+
+    /// Records that an unfenced broker has probed the broker of this process, and is therefore alive.
+    pub(crate) fn note_probe(&self) {
+        self.was_probed.store(true, Ordering::Release);
     }
 
     /// Waits until no broker has a lease any more that this node's last process may have given it for the time without a controller.

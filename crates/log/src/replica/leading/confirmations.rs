@@ -34,7 +34,7 @@ pub(in crate::replica) struct Confirmation {
     pub(in crate::replica) until: Duration,
     /// The part of the promise that only saves probes.
     pub(in crate::replica) extension: Duration,
-    /// The broker gets no heartbeat responses from a controller, or its process is gone.
+    /// The broker gets no heartbeat responses from a controller, or its process is gone and has not taken over before.
     pub(in crate::replica) lacks_controller: bool,
 }
 

@@ -188,6 +188,11 @@ impl Lease {
         confirmations.confirm(peer, confirmation, me, brokers);
     }
 
+    /// True if `peer` cannot have served a partition of this broker up to now, because the controller lease or its promise still holds.
+    pub(super) fn excludes_takeover_by(&self, peer: NodeId) -> bool {
+        self.check().is_ok() || self.confirmations.read().is_confirmed_by(peer, self.now())
+    }
+
     pub(super) fn probe_returned(&self, peer: NodeId, round_trip: Duration) {
         self.confirmations.write().probe_returned(peer, round_trip);
     }

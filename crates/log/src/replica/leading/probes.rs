@@ -76,7 +76,7 @@ impl Prober {
         let mut promise = Allowance::new(timing.promise_ms_min, timing.promise_ms_max);
         // When the previous probe was sent, if it was confirmed.
         let mut previous: Option<Instant> = None;
-        let mut yielded_to = -1;
+        let (mut yielded_to, mut is_gap_reported) = (-1, false);
         loop {
             if yielded_to < 0 && Instant::now() >= demand.borrow().until {
                 let paused = Instant::now();
@@ -130,10 +130,10 @@ impl Prober {
                 }
                 // A broker of an older release responds without promising anything.
                 Ok(_) => {}
-                Err(CallError::Lost(_)) => self.confirm_if_gone(peer).await,
+                Err(CallError::Lost(_)) => self.confirm_if_gone(peer, &mut is_gap_reported).await,
                 // A refused connection fails quickly. After a long silence another check would only delay the next probe.
                 Err(CallError::Unreachable(_)) if sent.elapsed() < millis(timing.promise_ms_min) => {
-                    self.confirm_if_gone(peer).await;
+                    self.confirm_if_gone(peer, &mut is_gap_reported).await;
                 }
                 Err(why) => tracing::debug!("Leadership probe to broker {peer} failed: {why}"),
             }
@@ -170,12 +170,27 @@ impl Prober {
         timeout(METADATA_WAIT, self.publisher.wait_for(offset)).await.is_ok()
     }
 
-    /// A broker whose port refuses connections serves nothing, and its next process starts with a promise to all other brokers.
-    async fn confirm_if_gone(&self, peer: NodeId) {
-        let until = self.replicas.lease().now() + millis(self.timing.promise_ms_min);
-        if self.brokers.refuses_connections(peer).await {
-            self.confirm(peer, Confirmation { until, extension: Duration::ZERO, lacks_controller: true });
+    /// A broker whose port refuses connections serves nothing, and its next process starts with a promise to all other brokers. The refusal
+    /// does not show what it served before, so it only continues a lease or a promise. `is_reported` keeps a gap from being logged twice.
+    async fn confirm_if_gone(&self, peer: NodeId, is_reported: &mut bool) {
+        let lease = self.replicas.lease();
+        let until = lease.now() + millis(self.timing.promise_ms_min);
+        if !self.brokers.refuses_connections(peer).await {
+            return;
         }
+        if lease.excludes_takeover_by(peer) {
+            *is_reported = false;
+            self.confirm(peer, Confirmation { until, extension: Duration::ZERO, lacks_controller: true });
+        } else if !std::mem::replace(is_reported, true) && self.is_unfenced(peer) {
+            tracing::warn!(
+                "Broker {peer} refuses connections, and may have taken over partitions while this broker had no lease. Serving the \
+                 partitions that it replicates needs that broker, a controller or a majority of the brokers"
+            );
+        }
+    }
+
+    fn is_unfenced(&self, broker: NodeId) -> bool {
+        self.publisher.image().brokers().get(broker).is_some_and(|it| !it.fenced)
     }
 
     fn confirm(&self, peer: NodeId, confirmation: Confirmation) {
