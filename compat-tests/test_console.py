@@ -550,6 +550,7 @@ PAGES = [
 ]
 
 
+@pytest.mark.long
 def test_every_page_fits_a_narrow_screen_after_the_login(tab, secured):
     console = tab(secured.node(2), viewport={"width": 360, "height": 740}, color_scheme="dark")
     until("the group has committed", lambda: committed(secured, AWKWARD_GROUP))
@@ -648,6 +649,7 @@ def test_users_act_under_their_acls_and_learn_which_permission_is_missing(tab, s
     assert "load" not in admin.open("/topics") and admin.page.inner_text("h1") == "Log in"
 
 
+@pytest.mark.long
 @pytest.mark.node
 def test_no_page_has_axe_findings(tab, secured, new_broker):
     create_topics(secured, "axe")

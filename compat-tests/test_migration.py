@@ -273,6 +273,7 @@ class Migration:
         return [report["carries_over"] for report in reports]
 
 
+@pytest.mark.long
 @pytest.mark.java
 @pytest.mark.ottla_only("the test runs both servers itself")
 def test_a_three_node_cluster_moves_to_ottla_and_back(ends: Callable[[Cluster], Cluster], tools: Tools) -> None:

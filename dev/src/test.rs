@@ -1,6 +1,6 @@
 //! `cargo dev test`: everything that CI checks. Builds, installs what real clients need, and runs every functional test
 //! and the linters. `--all` adds the fuzz targets, both installs, the release checks, the instruction counts,
-//! a load test of the shipped build, the runbooks, the long mirroring tests and the Helm chart.
+//! a load test of the shipped build, the runbooks, the long compatibility tests and the Helm chart.
 //!
 //! Clients and brokers wait for each other most of the time, so whatever has no deadline runs beside them at a low priority.
 //!
@@ -32,7 +32,7 @@ const RUNBOOKS: [&str; 5] = ["compat-tests", "-o", "python_files=runbooks_*.py",
 /// Options of `cargo dev test`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Also the fuzz targets, both installs, the release checks, the instruction counts, the shipped build, the runbooks, the long mirroring tests and the Helm chart
+    /// Also the fuzz targets, both installs, the release checks, the instruction counts, the shipped build, the runbooks, the long compatibility tests and the Helm chart
     #[arg(long, conflicts_with_all = ["rust_only", "compat_only"])]
     all: bool,
     /// Only the Rust tests
@@ -75,6 +75,9 @@ pub(crate) fn run(args: &Args) -> bool {
         if !args.rust_only && is_built {
             let workers = workers(&args.against).to_string();
             let mut options = vec!["compat-tests", "--against", &args.against, "-n", &workers];
+            if !args.all && args.pytest.is_empty() && args.against == "ottla" {
+                options.extend(["-m", "not long"]);
+            }
             options.extend(args.pytest.iter().map(String::as_str));
             compat.merge(phases.run("compatibility tests", || pytest(&built_for_tests("ottla"), &options)));
         }
@@ -101,7 +104,7 @@ pub(crate) fn run(args: &Args) -> bool {
     }
     if everything && !args.all {
         println!(
-            "not run without --all: fuzz targets, both installs, release checks, instruction counts, the shipped build, the runbooks, the long mirroring tests, the Helm chart"
+            "not run without --all: fuzz targets, both installs, release checks, instruction counts, the shipped build, the runbooks, the long compatibility tests, the Helm chart"
         );
     }
     for Missing { what, why } in &missing {
