@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
+use super::access_check::{Selection, await_adoption, wider_access};
 use super::common_prefix::common_prefix;
 use super::diverged::{Diverged, Saved, offsets_of};
 use super::failback_check::{CheckedPrefix, FailbackCheck, Prefix};
@@ -125,24 +127,15 @@ pub async fn failback(
     let check = FailbackCheck::new(client, other, theirs.scanning_brokers());
     let run = Failback { env, client, other, request, theirs: &theirs, check, checked: Mutex::default() };
     let (mut results, pairs) = Box::pin(run.verify(&locals, &ours, &theirs)).await;
-    let access = Box::pin(run.check_access(&pairs)).await;
+    // After a partial failback the original selection would conflict with the remaining topics.
+    let is_whole = request.topics.is_none() && results.values().all(Result::is_ok);
+    let mut options = reverse_options(&theirs, &pairs, is_whole);
+    let access = Box::pin(run.check_access(&pairs, &locals, &mut options)).await;
     let verdict = run.verdict(&access);
     if !verdict.obstacles.is_empty() {
         return Ok(stopped(results, verdict));
     }
     if !pairs.is_empty() {
-        // After a partial failback the original selection would conflict with the remaining topics.
-        let is_whole = request.topics.is_none() && results.values().all(Result::is_ok);
-        let names: Vec<_> = pairs.iter().map(|it| it.local.name.clone()).collect();
-        let mut options = MirrorOptions { topics: filter_of(&names), ..MirrorOptions::default() };
-        if let [original] = theirs.mirrors.as_slice() {
-            options.groups = original.mirror.options.groups.clone();
-            if is_whole {
-                options.topics = original.mirror.options.topics.clone();
-            }
-        }
-        // Following the other cluster's log start would delete the records that it never copied.
-        options.keep_deleted = pairs.iter().any(|it| may_lack_old_records(&theirs, it.copy));
         Box::pin(run.prepare_mirror(&ours, source, options)).await?;
     }
     if !request.dry_run && results.values().any(Result::is_ok) {
@@ -151,6 +144,21 @@ pub async fn failback(
     let topics =
         results.into_iter().map(|(name, result)| FailbackTopic { name, result, differences: Vec::new() });
     Ok(Switched { topics: topics.collect(), warnings: run.verdict(&access).warnings })
+}
+
+/// The options of the mirror that copies `pairs` back.
+fn reverse_options(theirs: &Overview, pairs: &[Pair<'_>], is_whole: bool) -> MirrorOptions {
+    let names: Vec<_> = pairs.iter().map(|it| it.local.name.clone()).collect();
+    let mut options = MirrorOptions { topics: filter_of(&names), ..MirrorOptions::default() };
+    if let [original] = theirs.mirrors.as_slice() {
+        options.groups = original.mirror.options.groups.clone();
+        if is_whole {
+            options.topics = original.mirror.options.topics.clone();
+        }
+    }
+    // Following the other cluster's log start would delete the records that it never copied.
+    options.keep_deleted = pairs.iter().any(|it| may_lack_old_records(theirs, it.copy));
+    options
 }
 
 /// Gives each topic that would have changed its own obstacles, or else those of the others.
@@ -171,7 +179,9 @@ fn stopped(results: Results, verdict: Verdict) -> Switched<FailbackTopic> {
 fn obstacle(findings: &[Finding]) -> KafkaError {
     let mut why = summary(&Vec::from_iter(findings.iter().map(|it| it.message.clone())));
     if findings.iter().any(|it| it.kind == FindingKind::Access) {
-        why.push_str(". Remove the ACLs that were revoked in the other cluster with `ottla acls remove`");
+        why.push_str(
+            ". Remove the grants that the other cluster lacks with `ottla acls remove`, or add its denials",
+        );
     }
     why.push_str(". With --accept-differences the failback continues, and saves the records that it removes");
     KafkaError::new(ErrorCode::OperationNotAttempted, why)
@@ -271,21 +281,33 @@ impl Failback<'_> {
         verdict
     }
 
-    /// A mirror removes only the ACLs that it has added, so a grant that the other cluster has revoked would stay here. That stops the
-    /// failback if the other cluster's ACLs are copies of these.
-    async fn check_access(&self, pairs: &[Pair<'_>]) -> Verdict {
+    /// A grant that the other cluster has revoked would stay here. That stops the failback if the other cluster's ACLs are copies of
+    /// these. The new mirror then copies ACLs too.
+    async fn check_access(
+        &self,
+        pairs: &[Pair<'_>],
+        locals: &[Topic],
+        options: &mut MirrorOptions,
+    ) -> Verdict {
         let Some(first) = pairs.first() else { return Verdict::default() };
         let mut originals = pairs.iter().filter_map(|it| original_options(self.theirs, it.copy));
         let copying = originals.find(|it| it.copy_acls);
-        let groups = copying
-            .or(original_options(self.theirs, first.copy))
-            .map(|it| it.groups.clone())
-            .unwrap_or_default();
-        let topics = pairs.iter().map(|it| it.local.name.as_str()).collect();
-        let findings = self.check.wider_access(topics, &groups).await.unwrap_or_else(|error| {
-            vec![Finding::new(FindingKind::Unreadable, None, format!("Cannot compare the ACLs: {error}"))]
+        let original = copying.or(original_options(self.theirs, first.copy));
+        let selection = Selection {
+            reversed: pairs.iter().map(|it| it.local.name.as_str()).collect(),
+            local_topics: locals,
+            topics: &options.topics,
+            groups: original.map_or(&options.groups, |it| &it.groups),
+        };
+        let findings = wider_access(self.client, self.other, selection).await.unwrap_or_else(|error| {
+            Some(vec![Finding::new(
+                FindingKind::Unreadable,
+                None,
+                format!("Cannot compare the ACLs: {error}"),
+            )])
         });
-        Verdict::new(findings, self.request.accepts_differences || copying.is_none())
+        options.copy_acls = copying.is_some() && findings.is_some();
+        Verdict::new(findings.unwrap_or_default(), self.request.accepts_differences || copying.is_none())
     }
 
     /// Reads the shared records back from the other cluster, unless that has been done for the same truncation.
@@ -404,6 +426,7 @@ impl Failback<'_> {
                 expect_cluster(&checked, &existing.mirror.source_cluster_id)?;
                 let mut merged = existing.mirror.options.clone();
                 merged.keep_deleted |= options.keep_deleted;
+                merged.copy_acls |= options.copy_acls;
                 widen(&mut merged.topics, options.topics);
                 MirrorChange::Update { source: Some(source), options: Some(merged) }
             }
@@ -431,6 +454,7 @@ impl Failback<'_> {
                 .collect()
         };
         let view = self.waiter().until(&unfenced).await?;
+        let fenced_at = Instant::now();
         let (mut truncations, mut waiter) = (Vec::new(), self.waiter());
         for pair in &pairs {
             let name = &pair.local.name;
@@ -454,7 +478,9 @@ impl Failback<'_> {
         }
         let rejected = self.send(MirrorChange::Truncate(truncations)).await?.rejected;
         results.extend(rejected.into_iter().map(|(name, why)| (name, Err(invalid(why)))));
-        self.await_copying(results).await
+        self.await_copying(results).await?;
+        await_adoption(self.client, self.request, fenced_at).await;
+        Ok(())
     }
 
     async fn compare_retrying(

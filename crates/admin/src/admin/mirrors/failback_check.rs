@@ -8,16 +8,14 @@ use std::ops::Range;
 
 use futures_util::future::join;
 
-use super::verify::access::{self, AclIndex, Resources};
 use super::verify::records::{self, Compared, LogPair};
 use super::verify::report::{Finding, FindingKind, Progress, is_denial};
 use super::verify::settings::{self, Settings};
 use super::verify::site::{OffsetQuery, Site};
-use super::verify::{gaps, groups, record_findings};
-use crate::admin::items::has_code;
+use super::verify::{gaps, record_findings};
 use crate::admin::{AdminClient, AdminError};
-use crate::schema::mirror::{NameFilter, Switch};
-use crate::types::{CollectBTree, ErrorCode, Ms, NodeId, Offset, TopicPartition};
+use crate::schema::mirror::Switch;
+use crate::types::{CollectBTree, Ms, NodeId, Offset, TopicPartition};
 
 /// The records that a topic shares with its stopped copy, according to the leader epochs and the last records.
 pub(super) struct Prefix<'a> {
@@ -51,23 +49,6 @@ pub(super) struct FailbackCheck {
 impl FailbackCheck {
     pub(super) fn new(client: &AdminClient, other: &AdminClient, scanning_brokers: BTreeSet<NodeId>) -> Self {
         FailbackCheck { local: Site::direct(client), other: Site::direct(other), scanning_brokers }
-    }
-
-    /// The access that this cluster grants to `topics` and `groups`, and the other one does not.
-    pub(super) async fn wider_access(
-        &self,
-        topics: Vec<&str>,
-        groups: &NameFilter,
-    ) -> Result<Vec<Finding>, AdminError> {
-        let (ours, theirs) = join(AclIndex::read(&self.local), AclIndex::read(&self.other)).await;
-        if has_code(&ours, ErrorCode::SecurityDisabled) || has_code(&theirs, ErrorCode::SecurityDisabled) {
-            return Ok(Vec::new());
-        }
-        let (ours, theirs, selected_groups) = (ours?, theirs?, &groups.compile().map_err(AdminError::Other)?);
-        // The other cluster's mirror narrowed the patterns to the groups that it knew.
-        let listed = groups::list(&self.other).await?;
-        let groups = listed.keys().map(String::as_str).filter(|it| selected_groups.matches(it)).collect();
-        Ok(access::differences(&theirs, &ours, &Resources { topics, groups, selected_groups }, true))
     }
 
     pub(super) async fn run(&self, prefix: &Prefix<'_>) -> Result<CheckedPrefix, AdminError> {

@@ -1,5 +1,6 @@
 //! Creates, describes and switches mirrors. See `docs/reference/mirroring.md`.
 
+mod access_check;
 mod common_prefix;
 mod diverged;
 mod failback;

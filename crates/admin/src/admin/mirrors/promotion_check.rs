@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use super::readiness::is_writable;
 use super::verify::report::{Finding, FindingKind, Progress};
-use super::{MirrorView, SwitchRequest, VerifyRequest, verify};
+use super::{MirrorView, SwitchRequest, VerifyRequest, access_check, verify};
 use crate::admin::AdminClient;
 use crate::types::CollectBTree;
 
@@ -31,7 +31,8 @@ impl Verdict {
     }
 }
 
-/// Verifies the topics of `view` that are not writable yet. Only if differences are accepted does it end at `time_limit`.
+/// Verifies the selected topics that are not writable yet, including those without a copy. Only if differences are accepted does it
+/// end at `time_limit`.
 pub(super) async fn run(
     client: &AdminClient,
     request: &SwitchRequest,
@@ -39,12 +40,13 @@ pub(super) async fn run(
     time_limit: Duration,
 ) -> Verdict {
     let topics: Vec<_> = view.topics.iter().filter(|it| !is_writable(it)).map(|it| it.name.clone()).collect();
-    if topics.is_empty() {
+    if topics.is_empty() && request.topics.is_some() {
         return Verdict::default();
     }
     let quick = VerifyRequest {
-        topics: Some(topics),
+        topics: request.topics.is_some().then_some(topics),
         is_quick: true,
+        compares_access: view.mirror.options.copy_acls,
         wait: WAIT,
         ..VerifyRequest::new(&request.mirror)
     };
@@ -68,14 +70,24 @@ pub(super) async fn run(
         true => timeout(time_limit, reporting).await.unwrap_or_else(|_| Err("the time is up".to_owned())),
         false => reporting.await,
     };
+    let is_incomplete = result.as_ref().is_ok_and(|it| it.omitted_findings > 0 && !it.differences.is_empty());
     let mut findings = match result {
         Ok(found) => [found.differences, found.unchecked].concat(),
         Err(why) => {
             vec![Finding::new(FindingKind::Unreadable, None, format!("Cannot check the copy: {why}"))]
         }
     };
+    findings.retain(|it| !it.topic.as_ref().and_then(|name| view.topic(name)).is_some_and(is_writable));
+    let intended = access_check::take_intended(client, view, &mut findings).await;
+    if is_incomplete && findings.iter().all(|it| it.kind.is_limitation()) {
+        let message = "Cannot check the copy: too many differences. Promote fewer topics with --topics";
+        findings.push(Finding::new(FindingKind::Unreadable, None, message.to_owned()));
+    }
     findings.extend(stale_groups(view, &findings));
-    Verdict::new(findings, request.accepts_differences)
+    findings.extend(access_check::sync_failures(view));
+    let mut verdict = Verdict::new(findings, request.accepts_differences);
+    verdict.warnings.extend(intended);
+    verdict
 }
 
 /// A verification lets a group that works here be anywhere. The coordinator also knows whether it has gone on at the source.

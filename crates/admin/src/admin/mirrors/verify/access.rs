@@ -14,6 +14,7 @@ use crate::types::CollectBTree;
 const EVERYONE: &str = "User:*";
 /// Each further resource that differs is likely to have the same cause.
 const DIFFERENCES_MAX: usize = 10_000;
+const ONLY_HERE: &str = "here, but not at the source";
 
 /// The ACLs of one cluster, by resource type and name. The wildcard is the empty prefix.
 #[derive(Default)]
@@ -56,6 +57,10 @@ impl AclIndex {
 
     fn literal_names(&self, kind: &str) -> impl Iterator<Item = &String> {
         self.literal.get(kind).into_iter().flat_map(BTreeMap::keys)
+    }
+
+    fn prefixes(&self, kind: &str) -> impl Iterator<Item = &String> {
+        self.prefixed.get(kind).into_iter().flat_map(BTreeMap::keys)
     }
 
     fn rules(&self, kind: &str, name: &str) -> Rules<'_> {
@@ -103,6 +108,26 @@ pub(in crate::admin::mirrors) struct Resources<'a> {
     pub(in crate::admin::mirrors) selected_groups: &'a NameMatcher,
 }
 
+/// The `selected` topics that the ACLs cover, whether they exist or not. `PREFIX*` stands for the future topics with a prefix.
+pub(in crate::admin::mirrors) fn possible_topics(
+    both: [&AclIndex; 2],
+    selected: &NameMatcher,
+    existing: &BTreeSet<String>,
+) -> BTreeSet<String> {
+    let named = both.iter().flat_map(|it| it.literal_names("TOPIC")).filter(|it| selected.selects_topic(it));
+    let future = both.iter().flat_map(|it| it.prefixes("TOPIC")).filter_map(|prefix| {
+        // The filter may select only a part of the prefix, which an existing name leads to.
+        let longer = existing.range(prefix.clone()..).take_while(|it| it.starts_with(prefix.as_str()));
+        std::iter::once(prefix).chain(longer).map(|it| format!("{it}*")).find(|it| selected.selects_topic(it))
+    });
+    named.cloned().chain(future).collect_btree()
+}
+
+/// True for a finding about access that only this cluster grants.
+pub(in crate::admin::mirrors) fn is_wider(finding: &Finding) -> bool {
+    finding.kind == FindingKind::Access && finding.message.ends_with(ONLY_HERE)
+}
+
 /// Compares the access at the `source` with the `local` one. With `only_wider`, it leaves out the access that only the source grants.
 pub(in crate::admin::mirrors) fn differences(
     source: &AclIndex,
@@ -116,11 +141,18 @@ pub(in crate::admin::mirrors) fn differences(
         .filter(|it| resources.selected_groups.matches(it))
         .chain(resources.groups.iter().copied())
         .collect_btree();
-    let prefixes = both.iter().filter_map(|it| it.prefixed.get("TRANSACTIONAL_ID")).flat_map(BTreeMap::keys);
+    let group_prefixes = both.iter().flat_map(|it| it.prefixes("GROUP"));
+    let future_groups: BTreeSet<String> = group_prefixes
+        .filter(|it| resources.selected_groups.matches_all_with_prefix(it))
+        .map(|it| format!("{it}*"))
+        .filter(|it| !groups.contains(it.as_str()))
+        .collect_btree();
+    let prefixes = both.iter().flat_map(|it| it.prefixes("TRANSACTIONAL_ID"));
     let ids = both.iter().flat_map(|it| it.literal_names("TRANSACTIONAL_ID")).cloned();
     let ids: BTreeSet<String> = ids.chain(prefixes.map(|it| format!("{it}*"))).collect_btree();
     let all = (resources.topics.iter().map(|it| ("TOPIC", *it)))
         .chain(groups.into_iter().map(|it| ("GROUP", it)))
+        .chain(future_groups.iter().map(|it| ("GROUP", it.as_str())))
         .chain(ids.iter().map(|it| ("TRANSACTIONAL_ID", it.as_str())));
     let (mut found, mut users) = (Vec::new(), BTreeSet::new());
     for (kind, name) in all {
@@ -135,6 +167,8 @@ pub(in crate::admin::mirrors) fn differences(
         let is_user = |it: &&str| {
             kind != "TRANSACTIONAL_ID" || *it == EVERYONE || users.contains(it) || users.contains(EVERYONE)
         };
+        // A mirror may have narrowed a pattern to the groups that exist.
+        let only_wider = only_wider || (kind == "GROUP" && future_groups.contains(name));
         for principal in principals.into_iter().filter(is_user) {
             for message in compare(&rules, principal, kind, name, only_wider) {
                 let finding = Finding::new(FindingKind::Access, (kind == "TOPIC").then_some(name), message);
@@ -155,8 +189,7 @@ fn compare(
     let hosts: BTreeSet<&str> =
         rules_of(source, principal).chain(rules_of(local, principal)).map(|it| it.0).collect_btree();
     let mut lines = Vec::new();
-    let directions =
-        [(local, source, "here, but not at the source"), (source, local, "at the source, but not here")];
+    let directions = [(local, source, ONLY_HERE), (source, local, "at the source, but not here")];
     for (granting, other, place) in directions.into_iter().take(if only_wider { 1 } else { 2 }) {
         for host in &hosts {
             let operations = supported_operations(kind).iter().copied().filter(|it| *it != "ALL");
@@ -201,6 +234,15 @@ mod tests {
             .into_iter()
             .map(|it| it.message)
             .collect()
+    }
+
+    #[test]
+    fn a_prefix_stands_for_the_topics_that_the_filter_may_select_later() {
+        let include = ["app.*", "hr.*", "one"].map(str::to_owned).to_vec();
+        let selected = NameFilter { include, exclude: Vec::new() }.compile().unwrap();
+        let both = [&index("+a:* +a:hr> +a:web>"), &index("+a:one +a:two")];
+        let found = possible_topics(both, &selected, &["app1".to_owned()].into());
+        assert_eq!(Vec::from_iter(found), ["app1*", "hr*", "one"]);
     }
 
     #[test]

@@ -1,0 +1,104 @@
+//! Keeps a promotion or a failback from granting access that the other cluster has revoked.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join;
+use tokio::time::Instant;
+
+use super::verify::access::{self, AclIndex, Resources};
+use super::verify::groups;
+use super::verify::site::Site;
+use super::waiting::Waiter;
+use super::{Finding, FindingKind, MirrorView, SwitchRequest, describe};
+use crate::admin::items::has_code;
+use crate::admin::topics::{self, Topic};
+use crate::admin::{AdminClient, AdminError};
+use crate::schema::mirror::{GroupLocation, MirrorQuery, NameFilter};
+use crate::types::{CollectBTree, ErrorCode};
+
+/// The start of the coordinator's error while it cannot copy the ACLs.
+const SYNC_ERROR: &str = "Cannot sync ACLs";
+const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What a failback is about to copy.
+pub(super) struct Selection<'a> {
+    /// The topics that become copies.
+    pub(super) reversed: Vec<&'a str>,
+    pub(super) local_topics: &'a [Topic],
+    pub(super) topics: &'a NameFilter,
+    pub(super) groups: &'a NameFilter,
+}
+
+/// The access to the selected names that this cluster grants, and the `other` one does not. That includes topics which do not exist
+/// yet. `None` if a cluster has no authorizer.
+pub(super) async fn wider_access(
+    client: &AdminClient,
+    other: &AdminClient,
+    selection: Selection<'_>,
+) -> Result<Option<Vec<Finding>>, AdminError> {
+    let (here, there) = (Site::direct(client), Site::direct(other));
+    let (ours, theirs) = join(AclIndex::read(&here), AclIndex::read(&there)).await;
+    if has_code(&ours, ErrorCode::SecurityDisabled) || has_code(&theirs, ErrorCode::SecurityDisabled) {
+        return Ok(None);
+    }
+    let (ours, theirs) = (ours?, theirs?);
+    let selected_topics = selection.topics.compile().map_err(AdminError::Other)?;
+    let selected_groups = &selection.groups.compile().map_err(AdminError::Other)?;
+    let mut names: BTreeSet<String> =
+        topics::describe(other, None).await?.into_iter().map(|it| it.name).collect_btree();
+    names.retain(|it| selected_topics.selects_topic(it));
+    let possible = access::possible_topics([&ours, &theirs], &selected_topics, &names);
+    names.extend(possible);
+    // A local topic that does not become a copy gets no record from the other cluster.
+    for it in selection.local_topics {
+        names.remove(&it.name);
+    }
+    let topics = selection.reversed.into_iter().chain(names.iter().map(String::as_str)).collect();
+    // The other cluster's mirror narrowed the patterns to the groups that it knew.
+    let listed = groups::list(&there).await?;
+    let groups = listed.keys().map(String::as_str).filter(|it| selected_groups.matches(it)).collect();
+    Ok(Some(access::differences(&theirs, &ours, &Resources { topics, groups, selected_groups }, true)))
+}
+
+/// Waits for a round of the coordinator that began after `since`. It adopts the grants that both clusters have, and only those can
+/// be revoked later. If the wait fails, the next promotion still compares the access.
+pub(super) async fn await_adoption(client: &AdminClient, request: &SwitchRequest, since: Instant) {
+    let pending = |view: &MirrorView| {
+        let age_ms = view.sync.as_ref().and_then(|it| it.topics_age_ms);
+        let is_synced = age_ms.is_some_and(|ms| u128::from(ms.unsigned_abs()) <= since.elapsed().as_millis());
+        Vec::from_iter(
+            (view.mirror.options.copy_acls && !is_synced).then(|| "the ACLs are not synced yet".to_owned()),
+        )
+    };
+    drop(Waiter::new(client, request, SYNC_TIMEOUT.min(request.timeout)).until(&pending).await);
+}
+
+/// A failing ACL sync stops a promotion also if the access cannot be compared.
+pub(super) fn sync_failures(view: &MirrorView) -> Vec<Finding> {
+    let errors = view.sync.iter().flat_map(|it| &it.errors).filter(|it| it.starts_with(SYNC_ERROR));
+    errors.map(|it| Finding::new(FindingKind::Unreadable, None, it.clone())).collect()
+}
+
+/// Removes the differences that the mirror causes on purpose, and returns them as warnings. It narrows patterns to the groups that it
+/// knows, and the clients of switched topics keep their groups and transactional ids.
+pub(super) async fn take_intended(
+    client: &AdminClient,
+    view: &MirrorView,
+    findings: &mut Vec<Finding>,
+) -> Vec<String> {
+    let is_candidate = |it: &Finding| it.kind == FindingKind::Access && it.topic.is_none();
+    if !findings.iter().any(is_candidate) {
+        return Vec::new();
+    }
+    let all = Box::pin(describe(client, &MirrorQuery::default())).await;
+    let has_switched = all.is_ok_and(|all| all.topics().any(|it| !it.topic.state.is_copy()));
+    let groups = view.sync.iter().flat_map(|it| &it.groups);
+    let held: BTreeSet<&String> =
+        groups.filter(|it| it.location == GroupLocation::Source).map(|it| &it.group).collect_btree();
+    let is_intended = |it: &mut Finding| {
+        let is_held = it.group.as_ref().is_some_and(|name| held.contains(name));
+        is_candidate(it) && !is_held && (has_switched || !access::is_wider(it))
+    };
+    findings.extract_if(.., is_intended).map(|it| it.message).collect()
+}
